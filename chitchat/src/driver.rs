@@ -19,10 +19,10 @@ use crate::error::CloseReason;
 use crate::link::{Receiver, Receiving, Sender};
 use crate::log_limit::{FailureSummary, LogLimiter};
 use crate::logging;
-use crate::old_snapshots::OldSnapshots;
+use crate::readers::old_snapshots::OldSnapshots;
+use crate::readers::stream::OperatorNotice;
 use crate::seeds::{Resolver, SeedAddrs, SeedFailure};
 use crate::shared::{Progress, Publication, Shared};
-use crate::stream::OperatorNotice;
 
 /// Waiting messages are handled in batches, and their effects are published once per batch. A batch
 /// ends after this many messages or this time, so that a busy node still runs its rounds in time.

@@ -8,11 +8,11 @@ use std::time::Duration;
 use chitchat_protocol::{ChitchatId, ClusterStateSnapshot, LeaveOutcome, NodeHealth, NodeId};
 
 use crate::error::{CloseReason, Error};
+use crate::readers::stream::{EventStream, NoticeStream};
+use crate::readers::subscribe::PrefixSubscription;
+use crate::readers::watch::{Changes, Watcher};
 use crate::shared::{Progress, Shared};
 use crate::stats::Stats;
-use crate::stream::{EventStream, NoticeStream};
-use crate::subscribe::PrefixSubscription;
-use crate::watch::{Changes, Watcher};
 
 /// A running node. Clones are cheap, and refer to the same node.
 ///

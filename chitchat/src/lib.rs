@@ -159,30 +159,24 @@ mod log_limit;
 mod logging;
 #[cfg(feature = "metrics")]
 pub mod metrics;
-mod old_snapshots;
-mod published;
-mod ring;
+mod readers;
 mod seeds;
 mod shared;
 mod spawn;
 mod stats;
-mod stream;
-mod subscribe;
 #[cfg(feature = "testing")]
 pub mod testing;
-mod waiter;
-mod watch;
 
 pub use builder::ChitchatConfigBuilder;
 pub use config::{ChitchatConfig, FailureDetectorConfig};
 pub use error::{CloseReason, ConfigError, Error, SpawnError};
 pub use handle::{ChitchatHandle, JoinReport, WeakChitchatHandle};
-pub use ring::Lagged;
+pub use readers::ring::Lagged;
+pub use readers::stream::{EventStream, NoticeStream, OperatorNotice};
+pub use readers::subscribe::{KeyEvent, PrefixSubscription};
+pub use readers::watch::Watcher;
 pub use spawn::spawn;
 pub use stats::{ReportCounts, SeedStats, SendErrors, Stats};
-pub use stream::{EventStream, NoticeStream, OperatorNotice};
-pub use subscribe::{KeyEvent, PrefixSubscription};
-pub use watch::Watcher;
 
 pub use chitchat_protocol as protocol;
 pub use chitchat_protocol::{

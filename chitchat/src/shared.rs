@@ -14,11 +14,11 @@ use crate::clock::Clock;
 use crate::error::CloseReason;
 use crate::link::Sender;
 use crate::logging;
-use crate::published::Published;
-use crate::ring::RingWriter;
+use crate::readers::published::Published;
+use crate::readers::ring::RingWriter;
+use crate::readers::stream::OperatorNotice;
+use crate::readers::watch::is_about_members;
 use crate::stats::{Stats, Tallies};
-use crate::stream::OperatorNotice;
-use crate::watch::is_about_members;
 
 /// Maximum number of notices kept for slow readers.
 const NOTICE_CAPACITY: usize = 1_024;
@@ -265,11 +265,11 @@ impl Core {
         self.notices.push(notices);
     }
 
-    pub(crate) fn events(&self) -> crate::ring::RingReader<Event> {
+    pub(crate) fn events(&self) -> crate::readers::ring::RingReader<Event> {
         self.events.subscribe()
     }
 
-    pub(crate) fn notices(&self) -> crate::ring::RingReader<OperatorNotice> {
+    pub(crate) fn notices(&self) -> crate::readers::ring::RingReader<OperatorNotice> {
         self.notices.subscribe()
     }
 }

@@ -193,7 +193,7 @@ mod tests {
     use chitchat_transport::{CredentialsReport, UnreachableReason};
 
     use super::*;
-    use crate::stream::OperatorNotice;
+    use crate::readers::stream::OperatorNotice;
 
     #[test]
     fn stats_and_notices_are_the_same_when_they_were_written_and_read() {

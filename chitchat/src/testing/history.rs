@@ -8,7 +8,7 @@ use std::time::Duration;
 use chitchat_protocol::Event;
 use tokio::time::Instant;
 
-use crate::stream::EventStream;
+use crate::readers::stream::EventStream;
 
 /// Maximum number of entries. The oldest are dropped.
 const MOST: usize = 20_000;

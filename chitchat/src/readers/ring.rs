@@ -14,7 +14,7 @@ use std::task::{Context, Poll};
 
 use tokio::sync::Notify;
 
-use crate::waiter::Waiter;
+use crate::readers::waiter::Waiter;
 
 /// A reader was too slow and missed some items. It continues with the oldest that are still
 /// available.

@@ -9,7 +9,7 @@ use chitchat_transport::Report;
 use futures_core::Stream;
 use serde::{Deserialize, Serialize};
 
-use crate::ring::{Lagged, RingReader};
+use crate::readers::ring::{Lagged, RingReader};
 
 /// Every change after the snapshot that came with the stream. Created by
 /// [`ChitchatHandle::events`](crate::ChitchatHandle::events).

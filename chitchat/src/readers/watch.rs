@@ -9,8 +9,8 @@ use chitchat_protocol::{ClusterStateSnapshot, Event};
 use futures_core::Stream;
 
 use crate::error::{CloseReason, Error};
-use crate::published::{Newest, Published};
-use crate::waiter::Waiter;
+use crate::readers::published::{Newest, Published};
+use crate::readers::waiter::Waiter;
 
 /// Wakes up when the state has changed, and returns the latest snapshot. Created by
 /// [`ChitchatHandle::watcher`](crate::ChitchatHandle::watcher) for any change, and by

@@ -10,8 +10,8 @@ use chitchat_protocol::{ChitchatId, ClusterStateSnapshot, Event, NodeState, diff
 use futures_core::Stream;
 use serde::{Deserialize, Serialize};
 
-use crate::published::Published;
-use crate::waiter::Waiter;
+use crate::readers::published::Published;
+use crate::readers::waiter::Waiter;
 
 /// A change of a key with the prefix of a [`PrefixSubscription`].
 ///

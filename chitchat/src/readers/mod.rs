@@ -1,0 +1,12 @@
+//! How the application reads: the latest snapshot, and ways to wait for the next one.
+//!
+//! Watchers and subscriptions compare snapshots, so they never lag. Streams share a ring of
+//! events, and report what a slow reader has missed. No reader can delay the node.
+
+pub(crate) mod old_snapshots;
+pub(crate) mod published;
+pub(crate) mod ring;
+pub(crate) mod stream;
+pub(crate) mod subscribe;
+mod waiter;
+pub(crate) mod watch;
