@@ -8,16 +8,17 @@ use chitchat_protocol::{
     Counters, Event, Node, NodeId, Notary, Origin, Path, Target, Timestamp, Transmit,
 };
 use chitchat_transport::{
-    CredentialsReport, Destination, Inbound, InboundMessage, ReplyPath, Report, SendError,
+    CredentialsReport, Destination, FailureLog, Inbound, InboundMessage, ReplyPath, Report,
+    SendError,
 };
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::{sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tracing::Instrument as _;
 
 use crate::error::CloseReason;
 use crate::link::{Receiver, Receiving, Sender};
-use crate::log_limit::{FailureSummary, LogLimiter};
+use crate::log_limit::LogLimiter;
 use crate::logging;
 use crate::readers::old_snapshots::OldSnapshots;
 use crate::readers::stream::OperatorNotice;
@@ -52,8 +53,8 @@ pub(crate) struct Driver {
     old_snapshots: OldSnapshots,
     /// The node has to create more pieces of long replies.
     is_replying: bool,
-    send_failures: FailureSummary,
-    rejections: FailureSummary,
+    send_failures: FailureLog,
+    rejections: FailureLog,
     /// The rejection counters at the last check.
     rejected: [(&'static str, u64); 7],
     #[cfg(feature = "metrics")]
@@ -102,8 +103,8 @@ impl Driver {
             limiter: LogLimiter::default(),
             old_snapshots: OldSnapshots::default(),
             is_replying: false,
-            send_failures: FailureSummary::default(),
-            rejections: FailureSummary::default(),
+            send_failures: FailureLog::default(),
+            rejections: FailureLog::default(),
             rejected: Counters::default().suspicious(),
             wall_clock_due: has_wall_clock.then_some(Timestamp::ZERO),
         }
@@ -299,10 +300,11 @@ impl Driver {
                 logging::write_notice(&notice, suppressed);
             }
         }
-        if let Some(messages) = self.rejections.due(now) {
+        let instant = Instant::now();
+        if let Some(messages) = self.rejections.due(instant) {
             tracing::warn!(%messages, "invalid messages rejected");
         }
-        if let Some(messages) = self.send_failures.due(now) {
+        if let Some(messages) = self.send_failures.due(instant) {
             tracing::warn!(%messages, "messages not sent");
         }
         #[cfg(feature = "metrics")]

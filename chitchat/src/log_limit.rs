@@ -1,7 +1,6 @@
 //! Limits the log: a state is reported once, and repeated problems once a minute.
 
 use std::collections::{BTreeMap, HashMap};
-use std::fmt::Write as _;
 use std::time::Duration;
 
 use chitchat_protocol::{NodeId, Timestamp};
@@ -9,7 +8,7 @@ use chitchat_protocol::{NodeId, Timestamp};
 use crate::logging::Line;
 
 /// The period for which each kind of line has a maximum number.
-pub(crate) const INTERVAL: Duration = Duration::from_secs(60);
+const INTERVAL: Duration = Duration::from_secs(60);
 /// If a state is not reported for this long, it is over. When it returns, it is written again.
 const OVER_AFTER: Duration = Duration::from_secs(60 * 60);
 /// Maximum number of states that are remembered. Peers can cause them, limited by the rate of their
@@ -81,41 +80,6 @@ impl LogLimiter {
     }
 }
 
-/// Counts failures by kind, and summarises them in one line. The first one is written at once.
-#[derive(Debug, Default)]
-pub(crate) struct FailureSummary {
-    counts: BTreeMap<&'static str, u64>,
-    last: Option<Timestamp>,
-}
-
-impl FailureSummary {
-    pub(crate) fn record(&mut self, kind: &'static str) {
-        self.record_many(kind, 1);
-    }
-
-    pub(crate) fn record_many(&mut self, kind: &'static str, count: u64) {
-        if count > 0 {
-            *self.counts.entry(kind).or_default() += count;
-        }
-    }
-
-    /// The summary, if there is one and the last is at least a minute ago.
-    pub(crate) fn due(&mut self, now: Timestamp) -> Option<String> {
-        let recent = self.last.is_some_and(|last| now.since(last) < INTERVAL);
-        if self.counts.is_empty() || recent {
-            return None;
-        }
-        self.last = Some(now);
-        let mut summary = String::new();
-        for (kind, count) in std::mem::take(&mut self.counts) {
-            let separator = if summary.is_empty() { "" } else { ", " };
-            // Writing to a string does not fail.
-            let _ = write!(summary, "{separator}{count} x {kind}");
-        }
-        Some(summary)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use chitchat_transport::Report;
@@ -181,19 +145,5 @@ mod tests {
             assert!(limiter.kinds.len() <= MAX_KINDS);
         }
         assert_eq!(limiter.states.len(), MAX_STATES);
-    }
-
-    #[test]
-    fn an_hour_of_failures_makes_sixty_summaries() {
-        let mut summary = FailureSummary::default();
-        let mut lines = 0;
-        for second in 0..3_600 {
-            summary.record("queue full");
-            summary.record("no usable address");
-            lines += u32::from(summary.due(Timestamp::from_millis(second * 1_000)).is_some());
-        }
-        assert_eq!(lines, 60);
-        let last = summary.due(Timestamp::from_millis(3_600_000));
-        assert_eq!(last.as_deref(), Some("59 x no usable address, 59 x queue full"));
     }
 }

@@ -18,7 +18,14 @@ pub struct FailureLog {
 impl FailureLog {
     /// Counts a failure. Names come from the source, so their number is limited.
     pub fn record(&mut self, name: &'static str) {
-        *self.since_last.entry(name).or_default() += 1;
+        self.record_many(name, 1);
+    }
+
+    /// Counts any number of failures with the same name.
+    pub fn record_many(&mut self, name: &'static str, count: u64) {
+        if count > 0 {
+            *self.since_last.entry(name).or_default() += count;
+        }
     }
 
     /// The summary, if there is one and the last is at least a minute ago. The first failure is
