@@ -30,7 +30,7 @@ use crate::shared::{Progress, Publication, Shared};
 const BATCH: usize = 64;
 const BATCH_TIME: Duration = Duration::from_millis(5);
 /// How often to read the wall clock, which may have been corrected.
-const WALL_CLOCK_INTERVAL: Duration = Duration::from_secs(10);
+const WALL_CLOCK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a transport may take to close. Transports have their own limits; this is for those that
 /// violate the contract.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -191,6 +191,10 @@ pub(crate) fn notice_line(notice: &Notice) -> Line {
 /// Writes a notice. `suppressed` is the number of lines of this kind that were omitted before.
 pub(crate) fn write_notice(notice: &Notice, suppressed: u64) {
     match notice {
+        Notice::GenerationBumped { from, to } if to < from => tracing::info!(
+            %from, %to, suppressed,
+            "generation lowered: the clock was ahead when this node started"
+        ),
         Notice::GenerationBumped { from, to } => tracing::info!(
             %from, %to, suppressed,
             "generation raised: peers knew a later one of this node than its own"

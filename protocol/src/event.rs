@@ -104,7 +104,8 @@ pub enum Event {
 #[non_exhaustive]
 pub enum Notice {
     /// A peer knew a later incarnation of this node that is not running. This node has taken a
-    /// higher generation and announced its keys again.
+    /// higher generation and announced its keys again. The generation is lower instead if the wall
+    /// clock was more than a day ahead at the start, and has been corrected.
     GenerationBumped {
         /// Before.
         from: Incarnation,

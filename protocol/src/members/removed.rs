@@ -64,7 +64,7 @@ impl RemovedNodes {
         }
     }
 
-    pub(super) fn remove(&mut self, node_id: &str) {
+    pub(crate) fn remove(&mut self, node_id: &str) {
         self.nodes.remove(node_id);
     }
 

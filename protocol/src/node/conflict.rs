@@ -3,7 +3,7 @@
 use rand::RngExt;
 
 use crate::event::Notice;
-use crate::id::{Incarnation, NodeId, is_from_the_future};
+use crate::id::{Incarnation, NodeId};
 use crate::message::{Header, Rejection, SelfReport};
 use crate::node::Node;
 use crate::node::heartbeats::MAX_LEAP;
@@ -83,8 +83,13 @@ impl Node {
         }
     }
 
-    /// Takes a later incarnation, and announces all current keys under it.
+    /// Takes a generation above this one.
     fn bump(&mut self, generation_id: u64) {
+        self.take_generation(self.own.identity.generation_above(generation_id));
+    }
+
+    /// Takes a new incarnation, and announces all current keys under it.
+    pub(super) fn take_generation(&mut self, generation_id: u64) {
         let from = self.own.identity.incarnation;
         let boot = self.rng.random();
         self.own.bump(generation_id, boot, &self.config, self.link, self.now);
@@ -109,13 +114,14 @@ impl Node {
         self.exchanges.finish(header.echo, self.now);
         let peer = NodeId::from(&*header.sender.node_id);
         self.out.notify(Notice::RejectedByPeer { peer, reason });
+        if reason == Rejection::GenerationFromTheFuture {
+            self.correct_generation();
+        }
     }
 
     /// Whether a generation is so far ahead of the wall clock that it is rejected (rule L3).
     pub(super) fn is_from_the_future(&mut self, incarnation: Incarnation) -> bool {
-        let wall_clock_ms = self.own.wall_clock.ms(self.now);
-        let is_rejected = self.config.reject_future_generations
-            && is_from_the_future(incarnation.generation_id, wall_clock_ms);
+        let is_rejected = self.is_ahead_of_clock(incarnation.generation_id);
         self.out.counters.rejected_future += u64::from(is_rejected);
         is_rejected
     }

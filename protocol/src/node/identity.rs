@@ -149,10 +149,14 @@ impl Identity {
         self.yielding.map_or(Timestamp::MAX, |it| it.advanced_at + self.interval * 10)
     }
 
-    /// Takes the first generation above `generation_id`.
+    /// The first generation above both this node's and `generation_id`.
+    pub(crate) fn generation_above(&self, generation_id: u64) -> u64 {
+        generation_id.max(self.incarnation.generation_id).saturating_add(1).min(MAX_VERSION)
+    }
+
+    /// Takes another incarnation.
     pub(crate) fn bump(&mut self, generation_id: u64, boot: u64, now: Timestamp) {
-        let above = generation_id.max(self.incarnation.generation_id).saturating_add(1);
-        self.incarnation = Incarnation { generation_id: above.min(MAX_VERSION), boot };
+        self.incarnation = Incarnation { generation_id, boot };
         self.heartbeat = 1;
         self.emitted_at = now;
         self.yielding = None;

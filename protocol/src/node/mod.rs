@@ -33,6 +33,7 @@ mod suspects;
 mod timers;
 mod tokens;
 mod view;
+mod wall_clock;
 mod writes;
 
 #[cfg(test)]
@@ -54,7 +55,7 @@ use crate::limits::LinkLimits;
 use crate::log::SortedMap;
 use crate::members::Members;
 use crate::snapshot::ClusterStateSnapshot;
-use crate::time::{Timestamp, WallClock};
+use crate::time::Timestamp;
 use crate::wire::{self, Frame, Kind};
 
 use debts::Debts;
@@ -169,12 +170,6 @@ impl Node {
     /// Counters of what the node did and rejected.
     pub fn counters(&self) -> Counters {
         self.out.counters
-    }
-
-    /// Sets the wall clock, in milliseconds since 1970. Call it from time to time: the clock at the
-    /// start may have been wrong, and a node rejects others whose generations lie in its future.
-    pub fn set_wall_clock(&mut self, wall_clock_ms: u64, now: Timestamp) {
-        self.own.wall_clock = WallClock::new(wall_clock_ms, now);
     }
 
     /// Sets the addresses at which to look for the cluster. The node's own address may be among

@@ -55,7 +55,7 @@ impl OwnNode {
         self.identity.is_yielding() || notary.is_some() && own.is_none()
     }
 
-    /// Takes a later incarnation, with all current keys.
+    /// Takes another incarnation, with all current keys.
     pub(super) fn bump(
         &mut self,
         generation_id: u64,

@@ -291,3 +291,45 @@ fn the_former_run_of_a_node_does_not_return_while_the_state_of_the_new_one_arriv
         }
     }
 }
+
+const TWO_DAYS_MS: u64 = 2 * 24 * 3_600 * 1_000;
+
+/// Two such nodes accept each other at first, and have to drop each other's old generation.
+#[test]
+fn nodes_whose_clocks_were_ahead_at_the_start_join_when_they_are_corrected() {
+    for count in 1..=3 {
+        let mut sim = Sim::cluster(1, 3);
+        sim.expect_within(8, "all see all", Sim::all_see_all);
+        // The checker requires generations to grow, and this is the one exception.
+        sim.checker = None;
+        sim.wall_clock_ms += TWO_DAYS_MS;
+        let mut hosts = vec![0];
+        for number in 0..count {
+            let host = sim.add_host(Sim::config(&format!("ahead-{number}")), &hosts);
+            sim.start(host);
+            sim.set(host, "role", "indexer");
+            hosts.push(host);
+        }
+        sim.run_rounds(20);
+        assert_eq!(sim.host(0).live(), 3, "their generations are rejected");
+        sim.wall_clock_ms -= TWO_DAYS_MS;
+        for _ in 0..40 {
+            let wall_clock_ms = sim.wall_clock();
+            for host in &hosts {
+                sim.with(*host, |node, now| node.set_wall_clock(wall_clock_ms, now));
+            }
+            sim.run_rounds(1);
+        }
+        assert!(sim.all_see_all() && sim.all_equal(), "{count} nodes");
+    }
+}
+
+#[test]
+fn a_member_whose_clock_falls_behind_keeps_its_generation() {
+    let mut sim = Sim::cluster(1, 3);
+    sim.expect_within(8, "all see all", Sim::all_see_all);
+    let (id, wall_clock_ms) = (sim.host(1).running().id(), sim.wall_clock() - TWO_DAYS_MS);
+    sim.with(1, |node, now| node.set_wall_clock(wall_clock_ms, now));
+    sim.run_rounds(4);
+    assert_eq!(sim.host(1).running().id(), id);
+}
