@@ -25,7 +25,7 @@ pub struct ChitchatConfigBuilder {
     tokio_clock: bool,
 }
 
-fn texts<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<String> {
+pub(crate) fn texts<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<String> {
     items.into_iter().map(|item| item.to_string()).collect()
 }
 
@@ -282,7 +282,7 @@ fn parse_addrs(option: &'static str, texts: Vec<String>) -> Result<Vec<SocketAdd
     texts.into_iter().map(parse).collect()
 }
 
-fn check_seed(seed: &str) -> Result<(), ConfigError> {
+pub(crate) fn check_seed(seed: &str) -> Result<(), ConfigError> {
     let bad = |reason| Err(ConfigError::BadSeed { seed: seed.to_owned(), reason });
     if let Ok(addr) = seed.parse::<SocketAddr>() {
         return if addr.port() == 0 {

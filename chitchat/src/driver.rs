@@ -11,7 +11,6 @@ use chitchat_transport::{
     CredentialsReport, Destination, FailureLog, Inbound, InboundMessage, ReplyPath, Report,
     SendError,
 };
-use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::Instrument as _;
@@ -22,8 +21,8 @@ use crate::log_limit::LogLimiter;
 use crate::logging;
 use crate::readers::old_snapshots::OldSnapshots;
 use crate::readers::stream::OperatorNotice;
-use crate::seeds::{Resolver, SeedAddrs, SeedFailure};
-use crate::shared::{Progress, Publication, Shared};
+use crate::seeds::Resolver;
+use crate::shared::{Core, Progress, Publication, Shared};
 
 /// Waiting messages are handled in batches, and their effects are published once per batch. A batch
 /// ends after this many messages or this time, so that a busy node still runs its rounds in time.
@@ -40,12 +39,6 @@ pub(crate) struct Driver {
     shared: Arc<Shared>,
     sender: Arc<dyn Sender>,
     receiving: Receiving,
-    seeds: watch::Receiver<SeedAddrs>,
-    seeds_open: bool,
-    /// The node has the addresses of all seeds.
-    seeds_complete: bool,
-    seed_failures: mpsc::Receiver<SeedFailure>,
-    failures_open: bool,
     /// Dropped with the driver.
     _resolver: JoinSet<()>,
     limiter: LogLimiter,
@@ -67,8 +60,6 @@ pub(crate) struct Driver {
 /// The reason why a wait ended.
 enum Woken {
     Inbound(Box<dyn Receiver>, Option<Inbound>),
-    Seeds(bool),
-    SeedFailure(Option<SeedFailure>),
     TimerOrWake,
 }
 
@@ -81,24 +72,15 @@ impl Driver {
         seeds_interval: Duration,
         has_wall_clock: bool,
     ) -> Self {
-        let (failure_sender, seed_failures) = mpsc::channel(seeds.len().max(1));
-        let (resolver, seeds) =
-            Resolver::new(seeds, seeds_interval, failure_sender, Arc::clone(&shared));
+        let resolver = Resolver::new(Arc::clone(&shared), seeds, seeds_interval);
         let mut tasks = JoinSet::new();
-        if let Some(resolver) = resolver {
-            tasks.spawn(resolver.run().instrument(shared.span.clone()));
-        }
+        tasks.spawn(resolver.run().instrument(shared.span.clone()));
         Self {
             #[cfg(feature = "metrics")]
             meter: crate::metrics::Meter::new(&shared.snapshot()),
             shared,
             sender,
             receiving: receiver.recv(),
-            seeds,
-            seeds_open: true,
-            seeds_complete: false,
-            seed_failures,
-            failures_open: true,
             _resolver: tasks,
             limiter: LogLimiter::default(),
             old_snapshots: OldSnapshots::default(),
@@ -123,8 +105,6 @@ impl Driver {
     }
 
     async fn drive(&mut self) -> Result<CloseReason, CloseReason> {
-        // Seeds with IP addresses need no lookup.
-        self.take_seeds()?;
         loop {
             self.settle()?;
             if let Some(reason) = self.shared.stop_requested() {
@@ -137,11 +117,6 @@ impl Driver {
                     return Ok(stopped.unwrap_or(CloseReason::TransportClosed));
                 }
                 Woken::Inbound(receiver, Some(inbound)) => self.take_batch(receiver, inbound)?,
-                Woken::Seeds(open) => {
-                    self.seeds_open = open;
-                    self.take_seeds()?;
-                }
-                Woken::SeedFailure(failure) => self.take_seed_failure(failure)?,
                 Woken::TimerOrWake => {}
             }
             // If the transport always has something ready, let other tasks run now and then.
@@ -151,8 +126,8 @@ impl Driver {
 
     /// Waits for the next input. All branches are cancel-safe.
     ///
-    /// It is biased, so that tests with paused time are repeatable. This starves nothing: seeds
-    /// rarely change, and after each wait everything that is due is done.
+    /// It is biased, so that tests with paused time are repeatable. This starves nothing: after
+    /// each wait everything that is due is done.
     async fn wait(&mut self) -> Result<Woken, CloseReason> {
         let due = {
             let mut core = self.shared.core()?;
@@ -161,10 +136,6 @@ impl Driver {
         };
         let woken = tokio::select! {
             biased;
-            changed = self.seeds.changed(), if self.seeds_open => Woken::Seeds(changed.is_ok()),
-            failure = self.seed_failures.recv(), if self.failures_open => {
-                Woken::SeedFailure(failure)
-            }
             () = self.shared.wake.notified() => Woken::TimerOrWake,
             (receiver, inbound) = &mut self.receiving => Woken::Inbound(receiver, inbound),
             () = tokio::task::yield_now(), if self.is_replying => Woken::TimerOrWake,
@@ -236,24 +207,6 @@ impl Driver {
         Ok(())
     }
 
-    fn take_seeds(&mut self) -> Result<(), CloseReason> {
-        let seeds = self.seeds.borrow_and_update().clone();
-        self.seeds_complete = seeds.complete;
-        self.shared.core()?.node.set_seed_addrs(seeds.addrs.to_vec());
-        Ok(())
-    }
-
-    fn take_seed_failure(&mut self, failure: Option<SeedFailure>) -> Result<(), CloseReason> {
-        match failure {
-            None => self.failures_open = false,
-            Some(SeedFailure { seed, error }) => {
-                let notice = OperatorNotice::SeedUnresolved { seed, error };
-                self.shared.core()?.publish_notices(vec![notice]);
-            }
-        }
-        Ok(())
-    }
-
     /// Does what is due, publishes, sends, and writes the log. Transports and log subscribers are
     /// foreign code, and run without the lock.
     fn settle(&mut self) -> Result<(), CloseReason> {
@@ -275,7 +228,7 @@ impl Driver {
             notices.extend(std::iter::from_fn(|| core.node.poll_notice()));
             let publication = core.publish(&self.shared);
             core.publish_notices(notices.iter().cloned().map(OperatorNotice::Node).collect());
-            self.tell_progress(&core.node);
+            self.tell_progress(&core);
             rejected = core.node.counters().suspicious();
             claim = core.node.poll_claim();
             silences = silences_of_dead(&core.node, &publication.member_events, now);
@@ -343,20 +296,14 @@ impl Driver {
     }
 
     /// Notifies callers that wait for joining or leaving. Called with the lock held.
-    fn tell_progress(&self, node: &Node) {
+    fn tell_progress(&self, core: &Core) {
         let last = *self.shared.progress.borrow();
-        let joined = last.joined || self.has_joined(node);
-        let left = last.left.or_else(|| node.leave_outcome());
+        let joined = last.joined || core.has_joined();
+        let left = last.left.or_else(|| core.node.leave_outcome());
         let progress = Progress { joined, left };
         if progress != last {
             self.shared.progress.send_replace(progress);
         }
-    }
-
-    /// Whether this node has received the state of its cluster, or there is no seed except this
-    /// node.
-    fn has_joined(&self, node: &Node) -> bool {
-        node.has_caught_up() || self.seeds_complete && node.is_its_only_seed()
     }
 }
 

@@ -22,6 +22,19 @@ pub enum Error {
         /// Why it has ended.
         reason: CloseReason,
     },
+    /// A seed or an address to contact is not `host:port`.
+    #[error(transparent)]
+    BadSeed(Box<ConfigError>),
+    /// No node of this cluster was [reached](crate::ChitchatHandle::contact).
+    #[error(
+        "cannot reach {address}: {reason}; check the address, firewalls, and the logs of both nodes"
+    )]
+    Unreachable {
+        /// The address, as it was given.
+        address: String,
+        /// What happened.
+        reason: String,
+    },
 }
 
 impl fmt::Debug for Error {

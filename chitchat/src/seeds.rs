@@ -1,16 +1,17 @@
-//! Resolves the seeds' names regularly, in a separate task.
+//! The seeds, and the task that resolves their names regularly.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::net::lookup_host;
-use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::shared::Shared;
+use crate::error::CloseReason;
+use crate::readers::stream::OperatorNotice;
+use crate::shared::{Core, Publication, Shared};
 
 /// The first pause between lookups while a name does not resolve or no node is known. It doubles
 /// each time.
@@ -21,151 +22,153 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of concurrent lookups, because each takes a thread.
 const MAX_LOOKUPS: usize = 16;
 
-/// The known addresses of the seeds.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct SeedAddrs {
-    /// Addresses of all seeds. A seed that no longer resolves keeps its last ones.
-    pub(crate) addrs: Arc<[SocketAddr]>,
-    /// Whether every seed has been resolved.
-    pub(crate) complete: bool,
-}
+/// The seeds by `host:port`.
+#[derive(Debug, Default)]
+pub(crate) struct Seeds(BTreeMap<Arc<str>, Seed>);
 
-/// A seed's name could not be looked up.
-#[derive(Debug)]
-pub(crate) struct SeedFailure {
-    pub(crate) seed: Arc<str>,
-    pub(crate) error: Arc<str>,
-}
-
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Seed {
-    name: Arc<str>,
-    addrs: Option<BTreeSet<SocketAddr>>,
-    /// Whether the failure has been reported.
-    failing: bool,
+    /// Empty until it is resolved. A seed that no longer resolves keeps its last addresses.
+    addrs: BTreeSet<SocketAddr>,
+    /// Whether a failure has been reported.
+    is_failing: bool,
+}
+
+impl Seeds {
+    /// Seeds with IP addresses need no lookup, and names that stay keep their addresses.
+    fn replace(&mut self, names: &[String]) {
+        let kept: BTreeSet<&str> = names.iter().map(String::as_str).collect();
+        self.0.retain(|name, _| kept.contains(&**name));
+        for name in kept {
+            let addr = name.parse().ok().map(chitchat_transport::canonical);
+            self.0.entry(name.into()).or_default().addrs.extend(addr);
+        }
+    }
+
+    pub(crate) fn are_resolved(&self) -> bool {
+        self.0.values().all(|seed| !seed.addrs.is_empty())
+    }
+
+    fn dns_names(&self) -> Vec<Arc<str>> {
+        self.0.keys().filter(|name| name.parse::<SocketAddr>().is_err()).cloned().collect()
+    }
+}
+
+/// Replaces the seeds of a node.
+pub(crate) fn set(shared: &Shared, names: Vec<String>) -> Result<(), CloseReason> {
+    shared.with_core(|core, _| {
+        if core.node.config().seeds == names {
+            return ((), Publication::default());
+        }
+        core.seeds.replace(&names);
+        core.node.set_seed_names(names);
+        pass_addrs(core, shared);
+        // A node that counted as joined only because it had no seeds now has some to wait for.
+        shared.progress.send_modify(|progress| progress.joined = core.has_joined());
+        shared.seeds_changed.notify_one();
+        let snapshot = Arc::new(core.node.snapshot().clone());
+        ((), core.replace(shared, snapshot))
+    })
+}
+
+/// Passes the known addresses to the protocol.
+fn pass_addrs(core: &mut Core, shared: &Shared) {
+    let addrs: BTreeSet<&SocketAddr> = core.seeds.0.values().flat_map(|seed| &seed.addrs).collect();
+    shared.tallies.seed_addresses.set(addrs.len() as u64);
+    core.node.set_seed_addrs(addrs.into_iter().copied().collect());
+    shared.wake.notify_one();
 }
 
 /// Resolves names until it is dropped.
 pub(crate) struct Resolver {
-    seeds: Vec<Seed>,
-    interval: Duration,
-    addrs: watch::Sender<SeedAddrs>,
-    failures: mpsc::Sender<SeedFailure>,
     shared: Arc<Shared>,
+    interval: Duration,
 }
 
 impl Resolver {
-    /// Seeds with IP addresses are available at once. If all seeds are such, there is no resolver
-    /// (`None`).
-    pub(crate) fn new(
-        seeds: &[String],
-        interval: Duration,
-        failures: mpsc::Sender<SeedFailure>,
-        shared: Arc<Shared>,
-    ) -> (Option<Resolver>, watch::Receiver<SeedAddrs>) {
-        let seed = |name: &String| Seed {
-            name: name.as_str().into(),
-            addrs: name
-                .parse()
-                .ok()
-                .map(|addr| BTreeSet::from([chitchat_transport::canonical(addr)])),
-            failing: false,
-        };
-        let (addrs, receiver) = watch::channel(SeedAddrs::default());
-        let seeds = seeds.iter().map(seed).collect();
-        let resolver = Resolver { seeds, interval, addrs, failures, shared };
-        resolver.publish();
-        let done = resolver.addrs.borrow().complete;
-        ((!done).then_some(resolver), receiver)
+    /// Gives the node its first seeds.
+    pub(crate) fn new(shared: Arc<Shared>, names: &[String], interval: Duration) -> Resolver {
+        let mut core = shared.core_even_if_closed();
+        core.seeds.replace(names);
+        pass_addrs(&mut core, &shared);
+        drop(core);
+        Resolver { shared, interval }
     }
 
-    pub(crate) async fn run(mut self) {
-        let is_name = |index: &usize| self.seeds[*index].addrs.is_none();
-        let names: Vec<usize> = (0..self.seeds.len()).filter(is_name).collect();
+    pub(crate) async fn run(self) {
         let mut pause = FIRST_PAUSE;
         loop {
-            let all_resolved = self.look_up_all(&names).await;
+            let names = self.shared.core_even_if_closed().seeds.dns_names();
+            let has_names = !names.is_empty();
+            // New seeds do not cancel lookups: the threads of those would go on, without a bound.
+            let all_resolved = self.look_up_all(names).await;
             // Whether no other node is alive. This node itself is, too.
             let is_alone = self.shared.snapshot().live_nodes().nth(1).is_none();
-            if all_resolved && !is_alone {
-                pause = FIRST_PAUSE;
-                sleep(self.interval).await;
+            let (wait, next_pause) = if all_resolved && !is_alone {
+                (self.interval, FIRST_PAUSE)
             } else {
-                sleep(pause).await;
-                pause = (pause * 2).min(self.interval);
-            }
+                (pause, (pause * 2).min(self.interval))
+            };
+            pause = tokio::select! {
+                biased;
+                () = self.shared.seeds_changed.notified() => FIRST_PAUSE,
+                () = sleep(wait), if has_names => next_pause,
+            };
         }
     }
 
-    /// Looks up all names, and announces each result as it arrives. True if all were found.
-    async fn look_up_all(&mut self, names: &[usize]) -> bool {
+    /// Looks up all names, and passes on each result as it arrives. True if all were found.
+    async fn look_up_all(&self, names: Vec<Arc<str>>) -> bool {
         let mut all_resolved = true;
-        let mut waiting = names.iter().copied();
+        let mut waiting = names.into_iter();
         let mut lookups = JoinSet::new();
         loop {
             while lookups.len() < MAX_LOOKUPS
-                && let Some(index) = waiting.next()
+                && let Some(name) = waiting.next()
             {
-                let name = Arc::clone(&self.seeds[index].name);
-                lookups.spawn(async move { (index, look_up(&name).await) });
+                lookups.spawn(async move { (look_up(&name).await, name) });
             }
-            let Some(done) = lookups.join_next().await else { break };
+            let Some(done) = lookups.join_next().await else { return all_resolved };
             self.shared.tallies.seed_lookups.add(1);
-            // A lookup that panicked is repeated soon.
-            let Ok((index, result)) = done else {
-                all_resolved = false;
-                continue;
-            };
-            all_resolved &= self.take_in(index, result);
-        }
-        all_resolved
-    }
-
-    fn take_in(&mut self, index: usize, result: Result<BTreeSet<SocketAddr>, String>) -> bool {
-        let Some(seed) = self.seeds.get_mut(index) else { return false };
-        match result {
-            Ok(addrs) => {
-                if seed.failing {
-                    tracing::info!(seed = %seed.name, ?addrs, "seed resolves again");
-                }
-                seed.failing = false;
-                seed.addrs = Some(addrs);
-                self.publish();
-                true
-            }
-            Err(error) => {
-                self.shared.tallies.seed_failures.add(1);
-                if !std::mem::replace(&mut seed.failing, true) {
-                    tracing::warn!(
-                        seed = %seed.name, %error,
-                        "seed does not resolve: retrying"
-                    );
-                    let failure = SeedFailure { seed: Arc::clone(&seed.name), error: error.into() };
-                    // There is room, because the number of seeds is limited. If not, the failure is
-                    // logged anyway.
-                    let _ = self.failures.try_send(failure);
-                }
-                false
+            all_resolved &= matches!(done, Ok((Ok(_), _)));
+            match done {
+                Ok((Ok(addrs), name)) => self.record_addrs(&name, &addrs),
+                Ok((Err(error), name)) => self.record_failure(&name, &error),
+                // A lookup that panicked is repeated soon.
+                Err(_) => {}
             }
         }
     }
 
-    fn publish(&self) {
-        let known = self.seeds.iter().filter_map(|seed| seed.addrs.as_ref());
-        let union: BTreeSet<SocketAddr> = known.flatten().copied().collect();
-        let complete = self.seeds.iter().all(|seed| seed.addrs.is_some());
-        self.shared.tallies.seed_addresses.set(union.len() as u64);
-        let next = SeedAddrs { addrs: union.into_iter().collect(), complete };
-        self.addrs.send_if_modified(|addrs| {
-            let changed = *addrs != next;
-            *addrs = next;
-            changed
-        });
+    fn record_addrs(&self, name: &str, addrs: &BTreeSet<SocketAddr>) {
+        let Ok(mut core) = self.shared.core() else { return };
+        let Some(seed) = core.seeds.0.get_mut(name) else { return };
+        let was_failing = std::mem::take(&mut seed.is_failing);
+        if seed.addrs != *addrs {
+            seed.addrs.clone_from(addrs);
+            pass_addrs(&mut core, &self.shared);
+        }
+        drop(core);
+        if was_failing {
+            tracing::info!(seed = %name, ?addrs, "seed resolves again");
+        }
+    }
+
+    fn record_failure(&self, name: &str, error: &str) {
+        self.shared.tallies.seed_failures.add(1);
+        let Ok(mut core) = self.shared.core() else { return };
+        let Some(seed) = core.seeds.0.get_mut(name) else { return };
+        if !std::mem::replace(&mut seed.is_failing, true) {
+            let notice = OperatorNotice::SeedUnresolved { seed: name.into(), error: error.into() };
+            core.publish_notices(vec![notice]);
+            drop(core);
+            tracing::warn!(seed = %name, %error, "seed does not resolve: retrying");
+        }
     }
 }
 
 /// All addresses of `host:port`.
-async fn look_up(name: &str) -> Result<BTreeSet<SocketAddr>, String> {
+pub(crate) async fn look_up(name: &str) -> Result<BTreeSet<SocketAddr>, String> {
     match timeout(LOOKUP_TIMEOUT, lookup_host(name)).await {
         Ok(Ok(addrs)) => {
             let addrs: BTreeSet<SocketAddr> =

@@ -18,6 +18,7 @@ use crate::readers::published::Published;
 use crate::readers::ring::RingWriter;
 use crate::readers::stream::OperatorNotice;
 use crate::readers::watch::is_about_members;
+use crate::seeds::Seeds;
 use crate::stats::{Stats, Tallies};
 
 /// Maximum number of notices kept for slow readers.
@@ -50,6 +51,7 @@ pub(crate) struct Publication {
 /// and nothing waits.
 pub(crate) struct Core {
     pub(crate) node: Node,
+    pub(crate) seeds: Seeds,
     /// When the driver will wake up by itself.
     pub(crate) wakes_at: Timestamp,
     events: RingWriter<Event>,
@@ -64,6 +66,8 @@ pub(crate) struct Shared {
     pub(crate) published: Arc<Published>,
     pub(crate) clock: Clock,
     pub(crate) wake: Notify,
+    /// Wakes the resolver.
+    pub(crate) seeds_changed: Notify,
     pub(crate) progress: watch::Sender<Progress>,
     pub(crate) closed: watch::Sender<Option<CloseReason>>,
     pub(crate) tallies: Tallies,
@@ -89,6 +93,7 @@ impl Shared {
         let tallies = Tallies::default();
         let core = Core {
             node,
+            seeds: Seeds::default(),
             wakes_at: Timestamp::MIN,
             events: RingWriter::new(event_capacity, Arc::clone(&tallies.missed)),
             notices: RingWriter::new(NOTICE_CAPACITY, Arc::clone(&tallies.missed)),
@@ -99,6 +104,7 @@ impl Shared {
             published: Arc::new(Published::new(snapshot)),
             clock,
             wake: Notify::new(),
+            seeds_changed: Notify::new(),
             progress: watch::Sender::new(Progress::default()),
             closed: watch::Sender::new(None),
             tallies,
@@ -224,6 +230,12 @@ impl Shared {
 }
 
 impl Core {
+    /// Whether this node has received the state of its cluster, or there is no seed except this
+    /// node.
+    pub(crate) fn has_joined(&self) -> bool {
+        self.node.has_caught_up() || self.seeds.are_resolved() && self.node.is_its_only_seed()
+    }
+
     /// Publishes the state if it has changed: first the snapshot, then the events.
     ///
     /// This wakes readers under the lock, which only schedules their tasks.
@@ -240,7 +252,11 @@ impl Core {
         after.map(|after| self.replace(shared, after)).unwrap_or_default()
     }
 
-    fn replace(&mut self, shared: &Shared, after: Arc<ClusterStateSnapshot>) -> Publication {
+    pub(crate) fn replace(
+        &mut self,
+        shared: &Shared,
+        after: Arc<ClusterStateSnapshot>,
+    ) -> Publication {
         let before = shared.snapshot();
         // Without readers, do not compute changes of keys, because there can be many.
         let has_readers = self.events.has_readers();

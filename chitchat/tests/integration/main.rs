@@ -3,6 +3,7 @@
 mod addresses;
 mod common;
 mod config;
+mod discovery;
 mod lifecycle;
 mod log;
 mod membership;

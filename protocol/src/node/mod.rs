@@ -6,6 +6,7 @@ mod addresses;
 mod compare_heartbeats;
 mod compare_logs;
 mod conflict;
+mod contacts;
 mod credentials;
 mod debts;
 mod draft;
@@ -58,6 +59,7 @@ use crate::snapshot::ClusterStateSnapshot;
 use crate::time::Timestamp;
 use crate::wire::{self, Frame, Kind};
 
+use contacts::Contacts;
 use debts::Debts;
 use exchange::Exchanges;
 use gossip::Rounds;
@@ -90,6 +92,7 @@ pub struct Node {
     exchanges: Exchanges,
     rounds: Rounds,
     seeds: Seeds,
+    contacts: Contacts,
     leaving: Option<Leaving>,
     pushes: Pushes,
     suspects: Suspects,
@@ -126,6 +129,7 @@ impl Node {
             health: SelfHealth::new(config.gossip_interval, now),
             exchanges: Exchanges::new(&config.limits, config.gossip_interval),
             seeds: Seeds::new(config.gossip_interval, now),
+            contacts: Contacts::default(),
             leaving: None,
             pushes: Pushes::new(&config, now),
             suspects: Suspects::new(config.gossip_interval),

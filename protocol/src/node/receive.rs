@@ -194,6 +194,7 @@ impl Node {
         // Where the reply seems to come from does not count: a peer can choose that.
         if let Some(addr) = sent_to {
             self.seeds.record_reply(addr, &header.sender.node_id);
+            self.contacts.record_reply(addr, &header.sender.node_id, self.now);
         }
         if self.record_sender(header, true).is_rejected() {
             self.exchanges.finish(nonce, self.now);
