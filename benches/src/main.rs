@@ -59,8 +59,9 @@ fn run(command: Command) -> anyhow::Result<()> {
 fn time_steps(args: &Steps) -> anyhow::Result<()> {
     let mut out = std::io::stdout().lock();
     let time = Duration::from_millis(args.time);
-    for keys in &args.keys {
-        let line = steps::measure(*keys, time)?;
+    let lines = args.keys.iter().map(|keys| steps::measure(*keys, time));
+    for line in lines.chain([steps::measure_placement(time)]) {
+        let line = line?;
         if args.json { line.print(&mut out)? } else { report::table(&[line], &mut out)? }
     }
     Ok(())

@@ -147,6 +147,23 @@ pub(crate) fn measure(keys: usize, time: Duration) -> anyhow::Result<Line> {
     Ok(line)
 }
 
+/// Times the choice of three of 1,000 nodes for a key, with equal and with different weights.
+pub(crate) fn measure_placement(time: Duration) -> anyhow::Result<Line> {
+    let mut line = Line::new("placement", "chitchat", "1000 nodes".to_owned());
+    for (name, weights) in [("rank_us", 1), ("rank_weighted_us", 16)] {
+        let nodes: Vec<(String, u32)> =
+            (0..1_000).map(|index| (format!("node-{index}"), 1 + index % weights)).collect();
+        let mut key = 0_u64;
+        let step = |(): &mut ()| {
+            key += 1;
+            black_box(chitchat::rank(key.to_le_bytes(), &nodes).nth(2));
+            Ok(())
+        };
+        line.figure(name, median_us(time, || Ok(()), step)?);
+    }
+    Ok(line)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -10,6 +10,7 @@ use chitchat_protocol::{ChitchatId, ClusterStateSnapshot, LeaveOutcome, NodeHeal
 use crate::error::{CloseReason, Error};
 use crate::readers::stream::{EventStream, NoticeStream};
 use crate::readers::subscribe::PrefixSubscription;
+use crate::readers::value_watcher::ValueWatcher;
 use crate::readers::watch::{Changes, Watcher};
 use crate::shared::{Progress, Shared};
 use crate::stats::Stats;
@@ -299,8 +300,34 @@ impl ChitchatHandle {
         Watcher::new(&self.shared().published, Changes::All)
     }
 
-    /// Wakes up when nodes join, leave, die, recover, are removed or change their addresses, but
-    /// not when keys change.
+    /// Wakes up when a value that you derive from the snapshot changes.
+    ///
+    /// `derive` runs in the task that reads the watcher, after any change of the state.
+    ///
+    /// ```no_run
+    /// # async fn example(node: chitchat::ChitchatHandle) {
+    /// let mut backends = node.watch(|snapshot| {
+    ///     let ready = snapshot.live_nodes().filter(|state| state.get("ready") == Some("yes"));
+    ///     ready.flat_map(|state| state.advertise_addrs().to_vec()).collect::<Vec<_>>()
+    /// });
+    /// println!("routing to {:?}", backends.current());
+    /// while let Ok(addrs) = backends.changed().await {
+    ///     println!("routing to {addrs:?}");
+    /// }
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn watch<T: Clone + PartialEq>(
+        &self,
+        derive: impl Fn(&ClusterStateSnapshot) -> T + Send + Sync + 'static,
+    ) -> ValueWatcher<T> {
+        ValueWatcher::new(self.watcher(), derive)
+    }
+
+    /// **Does not wake up when keys change**, unlike the method of this name in chitchat 0.13. If
+    /// you select nodes by a key, such as `ready`, use [`watch`](Self::watch).
+    ///
+    /// Wakes up when nodes join, leave, die, recover, are removed or change their addresses.
     #[must_use]
     pub fn live_nodes_watcher(&self) -> Watcher {
         Watcher::new(&self.shared().published, Changes::Members)

@@ -95,6 +95,8 @@
 //! | wait until it has the state of its cluster | [`joined`](ChitchatHandle::joined) |
 //! | write keys | [`set`](ChitchatHandle::set), [`set_many`](ChitchatHandle::set_many), [`set_with_ttl`](ChitchatHandle::set_with_ttl), [`delete`](ChitchatHandle::delete), [`delete_after_ttl`](ChitchatHandle::delete_after_ttl), [`replace_prefix`](ChitchatHandle::replace_prefix) |
 //! | read the current state | [`snapshot`](ChitchatHandle::snapshot); own keys: [`get`](ChitchatHandle::get) |
+//! | react when a value changes, such as the addresses of ready nodes | [`watch`](ChitchatHandle::watch) |
+//! | assign keys or a leading role to nodes | [`rank`] |
 //! | react when nodes come and go | [`live_nodes_watcher`](ChitchatHandle::live_nodes_watcher) |
 //! | react to any change | [`watcher`](ChitchatHandle::watcher) |
 //! | react to keys | [`subscribe`](ChitchatHandle::subscribe) to a prefix; its documentation shows how to call a function |
@@ -161,6 +163,7 @@ mod log_limit;
 mod logging;
 #[cfg(feature = "metrics")]
 pub mod metrics;
+mod placement;
 mod readers;
 mod seeds;
 mod shared;
@@ -173,13 +176,16 @@ pub use builder::ChitchatConfigBuilder;
 pub use config::{ChitchatConfig, FailureDetectorConfig};
 pub use error::{CloseReason, ConfigError, Error, SpawnError};
 pub use handle::{ChitchatHandle, JoinReport, WeakChitchatHandle};
+pub use placement::{Candidate, rank};
 pub use readers::ring::Lagged;
 pub use readers::stream::{EventStream, NoticeStream, OperatorNotice};
 pub use readers::subscribe::{KeyEvent, PrefixSubscription};
+pub use readers::value_watcher::ValueWatcher;
 pub use readers::watch::Watcher;
 pub use spawn::spawn;
 pub use stats::{ReportCounts, SeedStats, SendErrors, Stats};
 
+pub use bytes;
 pub use chitchat_protocol as protocol;
 pub use chitchat_protocol::{
     CertificateInfo, ChitchatId, ClusterStateSnapshot, Counters, Event, ForgetError, Incarnation,

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use chitchat::{ChitchatHandle, ClusterStateSnapshot, Event, NodeStatus};
+use chitchat::{ChitchatHandle, ClusterStateSnapshot, NodeId, NodeStatus};
 use tokio::time::{Instant, sleep_until};
 
 /// Number of shards.
@@ -61,26 +61,20 @@ impl Placement {
         rules: Rules,
         stopping: impl Future<Output = ()>,
     ) {
-        let (_, mut events) = node.events();
+        let mut candidates = node.watch(move |snapshot| candidates(snapshot, rules));
+        let mut claimed = node.watch(claimed_elsewhere);
         let mut stopping = std::pin::pin!(stopping);
         let (mut settled, mut settles_at) = (false, Instant::now() + rules.settle);
         loop {
-            let members_changed = tokio::select! {
+            tokio::select! {
                 biased;
                 () = &mut stopping => break,
-                event = events.next() => match event {
-                    None => break,
-                    Some(Ok(Event::KeySet { .. } | Event::KeyDeleted { .. })) => false,
-                    // Also if events were missed, because they may have changed the membership.
-                    Some(_) => true,
-                },
-                () = sleep_until(settles_at), if !settled => {
-                    settled = true;
-                    false
+                _ = node.closed() => break,
+                Ok(_) = candidates.changed() => {
+                    (settled, settles_at) = (false, Instant::now() + rules.settle);
                 }
-            };
-            if members_changed {
-                (settled, settles_at) = (false, Instant::now() + rules.settle);
+                Ok(_) = claimed.changed() => {}
+                () = sleep_until(settles_at), if !settled => settled = true,
             }
             self.place(&node, rules, settled);
         }
@@ -93,13 +87,14 @@ impl Placement {
     fn place(&self, node: &ChitchatHandle, rules: Rules, settled: bool) {
         let snapshot = node.snapshot();
         let own = &snapshot.self_id().node_id;
+        let (candidates, claimed) = (candidates(&snapshot, rules), claimed_elsewhere(&snapshot));
         for shard in 0..SHARDS {
             let serves = self.serving().contains(&shard);
-            let should = preferred(shard, &snapshot, rules).is_some_and(|id| id == own.as_str());
+            let should = chitchat::rank(key(shard), &candidates).next() == Some(own);
             if serves && !should && rules.yield_to_others {
                 self.release(node, shard);
             }
-            let free = !rules.wait_for_release || !is_served_elsewhere(shard, &snapshot);
+            let free = !rules.wait_for_release || !claimed.contains(&key(shard));
             if !serves && should && settled && free {
                 self.take(node, shard);
             }
@@ -125,28 +120,18 @@ fn key(shard: u32) -> String {
     format!("shard/{shard}")
 }
 
-/// The live node with the highest weight for a shard, which should serve it.
-fn preferred(shard: u32, snapshot: &ClusterStateSnapshot, rules: Rules) -> Option<&str> {
+/// The nodes that may serve shards.
+fn candidates(snapshot: &ClusterStateSnapshot, rules: Rules) -> Vec<NodeId> {
     let candidates = snapshot.nodes().filter(|state| match state.status() {
         NodeStatus::Alive => true,
         NodeStatus::Dead => !rules.exclude_dead,
         _ => false,
     });
-    candidates.map(|state| state.id().node_id.as_str()).max_by_key(|id| weight(shard, id))
+    candidates.map(|state| state.id().node_id.clone()).collect()
 }
 
-fn is_served_elsewhere(shard: u32, snapshot: &ClusterStateSnapshot) -> bool {
-    let others = snapshot.live_nodes().filter(|state| state.id() != snapshot.self_id());
-    others.into_iter().any(|state| state.get(&key(shard)).is_some())
-}
-
-/// FNV-1a with MurmurHash3's final mixing, which spreads changes to the upper bits. Unlike hashes
-/// of the standard library, it is the same on every node and in every build.
-fn weight(shard: u32, node_id: &str) -> u64 {
-    let bytes = shard.to_le_bytes().into_iter().chain(node_id.bytes());
-    let hash = bytes.fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    });
-    let hash = (hash ^ (hash >> 33)).wrapping_mul(0xff51_afd7_ed55_8ccd);
-    (hash ^ (hash >> 33)).wrapping_mul(0xc4ce_b9fe_1a85_ec53)
+/// The keys of the shards that other live nodes claim.
+fn claimed_elsewhere(snapshot: &ClusterStateSnapshot) -> BTreeSet<String> {
+    let others = snapshot.live_nodes().filter(|state| !snapshot.is_self(state.id()));
+    others.flat_map(|state| state.key_values()).map(|(key, _)| key.to_owned()).collect()
 }

@@ -58,6 +58,25 @@ impl Borrow<str> for NodeId {
     }
 }
 
+/// Implements `==` between node ids and text, in both directions.
+macro_rules! compare_with {
+    ($($text:ty),+) => {$(
+        impl PartialEq<$text> for NodeId {
+            fn eq(&self, other: &$text) -> bool {
+                self.as_bytes() == other.as_bytes()
+            }
+        }
+
+        impl PartialEq<NodeId> for $text {
+            fn eq(&self, other: &NodeId) -> bool {
+                other == self
+            }
+        }
+    )+};
+}
+
+compare_with!(str, &str, String);
+
 impl From<&str> for NodeId {
     fn from(name: &str) -> NodeId {
         NodeId(name.into())

@@ -8,5 +8,6 @@ pub(crate) mod published;
 pub(crate) mod ring;
 pub(crate) mod stream;
 pub(crate) mod subscribe;
+pub(crate) mod value_watcher;
 mod waiter;
 pub(crate) mod watch;

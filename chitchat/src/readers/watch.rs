@@ -95,7 +95,7 @@ impl Watcher {
         Ok(poll_fn(|cx| self.poll_changed(cx)).await?)
     }
 
-    fn poll_changed(
+    pub(super) fn poll_changed(
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Arc<ClusterStateSnapshot>, CloseReason>> {

@@ -9,8 +9,10 @@ mod log;
 mod membership;
 #[cfg(feature = "metrics")]
 mod metrics;
+mod placement;
 mod streams;
 #[cfg(feature = "testing")]
 mod testing;
 #[cfg(feature = "udp")]
 mod udp;
+mod value_watcher;
