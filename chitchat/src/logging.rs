@@ -150,7 +150,8 @@ fn write_event(event: &Event, silence: Duration, suppressed: u64) {
 
 /// Writes why the node has ended.
 pub(crate) fn write_end(reason: &CloseReason) {
-    if reason.is_orderly() {
+    // A program that returns from `main` stops its runtime.
+    if reason.is_orderly() || *reason == CloseReason::RuntimeStopped {
         tracing::info!(%reason, "node stopped");
     } else {
         tracing::error!(%reason, "node stopped: this process is no longer part of the cluster");

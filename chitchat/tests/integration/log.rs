@@ -156,3 +156,14 @@ async fn garbage_is_counted_and_logged_at_most_once_a_minute() {
     assert_eq!(live(&a.snapshot()), 2);
     assert_eq!(live(&b.snapshot()), 2);
 }
+
+#[test]
+fn returning_from_main_with_a_running_node_is_no_error() {
+    let lines = Lines::start();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+    let _node = runtime
+        .block_on(async { spawn_at(&MemoryNetwork::new(1), "10.0.0.1", virtual_node("a")).await });
+    lines.take();
+    drop(runtime);
+    assert!(matches!(lines.take()[..], [(Level::INFO, _)]));
+}
