@@ -200,6 +200,12 @@ impl ChitchatConfigBuilder {
         self
     }
 
+    /// The former name of [`reject_future_generations`](Self::reject_future_generations).
+    #[deprecated(note = "use `reject_future_generations`")]
+    pub fn refuse_future_generations(self, refuse: bool) -> Self {
+        self.reject_future_generations(refuse)
+    }
+
     /// Limits for everything that peers or the application could make grow. Default:
     /// [`Limits::default`].
     pub fn limits(mut self, limits: Limits) -> Self {

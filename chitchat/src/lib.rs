@@ -201,3 +201,7 @@ pub use chitchat_transport_quic as quic;
 pub use chitchat_transport_tcp as tcp;
 #[cfg(feature = "udp")]
 pub use chitchat_transport_udp as udp;
+
+/// The former name of `Watcher`.
+#[deprecated(note = "use `Watcher`")]
+pub type LiveNodesWatcher = Watcher;

@@ -74,3 +74,7 @@ pub use inbox::{Inbox, InboxFull, InboxGauge, InboxLimits, InboxSender, InboxSha
 pub use reports::Reports;
 pub use settings::{SettingError, check_settings, setting_millis};
 pub use stats::TransportStats;
+
+/// The former name of `EventSink`.
+#[deprecated(note = "use `EventSink`")]
+pub type News = EventSink;

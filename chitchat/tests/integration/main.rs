@@ -4,6 +4,7 @@ mod addresses;
 mod common;
 mod config;
 mod discovery;
+mod former_names;
 mod lifecycle;
 mod log;
 mod membership;
