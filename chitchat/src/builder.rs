@@ -121,8 +121,8 @@ impl ChitchatConfigBuilder {
     }
 
     /// How many live peers get each write at once, and what other pushes have brought. Default: 3;
-    /// 0 to 16. With 0, writes spread by rounds only: they reach all nodes in a few gossip
-    /// intervals instead of 100 to 200 ms, and cause no messages of their own.
+    /// 0 to 16. With 0, writes spread by rounds only: they take a few gossip intervals to reach all
+    /// nodes, and cause no messages of their own.
     pub fn push_fanout(mut self, peers: usize) -> Self {
         self.protocol.push_fanout = peers;
         self
@@ -150,9 +150,8 @@ impl ChitchatConfigBuilder {
         self
     }
 
-    /// Above this level of suspicion, a node is marked dead. Default: 8; 1 to 1,000. On a steady
-    /// network, the default takes 5 to 9 intervals without a heartbeat. Detection time is
-    /// proportional to it.
+    /// Above this level of suspicion, a node is marked dead. Default: 8; 1 to 1,000. Detection
+    /// time is proportional to it.
     pub fn phi_threshold(mut self, phi: f64) -> Self {
         self.protocol.phi_threshold = phi;
         self
