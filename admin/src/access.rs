@@ -25,11 +25,12 @@ pub(crate) const MAX_SHOWN_LEN: usize = 4 << 10;
 /// A web page can make its visitor's browser send requests into the internal network. To keep such
 /// pages from reading the responses, requests are rejected if they come from a page of another
 /// server, or use a host name that is not configured here (DNS rebinding). IP addresses and
-/// `localhost` are always accepted.
+/// `localhost` are always accepted. The probes `/live` and `/ready` accept any name.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
     keys: Shown,
     http_hosts: BTreeSet<String>,
+    pub(crate) ready_min_nodes: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -61,8 +62,15 @@ impl Access {
         self
     }
 
-    /// The host names, without ports, that browsers use for this server, such as
-    /// `cluster.example.org`.
+    /// Makes `/ready` fail while fewer nodes are alive, including this one. Default: 1.
+    #[must_use]
+    pub fn ready_min_nodes(mut self, nodes: usize) -> Self {
+        self.ready_min_nodes = nodes;
+        self
+    }
+
+    /// The host names, without ports, that clients use for this server, such as
+    /// `cluster.example.org`. `*.example.org` stands for all names below `example.org`.
     #[must_use]
     pub fn http_hosts<H: Into<String>>(mut self, hosts: impl IntoIterator<Item = H>) -> Self {
         self.http_hosts.extend(hosts.into_iter().map(|host| host.into().to_ascii_lowercase()));
@@ -111,7 +119,14 @@ impl Access {
     fn is_own_host(&self, host: &str) -> bool {
         let host = host.to_ascii_lowercase();
         let address = host.trim_start_matches('[').trim_end_matches(']');
-        host == "localhost" || address.parse::<IpAddr>().is_ok() || self.http_hosts.contains(&host)
+        let name = host.trim_end_matches('.');
+        let matches = |allowed: &String| match allowed.trim_end_matches('.') {
+            pattern if pattern.starts_with("*.") => name.ends_with(&pattern[1..]),
+            exact => name == exact,
+        };
+        host == "localhost"
+            || address.parse::<IpAddr>().is_ok()
+            || self.http_hosts.iter().any(matches)
     }
 
     fn check(&self, uri: &Uri, headers: &HeaderMap) -> Result<(), ErrorResponse> {

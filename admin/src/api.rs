@@ -6,12 +6,14 @@
 //! | `GET /v1/nodes/{id}`, `GET /v1/self` | [`Node`] | |
 //! | `GET /v1/watch` | [`WatchEvent`]s, for as long as the client reads | |
 //! | `GET /v1/stats` | [`chitchat::Stats`] | |
+//! | `GET /v1/seeds` | [`Seeds`] | |
 //! | `GET /v1/targets?port-key=metrics-port` | list of [`Targets`] | |
 //! | `GET /metrics` | Prometheus text | |
 //! | `GET /live`, `GET /ready` | text | |
 //! | `GET /openapi.json` | this API, for client generators | |
 //! | `PUT /v1/keys/{key}`, `DELETE /v1/keys/{key}` | [`WriteResult`] | yes |
 //! | `POST /v1/forget/{id}` | [`Forgotten`] | yes |
+//! | `POST /v1/join?address=HOST:PORT` | list of [`Contact`] | yes |
 //! | `POST /v1/leave` | [`Left`] | yes |
 //!
 //! If one of these routes fails, the body of its response is an [`Error`]. Ignore unknown fields:
@@ -35,12 +37,21 @@ use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 
+/// The key in which an agent announces the port of its metrics.
+pub const METRICS_PORT: &str = "metrics-port";
+/// The key with the IP address that belongs to [`METRICS_PORT`]. Without it, that is the member's
+/// first advertised address.
+pub const METRICS_IP: &str = "metrics-ip";
+/// Maximum length of a request body, in bytes. No transport of chitchat carries longer values.
+pub const MAX_BODY_LEN: usize = 16 << 20;
+
 /// The members of a cluster, as seen by one of them.
 ///
 /// Query parameters of `GET /v1/nodes`, all optional:
 ///
 /// - `status=dead`: only nodes with this [`Status`]. If repeated, with any of them.
 /// - `where=role=indexer`: only nodes with this key-value. Once per key; all must match.
+/// - `where=drain!=yes`: only nodes that lack this key, or have another value. Up to 64 times.
 /// - `prefix=shard/`: shows only keys with this prefix. Also for a single node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -69,8 +80,8 @@ pub struct Node {
     #[serde(with = "rfc3339")]
     #[cfg_attr(test, schema(value_type = String, format = DateTime))]
     pub since: SystemTime,
-    /// Why it has this status, as text: `silent for 3.1 s, 3.0 s tolerated`. `None` while it is
-    /// alive.
+    /// Why it has this status, as text: `no heartbeat within the 3.0 s tolerated`. `None` while it
+    /// is alive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// Its advertised addresses.
@@ -169,7 +180,7 @@ pub struct Health {
 /// {"type":"node","node_id":"a", …}
 /// {"type":"node","node_id":"b", …}
 /// {"type":"snapshot_end"}
-/// {"type":"status","node_id":"b","status":"dead","reason":"silent for 3.1 s, 3.0 s tolerated", …}
+/// {"type":"status","node_id":"b","status":"dead","reason":"no heartbeat within …", …}
 /// ```
 ///
 /// A slow client gets only the last of several changes to the same thing. A client that reads
@@ -361,6 +372,32 @@ pub struct WriteResult {
     pub version: Option<u64>,
 }
 
+/// Where the responding member looks for its cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct Seeds {
+    /// Its current seeds, as `host:port`.
+    pub seeds: Vec<String>,
+    /// Whether it has received the state of a cluster, or has no seed except itself.
+    pub joined: bool,
+}
+
+/// The result for one address of `POST /v1/join`. The address does not become a seed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct Contact {
+    /// The address, as it was given.
+    pub address: String,
+    /// The node that has replied there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node_id: Option<String>,
+    /// Why no other node has replied.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
 /// The member has left its cluster for good. Its process is still running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -391,7 +428,8 @@ pub struct Forgotten {
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub struct Targets {
-    /// The first advertised IP address, with the metrics port.
+    /// The first advertised IP address, with the metrics port. For `port-key=metrics-port`, the
+    /// key `metrics-ip` overrides the address, if it is shown.
     pub targets: Vec<String>,
     /// `__meta_chitchat_cluster_id` and `__meta_chitchat_node_id`, for relabelling.
     pub labels: BTreeMap<String, String>,

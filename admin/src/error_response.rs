@@ -2,6 +2,7 @@
 
 use axum::Json;
 use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use chitchat::{Error, ForgetError, WriteError};
 
@@ -30,6 +31,25 @@ impl ErrorResponse {
     pub(crate) fn not_found(error: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, error)
     }
+}
+
+/// Gives rejections by extractors and layers the same form as those by routes.
+pub(crate) async fn as_json(response: Response) -> Response {
+    let is_json =
+        response.headers().get(CONTENT_TYPE).is_some_and(|kind| kind == "application/json");
+    let error = match response.status() {
+        _ if is_json => return response,
+        StatusCode::BAD_REQUEST => "cannot read the path or the body; send UTF-8 text".to_owned(),
+        StatusCode::REQUEST_TIMEOUT => "the request took too long; try again".to_owned(),
+        StatusCode::PAYLOAD_TOO_LARGE => {
+            format!(
+                "the body exceeds the limit of {} MiB; split the value",
+                api::MAX_BODY_LEN >> 20
+            )
+        }
+        _ => return response,
+    };
+    ErrorResponse::new(response.status(), error).into_response()
 }
 
 impl IntoResponse for ErrorResponse {

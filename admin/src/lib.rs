@@ -17,6 +17,7 @@ mod access;
 pub mod api;
 mod control;
 mod error_response;
+mod key_store;
 mod list;
 mod monitor;
 mod nodes;
@@ -35,23 +36,22 @@ mod write_timeout;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::http::StatusCode;
-use axum::middleware::from_fn_with_state;
+use axum::middleware::{from_fn_with_state, map_response};
 use axum::routing::{get, post, put};
+use axum::{Extension, Router};
 use chitchat::ChitchatHandle;
 use tokio::sync::watch::Sender;
 use tokio::time::Instant;
 use tower_http::timeout::TimeoutLayer;
 
 pub use access::Access;
+pub use key_store::KeyStore;
 use monitor::Records;
 pub use serve::{serve, serve_on_own_thread};
 use view::View;
 
-/// Maximum length of a request body, in bytes. Larger than any node's limit for values.
-const MAX_BODY_LEN: usize = 16 << 20;
 /// Time limit for requests that change state, including their body.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -80,6 +80,7 @@ pub fn router_with(node: ChitchatHandle, access: Access) -> Router {
         access: Arc::clone(&access),
         since: Instant::now(),
         records: Sender::new(Records::new()),
+        monitored: Arc::default(),
     });
     tokio::spawn(monitor::run(Arc::downgrade(&view)));
     Router::new()
@@ -89,17 +90,19 @@ pub fn router_with(node: ChitchatHandle, access: Access) -> Router {
         .route("/v1/self", get(nodes::own))
         .route("/v1/watch", get(watch::watch))
         .route("/v1/stats", get(nodes::stats))
+        .route("/v1/seeds", get(nodes::seeds))
         .route("/v1/targets", get(prometheus::targets))
         .route("/metrics", get(prometheus::metrics))
         .route("/openapi.json", get(page::openapi))
+        .layer((from_fn_with_state(access, access::guard), map_response(error_response::as_json)))
+        // Probes show nothing of the cluster, and their clients use any name.
         .route("/live", get(probe::live))
         .route("/ready", get(probe::ready))
-        .layer(from_fn_with_state(access, access::guard))
         .with_state(view)
 }
 
-/// Routes that change something: they set the node's own keys, make it leave, and remove dead nodes
-/// from the cluster.
+/// Routes that change something: they set the node's own keys, make it join and leave, and remove
+/// dead nodes from the cluster.
 ///
 /// There is no authentication. Never serve them over TCP. Use a Unix socket, and control access
 /// with its permissions. For remote access, use `ssh` or `kubectl exec`.
@@ -118,11 +121,19 @@ pub fn control_router(node: ChitchatHandle) -> Router {
     Router::new()
         .route("/v1/keys/{*key}", put(control::set).delete(control::delete))
         .route("/v1/forget/{node_id}", post(control::forget))
+        .route("/v1/join", post(control::join))
         .route("/v1/leave", post(control::leave))
         .layer((
             from_fn_with_state(Arc::new(Access::default()), access::guard),
+            map_response(error_response::as_json),
             TimeoutLayer::with_status_code(StatusCode::REQUEST_TIMEOUT, REQUEST_TIMEOUT),
-            DefaultBodyLimit::max(MAX_BODY_LEN),
+            DefaultBodyLimit::max(api::MAX_BODY_LEN),
         ))
         .with_state(node)
+}
+
+/// Like [`control_router`], but each change of a key goes through `store` before it is
+/// acknowledged.
+pub fn control_router_with(node: ChitchatHandle, store: Arc<dyn KeyStore>) -> Router {
+    control_router(node).layer(Extension(store))
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use chitchat::protocol::diff_members;
 use chitchat::{ClusterStateSnapshot, Event, NodeState, NodeStatus};
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, sleep_until};
 
 use crate::api::{Health, Level, TimelineEntry, Traffic, WatchEvent};
 use crate::notice;
@@ -14,8 +14,8 @@ use crate::view::{Brief, View, reason};
 
 /// How often clients get new figures.
 const TICK: Duration = Duration::from_secs(1);
-/// The traffic chart keeps one of this many ticks.
-const KEPT_TICKS: u64 = 5;
+/// Time between the samples of the traffic chart. An idle monitor wakes up only for these.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of kept samples: ten minutes.
 const MAX_TRAFFIC: usize = 120;
 /// Maximum number of kept member events, and of kept notices. They are limited separately, because
@@ -36,6 +36,7 @@ pub(crate) struct Records {
     /// Total number of entries so far.
     entries: u64,
     traffic: VecDeque<Traffic>,
+    sample_due: Instant,
     vitals: Option<WatchEvent>,
     ticks: u64,
 }
@@ -71,6 +72,7 @@ impl Records {
             notices: VecDeque::new(),
             entries: 0,
             traffic: VecDeque::new(),
+            sample_due: Instant::now(),
             vitals: None,
             ticks: 0,
         }
@@ -126,7 +128,9 @@ impl Records {
     }
 
     fn tick(&mut self, silent: BTreeMap<String, Health>, traffic: Traffic) {
-        if self.ticks.is_multiple_of(KEPT_TICKS) {
+        let now = Instant::now();
+        if self.sample_due <= now {
+            self.sample_due = now + SAMPLE_INTERVAL;
             self.traffic.push_back(traffic.clone());
             self.traffic.drain(..self.traffic.len().saturating_sub(MAX_TRAFFIC));
         }
@@ -149,15 +153,14 @@ fn keep(entries: &mut VecDeque<Recorded>, new: Recorded) {
 
 /// Records events while both the view and the node exist.
 pub(crate) async fn run(view: Weak<View>) {
-    let Some((mut members, mut notices)) =
-        view.upgrade().map(|view| (view.node.live_nodes_watcher(), view.node.notices()))
-    else {
-        return;
-    };
+    let Some(strong) = view.upgrade() else { return };
+    let (mut members, mut changes) = (strong.node.live_nodes_watcher(), strong.node.watcher());
+    let (mut notices, monitored) = (strong.node.notices(), Arc::clone(&strong.monitored));
+    drop(strong);
     let mut before = members.current();
-    let mut tick = tokio::time::interval(TICK);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut tick_due = Instant::now();
     loop {
+        let is_idle = tick_due > Instant::now() + TICK;
         tokio::select! {
             changed = members.changed() => {
                 if changed.is_err() {
@@ -170,10 +173,17 @@ pub(crate) async fn run(view: Weak<View>) {
                     view.records.send_if_modified(|records| records.add_notice(cause, entry));
                 }
             }
-            _ = tick.tick() => {
+            () = monitored.notified() => tick_due = tick_due.min(Instant::now() + TICK),
+            // The ticks release old snapshots, without waking up for every write.
+            Ok(_) = changes.changed(), if is_idle => tick_due = tick_due.min(Instant::now() + TICK),
+            () = sleep_until(tick_due) => {
                 let Some(view) = view.upgrade() else { return };
-                let (silent, traffic) = (silent(&view), traffic(&view));
+                let has_clients = view.records.receiver_count() > 0;
+                let silent = if has_clients { silent(&view) } else { BTreeMap::new() };
+                let traffic = traffic(&view);
                 view.records.send_modify(|records| records.tick(silent, traffic));
+                let sample_due = view.records.borrow().sample_due;
+                tick_due = if has_clients { Instant::now() + TICK } else { sample_due };
             }
         }
         let Some(view) = view.upgrade() else { return };

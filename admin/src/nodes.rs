@@ -56,3 +56,9 @@ pub(crate) async fn own(
 pub(crate) async fn stats(State(view): State<Arc<View>>) -> Json<Stats> {
     Json(view.node.stats())
 }
+
+/// `GET /v1/seeds`
+pub(crate) async fn seeds(State(view): State<Arc<View>>) -> Json<api::Seeds> {
+    let joined = view.has_joined().await;
+    Json(api::Seeds { seeds: view.node.snapshot().seeds().to_vec(), joined })
+}

@@ -54,7 +54,7 @@ fn of_node(notice: &Notice) -> Option<Entry> {
         }
         Notice::MassFailure { failed, live } => this(
             Warning,
-            format!("{failed} nodes failed at once, {live} are alive: is the network partitioned?"),
+            format!("{failed} nodes failed at once, leaving this one and {live} more: a partition?"),
         ),
         Notice::Paused { pause } => this(
             Warning,

@@ -15,17 +15,36 @@ use tower::ServiceExt;
 use utoipa::OpenApi;
 use utoipa::openapi::PathItem;
 
-use crate::api::{Error, Forgotten, Left, Node, Nodes, Status, Targets, WatchEvent, WriteResult};
+use crate::api::{
+    Contact, Error, Forgotten, Left, Node, Nodes, Seeds, Status, Targets, WatchEvent, WriteResult,
+};
 
 #[derive(OpenApi)]
 #[openapi(
     info(title = "chitchat", description = "The members of a cluster, as one of them sees it."),
     paths(
-        nodes, node, own, watch, stats, targets, metrics, live, ready, set, delete, forget, leave
+        nodes, node, own, watch, stats, seeds, targets, metrics, live, ready, set, delete, forget,
+        join, leave
     ),
-    components(schemas(Status))
+    components(schemas(Status, StatusFilter, Condition))
 )]
 struct Document;
+
+/// A status that nodes can be selected by.
+#[derive(utoipa::ToSchema)]
+#[schema(rename_all = "snake_case")]
+enum StatusFilter {
+    Alive,
+    Dead,
+    Left,
+    ScheduledForDeletion,
+    Duplicate,
+}
+
+/// KEY=VALUE, once per key, or KEY!=VALUE.
+#[derive(utoipa::ToSchema)]
+#[schema(pattern = "=")]
+struct Condition(String);
 
 const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/openapi.json");
 
@@ -40,8 +59,8 @@ fn generated() -> String {
     get,
     path = "/v1/nodes",
     params(
-        ("status" = Option<Vec<Status>>, Query, description = "Only nodes with one of these statuses"),
-        ("where" = Option<Vec<String>>, Query, description = "KEY=VALUE: only nodes with this value"),
+        ("status" = Option<Vec<StatusFilter>>, Query, description = "Only nodes with one of these statuses"),
+        ("where" = Option<Vec<Condition>>, Query, description = "Only nodes that meet all of these"),
         ("prefix" = Option<String>, Query, description = "Only keys with this prefix"),
     ),
     responses((status = 200, body = Nodes), (status = "4XX", body = Error))
@@ -56,7 +75,7 @@ fn nodes() {}
         ("node_id" = String, Path),
         ("prefix" = Option<String>, Query, description = "Only keys with this prefix"),
     ),
-    responses((status = 200, body = Node), (status = 404, body = Error))
+    responses((status = 200, body = Node), (status = "4XX", body = Error))
 )]
 fn node() {}
 
@@ -65,7 +84,7 @@ fn node() {}
     get,
     path = "/v1/self",
     params(("prefix" = Option<String>, Query, description = "Only keys with this prefix")),
-    responses((status = 200, body = Node))
+    responses((status = 200, body = Node), (status = "4XX", body = Error))
 )]
 fn own() {}
 
@@ -88,8 +107,20 @@ fn own() {}
 fn watch() {}
 
 /// The node's counters since its start.
-#[utoipa::path(get, path = "/v1/stats", responses((status = 200, body = Object)))]
+#[utoipa::path(
+    get,
+    path = "/v1/stats",
+    responses((status = 200, body = Object), (status = "4XX", body = Error))
+)]
 fn stats() {}
+
+/// The node's seeds, and whether it has joined.
+#[utoipa::path(
+    get,
+    path = "/v1/seeds",
+    responses((status = 200, body = Seeds), (status = "4XX", body = Error))
+)]
+fn seeds() {}
 
 /// The metrics endpoints of all members, for Prometheus service discovery.
 #[utoipa::path(
@@ -97,15 +128,19 @@ fn stats() {}
     path = "/v1/targets",
     params(
         ("port-key" = String, Query, description = "The key with each node's metrics port"),
-        ("status" = Option<Vec<Status>>, Query, description = "Only nodes with one of these statuses"),
-        ("where" = Option<Vec<String>>, Query, description = "KEY=VALUE: only nodes with this value"),
+        ("status" = Option<Vec<StatusFilter>>, Query, description = "Only nodes with one of these statuses"),
+        ("where" = Option<Vec<Condition>>, Query, description = "Only nodes that meet all of these"),
     ),
     responses((status = 200, body = Vec<Targets>), (status = "4XX", body = Error))
 )]
 fn targets() {}
 
 /// The node's metrics, for Prometheus.
-#[utoipa::path(get, path = "/metrics", responses((status = 200, body = String)))]
+#[utoipa::path(
+    get,
+    path = "/metrics",
+    responses((status = 200, body = String), (status = "4XX", body = Error))
+)]
 fn metrics() {}
 
 /// Whether the node is running.
@@ -133,7 +168,11 @@ fn ready() {}
         ("ttl" = Option<String>, Query, description = "Time to live: 30s, 5m"),
     ),
     request_body = String,
-    responses((status = 200, body = WriteResult), (status = "4XX", body = Error))
+    responses(
+        (status = 200, body = WriteResult),
+        (status = "4XX", body = Error),
+        (status = "5XX", body = Error),
+    )
 )]
 fn set() {}
 
@@ -145,7 +184,11 @@ fn set() {}
         ("key" = String, Path, description = "May contain slashes"),
         ("ttl" = Option<String>, Query, description = "Delete after this time: 30s, 5m"),
     ),
-    responses((status = 200, body = WriteResult), (status = "4XX", body = Error))
+    responses(
+        (status = 200, body = WriteResult),
+        (status = "4XX", body = Error),
+        (status = "5XX", body = Error),
+    )
 )]
 fn delete() {}
 
@@ -154,13 +197,34 @@ fn delete() {}
     post,
     path = "/v1/forget/{node_id}",
     params(("node_id" = String, Path)),
-    responses((status = 200, body = Forgotten), (status = "4XX", body = Error))
+    responses(
+        (status = 200, body = Forgotten),
+        (status = "4XX", body = Error),
+        (status = "5XX", body = Error),
+    )
 )]
 fn forget() {}
 
 /// Leaves the cluster for good. Only on a Unix socket.
-#[utoipa::path(post, path = "/v1/leave", responses((status = 200, body = Left)))]
+#[utoipa::path(
+    post,
+    path = "/v1/leave",
+    responses(
+        (status = 200, body = Left),
+        (status = "4XX", body = Error),
+        (status = "5XX", body = Error),
+    )
+)]
 fn leave() {}
+
+/// Contacts other nodes once, and reports which have replied. Only on a Unix socket.
+#[utoipa::path(
+    post,
+    path = "/v1/join",
+    params(("address" = Vec<String>, Query, min_items = 1, max_items = 64, description = "HOST:PORT")),
+    responses((status = 200, body = Vec<Contact>), (status = "4XX", body = Error))
+)]
+fn join() {}
 
 #[test]
 fn openapi_json_matches_the_types() {
@@ -185,7 +249,7 @@ async fn every_route_of_openapi_json_exists() {
     let node = node.expect("the node starts");
     let app = crate::router(node.clone()).merge(crate::control_router(node));
     let paths = Document::openapi().paths.paths;
-    assert_eq!(paths.len(), 12);
+    assert_eq!(paths.len(), 14);
     for (path, PathItem { get, put, post, delete, .. }) in paths {
         let methods = [("GET", get), ("PUT", put), ("POST", post), ("DELETE", delete)];
         for (method, _) in methods.into_iter().filter(|(_, operation)| operation.is_some()) {

@@ -29,9 +29,10 @@ pub(crate) async fn ready(State(view): State<Arc<View>>) -> Result<&'static str,
     if status == Some(NodeStatus::Left) {
         return Err(unavailable("the node has left its cluster"));
     }
-    // Does not wait.
-    let joined = tokio::time::timeout(Duration::ZERO, view.node.joined()).await;
-    if joined.is_ok() {
+    let needed = view.access.ready_min_nodes;
+    if needed > 1 && view.node.snapshot().live_nodes().count() < needed {
+        Err(unavailable(format!("fewer than {needed} nodes are alive")))
+    } else if view.has_joined().await {
         Ok("ready\n")
     } else if view.node.health().is_ok_and(|others| !others.is_empty()) {
         Err(unavailable("the state of the cluster has not arrived yet"))

@@ -1,5 +1,6 @@
 //! Metrics and service discovery for Prometheus.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::extract::State;
@@ -8,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use chitchat::{NodeState, NodeStatus};
 use metrics_exporter_prometheus::PrometheusBuilder;
 
-use crate::api::Targets;
+use crate::api::{METRICS_IP, METRICS_PORT, Targets};
 use crate::error_response::ErrorResponse;
 use crate::list::list;
 use crate::query::{NodeFilter, Parameters};
@@ -40,13 +41,17 @@ pub(crate) async fn targets(
     })?;
     view.access.require(&port_key)?;
     let cluster_id = view.node.snapshot().cluster_id().to_owned();
+    let reads_ip = port_key == METRICS_PORT && view.access.shows(METRICS_IP);
     let target = move |_: &View, state: &NodeState| {
         // Dead nodes remain targets, so that Prometheus reports them as down.
         if !matches!(state.status(), NodeStatus::Alive | NodeStatus::Dead) {
             return None;
         }
         let port: u16 = state.get(&port_key)?.parse().ok()?;
-        let mut addr = *state.advertise_addrs().first()?;
+        let mut addr = match state.get(METRICS_IP).map(str::parse) {
+            Some(Ok(ip)) if reads_ip => SocketAddr::new(ip, 0),
+            _ => *state.advertise_addrs().first()?,
+        };
         addr.set_port(port);
         let labels = [
             ("__meta_chitchat_cluster_id", &*cluster_id),

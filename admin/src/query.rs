@@ -12,6 +12,9 @@ use crate::access::Access;
 use crate::api::Status;
 use crate::error_response::ErrorResponse;
 
+/// Maximum number of conditions with `!=`, each of which is checked for every node.
+const MAX_EXCLUDED: usize = 64;
+
 /// The parameters of a request, in order. Routes reject unknown ones, because a misspelt filter
 /// would otherwise show everything.
 pub(crate) struct Parameters(Vec<(String, String)>);
@@ -61,6 +64,7 @@ impl Parameters {
 pub(crate) struct NodeFilter {
     statuses: BTreeSet<Status>,
     key_values: BTreeMap<String, String>,
+    excluded: Vec<(String, String)>,
 }
 
 impl NodeFilter {
@@ -71,30 +75,38 @@ impl NodeFilter {
         let statuses = parameters.take("status");
         let statuses = statuses.iter().map(|name| status(name)).collect::<Result<_, _>>()?;
         let mut key_values = BTreeMap::new();
+        let mut excluded = Vec::new();
         for condition in parameters.take("where") {
-            let (key, value) = key_value(&condition, access)?;
+            let (key, value) = condition.split_once('=').ok_or_else(|| {
+                ErrorResponse::bad_request(format!(
+                    "where={condition}: write where=KEY=VALUE or where=KEY!=VALUE"
+                ))
+            })?;
+            let negated = key.strip_suffix('!');
+            // Without this check, clients could guess hidden values.
+            access.require(negated.unwrap_or(key))?;
+            if let Some(key) = negated {
+                excluded.push((key.to_owned(), value.to_owned()));
+                continue;
+            }
             // Otherwise, one request could contain thousands, to be checked for each node.
-            if key_values.insert(key, value).is_some() {
+            if key_values.insert(key.to_owned(), value.to_owned()).is_some() {
                 let error = format!("where={condition}: there is another condition for this key");
                 return Err(ErrorResponse::bad_request(error));
             }
         }
-        Ok(Self { statuses, key_values })
+        if excluded.len() > MAX_EXCLUDED {
+            let error = format!("too many conditions with !=; use at most {MAX_EXCLUDED}");
+            return Err(ErrorResponse::bad_request(error));
+        }
+        Ok(Self { statuses, key_values, excluded })
     }
 
     pub(crate) fn admits(&self, state: &NodeState) -> bool {
         (self.statuses.is_empty() || self.statuses.contains(&state.status().into()))
             && self.key_values.iter().all(|(key, value)| state.get(key) == Some(value))
+            && self.excluded.iter().all(|(key, value)| state.get(key) != Some(value))
     }
-}
-
-fn key_value(condition: &str, access: &Access) -> Result<(String, String), ErrorResponse> {
-    let (key, value) = condition.split_once('=').ok_or_else(|| {
-        ErrorResponse::bad_request(format!("where={condition}: write where=KEY=VALUE"))
-    })?;
-    // Without this check, clients could guess hidden values.
-    access.require(key)?;
-    Ok((key.to_owned(), value.to_owned()))
 }
 
 /// Uses the same names as the responses.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chitchat::{ChitchatHandle, NodeHealth, NodeState, NodeStatus};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use crate::access::{Access, MAX_SHOWN_LEN};
@@ -19,9 +19,16 @@ pub(crate) struct View {
     pub(crate) access: Arc<Access>,
     pub(crate) since: Instant,
     pub(crate) records: watch::Sender<Records>,
+    /// Notified when a client begins to read the records.
+    pub(crate) monitored: Arc<Notify>,
 }
 
 impl View {
+    /// Whether the node has joined its cluster. Does not wait for that.
+    pub(crate) async fn has_joined(&self) -> bool {
+        tokio::time::timeout(Duration::ZERO, self.node.joined()).await.is_ok()
+    }
+
     /// What the failure detector knows about a member. `None` for this node itself, and if the node
     /// is closed. Its other state remains readable.
     ///
@@ -79,7 +86,7 @@ pub(crate) fn reason(state: &NodeState, health: Option<NodeHealth>) -> Option<St
                 if silence < tolerated / 2 {
                     return "silent since before this node discovered it".to_owned();
                 }
-                format!("silent for {}, {} tolerated", Brief(silence), Brief(tolerated))
+                format!("no heartbeat within the {} tolerated", Brief(tolerated))
             },
         )),
         NodeStatus::Left => Some("left on purpose".to_owned()),

@@ -19,11 +19,12 @@ use chitchat::protocol::diff_prefix;
 use chitchat::{ChitchatId, ClusterStateSnapshot, Event};
 use futures_util::stream;
 use tokio::sync::mpsc;
+use tokio::sync::watch::Receiver;
 use tokio::time::timeout;
 
 use crate::api::WatchEvent;
 use crate::error_response::ErrorResponse;
-use crate::monitor::Position;
+use crate::monitor::{Position, Records};
 use crate::query::Parameters;
 use crate::view::{View, certificate, reason};
 
@@ -86,6 +87,16 @@ fn lines(events: mpsc::Receiver<WatchEvent>) -> Response {
     (headers, Body::from_stream(lines)).into_response()
 }
 
+/// Waits for records after `position`. `None` for a client that wants none.
+async fn next_records(
+    records: Option<&mut Receiver<Records>>,
+    position: &mut Position,
+) -> Option<Vec<WatchEvent>> {
+    let records = records?;
+    records.changed().await.ok()?;
+    Some(records.borrow_and_update().read(position))
+}
+
 /// The client or the node is gone.
 struct Gone;
 
@@ -99,11 +110,12 @@ struct Watcher {
 impl Watcher {
     async fn run(&self) -> Result<(), Gone> {
         let mut changes = self.view.node.watcher();
-        let mut records = self.view.records.subscribe();
+        let mut records = self.monitor.then(|| self.view.records.subscribe());
         let mut sent = changes.current();
         self.send_snapshot(&sent).await?;
         let mut position = Position::default();
-        if self.monitor {
+        if let Some(records) = &mut records {
+            self.view.monitored.notify_one();
             let history;
             (history, position) = records.borrow_and_update().history();
             self.send([history]).await?;
@@ -120,9 +132,7 @@ impl Watcher {
                     let events = events.into_iter();
                     self.send(events.filter_map(|event| self.describe(event, &sent))).await?;
                 }
-                changed = records.changed(), if self.monitor => {
-                    changed.map_err(|_| Gone)?;
-                    let events = records.borrow_and_update().read(&mut position);
+                Some(events) = next_records(records.as_mut(), &mut position) => {
                     self.send(events).await?;
                 }
             }

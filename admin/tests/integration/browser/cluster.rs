@@ -23,7 +23,7 @@ async fn a_killed_node_is_listed_at_the_top_with_the_reason_until_it_returns() {
     drop(c);
     browser.until_verdict("c is dead").await;
     let missing = browser.text("#missing li").await;
-    assert!(missing.starts_with("c dead for ") && missing.contains("silent for"), "{missing}");
+    assert!(missing.starts_with("c dead for ") && missing.contains("tolerated"), "{missing}");
     browser.until("document.querySelector('.row[aria-rowindex=\"1\"]').id === 'node-c'").await;
     let row = browser.text("#node-c").await;
     assert!(row.contains("dead for ") && row.contains(" tolerated"), "{row}");

@@ -40,7 +40,7 @@ async fn a_thousand_nodes_that_change_all_the_time_cost_no_more_than_the_rows_in
         for node in nodes.iter().skip(round).step_by(100) {
             stage.say(json!({
                 "type": "status", "node_id": node["node_id"], "status": "dead", "since": at(0),
-                "reason": "silent for 6.2 s, 6.1 s tolerated",
+                "reason": "no heartbeat within the 6.1 s tolerated",
             }));
             stage.say(json!({
                 "type": "timeline", "at": at(0), "level": "bad", "node_id": node["node_id"],
@@ -84,10 +84,10 @@ fn trouble() -> (Vec<Value>, Value) {
     for (n, ago) in [(3, 252), (7, 17)] {
         nodes[n]["status"] = json!("dead");
         nodes[n]["since"] = json!(at(ago));
-        nodes[n]["reason"] = json!("silent for 6.2 s, 6.1 s tolerated");
+        nodes[n]["reason"] = json!("no heartbeat within the 6.1 s tolerated");
     }
     let entry = |ago, level, node_id: Option<&str>, text| json!({ "at": at(ago), "level": level, "node_id": node_id, "text": text });
-    let dead = "dead: silent for 6.2 s, 6.1 s tolerated";
+    let dead = "dead: no heartbeat within the 6.1 s tolerated";
     let timeline = json!([
         entry(5_400, "good", Some("searcher-2"), "joined"),
         entry(4_000, "info", Some("frontend-3"), "left on purpose"),

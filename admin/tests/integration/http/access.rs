@@ -10,7 +10,8 @@ use crate::http::common::cluster;
 #[tokio::test(start_paused = true)]
 async fn requests_for_an_unknown_host_name_are_rejected() {
     let [a, _b] = cluster().await;
-    let app = router_with(a, Access::default().http_hosts(["Cluster.Example.org"]));
+    let app =
+        router_with(a, Access::default().http_hosts(["Cluster.Example.org", "*.svc.test", "*"]));
     for (host, allowed) in [
         ("127.0.0.1:7281", true),
         ("[::1]:7281", true),
@@ -18,13 +19,18 @@ async fn requests_for_an_unknown_host_name_are_rejected() {
         ("localhost:7281", true),
         ("cluster.example.org:7281", true),
         ("CLUSTER.example.org", true),
+        ("a.b.svc.test:7281", true),
+        ("a.svc.test.", true),
+        ("svc.test", false),
+        ("othersvc.test", false),
         ("example.org", false),
         ("evil.example", false),
         ("localhost.evil.example:7281", false),
         ("127.0.0.1.evil.example", false),
         ("", false),
     ] {
-        for path in ["/", "/v1/nodes", "/metrics", "/live", "/nothing"] {
+        for path in ["/", "/v1/nodes", "/metrics", "/v1/targets", "/live", "/ready", "/nothing"] {
+            let allowed = allowed || ["/live", "/ready"].contains(&path);
             let request = Request::get(path).header("host", host).body(Body::empty());
             let status = app.clone().oneshot(request.expect("a request")).await.unwrap().status();
             assert_eq!(status != StatusCode::FORBIDDEN, allowed, "{host} {path}: {status}");
@@ -65,6 +71,7 @@ async fn read_only_routes_change_nothing() {
         ("PUT", "/v1/keys/k"),
         ("DELETE", "/v1/keys/role"),
         ("POST", "/v1/leave"),
+        ("POST", "/v1/join"),
         ("POST", "/v1/nodes"),
         ("DELETE", "/v1/nodes/b"),
     ] {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use chitchat::transport::memory::{Conditions, MemoryNetwork};
-use chitchat_admin::router;
+use chitchat_admin::{Access, router, router_with};
 
 use crate::http::common::{ask, cluster, spawn};
 
@@ -71,4 +71,14 @@ async fn a_node_that_has_left_gets_no_more_work() {
     let (status, body) = ask(&app, "GET", "/ready", "").await;
     assert!(status == StatusCode::SERVICE_UNAVAILABLE && body.contains("left"), "{body}");
     assert_eq!(ask(&app, "GET", "/live", "").await.0, StatusCode::OK);
+}
+
+#[tokio::test(start_paused = true)]
+async fn readiness_can_require_a_number_of_live_nodes() {
+    let [a, _b] = cluster().await;
+    for (nodes, expected) in [(2, StatusCode::OK), (3, StatusCode::SERVICE_UNAVAILABLE)] {
+        let app = router_with(a.clone(), Access::default().ready_min_nodes(nodes));
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        assert_eq!(ask(&app, "GET", "/ready", "").await.0, expected);
+    }
 }

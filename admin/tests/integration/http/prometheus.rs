@@ -60,3 +60,14 @@ async fn members_with_a_metrics_port_are_targets_even_while_they_are_dead() {
         assert!(status.is_client_error() && error.contains("port"), "{error}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_target_has_the_address_on_which_its_metrics_are_served() {
+    let keys = [("metrics-port", "1"), ("metrics-ip", "2001:db8::7"), ("other-port", "2")];
+    let node = spawn(&MemoryNetwork::new(1), "10.0.0.1", "a", &keys).await;
+    let app = router_with(node, Access::full());
+    for (key, expected) in [("metrics-port", "[2001:db8::7]:1"), ("other-port", "10.0.0.1:2")] {
+        let targets: Vec<Targets> = get(&app, &format!("/v1/targets?port-key={key}")).await;
+        assert_eq!(targets[0].targets, [expected]);
+    }
+}

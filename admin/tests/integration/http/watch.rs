@@ -101,7 +101,7 @@ async fn a_watcher_gets_the_present_state_and_then_every_change() {
         panic!("{event:?}");
     };
     let reason = reason.as_deref().unwrap_or_default();
-    assert!(node_id == "b" && reason.starts_with("silent for "), "{reason}");
+    assert!(node_id == "b" && reason.contains("tolerated"), "{reason}");
     let _b = spawn(&network, "10.0.0.2", "b", &[("role", "y")]).await;
     assert_eq!(
         client.next().await,
@@ -211,7 +211,7 @@ async fn the_history_has_earlier_events_with_their_reasons() {
     let texts: Vec<_> = about_b.map(|entry| (entry.level, &*entry.text)).collect();
     assert_eq!(texts[0], (Level::Good, "joined"));
     let dead = texts.iter().find(|(level, _)| *level == Level::Bad).expect("a death");
-    assert!(dead.1.starts_with("dead: silent for ") && dead.1.ends_with(" tolerated"), "{dead:?}");
+    assert!(dead.1.contains("tolerated"), "{dead:?}");
     assert!(traffic.len() >= 10, "{} samples in a minute", traffic.len());
 
     let event = client.next().await;

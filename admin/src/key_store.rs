@@ -1,0 +1,23 @@
+//! The interface for keeping keys over restarts.
+
+use std::io;
+
+/// Stores the keys that clients of a [`control_router_with`](crate::control_router_with) write.
+pub trait KeyStore: Send + Sync {
+    /// Stores one change. `value` is `None` if the key is deleted or gets a time to live. This runs
+    /// on a thread that may block, and is not cancelled if the client disconnects.
+    ///
+    /// Do what can fail first, then call `apply` once. It changes the node, and returns whether the
+    /// node has accepted the change. Keep the change only then. Hold a lock throughout, so that the
+    /// store and the node see concurrent changes in the same order.
+    ///
+    /// # Errors
+    ///
+    /// If the change cannot be stored. The client gets the message, with status 507.
+    fn write(
+        &self,
+        key: &str,
+        value: Option<&str>,
+        apply: &mut dyn FnMut() -> bool,
+    ) -> io::Result<()>;
+}
