@@ -9,10 +9,10 @@ use rustls::pki_types::CertificateRevocationListDer;
 
 use crate::config::{Settings, TlsConfig};
 use crate::error::TlsError;
-use crate::material::TlsMaterial;
+use crate::name::san::SanTemplate;
 use crate::provider::default_provider;
-use crate::san::SanTemplate;
-use crate::source::{IdentitySource, Source};
+use crate::reload::material::TlsMaterial;
+use crate::reload::source::{IdentitySource, Source};
 
 /// Soon enough for any rotation, and cheap.
 const DEFAULT_WATCH_INTERVAL: Duration = Duration::from_secs(10);

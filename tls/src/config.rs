@@ -13,13 +13,13 @@ use tokio::sync::watch;
 use crate::builder::TlsConfigBuilder;
 use crate::credentials::{Credentials, Names};
 use crate::error::TlsError;
-use crate::identity::{IdentityError, PeerRole};
-use crate::material::{Generation, TlsMaterial};
+use crate::name::san::SanTemplate;
+use crate::name::segment::MAX_ID_LEN;
 use crate::node::NodeTls;
-use crate::san::SanTemplate;
-use crate::segment::MAX_ID_LEN;
-use crate::source::{IdentitySource, Source};
+use crate::reload::material::{Generation, TlsMaterial};
+use crate::reload::source::{IdentitySource, Source};
 use crate::time_text::Utc;
+use crate::verify::identity::{IdentityError, PeerRole};
 
 /// Keys, certificates and trust anchors, which can be replaced while they are in use.
 ///

@@ -9,15 +9,15 @@ use std::time::SystemTime;
 use rustls::pki_types::{CertificateDer, DnsName, ServerName};
 use rustls::{ClientConfig, ServerConfig};
 
-use crate::chain_error::to_identity;
 use crate::escape::shown_san;
-use crate::identity::{IdentityError, PeerIdentity, PeerRole};
-use crate::material::Generation;
-use crate::revocation::RevocationListInfo;
-use crate::san::SanTemplate;
+use crate::name::san::SanTemplate;
+use crate::reload::material::Generation;
 use crate::time_text::Utc;
-use crate::verifier::{claimed_san, unix_time};
-use crate::x509::uri_sans;
+use crate::verify::chain_error::to_identity;
+use crate::verify::identity::{IdentityError, PeerIdentity, PeerRole};
+use crate::verify::revocation::RevocationListInfo;
+use crate::verify::verifier::{claimed_san, unix_time};
+use crate::verify::x509::uri_sans;
 
 /// Maximum number of SANs in an error.
 const SHOWN_SANS: usize = 4;

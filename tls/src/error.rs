@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::identity::IdentityError;
-use crate::revocation::RevocationListError;
-use crate::san::TemplateError;
+use crate::name::san::TemplateError;
+use crate::verify::identity::IdentityError;
+use crate::verify::revocation::RevocationListError;
 
 /// `Debug` prints the message, which has the remedy: `main` and `unwrap` print errors with it.
 macro_rules! debug_is_message {

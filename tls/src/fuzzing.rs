@@ -3,16 +3,16 @@
 
 use crate::SanTemplate;
 use crate::credentials::Names;
-use crate::identity::IdentityError;
+use crate::verify::identity::IdentityError;
 
 /// The URIs in a certificate's subject alternative name.
 pub fn uri_sans(certificate: &[u8]) -> Option<Vec<Vec<u8>>> {
-    crate::x509::uri_sans(certificate)
+    crate::verify::x509::uri_sans(certificate)
 }
 
 /// The SAN of an unverified certificate, as shown in logs.
 pub fn claimed_san(certificate: &[u8]) -> Option<std::sync::Arc<str>> {
-    crate::verifier::claimed_san(certificate)
+    crate::verify::verifier::claimed_san(certificate)
 }
 
 /// The SAN of a verified certificate, and the node that it names, as seen by a node of this

@@ -99,33 +99,22 @@
 compile_error!("the feature `dev-ca` of chitchat-tls needs `aws-lc-rs` or `ring`");
 
 mod builder;
-mod chain;
-mod chain_error;
-mod common_keys;
 mod config;
 mod credentials;
 #[cfg(feature = "dev-ca")]
 mod dev_ca;
 mod error;
 mod escape;
-mod file_watch;
 #[cfg(feature = "__fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
-mod identity;
-mod known_signatures;
-mod material;
+mod name;
 mod node;
 mod notary;
 mod provider;
-mod reminder;
-mod revocation;
-mod san;
-mod segment;
-mod source;
+mod reload;
 mod time_text;
-mod verifier;
-mod x509;
+mod verify;
 
 pub use builder::TlsConfigBuilder;
 pub use config::TlsConfig;
@@ -137,9 +126,9 @@ pub use dev_ca::{
 };
 pub use error::TlsError;
 pub use escape::escape_untrusted;
-pub use identity::{IdentityError, PeerIdentity, PeerRole};
-pub use material::TlsMaterial;
+pub use name::san::{DEFAULT_SAN_TEMPLATE, SanNames, SanTemplate, TemplateError, node_san};
+pub use name::segment::{MAX_ID_LEN, SanError};
 pub use node::{CredentialsEvent, NodeTls};
-pub use revocation::{RevocationListError, RevocationListInfo};
-pub use san::{DEFAULT_SAN_TEMPLATE, SanNames, SanTemplate, TemplateError, node_san};
-pub use segment::{MAX_ID_LEN, SanError};
+pub use reload::material::TlsMaterial;
+pub use verify::identity::{IdentityError, PeerIdentity, PeerRole};
+pub use verify::revocation::{RevocationListError, RevocationListInfo};

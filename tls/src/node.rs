@@ -11,9 +11,9 @@ use tokio::time::Instant;
 use crate::config::{Binding, ConfigInner};
 use crate::credentials::Credentials;
 use crate::error::TlsError;
-use crate::file_watch::{FileWatch, Look};
 use crate::notary::TlsNotary;
-use crate::reminder::Reminders;
+use crate::reload::file_watch::{FileWatch, Look};
+use crate::reload::reminder::Reminders;
 
 /// How often to check for expiry if no files are watched.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(60);

@@ -15,11 +15,11 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::sign::Signer;
 use webpki::EndEntityCert;
 
-use crate::common_keys::{has_common_key, is_common_ed25519};
 use crate::credentials::Credentials;
 use crate::error::TlsError;
-use crate::identity::{IdentityError, PeerRole};
 use crate::node::NodeTls;
+use crate::verify::common_keys::{has_common_key, is_common_ed25519};
+use crate::verify::identity::{IdentityError, PeerRole};
 
 /// Keeps these signatures apart from those of TLS, which begin with as many spaces and other words
 /// (RFC 8446, 4.4.3).

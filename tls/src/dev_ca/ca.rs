@@ -13,7 +13,7 @@ use rustls::pki_types::pem::PemObject;
 
 use super::pem_file::{Certificate, Secrecy, read, write};
 use super::{CaError, DAY, around, check_id, failed, new_key, random_serial, since_epoch};
-use crate::san::SanTemplate;
+use crate::name::san::SanTemplate;
 
 /// How long a development CA is valid.
 const CA_VALIDITY: Duration = DAY.saturating_mul(3650);

@@ -11,8 +11,8 @@ use super::pem_file::{Certificate, Secrecy, write};
 use crate::builder::TlsConfigBuilder;
 use crate::config::TlsConfig;
 use crate::error::TlsError;
-use crate::material::TlsMaterial;
-use crate::san::SanTemplate;
+use crate::name::san::SanTemplate;
+use crate::reload::material::TlsMaterial;
 
 /// A node's certificate, its private key, and the CA to trust.
 pub struct NodeCertificate {

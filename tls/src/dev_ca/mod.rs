@@ -16,7 +16,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, SerialNumber};
 
 use crate::error::debug_is_message;
-use crate::san::TemplateError;
+use crate::name::san::TemplateError;
 
 pub use ca::{CaOptions, ClusterCa};
 pub use certificate::{NodeCertificate, PemFiles};

@@ -11,11 +11,11 @@ use webpki::{
     RevocationOptionsBuilder, UnknownStatusPolicy, VerifiedPath,
 };
 
-use crate::identity::PeerRole;
-use crate::known_signatures::Algorithms;
-use crate::revocation::RevocationLists;
-use crate::verifier::unix_time;
-use crate::x509::Validity;
+use crate::verify::identity::PeerRole;
+use crate::verify::known_signatures::Algorithms;
+use crate::verify::revocation::RevocationLists;
+use crate::verify::verifier::unix_time;
+use crate::verify::x509::Validity;
 
 /// Maximum number of certificates that a peer may send besides its own. webpki tries them in every
 /// order to find a trust anchor: with ten of them, that could take a second, and with hundreds it

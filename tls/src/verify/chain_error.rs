@@ -7,7 +7,7 @@ use rustls::pki_types::UnixTime;
 use rustls::{CertificateError, Error as TlsProtocolError, OtherError};
 use webpki::Error;
 
-use crate::identity::{IdentityError, PeerRole};
+use crate::verify::identity::{IdentityError, PeerRole};
 
 /// For rustls, so that the peer gets the right alert.
 pub(crate) fn to_rustls(error: &Error) -> TlsProtocolError {

@@ -13,13 +13,13 @@ use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ConfigBuilder, InconsistentKeys, ServerConfig, WantsVerifier, version};
 
-use crate::chain::ChainVerifier;
 use crate::error::TlsError;
-use crate::known_signatures::Algorithms;
 use crate::provider::{Secrets, hashing_suite};
-use crate::revocation::RevocationLists;
-use crate::verifier::{HandshakeVerifier, OnRejected};
-use crate::x509::{Validity, subject};
+use crate::verify::chain::ChainVerifier;
+use crate::verify::known_signatures::Algorithms;
+use crate::verify::revocation::RevocationLists;
+use crate::verify::verifier::{HandshakeVerifier, OnRejected};
+use crate::verify::x509::{Validity, subject};
 
 /// A node's keys, certificates and trusted CAs, in DER.
 pub struct TlsMaterial {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use crate::error::debug_is_message;
-use crate::segment::SanError;
+use crate::name::segment::SanError;
 use crate::time_text::Utc;
 
 /// The role of a peer on a connection. Its certificate must be usable for it.

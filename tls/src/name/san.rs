@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use crate::error::debug_is_message;
-use crate::segment::{Place, SanError, check_id, decode, encode};
+use crate::name::segment::{Place, SanError, check_id, decode, encode};
 
 /// The default template.
 pub const DEFAULT_SAN_TEMPLATE: &str = "chitchat://{cluster_id}/{node_id}";

@@ -11,7 +11,7 @@ use x509_parser::num_bigint::BigUint;
 use x509_parser::prelude::FromDer as _;
 
 use crate::error::debug_is_message;
-use crate::x509::system_time;
+use crate::verify::x509::system_time;
 
 /// Information about a revocation list.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use rustls::pki_types::pem::{Error as PemError, PemObject};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 
 use crate::error::TlsError;
-use crate::material::TlsMaterial;
+use crate::reload::material::TlsMaterial;
 
 /// Every PEM file contains this.
 const PEM_MARK: &[u8] = b"-----BEGIN ";

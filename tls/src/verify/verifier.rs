@@ -9,11 +9,11 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, PeerIncompatible, SignatureScheme};
 
-use crate::chain::ChainVerifier;
-use crate::chain_error::{to_identity, to_rustls};
 use crate::escape::shown_san;
-use crate::identity::{IdentityError, PeerRole};
-use crate::x509::uri_sans;
+use crate::verify::chain::ChainVerifier;
+use crate::verify::chain_error::{to_identity, to_rustls};
+use crate::verify::identity::{IdentityError, PeerRole};
+use crate::verify::x509::uri_sans;
 
 /// Called when a peer is rejected during a handshake.
 pub(crate) type OnRejected = Arc<dyn Fn(&IdentityError) + Send + Sync>;

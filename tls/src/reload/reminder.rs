@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use crate::credentials::Credentials;
 use crate::node::CredentialsEvent;
-use crate::x509::Validity;
+use crate::verify::x509::Validity;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// By default, warnings start at most this long before expiry.

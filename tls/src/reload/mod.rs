@@ -1,0 +1,6 @@
+//! Loads credentials, and keeps them up to date while a node runs.
+
+pub(crate) mod file_watch;
+pub(crate) mod material;
+pub(crate) mod reminder;
+pub(crate) mod source;
