@@ -65,6 +65,10 @@ fn uri_of(
     let canonical = template.node_san(cluster.unwrap_or("any"), &names.node_id);
     assert!(canonical.is_ascii(), "{canonical:?}");
     assert_eq!(parse(template, &canonical), Ok(names.clone()), "{uri:?} as {canonical:?}");
+    if !canonical.contains("://") {
+        assert!(canonical.eq_ignore_ascii_case(uri) && !uri.contains('*'), "a DNS name: {uri:?}");
+        return;
+    }
     // A second decoder that only knows RFC 3986, and returns the segments at the placeholders.
     let (_, path) = uri.split_once("://").expect("a URI");
     let written: Vec<&str> = path.split('/').collect();

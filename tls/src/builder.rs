@@ -1,18 +1,19 @@
 //! The builder for credentials.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateRevocationListDer;
 
-use crate::config::{Settings, TlsConfig};
+use crate::config::TlsConfig;
 use crate::error::TlsError;
 use crate::name::san::SanTemplate;
-use crate::provider::default_provider;
+use crate::provider::{default_provider, hashing_suite};
 use crate::reload::material::TlsMaterial;
-use crate::reload::source::{IdentitySource, Source};
+use crate::reload::source::{IdentitySource, SecretSource, Source};
+use crate::settings::Settings;
 
 /// Soon enough for any rotation, and cheap.
 const DEFAULT_WATCH_INTERVAL: Duration = Duration::from_secs(10);
@@ -21,8 +22,9 @@ const MIN_WATCH_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Settings of a [`TlsConfig`].
 ///
-/// Call either [`pem_files`](Self::pem_files) or [`der`](Self::der). If you call several, the last
-/// one counts.
+/// A node needs certificates ([`pem_files`](Self::pem_files) or [`der`](Self::der)) or a shared
+/// secret ([`secret`](Self::secret) or [`secret_file`](Self::secret_file)). Of each kind, the last
+/// call counts. With both kinds, the node shows its certificate and also trusts the secret.
 ///
 /// ```no_run
 /// use chitchat_tls::TlsConfig;
@@ -36,9 +38,7 @@ const MIN_WATCH_INTERVAL: Duration = Duration::from_millis(10);
 #[derive(Debug, Clone, Default)]
 #[must_use]
 pub struct TlsConfigBuilder {
-    identity: Option<IdentitySource>,
-    crl_files: Vec<PathBuf>,
-    crls: Vec<CertificateRevocationListDer<'static>>,
+    source: Source,
     crl_required: bool,
     san_template: Option<String>,
     provider: Option<Arc<CryptoProvider>>,
@@ -49,37 +49,61 @@ pub struct TlsConfigBuilder {
 
 impl TlsConfigBuilder {
     /// Sets the PEM files: the certificates of the trusted CAs; this node's certificate, followed
-    /// by intermediate ones; its private key (PKCS #8, SEC 1 or PKCS #1, not encrypted).
+    /// by intermediate ones; its private key (PKCS #8, SEC 1 or PKCS #1, not encrypted). Each
+    /// may also be in DER, and has at most 16 MiB. Revocation lists in them are used too.
     pub fn pem_files(
         mut self,
         ca: impl AsRef<Path>,
         cert: impl AsRef<Path>,
         key: impl AsRef<Path>,
     ) -> Self {
-        self.identity = Some(IdentitySource::Files {
+        self.source.identity = IdentitySource::Files {
             ca: ca.as_ref().to_owned(),
             cert: cert.as_ref().to_owned(),
             key: key.as_ref().to_owned(),
-        });
+        };
         self
     }
 
     /// Sets the same in DER. Revocation lists in `material` replace those of [`crls`](Self::crls).
     pub fn der(mut self, mut material: TlsMaterial) -> Self {
         if !material.crls.is_empty() {
-            self.crls = std::mem::take(&mut material.crls);
+            self.source.crls = std::mem::take(&mut material.crls);
         }
-        self.identity = Some(IdentitySource::Der(Box::new(material)));
+        self.source.identity = IdentitySource::Der(Box::new(material));
         self
     }
 
-    /// Sets files with certificate revocation lists, each in PEM or a single list in DER. Default:
-    /// none.
+    /// Sets shared secrets; see [`TlsConfig::from_secret`].
+    pub fn secret(mut self, secret: impl AsRef<str>) -> Self {
+        let secrets = crate::secret::parse(secret.as_ref().as_bytes(), "the given text");
+        self.source.secrets = SecretSource::Text(secrets);
+        self
+    }
+
+    /// Sets a file with one shared secret per line, which is reloaded when it changes. The first
+    /// secret issues this node's certificate, and all are trusted. `#` starts a comment. See
+    /// [`TlsConfig::from_secret`].
+    pub fn secret_file(mut self, file: impl AsRef<Path>) -> Self {
+        self.source.secrets = SecretSource::File(file.as_ref().to_owned());
+        self
+    }
+
+    /// Trusts the CAs in this file, while this node's certificate comes from a shared secret: the
+    /// first step from a secret to a CA. Takes the place of [`pem_files`](Self::pem_files).
+    pub fn ca_file(mut self, ca: impl AsRef<Path>) -> Self {
+        self.source.identity = IdentitySource::CaFile(ca.as_ref().to_owned());
+        self
+    }
+
+    /// Sets files with certificate revocation lists, in PEM or DER, of at most 256 MiB each.
+    /// Default: none.
     ///
-    /// The newest list of each issuer counts. An outdated list stays in use, and is reported as
+    /// The newest list of each issuer and scope counts. An outdated list stays in use, and is
+    /// reported as
     /// [`StaleRevocationList`](crate::CredentialsEvent::StaleRevocationList).
     pub fn crl_files(mut self, files: impl IntoIterator<Item = impl AsRef<Path>>) -> Self {
-        self.crl_files = files.into_iter().map(|file| file.as_ref().to_owned()).collect();
+        self.source.crl_files = files.into_iter().map(|file| file.as_ref().to_owned()).collect();
         self
     }
 
@@ -88,13 +112,13 @@ impl TlsConfigBuilder {
         mut self,
         crls: impl IntoIterator<Item = CertificateRevocationListDer<'static>>,
     ) -> Self {
-        self.crls = crls.into_iter().collect();
+        self.source.crls = crls.into_iter().collect();
         self
     }
 
     /// Whether every issuer in a peer's chain must have a revocation list. Default: no, so that a
     /// list of one CA does not exclude nodes of others. If you require lists, every CA and
-    /// intermediate CA needs one, even if it is empty.
+    /// intermediate CA needs one, even if it is empty. Shared secrets need none.
     pub fn crl_required(mut self, required: bool) -> Self {
         self.crl_required = required;
         self
@@ -102,7 +126,7 @@ impl TlsConfigBuilder {
 
     /// Sets the form of node names in certificates. Default:
     /// [`chitchat://{cluster_id}/{node_id}`](crate::DEFAULT_SAN_TEMPLATE). Must be the same on all
-    /// nodes; see [`SanTemplate`].
+    /// nodes; see [`SanTemplate`]. Certificates from a shared secret always have the default form.
     pub fn san_template(mut self, template: impl Into<String>) -> Self {
         self.san_template = Some(template.into());
         self
@@ -142,24 +166,28 @@ impl TlsConfigBuilder {
     ///
     /// # Errors
     ///
-    /// If there are neither files nor DER, if something cannot be read or used, or if key and
-    /// certificate do not match.
+    /// If there is neither a certificate nor a secret, if something cannot be read or used, or if
+    /// key and certificate do not match.
     pub fn build(self) -> Result<TlsConfig, TlsError> {
-        let identity = self.identity.ok_or(TlsError::Missing {
-            what: "certificate",
-            origin: "the settings".into(),
-            remedy: "call pem_files() or der()",
-        })?;
+        let (settings, source) = self.into_parts()?;
+        TlsConfig::new(settings, source)
+    }
+
+    pub(crate) fn into_parts(self) -> Result<(Settings, Source), TlsError> {
         let provider =
             self.provider.or_else(default_provider).ok_or_else(|| TlsError::Provider {
                 reason: "enable the feature aws-lc-rs or ring, or set a provider".into(),
             })?;
+        let suite = hashing_suite(&provider).ok_or_else(|| TlsError::Provider {
+            reason: "the provider has no TLS 1.3 cipher suite; use another one".into(),
+        })?;
         let template = match self.san_template {
             Some(template) => template.parse()?,
             None => SanTemplate::default(),
         };
         let settings = Settings {
             provider,
+            suite,
             template,
             crl_required: self.crl_required,
             warn_before_expiry: self.warn_before_expiry,
@@ -169,7 +197,6 @@ impl TlsConfigBuilder {
                 .unwrap_or(DEFAULT_WATCH_INTERVAL)
                 .max(MIN_WATCH_INTERVAL),
         };
-        let source = Source { identity, crl_files: self.crl_files, crls: self.crls };
-        TlsConfig::new(settings, source)
+        Ok((settings, self.source))
     }
 }

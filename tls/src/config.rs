@@ -2,11 +2,10 @@
 
 use std::fmt;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-use rustls::crypto::CryptoProvider;
-use rustls::crypto::hash::Hash;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::sync::watch;
 
@@ -16,8 +15,10 @@ use crate::error::TlsError;
 use crate::name::san::SanTemplate;
 use crate::name::segment::MAX_ID_LEN;
 use crate::node::NodeTls;
-use crate::reload::material::{Generation, TlsMaterial};
+use crate::reload::loaded::Loaded;
+use crate::reload::material::TlsMaterial;
 use crate::reload::source::{IdentitySource, Source};
+use crate::settings::Settings;
 use crate::time_text::Utc;
 use crate::verify::identity::{IdentityError, PeerRole};
 
@@ -30,30 +31,20 @@ pub struct TlsConfig {
     pub(crate) inner: Arc<ConfigInner>,
 }
 
-#[derive(Debug, Clone)]
-pub(crate) struct Settings {
-    pub(crate) provider: Arc<CryptoProvider>,
-    pub(crate) template: SanTemplate,
-    pub(crate) crl_required: bool,
-    pub(crate) warn_before_expiry: Option<Duration>,
-    pub(crate) watch_files: bool,
-    pub(crate) watch_interval: Duration,
-}
-
 pub(crate) struct ConfigInner {
     pub(crate) settings: Settings,
-    /// For hashing file contents.
-    hash: &'static dyn Hash,
+    /// Outside the state, so that asking does not wait for a slow disk.
+    has_files: AtomicBool,
     /// Held while new credentials are read, checked and applied.
     state: Mutex<State>,
-    current: RwLock<Arc<Generation>>,
+    current: RwLock<Arc<Loaded>>,
     pub(crate) epochs: watch::Sender<u64>,
 }
 
 struct State {
     source: Source,
     /// The digest of the current files.
-    loaded: Option<Vec<u8>>,
+    digest: Vec<u8>,
     bound: Vec<Weak<Binding>>,
 }
 
@@ -70,6 +61,29 @@ impl Binding {
 }
 
 impl TlsConfig {
+    /// Uses a secret that all nodes share, instead of a CA. Each node derives the same CA from it
+    /// and the cluster id, and issues its own certificate in memory. Nothing expires.
+    ///
+    /// This keeps strangers out. **Any holder of the secret can be any node**, so protection from
+    /// members, and revocation, need a real CA.
+    ///
+    /// A secret is at least 32 random bytes in base64 or hex, from `openssl rand -base64 32` or
+    /// [`generate_secret`](crate::generate_secret). For a rotation, pass up to eight, separated by
+    /// line breaks or commas: the first issues, and all are trusted.
+    /// [`TlsConfigBuilder::secret_file`] reads them from a file, and reloads it.
+    ///
+    /// ```no_run
+    /// let tls = chitchat_tls::TlsConfig::from_secret(std::env::var("CHITCHAT_SECRET")?)?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// If there is no secret, or one is too short or looks like a password.
+    pub fn from_secret(secret: impl AsRef<str>) -> Result<TlsConfig, TlsError> {
+        TlsConfig::builder().secret(secret).build()
+    }
+
     /// Reads PEM files: `ca` has the certificates of the trusted CAs, `cert` this node's
     /// certificate followed by intermediate ones, and `key` its private key. While a transport uses
     /// them, they are watched for changes. See [`builder`](Self::builder) for more settings.
@@ -106,22 +120,14 @@ impl TlsConfig {
     }
 
     pub(crate) fn new(settings: Settings, source: Source) -> Result<TlsConfig, TlsError> {
-        let hash = crate::provider::hashing_suite(&settings.provider)
-            .ok_or_else(|| TlsError::Provider {
-                reason: "the provider has no TLS 1.3 cipher suite; use another one".into(),
-            })?
-            .common
-            .hash_provider;
-        let contents = source.read()?;
-        let material = source.parse(&contents)?;
-        let generation = Generation::load(material, &settings.provider, settings.crl_required)?;
-        let state = State { source, loaded: Some(contents.digest(hash)), bound: Vec::new() };
+        let (loaded, digest) = load(&source, &settings)?;
+        loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         Ok(TlsConfig {
             inner: Arc::new(ConfigInner {
                 settings,
-                hash,
-                state: Mutex::new(state),
-                current: RwLock::new(Arc::new(generation)),
+                has_files: AtomicBool::new(source.has_files()),
+                state: Mutex::new(State { source, digest, bound: Vec::new() }),
+                current: RwLock::new(Arc::new(loaded)),
                 epochs: watch::Sender::new(0),
             }),
         })
@@ -138,15 +144,12 @@ impl TlsConfig {
         if !state.source.has_files() {
             return Err(TlsError::NotFromFiles);
         }
-        let contents = state.source.read()?;
-        let material = state.source.parse(&contents)?;
-        self.inner.replace(&mut state, material)?;
-        state.loaded = Some(contents.digest(self.inner.hash));
-        Ok(())
+        let source = state.source.clone();
+        self.inner.replace(&mut state, source)
     }
 
     /// Applies new credentials everywhere at once. Their revocation lists replace the previous
-    /// ones, except those from files, which are read again.
+    /// ones, except those from files, which are read again. Shared secrets stay trusted.
     ///
     /// # Errors
     ///
@@ -154,24 +157,47 @@ impl TlsConfig {
     /// changes.
     pub fn update(&self, mut material: TlsMaterial) -> Result<(), TlsError> {
         let mut state = self.inner.state();
-        if matches!(state.source.identity, IdentitySource::Files { .. }) {
+        if !state.source.identity.files().is_empty() {
             return Err(TlsError::FromFiles);
         }
         let crls = std::mem::take(&mut material.crls);
         let source = Source {
             identity: IdentitySource::Der(Box::new(material)),
-            crl_files: state.source.crl_files.clone(),
             crls,
+            ..state.source.clone()
         };
-        let contents = source.read()?;
-        let material = source.parse(&contents)?;
-        self.inner.replace(&mut state, material)?;
-        state.loaded = Some(contents.digest(self.inner.hash));
-        state.source = source;
-        Ok(())
+        self.inner.replace(&mut state, source)
     }
 
-    /// When this node's certificate expires, or one above it in its chain.
+    /// Switches to the secrets, certificates and revocation lists of `builder`, everywhere at once.
+    /// With it, a running node can get another secret, or move from a secret to a CA. Its provider
+    /// and its settings for watching and warning stay as they are. Blocks while reading.
+    ///
+    /// # Errors
+    ///
+    /// If `san_template` or `crl_required` differ from the current ones, if something cannot be
+    /// read or used, or if peers would reject this node's new certificate. Then nothing changes.
+    pub fn reconfigure(&self, builder: TlsConfigBuilder) -> Result<(), TlsError> {
+        let current = &self.inner.settings;
+        let (settings, source) = builder.crypto_provider(current.provider.clone()).into_parts()?;
+        if settings.template != current.template {
+            return Err(TlsError::FixedSetting { name: "san_template" });
+        }
+        if settings.crl_required != current.crl_required {
+            return Err(TlsError::FixedSetting { name: "crl_required" });
+        }
+        self.inner.replace(&mut self.inner.state(), source)
+    }
+
+    /// What gives less protection than it may seem to, such as a section of a file that is not
+    /// used. Each warning has a remedy, and is also logged when it first applies.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        self.inner.current().warnings.iter().cloned().collect()
+    }
+
+    /// When this node's certificate expires, or one above it in its chain. For a certificate from a
+    /// shared secret, the end of the year 9999.
     #[must_use]
     pub fn not_after(&self) -> SystemTime {
         self.inner.current().not_after()
@@ -222,7 +248,8 @@ impl TlsConfig {
             node_id: node_id.into(),
         });
         let mut state = self.inner.state();
-        let credentials = Credentials { generation: self.inner.current(), names: names.clone() };
+        let credentials =
+            Credentials::new(&self.inner.current(), &self.inner.settings, names.clone())?;
         check(&credentials)?;
         let binding = Arc::new(Binding { names, current: RwLock::new(Arc::new(credentials)) });
         state.bound.retain(|bound| bound.strong_count() > 0);
@@ -239,12 +266,12 @@ impl ConfigInner {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn current(&self) -> Arc<Generation> {
+    pub(crate) fn current(&self) -> Arc<Loaded> {
         self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(crate) fn has_files(&self) -> bool {
-        self.state().source.has_files()
+        self.has_files.load(Ordering::Relaxed)
     }
 
     /// The digest of the current file contents, or the error; `None` if nothing has changed.
@@ -252,33 +279,28 @@ impl ConfigInner {
         let state = self.state();
         match state.source.read() {
             Ok(contents) => {
-                let digest = contents.digest(self.hash);
-                (state.loaded.as_ref() != Some(&digest)).then_some(Ok(digest))
+                let digest = contents.digest(self.settings.suite.common.hash_provider);
+                (state.digest != digest).then_some(Ok(digest))
             }
             Err(error) => Some(Err(error)),
         }
     }
 
     /// Checks new credentials for all bound nodes, and applies them to all or none.
-    fn replace(&self, state: &mut State, material: TlsMaterial) -> Result<(), TlsError> {
-        let mut generation =
-            Generation::load(material, &self.settings.provider, self.settings.crl_required)?;
+    fn replace(&self, state: &mut State, source: Source) -> Result<(), TlsError> {
+        let (mut loaded, digest) = load(&source, &self.settings)?;
         let former = self.current();
-        generation.succeed(&former);
-        let generation = Arc::new(generation);
-        // New trust anchors and revocation lists may concern others too. If our old certificate has
-        // expired or is revoked, peers reject it anyway, so that must not keep them out. Check it
-        // as of the last moment when it was valid.
-        let is_old = generation.has_own_of(&former);
-        let at = if is_old {
-            SystemTime::now().min(generation.not_after()).max(generation.validity.not_before)
-        } else {
-            SystemTime::now()
-        };
+        loaded.succeed(&former)?;
+        let is_old = loaded.leaf_epoch == former.leaf_epoch;
         let mut renewed = Vec::new();
         for binding in state.bound.iter().filter_map(Weak::upgrade) {
-            let credentials =
-                Credentials { generation: generation.clone(), names: binding.names.clone() };
+            let credentials = Credentials::new(&loaded, &self.settings, binding.names.clone())?;
+            // New trust anchors and revocation lists may concern others too. If our old certificate
+            // has expired or is revoked, peers reject it anyway, so that must not keep them out.
+            // Check it as of the last moment when it was valid.
+            let (now, validity) = (SystemTime::now(), credentials.generation.own.validity);
+            let at =
+                if is_old { now.min(validity.not_after).max(validity.not_before) } else { now };
             match check_own(&credentials, at) {
                 Err(TlsError::OwnCertificate {
                     error: error @ IdentityError::Revoked { .. },
@@ -297,22 +319,37 @@ impl ConfigInner {
         for (binding, credentials) in renewed {
             *binding.current.write().unwrap_or_else(PoisonError::into_inner) = credentials;
         }
-        let epoch = generation.epoch;
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = generation;
+        for warning in loaded.warnings.difference(&former.warnings) {
+            tracing::warn!("{warning}");
+        }
+        self.has_files.store(source.has_files(), Ordering::Relaxed);
+        (state.source, state.digest) = (source, digest);
+        let epoch = loaded.epoch;
+        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(loaded);
         self.epochs.send_replace(epoch);
         Ok(())
     }
 }
 
+/// What a source provides now, and the digest of its files.
+fn load(source: &Source, settings: &Settings) -> Result<(Loaded, Vec<u8>), TlsError> {
+    let contents = source.read()?;
+    let digest = contents.digest(settings.suite.common.hash_provider);
+    Ok((Loaded::new(contents.parse()?, settings)?, digest))
+}
+
 /// Checks our own certificate as peers will. It must be usable for both sides, because the node
 /// dials and listens.
 fn check_own(credentials: &Credentials, at: SystemTime) -> Result<(), TlsError> {
+    let Names { cluster_id, node_id, .. } = &*credentials.names;
+    if let Some(id) = credentials.template_for(credentials.chain()).unfit_id(cluster_id, node_id) {
+        return Err(TlsError::NotALabel { id: id.into() });
+    }
     let check = |role| -> Result<(), IdentityError> {
-        let node_id = Some(&*credentials.names.node_id);
-        credentials.authorize(credentials.chain(), role, at, node_id).map(|_| ())
+        credentials.authorize(credentials.chain(), role, at, Some(node_id)).map(|_| ())
     };
     check(PeerRole::Dialler).and_then(|()| check(PeerRole::Listener)).map_err(|error| {
-        let expected = credentials.names.own_san().into();
+        let expected = credentials.own_san().into();
         TlsError::OwnCertificate { expected, error }
     })
 }

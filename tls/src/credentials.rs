@@ -9,18 +9,17 @@ use std::time::SystemTime;
 use rustls::pki_types::{CertificateDer, DnsName, ServerName};
 use rustls::{ClientConfig, ServerConfig};
 
-use crate::escape::shown_san;
+use crate::error::TlsError;
+use crate::name::check::Expected;
 use crate::name::san::SanTemplate;
-use crate::reload::material::Generation;
+use crate::reload::generation::Generation;
+use crate::reload::loaded::Loaded;
+use crate::settings::Settings;
 use crate::time_text::Utc;
 use crate::verify::chain_error::to_identity;
 use crate::verify::identity::{IdentityError, PeerIdentity, PeerRole};
 use crate::verify::revocation::RevocationListInfo;
-use crate::verify::verifier::{claimed_san, unix_time};
-use crate::verify::x509::uri_sans;
-
-/// Maximum number of SANs in an error.
-const SHOWN_SANS: usize = 4;
+use crate::verify::x509::unix_time;
 
 /// The node to which the credentials belong.
 #[derive(Debug)]
@@ -30,71 +29,37 @@ pub(crate) struct Names {
     pub(crate) node_id: Arc<str>,
 }
 
-impl Names {
-    /// The expected SAN of a node in our cluster. `None` stands for any node.
-    fn expected(&self, node: Option<&str>) -> Arc<str> {
-        let san = match node {
-            Some(node) => self.template.node_san(&self.cluster_id, node),
-            None => self.template.any_node_san(&self.cluster_id),
-        };
-        shown_san(san.as_bytes())
-    }
-
-    pub(crate) fn own_san(&self) -> String {
-        self.template.node_san(&self.cluster_id, &self.node_id)
-    }
-
-    /// The SAN of a certificate, and the node that it names.
-    pub(crate) fn check(
-        &self,
-        end_entity: &[u8],
-        expected_node: Option<&str>,
-    ) -> Result<(String, String), IdentityError> {
-        let expected = || self.expected(expected_node);
-        let sans = uri_sans(end_entity).ok_or_else(|| IdentityError::Malformed {
-            san: None,
-            reason: "its subject alternative name is unreadable".into(),
-        })?;
-        let ours: Vec<&Vec<u8>> =
-            sans.iter().filter(|san| self.template.has_scheme_of(san)).collect();
-        let san = match (&ours[..], &sans[..]) {
-            ([san], _) => *san,
-            // None of them is relevant. Show the first one.
-            ([], [first, ..]) => first,
-            ([], []) => return Err(IdentityError::NoSan { expected: expected() }),
-            ([..], _) => {
-                let shown: Vec<_> =
-                    ours.iter().take(SHOWN_SANS).map(|san| san.as_slice()).collect();
-                return Err(IdentityError::SeveralSans {
-                    san: shown_san(&shown.join(&b", "[..])),
-                    expected: expected(),
-                });
-            }
-        };
-        let bad =
-            |error| IdentityError::BadSan { san: shown_san(san), expected: expected(), error };
-        let text = std::str::from_utf8(san).map_err(|_| bad(crate::SanError::NotEncoded))?;
-        let named = self.template.parse_san(text).map_err(bad)?;
-        if named.cluster_id.is_some_and(|cluster| *cluster != *self.cluster_id) {
-            return Err(IdentityError::WrongCluster { san: shown_san(san), expected: expected() });
-        }
-        if expected_node.is_some_and(|node| *named.node_id != *node) {
-            return Err(IdentityError::WrongNode { san: shown_san(san), expected: expected() });
-        }
-        Ok((text.to_owned(), named.node_id))
-    }
-}
-
 /// One version of a node's credentials, which never changes. After a reload there is a new one.
 ///
 /// Connections that were opened with an older version keep it. Verify their peers again with
 /// [`authorize`](Self::authorize) of the new version, and close those that fail.
 pub struct Credentials {
-    pub(crate) generation: Arc<Generation>,
+    pub(crate) generation: Generation,
     pub(crate) names: Arc<Names>,
 }
 
 impl Credentials {
+    pub(crate) fn new(
+        loaded: &Loaded,
+        settings: &Settings,
+        names: Arc<Names>,
+    ) -> Result<Credentials, TlsError> {
+        let generation = Generation::new(loaded, settings, &names.cluster_id, &names.node_id)?;
+        Ok(Credentials { generation, names })
+    }
+
+    /// The template that applies to a chain.
+    pub(crate) fn template_for(&self, chain: &[CertificateDer<'_>]) -> &SanTemplate {
+        match chain.first() {
+            Some(leaf) if self.generation.trust.is_from_secret(leaf) => SanTemplate::standard(),
+            _ => &self.names.template,
+        }
+    }
+
+    pub(crate) fn own_san(&self) -> String {
+        self.template_for(self.chain()).node_san(&self.names.cluster_id, &self.names.node_id)
+    }
+
     /// The number of this version, from 0, of one [`TlsConfig`](crate::TlsConfig).
     #[must_use]
     pub fn epoch(&self) -> u64 {
@@ -152,7 +117,7 @@ impl Credentials {
     ///
     /// `chain` has the peer's certificates, its own first. It must lead to a trust anchor, be valid
     /// at `now` and not revoked, and be usable for the peer's `role`. The certificate must have
-    /// exactly one URI SAN with the template's scheme, which must name this node's cluster, and
+    /// exactly one SAN of the template's form, which must name this node's cluster, and
     /// `expected_node` if given.
     ///
     /// # Errors
@@ -168,18 +133,27 @@ impl Credentials {
         let Some((end_entity, intermediates)) = chain.split_first() else {
             return Err(IdentityError::NoCertificate);
         };
-        let verifier = &self.generation.chain;
-        let not_after = verifier
+        let trust = &self.generation.trust;
+        let not_after = trust
+            .verifier_for(end_entity)
             .verify(end_entity, intermediates, role, unix_time(now))
-            .map_err(|error| to_identity(&error, role, claimed_san(end_entity)))?;
-        let (san, node_id) = self.names.check(end_entity, expected_node)?;
+            .map_err(|error| to_identity(&error, role, end_entity, intermediates, trust))?;
+        let (template, cluster_id) = (self.template_for(chain), &*self.names.cluster_id);
+        let expected = Expected { template, cluster_id, node_id: expected_node };
+        let (san, node_id) = expected.check(end_entity)?;
         Ok(PeerIdentity { node_id: node_id.into(), san: san.into(), not_after })
     }
 
     /// When this node's certificate expires, or one above it in its chain.
     #[must_use]
     pub fn not_after(&self) -> SystemTime {
-        self.generation.not_after()
+        self.generation.own.validity.not_after
+    }
+
+    /// When the certificate that [`not_after`](Self::not_after) refers to became valid.
+    #[must_use]
+    pub fn not_before(&self) -> SystemTime {
+        self.generation.own.validity.not_before
     }
 
     /// Subjects of the trusted CAs, truncated and escaped, by fingerprint: the first eight bytes of
@@ -193,18 +167,18 @@ impl Credentials {
     /// did.
     #[must_use]
     pub fn issuer(&self) -> Option<&str> {
-        self.generation.issuer.as_deref()
+        self.generation.own.issuer.as_deref()
     }
 
     /// This node's certificate chain, its own certificate first.
     #[must_use]
     pub fn chain(&self) -> &[CertificateDer<'static>] {
-        &self.generation.own.cert
+        &self.generation.own.certified.cert
     }
 
-    /// The revocation lists in use: the newest of each issuer.
+    /// The revocation lists in use: the newest of each issuer and scope.
     pub fn revocation_lists(&self) -> impl Iterator<Item = &RevocationListInfo> {
-        self.generation.chain.lists.infos()
+        self.generation.trust.cas.lists.infos()
     }
 
     /// A server name, for interfaces that require one. It is not sent, and has no meaning.
@@ -221,7 +195,7 @@ impl Credentials {
     /// [`NodeTls::secret`](crate::NodeTls::secret).
     #[must_use]
     pub fn secret(&self, label: &[u8]) -> [u8; 32] {
-        self.generation.secrets.derive(label)
+        self.generation.own.secrets.derive(label)
     }
 }
 
@@ -229,7 +203,7 @@ impl fmt::Debug for Credentials {
     /// Omits the key.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Credentials")
-            .field("san", &self.names.own_san())
+            .field("san", &self.own_san())
             .field("epoch", &self.epoch())
             .field("leaf_epoch", &self.leaf_epoch())
             .field("not_after", &Utc(self.not_after()).to_string())

@@ -73,7 +73,8 @@ pub enum TlsError {
     },
     /// The private key cannot be used.
     #[error(
-        "the private key cannot be used: {reason}; use an ECDSA (P-256, P-384), Ed25519 or RSA key"
+        "the private key cannot be used: {reason}; use ECDSA (P-256, P-384), Ed25519, or RSA \
+         with 2048, 3072 or 4096 bits"
     )]
     BadKey {
         /// What is wrong.
@@ -123,6 +124,56 @@ pub enum TlsError {
     /// The credentials come from files, so replace the files instead.
     #[error("these credentials are read from files; replace the files and call reload()")]
     FromFiles,
+    /// A file is too large.
+    #[error("{} is larger than the limit of {limit_mib} MiB; check the path", path.display())]
+    #[non_exhaustive]
+    TooLarge {
+        /// The file.
+        path: PathBuf,
+        /// The limit in MiB.
+        limit_mib: u32,
+    },
+    /// A shared secret is not at least 32 random bytes in base64 or hex.
+    #[error(
+        "secret {position} in {origin} {reason}; create one with `chitchat secret` or `openssl \
+         rand -base64 32`. A password is not safe: anyone who connects gets a certificate, and can \
+         test guesses against it offline"
+    )]
+    #[non_exhaustive]
+    BadSecret {
+        /// Where the secrets come from.
+        origin: Arc<str>,
+        /// Which of them it is, from 1.
+        position: usize,
+        /// What is wrong.
+        reason: &'static str,
+    },
+    /// There are too many shared secrets.
+    #[error("there are more than {limit} secrets in {origin}; remove the old ones")]
+    #[non_exhaustive]
+    TooManySecrets {
+        /// Where the secrets come from.
+        origin: Arc<str>,
+        /// How many there may be.
+        limit: usize,
+    },
+    /// The SAN template is a DNS name, which cannot contain this id.
+    #[error(
+        "the id {id:?} cannot be a label of a DNS name, as the SAN template requires; use at most \
+         63 lower-case letters, digits, hyphens and underscores"
+    )]
+    #[non_exhaustive]
+    NotALabel {
+        /// The cluster or node id.
+        id: Arc<str>,
+    },
+    /// [`TlsConfig::reconfigure`](crate::TlsConfig::reconfigure) cannot change this setting.
+    #[error("{name} cannot change while the node runs; restart it")]
+    #[non_exhaustive]
+    FixedSetting {
+        /// The setting.
+        name: &'static str,
+    },
 }
 
 impl TlsError {

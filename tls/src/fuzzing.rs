@@ -2,17 +2,17 @@
 //! release.
 
 use crate::SanTemplate;
-use crate::credentials::Names;
+use crate::name::check::Expected;
 use crate::verify::identity::IdentityError;
 
 /// The URIs in a certificate's subject alternative name.
 pub fn uri_sans(certificate: &[u8]) -> Option<Vec<Vec<u8>>> {
-    crate::verify::x509::uri_sans(certificate)
+    crate::verify::x509::Sans::of(certificate).map(|sans| sans.uris)
 }
 
 /// The SAN of an unverified certificate, as shown in logs.
 pub fn claimed_san(certificate: &[u8]) -> Option<std::sync::Arc<str>> {
-    crate::verify::verifier::claimed_san(certificate)
+    crate::verify::x509::claimed_san(certificate)
 }
 
 /// The SAN of a verified certificate, and the node that it names, as seen by a node of this
@@ -27,6 +27,5 @@ pub fn named_node(
     certificate: &[u8],
     expected_node: Option<&str>,
 ) -> Result<(String, String), IdentityError> {
-    let (template, cluster_id) = (template.clone(), cluster_id.into());
-    Names { template, cluster_id, node_id: "self".into() }.check(certificate, expected_node)
+    Expected { template, cluster_id, node_id: expected_node }.check(certificate)
 }

@@ -6,7 +6,8 @@
 //!
 //! - [`TlsConfig`] has the keys and certificates of this process, [from PEM
 //!   files](TlsConfig::from_pem_files), which are reloaded when they change, or [in
-//!   DER](TlsConfig::from_der).
+//!   DER](TlsConfig::from_der). Without a CA, derive them [from a shared
+//!   secret](TlsConfig::from_secret).
 //! - [`TlsConfig::bind`] binds them to a node, and fails if peers would reject that node.
 //! - [`NodeTls`] is for transports: configurations for rustls, the verification of peers
 //!   ([`Credentials::authorize`]), reloads, and warnings before something expires.
@@ -49,7 +50,7 @@
 //!
 //! - exactly one URI SAN with the template's scheme. Other SANs and the subject do not matter. Ids
 //!   are percent-encoded once, except for letters, digits, `-`, `.`, `_` and `~`.
-//!   [`TlsConfigBuilder::san_template`] sets another form, such as a SPIFFE id;
+//!   [`TlsConfigBuilder::san_template`] sets another form, such as a SPIFFE id or a DNS name;
 //! - extended key usage for client and server authentication, because a node dials and listens, or
 //!   no such extension;
 //! - a chain to one of the trusted CAs. Intermediate certificates follow the node's own.
@@ -74,8 +75,8 @@
 //! # Revocation
 //!
 //! Revocation lists ([`TlsConfigBuilder::crl_files`]) apply to the whole chain. The newest list of
-//! each issuer counts, by number and then by date. Issuers without a list are accepted, unless
-//! lists are [required](TlsConfigBuilder::crl_required). Outdated lists stay in use, and are
+//! each issuer and scope counts, by number and then by date. Issuers without a list are accepted,
+//! unless lists are [required](TlsConfigBuilder::crl_required). Outdated lists stay in use, and are
 //! reported. A list that its issuer has not signed admits nobody: either the list or the chain is
 //! rejected.
 //!
@@ -101,6 +102,7 @@ compile_error!("the feature `dev-ca` of chitchat-tls needs `aws-lc-rs` or `ring`
 mod builder;
 mod config;
 mod credentials;
+mod der;
 #[cfg(feature = "dev-ca")]
 mod dev_ca;
 mod error;
@@ -112,7 +114,10 @@ mod name;
 mod node;
 mod notary;
 mod provider;
+mod read;
 mod reload;
+mod secret;
+mod settings;
 mod time_text;
 mod verify;
 
@@ -129,6 +134,8 @@ pub use escape::escape_untrusted;
 pub use name::san::{DEFAULT_SAN_TEMPLATE, SanNames, SanTemplate, TemplateError, node_san};
 pub use name::segment::{MAX_ID_LEN, SanError};
 pub use node::{CredentialsEvent, NodeTls};
+pub use read::read_certificates;
 pub use reload::material::TlsMaterial;
+pub use secret::generate_secret;
 pub use verify::identity::{IdentityError, PeerIdentity, PeerRole};
 pub use verify::revocation::{RevocationListError, RevocationListInfo};

@@ -79,10 +79,6 @@ impl NodeTls {
     /// `on_event` must not block. Files are read on tokio's threads for blocking work.
     pub async fn run(&self, mut on_event: impl FnMut(CredentialsEvent) + Send) {
         let settings = &self.config.settings;
-        let watches = settings.watch_files && self.config.has_files();
-        let interval = if watches { settings.watch_interval } else { CLOCK_INTERVAL };
-        let settle = (interval / 2).min(MAX_SETTLE);
-
         let mut epochs = self.subscribe();
         // The task may start some time after it was spawned.
         let mut epoch = self.bound_epoch;
@@ -91,13 +87,14 @@ impl NodeTls {
         let mut pause = Duration::ZERO;
         loop {
             let elapsed = tokio::time::timeout(pause, epochs.changed()).await.is_err();
-            pause = interval;
+            let watches = settings.watch_files && self.config.has_files();
+            pause = if watches { settings.watch_interval } else { CLOCK_INTERVAL };
             if elapsed && watches {
                 let look;
                 (files, look) = self.look(files).await;
                 match look {
                     Look::Quiet => {}
-                    Look::Unsettled => pause = settle,
+                    Look::Unsettled => pause = (pause / 2).min(MAX_SETTLE),
                     Look::Failed(reason) => on_event(CredentialsEvent::ReloadFailed { reason }),
                 }
             }

@@ -16,7 +16,9 @@ use rustls::sign::Signer;
 use webpki::EndEntityCert;
 
 use crate::credentials::Credentials;
+use crate::der::ED25519_PKCS8_PREFIX;
 use crate::error::TlsError;
+use crate::name::check::could_name;
 use crate::node::NodeTls;
 use crate::verify::common_keys::{has_common_key, is_common_ed25519};
 use crate::verify::identity::{IdentityError, PeerRole};
@@ -25,11 +27,6 @@ use crate::verify::identity::{IdentityError, PeerRole};
 /// (RFC 8446, 4.4.3).
 const CONTEXT: &[u8] =
     b"                                                                chitchat credential v1\0";
-
-/// An Ed25519 private key of 32 bytes in PKCS #8 (RFC 8410).
-const PKCS8_PREFIX: [u8; 16] = [
-    0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
-];
 
 /// Longer chains do not occur.
 const MAX_CHAIN_LEN: usize = 10;
@@ -45,7 +42,7 @@ pub(crate) struct TlsNotary {
 
 impl TlsNotary {
     pub(crate) fn new(tls: NodeTls) -> Result<TlsNotary, TlsError> {
-        let provider = Arc::clone(&tls.current().generation.chain.provider);
+        let provider = Arc::clone(&tls.config.settings.provider);
         let (signer, key) = new_key(&provider).ok_or_else(|| TlsError::Provider {
             reason: "the provider does not support Ed25519; use another one".into(),
         })?;
@@ -54,9 +51,9 @@ impl TlsNotary {
 }
 
 fn new_key(provider: &CryptoProvider) -> Option<(Box<dyn Signer>, PublicKey)> {
-    let mut secret = PKCS8_PREFIX.to_vec();
-    secret.resize(PKCS8_PREFIX.len() + 32, 0);
-    provider.secure_random.fill(secret.get_mut(PKCS8_PREFIX.len()..)?).ok()?;
+    let mut secret = ED25519_PKCS8_PREFIX.to_vec();
+    secret.resize(ED25519_PKCS8_PREFIX.len() + 32, 0);
+    provider.secure_random.fill(secret.get_mut(ED25519_PKCS8_PREFIX.len()..)?).ok()?;
     let secret = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(secret));
     let pair = provider.key_provider.load_private_key(secret).ok()?;
     let key = *pair.public_key()?.as_ref().last_chunk::<32>()?;
@@ -68,9 +65,10 @@ impl Notary for TlsNotary {
         let unavailable = |reason: String| NotaryError::Unavailable { reason };
         let credentials = self.tls.current();
         let schemes = self.provider.signature_verification_algorithms.supported_schemes();
-        let signer = credentials.generation.own.key.choose_scheme(&schemes).ok_or_else(|| {
-            unavailable("the node's private key has no supported signature scheme".into())
-        })?;
+        let signer =
+            credentials.generation.own.certified.key.choose_scheme(&schemes).ok_or_else(|| {
+                unavailable("the node's private key has no supported signature scheme".into())
+            })?;
         let signature = signer
             .sign(&to_sign(claim, &self.key))
             .map_err(|error| unavailable(format!("the node's private key cannot sign: {error}")))?;
@@ -147,8 +145,11 @@ fn authorize(
     };
     match checked {
         Ok(_) => Ok(()),
-        // The chain is valid but belongs to another node, which every verifier notices.
-        Err(IdentityError::WrongNode { .. } | IdentityError::WrongCluster { .. }) => {
+        // The sender may have another template. It lies only if none can give this node (rule A3).
+        Err(IdentityError::WrongNode { .. } | IdentityError::WrongCluster { .. })
+            if !credentials.template_for(chain).is_dns()
+                && !chain.first().is_some_and(|leaf| could_name(leaf, node_id)) =>
+        {
             Err(NotaryError::Forged)
         }
         Err(error) => Err(NotaryError::Untrusted { reason: error.to_string() }),

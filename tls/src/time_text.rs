@@ -3,26 +3,18 @@
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use x509_parser::prelude::ASN1Time;
-
 /// Formats a time like `2031-01-31 12:00:00 UTC`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Utc(pub(crate) SystemTime);
 
 impl fmt::Display for Utc {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let seconds = match self.0.duration_since(UNIX_EPOCH) {
-            Ok(since) => i64::try_from(since.as_secs()).ok(),
-            Err(before) => i64::try_from(before.duration().as_secs()).ok().map(|secs| -secs),
-        };
-        match seconds.and_then(|seconds| ASN1Time::from_timestamp(seconds).ok()) {
-            Some(time) => {
-                let time = time.to_datetime();
-                let (hour, minute, second) = time.to_hms();
-                write!(f, "{} {hour:02}:{minute:02}:{second:02} UTC", time.date())
-            }
-            None => f.write_str("a time out of range"),
+        // humantime formats the years 1970 to 9999.
+        if !(UNIX_EPOCH..=crate::secret::never()).contains(&self.0) {
+            return f.write_str("a time out of range");
         }
+        let text = humantime::format_rfc3339_seconds(self.0).to_string();
+        f.write_str(&text.replace('T', " ").replace('Z', " UTC"))
     }
 }
 

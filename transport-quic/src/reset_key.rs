@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use chitchat_tls::NodeTls;
 use quinn::crypto::{CryptoError, HmacKey};
 use rustls::crypto::tls13::{Hkdf, OkmBlock};
+use subtle::ConstantTimeEq as _;
 
 /// Label for deriving the key from the node's private key.
 const LABEL: &str = "chitchat quic stateless reset v2";
@@ -57,8 +58,7 @@ impl HmacKey for ResetKey {
         let mut expected = [0; LEN];
         self.sign(data, &mut expected);
         // Compares in constant time, so that timing does not reveal how much of a guess was right.
-        let differs = expected.iter().zip(signature).fold(0, |bits, (a, b)| bits | (a ^ b));
-        if signature.len() == LEN && differs == 0 { Ok(()) } else { Err(CryptoError) }
+        if expected.ct_eq(signature).into() { Ok(()) } else { Err(CryptoError) }
     }
 }
 

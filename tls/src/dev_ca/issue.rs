@@ -74,7 +74,8 @@ impl IssueOptions {
         self
     }
 
-    /// Replaces the URI SAN that names the node with these, or with none. ASCII only.
+    /// Replaces the SAN that names the node with these, or with none: URIs, and DNS names behind
+    /// `DNS:`. ASCII only.
     pub fn sans(mut self, sans: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.sans = Some(sans.into_iter().map(Into::into).collect());
         self
@@ -156,8 +157,11 @@ impl ClusterCa {
             .clone()
             .unwrap_or_else(|| vec![self.template.node_san(cluster_id, &options.node_id)]);
         for san in sans {
-            let san = Ia5String::try_from(san).map_err(failed("create a SAN"))?;
-            params.subject_alt_names.push(SanType::URI(san));
+            let san = match crate::name::dns::strip_prefix(&san) {
+                Some(name) => Ia5String::try_from(name).map(SanType::DnsName),
+                None => Ia5String::try_from(san).map(SanType::URI),
+            };
+            params.subject_alt_names.push(san.map_err(failed("create a SAN"))?);
         }
         if let Some((oid, der)) = &options.extension {
             let extension = CustomExtension::from_oid_content(oid, der.clone());

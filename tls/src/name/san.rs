@@ -1,9 +1,11 @@
-//! Node names in certificates: URIs in the subject alternative name (SAN), and their template.
+//! Node names in certificates: the template for a subject alternative name (SAN).
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::LazyLock;
 
 use crate::error::debug_is_message;
+use crate::name::dns;
 use crate::name::segment::{Place, SanError, check_id, decode, encode};
 
 /// The default template.
@@ -13,7 +15,8 @@ pub const DEFAULT_SAN_TEMPLATE: &str = "chitchat://{cluster_id}/{node_id}";
 /// for the rest.
 const MAX_URI_LEN: usize = 4096;
 
-/// The form of node names in certificates: a URI with placeholders for the cluster and the node.
+/// The form of node names in certificates: a URI or a DNS name with placeholders for the cluster
+/// and the node.
 ///
 /// `chitchat://{cluster_id}/{node_id}` by default; with SPIFFE, for example
 /// `spiffe://example.org/cluster/{cluster_id}/node/{node_id}`. A placeholder stands for a whole
@@ -34,15 +37,53 @@ const MAX_URI_LEN: usize = 4096;
 /// # Ok::<(), chitchat_tls::TemplateError>(())
 /// ```
 ///
+/// # DNS names
+///
+/// With a template such as `DNS:{node_id}.{cluster_id}.example.org`, a placeholder stands for one
+/// label, read in lower case. Exactly one DNS name of a certificate must match, and a wildcard never
+/// does. Without `{cluster_id}`, every certificate of a trusted CA under the suffix can join.
+///
+/// ```
+/// let template: chitchat_tls::SanTemplate = "DNS:{node_id}.{cluster_id}.example.org".parse()?;
+/// assert_eq!(template.parse_san("DNS:Web-1.prod.example.org")?.node_id, "web-1");
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
 /// [RFC 3986]: https://www.rfc-editor.org/rfc/rfc3986#section-6.2.2.1
 #[derive(Clone, PartialEq, Eq)]
 pub struct SanTemplate {
     /// The original text.
     text: String,
-    /// In lower case.
-    scheme: String,
-    /// The authority, followed by the segments of the path.
+    form: Form,
+    /// The authority followed by the segments of the path, or the labels.
     parts: Vec<Part>,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+enum Form {
+    /// With its scheme in lower case.
+    Uri(String),
+    Dns,
+}
+
+impl Form {
+    /// The form of a SAN or template, and the text of its parts.
+    fn of(text: &str) -> Option<(Form, &str)> {
+        match dns::strip_prefix(text) {
+            Some(name) => Some((Form::Dns, name)),
+            None => {
+                split(text).map(|(scheme, rest)| (Form::Uri(scheme.to_ascii_lowercase()), rest))
+            }
+        }
+    }
+
+    fn separator(&self) -> char {
+        if *self == Form::Dns { '.' } else { '/' }
+    }
+
+    fn decode(&self, part: &str, index: usize) -> Result<Vec<u8>, SanError> {
+        if *self == Form::Dns { dns::decode(part) } else { decode(part, Place::at(index)) }
+    }
 }
 
 #[derive(Clone, PartialEq, Eq)]
@@ -60,7 +101,10 @@ debug_is_message!(TemplateError);
 #[non_exhaustive]
 pub enum TemplateError {
     /// It is not a URI with a scheme and an authority.
-    #[error("the SAN template {template:?} is not a URI; write it like {DEFAULT_SAN_TEMPLATE}")]
+    #[error(
+        "the SAN template {template:?} is not a URI; write it like {DEFAULT_SAN_TEMPLATE}, or \
+         like DNS:{{node_id}}.{{cluster_id}}.example.org"
+    )]
     NotAUri {
         /// The template.
         template: String,
@@ -83,7 +127,8 @@ pub enum TemplateError {
     /// segment.
     #[error(
         "the part {part:?} of the SAN template {template:?} is neither {{cluster_id}}, nor \
-         {{node_id}}, nor plain text; a place takes up a whole part between slashes"
+         {{node_id}}, nor plain text; a place takes up a whole part between slashes, or a whole \
+         DNS label"
     )]
     BadPlace {
         /// The template.
@@ -116,8 +161,33 @@ pub struct SanNames {
 }
 
 impl SanTemplate {
+    /// The default, which certificates from a shared secret always follow.
+    pub(crate) fn standard() -> &'static SanTemplate {
+        static STANDARD: LazyLock<SanTemplate> = LazyLock::new(SanTemplate::default);
+        &STANDARD
+    }
+
+    pub(crate) fn is_dns(&self) -> bool {
+        self.form == Form::Dns
+    }
+
+    /// The id that no SAN of this template can contain, if any.
+    pub(crate) fn unfit_id<'a>(&self, cluster_id: &'a str, node_id: &'a str) -> Option<&'a str> {
+        let cluster_id = self.parts.contains(&Part::Cluster).then_some(cluster_id);
+        cluster_id.into_iter().chain([node_id]).find(|id| self.is_dns() && !dns::is_label(id))
+    }
+
+    pub(crate) fn warning(&self) -> Option<String> {
+        (self.is_dns() && !self.parts.contains(&Part::Cluster)).then(|| {
+            format!(
+                "the SAN template {self} has no {{cluster_id}}, so every certificate of a trusted \
+                 CA with such a name can join; use a suffix or a CA that only this cluster has"
+            )
+        })
+    }
+
     /// The percent-encoded SAN of a node. The cluster is omitted if the template has no placeholder
-    /// for it.
+    /// for it. A DNS name starts with `DNS:`.
     #[must_use]
     pub fn node_san(&self, cluster_id: &str, node_id: &str) -> String {
         self.fill(cluster_id, &encode(node_id))
@@ -130,9 +200,12 @@ impl SanTemplate {
     }
 
     fn fill(&self, cluster_id: &str, encoded_node_id: &str) -> String {
-        let mut san = format!("{}:/", self.scheme);
-        for part in &self.parts {
-            san.push('/');
+        let mut san = match &self.form {
+            Form::Uri(scheme) => format!("{scheme}://"),
+            Form::Dns => dns::PREFIX.to_owned(),
+        };
+        for (index, part) in self.parts.iter().enumerate() {
+            san.extend((index > 0).then(|| self.form.separator()));
             match part {
                 Part::Fixed(raw, _) => san.push_str(raw),
                 Part::Cluster => san.push_str(&encode(cluster_id)),
@@ -142,7 +215,7 @@ impl SanTemplate {
         san
     }
 
-    /// The node that a URI names.
+    /// The node that a URI names, or a DNS name behind `DNS:`.
     ///
     /// # Errors
     ///
@@ -151,15 +224,15 @@ impl SanTemplate {
         if uri.len() > MAX_URI_LEN {
             return Err(SanError::TooLong);
         }
-        let (scheme, rest) = split(uri).ok_or(SanError::NotAUri)?;
-        if !scheme.eq_ignore_ascii_case(&self.scheme) {
+        let (form, rest) = Form::of(uri).ok_or(SanError::NotAUri)?;
+        if form != self.form {
             return Err(SanError::OtherForm);
         }
-        let mut segments = rest.split('/');
+        let mut segments = rest.split(form.separator());
         let (mut cluster_id, mut node_id) = (None, None);
         for (index, part) in self.parts.iter().enumerate() {
             let segment = segments.next().ok_or(SanError::OtherForm)?;
-            let mut decoded = decode(segment, Place::at(index))?;
+            let mut decoded = form.decode(segment, index)?;
             match part {
                 Part::Fixed(_, expected) => {
                     if index == 0 {
@@ -184,7 +257,8 @@ impl SanTemplate {
     /// Whether the URI has the template's scheme. A certificate must have exactly one such SAN, so
     /// that there is no choice of names.
     pub(crate) fn has_scheme_of(&self, uri: &[u8]) -> bool {
-        let scheme = self.scheme.as_bytes();
+        let Form::Uri(scheme) = &self.form else { return false };
+        let scheme = scheme.as_bytes();
         uri.len() > scheme.len()
             && uri[..scheme.len()].eq_ignore_ascii_case(scheme)
             && uri[scheme.len()] == b':'
@@ -215,11 +289,11 @@ impl FromStr for SanTemplate {
 
     fn from_str(text: &str) -> Result<SanTemplate, TemplateError> {
         let template = || text.to_owned();
-        let Some((scheme, rest)) = split(text).filter(|_| text.len() <= MAX_URI_LEN / 2) else {
+        let Some((form, rest)) = Form::of(text).filter(|_| text.len() <= MAX_URI_LEN / 2) else {
             return Err(TemplateError::NotAUri { template: template() });
         };
         let mut parts = Vec::new();
-        for (index, part) in rest.split('/').enumerate() {
+        for (index, part) in rest.split(form.separator()).enumerate() {
             let new = match part {
                 "{cluster_id}" => Part::Cluster,
                 "{node_id}" => Part::Node,
@@ -227,7 +301,7 @@ impl FromStr for SanTemplate {
                     let part = part.to_owned();
                     return Err(TemplateError::BadPlace { template: template(), part });
                 }
-                _ => match decode(part, Place::at(index)) {
+                _ => match form.decode(part, index) {
                     Ok(mut decoded) => {
                         if index == 0 {
                             decoded.make_ascii_lowercase();
@@ -253,7 +327,7 @@ impl FromStr for SanTemplate {
         if !parts.contains(&Part::Node) {
             return Err(TemplateError::NoNodeId { template: template() });
         }
-        Ok(SanTemplate { text: template(), scheme: scheme.to_ascii_lowercase(), parts })
+        Ok(SanTemplate { text: template(), form, parts })
     }
 }
 
@@ -262,7 +336,7 @@ impl Default for SanTemplate {
     fn default() -> SanTemplate {
         SanTemplate {
             text: DEFAULT_SAN_TEMPLATE.to_owned(),
-            scheme: "chitchat".to_owned(),
+            form: Form::Uri("chitchat".to_owned()),
             parts: vec![Part::Cluster, Part::Node],
         }
     }

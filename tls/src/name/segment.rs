@@ -12,7 +12,7 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b
 
 debug_is_message!(SanError);
 
-/// A URI does not name a node.
+/// A SAN does not name a node.
 #[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SanError {
@@ -49,6 +49,15 @@ pub enum SanError {
     /// An id is longer than [`MAX_ID_LEN`] bytes after decoding.
     #[error("an id in it is longer than 255 bytes")]
     IdTooLong,
+    /// It is a DNS name with a wildcard, which many nodes could share.
+    #[error("it has a wildcard")]
+    Wildcard,
+    /// A label of a DNS name is malformed.
+    #[error("a label is not 1 to 63 letters, digits, hyphens and underscores")]
+    NotALabel,
+    /// The template is a DNS name, and a `chitchat:` URI beside it does not name the same node.
+    #[error("it contradicts the DNS name")]
+    ContradictsDnsName,
 }
 
 /// The position of a segment.

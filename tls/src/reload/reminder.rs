@@ -67,7 +67,7 @@ pub(crate) struct Reminders {
 
 impl Reminders {
     pub(crate) fn new(credentials: &Credentials, setting: Option<Duration>) -> Reminders {
-        let expiry = ExpiryWatch::new(credentials.generation.validity, setting);
+        let expiry = ExpiryWatch::new(credentials.generation.own.validity, setting);
         Reminders { setting, expiry, stale: HashMap::new() }
     }
 
@@ -77,7 +77,7 @@ impl Reminders {
         credentials: &Credentials,
         now: SystemTime,
     ) -> Vec<CredentialsEvent> {
-        let validity = credentials.generation.validity;
+        let validity = credentials.generation.own.validity;
         if self.expiry.validity != validity {
             self.expiry = ExpiryWatch::new(validity, self.setting);
         }

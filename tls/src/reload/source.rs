@@ -1,26 +1,30 @@
-//! The source of keys and certificates: files or the application.
+//! The source of keys, certificates and secrets: files or the application.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use rustls::crypto::hash::Hash;
-use rustls::pki_types::pem::{Error as PemError, PemObject};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 
 use crate::error::TlsError;
+use crate::read::{self, Items, MAX_FILE_MIB, MAX_LIST_FILE_MIB};
 use crate::reload::material::TlsMaterial;
+use crate::secret::{self, SharedSecret};
 
-/// Every PEM file contains this.
-const PEM_MARK: &[u8] = b"-----BEGIN ";
-
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Source {
     pub(crate) identity: IdentitySource,
+    pub(crate) secrets: SecretSource,
     pub(crate) crl_files: Vec<PathBuf>,
     pub(crate) crls: Vec<CertificateRevocationListDer<'static>>,
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) enum IdentitySource {
+    #[default]
+    None,
+    /// The node's certificate comes from a secret.
+    CaFile(PathBuf),
     Files {
         ca: PathBuf,
         cert: PathBuf,
@@ -30,52 +34,120 @@ pub(crate) enum IdentitySource {
     Der(Box<TlsMaterial>),
 }
 
-/// The contents of the files.
-pub(crate) struct Contents {
-    identity: Option<[Vec<u8>; 3]>,
-    crls: Vec<Vec<u8>>,
+#[derive(Debug, Clone, Default)]
+pub(crate) enum SecretSource {
+    #[default]
+    None,
+    File(PathBuf),
+    /// Parsed at once, so that `Debug` has no text to print.
+    Text(Result<Vec<SharedSecret>, TlsError>),
+}
+
+/// The contents of a source's files at one moment.
+pub(crate) struct Contents<'a> {
+    source: &'a Source,
+    files: BTreeMap<&'a Path, Vec<u8>>,
+    secrets: Vec<u8>,
+}
+
+/// What a source provides, decoded but not checked.
+#[derive(Default)]
+pub(crate) struct Parsed {
+    pub(crate) trust_anchors: Vec<CertificateDer<'static>>,
+    pub(crate) own: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
+    pub(crate) secrets: Vec<SharedSecret>,
+    pub(crate) crls: Vec<CertificateRevocationListDer<'static>>,
+    /// Lists in the files of certificates and key.
+    pub(crate) appended_crls: Vec<(PathBuf, CertificateRevocationListDer<'static>)>,
+    pub(crate) warnings: BTreeSet<String>,
+}
+
+impl IdentitySource {
+    pub(crate) fn files(&self) -> Vec<&Path> {
+        match self {
+            Self::None | Self::Der(_) => Vec::new(),
+            Self::CaFile(ca) => vec![ca],
+            Self::Files { ca, cert, key } => vec![ca, cert, key],
+        }
+    }
 }
 
 impl Source {
     pub(crate) fn has_files(&self) -> bool {
-        matches!(self.identity, IdentitySource::Files { .. }) || !self.crl_files.is_empty()
+        !self.identity.files().is_empty()
+            || !self.crl_files.is_empty()
+            || matches!(self.secrets, SecretSource::File(_))
     }
 
     /// Reads all files without checking them.
-    pub(crate) fn read(&self) -> Result<Contents, TlsError> {
-        let identity = match &self.identity {
-            IdentitySource::Files { ca, cert, key } => Some([read(ca)?, read(cert)?, read(key)?]),
-            IdentitySource::Der(_) => None,
-        };
-        let crls = self.crl_files.iter().map(|path| read(path)).collect::<Result<_, _>>()?;
-        Ok(Contents { identity, crls })
-    }
-
-    pub(crate) fn parse(&self, contents: &Contents) -> Result<TlsMaterial, TlsError> {
-        let mut material = match (&self.identity, &contents.identity) {
-            (IdentitySource::Files { ca, cert, key }, Some([ca_pem, cert_pem, key_pem])) => {
-                TlsMaterial::new(
-                    certificates(ca, ca_pem, "the certificate of a trusted CA")?,
-                    certificates(cert, cert_pem, "this node's certificate")?,
-                    private_key(key, key_pem)?,
-                )
-            }
-            (IdentitySource::Der(material), _) => (**material).clone(),
-            (IdentitySource::Files { .. }, None) => return Err(TlsError::NotFromFiles),
-        };
-        material.crls = self.crls.clone();
-        for (path, content) in self.crl_files.iter().zip(&contents.crls) {
-            revocation_lists(path, content, &mut material.crls)?;
+    pub(crate) fn read(&self) -> Result<Contents<'_>, TlsError> {
+        let mut files = BTreeMap::new();
+        for path in self.identity.files() {
+            files.insert(path, read::file(path, MAX_FILE_MIB)?);
         }
-        Ok(material)
+        for path in &self.crl_files {
+            files.insert(path, read::file(path, MAX_LIST_FILE_MIB)?);
+        }
+        let secrets = match &self.secrets {
+            SecretSource::File(path) => read_secrets(path)?,
+            SecretSource::None | SecretSource::Text(_) => Vec::new(),
+        };
+        Ok(Contents { source: self, files, secrets })
     }
 }
 
-impl Contents {
-    /// The same for the same contents. Names, times and links do not matter.
+/// Keeps a secret that was passed instead of a path out of the error.
+fn read_secrets(path: &Path) -> Result<Vec<u8>, TlsError> {
+    let is_secret = secret::parse(path.as_os_str().as_encoded_bytes(), "").is_ok();
+    read::file(path, MAX_FILE_MIB).map_err(|error| match error {
+        TlsError::Read { reason, .. } if is_secret => TlsError::Read {
+            path: "the secret file, whose name looks like a secret".into(),
+            reason,
+        },
+        error => error,
+    })
+}
+
+impl Contents<'_> {
+    pub(crate) fn parse(&self) -> Result<Parsed, TlsError> {
+        let source = self.source;
+        let mut files = Files { contents: &self.files, items: BTreeMap::new() };
+        let mut parsed = Parsed { crls: source.crls.clone(), ..Parsed::default() };
+        if let IdentitySource::CaFile(ca) | IdentitySource::Files { ca, .. } = &source.identity {
+            parsed.trust_anchors =
+                files.at(ca).take_certificates("the certificate of a trusted CA")?;
+        }
+        match &source.identity {
+            IdentitySource::Files { cert, key, .. } => {
+                let chain = files.at(cert).take_certificates("this node's certificate")?;
+                parsed.own = Some((chain, files.at(key).take_key()?));
+            }
+            IdentitySource::Der(material) => {
+                parsed.trust_anchors.clone_from(&material.trust_anchors);
+                parsed.own = Some((material.chain.clone(), material.key.clone_key()));
+            }
+            IdentitySource::None | IdentitySource::CaFile(_) => {}
+        }
+        for path in &source.crl_files {
+            parsed.crls.extend(files.at(path).take_lists()?);
+        }
+        for path in source.identity.files() {
+            let lists = files.at(path).take_any_lists().into_iter();
+            parsed.appended_crls.extend(lists.map(|list| (path.to_owned(), list)));
+        }
+        parsed.warnings.extend(files.items.values().flat_map(Items::warnings));
+        parsed.secrets = match &source.secrets {
+            SecretSource::None => Vec::new(),
+            SecretSource::File(path) => secret::parse(&self.secrets, &path.to_string_lossy())?,
+            SecretSource::Text(secrets) => secrets.clone()?,
+        };
+        Ok(parsed)
+    }
+
+    /// The same for the same contents. Times and links do not matter.
     pub(crate) fn digest(&self, hash: &dyn Hash) -> Vec<u8> {
         let mut context = hash.start();
-        for file in self.identity.iter().flatten().chain(&self.crls) {
+        for file in self.files.values().chain([&self.secrets]) {
             context.update(&file.len().to_le_bytes());
             context.update(file);
         }
@@ -83,101 +155,14 @@ impl Contents {
     }
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
-    std::fs::read(path)
-        .map_err(|error| TlsError::Read { path: path.to_owned(), reason: error.to_string().into() })
+/// Parses each file once, however many settings name it.
+struct Files<'a> {
+    contents: &'a BTreeMap<&'a Path, Vec<u8>>,
+    items: BTreeMap<&'a Path, Items<'a>>,
 }
 
-fn certificates(
-    path: &Path,
-    pem: &[u8],
-    expected: &'static str,
-) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let certificates = CertificateDer::pem_slice_iter(pem)
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(|error| bad_pem(path, &error))?;
-    if certificates.is_empty() {
-        let remedy = "use a file that starts with BEGIN CERTIFICATE";
-        return Err(wrong_content(path, pem, expected, remedy));
+impl<'a> Files<'a> {
+    fn at(&mut self, path: &'a Path) -> &mut Items<'a> {
+        self.items.entry(path).or_insert_with(|| Items::parse(path, &self.contents[path]))
     }
-    Ok(certificates)
-}
-
-fn private_key(path: &Path, pem: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError> {
-    let expected = "this node's private key";
-    PrivateKeyDer::from_pem_slice(pem).map_err(|error| match error {
-        _ if content(pem) == ENCRYPTED => {
-            let remedy = "decrypt it, for example with openssl pkey -in FILE -out NEW_FILE";
-            wrong_content(path, pem, "an unencrypted one", remedy)
-        }
-        PemError::NoItemsFound => {
-            let remedy = "use a file that contains BEGIN PRIVATE KEY (or EC or RSA)";
-            wrong_content(path, pem, expected, remedy)
-        }
-        error => bad_pem(path, &error),
-    })
-}
-
-/// Lists may be in PEM. Issuers usually publish a single list in DER.
-fn revocation_lists(
-    path: &Path,
-    content: &[u8],
-    lists: &mut Vec<CertificateRevocationListDer<'static>>,
-) -> Result<(), TlsError> {
-    let before = lists.len();
-    if content.windows(PEM_MARK.len()).any(|window| window == PEM_MARK) {
-        for list in CertificateRevocationListDer::pem_slice_iter(content) {
-            lists.push(list.map_err(|error| bad_pem(path, &error))?);
-        }
-    } else if !content.is_empty() {
-        lists.push(content.to_vec().into());
-    }
-    if lists.len() == before {
-        let remedy = "use a file that starts with BEGIN X509 CRL, or a list in DER";
-        return Err(wrong_content(path, content, "a certificate revocation list", remedy));
-    }
-    Ok(())
-}
-
-const ENCRYPTED: &str = "an encrypted private key";
-
-fn wrong_content(
-    path: &Path,
-    pem: &[u8],
-    expected: &'static str,
-    remedy: &'static str,
-) -> TlsError {
-    TlsError::WrongContent { path: path.to_owned(), found: content(pem), expected, remedy }
-}
-
-/// What a PEM file contains.
-fn content(pem: &[u8]) -> &'static str {
-    const MARKS: [(&str, &str); 8] = [
-        ("-----BEGIN ENCRYPTED PRIVATE KEY", ENCRYPTED),
-        // Older tools encrypt a key without changing the name of the section, and add a header.
-        ("Proc-Type: 4,ENCRYPTED", ENCRYPTED),
-        ("PRIVATE KEY-----", "a private key"),
-        ("-----BEGIN CERTIFICATE REQUEST", "a certificate request"),
-        ("-----BEGIN CERTIFICATE", "a certificate"),
-        ("-----BEGIN X509 CRL", "a certificate revocation list"),
-        ("-----BEGIN PUBLIC KEY", "a public key"),
-        ("-----BEGIN ", "something else"),
-    ];
-    let text = String::from_utf8_lossy(pem);
-    let found = MARKS.into_iter().find(|(mark, _)| text.contains(mark));
-    let none = if pem.is_empty() { "nothing" } else { "no PEM section" };
-    found.map_or(none, |(_, words)| words)
-}
-
-/// Omits the content of the file, which may be a key.
-fn bad_pem(path: &Path, error: &PemError) -> TlsError {
-    let reason = match error {
-        PemError::MissingSectionEnd { .. } => "a section has no end; is it still being written?",
-        PemError::IllegalSectionStart { .. } => "a section begins with a malformed line",
-        PemError::Base64Decode(_) => "a section is not base64",
-        PemError::SectionTooLarge => "a section is too long",
-        PemError::NoItemsFound => "it is empty",
-        _ => "it cannot be read",
-    };
-    TlsError::Pem { path: path.to_owned(), reason: reason.into() }
 }

@@ -5,22 +5,25 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use rustls::crypto::CryptoProvider;
+use rustls::crypto::hash::Hash;
 use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
 use webpki::{
     CertRevocationList, EndEntityCert, Error, KeyUsage, RevocationOptions,
     RevocationOptionsBuilder, UnknownStatusPolicy, VerifiedPath,
 };
 
+use crate::error::TlsError;
+use crate::settings::Settings;
 use crate::verify::identity::PeerRole;
 use crate::verify::known_signatures::Algorithms;
-use crate::verify::revocation::RevocationLists;
-use crate::verify::verifier::unix_time;
-use crate::verify::x509::Validity;
+use crate::verify::reason::reason;
+use crate::verify::revocation::{RevocationListError, RevocationLists};
+use crate::verify::x509::{Validity, subject, unix_time};
 
 /// Maximum number of certificates that a peer may send besides its own. webpki tries them in every
 /// order to find a trust anchor: with ten of them, that could take a second, and with hundreds it
 /// could block a thread for a minute.
-const MAX_INTERMEDIATES: usize = 3;
+pub(crate) const MAX_INTERMEDIATES: usize = 3;
 
 /// Verifies chains in the same way on both sides of a connection.
 ///
@@ -31,12 +34,38 @@ pub(crate) struct ChainVerifier {
     pub(crate) provider: Arc<CryptoProvider>,
     pub(crate) algorithms: Algorithms,
     pub(crate) anchors: Vec<TrustAnchor<'static>>,
+    /// The fingerprint and subject of each anchor.
+    pub(crate) names: Vec<(String, String)>,
     pub(crate) lists: RevocationLists,
     /// Whether to reject issuers without a revocation list.
     pub(crate) crl_required: bool,
 }
 
 impl ChainVerifier {
+    /// Trusts these CAs, and neither has nor requires revocation lists.
+    pub(crate) fn new(cas: &[CertificateDer<'_>], settings: &Settings) -> Result<Self, TlsError> {
+        let (mut anchors, mut names) = (Vec::new(), Vec::new());
+        for ca in cas {
+            let anchor = webpki::anchor_from_trusted_cert(ca)
+                .map_err(|error| TlsError::bad_certificate("a trusted CA", reason(&error)))?;
+            anchors.push(anchor.to_owned());
+            let fingerprint = fingerprint(settings.suite.common.hash_provider, ca);
+            names.push((fingerprint, subject(ca).unwrap_or_default()));
+        }
+        Ok(ChainVerifier {
+            provider: settings.provider.clone(),
+            algorithms: Algorithms::new(&settings.provider),
+            anchors,
+            names,
+            lists: RevocationLists::default(),
+            crl_required: false,
+        })
+    }
+
+    pub(crate) fn add_list(&mut self, der: &[u8]) -> Result<(), RevocationListError> {
+        self.lists.add(der, &self.anchors, &self.provider)
+    }
+
     /// Verifies a chain, and returns when the first of its certificates expires.
     pub(crate) fn verify(
         &self,
@@ -73,9 +102,9 @@ impl ChainVerifier {
         first_expiry(&path(&lists)?)
     }
 
-    /// Index of the anchor that issued a chain, and the validity of the certificate that expires
-    /// first on the way to it. The chain may have expired, or be revoked.
-    pub(crate) fn origin(&self, chain: &[CertificateDer<'_>]) -> Option<(usize, Validity)> {
+    /// Fingerprint of the anchor that issued a chain, and the validity of the certificate that
+    /// expires first on the way to it. The chain may have expired, or be revoked.
+    pub(crate) fn origin(&self, chain: &[CertificateDer<'_>]) -> Option<(&str, Validity)> {
         let (end_entity, intermediates) = chain.split_first()?;
         let end_entity = EndEntityCert::try_from(end_entity).ok()?;
         // The last moment at which there is a way is the end of one of these certificates. The
@@ -86,7 +115,8 @@ impl ChainVerifier {
             let end = unix_time(validity.not_after);
             let path = self.path(&end_entity, intermediates, PeerRole::Dialler, end, None).ok()?;
             let anchor = path.anchor();
-            Some((self.anchors.iter().position(|it| it == anchor)?, validity))
+            let (fingerprint, _) = &self.names[self.anchors.iter().position(|it| it == anchor)?];
+            Some((&**fingerprint, validity))
         })
     }
 
@@ -109,9 +139,19 @@ impl ChainVerifier {
             now,
             usage(role),
             revocation,
-            None,
+            Some(&|path| match revocation {
+                Some(_) if self.lists.revokes(path, &self.provider) => Err(Error::CertRevoked),
+                _ => Ok(()),
+            }),
         )
     }
+}
+
+/// The first eight bytes of the certificate's hash, in openssl's notation.
+fn fingerprint(hash: &dyn Hash, certificate: &[u8]) -> String {
+    let hash = hash.hash(certificate);
+    let bytes = hash.as_ref().iter().take(8).map(|byte| format!("{byte:02X}"));
+    bytes.collect::<Vec<String>>().join(":")
 }
 
 fn usage(role: PeerRole) -> KeyUsage {

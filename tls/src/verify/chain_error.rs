@@ -3,11 +3,15 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use rustls::pki_types::UnixTime;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, Error as TlsProtocolError, OtherError};
 use webpki::Error;
 
+use crate::verify::culprit::RejectedChain;
 use crate::verify::identity::{IdentityError, PeerRole};
+use crate::verify::reason::reason;
+use crate::verify::trust::Trust;
+use crate::verify::x509::claimed_san;
 
 /// For rustls, so that the peer gets the right alert.
 pub(crate) fn to_rustls(error: &Error) -> TlsProtocolError {
@@ -32,7 +36,21 @@ pub(crate) fn to_rustls(error: &Error) -> TlsProtocolError {
 }
 
 /// For reports and the log.
-pub(crate) fn to_identity(error: &Error, role: PeerRole, san: Option<Arc<str>>) -> IdentityError {
+pub(crate) fn to_identity(
+    error: &Error,
+    role: PeerRole,
+    end_entity: &CertificateDer<'_>,
+    intermediates: &[CertificateDer<'_>],
+    trust: &Trust,
+) -> IdentityError {
+    let (san, reason) = (claimed_san(end_entity), reason(error).into());
+    let chain = RejectedChain::new(end_entity, intermediates);
+    if matches!(error, Error::EndEntityUsedAsCa | Error::UnsupportedCertVersion)
+        && let Some(issuer) = chain.issuer_that_is_no_ca()
+    {
+        let reason = format!("its issuer {issuer} lacks the extension basicConstraints CA:TRUE");
+        return IdentityError::NotAllowed { san, reason: reason.into() };
+    }
     match error {
         Error::CertExpired { not_after, .. } => {
             IdentityError::Expired { san, not_after: system_time(*not_after) }
@@ -42,24 +60,22 @@ pub(crate) fn to_identity(error: &Error, role: PeerRole, san: Option<Arc<str>>) 
         }
         Error::CertRevoked => IdentityError::Revoked { san },
         Error::UnknownRevocationStatus => IdentityError::RevocationUnknown { san },
+        Error::UnknownIssuer if chain.is_from_secret() => IdentityError::WrongSecret { san },
         Error::UnknownIssuer => IdentityError::UnknownIssuer { san },
         error if is_revocation_list_trouble(error) => {
-            IdentityError::RevocationListUnusable { san, reason: reason(error) }
+            IdentityError::RevocationListUnusable { san, reason }
         }
-        error if is_purpose(error) => IdentityError::WrongPurpose { san, role },
-        error if is_signature(error) => IdentityError::BadSignature { san, reason: reason(error) },
-        error if is_encoding(error) => IdentityError::Malformed { san, reason: reason(error) },
-        error => IdentityError::NotAllowed { san, reason: reason(error) },
+        error if is_purpose(error) => match chain.issuer_excluding(role) {
+            Some(issuer) => IdentityError::WrongIssuerPurpose { san, issuer: issuer.into(), role },
+            None => IdentityError::WrongPurpose { san, role },
+        },
+        error if is_signature(error) => match chain.unsupported_algorithm(&trust.cas) {
+            Some(reason) => IdentityError::UnsupportedAlgorithm { san, reason: reason.into() },
+            None => IdentityError::BadSignature { san, reason },
+        },
+        error if is_encoding(error) => IdentityError::Malformed { san, reason },
+        _ => IdentityError::NotAllowed { san, reason },
     }
-}
-
-/// The error's message. It comes from `webpki`, and only its object identifiers from the
-/// certificate.
-fn reason(error: &Error) -> Arc<str> {
-    if *error == Error::MaximumPathDepthExceeded {
-        return "more than three other certificates came with it".into();
-    }
-    crate::escape_untrusted(error.to_string().as_bytes(), 128).into()
 }
 
 /// Whether the revocation status cannot be determined.

@@ -66,7 +66,7 @@ pub enum IdentityError {
         /// The name in the certificate.
         san: Option<Arc<str>>,
     },
-    /// A signature in the chain is wrong, or uses an unsupported algorithm.
+    /// A signature in the chain is wrong.
     #[error(
         "a signature in the chain of the certificate{} is invalid ({reason}); issue a new one",
         named(.san)
@@ -149,8 +149,8 @@ pub enum IdentityError {
     /// The chain violates a constraint of an issuer, or has an unsupported one. Name constraints on
     /// URIs or directory names are not supported, and therefore rejected.
     #[error(
-        "the chain of the certificate{} is not allowed ({reason}); issue it under a CA without \
-         such a rule",
+        "the chain of the certificate{} is not allowed ({reason}); issue it again \
+         without this fault, or under another CA",
         named(.san)
     )]
     NotAllowed {
@@ -159,15 +159,19 @@ pub enum IdentityError {
         /// What is wrong.
         reason: Arc<str>,
     },
-    /// The certificate has no URI SAN.
-    #[error("the certificate has no URI SAN, expected {expected}; issue it with that SAN")]
+    /// The certificate has no SAN of the template's type, URI or DNS name.
+    #[error(
+        "the certificate has no {} SAN, expected {expected}; issue it with that SAN, or set a SAN \
+         template that fits it",
+        if .expected.starts_with(crate::name::dns::PREFIX) { "DNS" } else { "URI" }
+    )]
     NoSan {
         /// The expected SAN.
         expected: Arc<str>,
     },
-    /// The certificate has several SANs with the template's scheme.
+    /// The certificate has several URIs with the template's scheme, or DNS names that match it.
     #[error(
-        "the certificate has several SANs with one scheme ({san}), expected {expected}; issue \
+        "the certificate has several SANs of one form ({san}), expected {expected}; issue \
          it with exactly one"
     )]
     SeveralSans {
@@ -211,23 +215,65 @@ pub enum IdentityError {
         /// The expected SAN.
         expected: Arc<str>,
     },
+    /// The certificate comes from a shared secret that is not trusted here, or from another cluster.
+    #[error(
+        "wrong secret or cluster id in the certificate{}; give all nodes the same secret and \
+         cluster id",
+        named(.san)
+    )]
+    #[non_exhaustive]
+    WrongSecret {
+        /// The name in the certificate.
+        san: Option<Arc<str>>,
+    },
+    /// An intermediate CA may not be used for the peer's role. Its kind is `wrong_purpose`.
+    #[error(
+        "the intermediate CA {issuer} above the certificate{} is not meant for TLS {} \
+         authentication; use a CA whose extended key usage has clientAuth and serverAuth, or is \
+         absent",
+        named(.san),
+        role_name(*.role)
+    )]
+    #[non_exhaustive]
+    WrongIssuerPurpose {
+        /// The name in the certificate.
+        san: Option<Arc<str>>,
+        /// The subject of the intermediate CA, truncated and escaped.
+        issuer: Arc<str>,
+        /// The peer's role.
+        role: PeerRole,
+    },
+    /// The provider of cryptography lacks an algorithm of the chain. Its kind is `bad_signature`.
+    #[error(
+        "the certificate{} cannot be verified: {reason}; use P-256, P-384 or RSA of at least 2048 \
+         bits with SHA-256 or SHA-384, or Ed25519, which all providers have",
+        named(.san)
+    )]
+    #[non_exhaustive]
+    UnsupportedAlgorithm {
+        /// The name in the certificate.
+        san: Option<Arc<str>>,
+        /// The algorithm, the CA that uses it, and the provider that has it.
+        reason: Arc<str>,
+    },
 }
 
 impl IdentityError {
-    /// The name of the variant in `snake_case`, for counters.
+    /// The name of the variant in `snake_case`, unless the variant states another. For counters.
     #[must_use]
     pub fn kind(&self) -> &'static str {
         match self {
             Self::NoCertificate => "no_certificate",
             Self::Malformed { .. } => "malformed",
             Self::UnknownIssuer { .. } => "unknown_issuer",
-            Self::BadSignature { .. } => "bad_signature",
+            Self::WrongSecret { .. } => "wrong_secret",
+            Self::BadSignature { .. } | Self::UnsupportedAlgorithm { .. } => "bad_signature",
             Self::Expired { .. } => "expired",
             Self::NotYetValid { .. } => "not_yet_valid",
             Self::Revoked { .. } => "revoked",
             Self::RevocationUnknown { .. } => "revocation_unknown",
             Self::RevocationListUnusable { .. } => "revocation_list_unusable",
-            Self::WrongPurpose { .. } => "wrong_purpose",
+            Self::WrongPurpose { .. } | Self::WrongIssuerPurpose { .. } => "wrong_purpose",
             Self::NotAllowed { .. } => "not_allowed",
             Self::NoSan { .. } => "no_san",
             Self::SeveralSans { .. } => "several_sans",
@@ -237,7 +283,7 @@ impl IdentityError {
         }
     }
 
-    /// The name in the certificate, truncated and escaped; `None` if it has no readable URI SAN.
+    /// The name in the certificate, truncated and escaped; `None` if it has no readable SAN.
     #[must_use]
     pub fn presented(&self) -> Option<&str> {
         match self {
@@ -248,6 +294,9 @@ impl IdentityError {
             | Self::Expired { san, .. }
             | Self::NotYetValid { san, .. }
             | Self::Revoked { san }
+            | Self::WrongSecret { san }
+            | Self::WrongIssuerPurpose { san, .. }
+            | Self::UnsupportedAlgorithm { san, .. }
             | Self::RevocationUnknown { san }
             | Self::RevocationListUnusable { san, .. }
             | Self::WrongPurpose { san, .. }

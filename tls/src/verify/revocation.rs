@@ -11,6 +11,8 @@ use x509_parser::num_bigint::BigUint;
 use x509_parser::prelude::FromDer as _;
 
 use crate::error::debug_is_message;
+use crate::verify::algorithm;
+use crate::verify::reason::reason;
 use crate::verify::x509::system_time;
 
 /// Information about a revocation list.
@@ -75,29 +77,41 @@ pub(crate) struct RevocationLists {
 }
 
 impl RevocationLists {
-    pub(crate) fn load(
-        ders: &[impl AsRef<[u8]>],
+    /// Adds a list, unless there is a newer one of its issuer and scope.
+    pub(crate) fn add(
+        &mut self,
+        der: &[u8],
         anchors: &[TrustAnchor<'_>],
         provider: &CryptoProvider,
-    ) -> Result<RevocationLists, RevocationListError> {
-        let mut lists: Vec<List> = Vec::new();
-        for der in ders {
-            let list = List::load(der.as_ref(), anchors, provider)?;
-            // webpki uses only the first list that fits. If an old list of the same issuer came
-            // first, it would ignore the new one, and accept revoked certificates.
-            match lists.iter_mut().find(|other| other.replaces(&list)) {
-                Some(other) if list.is_newer_than(other) => *other = list,
-                Some(_) => {}
-                None => lists.push(list),
+    ) -> Result<(), RevocationListError> {
+        let list = List::load(der, anchors, provider)?;
+        match self.lists.iter_mut().find(|other| other.replaces(&list)) {
+            Some(other) if list.is_newer_than(other) => *other = list,
+            Some(_) => {}
+            None => {
+                self.need_path |= list.shares_name_with_other_anchor(anchors)
+                    || self.lists.iter().any(|other| other.same_name_and_scope(&list));
+                self.lists.push(list);
             }
         }
-        // For lists of one issuer with different but overlapping scopes.
-        lists.sort_by_key(|list| std::cmp::Reverse(list.info.this_update));
-        let need_path = lists.iter().enumerate().any(|(index, list)| {
-            let rivals = lists[..index].iter().any(|other| other.same_name_and_scope(list));
-            rivals || list.shares_name_with_other_anchor(anchors)
-        });
-        Ok(RevocationLists { lists, need_path })
+        self.lists.sort_by_key(|list| std::cmp::Reverse(list.info.this_update));
+        Ok(())
+    }
+
+    /// Whether any list of an issuer on the path names the certificate below it. webpki reads only
+    /// the first list whose scope fits. A serial number is unique for its issuer in all scopes.
+    pub(crate) fn revokes(&self, path: &VerifiedPath<'_>, provider: &CryptoProvider) -> bool {
+        let certificates =
+            std::iter::once(&**path.end_entity()).chain(path.intermediate_certificates());
+        let issuer_keys = path.intermediate_certificates().map(|ca| ca.subject_public_key_info());
+        let issuer_keys = issuer_keys.chain([webpki::spki_for_anchor(path.anchor())]);
+        certificates.zip(issuer_keys).any(|(certificate, issuer_key)| {
+            self.lists.iter().any(|list| {
+                list.crl.issuer() == certificate.issuer()
+                    && matches!(list.crl.find_serial(certificate.serial()), Ok(Some(_)))
+                    && list.is_signed_by(&issuer_key, provider)
+            })
+        })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -152,11 +166,14 @@ impl List {
         anchors: &[TrustAnchor<'_>],
         provider: &CryptoProvider,
     ) -> Result<List, RevocationListError> {
-        let crl = OwnedCertRevocationList::from_der(der)
-            .map_err(|error| unusable(&error.to_string()))?
-            .into();
         let (_, parsed) = x509_parser::revocation_list::CertificateRevocationList::from_der(der)
-            .map_err(|error| unusable(&error.to_string()))?;
+            .map_err(|_| unusable(&reason(&webpki::Error::BadDer)))?;
+        if parsed.version().is_none() {
+            return Err(unusable("it is of version 1 (openssl ca needs a crlnumber)"));
+        }
+        let crl = OwnedCertRevocationList::from_der(der)
+            .map_err(|error| unusable(&reason(&error)))?
+            .into();
         let times = (system_time(parsed.last_update()), parsed.next_update().and_then(system_time));
         let (Some(this_update), Some(next_update)) = times else {
             return Err(unusable("its times are out of range"));
@@ -193,6 +210,12 @@ impl List {
             }
         }
         if named && list.anchor_key.is_none() {
+            let supported = provider.signature_verification_algorithms.all;
+            if let Some(used) = crate::der::fields(der).get(1)
+                && supported.iter().all(|known| *known.signature_alg_id() != *used.data)
+            {
+                return Err(unusable(&algorithm::unsupported(&algorithm::name(used.data))));
+            }
             return Err(RevocationListError::NotSigned { issuer: list.info.issuer });
         }
         Ok(list)

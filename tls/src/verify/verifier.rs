@@ -2,18 +2,15 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, PeerIncompatible, SignatureScheme};
 
-use crate::escape::shown_san;
-use crate::verify::chain::ChainVerifier;
 use crate::verify::chain_error::{to_identity, to_rustls};
 use crate::verify::identity::{IdentityError, PeerRole};
-use crate::verify::x509::uri_sans;
+use crate::verify::trust::Trust;
 
 /// Called when a peer is rejected during a handshake.
 pub(crate) type OnRejected = Arc<dyn Fn(&IdentityError) + Send + Sync>;
@@ -21,7 +18,7 @@ pub(crate) type OnRejected = Arc<dyn Fn(&IdentityError) + Send + Sync>;
 /// Verifies chains during handshakes. Names are checked afterwards, see
 /// [`Credentials::authorize`](crate::Credentials::authorize).
 pub(crate) struct HandshakeVerifier {
-    pub(crate) chain: Arc<ChainVerifier>,
+    pub(crate) trust: Arc<Trust>,
     pub(crate) on_rejected: Option<OnRejected>,
 }
 
@@ -33,10 +30,11 @@ impl HandshakeVerifier {
         role: PeerRole,
         now: UnixTime,
     ) -> Result<(), Error> {
-        let verified = self.chain.verify(end_entity, intermediates, role, now);
+        let verified =
+            self.trust.verifier_for(end_entity).verify(end_entity, intermediates, role, now);
         let Err(error) = verified else { return Ok(()) };
         if let Some(on_rejected) = &self.on_rejected {
-            on_rejected(&to_identity(&error, role, claimed_san(end_entity)));
+            on_rejected(&to_identity(&error, role, end_entity, intermediates, &self.trust));
         }
         Err(to_rustls(&error))
     }
@@ -47,23 +45,13 @@ impl HandshakeVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.chain.provider.signature_verification_algorithms;
+        let algorithms = &self.trust.cas.provider.signature_verification_algorithms;
         rustls::crypto::verify_tls13_signature(message, certificate, signature, algorithms)
     }
 
     fn schemes(&self) -> Vec<SignatureScheme> {
-        self.chain.provider.signature_verification_algorithms.supported_schemes()
+        self.trust.cas.provider.signature_verification_algorithms.supported_schemes()
     }
-}
-
-/// The name in an unverified certificate, safe to log.
-pub(crate) fn claimed_san(certificate: &[u8]) -> Option<Arc<str>> {
-    let sans = uri_sans(certificate)?;
-    if sans.is_empty() { None } else { Some(shown_san(&sans.join(&b", "[..]))) }
-}
-
-pub(crate) fn unix_time(time: SystemTime) -> UnixTime {
-    UnixTime::since_unix_epoch(time.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO))
 }
 
 /// TLS 1.2 is never negotiated. If it is requested anyway, it fails.

@@ -1,9 +1,14 @@
 //! Reads fields from certificates that `webpki` does not return.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use rustls::pki_types::UnixTime;
 use x509_parser::extensions::GeneralName;
-use x509_parser::prelude::ASN1Time;
+use x509_parser::prelude::{ASN1Time, X509Name};
+
+use crate::escape::shown_san;
+use crate::name::dns;
 
 /// Tag of a URI in a general name (RFC 5280, section 4.2.1.6).
 const URI_TAG: u32 = 6;
@@ -33,7 +38,15 @@ impl Validity {
 /// The subject of a certificate, safe to log.
 pub(crate) fn subject(der: &[u8]) -> Option<String> {
     let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
-    Some(crate::escape_untrusted(certificate.subject().to_string().as_bytes(), MAX_SUBJECT))
+    Some(shown_name(certificate.subject()))
+}
+
+pub(crate) fn shown_name(name: &X509Name<'_>) -> String {
+    crate::escape_untrusted(name.to_string().as_bytes(), MAX_SUBJECT)
+}
+
+pub(crate) fn unix_time(time: SystemTime) -> UnixTime {
+    UnixTime::since_unix_epoch(time.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO))
 }
 
 pub(crate) fn system_time(time: ASN1Time) -> Option<SystemTime> {
@@ -42,20 +55,38 @@ pub(crate) fn system_time(time: ASN1Time) -> Option<SystemTime> {
     if seconds < 0 { UNIX_EPOCH.checked_sub(distance) } else { UNIX_EPOCH.checked_add(distance) }
 }
 
-/// The URIs in a certificate's subject alternative name. They are returned as bytes, so that one
-/// with invalid UTF-8 is not ignored. `None` if the certificate or the extension cannot be read.
-pub(crate) fn uri_sans(der: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
-    let Some(extension) = certificate.subject_alternative_name().ok()? else {
-        return Some(Vec::new());
-    };
-    let mut uris = Vec::new();
-    for name in &extension.value.general_names {
-        match name {
-            GeneralName::URI(uri) => uris.push(uri.as_bytes().to_vec()),
-            GeneralName::Invalid(tag, bytes) if tag.0 == URI_TAG => uris.push(bytes.to_vec()),
-            _ => {}
+/// A certificate's subject alternative names, as bytes, so that a URI with invalid UTF-8 is not
+/// ignored.
+#[derive(Default)]
+pub(crate) struct Sans {
+    pub(crate) uris: Vec<Vec<u8>>,
+    /// Each behind [`dns::PREFIX`].
+    pub(crate) dns_names: Vec<Vec<u8>>,
+}
+
+impl Sans {
+    /// `None` if the certificate or the extension cannot be read.
+    pub(crate) fn of(der: &[u8]) -> Option<Sans> {
+        let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
+        let extension = certificate.subject_alternative_name().ok()?;
+        let mut sans = Sans::default();
+        for name in extension.iter().flat_map(|extension| &extension.value.general_names) {
+            match name {
+                GeneralName::URI(uri) => sans.uris.push(uri.as_bytes().to_vec()),
+                GeneralName::Invalid(tag, uri) if tag.0 == URI_TAG => sans.uris.push(uri.to_vec()),
+                GeneralName::DNSName(name) => {
+                    sans.dns_names.push([dns::PREFIX, name].concat().into())
+                }
+                _ => {}
+            }
         }
+        Some(sans)
     }
-    Some(uris)
+}
+
+/// The name in an unverified certificate, safe to log.
+pub(crate) fn claimed_san(certificate: &[u8]) -> Option<Arc<str>> {
+    let Sans { uris, dns_names } = Sans::of(certificate)?;
+    let sans = if uris.is_empty() { dns_names } else { uris };
+    (!sans.is_empty()).then(|| shown_san(&sans.join(&b", "[..])))
 }

@@ -5,6 +5,10 @@ mod common;
 #[cfg(feature = "dev-ca")]
 mod dev_ca;
 #[cfg(feature = "dev-ca")]
+mod dns_names;
+#[cfg(feature = "dev-ca")]
+mod files;
+#[cfg(feature = "dev-ca")]
 mod handshake;
 #[cfg(feature = "dev-ca")]
 mod identity;
@@ -13,5 +17,7 @@ mod reload;
 #[cfg(feature = "dev-ca")]
 mod revocation;
 mod san;
+#[cfg(feature = "dev-ca")]
+mod secret;
 #[cfg(feature = "dev-ca")]
 mod untrusted;

@@ -1,0 +1,126 @@
+//! Finds the one SAN of a certificate that names a node.
+
+use std::sync::Arc;
+
+use percent_encoding::percent_decode;
+
+use crate::escape::shown_san;
+use crate::name::dns;
+use crate::name::san::{SanNames, SanTemplate};
+use crate::name::segment::SanError;
+use crate::verify::identity::IdentityError;
+use crate::verify::x509::Sans;
+
+/// Maximum number of SANs in an error.
+const SHOWN_SANS: usize = 4;
+
+/// The name that a certificate must have.
+#[derive(Clone, Copy)]
+pub(crate) struct Expected<'a> {
+    pub(crate) template: &'a SanTemplate,
+    pub(crate) cluster_id: &'a str,
+    /// `None` stands for any node.
+    pub(crate) node_id: Option<&'a str>,
+}
+
+impl Expected<'_> {
+    /// The SAN of a certificate, and the node that it names.
+    pub(crate) fn check(self, end_entity: &[u8]) -> Result<(String, String), IdentityError> {
+        let sans = Sans::of(end_entity).ok_or_else(|| IdentityError::Malformed {
+            san: None,
+            reason: "its subject alternative name is unreadable".into(),
+        })?;
+        if self.template.is_dns() { self.check_dns(sans) } else { self.check_uris(&sans.uris) }
+    }
+
+    fn check_uris(self, uris: &[Vec<u8>]) -> Result<(String, String), IdentityError> {
+        let candidates = uris.iter().filter(|uri| self.template.has_scheme_of(uri));
+        let uri = self.at_most_one(candidates)?.or(uris.first());
+        self.check_san(uri.ok_or_else(|| IdentityError::NoSan { expected: self.shown() })?)
+    }
+
+    fn check_dns(self, mut sans: Sans) -> Result<(String, String), IdentityError> {
+        sans.dns_names.sort_by_cached_key(|name| name.to_ascii_lowercase());
+        sans.dns_names.dedup_by(|one, other| one.eq_ignore_ascii_case(other));
+        let names = sans.dns_names.iter();
+        let candidates = names
+            .clone()
+            .filter(|name| self.parse(name).is_ok_and(|named| self.is_of_cluster(&named)));
+        // Without a candidate, the name that comes closest explains the rejection.
+        let closest = names.min_by_key(|name| self.parse(name) == Err(SanError::OtherForm));
+        let name = self.at_most_one(candidates)?.or(closest);
+        let name = name.ok_or_else(|| IdentityError::NoSan { expected: self.shown() })?;
+        let (san, node_id) = self.check_san(name)?;
+
+        // Nodes with the default template would take this certificate for another node's.
+        let by_uri =
+            Expected { template: SanTemplate::standard(), node_id: Some(&node_id), ..self };
+        let mut uris = sans.uris.iter().filter(|uri| by_uri.template.has_scheme_of(uri));
+        if let Some(uri) = uris.find(|uri| by_uri.check_san(uri).is_err()) {
+            let (san, expected) = (shown_san(uri), by_uri.shown());
+            return Err(IdentityError::BadSan {
+                san,
+                expected,
+                error: SanError::ContradictsDnsName,
+            });
+        }
+        Ok((san, node_id))
+    }
+
+    fn at_most_one<'s>(
+        self,
+        candidates: impl Iterator<Item = &'s Vec<u8>>,
+    ) -> Result<Option<&'s Vec<u8>>, IdentityError> {
+        let mut candidates: Vec<_> = candidates.take(SHOWN_SANS).collect();
+        if candidates.len() <= 1 {
+            return Ok(candidates.pop());
+        }
+        let shown: Vec<&[u8]> = candidates.into_iter().map(Vec::as_slice).collect();
+        let san = shown_san(&shown.join(&b", "[..]));
+        Err(IdentityError::SeveralSans { san, expected: self.shown() })
+    }
+
+    fn check_san(self, san: &[u8]) -> Result<(String, String), IdentityError> {
+        let named = self.parse(san).map_err(|error| IdentityError::BadSan {
+            san: shown_san(san),
+            expected: self.shown(),
+            error,
+        })?;
+        if !self.is_of_cluster(&named) {
+            return Err(IdentityError::WrongCluster {
+                san: shown_san(san),
+                expected: self.shown(),
+            });
+        }
+        if self.node_id.is_some_and(|node_id| named.node_id != node_id) {
+            return Err(IdentityError::WrongNode { san: shown_san(san), expected: self.shown() });
+        }
+        Ok((String::from_utf8_lossy(san).into_owned(), named.node_id))
+    }
+
+    fn parse(self, san: &[u8]) -> Result<SanNames, SanError> {
+        self.template.parse_san(std::str::from_utf8(san).map_err(|_| SanError::NotEncoded)?)
+    }
+
+    fn is_of_cluster(self, named: &SanNames) -> bool {
+        named.cluster_id.as_ref().is_none_or(|cluster_id| cluster_id == self.cluster_id)
+    }
+
+    fn shown(self) -> Arc<str> {
+        let san = match self.node_id {
+            Some(node_id) => self.template.node_san(self.cluster_id, node_id),
+            None => self.template.any_node_san(self.cluster_id),
+        };
+        shown_san(san.as_bytes())
+    }
+}
+
+/// Whether a peer with any other template could read this node id from the certificate.
+pub(crate) fn could_name(end_entity: &[u8], node_id: &str) -> bool {
+    let Some(sans) = Sans::of(end_entity) else { return false };
+    let mut segments = sans.uris.iter().flat_map(|uri| uri.split(|byte| *byte == b'/'));
+    let names = sans.dns_names.iter().filter_map(|name| name.get(dns::PREFIX.len()..));
+    let mut labels = names.flat_map(|name| name.split(|byte| *byte == b'.'));
+    segments.any(|segment| percent_decode(segment).eq(node_id.bytes()))
+        || labels.any(|label| label.eq_ignore_ascii_case(node_id.as_bytes()))
+}

@@ -1,0 +1,148 @@
+//! The one reader for files with certificates, keys and revocation lists.
+//!
+//! A file is cut into items, and all of its content except comments ends up in one of them. The
+//! caller takes the items that it needs. Each item that remains becomes a warning, so nothing is
+//! skipped silently.
+
+mod item;
+pub(crate) mod key;
+mod pem;
+
+use std::fs::File;
+use std::io::Read as _;
+use std::path::Path;
+
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
+
+use crate::error::TlsError;
+use item::Item;
+pub(crate) use pem::plain_text;
+
+/// For certificates, keys and secrets. A bundle of all public CAs has about 200 KiB.
+pub(crate) const MAX_FILE_MIB: u32 = 16;
+/// For revocation lists: several million certificates.
+pub(crate) const MAX_LIST_FILE_MIB: u32 = 256;
+
+/// Reads the certificates in a file, in any form that a node accepts. Returns at least one.
+///
+/// # Errors
+///
+/// If the file cannot be read, is damaged, is larger than 16 MiB, or has no certificate.
+pub fn read_certificates(path: impl AsRef<Path>) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let path = path.as_ref();
+    Items::parse(path, &file(path, MAX_FILE_MIB)?).take_certificates("a certificate")
+}
+
+/// The content of a file, which may also be a pipe or a device.
+pub(crate) fn file(path: &Path, limit_mib: u32) -> Result<Vec<u8>, TlsError> {
+    let unreadable = |error: std::io::Error| TlsError::Read {
+        path: path.to_owned(),
+        reason: error.to_string().into(),
+    };
+    let limit = u64::from(limit_mib) << 20;
+    let file = File::open(path).map_err(unreadable)?;
+    if file.metadata().map_err(unreadable)?.len() <= limit {
+        let (mut limited, mut content) = (file.take(limit + 1), Vec::new());
+        limited.read_to_end(&mut content).map_err(unreadable)?;
+        if limited.limit() > 0 {
+            return Ok(content);
+        }
+    }
+    Err(TlsError::TooLarge { path: path.to_owned(), limit_mib })
+}
+
+/// The items of a file, each with whether it has been taken. One file can serve several purposes.
+pub(crate) struct Items<'a> {
+    path: &'a Path,
+    items: Vec<(Item, bool)>,
+    is_empty: bool,
+}
+
+impl<'a> Items<'a> {
+    pub(crate) fn parse(path: &'a Path, content: &[u8]) -> Items<'a> {
+        let (mut items, mut rest) = (Vec::new(), content);
+        while let Some(item) = Item::split_binary(&mut rest) {
+            items.push(item);
+        }
+        pem::parse(&plain_text(rest), &mut items);
+        let items = items.into_iter().map(|item| (item, false)).collect();
+        Items { path, items, is_empty: content.is_empty() }
+    }
+
+    /// All certificates, and at least one.
+    pub(crate) fn take_certificates(
+        &mut self,
+        expected: &'static str,
+    ) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+        self.check_whole()?;
+        let certificates: Vec<_> = self.take(Item::certificate).collect();
+        if certificates.is_empty() {
+            return Err(self.lacks(expected, "use a file that starts with BEGIN CERTIFICATE"));
+        }
+        Ok(certificates)
+    }
+
+    /// The first private key.
+    pub(crate) fn take_key(&mut self) -> Result<PrivateKeyDer<'static>, TlsError> {
+        if let Some(key) = self.take(Item::key).next() {
+            return Ok(key);
+        }
+        self.check_whole()?;
+        let is_encrypted = self.items.iter().any(|(item, _)| *item == item::ENCRYPTED_KEY);
+        let expected = if is_encrypted { "an unencrypted one" } else { "this node's private key" };
+        Err(self.lacks(expected, "use a file that contains BEGIN PRIVATE KEY (or EC or RSA)"))
+    }
+
+    /// All revocation lists, and at least one.
+    pub(crate) fn take_lists(
+        &mut self,
+    ) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
+        self.check_whole()?;
+        let lists = self.take_any_lists();
+        if lists.is_empty() {
+            let remedy = "use a file that starts with BEGIN X509 CRL, or a list in DER";
+            return Err(self.lacks("a certificate revocation list", remedy));
+        }
+        Ok(lists)
+    }
+
+    pub(crate) fn take_any_lists(&mut self) -> Vec<CertificateRevocationListDer<'static>> {
+        self.take(Item::list).collect()
+    }
+
+    /// A warning for each item that was not taken.
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
+        self.items.iter().filter(|(_, is_taken)| !is_taken).map(|(item, _)| {
+            let remedy = item.remedy().unwrap_or("remove it, or move it to the right file");
+            format!("{} contains {}, which is not used; {remedy}", self.path.display(), item.name())
+        })
+    }
+
+    fn take<T>(&mut self, select: fn(&Item) -> Option<T>) -> impl Iterator<Item = T> {
+        self.items
+            .iter_mut()
+            .filter_map(move |(item, is_taken)| select(item).inspect(|_| *is_taken = true))
+    }
+
+    fn check_whole(&self) -> Result<(), TlsError> {
+        self.items.iter().try_for_each(|(item, _)| match item {
+            Item::Damaged(reason) => {
+                Err(TlsError::Pem { path: self.path.to_owned(), reason: (*reason).into() })
+            }
+            _ => Ok(()),
+        })
+    }
+
+    fn lacks(&self, expected: &'static str, remedy: &'static str) -> TlsError {
+        // An item that can be converted is probably the one that was meant.
+        let item =
+            self.items.iter().map(|(item, _)| item).min_by_key(|item| item.remedy().is_none());
+        let no_item = if self.is_empty { "nothing" } else { "no PEM section" };
+        TlsError::WrongContent {
+            path: self.path.to_owned(),
+            found: item.map_or(no_item, Item::name),
+            expected,
+            remedy: item.and_then(Item::remedy).unwrap_or(remedy),
+        }
+    }
+}

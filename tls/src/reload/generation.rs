@@ -1,0 +1,107 @@
+//! One version of the credentials of one node, ready for rustls.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use rustls::client::Resumption;
+use rustls::server::NoServerSessionStorage;
+use rustls::sign::SingleCertAndKey;
+use rustls::{ClientConfig, ConfigBuilder, ServerConfig, WantsVerifier, version};
+
+use crate::error::TlsError;
+use crate::reload::loaded::{Identity, Loaded, OwnCertificate};
+use crate::secret::DerivedCa;
+use crate::settings::Settings;
+use crate::verify::chain::ChainVerifier;
+use crate::verify::trust::Trust;
+use crate::verify::verifier::{HandshakeVerifier, OnRejected};
+
+pub(crate) struct Generation {
+    pub(crate) epoch: u64,
+    pub(crate) leaf_epoch: u64,
+    pub(crate) trust: Arc<Trust>,
+    pub(crate) own: Arc<OwnCertificate>,
+    /// Subjects of the trusted CAs, by fingerprint.
+    pub(crate) trust_anchors: BTreeMap<String, String>,
+    resolver: Arc<SingleCertAndKey>,
+    client: ClientConfig,
+    server: ConfigBuilder<ServerConfig, WantsVerifier>,
+}
+
+impl Generation {
+    /// Adds what shared secrets give for this cluster and node.
+    pub(crate) fn new(
+        loaded: &Loaded,
+        settings: &Settings,
+        cluster_id: &str,
+        node_id: &str,
+    ) -> Result<Generation, TlsError> {
+        let provider = &settings.provider;
+        let derived = loaded
+            .secrets
+            .iter()
+            .map(|secret| DerivedCa::new(secret, cluster_id, provider)?.certificate());
+        let secrets = ChainVerifier::new(&derived.collect::<Result<Vec<_>, _>>()?, settings)?;
+        let own = match &loaded.identity {
+            Identity::Certificate(own) => own.clone(),
+            Identity::Secret(secret) => {
+                let (leaf, key) = DerivedCa::new(secret, cluster_id, provider)?.issue(node_id)?;
+                Arc::new(OwnCertificate::new(vec![leaf], &key, &secrets, settings)?)
+            }
+        };
+        let trust_anchors = loaded.cas.names.iter().chain(&secrets.names).cloned().collect();
+        let trust = Arc::new(Trust { cas: loaded.cas.clone(), secrets });
+        let resolver = Arc::new(SingleCertAndKey::from(own.certified.clone()));
+
+        let unfit = |error: rustls::Error| TlsError::Provider { reason: error.to_string().into() };
+        let verifier = HandshakeVerifier { trust: trust.clone(), on_rejected: None };
+        let mut client = ClientConfig::builder_with_provider(provider.clone())
+            .with_protocol_versions(&[&version::TLS13])
+            .map_err(unfit)?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier))
+            .with_client_cert_resolver(resolver.clone());
+        // A resumed session would bypass the verifier, and thus revocation and expiry.
+        client.resumption = Resumption::disabled();
+        // The server name has no meaning here.
+        client.enable_sni = false;
+        let server = ServerConfig::builder_with_provider(provider.clone())
+            .with_protocol_versions(&[&version::TLS13])
+            .map_err(unfit)?;
+        let (epoch, leaf_epoch) = (loaded.epoch, loaded.leaf_epoch);
+        Ok(Generation { epoch, leaf_epoch, trust, own, trust_anchors, resolver, client, server })
+    }
+
+    pub(crate) fn client_config(
+        &self,
+        alpn: &[u8],
+        on_rejected: Option<OnRejected>,
+    ) -> ClientConfig {
+        let mut config = self.client.clone();
+        config.alpn_protocols = vec![alpn.to_vec()];
+        if on_rejected.is_some() {
+            let verifier = HandshakeVerifier { trust: self.trust.clone(), on_rejected };
+            config.dangerous().set_certificate_verifier(Arc::new(verifier));
+        }
+        config
+    }
+
+    pub(crate) fn server_config(
+        &self,
+        alpn: &[u8],
+        on_rejected: Option<OnRejected>,
+    ) -> ServerConfig {
+        let verifier = HandshakeVerifier { trust: self.trust.clone(), on_rejected };
+        let mut config = self
+            .server
+            .clone()
+            .with_client_cert_verifier(Arc::new(verifier))
+            .with_cert_resolver(self.resolver.clone());
+        config.alpn_protocols = vec![alpn.to_vec()];
+        // No resumption, as above.
+        config.send_tls13_tickets = 0;
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.max_early_data_size = 0;
+        config
+    }
+}

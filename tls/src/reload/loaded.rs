@@ -1,0 +1,162 @@
+//! One version of keys, certificates and secrets, checked as far as possible without a node.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use rustls::InconsistentKeys;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
+use webpki::EndEntityCert;
+
+use crate::error::TlsError;
+use crate::provider::Secrets;
+use crate::reload::source::Parsed;
+use crate::secret::{self, SharedSecret};
+use crate::settings::Settings;
+use crate::verify::chain::ChainVerifier;
+use crate::verify::reason::reason;
+use crate::verify::revocation::RevocationListError;
+use crate::verify::x509::Validity;
+
+pub(crate) struct Loaded {
+    pub(crate) epoch: u64,
+    pub(crate) leaf_epoch: u64,
+    pub(crate) cas: Arc<ChainVerifier>,
+    pub(crate) secrets: Vec<SharedSecret>,
+    pub(crate) identity: Identity,
+    pub(crate) warnings: BTreeSet<String>,
+    /// What is wrong with a list that was appended to another file.
+    unusable_list: Option<RevocationListError>,
+}
+
+/// What the node proves its name with.
+#[derive(PartialEq)]
+pub(crate) enum Identity {
+    Certificate(Arc<OwnCertificate>),
+    Secret(SharedSecret),
+}
+
+/// A node's chain with its private key.
+pub(crate) struct OwnCertificate {
+    pub(crate) certified: Arc<CertifiedKey>,
+    pub(crate) secrets: Secrets,
+    /// Fingerprint of the trusted CA that issued it.
+    pub(crate) issuer: Option<String>,
+    /// The validity of the certificate that expires first on the way to that CA.
+    pub(crate) validity: Validity,
+}
+
+impl Loaded {
+    /// Both epochs start at 0.
+    pub(crate) fn new(parsed: Parsed, settings: &Settings) -> Result<Loaded, TlsError> {
+        let Parsed { trust_anchors, own, secrets, crls, appended_crls, mut warnings } = parsed;
+        let has_ca = !trust_anchors.is_empty();
+        if own.is_some() && !has_ca {
+            return Err(TlsError::Missing {
+                what: "trusted CA",
+                origin: "the trust anchors".into(),
+                remedy: "add the certificate of the CA that issues the nodes' certificates",
+            });
+        }
+        let mut cas = ChainVerifier::new(&trust_anchors, settings)?;
+        cas.crl_required = settings.crl_required;
+        for list in &crls {
+            cas.add_list(list)?;
+        }
+        let mut unusable_list = None;
+        for (path, list) in &appended_crls {
+            // No setting asks for this list, so it does not keep the node from starting.
+            if let Err(error) = cas.add_list(list) {
+                warnings.insert(format!("a list in {} revokes nothing: {error}", path.display()));
+                unusable_list = Some(error);
+            }
+        }
+        if has_ca && cas.crl_required && cas.lists.is_empty() {
+            return Err(TlsError::NoRevocationList);
+        }
+        warnings.extend(settings.template.warning());
+        if !secrets.is_empty() && (has_ca || cas.crl_required || !cas.lists.is_empty()) {
+            warnings.insert(SECRET_BESIDE_CA.to_owned());
+        }
+        let identity = match (own, secrets.first()) {
+            (Some((chain, key)), _) => {
+                Identity::Certificate(Arc::new(OwnCertificate::new(chain, &key, &cas, settings)?))
+            }
+            (None, Some(secret)) => Identity::Secret(secret.clone()),
+            (None, None) => {
+                return Err(TlsError::Missing {
+                    what: "certificate",
+                    origin: "the settings".into(),
+                    remedy: "call pem_files(), der(), secret() or secret_file()",
+                });
+            }
+        };
+        let cas = Arc::new(cas);
+        Ok(Loaded { epoch: 0, leaf_epoch: 0, cas, secrets, identity, warnings, unusable_list })
+    }
+
+    /// Numbers this version as the successor of `former`. Fails if an unusable list may have taken
+    /// the place of a good one, which would readmit revoked nodes.
+    pub(crate) fn succeed(&mut self, former: &Loaded) -> Result<(), TlsError> {
+        if let (Some(error), None) = (&self.unusable_list, &former.unusable_list) {
+            return Err(error.clone().into());
+        }
+        self.epoch = former.epoch + 1;
+        self.leaf_epoch = former.leaf_epoch + u64::from(self.identity != former.identity);
+        Ok(())
+    }
+
+    pub(crate) fn not_after(&self) -> SystemTime {
+        match &self.identity {
+            Identity::Certificate(own) => own.validity.not_after,
+            Identity::Secret(_) => secret::never(),
+        }
+    }
+}
+
+const SECRET_BESIDE_CA: &str = "a shared secret is trusted, so its holders can be any node, even \
+    a revoked one; remove the secret when all nodes have certificates of a CA";
+
+impl OwnCertificate {
+    pub(crate) fn new(
+        chain: Vec<CertificateDer<'static>>,
+        key: &PrivateKeyDer<'_>,
+        issuers: &ChainVerifier,
+        settings: &Settings,
+    ) -> Result<OwnCertificate, TlsError> {
+        const WHAT: &str = "this node's certificate";
+        let leaf = chain.first().ok_or(TlsError::Missing {
+            what: "certificate",
+            origin: "this node's chain".into(),
+            remedy: "add the node's own certificate, followed by intermediate ones",
+        })?;
+        let validity = Validity::of(leaf)
+            .ok_or_else(|| TlsError::bad_certificate(WHAT, "it cannot be read"))?;
+        EndEntityCert::try_from(leaf)
+            .map_err(|error| TlsError::bad_certificate(WHAT, reason(&error)))?;
+        let signing_key = crate::read::key::load(key, leaf, &settings.provider)?;
+        let certified = Arc::new(CertifiedKey::new(chain, signing_key));
+        match certified.keys_match() {
+            // Some providers, such as hardware tokens, cannot tell. If the key is wrong, handshakes
+            // will fail.
+            Ok(()) | Err(rustls::Error::InconsistentKeys(InconsistentKeys::Unknown)) => {}
+            Err(_) => return Err(TlsError::KeyMismatch),
+        }
+        let origin = issuers.origin(&certified.cert);
+        Ok(OwnCertificate {
+            certified,
+            secrets: Secrets::new(settings.suite.hkdf_provider, key),
+            issuer: origin.map(|(fingerprint, _)| fingerprint.to_owned()),
+            validity: origin.map_or(validity, |(_, validity)| validity),
+        })
+    }
+}
+
+impl PartialEq for OwnCertificate {
+    /// Whether both have the same chain and key.
+    fn eq(&self, other: &OwnCertificate) -> bool {
+        self.certified.cert == other.certified.cert
+            && self.secrets.fingerprint() == other.secrets.fingerprint()
+    }
+}
