@@ -12,6 +12,7 @@ mod demo;
 mod doctor;
 mod exit;
 mod output;
+mod secret;
 
 use std::process::ExitCode;
 
@@ -40,6 +41,7 @@ enum Command {
     Leave(commands::LeaveArgs),
     Watch(commands::WatchArgs),
     Doctor(doctor::DoctorArgs),
+    Secret(secret::SecretArgs),
     Cert(cert::CertArgs),
     Completions(CompletionsArgs),
 }
@@ -54,6 +56,7 @@ struct CompletionsArgs {
 fn run(command: Command) -> Result<(), Failure> {
     match command {
         Command::Agent(args) => agent::run(&args),
+        Command::Secret(_) => secret::run(),
         Command::Cert(args) => cert::run(&args),
         Command::Completions(CompletionsArgs { shell }) => {
             let mut script = Vec::new();

@@ -2,7 +2,8 @@
 
 use serde::Serialize;
 
-use crate::config::{Config, ConfigError, SETTINGS};
+use super::credentials;
+use crate::config::{Config, SECRET_VARIABLE, SETTINGS};
 use crate::exit::Failure;
 use crate::output::{self, Style, Table};
 
@@ -14,9 +15,8 @@ struct Row<'a> {
 }
 
 pub(super) fn run(config: &Config, json: bool) -> Result<(), Failure> {
-    if let Some(files) = config.transport.tls() {
-        let tls = files.load().map_err(ConfigError::from)?;
-        tls.bind(config.node.cluster_id(), config.node.node_id()).map_err(ConfigError::from)?;
+    for warning in credentials::check(config)? {
+        output::notice(&format!("warning: {warning}"));
     }
     let rows = rows(config);
     if json {
@@ -43,5 +43,10 @@ fn rows(config: &Config) -> Vec<Row<'_>> {
         values: vec![&given.text],
         origin: given.origin.to_string(),
     });
-    settings.chain(keys).collect()
+    let secret = config.transport.tls().filter(|tls| tls.uses_secret_variable).map(|_| Row {
+        name: "secret".to_owned(),
+        values: vec!["(hidden)"],
+        origin: SECRET_VARIABLE.to_owned(),
+    });
+    settings.chain(secret).chain(keys).collect()
 }

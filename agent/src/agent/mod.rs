@@ -2,6 +2,7 @@
 
 mod admin;
 mod check;
+mod credentials;
 mod log;
 mod run;
 mod service;

@@ -13,9 +13,10 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::Instant;
 
 use super::admin::Listeners;
+use super::credentials::{self, Credentials};
 use super::log::Log;
 use super::{Args, service};
-use crate::config::{Config, ConfigError, OnSigterm, TlsFiles, Transport};
+use crate::config::{Config, OnSigterm, Transport};
 use crate::demo;
 use crate::exit::Failure;
 use crate::output::{self, Style};
@@ -76,7 +77,12 @@ pub(super) async fn run(config: Config, args: &Args) -> Result<(), Failure> {
     // Before starting the node, because an early signal would otherwise end the process without
     // announcing the leave.
     let mut signals = Signals::new()?;
-    let node = start(&config).await?;
+    let mut credentials = Credentials::default();
+    let node = tokio::select! {
+        started = start(&config, &mut credentials) => started?,
+        // The start may wait for its certificate.
+        () = signals.end() => return Ok(()),
+    };
     let http = listeners.http();
     if let Some(http) = http.filter(|http| !http.ip().is_loopback())
         && !config.keys.contains_key(METRICS_PORT)
@@ -88,7 +94,7 @@ pub(super) async fn run(config: Config, args: &Args) -> Result<(), Failure> {
     let _ = announce(&config, &node, http, args.json);
     service::ready();
 
-    let mut running = Running { config, node, log };
+    let mut running = Running { config, node, log, credentials };
     let end = running.until_end(&mut signals, args).await;
     service::stopping();
     let ended = match end {
@@ -111,12 +117,18 @@ pub(super) async fn run(config: Config, args: &Args) -> Result<(), Failure> {
     ended
 }
 
-async fn start(config: &Config) -> Result<ChitchatHandle, Failure> {
+async fn start(config: &Config, credentials: &mut Credentials) -> Result<ChitchatHandle, Failure> {
     let node = config.node.clone();
-    let identity = |files: &TlsFiles| files.load().map_err(ConfigError::from);
+    if let Some(warning) = credentials::unused(config) {
+        tracing::warn!("{warning}");
+    }
     let started = match &config.transport {
-        Transport::Quic(tls) => chitchat::spawn(node, QuicTransport::new(identity(tls)?)).await,
-        Transport::TcpTls(tls) => chitchat::spawn(node, TlsTcpTransport::new(identity(tls)?)).await,
+        Transport::Quic(tls) => {
+            chitchat::spawn(node, QuicTransport::new(credentials.load(tls, config).await?)).await
+        }
+        Transport::TcpTls(tls) => {
+            chitchat::spawn(node, TlsTcpTransport::new(credentials.load(tls, config).await?)).await
+        }
         Transport::Tcp => chitchat::spawn(node, PlainTcpTransport::new()).await,
         Transport::Udp => chitchat::spawn(node, PlainUdpTransport::new()).await,
     };
@@ -166,6 +178,7 @@ struct Running {
     config: Config,
     node: ChitchatHandle,
     log: Log,
+    credentials: Credentials,
 }
 
 impl Running {
@@ -222,11 +235,12 @@ impl Running {
 
     fn apply(&mut self, new: Config) {
         for name in new.values.differences(&self.config.values) {
-            if name != "log" {
+            if name != "log" && !self.credentials.reloads(name) {
                 tracing::warn!(setting = name, "this change takes effect after a restart");
             }
         }
         self.log.set_level(&new.log);
+        self.credentials.reload(&new);
         self.apply_keys(&new.keys);
         self.config = new;
         tracing::info!("configuration reloaded");

@@ -4,11 +4,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use chitchat::tls::{
-    ClusterCa, DEFAULT_SAN_TEMPLATE, IdentityError, PeerRole, SanTemplate, TlsConfig, TlsMaterial,
+    DEFAULT_SAN_TEMPLATE, IdentityError, PeerRole, SanTemplate, TlsConfig, generate_secret,
 };
 use clap::Args;
 use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject as _;
 use serde::Serialize;
 use x509_parser::prelude::{GeneralName, X509Certificate};
 
@@ -51,6 +50,8 @@ struct Report {
     cluster_id: Option<String>,
     node_id: Option<String>,
     uris: Vec<String>,
+    /// Each behind `DNS:`, as in a template.
+    dns_names: Vec<String>,
     issuer: String,
     serial: String,
     not_before: String,
@@ -68,11 +69,10 @@ pub(super) fn run(args: &ShowArgs) -> Result<(), Failure> {
             ca.display()
         )));
     }
-    let anchors = certificates(&ca)?;
     let (_, certificate) = x509_parser::parse_x509_certificate(&chain[0]).map_err(|error| {
         Failure::usage(format!("{} has no readable certificate: {error}", args.file.display()))
     })?;
-    let report = report(args, &certificate, &chain, anchors)?;
+    let report = report(args, &certificate, &chain, &ca)?;
     if args.json {
         output::json(&report)?;
     } else {
@@ -95,37 +95,34 @@ pub(crate) fn lifetime(file: &Path) -> Option<Duration> {
 
 /// Returns at least one certificate.
 fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, Failure> {
-    let path = file.display();
-    let text = std::fs::read(file).map_err(|error| {
-        Failure::usage(format!("cannot read {path}: {error}; check the path and its permissions"))
-    })?;
-    match CertificateDer::pem_slice_iter(&text).collect::<Result<Vec<_>, _>>() {
-        Ok(certificates) if !certificates.is_empty() => Ok(certificates),
-        Ok(_) => {
-            Err(Failure::usage(format!("{path} has no certificate in PEM; check which file it is")))
-        }
-        Err(error) => Err(Failure::usage(format!("{path} is damaged: {error}; create it again"))),
-    }
+    chitchat::tls::read_certificates(file).map_err(Failure::usage)
 }
 
 fn report(
     args: &ShowArgs,
     certificate: &X509Certificate<'_>,
     chain: &[CertificateDer<'static>],
-    anchors: Vec<CertificateDer<'static>>,
+    ca: &Path,
 ) -> Result<Report, Failure> {
     let names = certificate.subject_alternative_name().ok().flatten();
     let names = names.iter().flat_map(|names| &names.value.general_names);
-    let uris: Vec<&str> = names
-        .filter_map(|name| if let GeneralName::URI(uri) = name { Some(*uri) } else { None })
-        .collect();
-    let named = uris.iter().find_map(|uri| args.san_template.parse_san(uri).ok());
+    let (mut uris, mut dns_names) = (Vec::new(), Vec::new());
+    for name in names {
+        match name {
+            GeneralName::URI(uri) => uris.push((*uri).to_owned()),
+            GeneralName::DNSName(name) => dns_names.push(format!("DNS:{name}")),
+            _ => {}
+        }
+    }
+    let named =
+        uris.iter().chain(&dns_names).filter_map(|san| args.san_template.parse_san(san).ok());
+    let named = named.min_by_key(|names| names.cluster_id != args.cluster);
     let (in_certificate, node_id) =
         named.map_or((None, None), |names| (names.cluster_id, Some(names.node_id)));
     let cluster = args.cluster.clone().or_else(|| in_certificate.clone());
     // Without a cluster in its name, the certificate is rejected in any cluster.
     let cluster = cluster.unwrap_or_else(|| "cluster".to_owned());
-    let verdict = check_as_peer(args, &cluster, chain, anchors)?;
+    let verdict = check_as_peer(args, &cluster, chain, ca)?;
     let time = |seconds: i64| {
         let since = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
         humantime::format_rfc3339_seconds(SystemTime::UNIX_EPOCH + since).to_string()
@@ -137,7 +134,8 @@ fn report(
         rejection: verdict.map(|error| error.to_string()),
         cluster_id: in_certificate,
         node_id,
-        uris: uris.into_iter().map(str::to_owned).collect(),
+        uris,
+        dns_names,
         issuer: certificate.issuer().to_string(),
         serial: certificate.raw_serial_as_string(),
         not_before: time(validity.not_before.timestamp()),
@@ -151,15 +149,12 @@ fn check_as_peer(
     args: &ShowArgs,
     cluster: &str,
     chain: &[CertificateDer<'static>],
-    anchors: Vec<CertificateDer<'static>>,
+    ca: &Path,
 ) -> Result<Option<IdentityError>, Failure> {
+    let peer = TlsConfig::builder().ca_file(ca).san_template(args.san_template.to_string());
     // The simulated peer needs a certificate too; its content does not matter.
-    let peer =
-        ClusterCa::generate(cluster).and_then(|ca| ca.issue("peer")).map_err(Failure::failed)?;
-    let material = TlsMaterial::new(anchors, peer.chain().to_vec(), peer.private_key());
-    let template = args.san_template.to_string();
-    let peer = TlsConfig::builder().der(material).san_template(template).build();
-    let peer = peer.and_then(|tls| tls.bind_unchecked(cluster, "peer")).map_err(Failure::usage)?;
+    let peer = peer.secret(generate_secret().map_err(Failure::failed)?).build();
+    let peer = peer.and_then(|tls| tls.bind(cluster, "peer")).map_err(Failure::usage)?;
     let check =
         |role| peer.current().authorize(chain, role, SystemTime::now(), args.node.as_deref()).err();
     Ok(check(PeerRole::Listener).or_else(|| check(PeerRole::Dialler)))
@@ -176,7 +171,7 @@ fn print(args: &ShowArgs, ca: &Path, report: &Report) -> Result<(), Failure> {
         _ => "none".to_owned(),
     };
     row("node", node);
-    row("names", report.uris.join(", "));
+    row("names", [&report.uris[..], &report.dns_names].concat().join(", "));
     let left = match report.days_left {
         days if days < 0 => "expired".to_owned(),
         days => format!("{days} days left"),

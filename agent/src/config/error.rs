@@ -30,8 +30,9 @@ pub(crate) enum ConfigError {
     #[error("the host name cannot be used as node id; set `node`")]
     NoHostName,
     #[error(
-        "{transport} needs certificates, and `{missing}` is not set; set `ca`, `cert` and `key` \
-         in [tls]; `chitchat cert` creates some for development"
+        "{transport} needs certificates or a shared secret, and `{missing}` is not set; set `ca`, \
+         `cert` and `key` in [tls], or else put the output of `chitchat secret` into \
+         CHITCHAT_SECRET or a `secret_file`"
     )]
     NoCertificate { transport: &'static str, missing: &'static str },
     #[error(

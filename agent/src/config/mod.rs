@@ -5,6 +5,7 @@ mod error;
 mod file;
 mod flags;
 mod settings;
+mod tls;
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
@@ -12,13 +13,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use chitchat::protocol::LinkLimits;
-use chitchat::tls::{TlsConfig, TlsError};
 use chitchat::{ChitchatConfig, ChitchatConfigBuilder};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
 pub(crate) use error::ConfigError;
 pub(crate) use flags::Flags;
 pub(crate) use settings::{Given, Origin, SETTINGS, Values};
+pub(crate) use tls::{SECRET_VARIABLE, TlsFiles};
 
 /// Read if no other file is given.
 pub(crate) const DEFAULT_FILE: &str = "/etc/chitchat/chitchat.toml";
@@ -63,27 +64,6 @@ impl Transport {
 pub(crate) enum OnSigterm {
     Leave,
     Stop,
-}
-
-/// The files with the node's credentials.
-#[derive(Clone, Debug)]
-pub(crate) struct TlsFiles {
-    pub(crate) ca: PathBuf,
-    pub(crate) cert: PathBuf,
-    pub(crate) key: PathBuf,
-    crls: Vec<PathBuf>,
-    crl_required: bool,
-    san_template: String,
-}
-
-impl TlsFiles {
-    pub(crate) fn load(&self) -> Result<TlsConfig, TlsError> {
-        let builder = TlsConfig::builder()
-            .pem_files(&self.ca, &self.cert, &self.key)
-            .crl_files(&self.crls)
-            .san_template(&self.san_template);
-        builder.crl_required(self.crl_required).build()
-    }
 }
 
 #[derive(Clone, Debug)]
@@ -187,8 +167,8 @@ fn transport(values: &Values) -> Result<Transport, ConfigError> {
     let transport = match name {
         Some("udp") => Transport::Udp,
         Some("tcp") => Transport::Tcp,
-        Some("tcp-tls") => Transport::TcpTls(tls_files(values, "tcp-tls")?),
-        _ => Transport::Quic(tls_files(values, "quic")?),
+        Some("tcp-tls") => Transport::TcpTls(TlsFiles::new(values, "tcp-tls")?),
+        _ => Transport::Quic(TlsFiles::new(values, "quic")?),
     };
     let is_allowed = transport.tls().is_some() || values.single("insecure", boolean)? == Some(true);
     if is_allowed {
@@ -196,20 +176,6 @@ fn transport(values: &Values) -> Result<Transport, ConfigError> {
     }
     let origin = values.given("transport").first().map_or(Origin::Default, |it| it.origin.clone());
     Err(ConfigError::Insecure { origin, transport: transport.name() })
-}
-
-fn tls_files(values: &Values, transport: &'static str) -> Result<TlsFiles, ConfigError> {
-    let file = |missing: &'static str| {
-        values.path(missing).ok_or(ConfigError::NoCertificate { transport, missing })
-    };
-    Ok(TlsFiles {
-        ca: file("tls.ca")?,
-        cert: file("tls.cert")?,
-        key: file("tls.key")?,
-        crls: values.paths("tls.crls"),
-        crl_required: values.single("tls.crl_required", boolean)? == Some(true),
-        san_template: values.single("tls.san_template", text)?.unwrap_or_default(),
-    })
 }
 
 /// The default settings.

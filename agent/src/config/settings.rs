@@ -131,6 +131,16 @@ pub(crate) static SETTINGS: &[Setting] = &[
         help: "error, warn, info, debug or trace; also per module: info,chitchat=debug",
     },
     Setting {
+        name: "secret_file",
+        flag: "secret-file",
+        variable: "CHITCHAT_SECRET_FILE",
+        value: "FILE",
+        takes: Takes::One,
+        default: "",
+        help: "File with a secret from `chitchat secret`, instead of certificates; or put the \
+               secret itself into CHITCHAT_SECRET",
+    },
+    Setting {
         name: "tls.ca",
         flag: "tls-ca",
         variable: "CHITCHAT_TLS_CA",
@@ -182,7 +192,7 @@ pub(crate) static SETTINGS: &[Setting] = &[
         value: "URI",
         takes: Takes::One,
         default: "chitchat://{cluster_id}/{node_id}",
-        help: "Form of node names in certificates",
+        help: "Form of node names in certificates; also DNS:{node_id}.{cluster_id}.example.org",
     },
     Setting {
         name: "admin.socket",

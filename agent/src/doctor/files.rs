@@ -20,12 +20,13 @@ pub(super) fn examine(config: &Config, findings: &mut Findings) {
         return findings.add(Level::Warning, "transport", text);
     };
     examine_certificate(config, files, findings);
-    // Unreadable files have already been reported.
-    let Ok(key) = std::fs::metadata(&files.key) else { return };
-    if key.permissions().mode() & 0o007 != 0 {
-        let path = files.key.display();
-        let text = format!("every user of this host can read {path}; run `chmod o-rwx {path}`");
-        findings.add(Level::Fault, "key", text);
+    for file in &files.private {
+        // Unreadable files have already been reported.
+        if std::fs::metadata(file).is_ok_and(|file| file.permissions().mode() & 0o007 != 0) {
+            let path = file.display();
+            let text = format!("every user of this host can read {path}; run `chmod o-rwx {path}`");
+            findings.add(Level::Fault, "key", text);
+        }
     }
 }
 
@@ -37,13 +38,19 @@ fn examine_certificate(config: &Config, files: &TlsFiles, findings: &mut Finding
         Ok(tls) => tls,
         Err(error) => return findings.add(Level::Fault, "certificate", error),
     };
+    for warning in tls.warnings() {
+        findings.add(Level::Warning, "certificate", warning);
+    }
+    let Some(cert) = &files.cert else {
+        return findings.add(Level::Good, "certificate", "from a shared secret; it never expires");
+    };
     let left = tls.not_after().duration_since(SystemTime::now()).unwrap_or_default();
-    let lifetime = crate::cert::lifetime(&files.cert).unwrap_or(Duration::MAX);
+    let lifetime = crate::cert::lifetime(cert).unwrap_or(Duration::MAX);
     let left_in_words = brief(left);
     if left < SOON.min(lifetime / 4) {
         let text = format!(
             "{} expires in {left_in_words}; replace the file, and the running node reloads it",
-            files.cert.display()
+            cert.display()
         );
         findings.add(Level::Warning, "certificate", text);
     } else {

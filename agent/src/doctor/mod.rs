@@ -135,7 +135,8 @@ fn configuration(args: &DoctorArgs) -> Result<Option<Config>, ConfigError> {
     let flags = Flags::from_environment();
     // Other commands read some variables too. An agent without a file needs at least one of these.
     let in_variables =
-        ["tls.cert", "transport"].iter().any(|name| flags.0.settings.contains_key(name));
+        ["tls.cert", "transport"].iter().any(|name| flags.0.settings.contains_key(name))
+            || (flags.0.has_credentials() && flags.0.settings.contains_key("cluster"));
     if args.config.is_none() && default_file().is_none() && !in_variables {
         return Ok(None);
     }

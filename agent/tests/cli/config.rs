@@ -152,7 +152,7 @@ fn an_error_in_the_file_is_one_line_with_its_place_and_a_remedy() {
         ),
         (
             "cluster = \"c\"",
-            "quic needs certificates, and `tls.ca` is not set; set `ca`, `cert` and `key` in [tls]",
+            "quic needs certificates or a shared secret, and `tls.ca` is not set; set `ca`",
         ),
     ];
     for (config, expected) in cases {

@@ -9,3 +9,4 @@ mod doctor;
 mod document;
 mod node;
 mod process;
+mod secret;

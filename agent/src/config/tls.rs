@@ -1,0 +1,97 @@
+//! The settings for certificates and shared secrets.
+
+use std::path::PathBuf;
+
+use chitchat::tls::{TlsConfig, TlsConfigBuilder, TlsError};
+
+use super::{ConfigError, Origin, Values, boolean, text};
+
+/// Has the secrets themselves. It is not in the table of settings, whose values are printed and
+/// have flags, which every user of the host can read.
+pub(crate) const SECRET_VARIABLE: &str = "CHITCHAT_SECRET";
+
+/// Where the node's credentials are.
+#[derive(Clone, Debug)]
+pub(crate) struct TlsFiles {
+    builder: Box<TlsConfigBuilder>,
+    /// `None` if the certificate comes from a secret.
+    pub(crate) cert: Option<PathBuf>,
+    /// The files that other users must not read.
+    pub(crate) private: Vec<PathBuf>,
+    pub(crate) uses_secret_variable: bool,
+}
+
+impl TlsFiles {
+    pub(super) fn new(values: &Values, transport: &'static str) -> Result<TlsFiles, ConfigError> {
+        let mut builder = TlsConfig::builder()
+            .crl_files(values.paths("tls.crls"))
+            .crl_required(values.single("tls.crl_required", boolean)? == Some(true))
+            .san_template(values.single("tls.san_template", text)?.unwrap_or_default());
+
+        let secret = effective_secret_variable(values)?;
+        let secret_file = values.path("secret_file").filter(|_| secret.is_none());
+        if let Some(secret) = &secret {
+            builder = builder.secret(secret);
+        } else if let Some(file) = &secret_file {
+            builder = builder.secret_file(file);
+        }
+
+        let (cert, key) = (values.path("tls.cert"), values.path("tls.key"));
+        if cert.is_some() || key.is_some() || (secret.is_none() && secret_file.is_none()) {
+            let file = |missing| {
+                values.path(missing).ok_or(ConfigError::NoCertificate { transport, missing })
+            };
+            builder = builder.pem_files(file("tls.ca")?, file("tls.cert")?, file("tls.key")?);
+        } else if let Some(ca) = values.path("tls.ca") {
+            builder = builder.ca_file(ca);
+        }
+        let private = key.into_iter().chain(secret_file).collect();
+        Ok(TlsFiles {
+            builder: Box::new(builder),
+            cert,
+            private,
+            uses_secret_variable: secret.is_some(),
+        })
+    }
+
+    pub(crate) fn load(&self) -> Result<TlsConfig, TlsError> {
+        self.builder().build().map_err(|mut error| {
+            if let TlsError::BadSecret { origin, .. } | TlsError::TooManySecrets { origin, .. } =
+                &mut error
+                && self.uses_secret_variable
+            {
+                *origin = SECRET_VARIABLE.into();
+            }
+            error
+        })
+    }
+
+    pub(crate) fn builder(&self) -> TlsConfigBuilder {
+        (*self.builder).clone()
+    }
+}
+
+fn secret_variable() -> Option<String> {
+    let secret = std::env::var_os(SECRET_VARIABLE)?.to_string_lossy().into_owned();
+    (!secret.trim().is_empty()).then_some(secret)
+}
+
+/// Like any variable, it overrides the configuration file, and a flag overrides it.
+fn effective_secret_variable(values: &Values) -> Result<Option<String>, ConfigError> {
+    let Some(secret) = secret_variable() else { return Ok(None) };
+    match values.given("secret_file").last().map(|given| &given.origin) {
+        Some(Origin::Flag(_)) => Ok(None),
+        Some(origin @ Origin::Variable(_)) => Err(ConfigError::BadValue {
+            origin: origin.clone(),
+            reason: format!("{SECRET_VARIABLE} is set too; unset one of them"),
+        }),
+        _ => Ok(Some(secret)),
+    }
+}
+
+impl Values {
+    /// Whether a secret or a certificate is configured, whatever the transport.
+    pub(crate) fn has_credentials(&self) -> bool {
+        secret_variable().is_some() || self.path("secret_file").or(self.path("tls.cert")).is_some()
+    }
+}

@@ -1,0 +1,246 @@
+//! Agents with a shared secret, and the recipes of docs/certificates.md.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, SystemTime};
+
+use chitchat::tls::{ClusterCa, IssueOptions};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::agent::Agent;
+use crate::process::{Ended, Running, chitchat, run};
+
+const SECRET_FILE: &str = "secret_file = 'secret'\n";
+const CA: &str = "tls.ca = 'ca.pem'\n";
+const CERTIFICATE: &str = "tls.cert = 'cert.pem'\ntls.key = 'key.pem'\n";
+
+/// With its line break.
+fn new_secret() -> String {
+    run(&mut chitchat(["secret"])).success()
+}
+
+fn folder_with(config: &str, secret: &str) -> TempDir {
+    let folder = tempfile::tempdir().expect("a folder");
+    fs::write(folder.path().join("config"), config).expect("written");
+    fs::write(folder.path().join("secret"), secret).expect("written");
+    folder
+}
+
+fn agent(folder: &Path, node: &str) -> Command {
+    let mut command = chitchat(["agent", "--json", "--cluster", "test", "--node", node]);
+    command.args(["--config", "config", "--listen", "127.0.0.1:0", "--admin-socket", "./socket"]);
+    command.current_dir(folder);
+    command
+}
+
+fn until(mut holds: impl FnMut() -> bool) {
+    while !holds() {
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+struct Member {
+    id: &'static str,
+    addr: String,
+    process: Running,
+    folder: TempDir,
+}
+
+impl Member {
+    fn start(id: &'static str, transport: &str, secret: &str, seed: Option<&Member>) -> Member {
+        let folder = folder_with(SECRET_FILE, secret);
+        let mut command = agent(folder.path(), id);
+        command.args(["--transport", transport, "--key", "role=indexer"]);
+        command.args(seed.iter().flat_map(|seed| ["--seeds", &seed.addr]));
+        let mut process = Running::start(&mut command);
+        let addr = process.json_line()["listen"][0].as_str().expect("an address").to_owned();
+        Member { id, addr, process, folder }
+    }
+
+    fn command(&self, args: &[&str]) -> Command {
+        let mut command = chitchat(args);
+        command.arg("--socket").arg(self.folder.path().join("socket"));
+        command
+    }
+
+    fn run(&self, args: &[&str]) -> Ended {
+        run(&mut self.command(args))
+    }
+
+    fn members(&self) -> Vec<Value> {
+        self.run(&["members", "--json"]).json()["nodes"].as_array().expect("a list").clone()
+    }
+
+    fn certificate_of(&self, id: &str) -> Value {
+        self.run(&["members", id, "--json"]).json()["certificate"].clone()
+    }
+
+    fn until_it_reads(&self, owner: &str, key: &str, value: &str) {
+        until(|| self.run(&["get", owner, key]).out.trim() == value);
+    }
+}
+
+/// Three members, and all events that each of them has.
+struct Cluster {
+    members: [Member; 3],
+    watchers: [Running; 3],
+    writes: usize,
+}
+
+impl Cluster {
+    fn start(transport: &str, secret: &str) -> Cluster {
+        let a = Member::start("a", transport, secret, None);
+        let [b, c] = ["b", "c"].map(|id| Member::start(id, transport, secret, Some(&a)));
+        let members = [a, b, c];
+        let watchers = members.each_ref().map(|member| {
+            members.iter().for_each(|owner| member.until_it_reads(owner.id, "role", "indexer"));
+            let mut watcher = Running::start(&mut member.command(&["watch"]));
+            while watcher.json_line()["type"] != "snapshot_end" {}
+            watcher
+        });
+        Cluster { members, watchers, writes: 0 }
+    }
+
+    /// Changes a file on one member after the other, and waits for what the live page shows.
+    fn roll_out(&mut self, file: &str, content: &[&str]) {
+        for at in 0..self.members.len() {
+            let member = &self.members[at];
+            let before = member.certificate_of(member.id);
+            fs::write(member.folder.path().join(file), content.concat()).expect("written");
+            member.process.signal("HUP");
+            until(|| self.members.iter().all(|reader| reader.certificate_of(member.id) != before));
+            self.assert_nothing_was_lost();
+        }
+    }
+
+    /// Every member writes, and no member loses anything before it has read all these writes.
+    fn assert_nothing_was_lost(&mut self) {
+        self.writes += 1;
+        for member in &self.members {
+            member.run(&["set", "step", &self.writes.to_string()]).success();
+        }
+        for watcher in &mut self.watchers {
+            let mut missing = self.members.len();
+            while missing > 0 {
+                let event = watcher.json_line();
+                let kind = event["type"].as_str().expect("a type");
+                assert!(
+                    !["removed", "joined", "key_deleted", "snapshot"].contains(&kind),
+                    "{event}"
+                );
+                missing -= usize::from(event["key"] == "step");
+            }
+        }
+    }
+
+    fn assert_excludes(&mut self, transport: &str, secrets: &str) {
+        let mut stranger = Member::start("stranger", transport, secrets, Some(&self.members[0]));
+        stranger.process.log_line("peer authentication failed");
+        assert_eq!((stranger.members().len(), self.members[0].members().len()), (1, 3));
+    }
+}
+
+#[test]
+fn a_stranger_with_another_secret_gets_nothing() {
+    for transport in ["quic", "tcp-tls"] {
+        let secret = new_secret();
+        let mut member = Member::start("member", transport, &secret, None);
+        let mut stranger = Member::start("stranger", transport, &new_secret(), Some(&member));
+        stranger.process.log_line("wrong secret or cluster id");
+        // This one accepts the member's certificate, so it is the member that has to reject.
+        let trusting =
+            Member::start("trusting", transport, &(new_secret() + &secret), Some(&member));
+        member.process.log_line("wrong secret or cluster id");
+        for node in [member, stranger, trusting] {
+            assert_eq!(node.members().len(), 1);
+        }
+    }
+}
+
+#[test]
+fn a_rotation_loses_no_member_and_no_key() {
+    for transport in ["quic", "tcp-tls"] {
+        let (old, new) = (new_secret(), new_secret());
+        let mut cluster = Cluster::start(transport, &old);
+        cluster.roll_out("secret", &[&old, &new]);
+        cluster.roll_out("secret", &[&new, &old]);
+        cluster.roll_out("secret", &[&new]);
+        cluster.assert_excludes(transport, &old);
+    }
+}
+
+#[test]
+fn a_move_from_a_secret_to_a_ca_loses_no_member_and_no_key() {
+    for transport in ["quic", "tcp-tls"] {
+        let (secret, ca) = (new_secret(), ClusterCa::generate("test").expect("a CA"));
+        let mut cluster = Cluster::start(transport, &secret);
+        for Member { id, folder, .. } in &cluster.members {
+            ca.issue(id).expect("issued").write_pem_files(folder).expect("written");
+        }
+        cluster.roll_out("config", &[SECRET_FILE, CA]);
+        cluster.roll_out("config", &[SECRET_FILE, CA, CERTIFICATE]);
+        cluster.roll_out("config", &[CA, CERTIFICATE]);
+        cluster.assert_excludes(transport, &secret);
+    }
+}
+
+#[test]
+fn secure_agents_take_over_from_plain_ones_beside_them() {
+    let plain_a = Agent::start("a", &["--key", "role=indexer"]);
+    let plain_b = Agent::start("b", &["--seeds", plain_a.addr()]);
+    until(|| plain_b.run(&["get", "a", "role"]).code == Some(0));
+
+    let secret = new_secret();
+    let secure_a = Member::start("a", "quic", &secret, None);
+    let secure_b = Member::start("b", "quic", &secret, Some(&secure_a));
+    secure_b.until_it_reads("a", "role", "indexer");
+    assert_eq!(plain_b.run(&["get", "a", "role"]).success().trim(), "indexer");
+
+    for mut plain in [plain_a, plain_b] {
+        plain.process.signal("TERM");
+        assert_eq!(plain.process.wait(), Some(0));
+        assert_eq!(secure_b.run(&["get", "a", "role"]).success().trim(), "indexer");
+    }
+    secure_a.run(&["set", "role", "searcher"]).success();
+    secure_b.until_it_reads("a", "role", "searcher");
+}
+
+#[test]
+fn the_variable_overrides_the_file_and_is_never_printed() {
+    let (folder, secret) = (folder_with(SECRET_FILE, "hunter2"), new_secret());
+    let secret = secret.trim();
+    let check = |args: &[&str], variables: &[(&str, &str)]| {
+        let mut command = agent(folder.path(), "a");
+        command.env("CHITCHAT_SECRET", secret).envs(variables.iter().copied());
+        let ended = run(command.arg("--check").args(args));
+        assert!(!format!("{ended:?}").contains(secret), "{ended:?}");
+        ended
+    };
+    let valid = check(&[], &[]);
+    assert!(valid.out.contains("CHITCHAT_SECRET") && valid.err.is_empty(), "{valid:?}");
+    check(&["--help"], &[]).success();
+    check(&["--secret", secret], &[]).failure(2);
+    check(&["--secret-file", secret], &[]).failure(2);
+    assert!(check(&["--secret-file", "secret"], &[]).failure(2).contains("offline"));
+    assert!(check(&[], &[("CHITCHAT_SECRET", "x")]).failure(2).contains("in CHITCHAT_SECRET"));
+    assert!(check(&[], &[("CHITCHAT_SECRET_FILE", "x")]).failure(2).contains("unset one"));
+    assert!(check(&["--tls-cert", "x"], &[]).failure(2).contains("`tls.ca` is not set"));
+    assert!(check(&["--transport", "udp", "--insecure"], &[]).err.contains("nothing is protected"));
+}
+
+#[test]
+fn the_agent_waits_for_a_certificate_that_is_about_to_become_valid() {
+    let folder = folder_with(&[CA, CERTIFICATE].concat(), "");
+    let issue = |seconds| {
+        let start = SystemTime::now() + Duration::from_secs(seconds);
+        let options = IssueOptions::new("a").validity(start, start + Duration::from_secs(86_400));
+        let certificate = ClusterCa::generate("test").and_then(|ca| ca.issue_with(options));
+        certificate.expect("issued").write_pem_files(&folder).expect("written");
+    };
+    issue(3);
+    assert_eq!(Running::start(&mut agent(folder.path(), "a")).json_line()["node_id"], "a");
+    issue(86_400);
+    assert!(run(&mut agent(folder.path(), "a")).failure(1).contains("is valid only from"));
+}
