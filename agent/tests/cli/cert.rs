@@ -96,7 +96,7 @@ fn a_certificate_is_checked_as_peers_check_it() {
     assert!(text.contains("was not issued by a CA that is trusted here"), "{text}");
     // Not a verdict of peers.
     for (file, expected) in [
-        ("node-1/key.pem", "node-1/key.pem contains a private key; check"),
+        ("node-1/key.pem", "node-1/key.pem contains a private key instead"),
         ("no-such-file", "no-such-file: No such file or directory (os error 2); check the path"),
     ] {
         let text = show(folder.path(), &[file, "--ca", "ca.pem"]).failure(2);
