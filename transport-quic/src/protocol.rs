@@ -111,6 +111,12 @@ impl Quic {
 pub(crate) struct Observer(pub(crate) Weak<Hub<Quic>>);
 
 impl SocketObserver for Observer {
+    fn received(&self, from: SocketAddr) {
+        if let Some(hub) = self.0.upgrade() {
+            hub.dial_answered(from);
+        }
+    }
+
     fn send_failed(&self, to: SocketAddr, failure: Failure) {
         if let Some(hub) = self.0.upgrade() {
             hub.sink.os_failure(&failure);

@@ -25,8 +25,10 @@ use crate::train::{datagrams_per_buffer, receive};
 const ERRORS_IN_A_ROW: u32 = 32;
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Is notified of errors. Must not block.
+/// Is notified of what happens to a socket. Must not block.
 pub(crate) trait SocketObserver: Send + Sync + 'static {
+    /// Datagrams have arrived.
+    fn received(&self, from: SocketAddr);
     /// A datagram could not be sent, and is lost.
     fn send_failed(&self, to: SocketAddr, failure: Failure);
     /// Receiving failed, and will continue.
@@ -145,6 +147,9 @@ impl AsyncUdpSocket for SteadySocket {
             match received {
                 Ok(count) => {
                     receiving.errors_in_a_row = 0;
+                    for run in meta[..count].chunk_by(|left, right| left.addr == right.addr) {
+                        self.observer.received(canonical(run[0].addr));
+                    }
                     return Poll::Ready(Ok(count));
                 }
                 Err(error) => {

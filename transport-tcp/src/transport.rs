@@ -195,6 +195,7 @@ impl Protocol for Tcp {
             // open with ourselves (RFC 9293, section 3.5).
             return unreachable(UnreachableReason::Rejected);
         }
+        hub.dial_answered(addr);
         prepare(&stream, hub.config.keep_alive).map_err(|error| broken(&error))?;
         let own = Tcp::preface(&hub.own_id, local);
         greet(stream, &hub.protocol.security, &own, addr, expected.as_ref()).await

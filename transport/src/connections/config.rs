@@ -53,7 +53,8 @@ pub struct ConnectionConfig {
     pub keep_alive: Option<Duration>,
     /// Concurrent handshakes above which a new client replaces the oldest one, if that is at least
     /// a second old, and is rejected otherwise. Default: 1,024. Limits: 1 to 65,536. Over TCP, at
-    /// most an eighth of the files that the process may open (`ulimit -n`).
+    /// most an eighth of the files that the process may open (`ulimit -n`). As many dials may be in
+    /// progress besides, and at least 64.
     pub max_handshakes: usize,
     /// The same for one IPv4 address or IPv6 /64. Default: 32. Limits: 1 to
     /// [`max_handshakes`](Self::max_handshakes).

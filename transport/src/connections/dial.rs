@@ -1,58 +1,33 @@
 //! Connects to peers.
 
-use std::net::SocketAddr;
-use std::pin::pin;
-use std::sync::Arc;
-use std::time::Duration;
+mod attempts;
+#[cfg(test)]
+mod tests;
 
-use tokio::time::{Instant, timeout};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use tokio::time::Instant;
 
 use crate::connections::hub::Hub;
 use crate::connections::protocol::{ConnectError, Established, Protocol};
 use crate::connections::race::race;
-use crate::connections::table::NextDial;
 use crate::connections::waiting::Peer;
 use crate::{Report, UnreachableReason};
 
-/// For each address. A connection with its handshake takes two or three round trips, and a lost
-/// packet costs a second.
-const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
-/// How many peers are dialled at the same time. When a whole cluster starts on busy machines, dials
-/// to all peers at once would take longer than [`DIAL_TIMEOUT`], fail, and start again.
-pub(crate) const DIALS_AT_ONCE: usize = 4;
-/// After this time a dial no longer holds up others, because its peer may not exist.
-const HOLDS_UP_FOR: Duration = Duration::from_secs(1);
+pub(crate) use attempts::Attempts;
+use attempts::Prospect;
 
 /// Dials a peer for which messages are waiting, until it is reached or all its addresses have
 /// failed.
 pub(crate) async fn reach<P: Protocol>(hub: Arc<Hub<P>>, peer: Peer) {
-    let (turn, addrs) = loop {
-        if hub.addrs_to_dial(&peer).await.is_none() {
-            return;
-        }
-        // Nothing closes the semaphore.
-        let turn = hub.dials.acquire().await;
-        // Meanwhile the peer may have connected, or another dial to its address has failed.
-        let next = hub.connections().next_dial(&peer, Instant::now());
-        match next {
-            None => return,
-            Some(NextDial::Now(addrs)) => break (turn, addrs),
-            Some(NextDial::At(_)) => {}
-        }
+    let Some(addrs) = hub.addrs_to_dial(&peer).await else { return };
+    let begun = Instant::now();
+    let Some(established) = connect(&hub, addrs, peer.node_id()).await else {
+        return hub.give_up(&peer);
     };
-    let mut connecting = pin!(connect(&hub, addrs, peer.node_id()));
-    let established = match timeout(HOLDS_UP_FOR, &mut connecting).await {
-        Ok(established) => established,
-        Err(_) => {
-            drop(turn);
-            connecting.await
-        }
-    };
-    match established {
-        Some(established) => {
-            hub.admit(established, Some(&peer));
-        }
-        None => hub.give_up(&peer),
+    if let Some(link) = hub.add_link(established, Some(&peer)) {
+        link.round_trip.took(begun.elapsed());
     }
 }
 
@@ -62,14 +37,28 @@ pub async fn connect<P: Protocol>(
     addrs: Vec<SocketAddr>,
     expected: Option<&Arc<str>>,
 ) -> Option<Established<P>> {
-    let attempt = |addr| {
-        let dial = P::dial(Arc::clone(hub), addr, expected.cloned());
-        async move {
-            let timed_out = Err(ConnectError::Unreachable(UnreachableReason::TimedOut));
-            timeout(DIAL_TIMEOUT, dial).await.unwrap_or(timed_out)
-        }
-    };
-    race(addrs, attempt, |addr, error| note(hub, addr, expected, error)).await
+    race(
+        addrs,
+        |addr| attempt(Arc::clone(hub), addr, P::dial(Arc::clone(hub), addr, expected.cloned())),
+        |addr, error| note(hub, addr, expected, error),
+    )
+    .await
+}
+
+/// Runs the dial of one address, within the limits of [`Attempts`].
+async fn attempt<P: Protocol>(
+    hub: Arc<Hub<P>>,
+    addr: SocketAddr,
+    dial: impl Future<Output = Result<Established<P>, ConnectError>>,
+) -> Result<Established<P>, ConnectError> {
+    let failures = hub.connections().backoffs.in_a_row(addr);
+    let prospect = if failures == 0 { Prospect::Unknown } else { Prospect::FailedBefore };
+    let mut attempt = hub.attempts.begin(addr, prospect);
+    tokio::select! {
+        biased;
+        ended = dial => ended,
+        () = attempt.expired() => Err(ConnectError::Unreachable(UnreachableReason::TimedOut)),
+    }
 }
 
 fn note<P: Protocol>(
@@ -113,85 +102,6 @@ fn note<P: Protocol>(
             let reason = "another node is there; nothing proves that it is, without TLS".into();
             let (expected, presented) = (expected.cloned(), Some(node_id));
             sink.tell(Report::IdentityRejected { addr, expected, presented, reason });
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Mutex;
-
-    use bytes::Bytes;
-    use tokio::time::sleep;
-
-    use super::*;
-    use crate::connections::code::CloseCode;
-    use crate::connections::config::ConnectionConfig;
-    use crate::connections::hub::OpenSockets;
-    use crate::connections::link::Link;
-    use crate::connections::protocol::{End, Links, Wire};
-    use crate::{Destination, Inbox};
-
-    /// Nobody answers. Knows which addresses were dialled.
-    #[derive(Debug, Default)]
-    struct Silence(Mutex<Vec<SocketAddr>>);
-
-    #[derive(Debug)]
-    struct NoWire;
-
-    impl Wire for NoWire {
-        fn remote(&self) -> SocketAddr {
-            addr(0)
-        }
-
-        fn is_flushed(&self) -> bool {
-            true
-        }
-
-        fn close(&self, _: CloseCode, _: &str) {}
-    }
-
-    impl Protocol for Silence {
-        const NAME: &'static str = "silence";
-        type Wire = NoWire;
-        type Stream = ();
-
-        async fn dial(
-            hub: Arc<Hub<Self>>,
-            addr: SocketAddr,
-            _: Option<Arc<str>>,
-        ) -> Result<Established<Self>, ConnectError> {
-            hub.protocol.0.lock().unwrap().push(addr);
-            std::future::pending().await
-        }
-
-        async fn carry(_: Arc<Hub<Self>>, _: Arc<Link<NoWire>>, (): ()) -> (End, Vec<Bytes>) {
-            (End::Orderly, Vec::new())
-        }
-
-        fn look_after(_: &Hub<Self>, _: &Links<NoWire>, _: Instant) {}
-    }
-
-    fn addr(port: u16) -> SocketAddr {
-        SocketAddr::from(([192, 0, 2, 1], port))
-    }
-
-    fn hub() -> (Arc<Hub<Silence>>, Inbox) {
-        let config = ConnectionConfig::default();
-        Hub::new(Silence::default(), config, "us".into(), vec![addr(1)], OpenSockets::default(), 64)
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn few_peers_are_dialled_at_once_and_silent_ones_hold_up_others_for_a_second() {
-        let (hub, _inbox) = hub();
-        for port in 1..=10 {
-            let peer = Destination::node(format!("peer-{port}"), [addr(port)]);
-            hub.send(&peer, Bytes::from_static(b"message")).unwrap();
-        }
-        for (seconds, dialled) in [(0, 4), (1, 8), (2, 10)] {
-            sleep(Duration::from_millis(10)).await;
-            assert_eq!(hub.protocol.0.lock().unwrap().len(), dialled, "after {seconds} s");
-            sleep(Duration::from_millis(990)).await;
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::connections::admission::{Admission, AdmissionLimits};
@@ -59,8 +59,7 @@ pub struct Hub<P: Protocol> {
     connections: Mutex<Connections<P::Wire>>,
     tasks: Tasks,
     queued: Arc<TotalBytes>,
-    /// Has a permit for each peer that may be dialled at the same time.
-    pub(crate) dials: Semaphore,
+    pub(crate) attempts: dial::Attempts,
     next_token: AtomicU64,
 }
 
@@ -94,13 +93,13 @@ impl<P: Protocol> Hub<P> {
                 total: config.max_handshakes,
                 per_network: config.max_handshakes_per_network,
             }),
+            attempts: dial::Attempts::new(config.max_handshakes),
             config,
             allowances: Allowances::default(),
             phase: watch::Sender::new(Phase::Open),
             connections: Mutex::new(connections),
             tasks: Tasks::new(),
             queued,
-            dials: Semaphore::new(dial::DIALS_AT_ONCE),
             next_token: AtomicU64::new(1),
         };
         (Arc::new(hub), inbox)
@@ -175,6 +174,11 @@ impl<P: Protocol> Hub<P> {
         }
     }
 
+    /// Notes a sign of life from an address. If it is being dialled, the handshake gets more time.
+    pub fn dial_answered(&self, addr: SocketAddr) {
+        self.attempts.answered(addr);
+    }
+
     /// Drops the messages for a peer that could not be reached. Gossip will send newer ones.
     pub(crate) fn give_up(&self, peer: &Peer) {
         let dropped = self.connections().give_up(peer);
@@ -199,12 +203,21 @@ impl<P: Protocol> Hub<P> {
     /// Adds a connection, and starts its task. `reached` is the peer that was dialled. False if the
     /// connection was closed instead.
     pub fn admit(self: &Arc<Self>, established: Established<P>, reached: Option<&Peer>) -> bool {
+        self.add_link(established, reached).is_some()
+    }
+
+    /// The same. Returns the connection.
+    pub(crate) fn add_link(
+        self: &Arc<Self>,
+        established: Established<P>,
+        reached: Option<&Peer>,
+    ) -> Option<Arc<Link<P::Wire>>> {
         let Established { node, dialled, wire, stream } = established;
         let allowance = self.allowances.of(node.node_id());
         if dialled.is_none() && allowance.connections.take(Instant::now()).is_err() {
             // Dropping the connection closes it.
             self.sink.counters.failure("peer connects too often");
-            return false;
+            return None;
         }
         if dialled.is_none()
             && let Some(node_id) = node.verified_node_id()
@@ -219,18 +232,18 @@ impl<P: Protocol> Hub<P> {
         };
         let link = Arc::new(Link::new(parts, node, dialled, wire));
         if !self.take_in(&link, reached) {
-            return false;
+            return None;
         }
         tracing::debug!(
             peer = %link.node_id(), remote = %link.remote(), dialled = dialled.is_some(), token = link.token,
             "{}: connected", P::NAME
         );
-        let hub = Arc::clone(self);
+        let (hub, added) = (Arc::clone(self), Arc::clone(&link));
         self.spawn(async move {
             let (end, unsent) = P::carry(Arc::clone(&hub), Arc::clone(&link), stream).await;
             hub.ended(&link, end, unsent);
         });
-        true
+        Some(added)
     }
 
     /// False if the connection was closed instead, because the transport is closing.

@@ -56,15 +56,16 @@ pub(crate) async fn tend<P: Protocol>(hub: Arc<Hub<P>>) {
 /// its deadline has passed.
 fn close_if_due<W: Wire>(link: &Link<W>, now: Instant) {
     let Some(ending) = link.ending() else { return };
-    let is_quiet = link.quiet(now) >= QUIET_FOR && link.is_flushed();
+    let is_quiet = link.quiet(now) >= QUIET_FOR + link.round_trip.get() && link.is_flushed();
     if now >= ending.deadline || ending.by_us && is_quiet {
         link.close(ending.code, "");
     }
 }
 
 /// Limits the number of connections by closing the least recently used. A connection in use is
-/// closed only at twice the limit.
+/// closed only at twice the limit. Those that end soon anyway do not count.
 fn evict<W: Wire>(links: &Links<W>, limit: usize, now: Instant) {
+    let links: Vec<_> = links.iter().filter(|(link, _)| !link.is_ending()).collect();
     let surplus = links.len().saturating_sub(limit);
     if surplus == 0 {
         return;

@@ -11,6 +11,7 @@ use crate::connections::allowance::SharedBucket;
 use crate::connections::code::CloseCode;
 use crate::connections::protocol::Wire;
 use crate::connections::queue::SendQueue;
+use crate::connections::round_trip::RoundTrip;
 #[cfg(feature = "tls")]
 use crate::connections::trust::Proof;
 use crate::{InboxShare, ReplyPath};
@@ -75,6 +76,7 @@ pub struct Link<W> {
     /// Since when the peer does not read, in protocols that notice it.
     pub stuck: Since,
     pub(crate) inbox: Option<InboxShare>,
+    pub(crate) round_trip: RoundTrip,
     established: Instant,
     last_message: Mutex<Instant>,
     confirmed: AtomicBool,
@@ -121,6 +123,7 @@ impl<W: Wire> Link<W> {
             unanswered: Since::default(),
             stuck: Since::default(),
             inbox,
+            round_trip: RoundTrip::default(),
             established: now,
             last_message: Mutex::new(now),
             confirmed: AtomicBool::new(false),
@@ -167,7 +170,9 @@ impl<W: Wire> Link<W> {
 
     /// Notes a sign that the peer has accepted this node.
     pub fn confirm(&self) {
-        self.confirmed.store(true, Ordering::Relaxed);
+        if !self.confirmed.swap(true, Ordering::Relaxed) {
+            self.round_trip.took(self.established.elapsed());
+        }
     }
 
     /// Whether the peer has accepted this node: the end of the handshake alone does not say so.
@@ -189,7 +194,8 @@ impl<W: Wire> Link<W> {
     /// Whether the peer is unreachable.
     pub(crate) fn is_lost(&self, now: Instant) -> bool {
         let exceeds = |since: &Since, limit| since.elapsed(now).is_some_and(|it| it >= limit);
-        exceeds(&self.unanswered, UNANSWERED_FOR) || exceeds(&self.stuck, STUCK_FOR)
+        exceeds(&self.unanswered, UNANSWERED_FOR + self.round_trip.get())
+            || exceeds(&self.stuck, STUCK_FOR)
     }
 
     /// Restarts the time that the peer has for a reply.

@@ -19,9 +19,7 @@
 //!   whose certificates are no longer trusted, and those that know a former certificate of this
 //!   node.
 //!
-//! It serves the transports of this repository. Except for [`ConnectionConfig`] its interface may
-//! change with any release; [the rest of this crate](crate) is what is stable to write a transport
-//! against.
+//! It serves QUIC and TCP. Simpler transports need only [the rest of this crate](crate).
 
 mod accept;
 mod admission;
@@ -37,6 +35,7 @@ mod protocol;
 mod queue;
 mod race;
 mod registry;
+mod round_trip;
 mod sender;
 mod table;
 mod tasks;

@@ -23,7 +23,8 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     type Stream: Send + 'static;
 
     /// Connects to an address. `expected` is the node that must be there, if known. The future is
-    /// dropped after three seconds, or when another address was faster.
+    /// dropped when another address was faster, or after three seconds. If the address shows a sign
+    /// of life, call [`Hub::dial_answered`], which extends that to ten.
     fn dial(
         hub: Arc<Hub<Self>>,
         addr: SocketAddr,
