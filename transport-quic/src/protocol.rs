@@ -1,7 +1,8 @@
 //! What QUIC brings to connections.
 
+mod dial;
+
 use std::collections::HashSet;
-use std::error::Error;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -9,8 +10,7 @@ use bytes::Bytes;
 use chitchat_tls::{NodeTls, PeerRole};
 use chitchat_transport::UnreachableReason;
 use chitchat_transport::connections::{
-    CloseCode, ConnectError, End, Established, Hub, Links, Proof, Protocol, RejectionSlot,
-    RemoteNode,
+    CloseCode, ConnectError, End, Established, Hub, Links, OpenSockets, Proof, Protocol, RemoteNode,
 };
 use chitchat_transport::errno::{Class, Failure};
 use quinn::{Connection, Endpoint};
@@ -19,9 +19,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::code::varint;
-use crate::ending::handshake_failed;
 use crate::link::{QuicLink, QuicWire, drive, note_answers};
-use crate::quinn_tasks::{ConnectionGuard, QuinnTasks, guarded};
+use crate::quinn_tasks::{ConnectionGuard, QuinnTasks};
 use crate::setup::Setup;
 use crate::socket::SocketObserver;
 
@@ -41,6 +40,7 @@ pub(crate) struct Quic {
     pub(crate) tls: NodeTls,
     pub(crate) setup: Setup,
     pub(crate) quinn_tasks: Arc<QuinnTasks>,
+    pub(crate) sockets: OpenSockets,
     /// Empty when the transport has closed.
     listeners: Mutex<Vec<Listener>>,
     /// Changes when a datagram could not be sent, for dials that wait for an answer to it.
@@ -60,6 +60,7 @@ impl Quic {
             tls,
             setup,
             quinn_tasks: Arc::default(),
+            sockets: OpenSockets::default(),
             listeners: Mutex::default(),
             send_failures: watch::Sender::new(None),
             unroutable: Mutex::default(),
@@ -170,31 +171,16 @@ impl Protocol for Quic {
         addr: SocketAddr,
         expected: Option<Arc<str>>,
     ) -> Result<Established<Self>, ConnectError> {
-        let quic = &hub.protocol;
-        let unreachable = |error: &dyn Error| {
-            ConnectError::Unreachable(UnreachableReason::Other(error.to_string().into()))
-        };
-        let credentials = quic.tls.current();
-        let rejection = RejectionSlot::default();
-        let config =
-            quic.setup.client(&credentials, &rejection).map_err(|error| unreachable(&error))?;
-        let local = hub.local_for(addr);
-        let endpoint = local.and_then(|local| quic.endpoint(local));
-        let Some(endpoint) = endpoint else {
-            return Err(ConnectError::Unreachable(UnreachableReason::NetworkUnreachable));
-        };
-        let failure = quic.send_failure(addr);
-        let server_name = credentials.server_name();
-        let (connecting, guard) =
-            guarded(|| endpoint.connect_with(config, addr, &server_name.to_str()));
-        let connecting = connecting.map_err(|error| unreachable(&error))?;
-        let connected = tokio::select! {
-            connected = connecting => connected,
-            reason = failure => return Err(ConnectError::Unreachable(reason)),
-        };
-        let connection = connected.map_err(|error| handshake_failed(&error, &rejection, true))?;
-        let (role, leaf_epoch) = (PeerRole::Listener, credentials.leaf_epoch());
-        verify(quic, (connection, guard), role, Some(addr), expected.as_deref(), leaf_epoch)
+        let endpoint = hub.local_for(addr).and_then(|local| hub.protocol.endpoint(local));
+        dial::through(&hub.protocol, &endpoint.ok_or(dial::NO_SOCKET)?, addr, expected).await
+    }
+
+    async fn dial_afresh(
+        hub: Arc<Hub<Self>>,
+        addr: SocketAddr,
+    ) -> Result<Established<Self>, ConnectError> {
+        let endpoint = dial::spare_endpoint(&hub, addr)?;
+        dial::through(&hub.protocol, &endpoint, addr, None).await
     }
 
     async fn carry(

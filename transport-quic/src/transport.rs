@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use chitchat_tls::TlsConfig;
-use chitchat_transport::connections::{ConnectionSender, Hub, OpenSockets};
+use chitchat_transport::connections::{ConnectionSender, Hub};
 use chitchat_transport::{Inbox, OpenError, OpenOptions, SettingError, Transport};
 use quinn::Endpoint;
 
@@ -85,7 +85,8 @@ impl QuicTransport {
 
         let locals = bound.iter().map(|socket| socket.local).collect();
         let QuicConfig { connections, max_unproven_handshakes, .. } = self.config;
-        let (quic, sockets) = (Quic::new(tls, setup), OpenSockets::default());
+        let quic = Quic::new(tls, setup);
+        let sockets = quic.sockets.clone();
         let (hub, inbox) = Hub::new(
             quic,
             connections,

@@ -14,6 +14,7 @@ pub struct Destination {
     node_id: Option<Arc<str>>,
     addrs: Arc<[SocketAddr]>,
     reply: Option<ReplyPath>,
+    fresh_dial: bool,
 }
 
 impl Destination {
@@ -28,20 +29,20 @@ impl Destination {
                 unique.push(addr);
             }
         }
-        Self { node_id: Some(node_id.into()), addrs: unique.into(), reply: None }
+        Self { node_id: Some(node_id.into()), addrs: unique.into(), reply: None, fresh_dial: false }
     }
 
     /// Any node that listens at `addr`, for example a seed.
     #[must_use]
     pub fn addr(addr: SocketAddr) -> Self {
-        Self { node_id: None, addrs: Arc::new([canonical(addr)]), reply: None }
+        Self { node_id: None, addrs: Arc::new([canonical(addr)]), reply: None, fresh_dial: false }
     }
 
     /// Back along the path of a received message, even if the sender's addresses are unknown. This
     /// is how nodes behind NAT take part.
     #[must_use]
     pub fn reply(path: ReplyPath) -> Self {
-        Self { node_id: None, addrs: Arc::new([]), reply: Some(path) }
+        Self { node_id: None, addrs: Arc::new([]), reply: Some(path), fresh_dial: false }
     }
 
     /// This destination, but along `path` while that works. If it no longer does, because its
@@ -49,6 +50,20 @@ impl Destination {
     #[must_use]
     pub fn with_reply(self, path: ReplyPath) -> Self {
         Self { reply: Some(path), ..self }
+    }
+
+    /// This destination, with or without the wish for a [fresh dial](Self::wants_fresh_dial). Has
+    /// no effect on a known node or a reply.
+    #[must_use]
+    pub fn with_fresh_dial(self, fresh: bool) -> Self {
+        Self { fresh_dial: fresh && self.node_id.is_none() && self.reply.is_none(), ..self }
+    }
+
+    /// Whether the address may be a load balancer, where a new connection can lead to another node
+    /// than the last one did. This is a hint, which transports may ignore.
+    #[must_use]
+    pub fn wants_fresh_dial(&self) -> bool {
+        self.fresh_dial
     }
 
     /// The node's id, if known.

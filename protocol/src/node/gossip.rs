@@ -111,6 +111,7 @@ impl Node {
                 }
             }
         }
+        self.revisit_aliases();
         if self.members.live() == 0 && !self.seeds.addrs.is_empty() {
             let due = self.now + self.config.gossip_interval / 4;
             self.timers.set(Timer::Join, due);
@@ -176,9 +177,8 @@ impl Node {
             return;
         }
         self.timers.set(Timer::Join, self.now + self.config.gossip_interval / 4);
-        let mut seeds = self.view().usable_seeds(&self.seeds);
-        for _ in 0..self.config.fanout.min(seeds.len()) {
-            let seed = seeds.swap_remove(self.rng.random_range(0..seeds.len()));
+        let seeds = self.view().usable_seeds(&self.seeds);
+        for seed in self.seeds.search.step(seeds, self.config.fanout, &mut self.rng) {
             self.gossip_with(Target::addr(seed), Purpose::Round);
         }
     }

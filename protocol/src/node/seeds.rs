@@ -5,6 +5,8 @@
 //! for any range of node ids, everything is on its way. Once all logs that arrive in parts are
 //! complete, readers see everything.
 
+mod search;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,6 +16,7 @@ use crate::id::{Incarnation, NodeId};
 use crate::log::LogDelta;
 use crate::members::Members;
 use crate::node::exchange::{Pending, Purpose};
+use crate::node::seeds::search::SeedSearch;
 use crate::node::{Node, View};
 use crate::time::Timestamp;
 
@@ -30,6 +33,7 @@ pub(super) struct Seeds {
     pub(super) addrs: Vec<SocketAddr>,
     /// Those that have replied since the start, and which node it was.
     pub(super) replied: BTreeMap<SocketAddr, NodeId>,
+    pub(super) search: SeedSearch,
     /// `None` once this node has received the state of its cluster.
     pub(super) catch_up: Option<CatchUp>,
 }
@@ -46,13 +50,19 @@ impl Seeds {
             awaited: BTreeMap::new(),
             ends: None,
         };
-        Seeds { addrs: Vec::new(), replied: BTreeMap::new(), catch_up: Some(catch_up) }
+        Seeds {
+            addrs: Vec::new(),
+            replied: BTreeMap::new(),
+            search: SeedSearch::default(),
+            catch_up: Some(catch_up),
+        }
     }
 
     pub(super) fn set(&mut self, mut addrs: Vec<SocketAddr>) {
         addrs.sort_unstable();
         addrs.dedup();
         self.replied.retain(|addr, _| addrs.binary_search(addr).is_ok());
+        self.search.retain(|addr| addrs.binary_search(addr).is_ok());
         self.addrs = addrs;
     }
 
@@ -60,6 +70,7 @@ impl Seeds {
     pub(super) fn record_reply(&mut self, addr: SocketAddr, peer: &str) {
         if self.addrs.binary_search(&addr).is_ok() {
             self.replied.insert(addr, NodeId::from(peer));
+            self.search.retain(|other| *other != addr);
         }
     }
 
@@ -68,12 +79,14 @@ impl Seeds {
         self.replied.values().any(|seed| **seed == *peer)
     }
 
-    /// Whether a live node has replied at this address, and is still there. What members say about
+    /// Whether a live node has replied at this address, and has not moved. What members say about
     /// their addresses is not enough: a liar could claim those of all seeds, and so keep two halves
     /// of a cluster apart.
     pub(super) fn is_live(&self, addr: &SocketAddr, members: &Members) -> bool {
         let peer = self.replied.get(addr).and_then(|peer| members.get(peer));
-        peer.is_some_and(|it| it.is_live() && it.contact.is_at(addr))
+        peer.is_some_and(|it| {
+            it.is_live() && (it.contact.is_at(addr) || self.search.is_alias(addr))
+        })
     }
 
     /// Ends the catching up if everything that was awaited is there. Called before each

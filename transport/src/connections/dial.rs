@@ -6,10 +6,13 @@ mod tests;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::connections::code::CloseCode;
 use crate::connections::hub::Hub;
+use crate::connections::link::Ending;
 use crate::connections::protocol::{ConnectError, Established, Protocol};
 use crate::connections::race::race;
 use crate::connections::waiting::Peer;
@@ -17,6 +20,10 @@ use crate::{Report, UnreachableReason};
 
 pub(crate) use attempts::Attempts;
 use attempts::Prospect;
+
+/// How long a connection from [`explore`] lasts: enough for both ends to learn each other's
+/// addresses. It must not stay, because the peer may see this node at a port where nobody listens.
+const EXPLORE_FOR: Duration = Duration::from_secs(10);
 
 /// Dials a peer for which messages are waiting, until it is reached or all its addresses have
 /// failed.
@@ -28,6 +35,30 @@ pub(crate) async fn reach<P: Protocol>(hub: Arc<Hub<P>>, peer: Peer) {
     };
     if let Some(link) = hub.add_link(established, Some(&peer)) {
         link.round_trip.took(begun.elapsed());
+    }
+}
+
+/// Dials an address again, to see whether another node answers this time.
+pub(crate) async fn explore<P: Protocol>(hub: Arc<Hub<P>>, addr: SocketAddr) {
+    let peer = Peer::Addr(addr);
+    if hub.addrs_to_dial(&peer).await.is_none() {
+        return;
+    }
+    let dial = P::dial_afresh(Arc::clone(&hub), addr);
+    let established = match attempt(Arc::clone(&hub), addr, dial).await {
+        Ok(established) => established,
+        Err(error) => {
+            note(&hub, addr, None, error);
+            return hub.give_up(&peer);
+        }
+    };
+    let redirected = hub.connections().redirect(&peer, established.node.node_id());
+    if let Some(dropped) = redirected {
+        // The new connection is dropped, so that it does not replace one that works.
+        hub.sink.counters.dropped_sending.add(dropped as u64);
+    } else if let Some(link) = hub.add_link(established, Some(&peer)) {
+        let deadline = Instant::now() + EXPLORE_FOR;
+        link.end_with(Ending { code: CloseCode::Normal, by_us: false, deadline });
     }
 }
 

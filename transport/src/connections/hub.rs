@@ -155,8 +155,12 @@ impl<P: Protocol> Hub<P> {
             return Err(SendError::TooLarge { len, limit });
         }
         let handed_over = self.connections().hand_over(to, message, &self.locals)?;
-        if let HandOver::Dial(peer) = handed_over {
-            self.spawn(dial::reach(Arc::clone(self), peer));
+        match handed_over {
+            HandOver::Dial(Peer::Addr(addr)) if to.wants_fresh_dial() => {
+                self.spawn(dial::explore(Arc::clone(self), addr));
+            }
+            HandOver::Dial(peer) => self.spawn(dial::reach(Arc::clone(self), peer)),
+            HandOver::Queued => {}
         }
         Ok(())
     }

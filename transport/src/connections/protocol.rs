@@ -31,6 +31,15 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
         expected: Option<Arc<str>>,
     ) -> impl Future<Output = Result<Established<Self>, ConnectError>> + Send + 'static;
 
+    /// Connects to any node at an address, so that a load balancer there sees a new flow. The
+    /// default is [`dial`](Self::dial), which is right if each connection has a port of its own.
+    fn dial_afresh(
+        hub: Arc<Hub<Self>>,
+        addr: SocketAddr,
+    ) -> impl Future<Output = Result<Established<Self>, ConnectError>> + Send + 'static {
+        Self::dial(hub, addr, None)
+    }
+
     /// The task of a connection: sends the queued messages, and delivers the received ones. Returns
     /// why the connection has ended, and the messages that were not sent.
     fn carry(

@@ -138,6 +138,7 @@ impl<W: Wire> Connections<W> {
         }
         match to.node_id() {
             Some(node_id) => self.registry.of_node(node_id),
+            None if to.wants_fresh_dial() => None,
             None => to.addrs().first().and_then(|addr| self.registry.of_addr(*addr)),
         }
     }
@@ -191,6 +192,14 @@ impl<W: Wire> Connections<W> {
             messages.extend(self.waiting.remove(peer));
         }
         messages.into_iter().filter(|message| serving.queue.push(message.clone()).is_err()).count()
+    }
+
+    /// Gives the messages for `reached` to the connection in use for a node, if there is one. Returns
+    /// the number of messages for which there was no room.
+    pub(crate) fn redirect(&mut self, reached: &Peer, node_id: &str) -> Option<usize> {
+        let link = self.registry.of_node(node_id)?;
+        let messages = self.waiting.remove(reached).into_iter();
+        Some(messages.filter_map(|message| link.queue.push(message).err()).count())
     }
 
     /// A connection is to end when everything is sent. The next message dials another one.

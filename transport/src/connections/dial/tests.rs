@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 use std::future::pending;
 use std::sync::Mutex;
-use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::sleep;
@@ -173,4 +172,23 @@ async fn a_full_hub_keeps_every_spoke_beside_failing_dials_and_duplicates() {
     stage.dial(1_000..1_500).await;
     sleep(SECOND * 30).await;
     assert!(spokes.iter().all(|spoke| stage.link(spoke).is_some()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fresh_dial_finds_another_node_and_replaces_no_connection() {
+    let stage = Stage::new();
+    let fresh = Destination::addr(addr(7)).with_fresh_dial(true);
+    stage.place(7, "first", Duration::ZERO);
+    stage.dial([7]).await;
+    let first = stage.link("first").unwrap();
+    stage.send([fresh.clone()]).await;
+    assert_eq!(std::iter::from_fn(|| first.queue.pop_small()).count(), 2);
+
+    stage.place(7, "second", Duration::ZERO);
+    stage.dial([7]).await;
+    assert!(stage.link("second").is_none(), "other messages reuse the connection");
+    stage.send([fresh]).await;
+    assert!(stage.link("second").unwrap().queue.pop_small().is_some());
+    sleep(EXPLORE_FOR + SECOND).await;
+    assert!(stage.link("second").is_none() && !first.is_closing());
 }

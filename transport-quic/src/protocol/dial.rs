@@ -1,0 +1,67 @@
+//! Outgoing connections.
+
+use std::error::Error;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use chitchat_tls::PeerRole;
+use chitchat_transport::UnreachableReason;
+use chitchat_transport::connections::{ConnectError, Established, Hub, RejectionSlot};
+use quinn::Endpoint;
+
+use crate::ending::handshake_failed;
+use crate::protocol::{Observer, Quic, verify};
+use crate::quinn_tasks::guarded;
+use crate::reset_key::ResetKey;
+use crate::setup::NoCipherSuite;
+use crate::socket::{BoundSocket, SteadySocket};
+
+/// No socket can reach the address.
+pub(crate) const NO_SOCKET: ConnectError =
+    ConnectError::Unreachable(UnreachableReason::NetworkUnreachable);
+
+fn failed(error: impl Error) -> ConnectError {
+    ConnectError::Unreachable(UnreachableReason::Other(error.to_string().into()))
+}
+
+/// Connects to `addr`. `expected` is the node that must be there, if known.
+pub(crate) async fn through(
+    quic: &Quic,
+    endpoint: &Endpoint,
+    addr: SocketAddr,
+    expected: Option<Arc<str>>,
+) -> Result<Established<Quic>, ConnectError> {
+    let credentials = quic.tls.current();
+    let rejection = RejectionSlot::default();
+    let config = quic.setup.client(&credentials, &rejection).map_err(failed)?;
+    let failure = quic.send_failure(addr);
+    let server_name = credentials.server_name();
+    let (connecting, guard) =
+        guarded(|| endpoint.connect_with(config, addr, &server_name.to_str()));
+    let connecting = connecting.map_err(failed)?;
+    let connected = tokio::select! {
+        connected = connecting => connected,
+        reason = failure => return Err(ConnectError::Unreachable(reason)),
+    };
+    let connection = connected.map_err(|error| handshake_failed(&error, &rejection, true))?;
+    let (role, leaf_epoch) = (PeerRole::Listener, credentials.leaf_epoch());
+    verify(quic, (connection, guard), role, Some(addr), expected.as_deref(), leaf_epoch)
+}
+
+/// An endpoint at a free port, for one connection to `addr`, with which it ends. To a load balancer,
+/// all connections from the listening port are one flow.
+pub(crate) fn spare_endpoint(
+    hub: &Arc<Hub<Quic>>,
+    addr: SocketAddr,
+) -> Result<Endpoint, ConnectError> {
+    let quic = &hub.protocol;
+    let mut local = hub.local_for(addr).ok_or(NO_SOCKET)?;
+    local.set_port(0);
+    let bound = BoundSocket::bind(local, 0).map_err(failed)?;
+    let reset_key = ResetKey::new(&quic.tls, bound.local).ok_or(NoCipherSuite).map_err(failed)?;
+    let observer = Arc::new(Observer(Arc::downgrade(hub)));
+    let socket = SteadySocket::new(bound, observer, &quic.sockets).map_err(failed)?;
+    let config = quic.setup.endpoint(Arc::new(reset_key));
+    Endpoint::new_with_abstract_socket(config, None, Arc::new(socket), quic.quinn_tasks.clone())
+        .map_err(failed)
+}
