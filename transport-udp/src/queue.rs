@@ -1,7 +1,7 @@
 //! The bounded send queue of one socket.
 
 use std::collections::VecDeque;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -16,6 +16,8 @@ const ENTRY_OVERHEAD: usize = 64;
 pub(crate) struct Outgoing {
     pub(crate) bytes: Bytes,
     pub(crate) to: SocketAddr,
+    /// The local address to send from, if it matters.
+    pub(crate) source: Option<IpAddr>,
     /// For choosing another address if this one is rejected.
     pub(crate) destination: Destination,
     /// How often sending it has failed.
@@ -110,7 +112,7 @@ mod tests {
     fn outgoing(len: usize) -> Outgoing {
         let to = "127.0.0.1:9".parse().unwrap();
         let bytes = Bytes::from(vec![0; len]);
-        Outgoing { bytes, to, destination: Destination::addr(to), attempts: 0 }
+        Outgoing { bytes, to, destination: Destination::addr(to), source: None, attempts: 0 }
     }
 
     #[test]

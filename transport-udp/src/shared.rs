@@ -78,7 +78,7 @@ impl Shared {
         let path = self.paths().choose(to, Instant::now()).ok_or(SendError::NoUsableAddress)?;
         let queue = self.queues.get(path.socket).ok_or(SendError::NoUsableAddress)?;
         let destination = to.clone();
-        queue.push(Outgoing { bytes, to: path.addr, destination, attempts: 0 })
+        queue.push(Outgoing { bytes, to: path.addr, source: path.source, destination, attempts: 0 })
     }
 
     /// Sends a datagram to another address of its destination after this one was rejected. False if
@@ -90,7 +90,7 @@ impl Shared {
         if path.addr == outgoing.to {
             return false;
         }
-        outgoing.to = path.addr;
+        (outgoing.to, outgoing.source) = (path.addr, path.source);
         self.queues.get(path.socket).is_some_and(|queue| queue.push(outgoing).is_ok())
     }
 

@@ -1,7 +1,10 @@
 //! Opens UDP sockets, and defines what the task needs of them.
 
+#[cfg(target_os = "linux")]
+mod packet_info;
+
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use chitchat_transport::canonical;
 use socket2::{Domain, Protocol, Socket, Type};
@@ -16,12 +19,26 @@ pub(crate) struct LateError {
     pub(crate) error: io::Error,
 }
 
+/// A datagram that was received.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Arrival {
+    pub(crate) len: usize,
+    pub(crate) from: SocketAddr,
+    /// The address that it was sent to, if the socket listens on all and the system tells.
+    pub(crate) at: Option<IpAddr>,
+}
+
 /// A socket. This is a trait so that tests can inject every error.
 pub(crate) trait Datagrams: Send + Sync + 'static {
     /// Waits until the socket is readable (or has an error) or writable.
     fn ready(&self, read: bool, write: bool) -> impl Future<Output = io::Result<()>> + Send;
-    fn try_send_to(&self, bytes: &[u8], to: SocketAddr) -> io::Result<usize>;
-    fn try_recv_from(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)>;
+    fn try_send_to(
+        &self,
+        bytes: &[u8],
+        to: SocketAddr,
+        source: Option<IpAddr>,
+    ) -> io::Result<usize>;
+    fn try_recv_from(&self, buffer: &mut [u8]) -> io::Result<Arrival>;
     /// The next ICMP error that the kernel has stored, if it does so.
     fn try_late_error(&self) -> Option<LateError>;
 }
@@ -61,6 +78,12 @@ impl OpenSocket for RealSockets {
         if let Err(error) = late_errors::enable(&socket, addr) {
             tracing::debug!(%addr, %error, "cannot ask for ICMP errors");
         }
+        #[cfg(target_os = "linux")]
+        if addr.ip().is_unspecified()
+            && let Err(error) = packet_info::enable(&socket, addr)
+        {
+            tracing::debug!(%addr, %error, "cannot ask for the destinations of datagrams");
+        }
         socket.set_nonblocking(true)?;
         socket.bind(&addr.into())?;
         let socket = UdpSocket::from_std(socket.into())?;
@@ -84,12 +107,24 @@ impl Datagrams for RealSocket {
         self.socket.ready(interest).await.map(drop)
     }
 
-    fn try_send_to(&self, bytes: &[u8], to: SocketAddr) -> io::Result<usize> {
-        self.socket.try_send_to(bytes, to)
+    fn try_send_to(
+        &self,
+        bytes: &[u8],
+        to: SocketAddr,
+        source: Option<IpAddr>,
+    ) -> io::Result<usize> {
+        match source {
+            #[cfg(target_os = "linux")]
+            Some(source) => packet_info::send(&self.socket, bytes, to, source),
+            _ => self.socket.try_send_to(bytes, to),
+        }
     }
 
-    fn try_recv_from(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
-        self.socket.try_recv_from(buffer)
+    fn try_recv_from(&self, buffer: &mut [u8]) -> io::Result<Arrival> {
+        #[cfg(target_os = "linux")]
+        return packet_info::receive(&self.socket, buffer);
+        #[cfg(not(target_os = "linux"))]
+        self.socket.try_recv_from(buffer).map(|(len, from)| Arrival { len, from, at: None })
     }
 
     fn try_late_error(&self) -> Option<LateError> {
@@ -106,7 +141,7 @@ mod late_errors {
     use std::os::fd::AsRawFd;
 
     use nix::cmsg_space;
-    use nix::libc::{sock_extended_err, sockaddr_in6};
+    use nix::libc::{in6_pktinfo, sock_extended_err, sockaddr_in6};
     use nix::sys::socket::{
         ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg, setsockopt, sockopt,
     };
@@ -147,7 +182,7 @@ mod late_errors {
         // The datagram's content is not needed.
         let mut payload = [0; 1];
         let mut payload = [IoSliceMut::new(&mut payload)];
-        let mut control = cmsg_space!(sock_extended_err, sockaddr_in6);
+        let mut control = cmsg_space!(in6_pktinfo, sock_extended_err, sockaddr_in6);
         let flags = MsgFlags::MSG_ERRQUEUE | MsgFlags::MSG_DONTWAIT;
         let message = recvmsg::<SockaddrStorage>(
             socket.as_raw_fd(),
@@ -160,10 +195,7 @@ mod late_errors {
             ControlMessageOwned::Ipv6RecvErr(error, _) => i32::try_from(error.ee_errno).ok(),
             _ => None,
         });
-        let addr = message.address.and_then(|addr| {
-            let v4 = addr.as_sockaddr_in().map(|addr| SocketAddr::from(*addr));
-            v4.or_else(|| addr.as_sockaddr_in6().map(|addr| SocketAddr::from(*addr)))
-        });
+        let addr = message.address.and_then(super::packet_info::socket_addr);
         Ok(addr.zip(number).map(|(addr, number)| {
             let addr = chitchat_transport::canonical(addr);
             LateError { addr, error: io::Error::from_raw_os_error(number) }

@@ -22,7 +22,7 @@ use tracing::Instrument as _;
 use crate::config::MAX_DATAGRAM;
 use crate::queue::{Outgoing, SendQueue};
 use crate::shared::{Phase, Shared};
-use crate::socket::{Datagrams, OpenSocket};
+use crate::socket::{Arrival, Datagrams, OpenSocket};
 use chitchat_transport::errno::{Class, Failure, classify};
 
 /// Number of datagrams to handle in one direction before it is the other one's turn.
@@ -199,10 +199,10 @@ impl<O: OpenSocket> Endpoint<O> {
     fn read_batch(&mut self, socket: &O::Socket, now: Instant) -> Batch {
         for _ in 0..BATCH {
             match socket.try_recv_from(&mut self.buffer) {
-                Ok((len, from)) => {
+                Ok(arrival) => {
                     self.receiving.succeeded();
                     self.opening.succeeded();
-                    self.take_in(len, canonical(from), now);
+                    self.take_in(arrival, now);
                 }
                 Err(error) => {
                     let failure = classify(&error);
@@ -226,15 +226,18 @@ impl<O: OpenSocket> Endpoint<O> {
         Batch::More
     }
 
-    fn take_in(&self, len: usize, from: SocketAddr, now: Instant) {
+    fn take_in(&self, Arrival { len, from, at }: Arrival, now: Instant) {
         let counters = &self.shared.counters;
         let Some(datagram) = self.buffer.get(..len).filter(|bytes| bytes.len() <= MAX_DATAGRAM)
         else {
             counters.dropped_malformed.add(1);
             return;
         };
-        self.shared.paths().heard(from, now);
-        let path = ReplyPath::new(from, self.index as u64);
+        let path = {
+            let mut paths = self.shared.paths();
+            paths.heard(canonical(from), now);
+            ReplyPath::new(from, paths.arrivals.token(self.index, at))
+        };
         let message = InboundMessage::new(Bytes::copy_from_slice(datagram), path);
         counters.arrived(len, self.inbox.push(Inbound::Message(message)));
     }
@@ -242,7 +245,7 @@ impl<O: OpenSocket> Endpoint<O> {
     fn write_batch(&mut self, socket: &O::Socket, queue: &SendQueue, now: Instant) -> Batch {
         for _ in 0..BATCH {
             let Some(outgoing) = queue.pop() else { return Batch::Drained };
-            match socket.try_send_to(&outgoing.bytes, outgoing.to) {
+            match socket.try_send_to(&outgoing.bytes, outgoing.to, outgoing.source) {
                 Ok(_) => {
                     self.sending.succeeded();
                     self.shared.counters.sent(outgoing.bytes.len());
@@ -283,6 +286,10 @@ impl<O: OpenSocket> Endpoint<O> {
         tracing::trace!(local = %self.local, to = %outgoing.to, ?class, "udp: cannot send");
         self.learn_late_errors(socket, now);
         self.sending.failed(weight(&class), now);
+        if class == Class::Route && outgoing.source.take().is_some() {
+            // This host may have lost the address at which it was asked.
+            return queue.put_back(outgoing);
+        }
         outgoing.attempts += 1;
         // The first error may concern an earlier datagram to another peer, because the kernel
         // reports ICMP errors with the next call. An unsupported family is certain.

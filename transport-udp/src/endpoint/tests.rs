@@ -1,6 +1,6 @@
 use std::collections::VecDeque;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use chitchat_transport::{
 use rustix::io::Errno;
 use tokio::time::timeout;
 
-use crate::socket::{Datagrams, LateError, OpenSocket, RealSocket, RealSockets};
+use crate::socket::{Arrival, Datagrams, LateError, OpenSocket, RealSocket, RealSockets};
 use crate::{PlainUdpSender, PlainUdpTransport};
 
 /// Ends tests that hang. Much longer than anything here takes.
@@ -56,12 +56,17 @@ impl Datagrams for FaultySocket {
         self.inner.ready(read, write).await
     }
 
-    fn try_send_to(&self, bytes: &[u8], to: SocketAddr) -> io::Result<usize> {
+    fn try_send_to(
+        &self,
+        bytes: &[u8],
+        to: SocketAddr,
+        source: Option<IpAddr>,
+    ) -> io::Result<usize> {
         next(&self.faults.send)?;
-        self.inner.try_send_to(bytes, to)
+        self.inner.try_send_to(bytes, to, source)
     }
 
-    fn try_recv_from(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
+    fn try_recv_from(&self, buffer: &mut [u8]) -> io::Result<Arrival> {
         next(&self.faults.recv)?;
         self.inner.try_recv_from(buffer)
     }
@@ -250,4 +255,23 @@ async fn a_family_that_the_host_does_not_know_is_counted_and_the_other_one_used(
     assert_eq!(sender.stats().failures.get("EAFNOSUPPORT"), Some(&1));
     let blocked = sender.send(&Destination::addr(nowhere), Bytes::new());
     assert_eq!(blocked, Err(chitchat_transport::SendError::NoUsableAddress));
+}
+
+/// On Linux, all of 127.0.0.0/8 is local.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_reply_leaves_from_the_address_that_was_asked() {
+    let options = OpenOptions::new("c", "n", vec!["0.0.0.0:0".parse().unwrap()]);
+    let (sender, mut inbox) = PlainUdpTransport::new().open(options).await.unwrap();
+    let client = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    for host in [2, 3, 1, 2] {
+        let asked = SocketAddr::from(([127, 0, 0, host], sender.local_addrs()[0].port()));
+        client.send_to(b"request", asked).await.unwrap();
+        let Ok(Some(Inbound::Message(request))) = timeout(GUARD, inbox.recv()).await else {
+            panic!("no request");
+        };
+        sender.send(&Destination::reply(request.from), Bytes::from_static(b"reply")).unwrap();
+        let (_, from) = timeout(GUARD, client.recv_from(&mut [0; 8])).await.unwrap().unwrap();
+        assert_eq!(from, asked);
+    }
 }

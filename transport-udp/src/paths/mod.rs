@@ -5,14 +5,16 @@
 //! remembered for a limited number of addresses, and only for those to which this node has sent
 //! something, so that strangers cannot push peers out.
 
+mod arrivals;
 mod family;
 #[cfg(test)]
 mod tests;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use arrivals::Arrivals;
 use chitchat_transport::Destination;
 use family::Families;
 use lru::LruCache;
@@ -39,6 +41,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct Path {
     pub(crate) socket: usize,
     pub(crate) addr: SocketAddr,
+    /// The local address to send from; `None` lets the operating system choose.
+    pub(crate) source: Option<IpAddr>,
 }
 
 /// What to do about an unreachable address.
@@ -79,6 +83,7 @@ pub(crate) struct PathTable {
     addrs: LruCache<SocketAddr, AddrState>,
     peers: LruCache<PeerKey, PeerState>,
     families: Families,
+    pub(crate) arrivals: Arrivals,
 }
 
 impl PathTable {
@@ -90,6 +95,7 @@ impl PathTable {
             addrs: LruCache::unbounded(),
             peers: LruCache::unbounded(),
             families: Families::default(),
+            arrivals: Arrivals::default(),
         }
     }
 
@@ -120,7 +126,7 @@ impl PathTable {
         };
         self.families.tried(addr, now);
         self.note_sent(addr, to);
-        Some(Path { socket: self.local_for(addr)?, addr })
+        Some(Path { socket: self.local_for(addr)?, addr, source: None })
     }
 
     /// A message has arrived from `addr`.
@@ -172,11 +178,11 @@ impl PathTable {
 
     fn way_back(&self, to: &Destination) -> Option<Path> {
         let path = to.reply_path()?;
-        let socket = usize::try_from(path.token()).ok()?;
+        let (socket, source) = self.arrivals.resolve(path.token());
         let local = self.locals.get(socket)?;
         let addr = path.remote();
         let gone = self.has_failed(addr) && !to.addrs().is_empty();
-        (local.is_ipv4() == addr.is_ipv4() && !gone).then_some(Path { socket, addr })
+        (local.is_ipv4() == addr.is_ipv4() && !gone).then_some(Path { socket, addr, source })
     }
 
     /// The socket for an address: of the same family, and bound to loopback only if the address is

@@ -58,7 +58,10 @@ fn an_answer_goes_back_by_the_socket_that_the_question_came_to() {
     let mut table = table(&["0.0.0.0:1", "0.0.0.0:2"]);
     let remote = addr("198.51.100.7:999");
     let to = peer().with_reply(ReplyPath::new(remote, 1));
-    assert_eq!(table.choose(&to, Instant::now()), Some(Path { socket: 1, addr: remote }));
+    assert_eq!(
+        table.choose(&to, Instant::now()),
+        Some(Path { socket: 1, addr: remote, source: None })
+    );
     let stale = peer().with_reply(ReplyPath::new(remote, 9));
     assert_eq!(table.pick(&stale, Instant::now()), Some(addr(V4)), "falls back on the addresses");
     table.failed(remote, Instant::now());

@@ -1,0 +1,59 @@
+//! The token of a reply path: at which socket and local address a datagram arrived.
+//!
+//! A reply must leave from the address that was asked, or firewalls and gateways do not recognise
+//! it. An IPv6 address does not fit into a token, so local addresses are numbered.
+
+use std::collections::VecDeque;
+use std::net::IpAddr;
+
+/// The low bits of a token are the socket. The others are the address's number, or 0 without one.
+const SOCKET_BITS: u32 = 16;
+/// A host may accept datagrams for a whole network. Replies for a forgotten address leave from the
+/// default one.
+const REMEMBERED: usize = 256;
+
+/// The local addresses at which datagrams have arrived, with their numbers, oldest first.
+#[derive(Debug, Default)]
+pub(crate) struct Arrivals(VecDeque<(u64, IpAddr)>);
+
+impl Arrivals {
+    pub(crate) fn token(&mut self, socket: usize, at: Option<IpAddr>) -> u64 {
+        at.map_or(0, |ip| self.number(ip)) << SOCKET_BITS | socket as u64
+    }
+
+    /// The socket and the local address of a token.
+    pub(super) fn resolve(&self, token: u64) -> (usize, Option<IpAddr>) {
+        let known = self.0.iter().find(|(number, _)| *number == token >> SOCKET_BITS);
+        ((token % (1 << SOCKET_BITS)) as usize, known.map(|(_, ip)| *ip))
+    }
+
+    fn number(&mut self, ip: IpAddr) -> u64 {
+        if let Some((number, _)) = self.0.iter().find(|(_, known)| *known == ip) {
+            return *number;
+        }
+        let number = self.0.back().map_or(1, |(last, _)| last + 1);
+        if self.0.len() == REMEMBERED {
+            self.0.pop_front();
+        }
+        self.0.push_back((number, ip));
+        number
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_names_its_address_until_that_is_forgotten_and_never_another() {
+        let mut arrivals = Arrivals::default();
+        let first = Some(IpAddr::from([198, 51, 100, 1]));
+        let token = arrivals.token(3, first);
+        assert_eq!(arrivals.token(3, first), token);
+        assert_eq!(arrivals.resolve(token), (3, first));
+        for host in 0..=255 {
+            arrivals.token(3, Some(IpAddr::from([192, 0, 2, host])));
+        }
+        assert_eq!(arrivals.resolve(token), (3, None));
+    }
+}
