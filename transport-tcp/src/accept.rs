@@ -120,7 +120,7 @@ mod tests {
         let sockets = OpenSockets::default();
         let listener = Listener::open("127.0.0.1:0".parse().unwrap(), &sockets).unwrap();
         let local = listener.local;
-        let (tcp, config) = (Tcp { security: Security::None }, ConnectionConfig::default());
+        let (tcp, config) = (Tcp::new(Security::None), ConnectionConfig::default());
         let (hub, _inbox) = Hub::new(tcp, config, "n".into(), vec![local], sockets, 0);
         let broken = socket2::SockRef::from(&listener.socket).shutdown(std::net::Shutdown::Read);
         broken.unwrap();

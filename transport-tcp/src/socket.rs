@@ -1,11 +1,15 @@
 //! Creates and configures sockets.
 
+mod segments;
+
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
+
+pub(crate) use segments::Segments;
 
 /// Number of clients that the operating system queues.
 const BACKLOG: i32 = 1_024;
@@ -32,14 +36,33 @@ pub(crate) fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
 }
 
 /// Connects to `addr`, from the address that peers know if there is one.
-pub(crate) async fn connect(addr: SocketAddr, local: SocketAddr) -> io::Result<TcpStream> {
+pub(crate) async fn connect(
+    addr: SocketAddr,
+    local: SocketAddr,
+    segments: &Segments,
+) -> io::Result<TcpStream> {
     let socket = if addr.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     if !local.ip().is_unspecified() {
         let mut from = local;
         from.set_port(0);
         socket.bind(from)?;
     }
+    if let Some(size) = segments.size_for(addr)
+        && let Err(error) = limit_segments(&socket, size)
+    {
+        tracing::debug!(%addr, %error, "tcp: cannot limit the segment size");
+    }
     socket.connect(addr).await
+}
+
+#[cfg(any(target_os = "android", target_os = "linux"))]
+fn limit_segments(socket: &TcpSocket, size: u32) -> io::Result<()> {
+    SockRef::from(socket).set_tcp_mss(size)
+}
+
+#[cfg(not(any(target_os = "android", target_os = "linux")))]
+fn limit_segments(_: &TcpSocket, _: u32) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 /// Sets the options of a connected socket.

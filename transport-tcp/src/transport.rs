@@ -20,7 +20,7 @@ use crate::greeting::{broken, greet};
 use crate::link::{TcpLink, TcpWire, drive, ping_if_silent};
 use crate::preface::{MAX_NODE_ID_LEN, Preface};
 use crate::security::Security;
-use crate::socket::{connect, prepare};
+use crate::socket::{Segments, connect, prepare};
 use crate::stream::Stream;
 
 /// Plain TCP, without authentication and encryption. The [crate's documentation](crate) says where
@@ -96,7 +96,7 @@ impl Transport for PlainTcpTransport {
     type Receiver = Inbox;
 
     async fn open(self, options: OpenOptions) -> Result<(Self::Sender, Inbox), OpenError> {
-        let (sender, _, inbox) = Tcp { security: Security::None }.open(self.config, &options)?;
+        let (sender, _, inbox) = Tcp::new(Security::None).open(self.config, &options)?;
         Ok((sender, inbox))
     }
 }
@@ -109,8 +109,7 @@ impl Transport for TlsTcpTransport {
     async fn open(self, options: OpenOptions) -> Result<(Self::Sender, Inbox), OpenError> {
         let tls = self.identity.bind(&options.cluster_id, &options.node_id);
         let tls = tls.map_err(|error| OpenError::Config(Box::new(error)))?;
-        let (sender, _, inbox) =
-            Tcp { security: Security::Tls(tls) }.open(self.config, &options)?;
+        let (sender, _, inbox) = Tcp::new(Security::Tls(tls)).open(self.config, &options)?;
         Ok((sender, inbox))
     }
 }
@@ -140,9 +139,14 @@ fn max_handshakes(configured: usize, open_files: Option<u64>) -> usize {
 #[derive(Debug)]
 pub(crate) struct Tcp {
     pub(crate) security: Security,
+    segments: Segments,
 }
 
 impl Tcp {
+    pub(crate) fn new(security: Security) -> Self {
+        Self { security, segments: Segments::default() }
+    }
+
     /// Not async, so that it is compiled here, and not again in each application.
     fn open(
         self,
@@ -189,7 +193,8 @@ impl Protocol for Tcp {
         let Some(local) = hub.local_for(addr) else {
             return unreachable(UnreachableReason::NetworkUnreachable);
         };
-        let stream = connect(addr, local).await.map_err(|error| broken(&error))?;
+        let Tcp { security, segments } = &hub.protocol;
+        let stream = connect(addr, local, segments).await.map_err(|error| broken(&error))?;
         if stream.local_addr().is_ok_and(|own| own == addr) {
             // Nobody listens there, and the connection ended up at our own port: a simultaneous
             // open with ourselves (RFC 9293, section 3.5).
@@ -198,7 +203,7 @@ impl Protocol for Tcp {
         hub.dial_answered(addr);
         prepare(&stream, hub.config.keep_alive).map_err(|error| broken(&error))?;
         let own = Tcp::preface(&hub.own_id, local);
-        greet(stream, &hub.protocol.security, &own, addr, expected.as_ref()).await
+        segments.watch(addr, Box::pin(greet(stream, security, &own, addr, expected.as_ref()))).await
     }
 
     async fn carry(
@@ -209,8 +214,13 @@ impl Protocol for Tcp {
         drive(hub, link, stream, input).await
     }
 
-    fn look_after(_: &Hub<Self>, links: &Links<TcpWire>, now: Instant) {
-        links.iter().for_each(|(link, _)| ping_if_silent(link, now));
+    fn look_after(hub: &Hub<Self>, links: &Links<TcpWire>, now: Instant) {
+        for (link, _) in links {
+            ping_if_silent(link, now);
+            if link.is_lost(now) {
+                hub.protocol.segments.stalled(link.remote());
+            }
+        }
     }
 
     #[cfg(feature = "tls")]

@@ -45,7 +45,7 @@ impl End {
         listen: SocketAddr,
     ) -> End {
         let options = OpenOptions::new("c", node_id, vec![listen]);
-        let (sender, hub, receiver) = Tcp { security }.open(config, &options).unwrap();
+        let (sender, hub, receiver) = Tcp::new(security).open(config, &options).unwrap();
         End { sender, hub, receiver }
     }
 

@@ -192,7 +192,8 @@ impl<W: Wire> Link<W> {
     }
 
     /// Whether the peer is unreachable.
-    pub(crate) fn is_lost(&self, now: Instant) -> bool {
+    #[must_use]
+    pub fn is_lost(&self, now: Instant) -> bool {
         let exceeds = |since: &Since, limit| since.elapsed(now).is_some_and(|it| it >= limit);
         exceeds(&self.unanswered, UNANSWERED_FOR + self.round_trip.get())
             || exceeds(&self.stuck, STUCK_FOR)
