@@ -1,0 +1,65 @@
+"""Upgrades a cluster of released agents node by node, and back.
+
+After each step, every node writes and deletes, and all must hold exactly the same keys. So large
+values cross in both directions, in joins and as writes, and each build relays what the other one
+has signed. The commands of each build talk to the agents of the other.
+"""
+
+import argparse
+import base64
+import random
+from pathlib import Path
+
+from agents import Cluster, temporary_cluster, until
+
+NAMES = ("a", "b", "c")
+# Bytes of the large value, near the limit of each transport.
+LARGE = {"quic": 900_000, "tcp-tls": 900_000, "tcp": 900_000, "udp": 50_000}
+
+
+def write_and_compare(cluster: Cluster, clients: dict[str, Path], step: int) -> None:
+    rng = random.Random(step)
+    expected = {}
+    for name, client in clients.items():
+        large = base64.b64encode(rng.randbytes(LARGE[cluster.transport] * 3 // 4)).decode()
+        expected[name] = {"large": large, "compressible": f"{step} " * 9_000, f"step-{step}": name}
+        socket = ("--socket", f"{name}.sock")
+        for key in cluster.live_keys(name)[name].keys() - expected[name].keys():
+            cluster.output(client, "delete", *socket, key)
+        for key, value in expected[name].items():
+            cluster.output(client, "set", *socket, key, stdin=value)
+    until(
+        f"all nodes agree after step {step} over {cluster.transport}",
+        lambda: all(cluster.live_keys(name) == expected for name in NAMES),
+    )
+    for name, client in clients.items():
+        cluster.output(client, "get", "--socket", f"{name}.sock", NAMES[0], f"step-{step}")
+
+
+def upgrade_and_back(released: Path, current: Path, transport: str) -> None:
+    with temporary_cluster(transport) as cluster:
+        cluster.issue(released, *NAMES)
+        for name in NAMES:
+            cluster.start(released, name)
+        clients = dict.fromkeys(NAMES, current)
+        write_and_compare(cluster, clients, 0)
+        steps = [(name, build) for build in (current, released) for name in NAMES]
+        for step, (name, build) in enumerate(steps, 1):
+            cluster.stop(name)
+            cluster.start(build, name)
+            clients[name] = released if build == current else current
+            write_and_compare(cluster, clients, step)
+    print(f"{transport}: {len(NAMES)} nodes upgraded and downgraded", flush=True)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("released", type=Path, help="the released agent")
+    parser.add_argument("current", type=Path, help="the current agent")
+    args = parser.parse_args()
+    for transport in LARGE:
+        upgrade_and_back(args.released.resolve(), args.current.resolve(), transport)
+
+
+if __name__ == "__main__":
+    main()
