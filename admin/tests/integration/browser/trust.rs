@@ -58,3 +58,34 @@ async fn the_page_says_when_an_old_ca_can_go_and_which_certificates_expire_first
         .await;
     browser.end(&[]).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_page_says_when_the_next_step_of_a_secrets_rotation_is_safe() {
+    let Some(browser) = Browser::start().await else { return };
+    let stage = Stage::open(Router::new()).await;
+    let old = ("3F:2A:11", "CN=chitchat secret 1111111100000000");
+    let new = ("AA:01:22", "CN=chitchat secret 2222222200000000");
+    let holder = |node_id: &str, secrets: &[(&str, &str)]| {
+        let mut node = member(node_id, 0, secrets);
+        node["certificate"]["not_after"] = json!("9999-12-31T23:59:59.000Z");
+        node
+    };
+    stage.begin(&[holder("a", &[old]), holder("b", &[old])], json!([]));
+    browser.open(&format!("http://{}/", stage.addr)).await;
+    let advice =
+        |text: &str| format!("document.getElementById('advice').innerText.includes({text:?})");
+    browser.until(&advice("All 2 nodes trust secret 11111111")).await;
+    assert!(!browser.text("#trust").await.to_lowercase().contains("expire"));
+    for (node_id, secrets, expected) in [
+        ("a", &[old, new][..], "1 of 2 nodes trust secret 22222222: finish"),
+        ("b", &[old, new], "secret 22222222, and none uses it"),
+        ("a", &[new, old], "drop none yet"),
+        ("b", &[new, old], "secret 11111111, and none uses it"),
+        ("a", &[old], "add it to their secrets"),
+    ] {
+        let certificate = &holder(node_id, secrets)["certificate"];
+        stage.say(json!({ "type": "certificate", "node_id": node_id, "certificate": certificate }));
+        browser.until(&advice(expected)).await;
+    }
+    browser.end(&[]).await;
+}
