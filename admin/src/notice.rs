@@ -116,6 +116,16 @@ fn of_node(notice: &Notice) -> Option<Entry> {
         Notice::NoCredential { reason } => {
             this(Bad, format!("this node has no valid credential, and only observes: {reason}"))
         }
+        Notice::NoNotary => this(
+            Bad,
+            "signed state is off, so members can forge each other's keys; this node's transport \
+             must forward notary()".into(),
+        ),
+        Notice::UnsignedState { peer } => about(
+            peer,
+            Warning,
+            "not admitted: it does not sign its state; its transport must forward notary()".into(),
+        ),
         Notice::EntryTooLarge { id, .. } => about(
             &id.node_id,
             Warning,

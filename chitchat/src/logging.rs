@@ -184,6 +184,8 @@ pub(crate) fn notice_line(notice: &Notice) -> Line {
         }
         Notice::NoLongerTrusted { .. } => Line::event("no longer trusted", 8),
         Notice::NoCredential { .. } => Line::state("no credential", notice),
+        Notice::NoNotary => Line::state("no notary", notice),
+        Notice::UnsignedState { peer } => Line::state("unsigned state", notice).by(peer),
         Notice::TwoHistories { id, .. } => Line::state("two histories", id).by(&id.node_id),
         _ => Line::event("other notice", 1),
     }
@@ -276,6 +278,14 @@ pub(crate) fn write_notice(notice: &Notice, suppressed: u64) {
         Notice::NoCredential { reason } => tracing::error!(
             %reason, suppressed,
             "this node has no valid credential: it only observes, and retries in the next round"
+        ),
+        Notice::NoNotary => tracing::warn!(
+            "signed state is off: the transport verifies peers but has no notary; a wrapper must \
+             forward notary()"
+        ),
+        Notice::UnsignedState { peer } => tracing::warn!(
+            %peer, suppressed,
+            "peer does not sign its state: not admitted; its transport must forward notary()"
         ),
         Notice::TwoHistories { id, version } => tracing::error!(
             node = %id, version, suppressed,

@@ -229,6 +229,15 @@ pub enum Notice {
         /// Its version.
         version: u64,
     },
+    /// The transport verifies its peers, but has no notary. So this node neither signs nor verifies
+    /// state, and any member can forge the keys of others. Usually a wrapper of the transport does
+    /// not forward `notary()`. Reported once.
+    NoNotary,
+    /// A verified peer does not sign its state, so it is not admitted. Its transport has no notary.
+    UnsignedState {
+        /// Which peer.
+        peer: NodeId,
+    },
 }
 
 impl Notice {
@@ -244,6 +253,7 @@ impl Notice {
                 | Notice::IdentityMismatch { .. }
                 | Notice::CredentialRejected { .. }
                 | Notice::TwoHistories { .. }
+                | Notice::UnsignedState { .. }
         )
     }
 }

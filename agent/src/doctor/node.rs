@@ -49,6 +49,7 @@ pub(super) async fn examine(
     }
     if let Ok(stats) = client.get("/v1/stats").await {
         examine_contact(config, &nodes, &stats, findings);
+        examine_signatures(&stats, findings);
     }
     examine_dead(&nodes, findings);
     examine_clock(&nodes, findings);
@@ -88,6 +89,19 @@ fn examine_contact(config: Option<&Config>, nodes: &Nodes, stats: &Stats, findin
             seeds.join(", ")
         );
         findings.add(Level::Fault, "peers", text);
+    }
+}
+
+fn examine_signatures(stats: &Stats, findings: &mut Findings) {
+    if stats.protocol.messages_without_notary > 0 {
+        let text = "signed state is off, so members can forge each other's keys; a wrapper of \
+                    this node's transport must forward notary()";
+        findings.add(Level::Fault, "signatures", text);
+    }
+    if stats.protocol.unsigned_states > 0 {
+        let text = "a peer did not sign its state, and was not admitted; this node's log names \
+                    it, and its transport must forward notary()";
+        findings.add(Level::Warning, "signatures", text);
     }
 }
 

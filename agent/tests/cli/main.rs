@@ -10,3 +10,4 @@ mod document;
 mod node;
 mod process;
 mod secret;
+mod unsigned;

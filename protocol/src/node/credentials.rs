@@ -67,6 +67,8 @@ impl Credentials {
 pub(super) enum ProofError {
     /// The owner's credential is missing. The next request will fetch it.
     NoCredential,
+    /// The head has no signature.
+    Unsigned,
     /// The credential is not trusted, for this reason.
     Untrusted(String),
     /// Too many credentials from this peer were not trusted.
@@ -94,7 +96,7 @@ impl<'a> View<'a> {
         let Some(notary) = self.own.credentials.notary.clone() else { return Ok(None) };
         let member = self.members.get(&delta.node_id);
         let member = member.filter(|member| member.incarnation == delta.incarnation);
-        let Some(signature) = &delta.head.signature else { return Err(ProofError::NoCredential) };
+        let Some(signature) = &delta.head.signature else { return Err(ProofError::Unsigned) };
         let version = delta.head.credential_version;
         let known = member.and_then(|member| member.credential_at(version));
         let owner = self.owner(&delta.node_id, delta.incarnation);
@@ -213,7 +215,14 @@ impl Node {
     pub(super) fn distrust(&mut self, error: ProofError, node_id: &str, context: &Context<'_>) {
         let reporter = NodeId::from(&*context.header.sender.node_id);
         match error {
-            ProofError::NoCredential => self.out.counters.deltas_unsigned += 1,
+            ProofError::Unsigned if *reporter == *node_id => {
+                self.out.counters.deltas_unsigned += 1;
+                self.out.counters.unsigned_states += 1;
+                self.out.notify(Notice::UnsignedState { peer: reporter });
+            }
+            ProofError::NoCredential | ProofError::Unsigned => {
+                self.out.counters.deltas_unsigned += 1
+            }
             ProofError::OtherCredential => {
                 self.out.counters.deltas_unsigned += 1;
                 self.suspects.add_wrong_signature(NodeId::from(node_id), reporter, self.now);

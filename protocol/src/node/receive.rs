@@ -96,6 +96,12 @@ impl Node {
             self.out.notify(Notice::IdentityMismatch { claimed, verified });
             return false;
         }
+        if origin.peer.is_some() && !self.own.credentials.is_on() {
+            self.out.counters.messages_without_notary += 1;
+            if self.out.counters.messages_without_notary == 1 {
+                self.out.notify(Notice::NoNotary);
+            }
+        }
         let own_name = *sender.node_id == *self.config.node_id;
         if own_name && sender.incarnation == self.own.identity.incarnation {
             // This node's own message came back, probably through a seed address that leads here.

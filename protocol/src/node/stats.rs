@@ -96,6 +96,10 @@ pub struct Counters {
     pub nodes_evicted: u64,
     /// Notices dropped because nobody fetched them.
     pub notices_dropped: u64,
+    /// Messages from verified peers that this node handled without a notary.
+    pub messages_without_notary: u64,
+    /// Deltas in which a verified peer sent its own state without a signature.
+    pub unsigned_states: u64,
 }
 
 impl Counters {
