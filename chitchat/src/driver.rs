@@ -282,7 +282,12 @@ impl Driver {
     }
 
     fn send(&mut self, transmit: Transmit) {
-        let destination = destination(transmit.target);
+        let target = transmit.target;
+        // Only requests to seeds need the lock.
+        let fresh = target.node_id.is_none()
+            && target.last_path.is_none()
+            && self.shared.core().is_ok_and(|core| core.node.wants_fresh_dial(&target));
+        let destination = destination(target).with_fresh_dial(fresh);
         let len = transmit.bytes.len();
         tracing::trace!(?destination, len, "sending");
         if let Err(error) = self.sender.send(&destination, Bytes::from(transmit.bytes)) {
