@@ -1,9 +1,11 @@
 //! What QUIC brings to connections.
 
 mod dial;
+mod mtu;
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::Bytes;
@@ -41,6 +43,7 @@ pub(crate) struct Quic {
     pub(crate) setup: Setup,
     pub(crate) quinn_tasks: Arc<QuinnTasks>,
     pub(crate) sockets: OpenSockets,
+    examines_mtu: AtomicBool,
     /// Empty when the transport has closed.
     listeners: Mutex<Vec<Listener>>,
     /// Changes when a datagram could not be sent, for dials that wait for an answer to it.
@@ -61,6 +64,7 @@ impl Quic {
             setup,
             quinn_tasks: Arc::default(),
             sockets: OpenSockets::default(),
+            examines_mtu: AtomicBool::new(false),
             listeners: Mutex::default(),
             send_failures: watch::Sender::new(None),
             unroutable: Mutex::default(),
@@ -171,8 +175,12 @@ impl Protocol for Quic {
         addr: SocketAddr,
         expected: Option<Arc<str>>,
     ) -> Result<Established<Self>, ConnectError> {
-        let endpoint = hub.local_for(addr).and_then(|local| hub.protocol.endpoint(local));
-        dial::through(&hub.protocol, &endpoint.ok_or(dial::NO_SOCKET)?, addr, expected).await
+        let local = hub.local_for(addr).ok_or(dial::NO_SOCKET)?;
+        let endpoint = hub.protocol.endpoint(local).ok_or(dial::NO_SOCKET)?;
+        if hub.connections().backoffs.in_a_row(addr) > 0 {
+            mtu::examine(&hub, local, addr);
+        }
+        dial::through(&hub.protocol, &endpoint, addr, expected).await
     }
 
     async fn dial_afresh(

@@ -11,7 +11,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::config::PlainUdpConfig;
-use crate::paths::PathTable;
+use crate::mtu::MtuWatch;
+use crate::paths::{Path, PathTable};
 use crate::queue::{Outgoing, SendQueue};
 use chitchat_transport::errno::{Class, Failure};
 
@@ -35,6 +36,7 @@ pub(crate) struct Shared {
     pub(crate) phase: watch::Sender<Phase>,
     /// Number of tasks with a socket.
     pub(crate) running: watch::Sender<usize>,
+    pub(crate) mtu: MtuWatch,
     paths: Mutex<PathTable>,
     log: Mutex<FailureLog>,
     inbox: InboxGauge,
@@ -50,6 +52,7 @@ impl Shared {
             counters: TransportCounters::default(),
             phase: watch::Sender::new(Phase::Open),
             running: watch::Sender::new(0),
+            mtu: MtuWatch::new(),
             log: Mutex::default(),
             inbox,
         }
@@ -75,9 +78,19 @@ impl Shared {
         if len > limit {
             return Err(SendError::TooLarge { len, limit });
         }
-        let path = self.paths().choose(to, Instant::now()).ok_or(SendError::NoUsableAddress)?;
+        let now = Instant::now();
+        let path = self.paths().choose(to, now).ok_or(SendError::NoUsableAddress)?;
+        self.mtu.note_sent(path, len, now);
+        self.enqueue(path, to.clone(), bytes)
+    }
+
+    pub(crate) fn enqueue(
+        &self,
+        path: Path,
+        destination: Destination,
+        bytes: Bytes,
+    ) -> Result<(), SendError> {
         let queue = self.queues.get(path.socket).ok_or(SendError::NoUsableAddress)?;
-        let destination = to.clone();
         queue.push(Outgoing { bytes, to: path.addr, source: path.source, destination, attempts: 0 })
     }
 

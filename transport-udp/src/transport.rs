@@ -10,9 +10,11 @@ use chitchat_transport::{
     TransportSender, TransportStats, inbox,
 };
 use tokio::time::Instant;
+use tracing::Instrument as _;
 
 use crate::config::PlainUdpConfig;
 use crate::endpoint::Endpoint;
+use crate::mtu;
 use crate::shared::{Phase, Shared};
 use crate::socket::{OpenSocket, RealSockets};
 
@@ -75,6 +77,7 @@ impl PlainUdpTransport {
                 (Arc::clone(&shared), inbox_sender.clone(), Arc::clone(&opener));
             Endpoint::spawn(index, socket, local, shared, inbox, opener);
         }
+        tokio::spawn(mtu::run(Arc::clone(&shared)).in_current_span());
         tracing::debug!(node_id = %options.node_id, listening = ?shared.locals, "udp: open");
         Ok((PlainUdpSender { shared }, inbox))
     }

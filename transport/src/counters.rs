@@ -7,6 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::error::SendError;
 use crate::inbox::InboxFull;
+use crate::small_mtu::{LatestSmallMtu, SmallMtu};
 use crate::stats::TransportStats;
 
 /// A counter that tasks can share.
@@ -60,12 +61,20 @@ pub struct TransportCounters {
     identities_rejected: Mutex<BTreeMap<Cow<'static, str>, u64>>,
     /// See [`TransportStats::failures`]. Names come from the source, so their number is limited.
     failures: Mutex<BTreeMap<Cow<'static, str>, u64>>,
+    small_mtu: LatestSmallMtu,
 }
 
 impl TransportCounters {
     /// Counts a failure of the environment that the transport survived.
     pub fn failure(&self, name: &'static str) {
         *lock(&self.failures).entry(name.into()).or_default() += 1;
+    }
+
+    /// Records a path that loses long packets. True if the caller should log it, which is at most
+    /// once a minute.
+    pub fn small_mtu(&self, found: SmallMtu) -> bool {
+        self.failure("small MTU");
+        self.small_mtu.record(found)
     }
 
     /// Counts a peer that was rejected because of its identity. `reason` is a name from the source.
@@ -120,6 +129,7 @@ impl TransportCounters {
             connections_opened: self.connections_opened.get(),
             identities_rejected: lock(&self.identities_rejected).clone(),
             failures: lock(&self.failures).clone(),
+            small_mtu: self.small_mtu.get(),
             ..TransportStats::default()
         }
     }

@@ -58,6 +58,7 @@ mod inbox;
 pub mod memory;
 mod reports;
 mod settings;
+mod small_mtu;
 mod stats;
 mod unix_seconds;
 
@@ -73,6 +74,7 @@ pub use inbound::{CredentialsReport, Inbound, InboundMessage, Report, Unreachabl
 pub use inbox::{Inbox, InboxFull, InboxGauge, InboxLimits, InboxSender, InboxShare, inbox};
 pub use reports::Reports;
 pub use settings::{SettingError, check_settings, setting_millis};
+pub use small_mtu::SmallMtu;
 pub use stats::TransportStats;
 
 /// The former name of `EventSink`.

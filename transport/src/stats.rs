@@ -6,6 +6,7 @@ use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 
+use crate::small_mtu::SmallMtu;
 use crate::unix_seconds;
 
 /// Counters of a transport since it was opened, and the current lengths of its queues.
@@ -55,6 +56,8 @@ pub struct TransportStats {
     pub trust_anchors: BTreeMap<String, String>,
     /// Fingerprint of the CA that issued this node's certificate.
     pub certificate_issuer: Option<String>,
+    /// A path that was found to lose long packets within the last five minutes.
+    pub small_mtu: Option<SmallMtu>,
     /// Bytes in send queues.
     pub send_queue_bytes: usize,
     /// Bytes that wait for the node.

@@ -20,6 +20,8 @@ use tokio::time::{Instant, sleep_until};
 use tracing::Instrument as _;
 
 use crate::config::MAX_DATAGRAM;
+use crate::mtu::{self, Probe};
+use crate::paths::Path;
 use crate::queue::{Outgoing, SendQueue};
 use crate::shared::{Phase, Shared};
 use crate::socket::{Arrival, Datagrams, OpenSocket};
@@ -233,6 +235,10 @@ impl<O: OpenSocket> Endpoint<O> {
             counters.dropped_malformed.add(1);
             return;
         };
+        if let Some(probe) = Probe::decode(datagram) {
+            let path = Path { socket: self.index, addr: canonical(from), source: at };
+            return mtu::receive(&self.shared, probe, path);
+        }
         let path = {
             let mut paths = self.shared.paths();
             paths.heard(canonical(from), now);
@@ -248,7 +254,9 @@ impl<O: OpenSocket> Endpoint<O> {
             match socket.try_send_to(&outgoing.bytes, outgoing.to, outgoing.source) {
                 Ok(_) => {
                     self.sending.succeeded();
-                    self.shared.counters.sent(outgoing.bytes.len());
+                    if Probe::decode(&outgoing.bytes).is_none() {
+                        self.shared.counters.sent(outgoing.bytes.len());
+                    }
                     self.shared.paths().sent(outgoing.to);
                 }
                 Err(error) => {

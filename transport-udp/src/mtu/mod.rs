@@ -1,0 +1,156 @@
+//! Notices paths that silently drop long datagrams.
+//!
+//! On such a path, heartbeats pass and the same long reply is lost again and again. So when long
+//! datagrams keep going to one address, a task checks with probes that they arrive. It examines one
+//! path at a time, and less and less often.
+
+mod probe;
+mod search;
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use chitchat_transport::{Destination, ReplyPath};
+use lru::LruCache;
+use tokio::sync::{broadcast, watch};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::paths::Path;
+use crate::shared::{Phase, Shared};
+pub(crate) use probe::Probe;
+use probe::{Kind, LEAST_LEN};
+
+/// Every path carries datagrams of this length.
+const SAFE_LEN: usize = 548;
+/// Ethernet fragments this, so it stands for all longer datagrams.
+const FRAGMENTED_LEN: usize = 1_600;
+/// A path is examined when it has carried long datagrams for this long ...
+const SUSPECT_AFTER: Duration = Duration::from_secs(2);
+/// ... without a gap of this length.
+const STREAK_GAP: Duration = Duration::from_secs(10);
+const REMEMBERED: usize = 256;
+/// The pause between examinations doubles from the first to the last.
+const FIRST_PAUSE: Duration = Duration::from_millis(250);
+const LAST_PAUSE: Duration = Duration::from_secs(60);
+/// How long to wait for the first echo, and then for each further one.
+const FIRST_ECHO: Duration = Duration::from_millis(2_500);
+const NEXT_ECHO: Duration = Duration::from_millis(300);
+
+/// Long datagrams to one address.
+#[derive(Debug, Clone, Copy)]
+struct Streak {
+    first: Instant,
+    last: Instant,
+    longest: usize,
+}
+
+/// What the sockets tell the task.
+#[derive(Debug)]
+pub(crate) struct MtuWatch {
+    streaks: Mutex<LruCache<SocketAddr, Streak>>,
+    /// The path to examine next, the length to try, and whether to tell the peer of a finding.
+    suspect: watch::Sender<Option<(Path, usize, bool)>>,
+    /// The nonces of echoes.
+    echoes: broadcast::Sender<u64>,
+}
+
+impl MtuWatch {
+    pub(crate) fn new() -> Self {
+        Self {
+            streaks: Mutex::new(LruCache::unbounded()),
+            suspect: watch::Sender::new(None),
+            echoes: broadcast::Sender::new(16),
+        }
+    }
+
+    /// A message of `len` bytes is being sent.
+    pub(crate) fn note_sent(&self, path: Path, len: usize, now: Instant) {
+        if len <= SAFE_LEN || path.addr.ip().is_loopback() {
+            return;
+        }
+        let mut streaks = self.streaks();
+        let before = streaks.pop(&path.addr).filter(|streak| now - streak.last < STREAK_GAP);
+        let (first, longest) =
+            before.map_or((now, len), |streak| (streak.first, streak.longest.max(len)));
+        if now - first >= SUSPECT_AFTER {
+            self.suspect.send_replace(Some((path, longest.min(FRAGMENTED_LEN), true)));
+            return;
+        }
+        streaks.put(path.addr, Streak { first, last: now, longest });
+        if streaks.len() > REMEMBERED {
+            streaks.pop_lru();
+        }
+    }
+
+    fn streaks(&self) -> MutexGuard<'_, LruCache<SocketAddr, Streak>> {
+        self.streaks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Handles a probe that has arrived over `path`.
+pub(crate) fn receive(shared: &Shared, probe: Probe, path: Path) {
+    match probe.kind {
+        Kind::Request => send(shared, path, Probe { kind: Kind::Echo, ..probe }, LEAST_LEN),
+        // Fails if no echo is awaited.
+        Kind::Echo => drop(shared.mtu.echoes.send(probe.nonce)),
+        Kind::Suspicion => {
+            shared.mtu.suspect.send_replace(Some((path, FRAGMENTED_LEN, false)));
+        }
+    }
+}
+
+/// Examines suspect paths until the transport closes.
+pub(crate) async fn run(shared: Arc<Shared>) {
+    let mut phase = shared.phase.subscribe();
+    tokio::select! {
+        () = examine_suspects(&shared) => {}
+        _ = phase.wait_for(|phase| *phase != Phase::Open) => {}
+    }
+}
+
+async fn examine_suspects(shared: &Shared) {
+    let mut suspects = shared.mtu.suspect.subscribe();
+    let mut pause = FIRST_PAUSE;
+    while suspects.changed().await.is_ok() {
+        let Some((path, longest, tell_peer)) = *suspects.borrow_and_update() else { continue };
+        let probe = |lengths| echoed(shared, path, lengths);
+        if let Some(found) = search::search(path.addr, longest, probe).await {
+            if shared.counters.small_mtu(found) {
+                tracing::warn!("udp: {found}");
+            }
+            if tell_peer {
+                // The peer is the one that lacks data, so its operator will look there.
+                send(shared, path, Probe { kind: Kind::Suspicion, nonce: 0 }, LEAST_LEN);
+            }
+        }
+        sleep(pause).await;
+        pause = (pause * 2).min(LAST_PAUSE);
+    }
+}
+
+/// Sends probes of these lengths, and returns the lengths of those that are echoed.
+async fn echoed(shared: &Shared, path: Path, lengths: Vec<usize>) -> Vec<usize> {
+    let Ok(random) = getrandom::u64() else { return Vec::new() };
+    let mut echoes = shared.mtu.echoes.subscribe();
+    let mut open: Vec<_> = (0..).map(|index| random ^ index).zip(lengths).collect();
+    for &(nonce, len) in &open {
+        send(shared, path, Probe { kind: Kind::Request, nonce }, len);
+    }
+    let (mut echoed, mut deadline) = (Vec::new(), Instant::now() + FIRST_ECHO);
+    while !open.is_empty()
+        && let Ok(Ok(echo)) = timeout_at(deadline, echoes.recv()).await
+    {
+        if let Some(index) = open.iter().position(|(nonce, _)| *nonce == echo) {
+            echoed.push(open.swap_remove(index).1);
+            deadline = Instant::now() + NEXT_ECHO;
+        }
+    }
+    echoed
+}
+
+fn send(shared: &Shared, path: Path, probe: Probe, len: usize) {
+    let to = Destination::reply(ReplyPath::new(path.addr, path.socket as u64));
+    // A full queue is a loss like any other.
+    let _ = shared.enqueue(path, to, probe.encode(len));
+}

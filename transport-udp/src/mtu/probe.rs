@@ -1,0 +1,54 @@
+//! The datagrams with which two transports measure their path. They never reach a node.
+
+use bytes::{BufMut, Bytes};
+
+/// No message starts with this.
+const MAGIC: &[u8] = b"\xc8\x18mtu";
+/// Length without padding.
+pub(super) const LEAST_LEN: usize = MAGIC.len() + 1 + 8;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// Asks for an echo.
+    Request = 0,
+    /// Never has padding, so it amplifies nothing.
+    Echo = 1,
+    /// Asks the peer to examine the other direction.
+    Suspicion = 2,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Probe {
+    pub(super) kind: Kind,
+    pub(super) nonce: u64,
+}
+
+impl Probe {
+    pub(crate) fn decode(datagram: &[u8]) -> Option<Self> {
+        let (kind, rest) = datagram.strip_prefix(MAGIC)?.split_first()?;
+        let kind = *[Kind::Request, Kind::Echo, Kind::Suspicion].get(usize::from(*kind))?;
+        Some(Self { kind, nonce: u64::from_le_bytes(*rest.first_chunk()?) })
+    }
+
+    pub(super) fn encode(self, len: usize) -> Bytes {
+        let mut datagram = MAGIC.to_vec();
+        datagram.put_u8(self.kind as u8);
+        datagram.put_u64_le(self.nonce);
+        datagram.resize(len.max(LEAST_LEN), 0);
+        datagram.into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_probe_has_these_bytes_and_a_truncated_one_is_none() {
+        let probe = Probe { kind: Kind::Suspicion, nonce: 7 };
+        let bytes = probe.encode(16);
+        assert_eq!(*bytes, *b"\xc8\x18mtu\x02\x07\0\0\0\0\0\0\0\0\0");
+        assert_eq!(Probe::decode(&bytes), Some(probe));
+        assert!((0..LEAST_LEN).all(|len| Probe::decode(&bytes[..len]).is_none()));
+    }
+}

@@ -1,0 +1,87 @@
+//! Tells loss by size from other loss.
+
+use std::net::SocketAddr;
+
+use chitchat_transport::SmallMtu;
+
+use super::probe::LEAST_LEN;
+
+/// Common MTUs, descending.
+const LADDER: [usize; 8] = [1_500, 1_450, 1_400, 1_350, 1_280, 1_200, 1_000, 576];
+/// How often a length must be lost while shorter ones pass.
+const ROUNDS: usize = 10;
+
+/// Examines whether datagrams of `longest` bytes reach `addr`. `probe` sends datagrams of the given
+/// lengths at once, and returns the lengths that were echoed.
+pub(super) async fn search<F: Future<Output = Vec<usize>>>(
+    addr: SocketAddr,
+    longest: usize,
+    mut probe: impl FnMut(Vec<usize>) -> F,
+) -> Option<SmallMtu> {
+    // Only a peer that knows probes, and has proved its address, gets long ones.
+    if probe(vec![LEAST_LEN; 2]).await.is_empty() || !probe(vec![longest]).await.is_empty() {
+        return None;
+    }
+    let rungs = LADDER.map(|mtu| mtu - SmallMtu::headers(addr));
+    let mut lengths = vec![longest];
+    lengths.extend(rungs.into_iter().filter(|len| *len < longest));
+    // Together longer than the longest.
+    lengths.extend([rungs[LADDER.len() - 1]; 3]);
+    let mut echoed = Vec::new();
+    for _ in 0..ROUNDS {
+        let round = probe(lengths.clone()).await;
+        // A full queue also drops long datagrams first, but then has no room for as many bytes
+        // right behind them.
+        if round.contains(&longest) || round.iter().sum::<usize>() < longest {
+            return None;
+        }
+        echoed.extend(round);
+    }
+    let works = *echoed.iter().max()?;
+    let lost = *lengths.iter().rfind(|len| **len > works)?;
+    // On a path that loses much of everything, so many losses prove nothing.
+    let expected = ROUNDS * lengths.iter().filter(|len| **len <= works).count();
+    (echoed.len() * 5 >= expected * 4).then(|| SmallMtu::of_datagrams(addr, lost, Some(works)))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+    use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
+    use super::*;
+
+    /// `passes` gets the length of a datagram, and the bytes that have passed before it.
+    async fn mtu(mut passes: impl FnMut(usize, usize) -> bool) -> Option<usize> {
+        let probe = |lengths: Vec<usize>| {
+            let mut echoed = Vec::new();
+            for len in lengths {
+                if passes(len, echoed.iter().sum()) {
+                    echoed.push(len);
+                }
+            }
+            ready(echoed)
+        };
+        search(([192, 0, 2, 1], 7).into(), 1_600, probe).await?.works
+    }
+
+    #[tokio::test]
+    async fn the_mtu_that_is_named_works() {
+        for (actual, named) in [(1_500, 1_500), (1_420, 1_400), (1_280, 1_280), (600, 576)] {
+            assert_eq!(mtu(|len, _| len + 28 <= actual).await, Some(named));
+        }
+    }
+
+    #[tokio::test]
+    async fn silence_full_queues_and_random_loss_are_not_blamed_on_the_mtu() {
+        assert_eq!(mtu(|len, before| before + len < 1_550).await, None);
+        let mut count = 0_u64;
+        for percent in (0..=100).cycle().take(2_000) {
+            let passes = |_, _| {
+                count += 1;
+                BuildHasherDefault::<DefaultHasher>::new().hash_one(count) % 100 >= percent
+            };
+            assert_eq!(mtu(passes).await, None, "{percent} % loss");
+        }
+    }
+}
