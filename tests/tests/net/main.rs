@@ -4,6 +4,7 @@
 //! Tests start in alphabetical order. The names of the longest ones come first, so that nothing has to
 //! wait for them in the end.
 
+mod awkward_paths;
 mod broken_tcp;
 mod certificate_rotation;
 mod joining;

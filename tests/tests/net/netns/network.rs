@@ -167,6 +167,15 @@ impl Host {
         self.ip(&format!("addr del {addr}/{len} dev eth0"));
     }
 
+    /// Replaces this host's nftables with one rule at a hook. Returns `false` if they are not
+    /// available.
+    pub(crate) fn firewall(&self, hook: &str, rule: &str) -> bool {
+        let rules = format!("flush ruleset; table inet t {{ chain c {{ {hook}; {rule}; }}; }}");
+        run("ip", &["netns", "exec", &self.namespace, "nft", &rules])
+            .inspect_err(|why| say(&format!("skipped: nftables cannot be used here: {why}")))
+            .is_ok()
+    }
+
     /// Applies faults to outgoing traffic with the kernel's `netem`. Returns `false` if that is not
     /// available.
     pub(crate) fn impair(&self, netem: &str) -> bool {
