@@ -76,8 +76,28 @@ fn prohibited() -> Class {
 }
 
 #[cfg(not(unix))]
-fn by_number(_number: i32) -> Option<Failure> {
-    None
+fn by_number(number: i32) -> Option<Failure> {
+    by_winsock_number(number).filter(|_| cfg!(windows))
+}
+
+/// The errors of Windows sockets that do not concern the socket, and that their kind does not tell.
+#[cfg(any(test, not(unix)))]
+fn by_winsock_number(number: i32) -> Option<Failure> {
+    let (name, class) = match number {
+        10_004 => ("EINTR", Class::Interrupted),
+        10_022 => ("EINVAL", Class::Route),
+        10_024 => ("EMFILE", Class::Local),
+        10_039 => ("EDESTADDRREQ", Class::Route),
+        10_040 => ("EMSGSIZE", Class::TooLong),
+        10_047 => ("EAFNOSUPPORT", Class::Family),
+        // On a UDP socket: the time to live of an earlier datagram has expired.
+        10_052 => ("ENETRESET", host_unreachable()),
+        10_055 => ("ENOBUFS", Class::Local),
+        10_060 => ("ETIMEDOUT", Class::Peer(UnreachableReason::TimedOut)),
+        10_064 => ("EHOSTDOWN", host_unreachable()),
+        _ => return None,
+    };
+    Some(Failure { name, class })
 }
 
 /// The same for the bare number; `None` if it is not one that is known.
@@ -131,4 +151,18 @@ pub fn by_number(number: i32) -> Option<Failure> {
         _ => return None,
     };
     Some(Failure { name, class })
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use rustix::io::Errno;
+
+    use super::*;
+
+    #[test]
+    fn a_long_datagram_and_a_lack_of_buffers_mean_the_same_on_windows() {
+        for (windows, unix) in [(10_040, Errno::MSGSIZE), (10_055, Errno::NOBUFS)] {
+            assert_eq!(by_winsock_number(windows), Some(classify(&unix.into())));
+        }
+    }
 }

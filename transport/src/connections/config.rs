@@ -96,7 +96,7 @@ impl ConnectionConfig {
             (
                 "send_queue_bytes_total",
                 self.send_queue_bytes_total,
-                self.send_queue_bytes..=64 << 30,
+                self.send_queue_bytes..=usize::try_from(64_u64 << 30).unwrap_or(usize::MAX),
             ),
             ("receive_queue_bytes", self.receive_queue_bytes, QUEUE),
             ("receive_queue_messages", self.receive_queue_messages, 16..=1 << 20),
