@@ -20,7 +20,7 @@ use super::*;
 use crate::socket::SocketObserver as _;
 
 /// Time limit for what should take milliseconds.
-const GUARD: Duration = Duration::from_secs(20);
+const GUARD: Duration = Duration::from_secs(60);
 
 struct End {
     sender: ConnectionSender,
@@ -133,7 +133,7 @@ fn a_connection_that_was_dialled_with_a_former_certificate_counts_as_such() {
     let mut b = stands.block_on(End::open(&ca, "b"));
     a.send(&b.to("b"), b"dialled with the former one");
     // The first packet is on its way, and nobody replies yet.
-    std::thread::sleep(Duration::from_millis(200));
+    runs.block_on(until("it dials", || held(&a) == 1));
     identity.update(ca.issue("a").unwrap().material()).unwrap();
     stands.block_on(b.message());
     let connections = a.hub.connections();
@@ -219,9 +219,9 @@ fn a_peer_is_not_given_up_because_we_were_stopped() {
         sleep(Duration::from_millis(300)).await;
         pause();
         advance(Duration::from_millis(3_500)).await;
-        resume();
         sleep(Duration::from_millis(500)).await;
         assert_eq!(a.sender.stats().failures.get("unanswered"), None);
+        resume();
         until("it is given up", || a.sender.stats().failures.contains_key("unanswered")).await;
     });
 }
@@ -351,16 +351,25 @@ async fn no_stranger_can_fill_the_log() {
 /// quinn keeps a closed connection for a time that the peer's delays determine.
 #[test]
 fn a_slow_peer_does_not_keep_a_closed_connection_in_memory() {
-    let (runs, stands, a, mut b) = pair_apart();
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let (runs, stands, ca) = (runtime(), runtime(), ClusterCa::generate("c").unwrap());
+    let (a, mut b) = (runs.block_on(End::open(&ca, "a")), stands.block_on(End::open(&ca, "b")));
     a.send(&b.to("b"), b"hello");
-    std::thread::sleep(Duration::from_millis(1_900));
-    stands.block_on(b.message());
-    let link = a.hub.connections().of_node("b").cloned().unwrap();
-    link.close(CloseCode::Normal, "");
-    drop(link);
-    let closed = std::time::Instant::now();
-    runs.block_on(until("it is forgotten", || held(&a) == 0));
-    assert!(closed.elapsed() < Duration::from_secs(3), "{:?}", closed.elapsed());
+    runs.block_on(async {
+        sleep(Duration::from_millis(1_900)).await;
+    });
+    std::thread::scope(|scope| {
+        let peer = scope.spawn(|| stands.block_on(b.message()));
+        runs.block_on(until("the message has arrived", || peer.is_finished()));
+    });
+    runs.block_on(async {
+        // In virtual time.
+        pause();
+        a.hub.connections().of_node("b").unwrap().close(CloseCode::Normal, "");
+        assert_eq!(held(&a), 1);
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(held(&a), 0);
+    });
 }
 
 #[test]

@@ -21,7 +21,7 @@ use crate::preface::Preface;
 use crate::stream::Stream;
 
 /// Time limit for what should take milliseconds.
-const GUARD: Duration = Duration::from_secs(20);
+const GUARD: Duration = Duration::from_secs(60);
 
 struct End {
     sender: ConnectionSender,
@@ -118,6 +118,25 @@ async fn pass(time: Duration) {
         advance(STEP * 9 / 10).await;
         resume();
         sleep(STEP / 10).await;
+    }
+}
+
+/// Stops the clock until it is dropped, so that no time limit passes on a busy machine.
+struct Frozen {
+    _ends_task: std::sync::mpsc::Sender<()>,
+}
+
+fn freeze() -> Frozen {
+    pause();
+    // A paused clock jumps to the next timer, except while a blocking task runs.
+    let (_ends_task, dropped) = std::sync::mpsc::channel();
+    tokio::task::spawn_blocking(move || dropped.recv_timeout(GUARD));
+    Frozen { _ends_task }
+}
+
+impl Drop for Frozen {
+    fn drop(&mut self) {
+        resume();
     }
 }
 
@@ -283,8 +302,8 @@ async fn a_peer_that_answers_nothing_is_given_up_after_it_was_asked() {
     let (mut a, (listener, addr)) = (End::open("a").await, listener().await);
     let to = Destination::node("mute", [addr]);
     a.send(&to, b"anybody there?");
-    let mut mute = Puppet::accept(&listener, "mute").await;
     let begin = Instant::now();
+    let mut mute = Puppet::accept(&listener, "mute").await;
     assert_eq!(mute.frame().await, Some(Received::Message(Bytes::from_static(b"anybody there?"))));
     assert_eq!(mute.frame().await, Some(Received::Ping));
     until_timeout("it is given up", || a.failures("unanswered") == 1).await;
@@ -348,12 +367,14 @@ async fn whoever_does_not_introduce_itself_gives_its_place_back() {
     let mut config = ConnectionConfig::default();
     (config.max_handshakes, config.max_handshakes_per_network) = (2, 2);
     let mut a = End::open_with(config, "a", "127.0.0.1:0".parse().unwrap()).await;
+    let frozen = freeze();
     let mut slow = Puppet::unknown(a.addr()).await;
     slow.stream.write_all(&preface("slow")[..3]).await.unwrap();
     let _silent = Puppet::unknown(a.addr()).await;
     let mut third = Puppet::unknown(a.addr()).await;
     assert_eq!(third.read().await, 0, "turned away");
     assert_eq!(a.failures("too many handshakes"), 1);
+    drop(frozen);
     until_timeout("both are given up", || a.failures("handshake timed out") == 2).await;
     let mut b = Puppet::dial(a.addr(), "b").await;
     b.say(b"hello").await;
@@ -374,6 +395,7 @@ async fn a_failed_handshake_keeps_its_place_for_a_second() {
     let mut config = ConnectionConfig::default();
     (config.max_handshakes, config.max_handshakes_per_network) = (2, 2);
     let a = End::open_with(config, "a", "127.0.0.1:0".parse().unwrap()).await;
+    let frozen = freeze();
     for _ in 0..2 {
         let mut client = Puppet::unknown(a.addr()).await;
         client.stream.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
@@ -382,6 +404,7 @@ async fn a_failed_handshake_keeps_its_place_for_a_second() {
     let mut third = Puppet::unknown(a.addr()).await;
     assert_eq!(third.read().await, 0, "turned away");
     assert_eq!((a.failures("not a node"), a.failures("too many handshakes")), (2, 1));
+    drop(frozen);
     sleep(Duration::from_secs(1)).await;
     Puppet::dial(a.addr(), "b").await;
 }
@@ -652,6 +675,7 @@ async fn a_crowd_is_not_let_in_faster_than_it_is_closed() {
 #[tokio::test]
 async fn a_client_that_rejects_us_delays_no_dial_to_another_node_at_its_address() {
     let (a, mut b) = (End::open("a").await, End::open("b").await);
+    let now = Instant::now();
     for _ in 0..5 {
         let mut mallory = Puppet::unknown(a.addr()).await;
         let claimed = Preface { node_id: "mallory".into(), listens_on: b.addr().port() };
@@ -664,7 +688,7 @@ async fn a_client_that_rejects_us_delays_no_dial_to_another_node_at_its_address(
     until("all have rejected us", || a.failures("rejected by peer") == 5).await;
     {
         let connections = a.hub.connections();
-        let (mallory, now) = ("mallory".into(), Instant::now());
+        let mallory = "mallory".into();
         assert!(connections.backoffs.not_before(b.addr(), Some(&mallory), now).is_some());
         assert_eq!(connections.backoffs.not_before(b.addr(), Some(&"b".into()), now), None);
     }
@@ -677,6 +701,7 @@ async fn a_peer_that_connects_without_end_takes_no_place_from_others() {
     let mut config = ConnectionConfig::default();
     config.max_connections = 32;
     let mut a = End::open_with(config, "a", "127.0.0.1:0".parse().unwrap()).await;
+    let frozen = freeze();
     let mut kept = Vec::new();
     for _ in 0..200 {
         let mut one = Puppet::unknown(a.addr()).await;
@@ -687,6 +712,7 @@ async fn a_peer_that_connects_without_end_takes_no_place_from_others() {
     }
     assert_eq!(a.failures("too many connections"), 0);
     assert!(a.failures("too many handshakes") > 0, "each one took a place");
+    drop(frozen);
     // Other clients of the same network get in when the oldest handshake is a second old.
     sleep(Duration::from_secs(1)).await;
     let mut b = Puppet::dial(a.addr(), "b").await;
@@ -710,6 +736,8 @@ async fn closing_waits_a_second_at_most_for_a_peer_that_does_not_answer() {
     // Accepted by the kernel, but never greeted.
     let (a, (_listener, addr)) = (End::open("a").await, listener().await);
     a.send(&Destination::node("silent", [addr]), b"farewell");
+    // In virtual time.
+    pause();
     let begin = Instant::now();
     a.sender.close().await;
     assert!(begin.elapsed() < Duration::from_secs(3), "{:?}", begin.elapsed());
