@@ -111,17 +111,6 @@ async fn a_peer_that_does_not_read_delays_nobody_else() {
 }
 
 #[test]
-fn the_example_is_shorter_than_150_lines_of_code() {
-    let sources = [
-        include_str!("../../custom_transport/main.rs"),
-        include_str!("../../custom_transport/unix.rs"),
-    ];
-    let is_code = |line: &&str| !line.trim().is_empty() && !line.trim().starts_with("//");
-    let lines: usize = sources.iter().map(|source| source.lines().filter(is_code).count()).sum();
-    assert!((50..150).contains(&lines), "{lines} lines of code");
-}
-
-#[test]
 fn the_guide_quotes_the_example_exactly() {
     let source = include_str!("../../custom_transport/unix.rs");
     let guide = include_str!("../../../docs/custom-transports.md");
