@@ -44,6 +44,11 @@ enum Command {
     Secret(secret::SecretArgs),
     Cert(cert::CertArgs),
     Completions(CompletionsArgs),
+    /// Write the manual pages into a folder, for packages.
+    #[command(hide = true)]
+    ManPages {
+        folder: std::path::PathBuf,
+    },
 }
 
 /// Print a shell completion script.
@@ -63,6 +68,8 @@ fn run(command: Command) -> Result<(), Failure> {
             clap_complete::generate(shell, &mut Cli::command(), "chitchat", &mut script);
             output::line(String::from_utf8_lossy(&script).trim_end())
         }
+        Command::ManPages { folder } => clap_mangen::generate_to(Cli::command(), &folder)
+            .map_err(|error| Failure::failed(format!("cannot write to {folder:?}: {error}"))),
         Command::Demo(args) => block_on(demo::run(&args)),
         Command::Members(args) => block_on(commands::members(&args)),
         Command::Get(args) => block_on(commands::get(&args)),
