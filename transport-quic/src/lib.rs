@@ -1,4 +1,4 @@
-//! QUIC transport for [chitchat](https://docs.rs/chitchat): mutual TLS over IPv4 and IPv6, and
+//! QUIC transport for chitchat (`chitchat-gossip`): mutual TLS over IPv4 and IPv6, and
 //! messages of any length.
 //!
 //! Both sides of every connection prove their identity with a certificate that names a node of the

@@ -347,7 +347,7 @@ mod tests {
 
     /// A part of `docs/wire-format.md`.
     fn documented(name: &str) -> String {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/wire-format.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/wire-format.md");
         let text = std::fs::read_to_string(path).unwrap();
         let (_, part) = text.split_once(&format!("<!-- begin: {name} -->")).unwrap();
         let (part, _) = part.split_once(&format!("<!-- end: {name} -->")).unwrap();

@@ -1,4 +1,4 @@
-//! TCP transport for [chitchat](https://docs.rs/chitchat), plain or with mutual TLS, for networks
+//! TCP transport for chitchat (`chitchat-gossip`), plain or with mutual TLS, for networks
 //! that allow nothing else.
 //!
 //! With the feature `tls` there is `TlsTcpTransport`: both ends of every connection prove their

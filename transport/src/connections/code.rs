@@ -168,7 +168,7 @@ mod tests {
 
     #[test]
     fn the_document_of_the_wire_format_lists_every_close_code() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/wire-format.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/wire-format.md");
         let text = std::fs::read_to_string(path).unwrap();
         let table = text.split("<!-- begin: close codes -->").nth(1).unwrap();
         let table = table.split("<!-- end: close codes -->").next().unwrap();
