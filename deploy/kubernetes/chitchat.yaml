@@ -1,5 +1,6 @@
-# Three nodes over QUIC with mutual TLS. cert-manager's CSI driver issues a certificate for each pod
-# (https://cert-manager.io/docs/usage/csi-driver/). Create an Issuer `gossip-ca` with your CA first.
+# Three nodes over QUIC, secured by a shared secret. Create it first:
+#   chitchat secret | kubectl create secret generic chitchat --from-file=secret=/dev/stdin
+# For a certificate per pod, apply cert-manager.yaml instead.
 apiVersion: v1
 kind: Service
 metadata:
@@ -41,22 +42,26 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: chitchat
-          image: chitchat:latest
+          # docker build -f deploy/container/Containerfile -t chitchat:0.1.0 .
+          image: chitchat:0.1.0
+          imagePullPolicy: IfNotPresent
           args: [agent]
           env:
             - { name: CHITCHAT_CLUSTER, value: prod }
             - name: CHITCHAT_NODE
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - { name: CHITCHAT_SEEDS, value: "chitchat:7280" }
-            - { name: CHITCHAT_TLS_CA, value: /tls/ca.crt }
-            - { name: CHITCHAT_TLS_CERT, value: /tls/tls.crt }
-            - { name: CHITCHAT_TLS_KEY, value: /tls/tls.key }
+            # A mounted file, unlike a variable, follows changes of the Secret.
+            - { name: CHITCHAT_SECRET_FILE, value: /secret/secret }
             - { name: CHITCHAT_ADMIN_HTTP, value: "0.0.0.0:7281" }
           ports:
             - { name: gossip, containerPort: 7280, protocol: UDP }
             - { name: admin, containerPort: 7281, protocol: TCP }
-          # There is no liveness probe: the agent exits when its node stops. Only an overload of the
-          # HTTP server could make the probe fail, and then a restart does not help.
+          # Patient, because a restart does not help a node that is only busy.
+          livenessProbe:
+            httpGet: { path: /live, port: admin }
+            timeoutSeconds: 5
+            failureThreshold: 9
           readinessProbe:
             httpGet: { path: /ready, port: admin }
           resources:
@@ -67,17 +72,11 @@ spec:
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
           volumeMounts:
-            - { name: tls, mountPath: /tls, readOnly: true }
+            - { name: secret, mountPath: /secret, readOnly: true }
             - { name: run, mountPath: /run/chitchat }
       volumes:
         - name: run
           emptyDir: {}
-        - name: tls
-          csi:
-            driver: csi.cert-manager.io
-            readOnly: true
-            volumeAttributes:
-              csi.cert-manager.io/issuer-name: gossip-ca
-              csi.cert-manager.io/uri-sans: "chitchat://prod/${POD_NAME}"
-              csi.cert-manager.io/key-usages: "digital signature,server auth,client auth"
-              csi.cert-manager.io/fs-group: "65532"
+        - name: secret
+          # 288 is the mode 0440.
+          secret: { secretName: chitchat, defaultMode: 288 }

@@ -1,0 +1,89 @@
+# Three nodes over QUIC with mutual TLS. cert-manager's CSI driver issues a certificate for each pod
+# (https://cert-manager.io/docs/usage/csi-driver/). Create an Issuer `gossip-ca` with your CA first.
+apiVersion: v1
+kind: Service
+metadata:
+  name: chitchat
+  labels: { app: chitchat }
+spec:
+  # Publish the names of pods before they are ready, so that the first ones can find each other.
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: { app: chitchat }
+  ports:
+    - { name: gossip, port: 7280, protocol: UDP }
+    - { name: admin, port: 7281, protocol: TCP }
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: chitchat
+spec:
+  serviceName: chitchat
+  replicas: 3
+  # Start all pods at once.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: { app: chitchat }
+  template:
+    metadata:
+      labels: { app: chitchat }
+      annotations:
+        prometheus.io/scrape: "true"
+        prometheus.io/port: "7281"
+    spec:
+      terminationGracePeriodSeconds: 20
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        seccompProfile: { type: RuntimeDefault }
+      containers:
+        - name: chitchat
+          # docker build -f deploy/container/Containerfile -t chitchat:0.1.0 .
+          image: chitchat:0.1.0
+          imagePullPolicy: IfNotPresent
+          args: [agent]
+          env:
+            - { name: CHITCHAT_CLUSTER, value: prod }
+            - name: CHITCHAT_NODE
+              valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            - { name: CHITCHAT_SEEDS, value: "chitchat:7280" }
+            - { name: CHITCHAT_TLS_CA, value: /tls/ca.crt }
+            - { name: CHITCHAT_TLS_CERT, value: /tls/tls.crt }
+            - { name: CHITCHAT_TLS_KEY, value: /tls/tls.key }
+            - { name: CHITCHAT_ADMIN_HTTP, value: "0.0.0.0:7281" }
+          ports:
+            - { name: gossip, containerPort: 7280, protocol: UDP }
+            - { name: admin, containerPort: 7281, protocol: TCP }
+          # Patient, because a restart does not help a node that is only busy, or that waits up to a
+          # minute for its certificate to become valid.
+          livenessProbe:
+            httpGet: { path: /live, port: admin }
+            timeoutSeconds: 5
+            failureThreshold: 9
+          readinessProbe:
+            httpGet: { path: /ready, port: admin }
+          resources:
+            requests: { cpu: 10m, memory: 32Mi }
+            limits: { memory: 256Mi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: tls, mountPath: /tls, readOnly: true }
+            - { name: run, mountPath: /run/chitchat }
+      volumes:
+        - name: run
+          emptyDir: {}
+        - name: tls
+          csi:
+            driver: csi.cert-manager.io
+            readOnly: true
+            volumeAttributes:
+              csi.cert-manager.io/issuer-name: gossip-ca
+              csi.cert-manager.io/uri-sans: "chitchat://prod/${POD_NAME}"
+              csi.cert-manager.io/key-usages: "digital signature,server auth,client auth"
+              csi.cert-manager.io/fs-group: "65532"
