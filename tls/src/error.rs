@@ -126,7 +126,6 @@ pub enum TlsError {
     FromFiles,
     /// A file is too large.
     #[error("{} is larger than the limit of {limit_mib} MiB; check the path", path.display())]
-    #[non_exhaustive]
     TooLarge {
         /// The file.
         path: PathBuf,
@@ -139,7 +138,6 @@ pub enum TlsError {
          rand -base64 32`. A password is not safe: anyone who connects gets a certificate, and can \
          test guesses against it offline"
     )]
-    #[non_exhaustive]
     BadSecret {
         /// Where the secrets come from.
         origin: Arc<str>,
@@ -150,7 +148,6 @@ pub enum TlsError {
     },
     /// There are too many shared secrets.
     #[error("there are more than {limit} secrets in {origin}; remove the old ones")]
-    #[non_exhaustive]
     TooManySecrets {
         /// Where the secrets come from.
         origin: Arc<str>,
@@ -162,14 +159,12 @@ pub enum TlsError {
         "the id {id:?} cannot be a label of a DNS name, as the SAN template requires; use at most \
          63 lower-case letters, digits, hyphens and underscores"
     )]
-    #[non_exhaustive]
     NotALabel {
         /// The cluster or node id.
         id: Arc<str>,
     },
     /// [`TlsConfig::reconfigure`](crate::TlsConfig::reconfigure) cannot change this setting.
     #[error("{name} cannot change while the node runs; restart it")]
-    #[non_exhaustive]
     FixedSetting {
         /// The setting.
         name: &'static str,

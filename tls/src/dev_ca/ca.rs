@@ -9,11 +9,11 @@ use rcgen::{
     KeyPair, KeyUsagePurpose, date_time_ymd,
 };
 use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 
 use super::pem_file::{Certificate, Secrecy, read, write};
 use super::{CaError, DAY, around, check_id, failed, new_key, random_serial, since_epoch};
 use crate::name::san::SanTemplate;
+use crate::read::Items;
 
 /// How long a development CA is valid.
 const CA_VALIDITY: Duration = DAY.saturating_mul(3650);
@@ -164,13 +164,18 @@ impl ClusterCa {
             Some(template) => template.parse()?,
             None => SanTemplate::default(),
         };
-        let key = KeyPair::from_pem(key).map_err(failed("read the CA's key"))?;
+        let key = Items::parse(Path::new("it"), key.as_bytes()).take_key().map_err(|error| {
+            CaError::Crypto { action: "read the CA's key", reason: error.to_string().into() }
+        })?;
+        let key = KeyPair::try_from(&key).map_err(failed("read the CA's key"))?;
         let unreadable = |reason: String| CaError::Crypto {
             action: "read the CA's certificate",
             reason: reason.into(),
         };
-        let der = CertificateDer::from_pem_slice(certificate.as_bytes())
-            .map_err(|error| unreadable(error.to_string()))?;
+        let der = Items::parse(Path::new("it"), certificate.as_bytes())
+            .take_certificates("a certificate")
+            .map_err(|error| unreadable(error.to_string()))?
+            .swap_remove(0);
         let serial = x509_parser::parse_x509_certificate(&der)
             .map(|(_, parsed)| parsed.raw_serial().to_vec())
             .map_err(|error| unreadable(error.to_string()))?;

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use rustls::pki_types::CertificateDer;
 
 use super::{CaError, random_serial};
+use crate::error::TlsError;
+use crate::read::{self, MAX_FILE_MIB};
 
 /// Who can read a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +32,14 @@ impl From<rcgen::Certificate> for Certificate {
 }
 
 pub(super) fn read(path: &Path) -> Result<String, CaError> {
-    fs::read_to_string(path).map_err(|error| file_error(path, &error))
+    let content = read::file(path, MAX_FILE_MIB).map_err(|error| {
+        let reason = match error {
+            TlsError::Read { reason, .. } => reason,
+            _ => format!("it is larger than the limit of {MAX_FILE_MIB} MiB").into(),
+        };
+        CaError::File { path: path.to_owned(), reason }
+    })?;
+    Ok(read::plain_text(&content).trim_start().to_owned())
 }
 
 /// Writes a temporary file, and renames it. So readers see either the old or the new content, and a

@@ -17,16 +17,35 @@ const DASHES: &str = "-----";
 pub(crate) fn plain_text(bytes: &[u8]) -> String {
     let characters = bytes.iter().filter_map(|byte| match byte {
         0 => None,
-        b'\r' => Some('\n'),
         0x80.. => Some(' '),
         ascii => Some(char::from(*ascii)),
     });
-    characters.collect()
+    characters.collect::<String>().replace("\r\n", "\n").replace('\r', "\n")
+}
+
+/// A CA that was commented out, in whatever way, must not be trusted.
+const COMMENTED_OUT: Item = Item::Convertible(
+    "a PEM section behind other text or a comment sign",
+    "start it on a line of its own, or remove it",
+);
+
+fn is_indent(text: &str) -> bool {
+    text.chars().all(|character| matches!(character, ' ' | '\t' | '"' | '\''))
 }
 
 pub(super) fn parse(text: &str, items: &mut Vec<Item>) {
+    let mut uncommented = String::new();
+    for line in text.split_inclusive('\n') {
+        // One comment can have several sections.
+        match line.split_once('#') {
+            Some((before, comment)) if is_indent(before) => {
+                items.extend(comment.contains(BEGIN).then_some(COMMENTED_OUT));
+            }
+            _ => uncommented.push_str(line),
+        }
+    }
     // As in a JSON string.
-    let text = text.replace("\\r", "\n").replace("\\n", "\n");
+    let text = uncommented.replace("\\r", "\n").replace("\\n", "\n");
     let mut pieces = text.split(BEGIN);
     let mut between = pieces.next().unwrap_or_default();
     for piece in pieces {
@@ -34,12 +53,8 @@ pub(super) fn parse(text: &str, items: &mut Vec<Item>) {
         let indent = between.rsplit('\n').next().unwrap_or_default();
         let section = split_section(piece);
         between = section.map_or(piece, |(_, _, rest)| rest);
-        // A CA that was commented out must not be trusted.
-        if indent.contains(|character| !matches!(character, ' ' | '\t' | '"' | '\'')) {
-            items.push(Item::Convertible(
-                "a PEM section behind other text or a comment sign",
-                "start it on a line of its own, or remove it",
-            ));
+        if !is_indent(indent) {
+            items.push(COMMENTED_OUT);
             continue;
         }
         items.extend(match section {

@@ -54,3 +54,18 @@ pub(crate) fn has_p521(provider: &CryptoProvider) -> bool {
     let schemes = provider.signature_verification_algorithms.supported_schemes();
     schemes.contains(&SignatureScheme::ECDSA_NISTP521_SHA512)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn malformed_identifiers_have_short_names() {
+        for len in 0..40 {
+            for byte in 0..=u8::MAX {
+                let identifier = [vec![6, len], vec![byte; len.into()]].concat();
+                assert!(name(&identifier).len() < 100);
+            }
+        }
+    }
+}

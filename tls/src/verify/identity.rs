@@ -221,7 +221,6 @@ pub enum IdentityError {
          cluster id",
         named(.san)
     )]
-    #[non_exhaustive]
     WrongSecret {
         /// The name in the certificate.
         san: Option<Arc<str>>,
@@ -234,7 +233,6 @@ pub enum IdentityError {
         named(.san),
         role_name(*.role)
     )]
-    #[non_exhaustive]
     WrongIssuerPurpose {
         /// The name in the certificate.
         san: Option<Arc<str>>,
@@ -249,7 +247,6 @@ pub enum IdentityError {
          bits with SHA-256 or SHA-384, or Ed25519, which all providers have",
         named(.san)
     )]
-    #[non_exhaustive]
     UnsupportedAlgorithm {
         /// The name in the certificate.
         san: Option<Arc<str>>,

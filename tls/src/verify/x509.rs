@@ -15,6 +15,8 @@ const URI_TAG: u32 = 6;
 
 /// Maximum number of characters of a subject that are shown.
 const MAX_SUBJECT: usize = 64;
+/// Maximum length of a distinguished name that is formatted, in bytes.
+const MAX_NAME_LEN: usize = 1024;
 
 /// The validity of a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,6 +44,10 @@ pub(crate) fn subject(der: &[u8]) -> Option<String> {
 }
 
 pub(crate) fn shown_name(name: &X509Name<'_>) -> String {
+    // A stranger may have written it, and formatting an identifier takes quadratic time.
+    if name.as_raw().len() > MAX_NAME_LEN {
+        return "a very long name".to_owned();
+    }
     crate::escape_untrusted(name.to_string().as_bytes(), MAX_SUBJECT)
 }
 

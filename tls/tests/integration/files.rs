@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use base64::Engine as _;
-use chitchat_tls::{PeerRole, TlsConfig, TlsConfigBuilder, read_certificates};
+use chitchat_tls::{
+    CaOptions, ClusterCa, PeerRole, TlsConfig, TlsConfigBuilder, read_certificates,
+};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
 use rustls::pki_types::pem::{PemObject as _, SectionKind};
@@ -87,6 +89,8 @@ fn whatever_is_not_used_gives_a_warning() {
     let other_ca = text("p521.pem");
     let commented: String = other_ca.lines().flat_map(|line| ["# ", line, "\n"]).collect();
     for (appended, cause) in [
+        (format!("# {:?}", other_ca.repeat(2)).into(), "a comment sign"),
+        (format!("old: {other_ca}").into(), "behind other text"),
         (commented.into_bytes(), "a comment sign"),
         (other_ca.replace("CERTIFICATE", "TRUSTED CERTIFICATE").into(), "openssl x509"),
         (other_ca[1..].into(), "without a valid BEGIN line"),
@@ -111,6 +115,19 @@ fn a_reload_does_not_replace_an_appended_list_by_an_unusable_one() {
     let config = with_ca(append("older-scope.crl")).build().unwrap();
     append("version-1.crl");
     assert!(config.reload().unwrap_err().to_string().contains("version 1"));
+}
+
+#[test]
+fn the_development_ca_is_read_in_the_same_forms() {
+    let (folder, ca) = (Folder::new(), crate::common::ca());
+    write(&folder, "ca.pem", [BOM, ca.certificate_pem()].concat());
+    write(
+        &folder,
+        "ca-key.pem",
+        ca.key_pem().encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>(),
+    );
+    let read = ClusterCa::read_pem_files("c", folder.path(), CaOptions::default()).unwrap();
+    assert_eq!((read.certificate(), read.key_pem()), (ca.certificate(), ca.key_pem()));
 }
 
 #[test]
