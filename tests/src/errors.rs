@@ -16,7 +16,7 @@ use chitchat::transport::{OpenError, SendError};
 use chitchat::udp::{PlainUdpConfig, PlainUdpTransport};
 use chitchat::{CloseReason, ConfigError, ForgetError, SpawnError};
 
-use crate::documents::behaviours::sources;
+use crate::documents::sources::sources;
 
 type Errors = Vec<Box<dyn Error>>;
 
@@ -145,6 +145,11 @@ fn certificates() -> Errors {
         TlsError::OwnCertificate { expected: "a".into(), error: IdentityError::NoCertificate },
         TlsError::NotFromFiles,
         TlsError::FromFiles,
+        TlsError::TooLarge { path: path(), limit_mib: 1 },
+        TlsError::BadSecret { origin: "a".into(), position: 1, reason: "b" },
+        TlsError::TooManySecrets { origin: "a".into(), limit: 1 },
+        TlsError::NotALabel { id: "A".into() },
+        TlsError::FixedSetting { name: "a" },
         RevocationListError::NotSigned { issuer: "a".into() },
         TemplateError::NoNodeId { template: text() },
         TemplateError::Repeated { template: text(), place: "a" },
@@ -165,6 +170,13 @@ fn certificates() -> Errors {
         IdentityError::RevocationListUnusable { san: san(), reason: "a".into() },
         IdentityError::WrongPurpose { san: san(), role: PeerRole::Dialler },
         IdentityError::NotAllowed { san: san(), reason: "a".into() },
+        IdentityError::WrongSecret { san: san() },
+        IdentityError::WrongIssuerPurpose {
+            san: san(),
+            issuer: "a".into(),
+            role: PeerRole::Dialler
+        },
+        IdentityError::UnsupportedAlgorithm { san: san(), reason: "a".into() },
         IdentityError::NoSan { expected: "a".into() },
         IdentityError::SeveralSans { san: san_1, expected: expected_1 },
         IdentityError::BadSan { san: san_2, expected: expected_2, error: SanError::EmptyPart },
@@ -199,6 +211,9 @@ fn findings() -> Errors {
         SanError::BadPercent,
         SanError::NotUtf8,
         SanError::IdTooLong,
+        SanError::Wildcard,
+        SanError::NotALabel,
+        SanError::ContradictsDnsName,
     ]
 }
 

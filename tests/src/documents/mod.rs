@@ -1,13 +1,15 @@
 //! Checks the documents of the repository, and compiles their examples.
 
 #[cfg(test)]
-pub(crate) mod behaviours;
-#[cfg(test)]
 mod metrics;
 #[cfg(test)]
 mod migrating;
 #[cfg(test)]
 mod packages;
+#[cfg(test)]
+mod side_by_side;
+#[cfg(test)]
+pub(crate) mod sources;
 #[cfg(test)]
 mod upgrade;
 
@@ -15,6 +17,9 @@ mod upgrade;
 mod examples {
     #[doc = include_str!("../../../README.md")]
     struct Readme;
+
+    #[doc = include_str!("../../../docs/guide.md")]
+    struct Guide;
 
     #[doc = include_str!("../../../docs/custom-transports.md")]
     struct CustomTransports;
