@@ -12,6 +12,7 @@ mod demo;
 mod doctor;
 mod exit;
 mod output;
+mod runtime;
 mod secret;
 
 use std::process::ExitCode;
@@ -20,6 +21,7 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory as _, Parser, Subcommand};
 
 use exit::{EXIT_CODES, Failure};
+use runtime::block_on;
 
 /// Cluster membership, failure detection and shared key-value state by gossip.
 #[derive(Parser)]
@@ -85,12 +87,6 @@ fn run(command: Command) -> Result<(), Failure> {
 /// Whether clap returned the help or the version, which it treats as an error.
 fn is_help(error: &clap::Error) -> bool {
     !error.use_stderr() || error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
-}
-
-/// Runs a client, or the demo: one thread is enough.
-fn block_on(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(Failure::failed)?.block_on(command)
 }
 
 fn main() -> ExitCode {

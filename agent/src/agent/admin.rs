@@ -7,16 +7,16 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
-use axum::Json;
 use axum::http::{Method, StatusCode};
+use axum::{Json, Router};
 use chitchat::ChitchatHandle;
+use chitchat_admin::api::METRICS_PORT;
 use chitchat_admin::{Access, control_router, router_with, serve, serve_on_own_thread};
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::run::METRICS_PORT;
 use crate::config::AdminConfig;
 use crate::exit::Failure;
 
@@ -71,8 +71,13 @@ impl Listeners {
         self.http.as_ref()?.local_addr().ok()
     }
 
-    /// Serves until [`Served::end`].
-    pub(super) fn serve(self, config: &AdminConfig, node: &ChitchatHandle) -> Served {
+    /// Serves until [`Served::end`]. The `private` routes are only on the socket.
+    pub(super) fn serve(
+        self,
+        config: &AdminConfig,
+        node: &ChitchatHandle,
+        private: Router,
+    ) -> Served {
         let (ending, end) = watch::channel(());
         let ended = || {
             let mut end = end.clone();
@@ -80,7 +85,9 @@ impl Listeners {
             async move { drop(end.changed().await) }
         };
         let mut servers = JoinSet::new();
-        let all = router_with(node.clone(), Access::full()).merge(control_router(node.clone()));
+        let all = router_with(node.clone(), Access::full())
+            .merge(control_router(node.clone()))
+            .merge(private);
         servers.spawn(serve(self.socket, all, ended()));
         if let Some(http) = self.http {
             // The port is no secret, and Prometheus and `chitchat doctor` need it to find all

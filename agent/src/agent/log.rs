@@ -1,37 +1,107 @@
-//! Logs to standard error. The level can be changed at runtime.
+//! Logs to standard error, through a queue and a thread of its own.
+//!
+//! If the reader of the log stalls, the node must go on gossiping. So lines that do not fit into
+//! the queue are dropped, and their number is logged when the reader is back.
 
 use std::fmt;
-use std::io::IsTerminal as _;
+use std::io::{self, IsTerminal as _, Write, stderr};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
+use tracing_appender::non_blocking::{ErrorCounter, NonBlockingBuilder, WorkerGuard};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::prelude::*;
-use tracing_subscriber::reload;
+use tracing_subscriber::{Registry, reload};
 
-/// Changes the log level.
-pub(super) struct Log(reload::Handle<Targets, tracing_subscriber::Registry>);
+use crate::config::LogFormat;
+
+/// Enough for a line about each member of a large cluster at once.
+const QUEUE_LINES: usize = 4_096;
+
+/// The running log. Dropping it writes the queued lines, for at most a second.
+pub(super) struct Log {
+    level: reload::Handle<Targets, Registry>,
+    dropped: Arc<Dropped>,
+    guard: Option<WorkerGuard>,
+}
 
 impl Log {
-    pub(super) fn start(level: &Targets) -> Log {
-        let (filter, handle) = reload::Layer::new(level.clone());
-        // The systemd journal adds its own timestamps.
-        let in_journal = std::env::var_os("JOURNAL_STREAM").is_some();
-        let time = |writer: &mut Writer<'_>| SystemTime.format_time(writer);
-        let no_time = |_: &mut Writer<'_>| Ok(());
-        let timer: fn(&mut Writer<'_>) -> fmt::Result = if in_journal { no_time } else { time };
-        let lines = tracing_subscriber::fmt::layer()
-            .with_writer(std::io::stderr)
-            .with_ansi(std::io::stderr().is_terminal())
-            // The module says nothing to operators.
-            .with_target(false)
-            .with_timer(timer);
+    pub(super) fn start(level: &Targets, format: LogFormat) -> Log {
+        let dropped = Arc::new(Dropped::default());
+        let (queue, guard) = NonBlockingBuilder::default()
+            .buffered_lines_limit(QUEUE_LINES)
+            .thread_name("log")
+            .finish(Output(Arc::clone(&dropped)));
+        dropped.counter.get_or_init(|| queue.error_counter());
+
+        // The module says nothing to operators.
+        let lines = tracing_subscriber::fmt::layer().with_writer(queue).with_target(false);
+        let lines = match format {
+            LogFormat::Json => lines.json().flatten_event(true).with_span_list(false).boxed(),
+            LogFormat::Text => {
+                // The systemd journal adds its own timestamps.
+                let timer: fn(&mut Writer<'_>) -> fmt::Result =
+                    if is_journal() { |_| Ok(()) } else { |writer| SystemTime.format_time(writer) };
+                let has_colour = stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
+                lines.with_ansi(has_colour).with_timer(timer).boxed()
+            }
+        };
+        let (filter, level) = reload::Layer::new(level.clone());
         tracing_subscriber::registry().with(filter).with(lines).init();
-        Log(handle)
+        Log { level, dropped, guard: Some(guard) }
     }
 
     pub(super) fn set_level(&self, level: &Targets) {
         // Fails only if logging has already ended.
-        let _ = self.0.reload(level.clone());
+        let _ = self.level.reload(level.clone());
+    }
+}
+
+impl Drop for Log {
+    fn drop(&mut self) {
+        if self.dropped.unreported() > 0 {
+            // With a full queue the guard complains on standard output, which may be stalled too.
+            std::mem::forget(self.guard.take());
+        }
+    }
+}
+
+/// Children of a service inherit the variable, so systemd.exec(5) says to compare device and inode.
+fn is_journal() -> bool {
+    let own = rustix::fs::fstat(stderr()).map(|file| format!("{}:{}", file.st_dev, file.st_ino));
+    own.is_ok_and(|own| std::env::var("JOURNAL_STREAM") == Ok(own))
+}
+
+/// Counts the lines that found the queue full.
+#[derive(Default)]
+struct Dropped {
+    counter: OnceLock<ErrorCounter>,
+    reported: AtomicUsize,
+}
+
+impl Dropped {
+    fn unreported(&self) -> usize {
+        let reported = self.reported.load(Ordering::Acquire);
+        self.counter.get().map_or(0, ErrorCounter::dropped_lines) - reported
+    }
+}
+
+struct Output(Arc<Dropped>);
+
+impl Write for Output {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        stderr().write(bytes)
+    }
+
+    /// Called whenever the queue has run empty.
+    fn flush(&mut self) -> io::Result<()> {
+        let dropped = self.0.unreported();
+        if dropped > 0 {
+            self.0.reported.fetch_add(dropped, Ordering::Release);
+            tracing::error!(dropped, "log lines dropped: the reader of the log was too slow");
+        }
+        Ok(())
     }
 }

@@ -4,15 +4,15 @@ mod admin;
 mod check;
 mod credentials;
 mod log;
+mod progress;
 mod run;
 mod service;
 
 use std::path::PathBuf;
 
-pub(crate) use run::METRICS_PORT;
-
 use crate::config::{Config, Flags};
 use crate::exit::Failure;
+use crate::runtime::block_on_with_node_thread;
 
 /// Run a node until it is stopped.
 ///
@@ -53,10 +53,5 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     if args.check {
         return check::run(&config, args.json);
     }
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-        .map_err(|error| Failure::failed(format!("cannot start threads: {error}")))?;
-    runtime.block_on(run::run(config, args))
+    block_on_with_node_thread(async |node_thread| run::run(config, args, node_thread).await)
 }

@@ -3,26 +3,26 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::time::Instant;
 
 use chitchat::quic::QuicTransport;
 use chitchat::tcp::{PlainTcpTransport, TlsTcpTransport};
 use chitchat::udp::PlainUdpTransport;
 use chitchat::{ChitchatHandle, CloseReason, LeaveOutcome, NodeStatus, SpawnError};
+use chitchat_admin::api::METRICS_PORT;
 use serde::Serialize;
+use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::time::Instant;
 
 use super::admin::Listeners;
 use super::credentials::{self, Credentials};
 use super::log::Log;
+use super::progress::Progress;
 use super::{Args, service};
 use crate::config::{Config, OnSigterm, Transport};
-use crate::demo;
 use crate::exit::Failure;
 use crate::output::{self, Style};
-
-/// The key that contains each member's metrics port, for Prometheus.
-pub(crate) const METRICS_PORT: &str = "metrics-port";
+use crate::{demo, doctor};
 
 /// Printed when the node has started.
 #[derive(Serialize)]
@@ -71,15 +71,15 @@ enum End {
     DemoIsGone,
 }
 
-pub(super) async fn run(config: Config, args: &Args) -> Result<(), Failure> {
-    let log = Log::start(&config.log);
+pub(super) async fn run(config: Config, args: &Args, node_thread: &Handle) -> Result<(), Failure> {
+    let log = Log::start(&config.log, config.log_format);
     let listeners = Listeners::open(&config.admin).await?;
     // Before starting the node, because an early signal would otherwise end the process without
     // announcing the leave.
     let mut signals = Signals::new()?;
     let mut credentials = Credentials::default();
     let node = tokio::select! {
-        started = start(&config, &mut credentials) => started?,
+        started = start(&config, &mut credentials, node_thread) => started?,
         // The start may wait for its certificate.
         () = signals.end() => return Ok(()),
     };
@@ -89,7 +89,8 @@ pub(super) async fn run(config: Config, args: &Args) -> Result<(), Failure> {
     {
         node.set(METRICS_PORT, http.port().to_string()).map_err(Failure::failed)?;
     }
-    let served = listeners.serve(&config.admin, &node);
+    let doctor = doctor::router(node.clone(), args.config.clone(), args.flags.clone());
+    let served = listeners.serve(&config.admin, &node, doctor);
     // The node runs even if standard output is closed.
     let _ = announce(&config, &node, http, args.json);
     service::ready();
@@ -117,22 +118,26 @@ pub(super) async fn run(config: Config, args: &Args) -> Result<(), Failure> {
     ended
 }
 
-async fn start(config: &Config, credentials: &mut Credentials) -> Result<ChitchatHandle, Failure> {
+async fn start(
+    config: &Config,
+    credentials: &mut Credentials,
+    node_thread: &Handle,
+) -> Result<ChitchatHandle, Failure> {
     let node = config.node.clone();
     if let Some(warning) = credentials::unused(config) {
         tracing::warn!("{warning}");
     }
     let started = match &config.transport {
-        Transport::Quic(tls) => {
-            chitchat::spawn(node, QuicTransport::new(credentials.load(tls, config).await?)).await
-        }
-        Transport::TcpTls(tls) => {
-            chitchat::spawn(node, TlsTcpTransport::new(credentials.load(tls, config).await?)).await
-        }
-        Transport::Tcp => chitchat::spawn(node, PlainTcpTransport::new()).await,
-        Transport::Udp => chitchat::spawn(node, PlainUdpTransport::new()).await,
+        Transport::Quic(tls) => node_thread
+            .spawn(chitchat::spawn(node, QuicTransport::new(credentials.load(tls, config).await?))),
+        Transport::TcpTls(tls) => node_thread.spawn(chitchat::spawn(
+            node,
+            TlsTcpTransport::new(credentials.load(tls, config).await?),
+        )),
+        Transport::Tcp => node_thread.spawn(chitchat::spawn(node, PlainTcpTransport::new())),
+        Transport::Udp => node_thread.spawn(chitchat::spawn(node, PlainUdpTransport::new())),
     };
-    started.map_err(|error| match error {
+    started.await.map_err(Failure::failed)?.map_err(|error| match error {
         SpawnError::Config(_) => Failure::usage(error),
         _ => Failure::failed(error),
     })
@@ -198,7 +203,7 @@ impl Running {
         let mut demo_is_gone = std::pin::pin!(demo_is_gone);
         let mut watchdog = service::watchdog();
         let interval = self.config.node.protocol().gossip_interval;
-        let (mut rounds, mut last_progress) = (0, Instant::now());
+        let mut progress = Progress::new(interval, Instant::now());
         loop {
             tokio::select! {
                 reason = node.closed() => return End::Closed(reason),
@@ -208,14 +213,7 @@ impl Running {
                 _ = signals.terminate.recv() => return End::Signal,
                 _ = signals.interrupt.recv() => return End::Signal,
                 _ = watchdog.tick() => {
-                    // A node that hangs starts no more rounds, for example because nobody reads its
-                    // log. Then the service manager restarts the process.
-                    let former = std::mem::replace(&mut rounds, node.stats().protocol.rounds);
-                    if rounds != former {
-                        last_progress = Instant::now();
-                    }
-                    // There may be several ticks in an interval.
-                    if last_progress.elapsed() <= interval * 2 {
+                    if progress.record(node.stats().protocol.rounds, Instant::now()) {
                         service::still_alive();
                     }
                 }

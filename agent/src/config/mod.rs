@@ -59,6 +59,12 @@ impl Transport {
     }
 }
 
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum LogFormat {
+    Text,
+    Json,
+}
+
 /// What SIGTERM does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OnSigterm {
@@ -85,6 +91,7 @@ pub(crate) struct Config {
     pub(crate) admin: AdminConfig,
     pub(crate) on_sigterm: OnSigterm,
     pub(crate) log: Targets,
+    pub(crate) log_format: LogFormat,
 }
 
 impl Config {
@@ -154,8 +161,13 @@ impl Config {
         };
         let on_sigterm = values.single("on_sigterm", on_sigterm)?.unwrap_or(OnSigterm::Leave);
         let log = values.single("log", log_filter)?.unwrap_or_default();
+        let log_format = values
+            .single("log_format", |text| {
+                choice(text, "format", &[("text", LogFormat::Text), ("json", LogFormat::Json)])
+            })?
+            .unwrap_or(LogFormat::Text);
         let transport = transport(&values)?;
-        Ok(Config { node, keys, transport, admin, on_sigterm, log, values })
+        Ok(Config { node, keys, transport, admin, on_sigterm, log, log_format, values })
     }
 }
 
@@ -280,6 +292,14 @@ fn boolean(text: &str) -> Result<bool, String> {
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(text)
         .map_err(|_| format!("{text:?} is not a duration, such as 500ms, 30s or 24h"))
+}
+
+fn choice<T: Copy>(text: &str, kind: &str, choices: &[(&str, T)]) -> Result<T, String> {
+    let chosen = choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(text.trim()));
+    chosen.map(|(_, value)| *value).ok_or_else(|| {
+        let names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
+        format!("unknown {kind} {text:?}; use {}", names.join(" or "))
+    })
 }
 
 fn on_sigterm(text: &str) -> Result<OnSigterm, String> {

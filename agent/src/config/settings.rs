@@ -131,6 +131,15 @@ pub(crate) static SETTINGS: &[Setting] = &[
         help: "error, warn, info, debug or trace; also per module: info,chitchat=debug",
     },
     Setting {
+        name: "log_format",
+        flag: "log-format",
+        variable: "CHITCHAT_LOG_FORMAT",
+        value: "FORMAT",
+        takes: Takes::One,
+        default: "text",
+        help: "text, or json for one object per line",
+    },
+    Setting {
         name: "secret_file",
         flag: "secret-file",
         variable: "CHITCHAT_SECRET_FILE",

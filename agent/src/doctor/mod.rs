@@ -1,5 +1,6 @@
 //! `chitchat doctor`: finds problems with a node and its cluster, and suggests fixes.
 
+mod agent;
 mod files;
 mod network;
 mod node;
@@ -10,9 +11,12 @@ use std::path::PathBuf;
 use std::pin::pin;
 use std::time::Duration;
 
+use chitchat_admin::api::Nodes;
 use clap::Args;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
+
+pub(crate) use agent::router;
 
 use crate::client::{Client, Target};
 use crate::config::{Config, ConfigError, DEFAULT_FILE, Flags, default_file};
@@ -28,7 +32,7 @@ const QUIET_TIME: Duration = Duration::from_secs(1);
 /// other nodes see the same members. Exits with 1 if it finds a problem.
 #[derive(Args)]
 pub(crate) struct DoctorArgs {
-    /// Configuration file of the agent [default: /etc/chitchat/chitchat.toml, if it exists]
+    /// Configuration file to check [default: the running agent checks its own settings]
     #[arg(short, long, value_name = "FILE", env = "CHITCHAT_CONFIG", hide_env_values = true)]
     config: Option<PathBuf>,
     /// Print JSON.
@@ -39,7 +43,7 @@ pub(crate) struct DoctorArgs {
 }
 
 /// The severity of a finding, worst first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Level {
     Fault,
@@ -50,10 +54,10 @@ enum Level {
 }
 
 /// A check and its result.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 struct Finding {
     level: Level,
-    subject: &'static str,
+    subject: String,
     /// The result and, unless it is good, how to fix it.
     text: String,
 }
@@ -64,7 +68,7 @@ struct Findings(Vec<Finding>);
 
 impl Findings {
     fn add(&mut self, level: Level, subject: &'static str, text: impl ToString) {
-        self.0.push(Finding { level, subject, text: text.to_string() });
+        self.0.push(Finding { level, subject: subject.to_owned(), text: text.to_string() });
     }
 }
 
@@ -95,38 +99,59 @@ pub(crate) async fn doctor(args: &DoctorArgs) -> Result<(), Failure> {
 }
 
 async fn examine(args: &DoctorArgs, findings: &mut Findings) {
-    let config = match configuration(args) {
-        Ok(None) => {
-            let text =
-                format!("{DEFAULT_FILE} does not exist; name the agent's file with --config");
-            findings.add(Level::Skipped, "configuration", text);
-            None
-        }
-        Ok(config) => config,
-        Err(error) => {
-            findings.add(Level::Fault, "configuration", error);
-            None
-        }
-    };
-    if let Some(config) = &config {
-        findings.add(Level::Good, "configuration", "it is valid");
-        files::examine(config, findings);
-        network::examine_seeds(config, findings).await;
-    }
-    let target = match &config {
+    let loaded = configuration(args).transpose();
+    let mut config = loaded.as_ref().and_then(|loaded| loaded.as_ref().ok());
+    let client = Client::new(&match config {
         Some(config) => args.target.or_socket(&config.admin.socket),
         None => args.target.clone(),
-    };
-    let client = Client::new(&target);
-    match client.get("/v1/nodes").await {
-        Ok(nodes) => node::examine(&client, config.as_ref(), nodes, findings).await,
+    });
+    let nodes = client.get::<Nodes>("/v1/nodes").await;
+    if args.config.is_none()
+        && nodes.is_ok()
+        && let Ok(of_agent) = client.get::<Vec<Finding>>(agent::PATH).await
+    {
+        findings.0.extend(of_agent);
+        config = None;
+    } else if let Some(loaded) = &loaded {
+        let running = nodes.as_ref().ok().map(|nodes| (&*nodes.cluster_id, &*nodes.self_node_id));
+        examine_configuration(loaded, running, findings).await;
+    } else {
+        let text = format!("{DEFAULT_FILE} does not exist; name the agent's file with --config");
+        findings.add(Level::Skipped, "configuration", text);
+    }
+    match nodes {
+        Ok(nodes) => node::examine(&client, config, nodes, findings).await,
         Err(error) => {
             findings.add(Level::Fault, "agent", error);
-            if let Some(config) = &config {
+            if let Some(config) = config {
                 network::examine_ports(config, findings);
             }
         }
     }
+}
+
+/// `running` has the cluster id and the node id of the agent, if one runs.
+async fn examine_configuration(
+    loaded: &Result<Config, ConfigError>,
+    running: Option<(&str, &str)>,
+    findings: &mut Findings,
+) {
+    let config = match loaded {
+        Ok(config) => config,
+        Err(error) => return findings.add(Level::Fault, "configuration", error),
+    };
+    findings.add(Level::Good, "configuration", "it is valid");
+    let configured = (config.node.cluster_id(), config.node.node_id());
+    if let Some((cluster_id, node_id)) = running.filter(|running| *running != configured) {
+        let text = format!(
+            "running as {node_id} of cluster {cluster_id}, but configured as {} of cluster {}; \
+             restart the agent",
+            configured.1, configured.0
+        );
+        findings.add(Level::Fault, "agent", text);
+    }
+    files::examine(config, findings);
+    network::examine_seeds(config, findings).await;
 }
 
 /// The configuration of this host's agent. `None` if there is none; another process may still run a
@@ -152,7 +177,7 @@ fn print(findings: &[Finding]) -> Result<(), Failure> {
             Level::Skipped => (Style::Dim, "skipped"),
             Level::Good => (Style::Good, "good"),
         };
-        let cells = [(style, level.to_owned()), (Style::Bold, (*subject).to_owned())];
+        let cells = [(style, level.to_owned()), (Style::Bold, subject.clone())];
         table.row(cells.into_iter().chain([(Style::Plain, text.clone())]));
     }
     table.print()

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chitchat::Stats;
-use chitchat_admin::api::{Node, Nodes, Status};
+use chitchat_admin::api::{Node, Nodes, Seeds, Status};
 
 use super::{Findings, Level, views};
 use crate::client::Client;
@@ -22,17 +22,6 @@ pub(super) async fn examine(
     findings: &mut Findings,
 ) {
     let own_id = &*nodes.self_node_id;
-    if let Some(config) = config {
-        let configured = (config.node.cluster_id(), config.node.node_id());
-        if configured != (&*nodes.cluster_id, own_id) {
-            let text = format!(
-                "running as {own_id} of cluster {}, but configured as {} of cluster {}; restart \
-                 the agent",
-                nodes.cluster_id, configured.1, configured.0
-            );
-            findings.add(Level::Fault, "agent", text);
-        }
-    }
     let own = nodes.nodes.iter().find(|node| node.node_id == own_id);
     match own.map(|node| node.status) {
         Some(Status::Duplicate) => {
@@ -48,7 +37,14 @@ pub(super) async fn examine(
         _ => findings.add(Level::Good, "agent", format!("{own_id} is running")),
     }
     if let Ok(stats) = client.get("/v1/stats").await {
-        examine_contact(config, &nodes, &stats, findings);
+        let seeds = match client.get::<Seeds>("/v1/seeds").await {
+            // It has joined without meeting anyone, so its seeds are names for itself.
+            Ok(seeds) if seeds.joined && nodes.nodes.len() == 1 => Vec::new(),
+            Ok(seeds) => seeds.seeds,
+            // Older nodes do not have this route.
+            Err(_) => config.map(|config| config.node.seeds().to_vec()).unwrap_or_default(),
+        };
+        examine_contact(&seeds, &nodes, &stats, findings);
         examine_signatures(&stats, findings);
     }
     examine_dead(&nodes, findings);
@@ -57,7 +53,7 @@ pub(super) async fn examine(
 }
 
 /// Whether the node has found its cluster and, if not, why.
-fn examine_contact(config: Option<&Config>, nodes: &Nodes, stats: &Stats, findings: &mut Findings) {
+fn examine_contact(seeds: &[String], nodes: &Nodes, stats: &Stats, findings: &mut Findings) {
     let (own, others): (Vec<&Node>, Vec<&Node>) =
         nodes.nodes.iter().partition(|node| node.node_id == nodes.self_node_id);
     let alive = others.iter().filter(|node| node.status == Status::Alive).count();
@@ -78,7 +74,6 @@ fn examine_contact(config: Option<&Config>, nodes: &Nodes, stats: &Stats, findin
     let is_own = |seed: &String| {
         own.iter().flat_map(|node| &node.addrs).any(|addr| addr.to_string() == *seed)
     };
-    let seeds = config.map(|config| config.node.seeds()).unwrap_or_default();
     let seeds: Vec<&str> = seeds.iter().filter(|it| !is_own(it)).map(|it| &**it).collect();
     if alive > 0 {
         findings.add(Level::Good, "peers", format!("{alive} alive"));

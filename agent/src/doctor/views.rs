@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use chitchat_admin::api::{Node, Nodes, Status};
+use chitchat_admin::api::{METRICS_PORT, Node, Nodes, Status};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::{Findings, Level};
-use crate::agent::METRICS_PORT;
 use crate::client::{Client, Target};
 
 /// Maximum number of other nodes to compare with.

@@ -1,11 +1,31 @@
 //! Runs an agent, and sends commands to it.
 
-use std::path::PathBuf;
+use std::io::{Read as _, Write as _};
+use std::net::{TcpStream, UdpSocket};
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::process::{Ended, Running, chitchat, run};
+
+/// An address at which nothing replies for as long as the socket lives.
+pub(crate) fn silent_address() -> (UdpSocket, String) {
+    let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
+    let addr = socket.local_addr().expect("an address").to_string();
+    (socket, addr)
+}
+
+/// The command for an agent with its socket in `folder`. Flags override these settings.
+pub(crate) fn command(folder: &Path, node: &str) -> Command {
+    let mut command = chitchat(["agent", "--json", "--cluster", "test", "--node", node]);
+    command.args(["--insecure", "--listen", "127.0.0.1:0"]);
+    command.arg("--admin-socket").arg(folder.join("admin.sock"));
+    command.env("CHITCHAT_TRANSPORT", "udp").env("CHITCHAT_GOSSIP_INTERVAL", "50ms");
+    command.env("CHITCHAT_ADMIN_HTTP", "127.0.0.1:0");
+    command
+}
 
 /// An agent with its own socket.
 pub(crate) struct Agent {
@@ -21,11 +41,12 @@ impl Agent {
     }
 
     fn start_in(folder: TempDir, node: &str, args: &[&str]) -> Agent {
-        let mut command = chitchat(["agent", "--json", "--cluster", "test", "--node", node]);
-        command.args(["--transport", "udp", "--insecure", "--listen", "127.0.0.1:0"]);
-        command.args(["--gossip-interval", "50ms", "--admin-http", "127.0.0.1:0"]);
-        command.arg("--admin-socket").arg(folder.path().join("admin.sock")).args(args);
-        let mut process = Running::start(&mut command);
+        let mut command = command(folder.path(), node);
+        Agent::start_command(command.args(args), folder)
+    }
+
+    pub(crate) fn start_command(command: &mut Command, folder: TempDir) -> Agent {
+        let mut process = Running::start(command);
         let started = process.json_line();
         Agent { process, started, folder }
     }
@@ -52,6 +73,22 @@ impl Agent {
     pub(crate) fn run_over_http(&self, args: &[&str]) -> Ended {
         let url = format!("http://{}", self.started["http"].as_str().expect("an address"));
         run(chitchat(args).args(["--url", &url]))
+    }
+
+    pub(crate) fn until_alive(&self, count: usize) {
+        self.until(&["members", "--status", "alive", "--json"], |members| {
+            members["nodes"].as_array().map(Vec::len) == Some(count)
+        });
+    }
+
+    /// The body of the response to a GET request over HTTP.
+    pub(crate) fn get(&self, path: &str) -> String {
+        let http = self.started["http"].as_str().expect("an address");
+        let mut stream = TcpStream::connect(http).expect("it listens");
+        stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).expect("sent");
+        let mut response = String::new();
+        stream.read_to_string(&mut response).expect("text");
+        response.split_once("\r\n\r\n").expect("a body").1.to_owned()
     }
 
     /// Repeats a command until its output satisfies the condition.

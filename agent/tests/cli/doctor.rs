@@ -10,7 +10,7 @@ use chitchat::udp::PlainUdpTransport;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::agent::Agent;
+use crate::agent::{Agent, silent_address};
 use crate::process::{Running, chitchat, run};
 
 /// A host with the configuration and certificate of node `a` in the cluster `test`.
@@ -122,31 +122,26 @@ fn the_doctor_finds_why_an_agent_does_not_run() {
 }
 
 #[test]
+fn the_doctor_judges_by_the_settings_of_the_running_agent() {
+    let (_silent, seed) = silent_address();
+    let alone = Agent::start("a", &["--seeds", &seed]);
+    let found = findings(&["--socket", alone.socket().to_str().expect("text")]);
+    assert_found(&found, &["fault peers", &seed]);
+    assert_found(&found, &["warning transport", "udp"]);
+    assert_eq!(alone.run_over_http(&["doctor"]).code, Some(1));
+
+    // A first node is in order, and variables for other commands are no configuration.
+    let first = Agent::start("a", &[]);
+    let mut command = chitchat(["doctor"]);
+    command.env("CHITCHAT_CLUSTER", "other").env("CHITCHAT_ADMIN_SOCKET", first.socket());
+    run(&mut command).success();
+}
+
+#[test]
 fn the_doctor_finds_what_is_wrong_between_nodes() {
     let socket = |agent: &Agent| agent.socket().to_str().expect("text").to_owned();
-    let alone = Agent::start("a", &["--seeds", "127.0.0.1:9"]);
-    let host = Host::new("seeds = [\"127.0.0.1:9\"]", IssueOptions::new("a"));
-    std::fs::remove_file(host.path().join("admin.sock")).ok();
-    std::os::unix::fs::symlink(alone.socket(), host.path().join("admin.sock")).expect("linked");
-    assert_found(
-        &host.findings(),
-        &["fault peers: no peer or seed responds", "127.0.0.1:9", "firewall"],
-    );
-
-    // Variables for other commands are no configuration of an agent.
-    let mut command = chitchat(["doctor"]);
-    command.env("CHITCHAT_CLUSTER", "test").env("CHITCHAT_ADMIN_SOCKET", alone.socket());
-    let text = run(&mut command).success();
-    assert!(text.contains("skipped  configuration  /etc/chitchat/chitchat.toml"), "{text}");
-
-    // The first node may be its own seed.
-    let first = format!("seeds = [\"{}\"]", alone.addr());
-    let first = Host::new(&first, IssueOptions::new("a"));
-    std::os::unix::fs::symlink(alone.socket(), first.path().join("admin.sock")).expect("linked");
-    assert_eq!(first.findings(), "");
-
+    let host = Host::new("", IssueOptions::new("a"));
     let other = Agent::start("b", &[]);
-    std::fs::remove_file(host.path().join("admin.sock")).expect("removed");
     std::os::unix::fs::symlink(other.socket(), host.path().join("admin.sock")).expect("linked");
     assert_found(
         &host.findings(),

@@ -1,9 +1,8 @@
 //! An agent, observed by another node in this process.
 
-use std::net::UdpSocket;
 use std::os::unix::net::UnixDatagram;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use chitchat::udp::PlainUdpTransport;
 use chitchat::{ChitchatConfig, ChitchatHandle, ClusterStateSnapshot, NodeStatus};
@@ -11,6 +10,9 @@ use tempfile::TempDir;
 
 use crate::agent::Agent;
 use crate::process::{Running, chitchat};
+
+#[path = "../../src/agent/progress.rs"]
+mod progress;
 
 const INTERVAL: Duration = Duration::from_millis(50);
 
@@ -133,22 +135,27 @@ fn the_service_manager_is_notified_of_the_nodes_state() {
     assert_eq!(agent.wait(), Some(0));
 }
 
-/// Here because nobody reads its log.
 #[test]
 fn a_node_that_hangs_is_not_reported_as_alive() {
-    let manager = Manager::new();
-    let mut agent = manager.start(&["--log", "trace", "--gossip-interval", "10ms"]);
-    let started = agent.json_line();
-    let addr = started["listen"][0].as_str().expect("an address");
-    let stranger = UdpSocket::bind("127.0.0.1:0").expect("a port");
-    manager.socket.set_read_timeout(Some(Duration::from_secs(1))).expect("it is not zero");
-    let mut count = 0;
-    while manager.hears("WATCHDOG=1") {
-        count += 1;
-        assert!(count < 200, "it is still reported as alive");
-        // Each is a line of the log.
-        for _ in 0..100 {
-            stranger.send_to(b"?", addr).expect("it is sent");
-        }
+    let begin = Instant::now();
+    let mut progress = progress::Progress::new(INTERVAL, begin);
+    for (intervals, rounds, is_alive) in [(1, 1, true), (3, 1, true), (4, 1, false), (9, 2, true)] {
+        assert_eq!(progress.record(rounds, begin + INTERVAL * intervals), is_alive);
     }
+}
+
+/// glibc reads its configuration from a pipe here, so the lookup never ends.
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+#[test]
+fn an_agent_ends_while_a_lookup_hangs() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let pipe = folder.path().join("host.conf");
+    rustix::fs::mkfifoat(rustix::fs::CWD, &pipe, rustix::fs::Mode::RWXU).expect("a pipe");
+    let (_silent, seed) = crate::agent::silent_address();
+    let mut command = crate::agent::command(folder.path(), "a");
+    command.args(["--seeds", &seed.replace("127.0.0.1", "localhost")]);
+    let mut agent = Agent::start_command(command.env("RESOLV_HOST_CONF", &pipe), folder);
+    let _writer = std::fs::File::create(&pipe).expect("the resolver has opened it");
+    agent.process.signal("TERM");
+    assert_eq!(agent.process.wait(), Some(0));
 }

@@ -98,12 +98,13 @@ impl Running {
     }
 
     /// Waits for a log line with this text.
-    pub(crate) fn log_line(&mut self, text: &str) {
+    pub(crate) fn log_line(&mut self, text: &str) -> String {
         let mut line = String::new();
         while !line.contains(text) {
             line.clear();
             assert_ne!(self.err.read_line(&mut line).expect("text"), 0, "it never said {text:?}");
         }
+        line
     }
 
     pub(crate) fn json_line(&mut self) -> Value {

@@ -1,0 +1,25 @@
+//! The checks that a running agent does for `chitchat doctor`. Only the agent knows its flags and
+//! variables, and which files and names it can reach.
+
+use std::path::PathBuf;
+
+use axum::routing::get;
+use axum::{Json, Router};
+use chitchat::ChitchatHandle;
+
+use super::{Findings, examine_configuration};
+use crate::config::{Config, Flags};
+
+pub(super) const PATH: &str = "/v1/doctor";
+
+/// A route for the agent's socket. It checks the configuration that a reload would read.
+pub(crate) fn router(node: ChitchatHandle, file: Option<PathBuf>, flags: Flags) -> Router {
+    let examine = async move || {
+        let (cluster_id, id) = (node.snapshot().cluster_id().to_owned(), node.id());
+        let loaded = Config::load(file.as_deref(), &flags);
+        let mut findings = Findings::default();
+        examine_configuration(&loaded, Some((&cluster_id, &id.node_id)), &mut findings).await;
+        Json(findings.0)
+    };
+    Router::new().route(PATH, get(examine))
+}

@@ -1,0 +1,59 @@
+//! The agent's log.
+
+use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt as _;
+
+use serde_json::Value;
+
+use crate::agent::{Agent, command, silent_address};
+
+/// An agent that has written more lines than its pipe and its queue hold.
+fn with_stalled_log() -> Agent {
+    let agent = Agent::start("a", &["--log", "trace", "--log-format", "json"]);
+    let (socket, _) = silent_address();
+    loop {
+        // Each is a line of the log.
+        for _ in 0..200 {
+            socket.send_to(b"?", agent.addr()).expect("it is sent");
+        }
+        let stats: Value = serde_json::from_str(&agent.get("/v1/stats")).expect("JSON");
+        if stats["protocol"]["messages_received"].as_u64().expect("a count") > 12_000 {
+            return agent;
+        }
+    }
+}
+
+#[test]
+fn a_node_whose_log_is_not_read_gossips_on_and_counts_the_dropped_lines() {
+    let mut agent = with_stalled_log();
+    Agent::start("b", &["--seeds", agent.addr()]).until_alive(2);
+    let line: Value = serde_json::from_str(&agent.process.log_line("\"dropped\":")).expect("JSON");
+    assert!(line["dropped"].as_u64() > Some(0), "{line}");
+    assert!(["timestamp", "level", "message"].iter().all(|field| line[field].is_string()));
+}
+
+#[test]
+fn a_node_whose_log_is_not_read_can_be_stopped() {
+    let mut agent = with_stalled_log();
+    agent.process.signal("TERM");
+    assert_eq!(agent.process.wait(), Some(0));
+}
+
+#[test]
+fn lines_lack_the_time_only_if_they_go_to_the_journal() {
+    for is_journal in [false, true] {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("log");
+        let file = File::create(&path).expect("a file");
+        let about = file.metadata().expect("it exists");
+        let stream = format!("{}:{}", about.dev(), about.ino() + u64::from(!is_journal));
+        let mut command = command(folder.path(), "a");
+        command.env("JOURNAL_STREAM", stream).stderr(file).stdout(std::process::Stdio::null());
+        let mut agent = command.spawn().expect("it starts");
+        while fs::read(&path).expect("the log").is_empty() {
+            std::thread::yield_now();
+        }
+        agent.kill().and_then(|()| agent.wait()).expect("it ends");
+        assert_eq!(fs::read(&path).expect("the log")[0].is_ascii_digit(), !is_journal);
+    }
+}
