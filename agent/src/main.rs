@@ -18,7 +18,7 @@ mod secret;
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
-use clap::{CommandFactory as _, Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use exit::{EXIT_CODES, Failure};
 use runtime::block_on;
@@ -90,7 +90,8 @@ fn is_help(error: &clap::Error) -> bool {
 }
 
 fn main() -> ExitCode {
-    let ended = match Cli::try_parse() {
+    let matches = config::with_effective_variables(Cli::command()).try_get_matches();
+    let ended = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => run(cli.command),
         Err(error) if is_help(&error) => error.exit(),
         Err(error) => Err(error.into()),

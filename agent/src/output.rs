@@ -70,9 +70,15 @@ pub(crate) fn json_text(text: &str) -> Result<(), Failure> {
     line(&without_controls(text))
 }
 
+/// Includes the characters that reorder text or break lines, which could make it read as another.
+fn is_control(letter: char) -> bool {
+    letter.is_control()
+        || matches!(letter, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
 fn without_controls(json: &str) -> String {
     let escape = |letter: char| {
-        if letter.is_control() { format!("\\u{:04x}", u32::from(letter)) } else { letter.into() }
+        if is_control(letter) { format!("\\u{:04x}", u32::from(letter)) } else { letter.into() }
     };
     json.chars().map(escape).collect()
 }
@@ -81,7 +87,7 @@ fn without_controls(json: &str) -> String {
 pub(crate) fn printable(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for letter in text.chars() {
-        if letter.is_control() {
+        if is_control(letter) {
             // Writing to a string cannot fail.
             let _ = write!(shown, "{}", letter.escape_default());
         } else {

@@ -34,7 +34,12 @@ impl Default for QuicConfig {
 }
 
 impl QuicConfig {
-    pub(crate) fn validate(&self) -> Result<(), SettingError> {
+    /// Checks all settings.
+    ///
+    /// # Errors
+    ///
+    /// The first one that is out of its limits.
+    pub fn validate(&self) -> Result<(), SettingError> {
         self.connections.validate()?;
         let max_handshakes = self.connections.max_handshakes;
         check_settings([

@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::config::AdminConfig;
+use crate::config::paths::claim_socket_folder;
 use crate::exit::Failure;
 
 /// Full control for the owner and the group, and no access for others.
@@ -137,6 +138,7 @@ impl Served {
 }
 
 fn open_socket(path: &Path) -> io::Result<UnixListener> {
+    claim_socket_folder(path)?;
     if UnixStream::connect(path).is_ok() {
         return Err(ErrorKind::AddrInUse.into());
     }

@@ -15,7 +15,7 @@ struct Row<'a> {
 }
 
 pub(super) fn run(config: &Config, json: bool) -> Result<(), Failure> {
-    for warning in credentials::check(config)? {
+    for warning in config.warnings.iter().chain(&credentials::check(config)?) {
         output::notice(&format!("warning: {warning}"));
     }
     let rows = rows(config);

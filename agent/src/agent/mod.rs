@@ -7,6 +7,7 @@ mod log;
 mod progress;
 mod run;
 mod service;
+mod start;
 
 use std::path::PathBuf;
 

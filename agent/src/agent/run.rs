@@ -5,21 +5,19 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Instant;
 
-use chitchat::quic::QuicTransport;
-use chitchat::tcp::{PlainTcpTransport, TlsTcpTransport};
-use chitchat::udp::PlainUdpTransport;
-use chitchat::{ChitchatHandle, CloseReason, LeaveOutcome, NodeStatus, SpawnError};
+use chitchat::{ChitchatHandle, CloseReason, LeaveOutcome, NodeStatus};
 use chitchat_admin::api::METRICS_PORT;
 use serde::Serialize;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::admin::Listeners;
-use super::credentials::{self, Credentials};
+use super::credentials::Credentials;
 use super::log::Log;
 use super::progress::Progress;
+use super::start::start;
 use super::{Args, service};
-use crate::config::{Config, OnSigterm, Transport};
+use crate::config::{Config, OnSigterm};
 use crate::exit::Failure;
 use crate::output::{self, Style};
 use crate::{demo, doctor};
@@ -73,6 +71,7 @@ enum End {
 
 pub(super) async fn run(config: Config, args: &Args, node_thread: &Handle) -> Result<(), Failure> {
     let log = Log::start(&config.log, config.log_format);
+    log_warnings(&config);
     let listeners = Listeners::open(&config.admin).await?;
     // Before starting the node, because an early signal would otherwise end the process without
     // announcing the leave.
@@ -118,29 +117,10 @@ pub(super) async fn run(config: Config, args: &Args, node_thread: &Handle) -> Re
     ended
 }
 
-async fn start(
-    config: &Config,
-    credentials: &mut Credentials,
-    node_thread: &Handle,
-) -> Result<ChitchatHandle, Failure> {
-    let node = config.node.clone();
-    if let Some(warning) = credentials::unused(config) {
-        tracing::warn!("{warning}");
+fn log_warnings(config: &Config) {
+    for warning in &config.warnings {
+        tracing::warn!("{}", output::printable(warning));
     }
-    let started = match &config.transport {
-        Transport::Quic(tls) => node_thread
-            .spawn(chitchat::spawn(node, QuicTransport::new(credentials.load(tls, config).await?))),
-        Transport::TcpTls(tls) => node_thread.spawn(chitchat::spawn(
-            node,
-            TlsTcpTransport::new(credentials.load(tls, config).await?),
-        )),
-        Transport::Tcp => node_thread.spawn(chitchat::spawn(node, PlainTcpTransport::new())),
-        Transport::Udp => node_thread.spawn(chitchat::spawn(node, PlainUdpTransport::new())),
-    };
-    started.await.map_err(Failure::failed)?.map_err(|error| match error {
-        SpawnError::Config(_) => Failure::usage(error),
-        _ => Failure::failed(error),
-    })
 }
 
 fn announce(
@@ -238,6 +218,7 @@ impl Running {
             }
         }
         self.log.set_level(&new.log);
+        log_warnings(&new);
         self.credentials.reload(&new);
         self.apply_keys(&new.keys);
         self.config = new;

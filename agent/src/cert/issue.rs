@@ -7,7 +7,7 @@ use chitchat::tls::{CaOptions, ClusterCa, DEFAULT_SAN_TEMPLATE, IssueOptions};
 use clap::Args;
 use serde::Serialize;
 
-use crate::config::duration;
+use crate::config::parse::duration;
 use crate::exit::Failure;
 use crate::output;
 

@@ -12,8 +12,9 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 
-use crate::config::default_socket;
+use crate::config::paths::{claim_socket_folder, configured_socket, default_socket, expand_home};
 use crate::exit::Failure;
+use crate::output;
 
 /// Maximum length of a response over HTTP, in MiB. A list of 16,384 members, which is the default
 /// maximum, takes about 9, without keys.
@@ -42,6 +43,7 @@ impl std::str::FromStr for Url {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Url, String> {
+        let text = text.trim();
         let Some(rest) = text.strip_prefix("http://") else {
             return Err("write http://HOST:PORT; for anything else, use `ssh -L`".to_owned());
         };
@@ -72,13 +74,26 @@ impl Target {
         if is_named { self.clone() } else { Target::socket(socket.to_owned()) }
     }
 
+    /// Fills in the socket from the agent's configuration file, if no node was named.
+    pub(super) fn or_configured(&self) -> Target {
+        if self.socket.is_none() && self.url.is_none() {
+            match configured_socket() {
+                Ok(socket) => return Target { socket, url: None },
+                Err(error) => {
+                    output::notice(&format!("warning: using the default socket: {error}"))
+                }
+            }
+        }
+        self.clone()
+    }
+
     /// Whether this is a read-only HTTP address, which may hide keys.
     pub(crate) fn is_http(&self) -> bool {
         self.url.is_some()
     }
 
     fn path(&self) -> PathBuf {
-        self.socket.clone().unwrap_or_else(default_socket)
+        self.socket.as_deref().map_or_else(default_socket, expand_home)
     }
 
     pub(super) fn base_path(&self) -> &str {
@@ -108,7 +123,11 @@ impl Target {
             Some(url) => {
                 self.begin(TcpStream::connect(&url.host).await.map_err(unreachable)?).await
             }
-            None => self.begin(UnixStream::connect(self.path()).await.map_err(unreachable)?).await,
+            None => {
+                let path = self.path();
+                claim_socket_folder(&path).map_err(unreachable)?;
+                self.begin(UnixStream::connect(path).await.map_err(unreachable)?).await
+            }
         }
     }
 

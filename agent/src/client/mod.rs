@@ -36,7 +36,7 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn new(target: &Target) -> Client {
-        Client { target: target.clone() }
+        Client { target: target.or_configured() }
     }
 
     pub(crate) fn at(socket: PathBuf) -> Client {
@@ -89,7 +89,11 @@ impl Client {
             .header("host", self.target.host())
             .header("accept", "application/json")
             .body(Full::new(Bytes::from(body)))
-            .map_err(Failure::usage)?;
+            .map_err(|error| {
+                Failure::usage(format!(
+                    "{error}; keep keys and filters below 64 KiB, percent-encoded"
+                ))
+            })?;
         let exchange = async {
             let mut connection = self.target.connect().await?;
             connection.send_request(request).await.map_err(|error| self.target.broken(&error))
@@ -110,7 +114,10 @@ impl Client {
             }
             Ok(api::Error { error, .. }) => Failure::failed(error),
             // Read-only servers do not have the routes that change state.
-            Err(_) if !reads => self.target.read_only(),
+            Err(_) if !reads && self.target.is_http() => self.target.read_only(),
+            Err(_) if !reads => Failure::failed(format!(
+                "the agent answers {status}; check that it is as new as this command"
+            )),
             Err(_) => self.target.foreign(),
         })
     }

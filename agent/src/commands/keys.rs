@@ -3,14 +3,14 @@
 use std::io::{IsTerminal as _, Read as _};
 use std::time::Duration;
 
-use chitchat_admin::api::{Node, WriteResult};
+use chitchat_admin::api::{MAX_BODY_LEN, Node, WriteResult};
 use clap::Args;
 use hyper::Method;
 use serde::Serialize;
 
 use super::node_in_path;
 use crate::client::{Client, Target, encoded};
-use crate::config::duration;
+use crate::config::parse::duration;
 use crate::exit::Failure;
 use crate::output;
 
@@ -105,16 +105,36 @@ pub(crate) async fn set(args: &SetArgs) -> Result<(), Failure> {
                 "the value is missing; write it after the key, or pipe it in",
             ));
         }
-        None => {
-            let mut value = String::new();
-            let read = std::io::stdin().read_to_string(&mut value);
-            read.map_err(|error| {
-                Failure::usage(format!("cannot read the value from standard input: {error}"))
-            })?;
-            value
-        }
+        None => read_value()?,
     };
+    if let Some((key, meant)) = args.key.split_once('=')
+        && args.value.is_none()
+        && value.is_empty()
+    {
+        output::notice(&format!(
+            "warning: this sets the key {:?} to an empty value; for the key {key:?}, write `set \
+             {key} {meant}`",
+            args.key
+        ));
+    }
     write(&args.target, Method::PUT, &args.key, args.ttl, value, args.json).await
+}
+
+fn read_value() -> Result<String, Failure> {
+    let mut value = Vec::new();
+    std::io::stdin().take(MAX_BODY_LEN as u64 + 1).read_to_end(&mut value).map_err(|error| {
+        Failure::usage(format!("cannot read the value from standard input: {error}"))
+    })?;
+    if value.len() > MAX_BODY_LEN {
+        return Err(Failure::failed(format!(
+            "the input exceeds the limit of {} MiB; split it into values within \
+             `limits.max_value_len`",
+            MAX_BODY_LEN >> 20
+        )));
+    }
+    String::from_utf8(value).map_err(|_| {
+        Failure::usage("the value is not UTF-8 text; encode it, for example in Base64")
+    })
 }
 
 pub(crate) async fn delete(args: &DeleteArgs) -> Result<(), Failure> {

@@ -26,7 +26,8 @@ const STATUSES: [&str; 5] = ["alive", "dead", "left", "scheduled_for_deletion", 
 pub(crate) struct MembersArgs {
     /// Show only this node.
     node: Option<String>,
-    /// Show only nodes with this key-value. If repeated, nodes must match all.
+    /// Show only nodes with this key-value, or with KEY!=VALUE those without it. If repeated, nodes
+    /// must match all.
     #[arg(long = "where", value_name = "KEY=VALUE", value_parser = key_value)]
     #[arg(conflicts_with = "node")]
     key_values: Vec<String>,
@@ -45,7 +46,7 @@ pub(crate) struct MembersArgs {
 }
 
 fn key_value(text: &str) -> Result<String, &'static str> {
-    if text.contains('=') { Ok(text.to_owned()) } else { Err("write KEY=VALUE") }
+    if text.contains('=') { Ok(text.to_owned()) } else { Err("write KEY=VALUE or KEY!=VALUE") }
 }
 
 pub(crate) async fn members(args: &MembersArgs) -> Result<(), Failure> {

@@ -9,7 +9,7 @@ use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
 use crate::client::{Client, Lines, Target, encoded};
-use crate::config::duration;
+use crate::config::parse::duration;
 use crate::exit::Failure;
 use crate::output;
 

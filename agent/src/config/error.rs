@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::settings::{Origin, SETTINGS};
+use super::settings::Origin;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConfigError {
@@ -14,7 +14,7 @@ pub(crate) enum ConfigError {
         "{origin}: there is no setting `{name}`; {}",
         match like {
             Some(like) => format!("did you mean `{like}`?"),
-            None => format!("remove it, or use one of {}", names()),
+            None => "remove it, or see `chitchat agent --help`".to_owned(),
         }
     )]
     Unknown { origin: Origin, name: String, like: Option<&'static str> },
@@ -40,13 +40,13 @@ pub(crate) enum ConfigError {
          `insecure = true` in a trusted network"
     )]
     Insecure { origin: Origin, transport: &'static str },
-    #[error(transparent)]
-    Node(#[from] chitchat::ConfigError),
+    #[error("{} is longer than the limit of {limit_mib} MiB; check the path", path.display())]
+    TooLong { path: PathBuf, limit_mib: u64 },
+    /// A misspelt variable or a misplaced line is often the cause of the error.
+    #[error("{error} (note: {})", warnings.join(" / "))]
+    WithWarnings { error: Box<ConfigError>, warnings: Vec<String> },
+    #[error("{0}")]
+    Node(String),
     #[error(transparent)]
     Tls(#[from] chitchat::tls::TlsError),
-}
-
-fn names() -> String {
-    let names: Vec<&str> = SETTINGS.iter().map(|setting| setting.name).collect();
-    names.join(", ")
 }

@@ -1,5 +1,6 @@
 //! Reads settings from a TOML file.
 
+use std::io::Read as _;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -7,33 +8,83 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::error::ConfigError;
-use super::settings::{Given, KEYS_TABLE, Origin, SETTINGS, Setting, Takes, Values};
+use super::settings::{Given, KEYS_TABLE, Origin, SETTINGS, Setting, Takes, Values, most_similar};
 
-/// Minimum similarity of a suggested name (Jaro, 0 to 1).
-const SIMILAR: f64 = 0.75;
+/// Parsing takes several times the length in memory.
+const LIMIT_MIB: u64 = 16;
 
 struct File<'a> {
     path: Arc<Path>,
     text: &'a str,
+    /// The offsets of all newlines, so that a file with many keys is not searched for each.
+    newlines: Vec<usize>,
 }
 
 pub(super) fn read(path: &Path) -> Result<Values, ConfigError> {
-    let text = std::fs::read_to_string(path)
-        .map_err(|error| ConfigError::Unreadable { path: path.to_owned(), reason: error })?;
-    let file = File { path: path.into(), text: &text };
-    let root = DeTable::parse(&text).map_err(|error| ConfigError::Syntax {
-        origin: file.origin(error.span().map_or(0, |span| span.start)),
-        reason: error.message().to_owned(),
-    })?;
+    let path = &*super::paths::expand_home(path);
+    let text = read_text(path)?;
+    let file = File::new(path, &text);
+    let root = DeTable::parse(&text).map_err(|error| file.syntax_error(&error))?;
     let mut values = Values::default();
     file.take_table("", root.get_ref(), &mut values)?;
     Ok(values)
 }
 
-impl File<'_> {
+/// Reads UTF-8, or UTF-16 with a byte order mark, as Windows PowerShell writes it.
+fn read_text(path: &Path) -> Result<String, ConfigError> {
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)
+        .and_then(|file| file.take((LIMIT_MIB << 20) + 1).read_to_end(&mut bytes))
+        .map_err(|reason| ConfigError::Unreadable { path: path.to_owned(), reason })?;
+    if bytes.len() as u64 > LIMIT_MIB << 20 {
+        return Err(ConfigError::TooLong { path: path.to_owned(), limit_mib: LIMIT_MIB });
+    }
+    let text = match bytes.as_chunks() {
+        ([[0xff, 0xfe], units @ ..], []) => from_utf16(units, u16::from_le_bytes),
+        ([[0xfe, 0xff], units @ ..], []) => from_utf16(units, u16::from_be_bytes),
+        _ => str::from_utf8(&bytes).ok().map(str::to_owned),
+    };
+    text.ok_or_else(|| {
+        let valid = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+        let origin = File::new(path, valid).origin(valid.len());
+        ConfigError::BadValue {
+            origin,
+            reason: "unknown encoding; save the file as UTF-8".to_owned(),
+        }
+    })
+}
+
+fn from_utf16(units: &[[u8; 2]], unit: fn([u8; 2]) -> u16) -> Option<String> {
+    char::decode_utf16(units.iter().copied().map(unit)).collect::<Result<_, _>>().ok()
+}
+
+impl<'a> File<'a> {
+    fn new(path: &Path, text: &'a str) -> Self {
+        let newlines = text.match_indices('\n').map(|(offset, _)| offset).collect();
+        File { path: path.into(), text, newlines }
+    }
+
+    /// The parser takes a bare word for a broken number or boolean, and says so.
+    fn syntax_error(&self, error: &toml::de::Error) -> ConfigError {
+        let offset = error.span().map_or(0, |span| span.start);
+        let origin = self.origin(offset);
+        let before = self.text.get(..offset).unwrap_or_default();
+        let begin = before.rfind('\n').map_or(0, |newline| newline + 1);
+        let line = self.text[begin..].split(['\n', '#']).next().unwrap_or_default();
+        match line.split_once('=') {
+            Some((name, value)) if offset > begin + name.len() && !value.contains(['"', '\'']) => {
+                let reason = format!(
+                    "invalid TOML: the text of `{}` needs quotes; write it as \"text\"",
+                    name.trim()
+                );
+                ConfigError::BadValue { origin, reason }
+            }
+            _ => ConfigError::Syntax { origin, reason: error.message().to_owned() },
+        }
+    }
+
     fn origin(&self, offset: usize) -> Origin {
-        let before = self.text.as_bytes().get(..offset).unwrap_or_default();
-        let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
+        let line = 1 + self.newlines.partition_point(|newline| *newline < offset);
         Origin::File { path: Arc::clone(&self.path), line }
     }
 
@@ -54,7 +105,7 @@ impl File<'_> {
                 }
                 _ => {
                     let Some(setting) = SETTINGS.iter().find(|setting| setting.name == name) else {
-                        return Err(ConfigError::Unknown { origin, like: similar(&name), name });
+                        return Err(unknown(name, origin));
                     };
                     values.settings.insert(setting.name, self.given(setting, value)?);
                 }
@@ -101,12 +152,22 @@ impl File<'_> {
     }
 }
 
-/// The setting or table that was probably meant.
-fn similar(name: &str) -> Option<&'static str> {
+/// Names the setting or the table that was probably meant.
+fn unknown(name: String, origin: Origin) -> ConfigError {
     let settings = SETTINGS.iter().map(|setting| setting.name);
+    let own_name = name.rsplit('.').next().unwrap_or_default();
+    if let Some(meant) = settings.clone().find(|known| known.rsplit('.').next() == Some(own_name)) {
+        let place = meant
+            .split_once('.')
+            .map_or("above the tables".to_owned(), |(table, _)| format!("below [{table}]"));
+        let reason = format!("`{own_name}` is in the wrong place; move it {place}");
+        return ConfigError::BadValue { origin, reason };
+    }
     let tables = settings.clone().filter_map(|name| Some(name.split_once('.')?.0));
-    let names = settings.chain(tables).chain([KEYS_TABLE]).filter(|known| *known != name);
-    let close = names.map(|known| (strsim::jaro(known, name), known));
-    let best = close.max_by(|one, other| one.0.total_cmp(&other.0))?;
-    (best.0 > SIMILAR).then_some(best.1)
+    let tables = tables.chain([KEYS_TABLE]).filter(|_| !name.contains('.'));
+    ConfigError::Unknown {
+        origin,
+        like: most_similar(&name.to_lowercase(), settings.chain(tables)),
+        name,
+    }
 }

@@ -3,7 +3,10 @@
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, Error, FromArgMatches};
 
-use super::settings::{Given, KEY_FLAG, KEYS_VARIABLE, Origin, SETTINGS, Setting, Takes, Values};
+use super::settings::{
+    BASIC, Given, KEY_FLAG, KEYS_VARIABLE, Origin, SETTINGS, Setting, Takes, Values,
+};
+use super::tidy::split_list;
 
 /// Settings from flags and variables. Flags override variables.
 #[derive(Clone, Debug, Default)]
@@ -20,8 +23,11 @@ impl Flags {
     }
 }
 
+const TUNING_HEADING: &str = "Tuning (docs/configuration.md has defaults and ranges)";
+
 fn heading(setting: &Setting) -> &'static str {
     match setting.name.split_once('.') {
+        _ if BASIC.iter().all(|basic| basic.name != setting.name) => TUNING_HEADING,
         Some(("tls", _)) => "Certificates",
         Some(_) => "Administration",
         None => "Node",
@@ -43,10 +49,11 @@ fn arg(setting: &'static Setting) -> Arg {
         .hide_env_values(true)
         .value_name(setting.value)
         .help(help(setting))
+        .hide_short_help(heading(setting) == TUNING_HEADING)
         .help_heading(heading(setting));
     match setting.takes {
         Takes::One => arg,
-        Takes::Many => arg.action(ArgAction::Append).value_delimiter(','),
+        Takes::Many => arg.action(ArgAction::Append),
         Takes::Switch => arg.num_args(0..=1).require_equals(true).default_missing_value("true"),
     }
 }
@@ -71,8 +78,7 @@ impl Args for Flags {
     }
 }
 
-/// The values of an argument and their origin. An empty variable counts as unset, because manifests
-/// and environment files often contain empty ones.
+/// The values of an argument and their origin.
 fn given(
     matches: &ArgMatches,
     id: &str,
@@ -84,26 +90,30 @@ fn given(
         ValueSource::EnvVariable => Origin::Variable(variable),
         _ => return None,
     };
-    let texts: Vec<&String> = matches.get_many::<String>(id)?.collect();
-    if matches!(origin, Origin::Variable(_)) && texts.iter().all(|text| text.is_empty()) {
+    let texts = matches.get_many::<String>(id)?.cloned();
+    // A list without items counts as empty too, such as `$A,$B` with neither set.
+    if matches!(origin, Origin::Variable(_))
+        && texts.clone().all(|text| split_list(&text).next().is_none())
+    {
         return None;
     }
-    let texts = texts.into_iter().cloned();
     Some(texts.map(|text| Given { text, origin: origin.clone() }).collect())
 }
 
 impl FromArgMatches for Flags {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
         let mut values = Values::default();
-        for setting in SETTINGS {
+        for setting in SETTINGS.iter() {
             if let Some(given) = given(matches, setting.name, setting.flag, setting.variable) {
                 values.settings.insert(setting.name, given);
             }
         }
         for pairs in given(matches, KEY_FLAG, KEY_FLAG, KEYS_VARIABLE).unwrap_or_default() {
-            let pairs_of_variable = matches!(pairs.origin, Origin::Variable(_));
-            let separator = if pairs_of_variable { Some(',') } else { None };
-            for pair in pairs.text.split(|letter| Some(letter) == separator) {
+            let items = match pairs.origin {
+                Origin::Variable(_) => split_list(&pairs.text).collect(),
+                _ => vec![&*pairs.text],
+            };
+            for pair in items {
                 let Some((key, value)) = pair.split_once('=') else {
                     let text = format!("{}: {pair:?} is not KEY=VALUE\n", pairs.origin);
                     return Err(Error::raw(clap::error::ErrorKind::ValueValidation, text));

@@ -1,60 +1,69 @@
 //! The node's configuration, from a TOML file, environment variables and flags. Later sources
 //! override earlier ones.
 
+mod environment;
 mod error;
 mod file;
 mod flags;
+pub(crate) mod parse;
+pub(crate) mod paths;
 mod settings;
+mod tidy;
 mod tls;
+mod tuning;
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use chitchat::protocol::LinkLimits;
+use chitchat::quic::{ConnectionConfig, QuicConfig};
+use chitchat::udp::PlainUdpConfig;
 use chitchat::{ChitchatConfig, ChitchatConfigBuilder};
-use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::filter::Targets;
 
+pub(crate) use environment::with_effective_variables;
 pub(crate) use error::ConfigError;
 pub(crate) use flags::Flags;
+use parse::{accepted, address, boolean, choice, id, log_filter, text, without_scheme};
+use paths::{default_file, default_socket, expand_home};
 pub(crate) use settings::{Given, Origin, SETTINGS, Values};
 pub(crate) use tls::{SECRET_VARIABLE, TlsFiles};
 
-/// Read if no other file is given.
-pub(crate) const DEFAULT_FILE: &str = "/etc/chitchat/chitchat.toml";
-
-/// The path of [`DEFAULT_FILE`]; `None` if it does not exist.
-///
-/// If this user may not look, it counts as existing, so that reading it explains the problem.
-pub(crate) fn default_file() -> Option<&'static Path> {
-    let file = Path::new(DEFAULT_FILE);
-    file.try_exists().unwrap_or(true).then_some(file)
-}
-
 #[derive(Clone, Debug)]
 pub(crate) enum Transport {
-    Quic(TlsFiles),
-    TcpTls(TlsFiles),
-    Tcp,
-    Udp,
+    Quic(TlsFiles, QuicConfig),
+    TcpTls(TlsFiles, ConnectionConfig),
+    Tcp(ConnectionConfig),
+    Udp(PlainUdpConfig),
 }
 
 impl Transport {
     pub(crate) fn name(&self) -> &'static str {
         match self {
-            Self::Quic(_) => "quic",
-            Self::TcpTls(_) => "tcp-tls",
-            Self::Tcp => "tcp",
-            Self::Udp => "udp",
+            Self::Quic(..) => "quic",
+            Self::TcpTls(..) => "tcp-tls",
+            Self::Tcp(_) => "tcp",
+            Self::Udp(_) => "udp",
+        }
+    }
+
+    pub(crate) fn link_limits(&self) -> LinkLimits {
+        match self {
+            Self::Udp(udp) => LinkLimits::new(udp.preferred_message_len, udp.max_message_len),
+            Self::Quic(_, QuicConfig { connections, .. })
+            | Self::TcpTls(_, connections)
+            | Self::Tcp(connections) => {
+                LinkLimits::new(connections.preferred_message_len, connections.max_message_len)
+            }
         }
     }
 
     /// `None` for transports without authentication.
     pub(crate) fn tls(&self) -> Option<&TlsFiles> {
         match self {
-            Self::Quic(files) | Self::TcpTls(files) => Some(files),
-            Self::Tcp | Self::Udp => None,
+            Self::Quic(files, _) | Self::TcpTls(files, _) => Some(files),
+            Self::Tcp(_) | Self::Udp(_) => None,
         }
     }
 }
@@ -86,6 +95,10 @@ pub(crate) struct Config {
     /// All settings, including defaults.
     pub(crate) values: Values,
     pub(crate) node: ChitchatConfig,
+    /// What `node` was built from.
+    pub(crate) builder: ChitchatConfigBuilder,
+    /// About settings that are valid, but probably not meant.
+    pub(crate) warnings: Vec<String>,
     pub(crate) keys: BTreeMap<String, String>,
     pub(crate) transport: Transport,
     pub(crate) admin: AdminConfig,
@@ -101,7 +114,14 @@ impl Config {
             Some(file) => file::read(file)?,
             None => Values::default(),
         };
-        Config::check(defaults().overlaid_with(in_file).overlaid_with(flags.0.clone()))
+        let mut values = defaults().overlaid_with(in_file).overlaid_with(flags.0.clone());
+        tidy::normalise(&mut values);
+        let warnings = [environment::warnings(), tidy::warnings(&values)].concat();
+        match Config::check(values) {
+            Ok(config) => Ok(Config { warnings: [warnings, config.warnings].concat(), ..config }),
+            Err(error) if warnings.is_empty() => Err(error),
+            Err(error) => Err(ConfigError::WithWarnings { error: Box::new(error), warnings }),
+        }
     }
 
     fn check(values: Values) -> Result<Config, ConfigError> {
@@ -110,48 +130,22 @@ impl Config {
         let node =
             values.single("node", |text| id(text, "node"))?.ok_or(ConfigError::NoHostName)?;
         let listen = values.list("listen", |text| {
+            let text = without_scheme(text)?;
             accepted(|builder| builder.listen([text]))?;
             Ok(text.to_owned())
         })?;
         let advertise = values.list("advertise", |text| {
+            let text = without_scheme(text)?;
             accepted(|builder| builder.advertise([text]))?;
             Ok(text.to_owned())
         })?;
-        let seeds = values.list("seeds", |text| {
-            accepted(|builder| builder.seeds([text]))?;
-            Ok(text.to_owned())
-        })?;
-        let mut builder =
+        let seeds = values.list("seeds", parse::seed)?;
+        let keys: BTreeMap<String, String> =
+            values.keys.iter().map(|(key, given)| (key.clone(), given.text.clone())).collect();
+        let builder =
             ChitchatConfig::builder(cluster, node).listen(listen).advertise(advertise).seeds(seeds);
-        let interval = values.single("gossip_interval", |text| {
-            let interval = duration(text)?;
-            accepted(|builder| builder.gossip_interval(interval))?;
-            Ok(interval)
-        })?;
-        let with_interval = |builder: ChitchatConfigBuilder| match interval {
-            Some(interval) => builder.gossip_interval(interval),
-            None => builder,
-        };
-        builder = with_interval(builder);
-        // The library's default and minimum follow the gossip interval.
-        let given = values.given("dead_node_grace_period");
-        if given.iter().any(|given| given.origin != Origin::Default) {
-            let checked = values.single("dead_node_grace_period", |text| {
-                let period = duration(text)?;
-                accepted(|builder| with_interval(builder).dead_node_grace_period(period))?;
-                Ok(period)
-            })?;
-            if let Some(period) = checked {
-                builder = builder.dead_node_grace_period(period);
-            }
-        }
-        let mut keys = BTreeMap::new();
-        for (key, Given { text, origin }) in &values.keys {
-            let checked = accepted(|builder| builder.initial_key_values([(&**key, &**text)]));
-            checked.map_err(|reason| ConfigError::BadValue { origin: origin.clone(), reason })?;
-            keys.insert(key.clone(), text.clone());
-        }
-        let node = builder.initial_key_values(keys.clone()).build()?;
+        let builder = tuning::node(&values, builder)?.initial_key_values(keys.clone());
+        let node = builder.clone().build().map_err(|error| values.blame(error))?;
 
         let admin = AdminConfig {
             socket: values.path("admin.socket").unwrap_or_default(),
@@ -159,28 +153,58 @@ impl Config {
             http_hosts: values.list("admin.http_hosts", text)?,
             show: values.list("admin.show", text)?,
         };
-        let on_sigterm = values.single("on_sigterm", on_sigterm)?.unwrap_or(OnSigterm::Leave);
+        let on_sigterm = values
+            .single("on_sigterm", |text| {
+                choice(text, "action", &[("leave", OnSigterm::Leave), ("stop", OnSigterm::Stop)])
+            })?
+            .unwrap_or(OnSigterm::Leave);
         let log = values.single("log", log_filter)?.unwrap_or_default();
         let log_format = values
             .single("log_format", |text| {
                 choice(text, "format", &[("text", LogFormat::Text), ("json", LogFormat::Json)])
             })?
             .unwrap_or(LogFormat::Text);
-        let transport = transport(&values)?;
-        Ok(Config { node, keys, transport, admin, on_sigterm, log, log_format, values })
+        let transport = transport(&values);
+        let link = transport.as_ref().map_or(LinkLimits::default(), Transport::link_limits);
+        node.protocol().validate_with(link).map_err(|error| match &error {
+            chitchat::protocol::ConfigError::InitialKeyValue { key, .. } => ConfigError::BadValue {
+                origin: values.keys[key].origin.clone(),
+                reason: error.to_string(),
+            },
+            _ => values.blame(error),
+        })?;
+        let transport = transport?;
+        let warnings = tuning::unused(&values, transport.name());
+        Ok(Config {
+            node,
+            builder,
+            warnings,
+            keys,
+            transport,
+            admin,
+            on_sigterm,
+            log,
+            log_format,
+            values,
+        })
     }
 }
 
 fn transport(values: &Values) -> Result<Transport, ConfigError> {
     let name = values.single("transport", |text| {
-        let named = ["quic", "tcp-tls", "tcp", "udp"].into_iter().find(|name| *name == text);
-        named.ok_or(format!("unknown transport {text:?}; use quic, tcp-tls, tcp or udp"))
+        choice(
+            &text.replace('_', "-"),
+            "transport",
+            &["quic", "tcp-tls", "tcp", "udp"].map(|name| (name, name)),
+        )
     })?;
     let transport = match name {
-        Some("udp") => Transport::Udp,
-        Some("tcp") => Transport::Tcp,
-        Some("tcp-tls") => Transport::TcpTls(TlsFiles::new(values, "tcp-tls")?),
-        _ => Transport::Quic(TlsFiles::new(values, "quic")?),
+        Some("udp") => Transport::Udp(tuning::udp(values)?),
+        Some("tcp") => Transport::Tcp(tuning::connections(values)?),
+        Some("tcp-tls") => {
+            Transport::TcpTls(TlsFiles::new(values, "tcp-tls")?, tuning::connections(values)?)
+        }
+        _ => Transport::Quic(TlsFiles::new(values, "quic")?, tuning::quic(values)?),
     };
     let is_allowed = transport.tls().is_some() || values.single("insecure", boolean)? == Some(true);
     if is_allowed {
@@ -194,7 +218,7 @@ fn transport(values: &Values) -> Result<Transport, ConfigError> {
 fn defaults() -> Values {
     let mut values = Values::default();
     let given = |text: &str| Given { text: text.to_owned(), origin: Origin::Default };
-    for setting in SETTINGS {
+    for setting in SETTINGS.iter() {
         let texts = match setting.name {
             "node" => vec![given(&rustix::system::uname().nodename().to_string_lossy())],
             "listen" => {
@@ -211,18 +235,8 @@ fn defaults() -> Values {
     values
 }
 
-/// The socket of the system's agent if there is one, otherwise that of the user.
-pub(crate) fn default_socket() -> PathBuf {
-    let service = Path::new("/run/chitchat");
-    let folder = match std::env::var_os("XDG_RUNTIME_DIR") {
-        Some(folder) if !service.exists() => PathBuf::from(folder).join("chitchat"),
-        _ => service.to_owned(),
-    };
-    folder.join("admin.sock")
-}
-
 impl Values {
-    fn given(&self, name: &'static str) -> &[Given] {
+    fn given(&self, name: &str) -> &[Given] {
         self.settings.get(name).map_or(&[], Vec::as_slice)
     }
 
@@ -246,78 +260,45 @@ impl Values {
         Ok(self.list(name, parse)?.pop())
     }
 
+    /// Whether the user has given this setting.
+    fn is_set(&self, name: &str) -> bool {
+        self.given(name).iter().any(|given| given.origin != Origin::Default)
+    }
+
+    /// Overwrites `field` if the setting has a value.
+    fn assign<T>(
+        &self,
+        name: &'static str,
+        parse: impl Fn(&str) -> Result<T, String>,
+        field: &mut T,
+    ) -> Result<(), ConfigError> {
+        if let Some(value) = self.single(name, parse)? {
+            *field = value;
+        }
+        Ok(())
+    }
+
+    /// Adds the origin to an error of the library, whose message begins with the setting's name.
+    fn blame(&self, error: impl ToString) -> ConfigError {
+        let reason = error.to_string();
+        match self.given(reason.split(' ').next().unwrap_or_default()).first() {
+            Some(given) => ConfigError::BadValue { origin: given.origin.clone(), reason },
+            None => ConfigError::Node(reason),
+        }
+    }
+
     /// Relative paths in a file are relative to its folder.
     fn paths(&self, name: &'static str) -> Vec<PathBuf> {
         let path = |Given { text, origin }: &Given| match origin {
-            Origin::File { path, .. } => path.parent().unwrap_or(Path::new("")).join(text),
-            _ => PathBuf::from(text),
+            Origin::File { path, .. } => {
+                path.parent().unwrap_or(Path::new("")).join(expand_home(text.as_ref()))
+            }
+            _ => expand_home(text.as_ref()),
         };
         self.given(name).iter().map(path).collect()
     }
 
     fn path(&self, name: &'static str) -> Option<PathBuf> {
         self.paths(name).pop()
-    }
-}
-
-/// Validates a single setting with the library, so that the error can name its origin.
-fn accepted(
-    apply: impl FnOnce(ChitchatConfigBuilder) -> ChitchatConfigBuilder,
-) -> Result<(), String> {
-    let valid = ChitchatConfig::builder("cluster", "node").listen(["0.0.0.0:0"]);
-    let config = apply(valid).build().map_err(|error| error.to_string())?;
-    // Also validates key-values, which the transport limits.
-    config.protocol().validate_with(LinkLimits::default()).map_err(|error| error.to_string())
-}
-
-fn id(text: &str, which: &str) -> Result<String, String> {
-    let (cluster, node) = if which == "cluster" { (text, "node") } else { ("cluster", text) };
-    let config = ChitchatConfig::builder(cluster, node).listen(["0.0.0.0:0"]).build();
-    config.map(|_| text.to_owned()).map_err(|error| error.to_string())
-}
-
-fn text(text: &str) -> Result<String, String> {
-    Ok(text.to_owned())
-}
-
-fn address(text: &str) -> Result<SocketAddr, String> {
-    text.parse()
-        .map_err(|_| format!("{text:?} is not an IP address with a port, such as 127.0.0.1:7281"))
-}
-
-fn boolean(text: &str) -> Result<bool, String> {
-    text.parse().map_err(|_| format!("{text:?} is not a boolean; use true or false"))
-}
-
-pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(text)
-        .map_err(|_| format!("{text:?} is not a duration, such as 500ms, 30s or 24h"))
-}
-
-fn choice<T: Copy>(text: &str, kind: &str, choices: &[(&str, T)]) -> Result<T, String> {
-    let chosen = choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(text.trim()));
-    chosen.map(|(_, value)| *value).ok_or_else(|| {
-        let names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
-        format!("unknown {kind} {text:?}; use {}", names.join(" or "))
-    })
-}
-
-fn on_sigterm(text: &str) -> Result<OnSigterm, String> {
-    match text {
-        "leave" => Ok(OnSigterm::Leave),
-        "stop" => Ok(OnSigterm::Stop),
-        _ => Err(format!("unknown action {text:?}; use leave or stop")),
-    }
-}
-
-fn log_filter(text: &str) -> Result<Targets, String> {
-    // The filter would take a single unknown word for the name of a module.
-    let levels = text.split(',').filter(|part| !part.contains('='));
-    let wrong = levels.map(str::trim).find(|level| level.parse::<LevelFilter>().is_err());
-    match (wrong, text.parse()) {
-        (None, Ok(filter)) => Ok(filter),
-        _ => {
-            Err(format!("{text:?} is not a log level; use error, warn, info, debug, trace or off"))
-        }
     }
 }

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 /// A setting and its names.
+#[derive(Clone)]
 pub(crate) struct Setting {
     /// Its name in the file: `tls.ca` is `ca` in the table `[tls]`. Identifies the setting
     /// everywhere.
@@ -30,7 +31,62 @@ pub(crate) enum Takes {
 
 /// All settings except the node's own key-values, which are set in the table `[keys]`, with
 /// [`KEYS_VARIABLE`] or [`KEY_FLAG`].
-pub(crate) static SETTINGS: &[Setting] = &[
+pub(crate) static SETTINGS: LazyLock<Vec<Setting>> = LazyLock::new(|| {
+    let tuning = TUNING.iter().chain(CONNECTION_TUNING).map(|&(name, value, help)| Setting {
+        name,
+        flag: name.replace(['.', '_'], "-").leak(),
+        variable: format!("CHITCHAT_{}", name.replace('.', "_").to_ascii_uppercase()).leak(),
+        value,
+        takes: Takes::One,
+        default: "",
+        help,
+    });
+    BASIC.iter().cloned().chain(tuning).collect()
+});
+
+/// Settings with the library's names and defaults, so that its messages hold for the agent too:
+/// name, placeholder and help.
+const TUNING: &[(&str, &str, &str)] = &[
+    ("phi_threshold", "NUMBER", "Suspicion above which a node is marked dead"),
+    ("max_interval", "TIME", "Longest time between heartbeats that the detector learns"),
+    ("fanout", "COUNT", "Most peers to gossip with in a round"),
+    ("push_fanout", "COUNT", "Most peers that get a write at once"),
+    ("push_delay", "TIME", "Least time to collect writes before a push"),
+    ("push_bytes_per_second", "SIZE", "Traffic budget of pushes"),
+    ("marked_for_deletion_grace_period", "TIME", "How long tombstones are kept"),
+    ("seeds_interval", "TIME", "Time between DNS lookups of the seeds"),
+    ("reject_future_generations", "BOOL", "Reject nodes whose clock is a day ahead"),
+    ("limits.max_nodes", "COUNT", "Most nodes in the cluster"),
+    ("limits.max_key_len", "SIZE", "Longest key"),
+    ("limits.max_value_len", "SIZE", "Longest value"),
+    ("limits.max_keys_per_node", "COUNT", "Most keys of a node, with tombstones"),
+    ("limits.max_bytes_per_node", "SIZE", "Largest state of a node"),
+    ("limits.max_pending_exchanges", "COUNT", "Most open requests"),
+    ("limits.max_early_bytes", "SIZE", "Memory for parts that arrive out of order"),
+    ("limits.max_train_bytes", "SIZE", "Most data to request at once"),
+    ("limits.max_decompressed_len", "SIZE", "Longest message after decompression"),
+    ("limits.max_removed_nodes", "COUNT", "Most removed nodes to remember"),
+    ("max_message_len", "SIZE", "Longest message to send"),
+    ("preferred_message_len", "SIZE", "Usual longest message; over udp, the MTU minus 48"),
+    ("send_queue_bytes", "SIZE", "Send queue of each peer; over udp, of each socket"),
+    ("receive_queue_bytes", "SIZE", "Size of the receive queue"),
+    ("receive_queue_messages", "COUNT", "Most messages in the receive queue"),
+    ("socket_buffer_bytes", "SIZE", "Socket buffers to request, over quic and udp"),
+];
+
+/// The same for transports with connections.
+pub(super) const CONNECTION_TUNING: &[(&str, &str, &str)] = &[
+    ("send_queue_bytes_total", "SIZE", "All send queues together"),
+    ("max_connections", "COUNT", "Most open connections"),
+    ("gossip_connections", "COUNT", "Connections that gossip uses"),
+    ("idle_timeout", "TIME", "Time until an unused connection is closed"),
+    ("keep_alive", "TIME", "Time between probes of idle connections, for NAT; or off"),
+    ("max_handshakes", "COUNT", "Most concurrent handshakes"),
+    ("max_handshakes_per_network", "COUNT", "The same per IPv4 address or IPv6 /64"),
+    ("max_unproven_handshakes", "COUNT", "Handshakes above which quic checks addresses first"),
+];
+
+pub(super) static BASIC: &[Setting] = &[
     Setting {
         name: "cluster",
         flag: "cluster",
@@ -228,7 +284,7 @@ pub(crate) static SETTINGS: &[Setting] = &[
         value: "NAME",
         takes: Takes::Many,
         default: "",
-        help: "Host names that browsers may use for the page, besides localhost and IP addresses",
+        help: "Host names that clients may use besides localhost and IP addresses; also *.SUFFIX",
     },
     Setting {
         name: "admin.show",
@@ -244,6 +300,19 @@ pub(crate) static SETTINGS: &[Setting] = &[
 pub(crate) const KEYS_TABLE: &str = "keys";
 pub(crate) const KEYS_VARIABLE: &str = "CHITCHAT_KEYS";
 pub(crate) const KEY_FLAG: &str = "key";
+
+/// The known name that was probably meant.
+pub(super) fn most_similar<'a>(
+    name: &str,
+    known: impl Iterator<Item = &'a str>,
+) -> Option<&'a str> {
+    /// Least similarity of a suggestion (Jaro, 0 to 1).
+    const SIMILAR: f64 = 0.75;
+    let scored =
+        known.filter(|known| *known != name).map(|known| (strsim::jaro(known, name), known));
+    let (similarity, best) = scored.max_by(|one, other| one.0.total_cmp(&other.0))?;
+    (similarity > SIMILAR).then_some(best)
+}
 
 /// Where a value comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -19,7 +19,8 @@ use tokio::time::timeout;
 pub(crate) use agent::router;
 
 use crate::client::{Client, Target};
-use crate::config::{Config, ConfigError, DEFAULT_FILE, Flags, default_file};
+use crate::config::paths::{DEFAULT_FILE, default_file};
+use crate::config::{Config, ConfigError, Flags};
 use crate::exit::Failure;
 use crate::output::{self, Style, Table};
 
@@ -141,6 +142,9 @@ async fn examine_configuration(
         Err(error) => return findings.add(Level::Fault, "configuration", error),
     };
     findings.add(Level::Good, "configuration", "it is valid");
+    for warning in &config.warnings {
+        findings.add(Level::Warning, "configuration", warning);
+    }
     let configured = (config.node.cluster_id(), config.node.node_id());
     if let Some((cluster_id, node_id)) = running.filter(|running| *running != configured) {
         let text = format!(

@@ -46,8 +46,10 @@ async fn lookup(seed: String) -> Result<(), String> {
 pub(super) fn examine_ports(config: &Config, findings: &mut Findings) {
     for addr in config.node.listen_addrs() {
         let (protocol, bound) = match config.transport {
-            Transport::Quic(_) | Transport::Udp => ("udp", UdpSocket::bind(addr).map(|_| ())),
-            Transport::Tcp | Transport::TcpTls(_) => ("tcp", TcpListener::bind(addr).map(|_| ())),
+            Transport::Quic(..) | Transport::Udp(_) => ("udp", UdpSocket::bind(addr).map(|_| ())),
+            Transport::Tcp(_) | Transport::TcpTls(..) => {
+                ("tcp", TcpListener::bind(addr).map(|_| ()))
+            }
         };
         if let Err(error) = bound {
             findings.add(Level::Fault, "port", not_bound(*addr, protocol, &error));

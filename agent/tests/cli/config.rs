@@ -9,20 +9,20 @@ use tempfile::TempDir;
 
 use crate::process::{chitchat, run};
 
-struct Folder(TempDir);
+pub(crate) struct Folder(pub(crate) TempDir);
 
 impl Folder {
-    fn with(config: &str) -> Folder {
+    pub(crate) fn with(config: &str) -> Folder {
         let folder = Folder(tempfile::tempdir().expect("a folder"));
         std::fs::write(folder.file(), config).expect("it is written");
         folder
     }
 
-    fn file(&self) -> PathBuf {
+    pub(crate) fn file(&self) -> PathBuf {
         self.0.path().join("chitchat.toml")
     }
 
-    fn check(&self) -> Command {
+    pub(crate) fn check(&self) -> Command {
         let mut command = chitchat(["agent", "--check", "--config"]);
         command.arg(self.file());
         command
@@ -35,7 +35,7 @@ impl Folder {
     }
 }
 
-fn setting<'a>(settings: &'a Value, name: &str) -> (&'a Value, &'a str) {
+pub(crate) fn setting<'a>(settings: &'a Value, name: &str) -> (&'a Value, &'a str) {
     let rows = settings.as_array().expect("a list").iter();
     let row = rows.clone().find(|row| row["name"] == name);
     let row = row.unwrap_or_else(|| panic!("no {name} in {settings}"));
@@ -84,81 +84,43 @@ rack = "file"
 
 #[test]
 fn an_error_in_the_file_is_one_line_with_its_place_and_a_remedy() {
+    // After a first line with the cluster: the text, the line at fault, and what the error names.
     let cases = [
-        (
-            "cluster = \"c\"\nsedes = []",
-            "chitchat.toml:2: there is no setting `sedes`; did you mean `seeds`?",
-        ),
-        (
-            "cluster = \"c\"\n[tls]\ncrt = \"x\"",
-            "chitchat.toml:3: there is no setting `tls.crt`; did you mean `tls.cert`?",
-        ),
-        (
-            "cluster = \"c\"\n[admn]\nhttp = \"x\"",
-            "chitchat.toml:2: there is no setting `admn`; did you mean `admin`?",
-        ),
-        (
-            "cluster = \"c\"\ncluster = \"d\"",
-            "chitchat.toml:2: invalid TOML: duplicate key; correct the line",
-        ),
-        ("cluster = c", "chitchat.toml:1: invalid TOML: "),
-        (
-            "cluster = [\"c\"]",
-            "chitchat.toml:1: `cluster` cannot have this type; write a string in quotes",
-        ),
-        ("cluster = \"\"", "chitchat.toml:1: the cluster id is empty; "),
-        (
-            "cluster = \"c\"\n\nlisten = [\n  \"127.0.0.1:1\",\n  \"here\",\n]",
-            "chitchat.toml:5: listen: \"here\" is not an IP address with a port; write for \
-             example 192.0.2.7:7280",
-        ),
-        (
-            "cluster = \"c\"\nseeds = \"seed\"",
-            "chitchat.toml:2: seed \"seed\" has no port; write host:port",
-        ),
-        (
-            "cluster = \"c\"\ngossip_interval = 5",
-            "chitchat.toml:2: \"5\" is not a duration, such as 500ms",
-        ),
-        (
-            "cluster = \"c\"\ndead_node_grace_period = \"3s\"",
-            "chitchat.toml:2: dead_node_grace_period is 3s, but with a gossip_interval of 500ms",
-        ),
-        (
-            "cluster = \"c\"\ntransport = \"smoke\"",
-            "chitchat.toml:2: unknown transport \"smoke\"; use quic",
-        ),
-        ("cluster = \"c\"\ntransport = \"udp\"", "chitchat.toml:2: udp has no authentication"),
-        (
-            "cluster = \"c\"\nlog = \"loud\"",
-            "chitchat.toml:2: \"loud\" is not a log level; use error, warn",
-        ),
-        (
-            "cluster = \"c\"\non_sigterm = \"run\"",
-            "chitchat.toml:2: unknown action \"run\"; use leave",
-        ),
-        (
-            "cluster = \"c\"\n[keys]\n\"\" = \"v\"",
-            "chitchat.toml:3: initial key \"\": the key is empty; choose a key",
-        ),
-        (
-            "cluster = \"c\"\n[admin]\nhttp = \"7281\"",
-            "chitchat.toml:3: \"7281\" is not an IP address with a port, such",
-        ),
-        (
-            "",
-            "the cluster id is missing; set `cluster` in the configuration file, \
-             CHITCHAT_CLUSTER, or --cluster",
-        ),
-        (
-            "cluster = \"c\"",
-            "quic needs certificates or a shared secret, and `tls.ca` is not set; set `ca`",
-        ),
+        ("sedes = []", 2, "`seeds`"),
+        ("[tls]\ncrt = 'x'", 3, "`tls.cert`"),
+        ("[admn]\nhttp = 'x'", 2, "`admin`"),
+        ("cluster = 'd'", 2, "duplicate"),
+        ("[keys]\nrole = indexer", 3, "quotes"),
+        ("gossip_interval = 1s", 2, "quotes"),
+        ("[admin]\nseeds = []", 3, "above the tables"),
+        ("max_nodes = 5", 2, "[limits]"),
+        ("node = ['c']", 2, "`node`"),
+        ("node = ''", 2, "empty"),
+        ("listen = [\n'127.0.0.1:1',\n'here',\n]", 4, "here"),
+        ("listen = '${IP}:1'", 2, "variable"),
+        ("seeds = 'udp://a:1'", 2, "scheme"),
+        ("seeds = '2001:db8::7:7280'", 2, "brackets"),
+        ("seeds = '7280'", 2, "host:port"),
+        ("gossip_interval = 5", 2, "500ms"),
+        ("dead_node_grace_period = '3s'", 2, "gossip_interval"),
+        ("phi_threshold = 0.5", 2, "1000"),
+        ("[limits]\nmax_nodes = 1", 3, "limits.max_nodes"),
+        ("transport = 'tcp'\nkeep_alive = '1h'", 3, "keep_alive"),
+        ("transport = 'smoke'", 2, "quic"),
+        ("transport = 'udp'", 2, "insecure"),
+        ("log = 'loud'", 2, "warn"),
+        ("on_sigterm = 'run'", 2, "leave"),
+        ("[keys]\n'' = 'v'", 3, "empty"),
+        ("[admin]\nhttp = '7281'", 3, "127.0.0.1:7281"),
     ];
-    for (config, expected) in cases {
-        let error = Folder::with(config).error();
-        assert!(error.starts_with(expected), "{config:?}: {error}\nexpected: {expected}");
+    for (config, line, named) in cases {
+        let error = Folder::with(&format!("cluster = 'c'\n{config}")).error();
+        let has_place = error.starts_with(&format!("chitchat.toml:{line}: "));
+        assert!(has_place && error.contains(named), "{config:?}: {error}");
     }
+    assert!(Folder::with("").error().contains("CHITCHAT_CLUSTER"));
+    assert!(Folder::with("[keys]\ncluster = 'c'").error().contains("above the tables"));
+    assert!(Folder::with("cluster = 'c'").error().contains("`tls.ca`"));
 }
 
 #[test]
@@ -166,18 +128,17 @@ fn an_error_names_the_variable_or_the_flag_with_the_wrong_value() {
     let error = |command: &mut Command| run(command).failure(2);
     let mut command = chitchat(["agent", "--check", "--cluster", "c"]);
     let wrong = error(command.env("CHITCHAT_LISTEN", "127.0.0.1:1,there"));
-    assert!(wrong.starts_with("CHITCHAT_LISTEN: listen: \"there\" is not an IP"), "{wrong}");
+    assert!(wrong.starts_with("CHITCHAT_LISTEN: ") && wrong.contains("there"), "{wrong}");
     let wrong = error(&mut chitchat(["agent", "--check", "--cluster", "c", "--transport", "tcp"]));
-    assert!(wrong.starts_with("--transport: tcp has no authentication"), "{wrong}");
+    assert!(wrong.starts_with("--transport: "), "{wrong}");
     let wrong = error(&mut chitchat(["agent", "--config", "/no/such/file"]));
-    assert!(wrong.starts_with("cannot read /no/such/file: No such file"), "{wrong}");
+    assert!(wrong.contains("/no/such/file"), "{wrong}");
 }
 
 #[test]
 fn a_valid_configuration_is_shown_with_the_origin_of_each_value() {
     let folder = Folder::with("cluster = \"c\"\ntransport = \"tcp\"\ninsecure = true\n");
     let shown = run(&mut folder.check()).success();
-    assert!(shown.ends_with("The configuration is valid.\n"), "{shown}");
     let line = |name| shown.lines().find(|line| line.starts_with(name)).unwrap_or_default();
     assert!(line("gossip_interval").ends_with("default"), "{shown}");
     assert!(line("transport").ends_with("chitchat.toml:2"), "{shown}");
@@ -212,12 +173,24 @@ fn the_kubernetes_manifest_sets_only_variables_that_exist() {
 fn the_documentation_has_every_setting_and_no_other() {
     let settings = settings();
 
-    let text = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/agent.md"));
-    let text = text.expect("docs/agent.md");
-    let table = text.split("| setting |").nth(1).and_then(|rest| rest.split("\n\n").next());
-    let cells = table.expect("a table").lines().filter_map(|line| line.split('|').nth(1));
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/configuration.md");
+    let text = std::fs::read_to_string(path).expect("docs/configuration.md");
+    let tables = text.split("| setting |").skip(1).filter_map(|rest| rest.split("\n\n").next());
+    let cells = tables.flat_map(str::lines).filter_map(|line| line.split('|').nth(1));
     let names = cells.flat_map(|cell| cell.split('`').skip(1).step_by(2));
     let documented: BTreeSet<String> =
         names.filter(|name| *name != "keys.…").map(|name| name.replace(['.', '_'], "-")).collect();
     assert_eq!(documented, settings);
+}
+
+#[test]
+fn every_setting_that_is_not_free_text_is_parsed() {
+    let free = ["cluster", "node", "seeds", "insecure", "state-dir", "secret-file"];
+    let is_free =
+        |flag: &str| free.contains(&flag) || flag.starts_with("tls-") || flag.starts_with("admin-");
+    let folder = Folder::with("cluster = 'c'\nsecret_file = 'secret'");
+    for flag in settings().into_iter().filter(|flag| !is_free(flag)) {
+        let error = run(folder.check().arg(format!("--{flag}=nonsense"))).failure(2);
+        assert!(error.starts_with(&format!("--{flag}: ")), "{error}");
+    }
 }

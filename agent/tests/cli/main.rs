@@ -7,6 +7,7 @@ mod config;
 mod demo;
 mod doctor;
 mod document;
+mod inputs;
 mod log;
 mod node;
 mod process;

@@ -1,0 +1,196 @@
+//! Settings and commands as people type them, and inputs beyond the limits.
+
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use serde_json::json;
+
+use crate::agent::Agent;
+use crate::config::{Folder, setting};
+use crate::process::{Ended, Running, chitchat, run, without_privileges};
+
+const BASE: &str = "cluster = 'c'\ntransport = 'udp'\ninsecure = true\n";
+
+/// Checks a valid configuration with one more flag, variable or piece of TOML.
+fn check(input: &str) -> Ended {
+    let is_toml = !input.starts_with("--") && !input.starts_with("CHITCHAT_");
+    let folder = Folder::with(&format!("{BASE}{}", if is_toml { input } else { "" }));
+    let mut command = folder.check();
+    if input.starts_with("--") {
+        command.arg(input);
+    } else if !is_toml {
+        command.envs(input.split_once('='));
+    }
+    run(command.arg("--json"))
+}
+
+#[test]
+fn ordinary_forms_mean_the_same_as_clean_ones() {
+    let both = &["a:1", "b:2"][..];
+    for (input, name, expected) in [
+        ("CHITCHAT_SEEDS=a:1, b:2", "seeds", both),
+        ("CHITCHAT_SEEDS=a:1\nb:2\r", "seeds", both),
+        ("--seeds=a:1 b:2", "seeds", both),
+        ("--seeds=a:1,", "seeds", &["a:1"]),
+        ("seeds = 'a:1,b:2'", "seeds", both),
+        ("seeds = ['a:1, b:2']", "seeds", both),
+        ("--seeds=a,192.0.2.1", "seeds", &["a:7280", "192.0.2.1:7280"]),
+        ("--seeds=::1,[::2]", "seeds", &["[::1]:7280", "[::2]:7280"]),
+        ("--listen=0.0.0.0, ::", "listen", &["0.0.0.0:7280", "[::]:7280"]),
+        ("--admin-show=a b , c,", "admin.show", &["a b", "c"]),
+        ("admin.show = ['a, b']", "admin.show", &["a, b"]),
+        ("CHITCHAT_KEYS=role=a, zone=b ,", "keys.zone", &["b"]),
+        ("--key=zone= a, b", "keys.zone", &[" a, b"]),
+        ("CHITCHAT_CLUSTER= ", "cluster", &["c"]),
+    ] {
+        let ended = check(input);
+        assert_eq!(ended.err, "", "{input}");
+        assert_eq!(setting(&ended.json(), name).0, &json!(expected), "{input}");
+    }
+}
+
+#[test]
+fn case_spaces_and_the_variables_of_kubernetes_cause_no_complaint() {
+    for input in [
+        "CHITCHAT_TRANSPORT=UDP\r",
+        "CHITCHAT_INSECURE=True",
+        "CHITCHAT_INSECURE=1",
+        "--on-sigterm=Stop",
+        "--log=WARNING, chitchat=debug",
+        "--max-message-len=1.2 kB",
+        "CHITCHAT_PORT=udp://10.96.0.9:7280",
+        "CHITCHAT_PORT_7280_UDP_ADDR=10.96.0.9",
+        "CHITCHAT_SEEDS_SERVICE_HOST=10.96.0.9",
+        "CHITCHAT_SERVICE_PORT_GOSSIP=7280",
+    ] {
+        let ended = check(input);
+        assert_eq!((ended.code, &*ended.err), (Some(0), ""), "{input}");
+    }
+}
+
+#[test]
+fn doubtful_forms_are_valid_and_get_a_warning() {
+    for (input, named) in [
+        ("--seeds=${SEED}:7280", "${SEED}"),
+        ("--node=$(POD_NAME)", "variable"),
+        ("CHITCHAT_TLS_CRL=private", "CHITCHAT_TLS_CRLS"),
+        ("CHITCHAT_SECRETS=private", "CHITCHAT_SECRET?"),
+        ("CHITCHAT_CLUSTER=prod\r", r#""prod\r""#),
+        ("CHITCHAT_CLUSTER='prod'", "quotes"),
+        ("[keys]\ngossip_interval = '1s'", "above the tables"),
+        ("--key=role = web", "\"role \""),
+        ("--admin-show=*", "pattern"),
+        ("--admin-http-hosts=a.test:7281", "port"),
+        ("--keep-alive=20s", "udp"),
+    ] {
+        let Ended { code, err, .. } = check(input);
+        assert!(
+            code == Some(0) && err.contains(named) && !err.contains("private"),
+            "{input}: {err}"
+        );
+    }
+    let mut agent = Agent::start("a", &["--admin-show=*", "--key=role=x"]);
+    agent.process.log_line("--admin-show");
+    agent.run_over_http(&["get", "role"]).failure(1);
+}
+
+#[test]
+fn files_as_windows_writes_them_are_read() {
+    let text = format!("\u{feff}{BASE}node = 'ü'\n").replace('\n', "\r\n");
+    let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let folder = Folder::with("");
+    for bytes in [text.into_bytes(), utf16] {
+        fs::write(folder.file(), bytes).expect("written");
+        assert_eq!(setting(&run(folder.check().arg("--json")).json(), "node").0, &json!(["ü"]));
+    }
+}
+
+#[test]
+fn commands_find_the_agent_that_was_meant() {
+    let folder = Folder::with(&format!(
+        "{BASE}node = 'meant'\nlisten = '127.0.0.1:0'\nadmin.socket = '~/a.sock'"
+    ));
+    let home = tempfile::tempdir().expect("a folder");
+    let socket = home.path().join("a.sock");
+    let variables = [("HOME", home.path().to_owned()), ("CHITCHAT_CONFIG", folder.file())];
+    let mut agent = Running::start(chitchat(["agent", "--json"]).envs(variables.clone()));
+    assert_eq!(agent.json_line()["socket"], json!(socket));
+
+    let mut members = chitchat(["members", "--json"]);
+    members.envs(variables).env("CHITCHAT_URL", "").env("CHITCHAT_ADMIN_SOCKET", "");
+    assert_eq!(run(&mut members).json()["self_node_id"], "meant");
+    let other = Agent::start("other", &[]);
+    members
+        .env("CHITCHAT_URL", format!("http://{}", other.started["http"].as_str().expect("text")));
+    assert_eq!(run(&mut members).json()["self_node_id"], "other");
+    assert_eq!(run(members.arg("--socket").arg(&socket)).json()["self_node_id"], "meant");
+
+    let mut check = chitchat(["agent", "--check", "--cluster=c", "--transport=udp", "--insecure"]);
+    run(check.env("CHITCHAT_CONFIG", "")).success();
+}
+
+#[test]
+fn the_default_socket_needs_neither_root_nor_a_session() {
+    let folder = tempfile::tempdir().expect("a folder");
+    fs::set_permissions(&folder, Permissions::from_mode(0o777)).expect("changed");
+    let command = |args: &str| {
+        let mut command = without_privileges(args.split(' '));
+        command.env_remove("XDG_RUNTIME_DIR").env("TMPDIR", folder.path());
+        command.env("CHITCHAT_CONFIG", "/dev/null");
+        command
+    };
+    let agent = "agent --json --cluster=c --node=a --transport=udp --insecure --listen=127.0.0.1:0";
+    let settings = run(command(agent).arg("--check")).json();
+    let socket = Path::new(setting(&settings, "admin.socket").0[0].as_str().expect("a path"));
+    if Path::new("/run/chitchat").exists() {
+        // This machine has an agent of its own, which a test must leave alone.
+        return assert!(socket.starts_with("/run/chitchat"));
+    }
+    assert!(socket.starts_with(&folder), "{socket:?}");
+    let mut running = Running::start(&mut command(agent));
+    running.line();
+    assert_eq!(run(&mut command("members --json")).json()["self_node_id"], "a");
+
+    let open_to_all = Permissions::from_mode(0o777);
+    fs::set_permissions(socket.parent().expect("a folder"), open_to_all).expect("changed");
+    run(&mut command("members")).failure(3);
+    drop(running);
+    run(&mut command(agent)).failure(1);
+}
+
+#[test]
+fn set_with_an_equals_sign_shows_the_command_that_was_meant() {
+    let ended = Agent::start("a", &[]).run(&["set", "role=web"]);
+    assert!(ended.code == Some(0) && ended.err.contains("`set role web`"), "{ended:?}");
+}
+
+#[test]
+fn characters_that_reorder_text_are_escaped() {
+    let agent = Agent::start("a", &["--key", "k=a\u{202e}b"]);
+    for args in [&["members"][..], &["members", "a"], &["get", "k", "--json"]] {
+        let text = agent.run(args).success();
+        assert!(text.contains("202e") && !text.contains('\u{202e}'), "{text:?}");
+    }
+}
+
+#[test]
+fn endless_input_is_rejected_with_the_limit() {
+    let agent = Agent::start("a", &[]);
+    let mut set = chitchat(["set", "k", "--socket"]);
+    set.arg(agent.socket()).stdin(File::open("/dev/zero").expect("zeros"));
+    assert!(run(&mut set).failure(1).contains("16 MiB"));
+    let error = run(&mut chitchat(["agent", "--check", "--config=/dev/zero"])).failure(2);
+    assert!(error.contains("16 MiB"), "{error}");
+}
+
+#[test]
+fn limits_and_message_lengths_reach_the_node() {
+    for transport in ["--transport=udp", "--transport=tcp"] {
+        for limit in ["--limits-max-value-len=2KiB", "--max-message-len=4KiB"] {
+            let agent = Agent::start("a", &[transport, limit]);
+            agent.run(&["set", "k", &"x".repeat(2_000)]).success();
+            agent.run(&["set", "k", &"x".repeat(5_000)]).failure(1);
+        }
+    }
+}
