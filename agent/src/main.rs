@@ -14,6 +14,7 @@ mod exit;
 mod output;
 mod runtime;
 mod secret;
+mod state;
 
 use std::process::ExitCode;
 
@@ -40,6 +41,7 @@ enum Command {
     Set(commands::SetArgs),
     Delete(commands::DeleteArgs),
     Forget(commands::ForgetArgs),
+    Join(commands::JoinArgs),
     Leave(commands::LeaveArgs),
     Watch(commands::WatchArgs),
     Doctor(doctor::DoctorArgs),
@@ -78,6 +80,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Set(args) => block_on(commands::set(&args)),
         Command::Delete(args) => block_on(commands::delete(&args)),
         Command::Forget(args) => block_on(commands::forget(&args)),
+        Command::Join(args) => block_on(commands::join(&args)),
         Command::Leave(args) => block_on(commands::leave(&args)),
         Command::Watch(args) => block_on(commands::watch(&args)),
         Command::Doctor(args) => block_on(doctor::doctor(&args)),

@@ -2,7 +2,7 @@
 
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -10,15 +10,15 @@ use std::path::{Path, PathBuf};
 use axum::http::{Method, StatusCode};
 use axum::{Json, Router};
 use chitchat::ChitchatHandle;
-use chitchat_admin::api::METRICS_PORT;
-use chitchat_admin::{Access, control_router, router_with, serve, serve_on_own_thread};
+use chitchat_admin::api::{METRICS_IP, METRICS_PORT};
+use chitchat_admin::{Access, router_with, serve, serve_on_own_thread};
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::config::AdminConfig;
 use crate::config::paths::claim_socket_folder;
+use crate::config::{AdminConfig, Config};
 use crate::exit::Failure;
 
 /// Full control for the owner and the group, and no access for others.
@@ -86,15 +86,15 @@ impl Listeners {
             async move { drop(end.changed().await) }
         };
         let mut servers = JoinSet::new();
-        let all = router_with(node.clone(), Access::full())
-            .merge(control_router(node.clone()))
-            .merge(private);
+        let full = Access::full().ready_min_nodes(config.ready_min_nodes);
+        let all = router_with(node.clone(), full).merge(private);
         servers.spawn(serve(self.socket, all, ended()));
         if let Some(http) = self.http {
-            // The port is no secret, and Prometheus and `chitchat doctor` need it to find all
+            // The address is no secret, and Prometheus and `chitchat doctor` need it to find all
             // nodes.
-            let access = Access::default().show(&config.show).show([METRICS_PORT]);
-            let access = access.http_hosts(&config.http_hosts);
+            let access = Access::default().show(&config.show).show([METRICS_IP, METRICS_PORT]);
+            let access =
+                access.http_hosts(&config.http_hosts).ready_min_nodes(config.ready_min_nodes);
             let read_only = router_with(node.clone(), access)
                 .fallback(not_served)
                 .method_not_allowed_fallback(not_served);
@@ -107,6 +107,24 @@ impl Listeners {
         }
         Served { file: self.file, ending, servers }
     }
+}
+
+/// Tells other members where this node serves its metrics, unless keys already say so.
+pub(super) fn announce_metrics(
+    http: SocketAddr,
+    config: &Config,
+    node: &ChitchatHandle,
+) -> Result<(), chitchat::Error> {
+    if http.ip().is_loopback() || node.get(METRICS_PORT).is_some() {
+        return Ok(());
+    }
+    // A node that advertises an address of no interface is behind NAT, and so is its HTTP port.
+    let advertised = config.node.protocol().advertise_addrs.first();
+    let is_behind_nat = advertised.is_some_and(|addr| UdpSocket::bind((addr.ip(), 0)).is_err());
+    if !http.ip().is_unspecified() && !is_behind_nat && node.get(METRICS_IP).is_none() {
+        node.set(METRICS_IP, http.ip().to_string())?;
+    }
+    node.set(METRICS_PORT, http.port().to_string()).map(drop)
 }
 
 /// Explains why the HTTP address does not serve a request.

@@ -1,17 +1,20 @@
 //! Runs the node from start to end.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Instant;
 
 use chitchat::{ChitchatHandle, CloseReason, LeaveOutcome, NodeStatus};
-use chitchat_admin::api::METRICS_PORT;
+use chitchat_admin::{control_router, control_router_with};
 use serde::Serialize;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::watch;
 
-use super::admin::Listeners;
+use super::admin::{Listeners, announce_metrics};
 use super::credentials::Credentials;
 use super::log::Log;
 use super::progress::Progress;
@@ -20,6 +23,7 @@ use super::{Args, service};
 use crate::config::{Config, OnSigterm};
 use crate::exit::Failure;
 use crate::output::{self, Style};
+use crate::state::{State, StoredKeys};
 use crate::{demo, doctor};
 
 /// Printed when the node has started.
@@ -72,29 +76,42 @@ enum End {
 pub(super) async fn run(config: Config, args: &Args, node_thread: &Handle) -> Result<(), Failure> {
     let log = Log::start(&config.log, config.log_format);
     log_warnings(&config);
+    let mut state =
+        config.state_dir.as_ref().map(|path| State::open(path, &config.keys)).transpose()?;
     let listeners = Listeners::open(&config.admin).await?;
     // Before starting the node, because an early signal would otherwise end the process without
     // announcing the leave.
     let mut signals = Signals::new()?;
     let mut credentials = Credentials::default();
     let node = tokio::select! {
-        started = start(&config, &mut credentials, node_thread) => started?,
+        started = start(&config, state.as_mut(), &mut credentials, node_thread) => started?,
         // The start may wait for its certificate.
         () = signals.end() => return Ok(()),
     };
     let http = listeners.http();
-    if let Some(http) = http.filter(|http| !http.ip().is_loopback())
-        && !config.keys.contains_key(METRICS_PORT)
-    {
-        node.set(METRICS_PORT, http.port().to_string()).map_err(Failure::failed)?;
+    if let Some(http) = http {
+        announce_metrics(http, &config, &node).map_err(Failure::failed)?;
     }
+    let stored = state.map(|State { keys, peers, .. }| {
+        let (seeds, configured) = watch::channel(config.node.seeds().to_vec());
+        tokio::spawn(peers.follow(
+            node.clone(),
+            configured,
+            config.node.protocol().dead_node_grace_period(),
+        ));
+        Stored { keys, seeds }
+    });
+    let control = match &stored {
+        Some(stored) => control_router_with(node.clone(), stored.keys.clone()),
+        None => control_router(node.clone()),
+    };
     let doctor = doctor::router(node.clone(), args.config.clone(), args.flags.clone());
-    let served = listeners.serve(&config.admin, &node, doctor);
+    let served = listeners.serve(&config.admin, &node, control.merge(doctor));
     // The node runs even if standard output is closed.
     let _ = announce(&config, &node, http, args.json);
     service::ready();
 
-    let mut running = Running { config, node, log, credentials };
+    let mut running = Running { config, node, log, credentials, stored };
     let end = running.until_end(&mut signals, args).await;
     service::stopping();
     let ended = match end {
@@ -164,6 +181,14 @@ struct Running {
     node: ChitchatHandle,
     log: Log,
     credentials: Credentials,
+    stored: Option<Stored>,
+}
+
+/// With a state folder, a reload goes through these.
+struct Stored {
+    keys: Arc<StoredKeys>,
+    /// The configured seeds, to which the stored peers are added.
+    seeds: watch::Sender<Vec<String>>,
 }
 
 impl Running {
@@ -213,7 +238,7 @@ impl Running {
 
     fn apply(&mut self, new: Config) {
         for name in new.values.differences(&self.config.values) {
-            if name != "log" && !self.credentials.reloads(name) {
+            if !matches!(name, "log" | "seeds") && !self.credentials.reloads(name) {
                 tracing::warn!(setting = name, "this change takes effect after a restart");
             }
         }
@@ -221,6 +246,11 @@ impl Running {
         log_warnings(&new);
         self.credentials.reload(&new);
         self.apply_keys(&new.keys);
+        if let Some(stored) = &self.stored {
+            stored.seeds.send_replace(new.node.seeds().to_vec());
+        } else if let Err(error) = self.node.set_seeds(new.node.seeds()) {
+            tracing::error!(%error, "the previous seeds stay in use");
+        }
         self.config = new;
         tracing::info!("configuration reloaded");
     }
@@ -230,9 +260,17 @@ impl Running {
         let old = &self.config.keys;
         let gone = old.keys().filter(|key| !new.contains_key(*key));
         let changed = new.iter().filter(|(key, value)| old.get(*key) != Some(value));
-        let deleted = gone.map(|key| (key, self.node.delete(key)));
-        let set = changed.map(|(key, value)| (key, self.node.set(key, value)));
-        for (key, written) in deleted.chain(set) {
+        let deleted = gone.map(|key| (key, None));
+        for (key, value) in deleted.chain(changed.map(|(key, value)| (key, Some(&**value)))) {
+            let apply = || {
+                let written =
+                    value.map_or_else(|| self.node.delete(key), |value| self.node.set(key, value));
+                written.map(drop).map_err(io::Error::other)
+            };
+            let written = match &self.stored {
+                Some(stored) => stored.keys.reconfigure(key, value, apply),
+                None => apply(),
+            };
             if let Err(error) = written {
                 tracing::error!(key, %error, "cannot set a key from the configuration");
             }

@@ -1,21 +1,26 @@
 //! Starts the node on its transport.
 
+use std::collections::BTreeMap;
+
+use chitchat::protocol::ConfigError;
 use chitchat::quic::QuicTransport;
 use chitchat::tcp::{PlainTcpTransport, TlsTcpTransport};
 use chitchat::udp::PlainUdpTransport;
-use chitchat::{ChitchatHandle, SpawnError};
+use chitchat::{ChitchatConfig, ChitchatHandle, SpawnError};
 use tokio::runtime::Handle;
 
 use super::credentials::{self, Credentials};
 use crate::config::{Config, Transport};
 use crate::exit::Failure;
+use crate::state::State;
 
 pub(super) async fn start(
     config: &Config,
+    state: Option<&mut State>,
     credentials: &mut Credentials,
     node_thread: &Handle,
 ) -> Result<ChitchatHandle, Failure> {
-    let node = config.node.clone();
+    let node = state.map_or_else(|| Ok(config.node.clone()), |state| restore(config, state))?;
     if let Some(warning) = credentials::unused(config) {
         tracing::warn!("{warning}");
     }
@@ -43,4 +48,28 @@ pub(super) async fn start(
         SpawnError::Config(_) => Failure::usage(error),
         _ => Failure::failed(error),
     })
+}
+
+/// Adds the stored peers and keys. Those are initial keys, so no peer sees the node without them.
+fn restore(config: &Config, state: &mut State) -> Result<ChitchatConfig, Failure> {
+    let builder = config.builder.clone().seeds(state.peers.seeds(config.node.seeds()));
+    let mut restored = std::mem::take(&mut state.restored);
+    loop {
+        let keys: BTreeMap<_, _> = config.keys.iter().chain(&restored).collect();
+        let node = builder.clone().initial_key_values(keys).build().map_err(Failure::usage)?;
+        match node.protocol().validate_with(config.transport.link_limits()) {
+            Ok(()) => return Ok(node),
+            // A limit was lowered. Without a running agent, nobody could delete the key.
+            Err(ConfigError::InitialKeyValue { key, error }) if restored.contains_key(&key) => {
+                state
+                    .keys
+                    .set_aside(&key, &format!("key {key}: {error}"))
+                    .map_err(Failure::failed)?;
+                restored.remove(&key);
+            }
+            Err(error) => {
+                return Err(Failure::usage(format!("with the keys in `state_dir`, {error}")));
+            }
+        }
+    }
 }

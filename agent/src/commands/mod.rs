@@ -1,6 +1,7 @@
 //! Commands for a running node.
 
 mod forget;
+mod join;
 mod keys;
 mod leave;
 mod members;
@@ -18,6 +19,7 @@ fn node_in_path(node_id: &str) -> Result<String, Failure> {
 }
 
 pub(crate) use forget::{ForgetArgs, forget};
+pub(crate) use join::{JoinArgs, join};
 pub(crate) use keys::{DeleteArgs, GetArgs, SetArgs, delete, get, set};
 pub(crate) use leave::{LeaveArgs, leave};
 pub(crate) use members::{MembersArgs, members};

@@ -87,6 +87,7 @@ pub(crate) struct AdminConfig {
     pub(crate) http: Option<SocketAddr>,
     pub(crate) http_hosts: Vec<String>,
     pub(crate) show: Vec<String>,
+    pub(crate) ready_min_nodes: usize,
 }
 
 /// A valid configuration. Only the certificates have not been checked.
@@ -102,6 +103,7 @@ pub(crate) struct Config {
     pub(crate) keys: BTreeMap<String, String>,
     pub(crate) transport: Transport,
     pub(crate) admin: AdminConfig,
+    pub(crate) state_dir: Option<PathBuf>,
     pub(crate) on_sigterm: OnSigterm,
     pub(crate) log: Targets,
     pub(crate) log_format: LogFormat,
@@ -152,6 +154,7 @@ impl Config {
             http: values.single("admin.http", address)?,
             http_hosts: values.list("admin.http_hosts", text)?,
             show: values.list("admin.show", text)?,
+            ready_min_nodes: values.single("ready_min_nodes", parse::count)?.unwrap_or(1),
         };
         let on_sigterm = values
             .single("on_sigterm", |text| {
@@ -175,8 +178,12 @@ impl Config {
         })?;
         let transport = transport?;
         let warnings = tuning::unused(&values, transport.name());
+        // An empty value switches off what an earlier source has set.
+        let is_on = values.given("state_dir").iter().all(|given| !given.text.is_empty());
+        let state_dir = values.path("state_dir").filter(|_| is_on);
         Ok(Config {
             node,
+            state_dir,
             builder,
             warnings,
             keys,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use chitchat_admin::api::{METRICS_PORT, Node, Nodes, Status};
+use chitchat_admin::api::{METRICS_IP, METRICS_PORT, Node, Nodes, Status};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -63,7 +63,9 @@ fn others(nodes: &Nodes) -> Vec<(String, SocketAddr)> {
     let others = alive.filter(|node| node.node_id != nodes.self_node_id);
     let served = others.filter_map(|node| {
         let port = node.keys.get(METRICS_PORT)?.parse().ok()?;
-        Some((node.node_id.clone(), SocketAddr::new(node.addrs.first()?.ip(), port)))
+        let announced = node.keys.get(METRICS_IP).and_then(|ip| ip.parse().ok());
+        let ip = announced.or(node.addrs.first().map(SocketAddr::ip))?;
+        Some((node.node_id.clone(), SocketAddr::new(ip, port)))
     });
     served.take(MAX_PEERS).collect()
 }

@@ -1,0 +1,51 @@
+//! `chitchat join`.
+
+use chitchat_admin::api::Contact;
+use clap::Args;
+use hyper::Method;
+
+use crate::client::{Client, Target, encoded};
+use crate::config::parse;
+use crate::exit::Failure;
+use crate::output;
+
+/// Make the connected node contact others now, and report which have replied.
+///
+/// Succeeds if at least one has. The addresses do not become seeds: to find the cluster after a
+/// restart, the agent needs `seeds` or `state_dir`.
+#[derive(Args)]
+pub(crate) struct JoinArgs {
+    /// HOST or HOST:PORT of a node [default port: 7280]
+    #[arg(required = true, value_name = "ADDRESS")]
+    addresses: Vec<String>,
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+pub(crate) async fn join(args: &JoinArgs) -> Result<(), Failure> {
+    let mut parameters = Vec::new();
+    for address in args.addresses.iter().flat_map(|text| parse::split_addresses(text)) {
+        let address = parse::seed(&parse::with_port(address)).map_err(Failure::usage)?;
+        parameters.push(format!("address={}", encoded(&address)));
+    }
+    let path = format!("/v1/join?{}", parameters.join("&"));
+    let contacts: Vec<Contact> =
+        Client::new(&args.target).request(Method::POST, &path, String::new()).await?;
+    if args.json {
+        output::json(&contacts)?;
+    } else {
+        for Contact { address, node_id, error, .. } in &contacts {
+            let replied = node_id.as_ref().map(|node_id| format!("{node_id} replied at {address}"));
+            output::line(&output::printable(
+                replied.as_ref().or(error.as_ref()).unwrap_or(address),
+            ))?;
+        }
+    }
+    if contacts.iter().all(|contact| contact.node_id.is_none()) {
+        return Err(Failure::failed("no other node has replied"));
+    }
+    Ok(())
+}

@@ -1,0 +1,116 @@
+//! Recent peers, which are additional seeds after a restart.
+//!
+//! A stored peer stays a seed until this node has joined and knows it as a member. One that never
+//! appears is tried for as long as a dead member would be, so that a cluster that restarts in parts
+//! becomes one again.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chitchat::{ChitchatHandle, ClusterStateSnapshot, Error, NodeId, NodeStatus};
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use super::folder::Folder;
+
+const FILE: &str = "peers.json";
+const MAX_PEERS: usize = 32;
+/// Least time between two writes.
+const PAUSE: Duration = Duration::from_millis(200);
+/// Time until a write that failed is repeated.
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
+
+type Peers = BTreeMap<NodeId, Vec<SocketAddr>>;
+
+pub(crate) struct StoredPeers {
+    folder: Arc<Folder>,
+    written: Peers,
+    /// Peers of the last run that are still seeds.
+    missing: Peers,
+    is_failing: bool,
+}
+
+impl StoredPeers {
+    pub(super) fn load(folder: Arc<Folder>) -> io::Result<StoredPeers> {
+        let written: Peers = folder.read(FILE)?.unwrap_or_default();
+        Ok(StoredPeers { folder, missing: written.clone(), written, is_failing: false })
+    }
+
+    /// The configured seeds, followed by the addresses of stored peers.
+    pub(crate) fn seeds(&self, configured: &[String]) -> Vec<String> {
+        let addrs = self.missing.values().flatten();
+        // Members choose their addresses, and one bad seed would keep the node from starting.
+        let usable = addrs.filter(|addr| addr.port() != 0 && !addr.ip().is_unspecified());
+        let stored = usable.map(ToString::to_string).filter(|seed| !configured.contains(seed));
+        configured.iter().cloned().chain(stored).collect()
+    }
+
+    /// Keeps the file and the node's seeds up to date, until the node ends.
+    pub(crate) async fn follow(
+        mut self,
+        node: ChitchatHandle,
+        mut configured: watch::Receiver<Vec<String>>,
+        grace_period: Duration,
+    ) -> Result<(), Error> {
+        let mut members = node.live_nodes_watcher();
+        let mut expiry = pin!(sleep(grace_period));
+        let mut has_joined = false;
+        loop {
+            let snapshot = members.current();
+            self.missing.retain(|node_id, _| !has_joined || snapshot.node(node_id).is_none());
+            let peers = self.choose(&snapshot);
+            drop(snapshot);
+            node.set_seeds(self.seeds(&configured.borrow_and_update()))?;
+            self.write(peers).await;
+            tokio::select! {
+                changed = members.changed() => drop(changed?),
+                Ok(()) = configured.changed() => {}
+                Ok(_) = node.joined(), if !has_joined => has_joined = true,
+                () = &mut expiry, if !self.missing.is_empty() => self.missing.clear(),
+                () = sleep(RETRY_INTERVAL), if self.is_failing => {}
+            }
+        }
+    }
+
+    /// Live members first. Each node ranks them differently, so that all are remembered by some.
+    fn choose(&self, snapshot: &ClusterStateSnapshot) -> Peers {
+        let others = snapshot
+            .nodes()
+            .filter(|state| !snapshot.is_self(state.id()) && !state.advertise_addrs().is_empty());
+        let mut ranked: Vec<_> =
+            chitchat::rank(snapshot.self_id().node_id.as_str(), others).collect();
+        ranked.sort_by_key(|state| state.status() != NodeStatus::Alive);
+        let known = ranked
+            .iter()
+            .map(|state| (state.id().node_id.clone(), state.advertise_addrs().to_vec()));
+        let missing = self
+            .missing
+            .clone()
+            .into_iter()
+            .filter(|(node_id, _)| snapshot.node(node_id).is_none());
+        known.chain(missing).take(MAX_PEERS).collect()
+    }
+
+    async fn write(&mut self, peers: Peers) {
+        if peers == self.written {
+            return;
+        }
+        let folder = Arc::clone(&self.folder);
+        let written =
+            spawn_blocking(move || folder.commit(folder.stage(&peers)?, FILE).map(|()| peers));
+        match written.await.unwrap_or_else(|error| Err(error.into())) {
+            Ok(peers) => (self.written, self.is_failing) = (peers, false),
+            Err(error) => {
+                if !std::mem::replace(&mut self.is_failing, true) {
+                    tracing::warn!(folder = ?self.folder.path, %error, "cannot store peers: retrying");
+                }
+            }
+        }
+        sleep(PAUSE).await;
+    }
+}

@@ -1,0 +1,201 @@
+//! The state folder. Dropping an agent kills it with SIGKILL.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::mpsc;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::agent::{Agent, command};
+use crate::config::Folder;
+use crate::process::run;
+
+fn start(state: &Path, args: &[&str]) -> Agent {
+    Agent::start("a", &[&["--state-dir", state.to_str().expect("text")], args].concat())
+}
+
+fn keys(agent: &Agent) -> Value {
+    agent.run(&["members", "a", "--json"]).json()["keys"].take()
+}
+
+fn files(folder: &Path) -> Vec<PathBuf> {
+    folder.read_dir().expect("a folder").map(|entry| entry.expect("a file").path()).collect()
+}
+
+#[test]
+fn an_agent_that_restarts_without_its_seed_has_its_peers_and_keys_again() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let state = &folder.path().join("new/state");
+    let seed = Agent::start("seed", &[]);
+    let seeds = ["--seeds", seed.addr()];
+    let (agent, peer) = (start(state, &seeds), Agent::start("peer", &seeds));
+    for change in [
+        "set drain yes",
+        "set ../ü/k v",
+        "set gone 1",
+        "delete gone",
+        "set lease 1",
+        "set lease 2 --ttl 1h",
+        "set later 1",
+        "delete later --ttl 1h",
+    ] {
+        agent.run(&change.split(' ').collect::<Vec<_>>()).success();
+    }
+    agent.run(&["set", "drain", &"x".repeat(70_000)]).failure(1);
+    while !fs::read_to_string(state.join("peers.json")).is_ok_and(|text| text.contains(peer.addr()))
+    {
+        agent.until_alive(3);
+    }
+    // The agent returns on another port, so the peer cannot find it.
+    seed.process.signal("STOP");
+    peer.process.signal("STOP");
+    drop(agent);
+    // A run that meets nobody must not forget them.
+    drop(start(state, &seeds));
+    peer.process.signal("CONT");
+
+    let agent = start(state, &seeds);
+    assert_eq!(keys(&agent), json!({"drain": "yes", "../ü/k": "v"}));
+    let generation = &agent.started["generation_id"];
+    peer.until(&["members", "--json"], |members| {
+        members["nodes"][0]["generation_id"] == *generation
+    });
+    assert_eq!(keys(&peer), keys(&agent));
+    while agent.get("/v1/seeds").contains(peer.addr()) {}
+    agent.until_alive(2);
+}
+
+/// Whether the agent has acknowledged the write.
+fn put(socket: &Path, key: &str, value: u64) -> bool {
+    let request = format!("PUT /v1/keys/{key} HTTP/1.0\r\ncontent-length: 9\r\n\r\n{value:09}");
+    let mut status = [0; 12];
+    let exchanged = UnixStream::connect(socket).and_then(|mut stream| {
+        stream.write_all(request.as_bytes())?;
+        stream.read_exact(&mut status)
+    });
+    exchanged.is_ok() && status.ends_with(b"200")
+}
+
+#[test]
+fn two_hundred_kills_during_writes_lose_no_acknowledged_key() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut acknowledged = BTreeMap::<String, u64>::new();
+    for round in 0..=200 {
+        let agent = start(folder.path(), &[]);
+        let restored = keys(&agent);
+        for (key, least) in &acknowledged {
+            let value = restored[key].as_str().and_then(|value| value.parse().ok());
+            assert!(value >= Some(*least), "round {round}: {key} is {value:?}, and was {least}");
+        }
+        let (sender, writes) = mpsc::channel();
+        for writer in 0..2 {
+            let (socket, sender) = (agent.socket(), sender.clone());
+            std::thread::spawn(move || {
+                for value in round * 1_000_000.. {
+                    let key = format!("{writer}/{}", value % 17);
+                    if !put(&socket, &key, value) || sender.send((key, value)).is_err() {
+                        return;
+                    }
+                }
+            });
+        }
+        drop(sender);
+        acknowledged.extend([writes.recv().expect("a write succeeds")]);
+        // Varies the step of a write at which the kill arrives.
+        std::thread::sleep(Duration::from_micros(round * 20));
+        drop(agent);
+        acknowledged.extend(writes);
+    }
+    let _agent = start(folder.path(), &[]);
+    assert!(files(folder.path()).iter().all(|file| file.extension() == Some("json".as_ref())));
+}
+
+#[test]
+fn of_a_stored_and_a_configured_value_the_later_change_wins() {
+    let folder = Folder::with("[keys]\nkept = 'old'\nedited = 'old'\nreloaded = 'old'");
+    let (state, file) = (folder.0.path(), folder.file());
+    let args = ["--config", file.to_str().expect("text")];
+    let mut agent = start(state, &args);
+    for key in ["kept", "edited", "reloaded"] {
+        agent.run(&["set", key, "set"]).success();
+    }
+    let reloaded = "[keys]\nkept = 'old'\nedited = 'old'\nreloaded = 'new'\nadded = 'new'";
+    fs::write(&file, reloaded).expect("written");
+    agent.process.signal("HUP");
+    agent.process.log_line("reloaded");
+    agent.run(&["set", "added", "set"]).success();
+    drop(agent);
+    fs::write(&file, reloaded.replace("edited = 'old'", "edited = 'new'")).expect("written");
+    let expected = json!({"kept": "set", "edited": "new", "reloaded": "new", "added": "set"});
+    assert_eq!(keys(&start(state, &args)), expected);
+}
+
+/// A limit on the size of files stands in for a full disk.
+#[test]
+fn a_set_that_cannot_be_stored_fails_and_changes_nothing() {
+    let [state, folder] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
+    let inner = command(folder.path(), "a");
+    let mut limited = Command::new("/bin/sh");
+    limited.args(["-c", "trap '' XFSZ; ulimit -f 4; exec \"$@\"", "sh"]).env_clear();
+    limited.arg(inner.get_program()).args(inner.get_args()).arg("--transport=udp");
+    let agent = Agent::start_command(limited.arg("--state-dir").arg(state.path()), folder);
+    agent.run(&["set", "k", "short"]).success();
+    agent.run(&["set", "k", &"x".repeat(9_000)]).failure(1);
+    assert_eq!((keys(&agent), files(state.path()).len()), (json!({"k": "short"}), 1));
+    drop(agent);
+    assert_eq!(keys(&start(state.path(), &[])), json!({"k": "short"}));
+}
+
+#[test]
+fn files_that_are_damaged_or_exceed_a_limit_are_set_aside_and_reported() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let agent = start(folder.path(), &[]);
+    for (key, value) in [("good", "1"), ("flipped", "yes"), ("long", &"x".repeat(2_000))] {
+        agent.run(&["set", key, value]).success();
+    }
+    drop(agent);
+    for file in files(folder.path()) {
+        fs::write(&file, fs::read_to_string(&file).expect("text").replace("yes", "yet"))
+            .expect("written");
+    }
+    fs::write(folder.path().join("peers.json"), "{\"vers").expect("written");
+    let mut agent = start(folder.path(), &["--limits-max-value-len=1500"]);
+    assert_eq!(keys(&agent), json!({"good": "1"}));
+    for _ in 0..3 {
+        agent.process.log_line(".aside-1");
+    }
+    assert_eq!(files(folder.path()).len(), 4);
+}
+
+#[test]
+fn a_second_agent_and_a_newer_format_are_rejected() {
+    let [state, folder] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
+    let mut second = command(folder.path(), "b");
+    second.arg("--state-dir").arg(state.path());
+    let first = start(state.path(), &[]);
+    assert!(run(&mut second).failure(1).contains("another agent"));
+    drop(first);
+    let file = state.path().join("peers.json");
+    fs::write(&file, r#"{"version":2}"#).expect("written");
+    assert!(run(&mut second).failure(1).contains("version 2"));
+    assert_eq!(files(state.path()), [file]);
+}
+
+/// Never change the sample. Its peer has an IPv6 address, to which this agent cannot send.
+#[test]
+fn the_sample_of_version_1_opens() {
+    let folder = tempfile::tempdir().expect("a folder");
+    for file in files(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/state-v1").as_ref()) {
+        fs::copy(&file, folder.path().join(file.file_name().expect("a name"))).expect("copied");
+    }
+    let agent = start(folder.path(), &["--key=role=indexer"]);
+    assert_eq!(keys(&agent), json!({"drain": "yes", "role": "searcher"}));
+    assert!(agent.get("/v1/seeds").contains("[2001:db8::7]:7280"));
+    agent.run(&["delete", "drain"]).success();
+    assert_eq!(files(folder.path()).len(), 2);
+}
