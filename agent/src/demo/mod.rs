@@ -25,7 +25,7 @@ use buttons::{Buttons, new_token, one_time_redirect};
 use cluster::{Action, Cluster, name};
 use story::Story;
 
-/// Start five nodes on this machine, and a page where you can kill, pause and disconnect them.
+/// Start five nodes and an observer, whose page lets you kill, pause and disconnect them.
 ///
 /// The nodes are separate processes that use QUIC with temporary certificates. They are reachable
 /// only from this machine, and everything is removed at the end.
@@ -61,7 +61,14 @@ async fn show(args: &DemoArgs) -> Result<(), Failure> {
     for node in 0..Cluster::SIZE {
         cluster.act(node, Action::BringBack).await?;
     }
-    story.say(Style::Plain, &format!("{} to {} are running", name(0), name(Cluster::SIZE - 1)))?;
+    story.say(
+        Style::Plain,
+        &format!(
+            "{} to {} are running, and a sixth node observes them",
+            name(0),
+            name(Cluster::SIZE - 1)
+        ),
+    )?;
     check::until_converged(&cluster).await?;
     story.say(Style::Good, "all of them see each other")?;
     if args.check {
