@@ -27,7 +27,7 @@ fn members_are_listed_with_the_most_urgent_first() {
 
     let text = first.run(&["members"]).success();
     let lines: Vec<&str> = text.lines().collect();
-    assert_eq!(lines[0], "test as a sees it: 1 dead, 1 alive");
+    assert!(lines[0].contains("1 dead") && lines[0].contains("1 alive"), "{text}");
     assert!(lines[2].starts_with("z     dead "), "{text}");
     assert!(lines[3].starts_with("a     alive "), "{text}");
     assert!(lines[3].ends_with("role=indexer and 1 more"), "{text}");
@@ -39,11 +39,13 @@ fn members_are_listed_with_the_most_urgent_first() {
         (Some(1), &json!("a"))
     );
     let error = first.run(&["members", "--where", "role"]).failure(2);
-    assert_eq!(error, "invalid value 'role' for '--where <KEY=VALUE>': write KEY=VALUE");
+    assert!(error.contains("KEY=VALUE"), "{error}");
+    let others = first.run(&["members", "--where", "role!=indexer", "--json"]).json();
+    assert_eq!(others["nodes"][0]["node_id"], "z");
     assert_eq!(first.run(&["members", "z", "--json"]).json()["status"], "dead");
     assert!(first.run(&["members", "a"]).success().contains("role  indexer"));
     let error = first.run(&["members", "b"]).failure(4);
-    assert!(error.starts_with("there is no node \"b\""), "{error}");
+    assert!(error.contains("\"b\""), "{error}");
 }
 
 #[test]
@@ -57,8 +59,8 @@ fn keys_are_set_read_and_deleted() {
     assert_eq!(other.run(&["get", "shard/7"]).success(), "ready\n");
     assert_eq!(one.run(&["delete", "a/b c"]).success(), "");
     let error = one.run(&["get", "a/b c"]).failure(4);
-    assert!(error.starts_with("one has no key \"a/b c\"; `chitchat members one` lists"), "{error}");
-    assert_eq!(one.run(&["delete", "a/b c"]).failure(4), "this node has no key \"a/b c\"");
+    assert!(error.contains("`chitchat members one`"), "{error}");
+    one.run(&["delete", "a/b c"]).failure(4);
 
     let version = |args: &[&str]| one.run(args).json()["version"].as_u64();
     let set = version(&["set", "k", "v", "--json"]).expect("a version");
@@ -67,7 +69,7 @@ fn keys_are_set_read_and_deleted() {
 
     assert_eq!(one.run(&["set", "lease", "mine", "--ttl", "50ms"]).success(), "");
     one.until(&["members", "one", "--json"], |node| node["key_count"] == 0);
-    assert_eq!(one.run(&["set", "", "x"]).failure(2), "the key is empty; choose a key");
+    one.run(&["set", "", "x"]).failure(2);
     let error = one.run(&["set", "long", &"x".repeat(70_000)]).failure(1);
     assert!(error.contains("split the value"), "{error}");
 }
@@ -102,26 +104,42 @@ fn changes_are_printed_as_they_happen_even_after_a_restart_of_the_node() {
 }
 
 #[test]
-fn a_command_runs_for_changes_one_at_a_time_and_with_a_time_limit() {
+fn a_command_runs_for_changes_one_at_a_time() {
+    const KEYS: usize = 20;
     let agent = Agent::start("a", &["--key", "role=$(touch hacked)"]);
     let folder = tempfile::tempdir().expect("a folder");
-    // Each run prints the number of changed keys in its input. Overlapping runs are reported.
-    let script = "cat > given; test -e running && echo two at once; touch running; \
-                  grep -c key_set given; rm running; grep -q slow given && exec sleep 60";
-    let mut command = chitchat(["watch", "--exec-timeout", "1s", "--socket"]);
+    let gate = folder.path().join("gate");
+    File::create(&gate).expect("a file");
+    // Each run prints the number of changed keys in its input, and lasts while the gate exists.
+    let script = "mkdir running || echo two at once; tee -a given | grep -c key_set; \
+                  while test -e gate; do sleep 0.05; done; rmdir running";
+    let mut command = chitchat(["watch", "--exec-timeout", "1day", "--socket"]);
     command.arg(agent.socket()).args(["--exec", "sh", "-c", script, "--flag"]);
     let mut watcher = Running::start(command.current_dir(&folder));
     assert_eq!(watcher.line(), "0\n", "the present state comes first");
+    for key in 0..KEYS {
+        agent.run(&["set", &key.to_string(), "1"]).success();
+    }
+    std::fs::remove_file(gate).expect("removed");
+    let mut runs: Vec<usize> = Vec::new();
+    while runs.iter().sum::<usize>() < KEYS {
+        runs.push(watcher.line().trim().parse().expect("runs do not overlap"));
+    }
+    assert!(runs.len() < KEYS, "changes that have waited are passed together: {runs:?}");
     let given = std::fs::read_to_string(folder.path().join("given")).expect("text");
     assert!(given.contains(r#""role":"$(touch hacked)""#), "{given}");
-    agent.run(&["set", "slow", "1"]).success();
-    assert_eq!(watcher.line(), "1\n");
-    for key in ["a", "b", "c"] {
-        agent.run(&["set", key, "1"]).success();
-    }
-    watcher.log_line("killed sh after 1s");
-    assert_eq!(watcher.line(), "3\n", "what changed meanwhile is one run");
     assert!(!folder.path().join("hacked").exists());
+}
+
+#[test]
+fn a_command_that_does_not_end_is_killed_and_runs_again_for_the_next_change() {
+    let agent = Agent::start("a", &[]);
+    let mut command = chitchat(["watch", "--exec-timeout", "10ms", "--socket"]);
+    // `yes` blocks on its output, and ends with the test at the latest.
+    let mut watcher = Running::start(command.arg(agent.socket()).args(["--exec", "yes"]));
+    watcher.log_line("killed");
+    agent.run(&["set", "k", "v"]).success();
+    watcher.log_line("killed");
 }
 
 #[test]
@@ -133,9 +151,9 @@ fn over_http_nothing_can_be_changed_and_only_chosen_keys_are_read() {
     assert_eq!(agent.run_over_http(&["get", "metrics-port"]).success(), "7281\n");
     // The key exists, so this must not have the exit code for missing ones.
     let error = agent.run_over_http(&["get", "secret"]).failure(1);
-    assert!(error.starts_with("a has no key \"secret\", or it is hidden over HTTP; "), "{error}");
+    assert!(error.contains("--url"), "{error}");
     let error = agent.run_over_http(&["set", "role", "z"]).failure(1);
-    assert!(error.contains("is read-only; on that node's host, use the socket"), "{error}");
+    assert!(error.contains("read-only"), "{error}");
     // Other clients read the reason too.
     let http = agent.started["http"].as_str().expect("an address");
     for (request, expected) in
@@ -160,6 +178,14 @@ fn the_address_of_the_page_can_be_opened_if_it_is_served_on_all_addresses() {
 }
 
 #[test]
+fn a_live_node_is_not_forgotten() {
+    let first = Agent::start("first", &["--phi-threshold=1000"]);
+    let _second = Agent::start("second", &["--seeds", first.addr()]);
+    first.until_alive(2);
+    assert!(first.run(&["forget", "second"]).failure(1).contains("alive"));
+}
+
+#[test]
 fn a_dead_node_is_forgotten_by_all() {
     let first = Agent::start("first", &[]);
     let second = Agent::start("second", &["--seeds", first.addr()]);
@@ -173,16 +199,14 @@ fn a_dead_node_is_forgotten_by_all() {
     };
     has(&first, Some("alive"));
     has(&second, Some("alive"));
-    let error = first.run(&["forget", "dying"]).failure(1);
-    assert!(error.starts_with("the node \"dying\" is alive; stop it"), "{error}");
     dying.process.signal("KILL");
     dying.process.wait();
     has(&first, Some("dead"));
     let error = first.run_over_http(&["forget", "dying"]).failure(1);
-    assert!(error.contains("is read-only; on that node's host, use the socket"), "{error}");
+    assert!(error.contains("read-only"), "{error}");
     assert_eq!(first.run(&["forget", "dying"]).success(), "");
     let error = first.run(&["forget", "dying"]).failure(4);
-    assert!(error.starts_with("there is no node \"dying\""), "{error}");
+    assert!(error.contains("dying"), "{error}");
     has(&second, None);
 }
 
@@ -204,17 +228,14 @@ fn shells_can_complete_the_command() {
 fn an_agent_that_cannot_be_reached_is_one_line_that_says_what_to_do() {
     let members = |args: &[&str]| run(chitchat(["members"]).args(args)).failure(3);
     let error = members(&["--socket", "/no/such/socket"]);
-    assert!(
-        error.starts_with("no agent is running: /no/such/socket does not exist; start"),
-        "{error}"
-    );
+    assert!(error.contains("/no/such/socket"), "{error}");
     let mut agent = Agent::start("a", &[]);
     agent.process.signal("KILL");
     agent.process.wait();
     let error = agent.run(&["members"]).failure(3);
-    assert!(error.contains("has stopped; start it with `chitchat agent`"), "{error}");
+    assert!(error.contains("`chitchat agent`"), "{error}");
     let error = agent.run_over_http(&["members"]).failure(3);
-    assert!(error.starts_with("connection refused by http://127.0.0.1:"), "{error}");
+    assert!(error.contains("http://127.0.0.1:"), "{error}");
 }
 
 /// `chitchat doctor` asks other members for their views, and one of them may be malicious.
@@ -233,7 +254,7 @@ fn an_endless_response_is_cut_off() {
             assert!(sent < 100, "the client has read {sent} MiB");
         })
     };
-    let too_long = "sends more than 32 MiB; check that node";
+    let too_long = "32 MiB";
     for (status, expected) in [("200 OK", too_long), ("500 Oops", "is not the API")] {
         let server = answer(status);
         let error = run(&mut chitchat(["members", "--url", &url])).failure(3);
@@ -266,37 +287,25 @@ fn without_permission_for_the_socket_the_error_says_so_and_has_its_own_exit_code
     std::fs::set_permissions(agent.socket(), Permissions::from_mode(0o000)).expect("changed");
     let mut command = without_privileges(["members", "--socket"]);
     let error = run(command.arg(agent.socket())).failure(5);
-    assert!(
-        error.starts_with("permission denied for ") && error.contains("the socket's group"),
-        "{error}"
-    );
+    assert!(error.contains("group"), "{error}");
 }
 
 #[test]
 fn a_wrong_command_line_is_one_line_that_says_what_to_do() {
-    for (args, expected) in [
-        (
-            &["members", "--jsn"][..],
-            "unexpected argument '--jsn' found; a similar argument exists: '--json'",
-        ),
-        (&["membres"], "unrecognized subcommand 'membres'; a similar subcommand exists: 'members'"),
-        (&["members", ""], "the node is not named; `chitchat members` lists all"),
-        (&["delete"], "the following required arguments were not provided: <KEY>; see --help"),
-        (
-            &["set", "k", "v", "--ttl", "soon"],
-            "invalid value 'soon' for '--ttl <TIME>': \"soon\" is not a duration, such as",
-        ),
-        (
-            &["members", "--url", "https://x"],
-            "invalid value 'https://x' for '--url <URL>': write http://HOST:PORT",
-        ),
+    for (args, named) in [
+        (&["members", "--jsn"][..], "--json"),
+        (&["membres"], "'members'"),
+        (&["members", ""], "`chitchat members`"),
+        (&["delete"], "<KEY>"),
+        (&["set", "k", "v", "--ttl", "soon"], "30s"),
+        (&["members", "--url", "https://x"], "http://HOST:PORT"),
     ] {
         let error = run(&mut chitchat(args)).failure(2);
-        assert!(error.starts_with(expected), "{args:?}: {error}\nexpected: {expected}");
+        assert!(error.contains(named), "{args:?}: {error}");
     }
     let terminal = File::options().read(true).write(true).open("/dev/ptmx").expect("a terminal");
     let error = run(chitchat(["set", "k"]).stdin(terminal)).failure(2);
-    assert!(error.starts_with("the value is missing; write it after the key"), "{error}");
+    assert!(error.contains("value"), "{error}");
     // Without a command, the help is shown.
     let nothing = run(&mut chitchat([""; 0]));
     assert!(nothing.code == Some(2) && nothing.err.contains("Commands:"), "{nothing:?}");

@@ -22,11 +22,12 @@ fn examples() -> Vec<Vec<Example>> {
     blocks.map(|block| block.split("$ ").skip(1).map(example).collect()).collect()
 }
 
-/// A line without what differs from run to run: numbers, fingerprints and the width of columns.
+/// A line without what differs from run to run: numbers, units, fingerprints and column widths.
 fn pattern(line: &str) -> String {
     let is_hex = |letter: char| letter.is_ascii_hexdigit() || ":(),".contains(letter);
     let word = |word: &str| match word.len() >= 8 && word.chars().all(is_hex) {
         true => "#".to_owned(),
+        false if ["B", "kB", "s", "min"].contains(&word) => String::new(),
         false => word.replace(|letter: char| letter.is_ascii_digit() || letter == '.', ""),
     };
     line.split_whitespace().map(word).collect::<Vec<_>>().join(" ")
@@ -43,6 +44,7 @@ fn assert_same(command: &str, printed: &str, expected: &[&str]) {
 struct Nodes<'a> {
     folder: &'a Path,
     running: Vec<Running>,
+    gossip_interval: &'static str,
 }
 
 impl Nodes<'_> {
@@ -64,17 +66,21 @@ impl Nodes<'_> {
         let mut second = self.agent("node-2", &config.replace("node-1", "node-2"));
         second.line();
         self.running.extend([first, second]);
-        let command = ["members", "--json", "--socket", "node-1/admin.sock"];
-        // The first node has requested the state of the second.
-        let has_met = |nodes: &Value| nodes["nodes"][1]["health"]["round_trip_ms"].is_number();
-        while !has_met(&run(chitchat(command).current_dir(self.folder)).json()) {}
+        self.until_second(|node| node["status"] == "alive");
         printed
+    }
+
+    /// Waits until the first node's view of the second satisfies a condition.
+    fn until_second(&self, holds: impl Fn(&Value) -> bool) {
+        let command = ["members", "--json", "--socket", "node-1/admin.sock"];
+        while !holds(&run(chitchat(command).current_dir(self.folder)).json()["nodes"][1]) {}
     }
 
     fn agent(&self, name: &str, config: &str) -> Running {
         let file = format!("{name}.toml");
         std::fs::write(self.folder.join(&file), config).expect("written");
-        let mut command = chitchat(["agent", "--config", &file]);
+        let mut command =
+            chitchat(["agent", "--config", &file, "--gossip-interval", self.gossip_interval]);
         Running::start(command.current_dir(self.folder))
     }
 }
@@ -97,11 +103,14 @@ fn the_commands_of_the_operating_guide_print_what_it_shows() {
     let blocks = examples();
     let [certificates, agent, commands, watch, trouble] = &blocks[..] else { panic!("{blocks:?}") };
     certificates[1..].iter().for_each(compare);
-    let mut nodes = Nodes { folder, running: Vec::new() };
+    // With such long intervals, no node seems silent or slow to confirm on a busy machine.
+    let mut nodes = Nodes { folder, gossip_interval: "1min", running: Vec::new() };
     assert_same(agent[0].0, &nodes.start(), &agent[0].1);
     commands.iter().for_each(compare);
 
+    nodes.gossip_interval = "500ms";
     nodes.start();
+    nodes.until_second(|node| node["health"]["round_trip_ms"].is_number());
     let mut watcher = chitchat(watch[0].0.split(' ').skip(1));
     let mut watcher = Running::start(watcher.current_dir(folder));
     while watcher.json_line()["type"] != "snapshot_end" {}
@@ -110,7 +119,6 @@ fn the_commands_of_the_operating_guide_print_what_it_shows() {
     assert_same(watch[0].0, &watcher.line(), &watch[0].1[1..]);
 
     nodes.running.pop();
-    let command = ["members", "node-2", "--json", "--socket", "node-1/admin.sock"];
-    while run(chitchat(command).current_dir(folder)).json()["status"] != "dead" {}
+    nodes.until_second(|node| node["status"] == "dead");
     trouble.iter().for_each(compare);
 }

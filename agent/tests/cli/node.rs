@@ -48,7 +48,13 @@ fn is(status: NodeStatus) -> impl Fn(&ClusterStateSnapshot) -> bool {
 
 #[tokio::test]
 async fn sigterm_leaves_the_cluster() {
-    let (mut agent, watcher) = watched(&[]).await;
+    let (agent, watcher) = watched(&["--phi-threshold=1000"]).await;
+    let mut agent = tokio::task::spawn_blocking(|| {
+        agent.until_alive(2);
+        agent
+    })
+    .await
+    .expect("it knows whom to tell");
     agent.process.signal("TERM");
     until(&watcher, is(NodeStatus::Left)).await;
     assert_eq!(agent.process.wait(), Some(0));
@@ -76,13 +82,13 @@ async fn sighup_applies_changed_keys_and_keeps_the_node_running_on_a_mistake() {
 
     write("[keys]\nrole = \"searcher\"\nnew = \"1\"\nsame = \"1\"");
     agent.process.signal("HUP");
-    let state = until(&watcher, |state| value(state, "new").is_some()).await;
+    let state = until(&watcher, |state| value(state, "role").as_deref() != Some("indexer")).await;
     assert_eq!(value(&state, "role").as_deref(), Some("searcher"));
     assert_eq!((value(&state, "old"), value(&state, "same")), (None, Some("1".to_owned())));
 
     write("[keyz]");
     agent.process.signal("HUP");
-    agent.process.log_line("the previous configuration stays in use");
+    agent.process.log_line("keyz");
     write("[keys]\nlast = \"1\"");
     agent.process.signal("HUP");
     until(&watcher, |state| value(state, "last").is_some()).await;

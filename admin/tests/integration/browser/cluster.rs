@@ -22,16 +22,15 @@ async fn a_killed_node_is_listed_at_the_top_with_the_reason_until_it_returns() {
     browser.until_verdict("All 3 nodes are alive").await;
     drop(c);
     browser.until_verdict("c is dead").await;
-    let missing = browser.text("#missing li").await;
-    assert!(missing.starts_with("c dead for ") && missing.contains("tolerated"), "{missing}");
+    // On a busy machine, b may seem dead for a moment too. So each step waits for its state.
+    browser.until("/^c dead .*tolerated/.test(document.querySelector('#missing').innerText)").await;
     browser.until("document.querySelector('.row[aria-rowindex=\"1\"]').id === 'node-c'").await;
-    let row = browser.text("#node-c").await;
-    assert!(row.contains("dead for ") && row.contains(" tolerated"), "{row}");
+    browser.until("document.querySelector('#node-c.dead .silence').innerText.length > 0").await;
     browser.until("document.querySelector('#timeline .bad').textContent.startsWith('dead')").await;
 
     let _c = Process::start("c", seed);
     browser.until_verdict("All 3 nodes are alive").await;
-    assert!(browser.text("#missing").await.is_empty());
+    browser.until("!document.querySelector('#missing li')").await;
     browser.end(&[]).await;
 }
 
@@ -60,6 +59,7 @@ async fn with_the_keyboard_alone_a_node_is_found_and_its_details_are_read() {
     // HTML in a value must be shown as text.
     browser.until("document.querySelector('#details-body').innerText.includes('<img src=x')").await;
     assert_eq!(browser.run::<usize>("return document.querySelectorAll('img').length").await, 0);
+    browser.until("document.querySelector('#details').innerText.includes('Round trip')").await;
     let details = browser.text("#details").await;
     for part in
         ["alive for ", "Last heartbeat", "Round trip", &nodes[0].local_addrs()[0].to_string()]

@@ -21,14 +21,21 @@ const STARTED: &str = "started: ";
 
 /// Starts a node of the test cluster, with values that must be escaped.
 pub(crate) async fn spawn(node_id: &str, seed: Option<SocketAddr>) -> ChitchatHandle {
-    spawn_at("127.0.0.1:0", node_id, seed).await
+    // These are never killed, and must not seem dead while the browser takes the CPU.
+    spawn_at("127.0.0.1:0", node_id, seed, 1_000.0).await
 }
 
-async fn spawn_at(listen: &str, node_id: &str, seed: Option<SocketAddr>) -> ChitchatHandle {
+async fn spawn_at(
+    listen: &str,
+    node_id: &str,
+    seed: Option<SocketAddr>,
+    phi: f64,
+) -> ChitchatHandle {
     let config = ChitchatConfig::builder("test", node_id)
         .listen([listen])
         .seeds(seed)
         .gossip_interval(std::time::Duration::from_millis(100))
+        .phi_threshold(phi)
         .initial_key_values([("role", "indexer"), ("note", "<img src=x onerror=alert(1)>")])
         .build()
         .expect("the configuration is valid");
@@ -96,7 +103,7 @@ async fn node_that_runs_until_it_is_killed() {
     let Ok(node_id) = std::env::var(NODE) else { return };
     let addr = |name| std::env::var(name).unwrap_or_else(|_| "127.0.0.1:0".to_owned());
     let seed = std::env::var(SEED).ok().map(|seed| seed.parse().expect("an address"));
-    let node = spawn_at(&addr(LISTEN), &node_id, seed).await;
+    let node = spawn_at(&addr(LISTEN), &node_id, seed, 8.0).await;
     let listener = TcpListener::bind(addr(PAGE)).await.expect("the port is free");
     println!("{STARTED}{} {}", node.local_addrs()[0], listener.local_addr().expect("an address"));
     serve(listener, router_with(node, Access::default().show(["role", "note"])), pending()).await;
