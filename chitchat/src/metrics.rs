@@ -115,6 +115,8 @@ metrics! {
     /// When the certificate of this node, or one above it, expires, in seconds since 1970; absent
     /// without certificates
     CERTIFICATE_EXPIRY: Gauge, Seconds, "chitchat_certificate_expiry_timestamp_seconds";
+    /// When the certificate became valid, in seconds since 1970; absent without certificates
+    CERTIFICATE_START: Gauge, Seconds, "chitchat_certificate_start_timestamp_seconds";
     /// Peers rejected because of their certificate, by reason, such as unknown_issuer or expired;
     /// absent before the first
     IDENTITIES_REJECTED: Counter, Count, "chitchat_identities_rejected_total" by "reason";
@@ -241,9 +243,6 @@ impl Meter {
 fn samples(snapshot: &ClusterStateSnapshot, stats: &Stats) -> impl Iterator<Item = Sample> {
     let Stats { protocol, transport, send_errors, reports, seeds, .. } = stats;
     let nodes = |status| snapshot.with_status(status).count() as u64;
-    let expiry = transport
-        .credentials_expire_at
-        .and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok());
     let samples = [
         (NODES, "alive", nodes(NodeStatus::Alive)),
         (NODES, "dead", nodes(NodeStatus::Dead)),
@@ -312,8 +311,14 @@ fn samples(snapshot: &ClusterStateSnapshot, stats: &Stats) -> impl Iterator<Item
         (EVENTS, "", stats.events),
         (EVENTS_MISSED, "", stats.missed_by_readers),
     ];
-    let expiry = expiry.map(|since| (CERTIFICATE_EXPIRY, "", since.as_secs()));
-    samples.into_iter().chain(expiry).map(|(metric, label, value)| (metric, label.into(), value))
+    let validity = [
+        (CERTIFICATE_START, transport.credentials_valid_from),
+        (CERTIFICATE_EXPIRY, transport.credentials_expire_at),
+    ];
+    let validity = validity.into_iter().filter_map(|(metric, at)| {
+        Some((metric, "", at?.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_secs()))
+    });
+    samples.into_iter().chain(validity).map(|(metric, label, value)| (metric, label.into(), value))
 }
 
 /// Converts a name from a transport to the format of labels.

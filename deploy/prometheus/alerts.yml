@@ -18,8 +18,14 @@ groups:
           summary: "Nodes of cluster {{ $labels.cluster_id }} disagree on which nodes are alive"
           description: "The network is partitioned, a node is cut off, or two processes run under one node id. Compare chitchat_nodes of the nodes."
 
+      # Issuers renew when a third of the lifetime is left. For nodes that do not report the start of
+      # their certificate, the seven days alone count.
       - alert: ChitchatCertificateExpires
-        expr: chitchat_certificate_expiry_timestamp_seconds - time() < 7 * 24 * 3600
+        expr: |
+          chitchat_certificate_expiry_timestamp_seconds - time() < 7 * 24 * 3600
+          unless
+          chitchat_certificate_expiry_timestamp_seconds - time()
+            > (chitchat_certificate_expiry_timestamp_seconds - chitchat_certificate_start_timestamp_seconds) / 4
         labels:
           severity: critical
         annotations:

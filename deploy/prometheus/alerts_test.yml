@@ -60,7 +60,32 @@ tests:
           - exp_labels: { severity: critical, cluster_id: c, node_id: a }
             exp_annotations:
               summary: "The certificate of a in cluster c expires in 2d 0h 0m 0s"
-              description: "Replace the certificate's files; the node reloads them automatically. After the certificate has expired, peers reject the node."
+              description: &replace "Replace the certificate's files; the node reloads them automatically. After the certificate has expired, peers reject the node."
+
+  - name: a certificate of one hour is critical only in its last quarter
+    interval: 30s
+    input_series:
+      - { series: 'chitchat_certificate_start_timestamp_seconds{cluster_id="c", node_id="a"}', values: "0x120" }
+      - { series: 'chitchat_certificate_expiry_timestamp_seconds{cluster_id="c", node_id="a"}', values: "3600x120" }
+    alert_rule_test:
+      - { eval_time: 44m, alertname: ChitchatCertificateExpires }
+      - eval_time: 50m
+        alertname: ChitchatCertificateExpires
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster_id: c, node_id: a }
+            exp_annotations:
+              summary: "The certificate of a in cluster c expires in 10m 0s"
+              description: *replace
+
+  - name: the dashboard's query shows the first rejection, whose series starts at 1
+    interval: 30s
+    input_series:
+      - { series: 'chitchat_identities_rejected_total{cluster_id="c", node_id="a", reason="expired"}', values: "_x10 1x20" }
+    promql_expr_test:
+      - expr: &rejections 'sum by (node_id, reason) ((chitchat_identities_rejected_total{cluster_id="c"} unless chitchat_identities_rejected_total{cluster_id="c"} offset 2m) or increase(chitchat_identities_rejected_total{cluster_id="c"}[2m])) > 0'
+        eval_time: 6m
+        exp_samples: [{ labels: '{node_id="a", reason="expired"}', value: 1 }]
+      - { expr: *rejections, eval_time: 10m }
 
   - name: a rejection on either side fires for a quarter of an hour
     interval: 30s

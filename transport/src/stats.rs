@@ -52,6 +52,9 @@ pub struct TransportStats {
     /// When this node's certificate expires, or one above it in its chain.
     #[serde(with = "unix_seconds::option")]
     pub credentials_expire_at: Option<SystemTime>,
+    /// When that certificate became valid.
+    #[serde(with = "unix_seconds::option")]
+    pub credentials_valid_from: Option<SystemTime>,
     /// Subjects of the CAs that this node trusts, by fingerprint.
     pub trust_anchors: BTreeMap<String, String>,
     /// Fingerprint of the CA that issued this node's certificate.

@@ -19,6 +19,9 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Minimum time between two updates.
 const PAUSE: Duration = Duration::from_millis(200);
 
+/// A thousand years. Certificates from a shared secret end in the year 9999.
+const ENDLESS: Duration = Duration::from_secs(1_000 * 365 * 86_400);
+
 const STATUSES: [&str; 5] = ["alive", "dead", "left", "scheduled_for_deletion", "duplicate"];
 
 /// List the nodes of the cluster, or show one of them with all its keys.
@@ -203,6 +206,7 @@ fn show(node: &Node) -> Result<(), Failure> {
     }
     if let Some(certificate) = &node.certificate {
         let text = match certificate.not_after.duration_since(SystemTime::now()) {
+            Ok(left) if left > ENDLESS => "never expires".to_owned(),
             Ok(left) => format!("expires in {}", output::brief(left)),
             Err(_) => "has expired; replace it".to_owned(),
         };

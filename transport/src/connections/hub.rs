@@ -384,6 +384,7 @@ impl<P: Protocol> Hub<P> {
         if let Some(tls) = self.protocol.tls() {
             let credentials = tls.current();
             stats.credentials_expire_at = Some(credentials.not_after());
+            stats.credentials_valid_from = Some(credentials.not_before());
             stats.trust_anchors.clone_from(credentials.trust_anchors());
             stats.certificate_issuer = credentials.issuer().map(str::to_owned);
         }
