@@ -212,7 +212,14 @@ impl OwnAddresses {
 impl Node {
     /// A peer has reported this node's address. If others are advertised now, announces them. The
     /// identity stays the same.
-    pub(super) fn record_own_address(&mut self, reporter: &str, addr: SocketAddr) {
+    pub(super) fn record_own_address(&mut self, reporter: &str, mut addr: SocketAddr) {
+        let same_family = |bound: &&SocketAddr| bound.is_ipv4() == canonical(addr).is_ipv4();
+        if let Some(bound) = self.own.addresses.bound.iter().find(same_family)
+            && bound.port() != addr.port()
+            && self.met_by_fresh_dial(reporter)
+        {
+            addr.set_port(bound.port());
+        }
         let max_age = self.config.gossip_interval * REPORT_INTERVALS;
         let is_live = |peer: &str| self.members.get(peer).is_some_and(Member::is_live);
         if !self.own.addresses.record_vote(reporter, addr, self.now, max_age, is_live) {

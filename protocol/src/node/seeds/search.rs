@@ -5,13 +5,16 @@
 //! - An **alias** is a seed address that the node found there does not advertise. It may belong to
 //!   a load balancer, behind which other nodes have formed a cluster of their own. So it is asked
 //!   again now and then, over a new connection.
+//! - In a small group, a node that was only ever reached through a balancer may advertise the
+//!   balancer's address. Such groups form at the start, so a young node treats all seeds as aliases.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 
+use crate::id::NodeId;
 use crate::node::exchange::Purpose;
 use crate::node::{Node, Target};
 
@@ -27,6 +30,8 @@ const LAST_PAUSE: u64 = 20;
 const ROUNDS_PER_GROWTH: u64 = 30;
 /// The nodes of a smaller cluster do not ask more often than those of a cluster of this size.
 const LEAST_NODES: u64 = 6;
+/// For how many rounds a node is young.
+const YOUNG_ROUNDS: u64 = 240;
 
 /// What this node has learned by asking its seeds.
 #[derive(Clone, Debug, Default)]
@@ -39,6 +44,8 @@ pub(crate) struct SeedSearch {
     advertised: BTreeSet<SocketAddr>,
     /// Addresses that last led back to this node.
     looped: BTreeSet<SocketAddr>,
+    /// The first node that each address led to, which may be this one.
+    first: BTreeMap<SocketAddr, NodeId>,
 }
 
 impl SeedSearch {
@@ -84,30 +91,55 @@ impl Node {
         let (None, None, [addr]) = (&target.node_id, target.last_path, &*target.addrs) else {
             return false;
         };
-        let search = &self.seeds.search;
-        search.looped.contains(addr) && !self.own.addresses.advertised().contains(addr)
-            || search.is_alias(addr) && self.seeds.is_live(addr, &self.members)
+        self.seeds.search.looped.contains(addr) && !self.own.addresses.advertised().contains(addr)
+            || self.may_hide_others(addr)
     }
 
-    /// Called in each round. Notes which seeds are aliases, and sometimes asks one.
-    pub(crate) fn revisit_aliases(&mut self) {
-        let (search, own) = (&mut self.seeds.search, &self.own.addresses);
-        search.looped.extend(self.seeds.addrs.iter().filter(|addr| own.is_own(addr)));
+    /// Whether a live member has replied at this seed address, and other nodes may be there too.
+    fn may_hide_others(&self, addr: &SocketAddr) -> bool {
+        let member = self.seeds.replied.get(addr).and_then(|peer| self.members.get(peer));
+        let Some(addrs) = member.map(|member| member.contact.addrs()) else { return false };
+        // Without addresses, its log is still on its way.
+        let is_alias = !addrs.is_empty() && !addrs.contains(addr);
+        let may_be_mistaken = self.out.counters.rounds < YOUNG_ROUNDS
+            && self.link.max_peers.is_some_and(|most| self.members.live() <= most)
+            && !addr.ip().is_loopback();
+        (is_alias || may_be_mistaken) && self.seeds.is_live(addr, &self.members)
+    }
+
+    /// Whether this node may have reached a peer by a fresh dial, and so from a temporary port.
+    pub(crate) fn met_by_fresh_dial(&self, peer: &str) -> bool {
+        let is_successor = |(addr, first): (&SocketAddr, &NodeId)| {
+            **first != *peer && self.seeds.replied.get(addr).is_some_and(|last| **last == *peer)
+        };
+        self.link.max_peers.is_some() && self.seeds.search.first.iter().any(is_successor)
+    }
+
+    /// Notes where each seed address has led.
+    fn observe_seeds(&mut self) {
+        let search = &mut self.seeds.search;
         if self.members.live() > 0 {
             search.unanswered = 0;
         }
-        let mut aliases = Vec::new();
+        search.first.retain(|addr, _| self.seeds.addrs.binary_search(addr).is_ok());
+        for addr in self.seeds.addrs.iter().filter(|addr| self.own.addresses.is_own(addr)) {
+            search.looped.insert(*addr);
+            search.first.entry(*addr).or_insert_with(|| self.config.node_id.clone());
+        }
         for (addr, peer) in &self.seeds.replied {
-            let Some(member) = self.members.get(peer) else { continue };
-            let addrs = member.contact.addrs();
-            if addrs.contains(addr) {
+            search.first.entry(*addr).or_insert_with(|| peer.clone());
+            if self.members.get(peer).is_some_and(|member| member.contact.addrs().contains(addr)) {
                 search.advertised.insert(*addr);
             }
-            // Without addresses, its log is still on its way.
-            if member.is_live() && !addrs.is_empty() && search.is_alias(addr) && own.can_use(addr) {
-                aliases.push(*addr);
-            }
         }
+    }
+
+    /// Called in each round. Sometimes asks an alias.
+    pub(crate) fn revisit_aliases(&mut self) {
+        self.observe_seeds();
+        let aliases: Vec<_> = (self.seeds.replied.keys().copied())
+            .filter(|addr| self.may_hide_others(addr) && self.own.addresses.can_use(addr))
+            .collect();
         let Some(&alias) = aliases.choose(&mut self.rng) else { return };
         let pause = (self.out.counters.rounds / ROUNDS_PER_GROWTH).clamp(FIRST_PAUSE, LAST_PAUSE);
         let nodes = (self.members.live() as u64 + 1).max(LEAST_NODES);
