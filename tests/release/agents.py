@@ -72,14 +72,16 @@ class Cluster:
             raise RuntimeError(f"{binary} {' '.join(args)}: {ended.stderr}")
         return ended.stdout
 
-    def spawn(self, name: str, binary: Path, *args: str) -> subprocess.Popen[str]:
-        """Starts a process that ends with the cluster."""
+    def spawn(
+        self, name: str, binary: Path, *args: str, pipe: bool = False
+    ) -> subprocess.Popen[str]:
+        """Starts a process that ends with the cluster. Without `pipe`, it prints to its log."""
         with (self.folder / f"{name}.log").open("a") as log:
             process = subprocess.Popen(
                 [binary, *args],
                 cwd=self.folder,
                 env=ENVIRONMENT,
-                stdout=subprocess.PIPE,
+                stdout=subprocess.PIPE if pipe else log,
                 stderr=log,
                 text=True,
             )
@@ -105,7 +107,9 @@ class Cluster:
             [admin]
             socket = "{name}.sock"
         """)
-        process = self.spawn(name, binary, "agent", "--json", "--config", f"{name}.toml", *flags)
+        process = self.spawn(
+            name, binary, "agent", "--json", "--config", f"{name}.toml", *flags, pipe=True
+        )
         assert process.stdout
         line = process.stdout.readline()
         if not line:

@@ -1,9 +1,11 @@
 """Runs a secure cluster of three from what a user has installed, outside the checkout."""
 
 import argparse
+import re
+import secrets
 from pathlib import Path
 
-from agents import temporary_cluster, until
+from agents import ENVIRONMENT, temporary_cluster, until
 
 NAMES = ("a", "b", "c")
 
@@ -17,26 +19,29 @@ def of_agents(agent: Path) -> None:
         until("all agree", lambda: all(cluster.live_keys(n) == expected for n in NAMES))
 
 
-def of_programs(agent: Path, program: Path) -> None:
-    """An agent is the seed of the programs, and observes them."""
+def of_programs(program: Path) -> None:
+    """The README's program prints lines such as "a at 127.0.0.1:7280: 3 live nodes"."""
+    ENVIRONMENT["CHITCHAT_SECRET"] = secrets.token_urlsafe(32)
     with temporary_cluster() as cluster:
-        cluster.issue(agent, "seed", *NAMES)
-        seed = cluster.start(agent, "seed")
-        for name in NAMES:
-            cluster.spawn(name, program, name, f"{name}/cert.pem", f"{name}/key.pem", seed.address)
-        until("all have written", lambda: all(map(cluster.live_keys("seed").get, NAMES)))
+
+        def printed(name: str) -> str:
+            return (cluster.folder / f"{name}.log").read_text()
+
+        cluster.spawn("a", program, "a", "127.0.0.1:0")
+        until("the seed runs", lambda: "live nodes" in printed("a"))
+        seed = re.findall(r"127\.0\.0\.1:\d+", printed("a"))[0]
+        for name in NAMES[1:]:
+            cluster.spawn(name, program, name, "127.0.0.1:0", seed)
+        until("all see all", lambda: all("3 live nodes" in printed(name) for name in NAMES))
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("agent", type=Path)
-    parser.add_argument("program", type=Path, nargs="?", help="takes NODE CERT KEY SEED")
+    parser.add_argument("binary", type=Path)
+    parser.add_argument("--readme", action="store_true", help="it is the README's program")
     args = parser.parse_args()
-    if args.program:
-        of_programs(args.agent.resolve(), args.program.resolve())
-    else:
-        of_agents(args.agent.resolve())
-    print(f"three nodes of {args.program or args.agent} share their keys over QUIC")
+    (of_programs if args.readme else of_agents)(args.binary.resolve())
+    print(f"three nodes of {args.binary} form a cluster over QUIC")
 
 
 if __name__ == "__main__":
