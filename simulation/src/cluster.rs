@@ -9,6 +9,7 @@ use chitchat_protocol::{Config, LinkLimits, Node, Timestamp};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
+use crate::streams::Stream;
 use crate::events::Queue;
 use crate::{Captured, Checker, Host, HostId, Links, LivenessChecker, SimCa, Traffic};
 
@@ -26,6 +27,7 @@ pub struct Sim {
     pub(super) queue: Queue,
     pub(super) hosts: Vec<Host>,
     pub(super) by_addr: HashMap<SocketAddr, HostId>,
+    pub(super) streams: HashMap<(HostId, HostId), Stream>,
     /// The properties of the links.
     pub links: Links,
     /// Whether the transport authenticates senders.
@@ -48,6 +50,10 @@ pub struct Sim {
 }
 
 impl Sim {
+    /// The limits of QUIC and TCP.
+    pub const CONNECTED: LinkLimits =
+        LinkLimits::new(64 << 10, (1 << 20) + (64 << 10)).with_max_peers(Some(12));
+
     /// Creates an empty cluster. The seed determines all randomness.
     pub fn new(seed: u64) -> Sim {
         Sim {
@@ -57,6 +63,7 @@ impl Sim {
             queue: Queue::default(),
             hosts: Vec::new(),
             by_addr: HashMap::new(),
+            streams: HashMap::new(),
             links: Links::default(),
             verified: false,
             ca: None,
@@ -184,6 +191,7 @@ impl Sim {
     /// Kills the node of a host.
     pub fn kill(&mut self, host: HostId) {
         let Some(node) = self.hosts[host].node.take() else { return };
+        self.links.connections.close_all(host);
         if let Some(liveness) = &mut self.liveness {
             liveness.ended(self.now, node.id().node_id, node.incarnation());
         }

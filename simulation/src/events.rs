@@ -10,10 +10,20 @@ use rand::RngExt;
 
 use crate::{Captured, HostId, Observer, Sim};
 
+/// A message on its way.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Delivery {
+    pub(super) to: HostId,
+    from: SocketAddr,
+    peer: Option<NodeId>,
+    pub(super) bytes: Vec<u8>,
+}
+
 /// A scheduled event.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Scheduled {
-    Deliver { to: HostId, from: SocketAddr, peer: Option<NodeId>, bytes: Vec<u8> },
+    Deliver(Delivery),
+    Pump { from: HostId, to: HostId },
     Wake { host: HostId },
 }
 
@@ -25,7 +35,7 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    fn push(&mut self, at: Timestamp, due: Scheduled) {
+    pub(super) fn push(&mut self, at: Timestamp, due: Scheduled) {
         self.sequence += 1;
         self.heap.push(Reverse((at, self.sequence, due)));
     }
@@ -110,10 +120,13 @@ impl Sim {
             let runs = to.is_some_and(|to| self.hosts[to].node.is_some());
             self.hosts[host].wasted += u64::from(!runs);
             let Some(to) = to else { continue };
-            for delay in self.links.pass(host, to, self.now, &mut self.rng) {
-                let bytes = message.bytes.clone();
-                let peer = peer.clone();
-                self.queue.push(self.now + delay, Scheduled::Deliver { to, from, peer, bytes });
+            let message = Delivery { to, from, peer: peer.clone(), bytes: message.bytes };
+            if self.links.is_reliable {
+                self.send_on_stream(host, message);
+                continue;
+            }
+            for delay in self.links.pass((host, to), message.bytes.len(), self.now, &mut self.rng) {
+                self.queue.push(self.now + delay, Scheduled::Deliver(message.clone()));
             }
         }
         if let Some(node) = &self.hosts[host].node {
@@ -133,7 +146,11 @@ impl Sim {
         self.now = self.now.max(at);
         let now = self.now;
         let (id, is_message) = match &due {
-            Scheduled::Deliver { to, .. } => (*to, true),
+            Scheduled::Deliver(message) => (message.to, true),
+            Scheduled::Pump { from, to } => {
+                self.pump(*from, *to);
+                return true;
+            }
             Scheduled::Wake { host } => (*host, false),
         };
         let host = &mut self.hosts[id];
@@ -156,18 +173,17 @@ impl Sim {
         if let Some(longest) = host.starved {
             host.busy_until = now + self.rng.random_range(Duration::ZERO..longest);
         }
-        match due {
-            Scheduled::Deliver { to, from, peer, bytes } => self.deliver(to, from, peer, &bytes),
-            Scheduled::Wake { host } => {
-                self.hosts[host].wake_at = Timestamp::MAX;
-                let clock = self.hosts[host].clock(now);
-                if let Some(node) = self.hosts[host].node.as_mut() {
-                    if node.poll_timeout() <= clock {
-                        node.handle_timeout(clock);
-                    }
-                    self.after(host);
-                }
+        if let Scheduled::Deliver(Delivery { to, from, peer, bytes }) = due {
+            self.deliver(to, from, peer, &bytes);
+            return true;
+        }
+        host.wake_at = Timestamp::MAX;
+        let clock = host.clock(now);
+        if let Some(node) = host.node.as_mut() {
+            if node.poll_timeout() <= clock {
+                node.handle_timeout(clock);
             }
+            self.after(id);
         }
         true
     }

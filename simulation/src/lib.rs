@@ -4,9 +4,11 @@
 //! three nodes takes a fraction of a second.
 
 mod addresses;
+mod bottleneck;
 mod checker;
 mod cluster;
 mod conditions;
+mod connections;
 mod events;
 mod faults;
 mod host;
@@ -16,7 +18,10 @@ mod notary;
 mod puppet;
 mod replay;
 mod seeds;
+mod streams;
 
+pub use bottleneck::Bottleneck;
+pub use connections::Connections;
 pub use checker::{Checker, Observer, Seen, View};
 pub use cluster::Sim;
 pub use conditions::text_of;

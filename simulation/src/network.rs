@@ -1,6 +1,6 @@
 //! Simulated links between hosts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::f64::consts::TAU;
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -11,6 +11,8 @@ use chitchat_protocol::message::{Content, Message};
 use chitchat_protocol::wire::DecodeLimits;
 use rand::RngExt;
 
+use crate::bottleneck::{Bottleneck, PACKET};
+use crate::connections::Connections;
 use crate::HostId;
 
 /// Upper limit of a message's delay, even with a heavy tail.
@@ -72,6 +74,16 @@ pub struct Links {
     pub loss: f64,
     /// Probability that a message is duplicated.
     pub duplication: f64,
+    /// Messages arrive once and in order, over connections. Loss only delays them.
+    pub is_reliable: bool,
+    /// Additional one-way delay of some pairs (from, to).
+    pub distances: BTreeMap<(HostId, HostId), Duration>,
+    /// Slow links that all messages from a host share.
+    pub uplinks: BTreeMap<HostId, Bottleneck>,
+    /// Slow links that all messages to a host share.
+    pub downlinks: BTreeMap<HostId, Bottleneck>,
+    /// Who can dial whom, and who has.
+    pub connections: Connections,
     /// Pairs (from, to) that are disconnected.
     cut: BTreeSet<(HostId, HostId)>,
     flaps: Vec<Flap>,
@@ -85,6 +97,11 @@ impl Default for Links {
             tail: None,
             loss: 0.0,
             duplication: 0.0,
+            is_reliable: false,
+            distances: BTreeMap::new(),
+            uplinks: BTreeMap::new(),
+            downlinks: BTreeMap::new(),
+            connections: Connections::default(),
             cut: BTreeSet::new(),
             flaps: Vec::new(),
         }
@@ -162,6 +179,7 @@ impl Links {
     pub fn heal(&mut self) {
         self.cut.clear();
         self.flaps.clear();
+        self.connections.allow_all();
     }
 
     /// Whether a link works at this time, apart from random loss.
@@ -170,19 +188,50 @@ impl Links {
         !closed && !self.flaps.iter().any(|flap| flap.stops(from, to, at))
     }
 
-    /// The delays of a message's copies: none if it is lost, two if it is duplicated.
+    /// The delays of a datagram's copies: none if it is lost, two if it is duplicated.
     pub(crate) fn pass(
-        &self,
-        from: HostId,
-        to: HostId,
+        &mut self,
+        (from, to): (HostId, HostId),
+        len: usize,
         at: Timestamp,
         rng: &mut impl RngExt,
     ) -> Vec<Duration> {
-        if !self.is_open(from, to, at) || rng.random_bool(self.loss) {
+        if !self.is_open(from, to, at)
+            || self.connections.is_restricted() && !self.connections.connect(from, to, at)
+        {
+            return Vec::new();
+        }
+        let mut queued = Duration::ZERO;
+        for offset in (0..len).step_by(PACKET) {
+            // One fragment without room is the end of the whole datagram.
+            if !self.full_for(from, to, at).is_zero() {
+                return Vec::new();
+            }
+            queued = self.enqueue(from, to, PACKET.min(len - offset), at);
+        }
+        if rng.random_bool(self.loss) {
             return Vec::new();
         }
         let copies = 1 + usize::from(rng.random_bool(self.duplication));
-        (0..copies).map(|_| self.draw_delay(rng)).collect()
+        (0..copies).map(|_| queued + self.delay_between(from, to, rng)).collect()
+    }
+
+    fn bottlenecks(&mut self, from: HostId, to: HostId) -> impl Iterator<Item = &mut Bottleneck> {
+        self.uplinks.get_mut(&from).into_iter().chain(self.downlinks.get_mut(&to))
+    }
+
+    /// How long it takes until all queues between two hosts have room for a packet.
+    pub(crate) fn full_for(&mut self, from: HostId, to: HostId, at: Timestamp) -> Duration {
+        self.bottlenecks(from, to).map(|link| link.full_for(at)).max().unwrap_or_default()
+    }
+
+    /// Puts a packet into the queues between two hosts, and returns how long it stays there.
+    pub(crate) fn enqueue(&mut self, from: HostId, to: HostId, len: usize, at: Timestamp) -> Duration {
+        self.bottlenecks(from, to).map(|link| link.enqueue(len, at)).max().unwrap_or_default()
+    }
+
+    pub(crate) fn delay_between(&self, from: HostId, to: HostId, rng: &mut impl RngExt) -> Duration {
+        self.draw_delay(rng) + self.distances.get(&(from, to)).copied().unwrap_or_default()
     }
 
     pub(crate) fn draw_delay(&self, rng: &mut impl RngExt) -> Duration {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::Incarnation;
-use chitchat_simulation::{HostId, Sim, Tail};
+use chitchat_simulation::{Bottleneck, HostId, Sim, Tail};
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 
@@ -23,14 +23,50 @@ impl Storm {
     }
 
     pub(crate) fn fault(&mut self) {
-        match self.rng.random_range(0..22) {
+        match self.rng.random_range(0..25) {
             0..=6 => self.fault_of_links(),
             7..=9 => {
                 self.sim.links.heal();
                 self.happens("heal", ());
             }
             10..=17 => self.fault_of_processes(),
+            18..=20 => self.shape_network(),
             _ => self.fault_of_machines(),
+        }
+    }
+
+    /// What ordinary networks have without any fault.
+    fn shape_network(&mut self) {
+        let (one, other) = self.split();
+        let kbit = 256 << self.rng.random_range(0..8);
+        let bottleneck = Bottleneck::new(kbit, self.up_to(1_000));
+        match self.rng.random_range(0..6) {
+            0 => {
+                self.sim.links.uplinks.insert(one[0], bottleneck);
+                self.happens("slow uplink", (one[0], kbit));
+            }
+            1 => {
+                self.sim.links.downlinks.insert(one[0], bottleneck);
+                self.happens("slow downlink", (one[0], kbit));
+            }
+            2 => {
+                let delay = self.up_to(500);
+                let pairs = other.iter().flat_map(|&far| [(one[0], far), (far, one[0])]);
+                self.sim.links.distances.extend(pairs.map(|pair| (pair, delay)));
+                self.happens("distance", (one[0], delay));
+            }
+            3 => {
+                self.sim.links.connections.put_behind_nat(one.clone());
+                self.happens("nat", one);
+            }
+            4 => {
+                self.sim.links.is_reliable ^= true;
+                self.happens("streams", self.sim.links.is_reliable);
+            }
+            _ => {
+                self.sim.links.connections.limit = Some(1 + one.len());
+                self.happens("connection limit", 1 + one.len());
+            }
         }
     }
 

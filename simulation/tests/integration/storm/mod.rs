@@ -13,7 +13,13 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
 /// All kinds of faults and writes. A test checks that they all occur.
-pub(crate) const KINDS: [&str; 22] = [
+pub(crate) const KINDS: [&str; 28] = [
+    "slow uplink",
+    "slow downlink",
+    "distance",
+    "nat",
+    "streams",
+    "connection limit",
     "loss",
     "delay",
     "log-normal delays",

@@ -1,0 +1,47 @@
+//! A link with a rate and a bounded queue, in front of a host or behind it.
+
+use std::time::Duration;
+
+use chitchat_protocol::Timestamp;
+
+/// The payload of a full packet, in bytes.
+pub(crate) const PACKET: usize = 1_450;
+
+/// What the headers of a packet add, in bytes.
+const HEADERS: usize = 50;
+
+/// One direction of a slow link. Packets leave in the order of their arrival.
+#[derive(Clone, Debug)]
+pub struct Bottleneck {
+    kbit_per_second: u64,
+    /// The queue is full if a new packet would wait for longer.
+    queue: Duration,
+    /// When the last packet of the queue leaves.
+    free_at: Timestamp,
+    /// Bytes that have passed, with their headers.
+    pub carried: u64,
+}
+
+impl Bottleneck {
+    /// A link with this rate, whose queue holds what it can carry in this time.
+    pub fn new(kbit_per_second: u64, queue: Duration) -> Bottleneck {
+        Bottleneck { kbit_per_second, queue, free_at: Timestamp::MIN, carried: 0 }
+    }
+
+    /// How long the link needs for so many bytes.
+    pub fn time_for(&self, bytes: usize) -> Duration {
+        Duration::from_micros(bytes as u64 * 8_000 / self.kbit_per_second)
+    }
+
+    /// How long it takes until the queue has room for a packet.
+    pub(crate) fn full_for(&self, now: Timestamp) -> Duration {
+        self.free_at.since(now).saturating_sub(self.queue)
+    }
+
+    /// Queues a packet, and returns how long it takes until it has left.
+    pub(crate) fn enqueue(&mut self, len: usize, now: Timestamp) -> Duration {
+        self.carried += (len + HEADERS) as u64;
+        self.free_at = self.free_at.max(now) + self.time_for(len + HEADERS);
+        self.free_at.since(now)
+    }
+}

@@ -1,0 +1,92 @@
+//! Reliable, ordered delivery, as over QUIC and TCP.
+//!
+//! Messages wait in a bounded send queue, short ones before long ones. They leave packet by packet
+//! while the link's queue has room. A lost packet is sent again after a round trip, and holds up
+//! those behind it. There is no congestion control: a stream fills the queue of its link.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use chitchat_protocol::Timestamp;
+use rand::RngExt;
+
+use crate::bottleneck::PACKET;
+use crate::events::{Delivery, Scheduled};
+use crate::{HostId, Sim};
+
+/// Bytes that each lane of a send queue holds.
+const LANE_BYTES: usize = 3 << 20;
+
+/// Longer messages are overtaken by shorter ones.
+const BULK_FROM: usize = 16 << 10;
+
+/// One direction of a connection.
+#[derive(Debug)]
+pub(crate) struct Stream {
+    /// Short and long messages, each with the number of its bytes that have not left.
+    lanes: [VecDeque<(Delivery, usize)>; 2],
+    /// When the last packet arrives.
+    arrives_at: Timestamp,
+}
+
+impl Sim {
+    /// Queues a message, after a handshake if there is no connection.
+    pub(super) fn send_on_stream(&mut self, from: HostId, message: Delivery) {
+        let (to, now, len) = (message.to, self.now, message.bytes.len());
+        let is_new = !self.links.connections.exists(from, to, now);
+        if !self.can_stream(from, to) || !self.links.connections.connect(from, to, now) {
+            return;
+        }
+        let empty = Stream { lanes: Default::default(), arrives_at: now };
+        let stream = self.streams.entry((from, to)).or_insert(empty);
+        if stream.lanes.iter().all(VecDeque::is_empty) {
+            let one_way = self.links.delay_between(from, to, &mut self.rng);
+            let handshake = if is_new { one_way * 4 } else { Duration::ZERO };
+            self.queue.push(now + handshake, Scheduled::Pump { from, to });
+        }
+        let lane = &mut stream.lanes[usize::from(len > BULK_FROM)];
+        if lane.iter().map(|(_, unsent)| unsent).sum::<usize>() < LANE_BYTES {
+            lane.push_back((message, len));
+        }
+    }
+
+    /// A connection needs both of its ends, and both directions.
+    fn can_stream(&self, from: HostId, to: HostId) -> bool {
+        [(from, to), (to, from)]
+            .iter()
+            .all(|&(from, to)| self.hosts[from].node.is_some() && self.would_pass(from, to))
+    }
+
+    /// Sends the packets of a stream for which the link has room.
+    pub(super) fn pump(&mut self, from: HostId, to: HostId) {
+        if !self.can_stream(from, to) {
+            self.streams.remove(&(from, to));
+        }
+        let Sim { streams, links, queue, rng, now, .. } = self;
+        let Some(stream) = streams.get_mut(&(from, to)) else { return };
+        for lane in &mut stream.lanes {
+            while let Some((_, unsent)) = lane.front_mut() {
+                let full_for = links.full_for(from, to, *now);
+                if !full_for.is_zero() {
+                    // Chance decides between streams that wait for the same link.
+                    let jitter = Duration::from_micros(rng.random_range(0..100));
+                    queue.push(*now + full_for + jitter, Scheduled::Pump { from, to });
+                    return;
+                }
+                let len = PACKET.min(*unsent);
+                let one_way = links.delay_between(from, to, rng);
+                let mut delay = links.enqueue(from, to, len, *now) + one_way;
+                if rng.random_bool(links.loss) {
+                    delay = links.enqueue(from, to, len, *now) + one_way * 3;
+                }
+                stream.arrives_at = stream.arrives_at.max(*now + delay);
+                *unsent -= len;
+                if *unsent == 0
+                    && let Some((message, _)) = lane.pop_front()
+                {
+                    queue.push(stream.arrives_at, Scheduled::Deliver(message));
+                }
+            }
+        }
+    }
+}
