@@ -78,6 +78,10 @@ impl std::fmt::Debug for WeakChitchatHandle {
 pub struct JoinReport {
     /// The seed addresses that have replied so far. Empty if this node is the only seed.
     pub responding_seeds: Vec<SocketAddr>,
+    /// The nodes whose state was missing or outdated when the wait ended: its transfer had made no
+    /// progress for ten gossip intervals, or it exceeds the limits. Usually empty. The node goes on
+    /// trying; [`Stats::transfers`] shows how far it has come.
+    pub incomplete: Vec<NodeId>,
 }
 
 impl ChitchatHandle {
@@ -415,6 +419,9 @@ impl ChitchatHandle {
     /// it replied. Returns at once if it already does, or if this node is the only seed. If the
     /// seed dies in the meantime, any other node takes its place after ten gossip intervals.
     ///
+    /// On a slow link, it waits for as long as bytes keep arriving. A state that stops arriving is
+    /// named in [`JoinReport::incomplete`].
+    ///
     /// If a new cluster has several seeds, its first nodes have joined when all seeds are there, or
     /// after ten gossip intervals.
     ///
@@ -431,7 +438,10 @@ impl ChitchatHandle {
     pub async fn joined(&self) -> Result<JoinReport, Error> {
         self.wait_for(|progress| progress.joined.then_some(())).await?;
         let core = self.shared().core()?;
-        Ok(JoinReport { responding_seeds: core.node.responding_seeds().collect() })
+        Ok(JoinReport {
+            responding_seeds: core.node.responding_seeds().collect(),
+            incomplete: core.node.incomplete_at_join().to_vec(),
+        })
     }
 
     /// Leaves the cluster. Other nodes see this node as left at once, instead of marking it dead

@@ -189,8 +189,8 @@ pub use bytes;
 pub use chitchat_protocol as protocol;
 pub use chitchat_protocol::{
     CertificateInfo, ChitchatId, ClusterStateSnapshot, Counters, Event, ForgetError, Incarnation,
-    LeaveOutcome, Limits, NodeHealth, NodeId, NodeState, NodeStatus, Notice, VersionedValue,
-    WriteError,
+    LeaveOutcome, Limits, NodeHealth, NodeId, NodeState, NodeStatus, Notice, TransferStatus,
+    VersionedValue, WriteError,
 };
 #[cfg(any(feature = "quic", feature = "tcp-tls"))]
 pub use chitchat_tls as tls;

@@ -168,6 +168,9 @@ pub(crate) fn notice_line(notice: &Notice) -> Line {
         Notice::MassFailure { .. } => Line::event("mass failure", 4),
         Notice::Paused { .. } => Line::event("paused", 1),
         Notice::ForeignWrite { peer } => Line::state("foreign write", notice).by(peer),
+        Notice::TransferStalled { transfer } => {
+            Line::state("transfer stalled", &transfer.owner).by(&transfer.owner)
+        }
         Notice::OwnerFrozen { id } => Line::state("node frozen", notice).by(&id.node_id),
         Notice::NodeRejected { node_id, .. } => Line::state("node rejected", notice).by(node_id),
         Notice::RejectedByPeer { peer, .. } => Line::state("rejected by peer", notice).by(peer),
@@ -234,6 +237,12 @@ pub(crate) fn write_notice(notice: &Notice, suppressed: u64) {
         ),
         Notice::ForeignWrite { peer } => tracing::warn!(
             %peer, suppressed, "peer sent changes of this node's own keys: ignored"
+        ),
+        Notice::TransferStalled { transfer } => tracing::warn!(
+            node = %transfer.owner, source = transfer.source.as_deref(), suppressed,
+            "transfer of a node's state makes no progress: {} of {} bytes, nothing for {:.0?}; check \
+             the link to the source for loss and a small MTU",
+            transfer.received_bytes, transfer.total_bytes, transfer.idle
         ),
         Notice::OwnerFrozen { id } => tracing::warn!(
             node = %id, suppressed,

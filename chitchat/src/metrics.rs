@@ -9,11 +9,10 @@
 //! the API. See `docs/prometheus.md` in the repository for an example and alert rules.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
 use std::time::SystemTime;
 
-use chitchat_protocol::{ClusterStateSnapshot, NodeStatus, Timestamp};
-use metrics::{Label, Unit, counter, describe_counter, describe_gauge, gauge};
+use chitchat_protocol::{ClusterStateSnapshot, NodeStatus, Timestamp, TransferStatus};
+use metrics::{Key, Label, Level, Metadata, Unit, describe_counter, describe_gauge};
 
 use crate::handle::ChitchatHandle;
 use crate::shared::Shared;
@@ -108,6 +107,10 @@ metrics! {
     MESSAGES_DROPPED: Counter, Count, "chitchat_messages_dropped_total" by "reason";
     /// Bytes queued in the transport, by queue: send, receive
     QUEUE_BYTES: Gauge, Bytes, "chitchat_queue_bytes" by "queue";
+    /// States of other nodes that are on their way, by state: arriving, stalled
+    TRANSFERS: Gauge, Count, "chitchat_transfers" by "state";
+    /// Bytes of the states that are on their way, by part: received, missing
+    TRANSFER_BYTES: Gauge, Bytes, "chitchat_transfer_bytes" by "part";
     /// Open connections of the transport
     CONNECTIONS: Gauge, Count, "chitchat_connections";
     /// Connections established, in both directions
@@ -191,15 +194,24 @@ type Sample = (Metric, Cow<'static, str>, u64);
 pub(crate) struct Meter {
     labels: [Label; 2],
     due: Timestamp,
-    /// The counters of the last report.
-    reported: HashMap<(&'static str, Cow<'static, str>), u64>,
+    /// In the order of the first report, which later ones usually keep.
+    series: Vec<Series>,
+    next: usize,
+}
+
+/// A metric with one value of its label.
+struct Series {
+    label: Cow<'static, str>,
+    key: Key,
+    /// The value in the last report.
+    reported: u64,
 }
 
 impl Meter {
     pub(crate) fn new(snapshot: &ClusterStateSnapshot) -> Meter {
         let cluster_id = Label::new("cluster_id", snapshot.cluster_id().to_owned());
         let node_id = Label::new("node_id", snapshot.self_id().node_id.to_string());
-        Meter { labels: [cluster_id, node_id], due: Timestamp::MIN, reported: HashMap::new() }
+        Meter { labels: [cluster_id, node_id], due: Timestamp::MIN, series: Vec::new(), next: 0 }
     }
 
     pub(crate) fn is_due(&self, now: Timestamp) -> bool {
@@ -208,7 +220,7 @@ impl Meter {
 
     /// Reports all metrics. Do not hold a lock, because this calls code of the application.
     pub(crate) fn update(&mut self, shared: &Shared, next: Timestamp) {
-        self.due = next;
+        (self.due, self.next) = (next, 0);
         // Repeat this, because the recorder may be installed after the node has started.
         ALL.iter().for_each(Metric::describe);
         let stats = shared.stats();
@@ -224,18 +236,32 @@ impl Meter {
     }
 
     fn report(&mut self, (metric, label, value): Sample) {
-        let mut labels = self.labels.to_vec();
-        labels.extend(metric.label.map(|key| Label::new(key, label.clone())));
-        match metric.kind {
+        const METADATA: Metadata<'_> =
+            Metadata::new(module_path!(), Level::INFO, Some(module_path!()));
+        let mut indexes = (self.next..self.series.len()).chain(0..self.next);
+        let known = indexes.find(|&index| {
+            self.series[index].key.name() == metric.name && self.series[index].label == label
+        });
+        let index = known.unwrap_or_else(|| {
+            let own = metric.label.map(|key| Label::new(key, label.clone()));
+            let labels: Vec<Label> = self.labels.iter().cloned().chain(own).collect();
+            self.series.push(Series {
+                label,
+                key: Key::from_parts(metric.name, labels),
+                reported: 0,
+            });
+            self.series.len() - 1
+        });
+        self.next = index + 1;
+        let Series { key, reported, .. } = &mut self.series[index];
+        let growth = value.saturating_sub(std::mem::replace(reported, value));
+        metrics::with_recorder(|recorder| match metric.kind {
             // Precision above 2^53 does not matter.
-            MetricKind::Gauge => gauge!(metric.name, labels).set(value as f64),
+            MetricKind::Gauge => recorder.register_gauge(key, &METADATA).set(value as f64),
             // Not `absolute`, which never decreases: after a restart in the same process, the
             // counter would not change until it exceeded its old value.
-            MetricKind::Counter => {
-                let before = self.reported.insert((metric.name, label), value).unwrap_or(0);
-                counter!(metric.name, labels).increment(value.saturating_sub(before));
-            }
-        }
+            MetricKind::Counter => recorder.register_counter(key, &METADATA).increment(growth),
+        });
     }
 }
 
@@ -243,6 +269,7 @@ impl Meter {
 fn samples(snapshot: &ClusterStateSnapshot, stats: &Stats) -> impl Iterator<Item = Sample> {
     let Stats { protocol, transport, send_errors, reports, seeds, .. } = stats;
     let nodes = |status| snapshot.with_status(status).count() as u64;
+    let transfers = |value: fn(&TransferStatus) -> u64| stats.transfers.iter().map(value).sum();
     let samples = [
         (NODES, "alive", nodes(NodeStatus::Alive)),
         (NODES, "dead", nodes(NodeStatus::Dead)),
@@ -296,6 +323,14 @@ fn samples(snapshot: &ClusterStateSnapshot, stats: &Stats) -> impl Iterator<Item
         (MESSAGES_DROPPED, "malformed", transport.dropped_malformed),
         (QUEUE_BYTES, "send", transport.send_queue_bytes as u64),
         (QUEUE_BYTES, "receive", transport.receive_queue_bytes as u64),
+        (TRANSFERS, "arriving", transfers(|transfer| u64::from(!transfer.is_stalled))),
+        (TRANSFERS, "stalled", transfers(|transfer| u64::from(transfer.is_stalled))),
+        (TRANSFER_BYTES, "received", transfers(|transfer| transfer.received_bytes)),
+        (
+            TRANSFER_BYTES,
+            "missing",
+            transfers(|transfer| transfer.total_bytes - transfer.received_bytes),
+        ),
         (CONNECTIONS, "", transport.connections as u64),
         (CONNECTIONS_OPENED, "", transport.connections_opened),
         (TRANSPORT_REPORTS, "unreachable", reports.unreachable),

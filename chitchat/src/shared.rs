@@ -169,8 +169,11 @@ impl Shared {
     }
 
     pub(crate) fn stats(&self) -> Stats {
-        let counters = self.core_even_if_closed().node.counters();
-        self.tallies.stats(counters, self.transport_stats())
+        let (counters, transfers) = {
+            let node = &self.core_even_if_closed().node;
+            (node.counters(), node.transfers(self.clock.now()))
+        };
+        self.tallies.stats(counters, transfers, self.transport_stats())
     }
 
     fn transport_stats(&self) -> TransportStats {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use chitchat_protocol::Counters;
+use chitchat_protocol::{Counters, TransferStatus};
 use chitchat_transport::{Report, SendError, TransportStats};
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +30,8 @@ pub struct Stats {
     pub events: u64,
     /// Events and notices missed by slow readers, counted for each reader.
     pub missed_by_readers: u64,
+    /// The states of other nodes that are on their way to this one now.
+    pub transfers: Vec<TransferStatus>,
 }
 
 /// Messages that the transport did not accept, by reason. They are lost, but gossip repeats their
@@ -151,9 +153,15 @@ impl Tallies {
         tally.add(1);
     }
 
-    pub(crate) fn stats(&self, protocol: Counters, transport: TransportStats) -> Stats {
+    pub(crate) fn stats(
+        &self,
+        protocol: Counters,
+        transfers: Vec<TransferStatus>,
+        transport: TransportStats,
+    ) -> Stats {
         Stats {
             protocol,
+            transfers,
             transport,
             send_errors: SendErrors {
                 queue_full: self.send_queue_full.get(),

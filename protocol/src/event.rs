@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{ChitchatId, Incarnation, NodeId};
 use crate::log::Difference;
+use crate::members::TransferStatus;
 use crate::message::Rejection;
 use crate::snapshot::{ClusterStateSnapshot, NodeState, NodeStatus};
 use crate::wire::VersionRange;
@@ -238,6 +239,11 @@ pub enum Notice {
         /// Which peer.
         peer: NodeId,
     },
+    /// The state of another node has stopped arriving. This node goes on trying.
+    TransferStalled {
+        /// Whose state, from where, and how far it has come.
+        transfer: TransferStatus,
+    },
 }
 
 impl Notice {
@@ -254,6 +260,7 @@ impl Notice {
                 | Notice::CredentialRejected { .. }
                 | Notice::TwoHistories { .. }
                 | Notice::UnsignedState { .. }
+                | Notice::TransferStalled { .. }
         )
     }
 }

@@ -83,8 +83,10 @@ mod log;
 mod members;
 pub mod message;
 mod node;
+mod path;
 mod snapshot;
 mod time;
+mod tuning;
 pub mod wire;
 
 pub use certificate::CertificateInfo;
@@ -95,8 +97,8 @@ pub use event::{Event, Notice, diff, diff_members, diff_prefix};
 pub use id::{ChitchatId, Incarnation, NodeId};
 pub use limits::{Limits, LinkLimits};
 pub use log::{DeltaEntry, DeltaOp, Head, Lease, LogDelta, Progress, Root, VersionedValue};
-pub use node::{
-    Counters, Footprint, LeaveOutcome, Node, NodeHealth, Origin, Path, Target, Transmit,
-};
+pub use members::TransferStatus;
+pub use node::{Counters, Footprint, LeaveOutcome, Node, NodeHealth, Transmit};
+pub use path::{Origin, Path, Target};
 pub use snapshot::{ClusterStateSnapshot, NodeState, NodeStatus};
 pub use time::Timestamp;

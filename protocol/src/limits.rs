@@ -26,7 +26,7 @@ pub struct Limits {
     /// Bytes kept of log parts that arrived before their predecessors, for all nodes together.
     /// Default: 16 MiB.
     pub max_early_bytes: usize,
-    /// Bytes requested from one peer in one exchange. The window starts at 64 KiB and adapts up to
+    /// Bytes requested from one peer in one exchange. The window starts at 8 KiB and adapts up to
     /// this limit. Default: 1 MiB.
     pub max_train_bytes: usize,
     /// Size of a message after decompression, in bytes. Default: 16 MiB. The node sends no longer
@@ -100,6 +100,12 @@ impl LinkLimits {
     #[must_use]
     pub const fn with_max_peers(self, max_peers: Option<usize>) -> LinkLimits {
         LinkLimits { max_peers, ..self }
+    }
+
+    /// Whether the transport repairs loss itself: it has connections, or carries more than any
+    /// datagram.
+    pub(crate) fn retransmits(&self) -> bool {
+        self.max_peers.is_some() || self.max_message_len > usize::from(u16::MAX)
     }
 }
 

@@ -9,8 +9,8 @@ use chitchat_protocol::{Config, LinkLimits, Node, Timestamp};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::streams::Stream;
 use crate::events::Queue;
+use crate::streams::Stream;
 use crate::{Captured, Checker, Host, HostId, Links, LivenessChecker, SimCa, Traffic};
 
 /// Larger clusters are not checked by default, because that would dominate the run time.

@@ -21,10 +21,10 @@ mod seeds;
 mod streams;
 
 pub use bottleneck::Bottleneck;
-pub use connections::Connections;
 pub use checker::{Checker, Observer, Seen, View};
 pub use cluster::Sim;
 pub use conditions::text_of;
+pub use connections::Connections;
 pub use host::{Host, HostId};
 pub use liveness_checker::{LivenessChecker, exceeded};
 pub use network::{Captured, LONGEST_DELAY, Links, Tail, Traffic};

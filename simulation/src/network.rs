@@ -11,9 +11,9 @@ use chitchat_protocol::message::{Content, Message};
 use chitchat_protocol::wire::DecodeLimits;
 use rand::RngExt;
 
+use crate::HostId;
 use crate::bottleneck::{Bottleneck, PACKET};
 use crate::connections::Connections;
-use crate::HostId;
 
 /// Upper limit of a message's delay, even with a heavy tail.
 pub const LONGEST_DELAY: Duration = Duration::from_secs(5);
@@ -226,11 +226,22 @@ impl Links {
     }
 
     /// Puts a packet into the queues between two hosts, and returns how long it stays there.
-    pub(crate) fn enqueue(&mut self, from: HostId, to: HostId, len: usize, at: Timestamp) -> Duration {
+    pub(crate) fn enqueue(
+        &mut self,
+        from: HostId,
+        to: HostId,
+        len: usize,
+        at: Timestamp,
+    ) -> Duration {
         self.bottlenecks(from, to).map(|link| link.enqueue(len, at)).max().unwrap_or_default()
     }
 
-    pub(crate) fn delay_between(&self, from: HostId, to: HostId, rng: &mut impl RngExt) -> Duration {
+    pub(crate) fn delay_between(
+        &self,
+        from: HostId,
+        to: HostId,
+        rng: &mut impl RngExt,
+    ) -> Duration {
         self.draw_delay(rng) + self.distances.get(&(from, to)).copied().unwrap_or_default()
     }
 

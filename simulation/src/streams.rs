@@ -20,6 +20,9 @@ const LANE_BYTES: usize = 3 << 20;
 /// Longer messages are overtaken by shorter ones.
 const BULK_FROM: usize = 16 << 10;
 
+/// A handshake or a retransmission takes at most this long. Transports give up on slower ones.
+const LONGEST_WAIT: Duration = Duration::from_secs(2);
+
 /// One direction of a connection.
 #[derive(Debug)]
 pub(crate) struct Stream {
@@ -41,7 +44,7 @@ impl Sim {
         let stream = self.streams.entry((from, to)).or_insert(empty);
         if stream.lanes.iter().all(VecDeque::is_empty) {
             let one_way = self.links.delay_between(from, to, &mut self.rng);
-            let handshake = if is_new { one_way * 4 } else { Duration::ZERO };
+            let handshake = if is_new { (one_way * 4).min(LONGEST_WAIT) } else { Duration::ZERO };
             self.queue.push(now + handshake, Scheduled::Pump { from, to });
         }
         let lane = &mut stream.lanes[usize::from(len > BULK_FROM)];
@@ -77,7 +80,9 @@ impl Sim {
                 let one_way = links.delay_between(from, to, rng);
                 let mut delay = links.enqueue(from, to, len, *now) + one_way;
                 if rng.random_bool(links.loss) {
-                    delay = links.enqueue(from, to, len, *now) + one_way * 3;
+                    delay = links.enqueue(from, to, len, *now)
+                        + one_way
+                        + (one_way * 2).min(LONGEST_WAIT);
                 }
                 stream.arrives_at = stream.arrives_at.max(*now + delay);
                 *unsent -= len;

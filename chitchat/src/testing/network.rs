@@ -9,7 +9,7 @@ use super::builder::addr_of;
 use super::cluster::Cluster;
 
 impl<A> Cluster<A> {
-    /// Changes the conditions for all messages that are sent from now on: latency, loss,
+    /// Changes the conditions for all messages that are sent from now on: latency, rate, loss,
     /// duplicates, reordering and the maximum length. Links with [their own
     /// conditions](Self::set_conditions_between) keep them, and partitions remain.
     pub fn set_conditions(&mut self, conditions: Conditions) {

@@ -106,6 +106,13 @@ impl LogCopy {
         self.old_entries.set(self.old_entries.get().saturating_add(count));
     }
 
+    /// This state without its entries up to a version, to send the others later. `None` if these
+    /// are more than `most`.
+    pub(crate) fn rest(&self, from: u64, most: usize) -> Option<LogCopy> {
+        let entries = Box::new(self.entries.rest(from, most)?);
+        Some(LogCopy { entries, head: self.head.clone(), old_entries: Cell::new(0) })
+    }
+
     /// Hides entries that have expired. True if there were any.
     pub(crate) fn expire(&mut self, now: Timestamp) -> bool {
         !self.entries.expire(now).is_empty()
@@ -128,7 +135,7 @@ impl LogCopy {
         if !delta.is_last() {
             return Err(DropReason::Gap);
         }
-        let mut fetch = Fetch::begin(self, &delta.head, now);
+        let mut fetch = Fetch::begin(self, &delta.head);
         fetch.add(self, delta, now)?;
         if !fetch.is_complete() {
             return Err(DropReason::Gap);
@@ -158,7 +165,7 @@ impl LogCopy {
         if fetch.as_ref().is_some_and(|it| it.lacks_tombstones(&delta.head)) {
             *fetch = None;
         }
-        let begin = || Box::new(Fetch::begin(self, &delta.head, now));
+        let begin = || Box::new(Fetch::begin(self, &delta.head));
         let under_way = fetch.get_or_insert_with(begin);
         match under_way.add(self, delta, now) {
             Ok(()) if !under_way.is_complete() => Ok(Taken::Staged),

@@ -102,6 +102,11 @@ impl LogDelta<'_> {
         self.to == self.head.version
     }
 
+    /// Whether it has only a head, and so offers that state. Since wire version 2.
+    pub(crate) fn is_offer(&self) -> bool {
+        (self.from, self.to) == (0, 0) && self.kept.is_empty() && self.entries.is_empty()
+    }
+
     /// Whether the delta is consistent in itself. Checked before anything else.
     pub fn is_valid(&self) -> bool {
         self.from < self.to

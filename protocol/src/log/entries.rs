@@ -141,6 +141,18 @@ impl Entries {
         }
     }
 
+    /// The entries above a version, unless they are more than `most`. They have no valid root.
+    pub(crate) fn rest(&self, from: u64, most: usize) -> Option<Entries> {
+        if self.by_version.range(from, u64::MAX).nth(most).is_some() {
+            return None;
+        }
+        let mut rest = Entries::default();
+        for (_, key, entry) in self.range(from, u64::MAX) {
+            rest.put(key.clone(), entry.clone(), self.ttl_ms(entry), None);
+        }
+        Some(rest)
+    }
+
     fn insert_hashed(
         &mut self,
         key: Key,

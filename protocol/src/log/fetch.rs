@@ -41,9 +41,6 @@ pub(crate) struct Fetch {
     newest: u64,
     /// Highest watermark of one.
     watermark: u64,
-    begun_at: Timestamp,
-    /// When the last useful part arrived.
-    active_at: Timestamp,
 }
 
 /// Allowance for what early parts contain besides entries, in bytes.
@@ -66,10 +63,16 @@ pub struct Progress {
     pub early: Option<(u64, u64)>,
 }
 
+impl Progress {
+    /// Tells a peer to send nothing of a log, because it is being pulled (rule T1).
+    pub(crate) const ELSEWHERE: Progress =
+        Progress { to: MAX_VERSION, max_watermark: 0, head: 0, early: None };
+}
+
 impl Fetch {
     /// Starts from the copy if `head` still has all tombstones that it needs, and from nothing
     /// otherwise.
-    pub(super) fn begin(copy: &LogCopy, head: &Head, now: Timestamp) -> Fetch {
+    pub(super) fn begin(copy: &LogCopy, head: &Head) -> Fetch {
         let version = copy.version();
         let is_whole = version == 0 || head.watermark > version;
         Fetch {
@@ -84,18 +87,16 @@ impl Fetch {
             largest: 0,
             newest: 0,
             watermark: 0,
-            begun_at: now,
-            active_at: now,
         }
     }
 
     /// Starts from nothing despite the copy. Readers see the copy until the fetch is complete (rule
     /// K5).
-    pub(crate) fn start_over(now: Timestamp) -> Fetch {
+    pub(crate) fn start_over() -> Fetch {
         Fetch {
             starts_over: true,
             max_watermark: MAX_VERSION,
-            ..Fetch::begin(&LogCopy::new(), &Head::default(), now)
+            ..Fetch::begin(&LogCopy::new(), &Head::default())
         }
     }
 
@@ -153,9 +154,7 @@ impl Fetch {
             self.early_bytes = 0;
         }
         if delta.from > self.to {
-            // An early part may already reach further.
-            let before = self.early.range(..=delta.from).next_back();
-            if before.is_some_and(|(_, early)| early.to >= delta.to) {
+            if self.has_early(delta) {
                 return Err(DropReason::Stale);
             }
             let len = delta.payload_len();
@@ -165,7 +164,6 @@ impl Fetch {
                 let Some(last) = last else { return Err(DropReason::Stale) };
                 self.early_bytes -= last.remove().payload_len();
             }
-            self.active_at = now;
             self.early_bytes += len;
             let kept = LogDelta { credential: None, ..delta.clone() }.into_owned();
             if let Some(old) = self.early.insert(delta.from, kept) {
@@ -212,7 +210,6 @@ impl Fetch {
         // The others have replaced entries. A key can occur thousands of times in a short message.
         copy.count_old_entries(added - (self.entries.len() - before));
         self.to = delta.to;
-        self.active_at = now;
         if delta.head.version > self.head.version {
             self.head = delta.head.clone();
         }
@@ -239,26 +236,37 @@ impl Fetch {
         numbers
     }
 
-    /// The log had to wait until now, so there was no progress.
-    pub(crate) fn has_waited(&mut self, now: Timestamp) {
-        self.active_at = now;
-    }
-
-    pub(crate) fn begun_at(&self) -> Timestamp {
-        self.begun_at
-    }
-
     /// The progress for a digest.
     pub(crate) fn progress(&self) -> Progress {
-        let mut early: Option<(u64, u64)> = None;
-        for delta in self.early.values().take(MAX_NAMED) {
-            match &mut early {
-                None => early = Some((delta.from, delta.to)),
-                Some((_, to)) if delta.from <= *to => *to = delta.to.max(*to),
-                Some(_) => break,
-            }
-        }
+        let early = self.early_ranges().next();
         Progress { to: self.to, max_watermark: self.max_watermark, head: self.head.version, early }
+    }
+
+    /// The versions `(from, to]` of adjacent early parts, ascending.
+    pub(crate) fn early_ranges(&self) -> impl Iterator<Item = (u64, u64)> {
+        let mut parts = self.early.values().take(MAX_NAMED).peekable();
+        std::iter::from_fn(move || {
+            let LogDelta { from, mut to, .. } = *parts.next()?;
+            while let Some(next) = parts.next_if(|next| next.from <= to) {
+                to = to.max(next.to);
+            }
+            Some((from, to))
+        })
+    }
+
+    /// Whether a part has arrived already.
+    pub(crate) fn contains(&self, delta: &LogDelta<'_>) -> bool {
+        !self.lacks_tombstones(&delta.head) && (delta.to <= self.to || self.has_early(delta))
+    }
+
+    fn has_early(&self, delta: &LogDelta<'_>) -> bool {
+        let before = self.early.range(..=delta.from).next_back();
+        before.is_some_and(|(_, early)| early.to >= delta.to)
+    }
+
+    /// Whether it replaces the copy instead of updating it.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.is_whole
     }
 
     /// The version of the newest state of which a part has arrived.
@@ -294,9 +302,5 @@ impl Fetch {
 
     pub(crate) fn len(&self) -> usize {
         self.entries.len()
-    }
-
-    pub(crate) fn active_at(&self) -> Timestamp {
-        self.active_at
     }
 }

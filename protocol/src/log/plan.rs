@@ -8,6 +8,7 @@ use crate::log::delta::{DeltaEntry, DeltaOp, Lease, LogDelta};
 use crate::log::fetch::Progress;
 use crate::log::value::VersionedValue;
 use crate::time::Timestamp;
+use crate::tuning::SHORT_LOG;
 use crate::wire::size;
 
 /// What a peer has of one log: what its digest said, plus what has been sent since.
@@ -33,7 +34,7 @@ impl PeerView {
 
     /// Where to continue for a state with this watermark, and up to which watermark that stays
     /// valid.
-    fn start(&self, copy: &LogCopy) -> Progress {
+    pub(crate) fn start(&self, copy: &LogCopy) -> Progress {
         let head = copy.head();
         match self.progress {
             Some(progress) if head.watermark <= progress.max_watermark => progress,
@@ -93,11 +94,7 @@ impl<'a> LogToSend<'a> {
         }
         let head = self.copy.head();
         let start = self.peer.start(self.copy);
-        let known = self.peer.progress.map_or(self.peer.version, |progress| progress.head);
-        let is_new = known < head.credential_version;
-        let credential = self.credential.filter(|_| is_new);
-        let owner = (&**self.node_id, &self.incarnation);
-        let mut len = size::delta_header(owner, (self.heartbeat, self.age), head, credential);
+        let (empty, mut len) = self.offer();
         // Skip later versions that the peer already has.
         let early = start.early.filter(|(from, to)| *from > start.to && *to <= head.version);
         let limit = early.map_or(head.version, |(from, _)| from);
@@ -134,6 +131,15 @@ impl<'a> LogToSend<'a> {
             _ => {}
         }
         self.advance(Progress { to, head: head.version, early, ..start });
+        Planned::Part { delta: LogDelta { from: start.to, to, kept, entries, ..empty }, len }
+    }
+
+    /// A delta without entries, and its maximum encoded length.
+    pub(crate) fn offer(&self) -> (LogDelta<'a>, usize) {
+        let head = self.copy.head();
+        let known = self.peer.progress.map_or(self.peer.version, |progress| progress.head);
+        let credential = self.credential.filter(|_| known < head.credential_version);
+        let owner = (&**self.node_id, &self.incarnation);
         let delta = LogDelta {
             node_id: Cow::Borrowed(self.node_id),
             incarnation: self.incarnation,
@@ -141,12 +147,26 @@ impl<'a> LogToSend<'a> {
             age: self.age,
             credential: credential.map(Cow::Borrowed),
             head: head.clone(),
-            from: start.to,
-            to,
-            kept,
-            entries,
+            from: 0,
+            to: 0,
+            kept: Vec::new(),
+            entries: Vec::new(),
         };
-        Planned::Part { delta, len }
+        (delta, size::delta_header(owner, (self.heartbeat, self.age), head, credential))
+    }
+
+    /// Whether the peer lacks more than gossip carries.
+    pub(crate) fn is_long(&self) -> bool {
+        if self.copy.bytes() <= SHORT_LOG {
+            return false;
+        }
+        let mut len = 0;
+        let mut missing = self.copy.entries.range(self.peer.start(self.copy).to, u64::MAX);
+        missing.any(|(version, key, value)| {
+            let is_kept = version <= self.peer.version;
+            len += size::KEPT_VERSION + if is_kept { 0 } else { key.len() + value.payload_len() };
+            len > SHORT_LOG
+        })
     }
 
     /// Updates what the peer will have after this part.

@@ -27,6 +27,8 @@ pub(crate) struct TrainBudget {
     /// The first part may exceed `total` up to this length, so that a large entry does not wait for
     /// ever. For an address that is not proved, this equals `total`.
     pub(crate) first_part: usize,
+    /// The peer pulls long logs, so they are only offered (rule T1).
+    pub(crate) offers: bool,
 }
 
 impl TrainBudget {
@@ -44,6 +46,7 @@ impl TrainBudget {
             room: link.preferred_message_len.saturating_sub(overhead),
             single_room: link.max_message_len.saturating_sub(overhead),
             first_part: usize::MAX,
+            offers: false,
         }
     }
 }
@@ -87,6 +90,9 @@ impl<'a> Train<'a> {
         budget: TrainBudget,
         now: Timestamp,
     ) -> Train<'a> {
+        if budget.offers {
+            return Train::pack_short(owners, budget, now);
+        }
         let mut train = Train::default();
         let count = owners.len().max(1);
         let mut queue: VecDeque<(LogToSend<'a>, usize)> =
@@ -137,6 +143,36 @@ impl<'a> Train<'a> {
             }
         }
         train.rest.extend(queue.into_iter().map(|(owner, _)| owner));
+        train.messages = packer.finish();
+        train
+    }
+
+    /// Packs short logs one after the other, each in as few parts as possible, and offers the long
+    /// ones.
+    fn pack_short(owners: Vec<LogToSend<'a>>, budget: TrainBudget, now: Timestamp) -> Train<'a> {
+        let (mut train, mut packer) = (Train::default(), Packer::new(budget));
+        let mut owners = owners.into_iter();
+        for owner in owners.by_ref() {
+            let parts = owner.short_parts(budget, now).unwrap_or_else(|| vec![owner.offer()]);
+            let len: usize = parts.iter().map(|(_, len)| len).sum();
+            if parts.iter().any(|(_, len)| *len > budget.single_room) {
+                train.too_large.push((owner.node_id.clone(), owner.copy.version()));
+                continue;
+            }
+            if train.spent + len > budget.total && (train.spent > 0 || len > budget.first_part) {
+                train.more = true;
+                train.rest.push(owner);
+                break;
+            }
+            train.spent += len;
+            for (delta, len) in parts {
+                if len > packer.room && !packer.is_fresh() {
+                    packer.close();
+                }
+                packer.push(delta, len);
+            }
+        }
+        train.rest.extend(owners);
         train.messages = packer.finish();
         train
     }
@@ -194,7 +230,30 @@ impl<'a> Packer<'a> {
     }
 }
 
-impl LogToSend<'_> {
+impl<'a> LogToSend<'a> {
+    /// All that the peer lacks, with the length of each part; `None` if that needs a pull.
+    fn short_parts(
+        &self,
+        budget: TrainBudget,
+        now: Timestamp,
+    ) -> Option<Vec<(LogDelta<'a>, usize)>> {
+        if self.is_long() {
+            return None;
+        }
+        let (mut log, mut parts, mut room) = (self.clone(), Vec::with_capacity(1), budget.room);
+        loop {
+            match log.plan(room, now) {
+                Planned::Nothing => return Some(parts),
+                Planned::Part { delta, len } => {
+                    parts.push((delta, len));
+                    room = budget.room;
+                }
+                Planned::TooSmall { needed, .. } if needed <= budget.single_room => room = needed,
+                Planned::TooSmall { .. } => return None,
+            }
+        }
+    }
+
     /// Whether there is anything to send that fits into a message. Plans only the first part.
     fn has_more(&self, room: usize, now: Timestamp) -> bool {
         match self.clone().plan(MIN_QUANTUM, now) {

@@ -8,16 +8,16 @@ use chitchat_notary::PublicKey;
 
 use crate::digest::{FullHash, LogState};
 use crate::failure::Vitals;
-use crate::id::{Incarnation, NodeId};
+use crate::id::Incarnation;
 use crate::log::{
-    Fetch, ForgetRequest, KEY_ADDRS, KEY_PROTOCOL, KEY_STATUS, LogCopy, PeerView, STATUS_LEFT,
-    decode_addrs,
+    Fetch, ForgetRequest, KEY_ADDRS, KEY_PROTOCOL, KEY_STATUS, LogCopy, LogDelta, PeerView,
+    Progress, STATUS_LEFT, decode_addrs,
 };
-use crate::members::LeastState;
-use crate::node::Path;
+use crate::members::{LeastState, Transfer};
+use crate::path::Path;
 use crate::snapshot::NodeStatus;
 use crate::time::Timestamp;
-use crate::wire::VersionRange;
+use crate::wire::{Held, MAX_HELD, VersionRange};
 
 /// The latest incarnation of another node.
 ///
@@ -31,8 +31,10 @@ pub(crate) struct Member {
     pub(crate) copy: LogCopy,
     /// A later state that is being fetched.
     pub(crate) fetch: Option<Box<Fetch>>,
-    /// The peers that have sent parts of it.
-    pub(crate) sources: Vec<NodeId>,
+    /// Where a later state comes from.
+    pub(crate) transfer: Option<Box<Transfer>>,
+    /// Since when no part has matched, and how long to wait before fetching the whole log (rule K5).
+    pub(crate) mismatches: Option<Box<(Timestamp, Duration)>>,
     /// The credentials of the copy, of parts that are being fetched, and of later states, if members
     /// have credentials. If the owner issues two with the same version, the first counts.
     pub(crate) credentials: Vec<Arc<Credential>>,
@@ -78,7 +80,8 @@ impl Member {
             status,
             copy: LogCopy::new(),
             fetch: None,
-            sources: Vec::new(),
+            transfer: None,
+            mismatches: None,
             credentials: Vec::new(),
             oversized: 0,
             least: LeastState::default(),
@@ -151,12 +154,78 @@ impl Member {
 
     /// What digests say about this log.
     pub(crate) fn log_state(&self, position: u32) -> LogState {
+        let fetched = || self.fetch.as_ref().map(|fetch| fetch.progress());
+        let progress = self.has_source().then_some(Progress::ELSEWHERE).or_else(fetched);
+        LogState { position, version: self.version(), progress: progress.map(Box::new) }
+    }
+
+    /// What a pull says about this log.
+    pub(crate) fn pulled_state(&self) -> (LogState, Held) {
         let progress = self.fetch.as_ref().map(|fetch| Box::new(fetch.progress()));
-        LogState { position, version: self.version(), progress }
+        let credentials = self.credentials.iter().map(|credential| credential.version);
+        let held = Held {
+            credential_version: credentials.max().unwrap_or_default(),
+            early: self
+                .fetch
+                .iter()
+                .flat_map(|fetch| fetch.early_ranges())
+                .take(MAX_HELD)
+                .collect(),
+            pieces: self
+                .transfer
+                .as_ref()
+                .map(|transfer| transfer.pieces.held())
+                .unwrap_or_default(),
+        };
+        (LogState { position: 0, version: self.version(), progress }, held)
+    }
+
+    /// Whether a peer is sending this log.
+    pub(crate) fn has_source(&self) -> bool {
+        self.transfer.as_ref().is_some_and(|transfer| transfer.source().is_some())
+    }
+
+    /// The transfer, without the sources that have no more than this node. It ends if neither a
+    /// source nor a part is left.
+    pub(crate) fn unfinished_transfer(&mut self, now: Timestamp) -> Option<&mut Transfer> {
+        let version = self.version();
+        let transfer = self.transfer.as_mut()?;
+        transfer.remove_sources(|source| source.version <= version, now);
+        transfer.pieces.remove(0..version + 1);
+        if transfer.source().is_none() && transfer.pieces.bytes() == 0 && self.fetch.is_none() {
+            self.transfer = None;
+        }
+        self.transfer.as_deref_mut()
+    }
+
+    /// Whether the copy or the fetch has the entries of a delta.
+    pub(crate) fn has_entries_of(&self, delta: &LogDelta<'_>) -> bool {
+        delta.to <= self.version() || self.fetch.as_ref().is_some_and(|fetch| fetch.contains(delta))
+    }
+
+    /// The bytes of a later state that have arrived.
+    pub(crate) fn received_bytes(&self) -> usize {
+        let pieces = self.transfer.as_ref().map_or(0, |transfer| transfer.pieces.bytes());
+        pieces + self.fetch.as_ref().map_or(0, |fetch| fetch.bytes())
+    }
+
+    /// How many bytes the transfer takes at least.
+    pub(crate) fn expected_bytes(&self) -> u64 {
+        let Some(transfer) = &self.transfer else { return 0 };
+        let is_whole = self.fetch.as_ref().is_some_and(|fetch| fetch.is_whole());
+        let present = if is_whole { 0 } else { self.copy.head().bytes };
+        let known = self.received_bytes() as u64 + transfer.pieces.missing();
+        transfer.head.bytes.saturating_sub(present).max(known)
+    }
+
+    /// Whether [`Member::copy_changed`] has ever been called.
+    pub(crate) fn has_changed(&self) -> bool {
+        self.changed_at > Timestamp::MIN
     }
 
     /// Updates everything that depends on the copy.
-    pub(crate) fn copy_changed(&mut self) {
+    pub(crate) fn copy_changed(&mut self, now: Timestamp) {
+        (self.changed_at, self.mismatches) = (now, None);
         let version = self.copy.head().credential_version;
         let fetch = self.fetch.as_ref();
         // Another credential of the same version must not take the place of one with which parts of
@@ -202,6 +271,8 @@ pub(crate) struct Contact {
     pub(crate) reported_versions: bool,
     /// Smoothed time from request to reply, after the first one.
     pub(crate) round_trip: Option<Duration>,
+    /// Its gossip interval, if it has said so.
+    pub(crate) interval: Option<Duration>,
     pub(crate) bytes_sent: u64,
     pub(crate) bytes_received: u64,
     /// The highest heartbeat with which it has itself sent a digest, and when it emitted that. If
@@ -219,6 +290,7 @@ impl Default for Contact {
             versions: None,
             reported_versions: false,
             round_trip: None,
+            interval: None,
             bytes_sent: 0,
             bytes_received: 0,
             own_heartbeat: None,

@@ -3,6 +3,7 @@
 mod current_set;
 mod member;
 mod removed;
+mod transfer;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -18,6 +19,8 @@ use current_set::CurrentSet;
 pub(crate) use member::{Credential, Member};
 pub(crate) use removed::LeastState;
 use removed::{Removed, RemovedNodes};
+pub use transfer::TransferStatus;
+pub(crate) use transfer::{Source, Transfer};
 
 /// Where the last lookup found its node. While a message is handled, its sender is looked up
 /// several times. Only a hint.
@@ -128,6 +131,7 @@ impl Members {
     }
 
     pub(crate) fn adjust_early(&mut self, before: usize, after: usize) {
+        debug_assert!(before <= self.early_bytes, "early bytes released twice");
         self.early_bytes = self.early_bytes.saturating_sub(before).saturating_add(after);
     }
 
@@ -142,12 +146,12 @@ impl Members {
         !is_early || member.early_bytes() + delta.payload_len() <= free
     }
 
-    /// Gives up fetching a log.
+    /// Drops the parts of a log.
     pub(crate) fn drop_fetch(&mut self, node_id: &str) {
         let Some(member) = self.get_mut(node_id) else { return };
         let before = member.early_bytes();
         member.fetch = None;
-        member.sources.clear();
+        member.transfer.iter_mut().for_each(|transfer| transfer.drop_parts());
         self.adjust_early(before, 0);
     }
 

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::digest::{BUCKET, Digest, Layout, LogState, MemberSet, Scope};
-use crate::log::{LogToSend, PeerView};
+use crate::log::{LogToSend, PeerView, Progress};
 use crate::message::Header;
 use crate::node::View;
 
@@ -40,7 +40,10 @@ impl<'a> LogComparison<'a> {
         } else if let (Some(it), Some(member)) =
             (layout.set().get(place), view.members.at(layout.set(), place))
         {
-            if theirs.version > member.version() {
+            // A peer that pulls this log elsewhere learns of another source (rule T2).
+            let is_source =
+                peer.progress == Some(Progress::ELSEWHERE) && theirs.version < member.version();
+            if theirs.version > member.version() || is_source {
                 self.ours.push(member.log_state(theirs.position));
             }
             self.to_send.extend(view.to_send(&it.node_id, member, peer, theirs.version == 0));

@@ -8,7 +8,9 @@ use crate::message::{Header, Rejection, SelfReport};
 use crate::node::Node;
 use crate::node::heartbeats::MAX_LEAP;
 use crate::node::identity::Verdict;
+use crate::node::replication::ledger::Account;
 use crate::node::timers::Timer;
+use crate::tuning::PRICE_OF_UNTRUSTED_CREDENTIAL;
 
 impl Node {
     /// Handles a report about this node's own id. `peer` is `None` if another process with this id
@@ -62,12 +64,16 @@ impl Node {
         if report.incarnation == own.incarnation && report.version <= self.own.log.version() {
             return true;
         }
-        if self.suspects.has_many_untrusted_credentials(peer, self.now) {
+        if self.ledger.is_in_debt(Account::Credentials { peer }, self.now) {
             return false;
         }
         let is_proven = self.view().is_proven(report);
         if !is_proven {
-            self.suspects.add_untrusted_credential(NodeId::from(peer), self.now);
+            self.ledger.charge(
+                Account::Credentials { peer },
+                PRICE_OF_UNTRUSTED_CREDENTIAL,
+                self.now,
+            );
         }
         is_proven
     }

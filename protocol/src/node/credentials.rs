@@ -11,10 +11,11 @@ use crate::log::{Head, LogDelta, Owner};
 use crate::members::Credential;
 use crate::message::{Proof, SelfReport};
 use crate::node::receive::Context;
-use crate::node::suspects::Suspects;
+use crate::node::replication::ledger::{Account, Ledger};
 use crate::node::timers::Timer;
 use crate::node::{Node, View};
 use crate::time::Timestamp;
+use crate::tuning::{BAN, PRICE_OF_UNTRUSTED_CREDENTIAL, PRICE_OF_WRONG_SIGNATURE};
 
 /// Members that are verified in one step, which takes a few milliseconds.
 const CHECKED_AT_ONCE: usize = 50;
@@ -91,7 +92,7 @@ impl<'a> View<'a> {
         self,
         delta: &LogDelta<'_>,
         reporter: &str,
-        suspects: &Suspects,
+        ledger: &Ledger,
     ) -> Result<Option<Arc<Credential>>, ProofError> {
         let Some(notary) = self.own.credentials.notary.clone() else { return Ok(None) };
         let member = self.members.get(&delta.node_id);
@@ -105,13 +106,16 @@ impl<'a> View<'a> {
                 return Err(ProofError::OtherCredential);
             }
             (Some(_), None)
-                if suspects.has_sent_wrong_signature(&delta.node_id, reporter, self.now) =>
+                if ledger.is_in_debt(
+                    Account::Signatures { owner: &delta.node_id, peer: reporter },
+                    self.now,
+                ) =>
             {
                 return Err(ProofError::OtherCredential);
             }
             (Some(known), _) => (known.clone(), false),
             (None, Some(bytes)) => {
-                if suspects.has_many_untrusted_credentials(reporter, self.now) {
+                if ledger.is_in_debt(Account::Credentials { peer: reporter }, self.now) {
                     return Err(ProofError::TooMany);
                 }
                 let key = self.admit_credential(&*notary, &owner, bytes)?;
@@ -211,6 +215,11 @@ impl Node {
         }
     }
 
+    /// Whether to ignore what a peer says about others (rule A3).
+    pub(super) fn is_forger(&self, peer: &str) -> bool {
+        self.ledger.is_in_debt(Account::Hearsay { peer }, self.now)
+    }
+
     /// Counts and reports a delta that is not believed.
     pub(super) fn distrust(&mut self, error: ProofError, node_id: &str, context: &Context<'_>) {
         let reporter = NodeId::from(&*context.header.sender.node_id);
@@ -225,19 +234,21 @@ impl Node {
             }
             ProofError::OtherCredential => {
                 self.out.counters.deltas_unsigned += 1;
-                self.suspects.add_wrong_signature(NodeId::from(node_id), reporter, self.now);
+                let account = Account::Signatures { owner: node_id, peer: &*reporter };
+                self.ledger.charge(account, PRICE_OF_WRONG_SIGNATURE, self.now);
             }
             ProofError::TooMany => self.out.counters.deltas_distrusted += 1,
             ProofError::Untrusted(reason) => {
                 self.out.counters.credentials_rejected += 1;
-                self.suspects.add_untrusted_credential(reporter.clone(), self.now);
+                let account = Account::Credentials { peer: &*reporter };
+                self.ledger.charge(account, PRICE_OF_UNTRUSTED_CREDENTIAL, self.now);
                 let node_id = NodeId::from(node_id);
                 self.out.notify(Notice::CredentialRejected { node_id, from: reporter, reason });
             }
             ProofError::Forged => {
                 // Every node verifies before it passes anything on, so this peer lies (rule A3).
                 self.out.counters.forgeries += 1;
-                self.suspects.add_liar(reporter.clone(), self.now);
+                self.ledger.charge(Account::Hearsay { peer: &reporter }, BAN, self.now);
                 self.out.notify(Notice::Liar { peer: reporter, about: NodeId::from(node_id) });
             }
         }

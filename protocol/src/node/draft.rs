@@ -128,7 +128,7 @@ impl View<'_> {
 
     fn member_digest(self, member: &Member, is_peer: bool) -> MemberDigest {
         let since = self.now - self.config.gossip_interval * LISTED_INTERVALS;
-        let lists_log = member.changed_at >= since || is_peer || member.fetch.is_some();
+        let lists_log = member.changed_at >= since || is_peer || member.transfer.is_some();
         MemberDigest {
             cell: self.cell_of(member),
             heartbeat: member.vitals.heartbeat(),

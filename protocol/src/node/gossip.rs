@@ -75,6 +75,10 @@ impl Node {
         let next = self.rounds.schedule_next(self.config.gossip_interval, self.now);
         self.timers.set(Timer::Round, next);
         self.detector.update();
+        self.ledger.settle(self.now);
+        self.exchanges.forget_old(self.now);
+        self.readers.expire(self.now);
+        self.tend_transfers();
         self.advance_members();
         self.own.addresses.forget_loops(self.config.gossip_interval, self.now);
         self.own.credentials.retry();

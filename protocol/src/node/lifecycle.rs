@@ -55,7 +55,6 @@ impl Node {
     /// all of it (rules L6, L7), or on request (rule L9). Both times count from when the last
     /// heartbeat was emitted, so that a dead node disappears everywhere at the same time.
     pub(super) fn advance_members(&mut self) {
-        self.suspects.drop_stalled_fetches(&mut self.members, &self.debts, self.now);
         let (grace, interval) = (self.config.dead_node_grace_period(), self.config.gossip_interval);
         let requests = self.view().forget_requests();
         // Nobody passes on a member of which only a part of the log has arrived, so the member sets
@@ -64,7 +63,9 @@ impl Node {
         let is_stub = |member: &Member| {
             // Peers would go on to send a log that exceeds the limits if digests did not name it.
             let is_named = member.oversized > 0 && (member.is_live() || member.is_passed_on);
-            has_caught_up && !member.is_shown() && !is_named && member.fetch.is_none()
+            let is_arriving =
+                member.transfer.as_ref().is_some_and(|transfer| !transfer.is_abandoned(self.now));
+            has_caught_up && !member.is_shown() && !is_named && !is_arriving
         };
         let mut stubs = Vec::new();
         let mut scheduled = Vec::new();

@@ -7,17 +7,18 @@ use std::time::Duration;
 
 use crate::event::Notice;
 use crate::id::NodeId;
-use crate::limits::Limits;
-use crate::log::{DropReason, Head, LogDelta, RESERVED_BYTES, RESERVED_ENTRIES, Taken};
+use crate::log::{Head, LogDelta};
 use crate::members::Credential;
 use crate::message::Rejection;
 use crate::node::Node;
 use crate::node::credentials::ProofError;
-use crate::node::debts::{MISMATCH, RESTART};
 use crate::node::heartbeats::{HeartbeatReport, Recognition};
 use crate::node::receive::Context;
+use crate::node::replication::ledger::Account;
 use crate::node::timers::Timer;
 use crate::snapshot::NodeStatus;
+use crate::tuning::PRICE_OF_RESTART;
+use crate::wire::{Annex, Piece, Version};
 
 /// The head that a message has shown for each owner, or `None` if that was not accepted.
 ///
@@ -66,14 +67,23 @@ impl Node {
     pub(super) fn apply_all(&mut self, deltas: &[LogDelta<'_>], context: &Context<'_>) -> bool {
         let mut progress = false;
         let mut verified = VerifiedHeads::new();
-        for delta in deltas {
-            match self.apply(delta, context, &mut verified) {
+        for (index, delta) in deltas.iter().enumerate() {
+            let piece = match context.annex {
+                Some(Annex::Piece(piece)) if index + 1 == deltas.len() => Some(*piece),
+                _ => None,
+            };
+            match self.apply(delta, piece, context, &mut verified) {
                 Ok(progressed) => progress |= progressed,
                 Err(rejected) => self.count_rejected(rejected, delta, context),
             }
             if let Some(catch_up) = &mut self.seeds.catch_up {
-                let (sender, max_nodes) = (&context.header.sender, self.config.limits.max_nodes);
-                catch_up.record_part(delta, &sender.node_id, &self.members, max_nodes, self.now);
+                let state = (&*delta.node_id, delta.incarnation, delta.head.version);
+                catch_up.record_state(
+                    state,
+                    &context.header.sender.node_id,
+                    &self.members,
+                    self.now,
+                );
             }
         }
         progress
@@ -83,11 +93,12 @@ impl Node {
     fn apply<'a>(
         &mut self,
         delta: &'a LogDelta<'_>,
+        piece: Option<Piece>,
         context: &Context<'_>,
         verified: &mut VerifiedHeads<'a>,
     ) -> Result<bool, Rejected> {
         let reporter = &*context.header.sender.node_id;
-        self.check_content(delta, reporter)?;
+        self.check_content(delta, context)?;
         let novelty = self.novelty_of(delta);
         let new_credential = self.verify_once(delta, novelty, reporter, verified)?;
         let is_new_member = self.record_owner(delta, reporter)?;
@@ -110,15 +121,16 @@ impl Node {
             }
         }
         verified.insert(&delta.node_id, Some(&delta.head));
-        Ok(self.take(delta, context) || is_new_member)
+        Ok(self.take(delta, piece, context) || is_new_member)
     }
 
     /// Rejects a delta that is of no use even if the owner has signed it.
-    fn check_content(&self, delta: &LogDelta<'_>, reporter: &str) -> Result<(), Rejected> {
-        if self.suspects.is_liar(reporter, self.now) && *delta.node_id != *reporter {
+    fn check_content(&self, delta: &LogDelta<'_>, context: &Context<'_>) -> Result<(), Rejected> {
+        let reporter = &*context.header.sender.node_id;
+        if self.is_forger(reporter) && *delta.node_id != *reporter {
             return Err(Rejected::Distrusted);
         }
-        if self.debts.has_to_wait(&delta.node_id, reporter, self.now) {
+        if self.ledger.accepts_log_at(&delta.node_id, reporter) > self.now {
             return Err(Rejected::Postponed);
         }
         if *delta.node_id == *self.config.node_id {
@@ -127,7 +139,8 @@ impl Node {
                 && delta.head.version <= self.own.log.version();
             return Err(if is_echo { Rejected::Echo } else { Rejected::ForeignWrite });
         }
-        if !delta.is_valid() {
+        let is_offer = delta.is_offer() && context.version >= Version::V2;
+        if !is_offer && !delta.is_valid() {
             return Err(Rejected::Invalid);
         }
         if self.view().is_outdated(&delta.node_id, HeartbeatReport::from(delta)) {
@@ -178,7 +191,7 @@ impl Node {
             return if is_verified { Ok(None) } else { Err(Rejected::Stale) };
         }
         verified.insert(&delta.node_id, None);
-        self.view().check_owner(delta, reporter, &self.suspects).map_err(Rejected::Unproven)
+        self.view().check_owner(delta, reporter, &self.ledger).map_err(Rejected::Unproven)
     }
 
     /// Records the heartbeat of a delta. True if the owner is a new member.
@@ -228,7 +241,7 @@ impl Node {
         }
         if self.members.get(&delta.node_id).is_some() {
             // Nothing of the earlier one remains (rule L2).
-            self.debts.add(&delta.owner(), None, RESTART, self.now);
+            self.ledger.charge(Account::Log { owner: &delta.node_id }, PRICE_OF_RESTART, self.now);
             self.out.dirty.insert(delta.owner());
         } else if !self.make_room(is_hearsay, member.is_live()) {
             self.out.counters.rejected_nodes += 1;
@@ -243,109 +256,6 @@ impl Node {
         true
     }
 
-    /// Skips a state that exceeds the limits. Digests will claim it as present, so that peers stop
-    /// sending it.
-    fn freeze(&mut self, delta: &LogDelta<'_>) {
-        let Some(member) = self.members.get(&delta.node_id) else { return };
-        if member.fetch.as_ref().is_some_and(|it| it.newest() > delta.head.version) {
-            // The log has become smaller since. A liar can repeat the old state for ever.
-            self.out.counters.deltas_stale += 1;
-            return;
-        }
-        self.out.counters.deltas_frozen += 1;
-        if member.fetch.as_ref().is_some_and(|it| it.to() < delta.head.version) {
-            // Peers will no longer send what is missing.
-            self.members.drop_fetch(&delta.node_id);
-        }
-        let Some(member) = self.members.get_mut(&delta.node_id) else { return };
-        let is_first = member.oversized == 0;
-        member.oversized = delta.head.version;
-        if is_first {
-            let id = self.members.public_id(&delta.node_id);
-            self.out.notify(Notice::OwnerFrozen { id });
-        }
-    }
-
-    /// Adds a delta to the copy, unless its state exceeds the limits. True if it made progress.
-    fn take(&mut self, delta: &LogDelta<'_>, context: &Context<'_>) -> bool {
-        self.members.record_part(&delta.node_id, &context.header.sender.node_id);
-        if is_over_limit(&self.config.limits, &delta.head) {
-            self.freeze(delta);
-            return false;
-        }
-        let (now, limits) = (self.now, self.config.limits);
-        let (owner, peer) = (delta.owner(), NodeId::from(&*context.header.sender.node_id));
-        let is_fetched = context.in_exchange
-            && self.members.has_room_for(delta, self.config.limits.max_early_bytes)
-            && self.suspects.may_fetch(&mut self.members, &owner, &peer, now);
-        let Some(member) = self.members.get_mut(&owner) else { return false };
-        let before = member.early_bytes();
-        let is_first = member.copy.version() == 0;
-        // The size of this state is within the limits, so the log is fetched again.
-        let was_oversized = std::mem::take(&mut member.oversized) > 0;
-        let taken = if is_fetched {
-            if !member.sources.contains(&peer) {
-                member.sources.push(peer.clone());
-            }
-            member.copy.take(&mut member.fetch, delta, &limits, now)
-        } else {
-            member.copy.take_pushed(&mut member.fetch, delta, &limits, now)
-        };
-        if taken == Ok(Taken::Advanced) && is_first {
-            member.copy.limit_leases(member.least.version, member.least.arrived_at, now);
-        }
-        let old_entries = member.copy.take_old_entries();
-        let is_over = member.fetch.is_none();
-        let sources = if is_over { std::mem::take(&mut member.sources) } else { Vec::new() };
-        let after = member.early_bytes();
-        self.members.adjust_early(before, after);
-        match taken {
-            // Another peer may have added entries to a first copy that the owner has dropped.
-            Ok(Taken::Advanced) => {
-                self.debts.add(&owner, is_first.then_some(&peer), old_entries, now);
-            }
-            // Any of these peers may have sent what is wrong.
-            Err(DropReason::Mismatch) if sources.iter().any(|source| *source != peer) => {}
-            Err(DropReason::Mismatch) => {
-                self.debts.add(&owner, Some(&peer), old_entries + MISMATCH, now);
-            }
-            _ => self.debts.add(&owner, Some(&peer), old_entries, now),
-        }
-        match taken {
-            Ok(Taken::Advanced) => {
-                self.out.counters.deltas_applied += 1;
-                self.suspects.has_matched(&owner);
-                self.after_change(&owner);
-                if is_first && owner == peer {
-                    self.push_newcomer(owner, delta.incarnation);
-                }
-                true
-            }
-            Ok(Taken::Staged) => {
-                self.out.counters.deltas_staged += 1;
-                true
-            }
-            Err(DropReason::Stale) => {
-                self.out.counters.deltas_stale += 1;
-                false
-            }
-            Err(DropReason::Gap) => {
-                self.out.counters.deltas_with_gap += 1;
-                was_oversized
-            }
-            Err(DropReason::TooLarge) => {
-                self.freeze(delta);
-                false
-            }
-            Err(DropReason::Mismatch) => {
-                self.out.counters.deltas_mismatched += 1;
-                let suspects = if is_fetched { sources } else { Vec::new() };
-                self.suspects.add_wrong_parts(&mut self.members, &owner, &suspects, now);
-                false
-            }
-        }
-    }
-
     /// Checks that each copy of a log is exactly the state that its head describes (rule K1).
     #[cfg(any(test, feature = "__fuzzing"))]
     #[doc(hidden)]
@@ -356,11 +266,10 @@ impl Node {
     }
 
     /// Updates what depends on a copy after it has changed.
-    fn after_change(&mut self, node_id: &str) {
+    pub(super) fn after_change(&mut self, node_id: &str, context: &Context<'_>) {
         let now = self.now;
         let Some(member) = self.members.get_mut(node_id) else { return };
-        member.changed_at = now;
-        member.copy_changed();
+        member.copy_changed(now);
         let left = member.has_left();
         if let Some(due) = member.copy.next_deadline() {
             self.timers.lower(Timer::Expiry, due);
@@ -370,14 +279,7 @@ impl Node {
         }
         self.report_versions_of(node_id);
         let node_id = NodeId::from(node_id);
-        self.note_growth(&node_id);
+        self.note_growth(&node_id, context.is_pulled);
         self.out.dirty.insert(node_id);
     }
-}
-
-/// Whether a state exceeds the limits.
-fn is_over_limit(limits: &Limits, head: &Head) -> bool {
-    let over = |size: u64, limit: usize, reserved| size > limit.saturating_add(reserved) as u64;
-    over(head.entries, limits.max_keys_per_node, RESERVED_ENTRIES)
-        || over(head.bytes, limits.max_bytes_per_node, RESERVED_BYTES)
 }

@@ -3,12 +3,12 @@
 //! This file dispatches inputs to the modules beside it.
 
 mod addresses;
+mod catch_up;
 mod compare_heartbeats;
 mod compare_logs;
 mod conflict;
 mod contacts;
 mod credentials;
-mod debts;
 mod draft;
 mod exchange;
 mod forget;
@@ -25,12 +25,12 @@ mod partners;
 mod publish;
 mod push;
 mod receive;
+mod replication;
 mod requests;
 mod respond;
 mod seeds;
 mod send;
 mod stats;
-mod suspects;
 mod timers;
 mod tokens;
 mod view;
@@ -41,6 +41,7 @@ mod writes;
 #[allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use rand::rngs::StdRng;
@@ -51,29 +52,31 @@ use crate::digest::MemberHash;
 use crate::error::{ConfigError, DecodeError};
 use crate::event::Notice;
 use crate::failure::{Detector, SelfHealth};
-use crate::id::{ChitchatId, Incarnation};
+use crate::id::{ChitchatId, Incarnation, NodeId};
 use crate::limits::LinkLimits;
 use crate::log::SortedMap;
 use crate::members::Members;
+use crate::path::{Origin, Path, Target};
 use crate::snapshot::ClusterStateSnapshot;
 use crate::time::Timestamp;
-use crate::wire::{self, Frame, Kind};
+use crate::wire::{self, Frame, Kind, Version};
 
 use contacts::Contacts;
-use debts::Debts;
 use exchange::Exchanges;
 use gossip::Rounds;
 use leave::Leaving;
 use outputs::Outputs;
 use own::OwnNode;
 use push::Pushes;
+use receive::Encoding;
+use replication::ledger::Ledger;
+use replication::serve::Readers;
 use seeds::Seeds;
-use suspects::Suspects;
 use timers::{Timer, Timers};
 use view::View;
 
 pub use leave::LeaveOutcome;
-pub use outputs::{Origin, Path, Target, Transmit};
+pub use outputs::Transmit;
 pub use stats::{Counters, Footprint, NodeHealth};
 
 /// A node of a cluster, without I/O. You pass it messages and the time, and it returns what to send
@@ -95,8 +98,10 @@ pub struct Node {
     contacts: Contacts,
     leaving: Option<Leaving>,
     pushes: Pushes,
-    suspects: Suspects,
-    debts: Debts,
+    /// The owners of logs that have a transfer, or had one until recently.
+    transferred: BTreeSet<NodeId>,
+    readers: Readers,
+    ledger: Ledger,
     timers: Timers,
     out: Outputs,
     published: ClusterStateSnapshot,
@@ -127,13 +132,14 @@ impl Node {
             members: Members::new(member_hash),
             detector,
             health: SelfHealth::new(config.gossip_interval, now),
-            exchanges: Exchanges::new(&config.limits, config.gossip_interval),
+            exchanges: Exchanges::new(&config.limits, link, config.gossip_interval),
             seeds: Seeds::new(config.gossip_interval, now),
             contacts: Contacts::default(),
             leaving: None,
             pushes: Pushes::new(&config, now),
-            suspects: Suspects::new(config.gossip_interval),
-            debts: Debts::default(),
+            transferred: BTreeSet::new(),
+            readers: Readers::new(config.gossip_interval),
+            ledger: Ledger::default(),
             timers: Timers::new(),
             rounds: Rounds::new(rng.random_range(0..1024), now),
             out: Outputs::default(),
@@ -191,7 +197,8 @@ impl Node {
     }
 
     /// Whether the snapshot contains every node and key that a seed had when it replied, within the
-    /// limits of this node. Once true, it stays true.
+    /// limits of this node, except those [that stopped arriving](Node::incomplete_at_join).
+    /// Once true, it stays true.
     ///
     /// If no seed has replied for ten intervals, any other peer takes its place.
     pub fn has_caught_up(&self) -> bool {
@@ -227,10 +234,15 @@ impl Node {
             self.handle_unsupported(origin, &frame);
             return;
         }
-        match frame.message() {
-            Ok(mut message) => {
+        match frame.annexed_message() {
+            Ok((mut message, annex)) => {
                 if self.name_sender(origin, &mut message) {
-                    self.receive(origin, &message, bytes.len());
+                    let version = Version::from_byte(frame.version()).unwrap_or(Version::OLDEST);
+                    self.receive(
+                        origin,
+                        &message,
+                        Encoding { len: bytes.len(), version, annex: annex.as_ref() },
+                    );
                 }
             }
             Err(_) => self.out.counters.rejected_malformed += 1,
@@ -251,6 +263,7 @@ impl Node {
                 Timer::Own => self.update_own_log(),
                 Timer::Expiry => self.expire_entries(),
                 Timer::Exchange => self.continue_exchanges(),
+                Timer::Pull => self.pull_logs(),
                 Timer::Leave => self.repeat_leave(),
                 Timer::Yield => self.check_yield(),
                 Timer::Push => self.push(),
@@ -272,6 +285,7 @@ impl Node {
     pub fn poll_transmit(&mut self) -> Option<Transmit> {
         if self.out.transmits.is_empty() {
             self.continue_reply();
+            self.continue_serving();
         }
         self.out.transmits.pop_front()
     }
@@ -285,7 +299,7 @@ impl Node {
 
     /// Whether there are long replies of which more pieces have to be created.
     pub fn is_replying(&self) -> bool {
-        !self.out.replies.is_empty()
+        !self.out.replies.is_empty() || self.readers.unsent() > 0
     }
 
     /// The next notice. At most 1,024 are kept; later ones are counted and dropped.
@@ -297,9 +311,11 @@ impl Node {
     fn advance(&mut self, now: Timestamp) {
         // Only a faulty driver's clock goes backwards. Standing still does no harm.
         self.now = self.now.max(now);
-        if let Some(pause) = self.health.tick(self.now)
-            && pause > self.config.gossip_interval
-        {
+        let Some(pause) = self.health.tick(self.now) else { return };
+        if let Some(catch_up) = &mut self.seeds.catch_up {
+            catch_up.forgive(pause);
+        }
+        if pause > self.config.gossip_interval {
             self.out.notify(Notice::Paused { pause });
         }
     }

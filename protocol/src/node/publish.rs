@@ -94,7 +94,7 @@ impl Node {
     ///
     /// To see what happened between two snapshots, use [`diff`](crate::diff).
     pub fn publish(&mut self) -> Option<&ClusterStateSnapshot> {
-        self.seeds.finish_catching_up(&self.members, self.now);
+        self.finish_catching_up();
         let dirty = std::mem::take(&mut self.out.dirty);
         self.publish_these(dirty)
     }

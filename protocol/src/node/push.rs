@@ -177,10 +177,15 @@ impl Node {
         // One message. A longer entry goes alone, if the budget allows it.
         budget.total = budget.first_room;
         budget.first_part = usize::try_from(left).unwrap_or(usize::MAX).saturating_sub(overhead);
-        let logs = pending.iter().filter_map(|log| self.view().still_to_send(log)).collect();
+        budget.offers = true;
+        let logs = pending.iter().filter_map(|log| self.view().still_to_send(log));
+        let logs = logs.filter(|log| !log.is_long()).collect();
         let train = Train::pack(logs, budget, self.rounds.rotation, self.now);
-        let give = train.messages.into_iter().next().unwrap_or_default();
+        let mut give = train.messages.into_iter().next().unwrap_or_default();
+        // A part is of no use in a push (rule K3).
+        give.retain(|delta| delta.is_last());
         if give.is_empty() {
+            self.timers.lower(Timer::List, self.now);
             return;
         }
         let rest: Vec<PendingLog> = train.rest.into_iter().map(PendingLog::from).collect();
@@ -193,7 +198,7 @@ impl Node {
             return;
         }
         self.out.counters.pushes += 1;
-        // Older changes are left to the rounds. So of a large write, only the beginning is pushed.
+        // Older changes are left to the rounds.
         let oldest = self.listed_since();
         for log in rest {
             let heard_at = changes.get(&log.node_id).map_or(Timestamp::MIN, |it| it.heard_at);
@@ -301,11 +306,12 @@ impl Node {
         Digest { scope: Scope::Hashes { nonce, hashes }, versions, ..Digest::default() }
     }
 
-    /// A copy has changed. If the log was requested because of a push, other nodes may lack it too.
-    pub(super) fn note_growth(&mut self, node_id: &NodeId) {
+    /// A copy has changed. If the log was pulled, or requested because of a push, other nodes may
+    /// lack it too.
+    pub(super) fn note_growth(&mut self, node_id: &NodeId, is_pulled: bool) {
         let since = self.listed_since();
         self.pushes.recent.note(node_id, since, self.now);
-        if self.pushes.has_requested_since(node_id, since) {
+        if is_pulled || self.pushes.has_requested_since(node_id, since) {
             self.list_soon();
         }
     }

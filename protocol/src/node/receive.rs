@@ -11,10 +11,22 @@ use crate::event::Notice;
 use crate::id::NodeId;
 use crate::members::Member;
 use crate::message::{Content, Gossip, Header, Message, Rejection};
-use crate::node::exchange::{Peer, smoothed};
+use crate::node::exchange::{Purpose, smoothed};
 use crate::node::heartbeats::Recognition;
+use crate::node::timers::Timer;
 use crate::node::{Node, Origin};
+use crate::path::Peer;
 use crate::snapshot::NodeStatus;
+use crate::time::Timestamp;
+use crate::wire::{Annex, Version};
+
+/// What the bytes of a message say besides the [`Message`].
+#[derive(Clone, Copy)]
+pub(super) struct Encoding<'m> {
+    pub(super) len: usize,
+    pub(super) version: Version,
+    pub(super) annex: Option<&'m Annex>,
+}
 
 /// What this node knows about a message and its sender.
 pub(super) struct Context<'m> {
@@ -23,7 +35,11 @@ pub(super) struct Context<'m> {
     pub(super) gossip: &'m Gossip<'m>,
     /// Length of the message in bytes.
     pub(super) len: usize,
+    pub(super) version: Version,
+    pub(super) annex: Option<&'m Annex>,
     pub(super) kind: GossipKind,
+    /// The message is a reply to a pull.
+    pub(super) is_pulled: bool,
     /// The message is a reply, or echoes a token, or the transport has verified the sender.
     pub(super) proven: bool,
     /// The message is a reply, or echoes a token. Only then may it contain a part of a state (rule
@@ -35,7 +51,17 @@ impl Context<'_> {
     /// The sender, to send it something along the path of this message.
     pub(super) fn peer(&self) -> Peer {
         let node_id = NodeId::from(&*self.header.sender.node_id);
-        Peer { node_id, path: self.origin.path, token: self.header.nonce }
+        Peer {
+            node_id,
+            path: self.origin.path,
+            token: self.header.nonce,
+            versions: self.header.versions,
+        }
+    }
+
+    /// Whether the sender pulls long logs. A first request is always in the oldest wire version.
+    pub(super) fn pulls(&self) -> bool {
+        self.version >= Version::V2 || self.header.echo == 0
     }
 }
 
@@ -50,19 +76,24 @@ pub(super) enum GossipKind {
 }
 
 impl Node {
-    pub(super) fn receive(&mut self, origin: &Origin, message: &Message<'_>, len: usize) {
+    pub(super) fn receive(
+        &mut self,
+        origin: &Origin,
+        message: &Message<'_>,
+        encoding: Encoding<'_>,
+    ) {
         let header = &message.header;
         if !self.authenticate(origin, message) {
             return;
         }
         if let Some(member) = self.members.get_mut(&header.sender.node_id) {
-            member.contact.bytes_received += len as u64;
+            member.contact.bytes_received += encoding.len as u64;
         }
         let gossip = match &message.content {
             Content::Gossip(gossip) => gossip,
             Content::Rejected { reason } => return self.handle_rejected(header, *reason),
         };
-        let Some(context) = self.admit_message(origin, header, gossip, len) else { return };
+        let Some(context) = self.admit_message(origin, header, gossip, encoding) else { return };
         let Some((layout, mut conflict)) = self.read_scope(&context) else { return };
         let mut heartbeats = Heartbeats::default();
         if let (Some(layout), Some(have)) = (&layout, &gossip.have) {
@@ -73,12 +104,24 @@ impl Node {
         let progressed = self.apply_all(&gossip.give, &context);
         self.own.seal(&self.config);
         match context.kind {
-            GossipKind::Request => self.reply(&context, layout, heartbeats, conflict),
+            GossipKind::Request => match (context.annex, &layout) {
+                (Some(Annex::Pull(held)), Some(layout)) => {
+                    self.serve(&context, layout, held, conflict)
+                }
+                _ => self.reply(&context, layout, heartbeats, conflict),
+            },
             GossipKind::Reply => {
+                self.find_sources(layout.as_ref(), &context);
                 let differ = self.follow_up(&context, layout, conflict, progressed);
                 self.record_reply(&context, progressed, differ);
             }
             GossipKind::Push => self.after_push(&context, layout.as_ref(), progressed),
+        }
+        if gossip.part.last
+            && context.kind != GossipKind::Request
+            && self.timers.due(Timer::Pull) < Timestamp::MAX
+        {
+            self.pull_logs();
         }
     }
 
@@ -123,7 +166,7 @@ impl Node {
         origin: &'m Origin,
         header: &'m Header<'m>,
         gossip: &'m Gossip<'m>,
-        len: usize,
+        Encoding { len, version, annex }: Encoding<'m>,
     ) -> Option<Context<'m>> {
         let has_token = self.own.tokens.is_valid(origin, header.echo, self.now);
         let kind = match (gossip.is_reply, gossip.wants) {
@@ -133,7 +176,23 @@ impl Node {
         };
         let in_exchange = gossip.is_reply || has_token;
         let proven = in_exchange || origin.peer.is_some();
-        let context = Context { origin, header, gossip, len, kind, proven, in_exchange };
+        let is_pulled = gossip.is_reply
+            && self
+                .exchanges
+                .get(header.echo)
+                .is_some_and(|request| request.purpose == Purpose::Pull);
+        let context = Context {
+            origin,
+            header,
+            gossip,
+            len,
+            version,
+            annex,
+            kind,
+            is_pulled,
+            proven,
+            in_exchange,
+        };
         let admitted = match kind {
             GossipKind::Reply => self.admit_reply(&context),
             GossipKind::Request => self.admit_request(&context),
@@ -190,7 +249,8 @@ impl Node {
             return false;
         }
         let is_first_part = responder.is_none();
-        let started = pending.started;
+        // The first part of a train takes longer than a round trip.
+        let (started, is_train) = (pending.started, pending.paced_peer().is_some());
         // A request to a node, instead of an address, may have gone elsewhere.
         let sent_to = match (&pending.target.node_id, &*pending.target.addrs) {
             (None, [addr]) => Some(*addr),
@@ -217,7 +277,7 @@ impl Node {
             catch_up.record_seed(&header.sender.node_id, self.now);
         }
         if is_first_part {
-            if let Some(member) = self.members.get_mut(&header.sender.node_id) {
+            if !is_train && let Some(member) = self.members.get_mut(&header.sender.node_id) {
                 let elapsed = self.now.since(started);
                 member.contact.round_trip = Some(smoothed(member.contact.round_trip, elapsed));
             }
@@ -300,6 +360,7 @@ impl Node {
         let Some(member) = self.members.get_mut(&header.sender.node_id) else { return };
         if member.incarnation == header.sender.incarnation {
             member.contact.versions = Some(header.versions);
+            member.contact.interval = Some(header.gossip_interval);
             member.contact.set_path(origin.path, self.now);
             member.contact.token = token.unwrap_or(member.contact.token);
         }

@@ -1,4 +1,4 @@
-//! Requests: creates them, with a digest of all members or of some. Repeats pulls and urgent
+//! Requests: creates them, with a digest of all members or of some. Repeats urgent
 //! requests that get no reply, and sends further ones while there is more to fetch.
 
 use std::sync::Arc;
@@ -9,9 +9,10 @@ use rand::{RngExt, SeedableRng};
 use crate::digest::{Digest, Layout, LogState, MemberSet, Scope, Versions};
 use crate::message::{Content, Gossip, Header, Message};
 use crate::node::draft::Draft;
-use crate::node::exchange::{Peer, Pending, Purpose, RequestOptions};
+use crate::node::exchange::{Next, Pending, Purpose, RequestOptions};
 use crate::node::timers::Timer;
 use crate::node::{Node, Target, View};
+use crate::path::Peer;
 use crate::wire::{EncodeOptions, size};
 
 /// An encoded request.
@@ -140,9 +141,9 @@ impl View<'_> {
         groups
     }
 
-    /// Options for each of several requests: they share the window, but each may get one message.
+    /// Options for each of several requests: they share the window.
     fn share_window(self, options: RequestOptions, count: usize) -> RequestOptions {
-        let window = (options.window / count.max(1)).max(self.link.preferred_message_len);
+        let window = options.window.div_ceil(count.max(1));
         RequestOptions { window, ..options }
     }
 }
@@ -168,7 +169,7 @@ impl Node {
 
     /// The options of a request to a peer that has sent this token.
     pub(super) fn request_options(&self, peer: Option<&str>, token: u64) -> RequestOptions {
-        let window = self.exchanges.free_window(peer, self.link.preferred_message_len, self.now);
+        let window = self.exchanges.gossip_window();
         RequestOptions {
             version: self.view().version_for(peer),
             is_renegotiated: false,
@@ -176,6 +177,14 @@ impl Node {
             token,
             window,
         }
+    }
+
+    /// The options of a request for the next train of a peer.
+    pub(super) fn train_options(&mut self, peer: &Peer) -> RequestOptions {
+        let round_trip = self.round_trip_to(Some(&peer.node_id));
+        let window = self.exchanges.train_window(&peer.node_id, round_trip, self.now);
+        let version = self.view().version_towards(peer.versions);
+        RequestOptions { window, version, ..self.request_options(None, peer.token) }
     }
 
     /// Sends a peer what this node holds of all members.
@@ -205,7 +214,9 @@ impl Node {
     /// no range, and become requests about all.
     pub(super) fn repeat(&mut self, request: Pending, options: RequestOptions) {
         let range = (&*request.start, request.end.as_deref());
-        self.open_exchange(request.target, request.purpose, range, options);
+        let purpose =
+            if request.purpose == Purpose::Pull { Purpose::Round } else { request.purpose };
+        self.open_exchange(request.target, purpose, range, options);
     }
 
     /// Requests logs from a peer, using at most `limit` bytes. The hashes are mixed with `nonce`.
@@ -228,14 +239,15 @@ impl Node {
     }
 
     /// Sends requests and remembers them. They share the window.
-    fn request(
+    pub(super) fn request(
         &mut self,
         target: &Target,
         purpose: Purpose,
         options: RequestOptions,
         requests: Vec<Request>,
     ) {
-        let options = RequestOptions { window: options.window / requests.len().max(1), ..options };
+        let options =
+            RequestOptions { window: options.window.div_ceil(requests.len().max(1)), ..options };
         let round_trip = self.round_trip_to(target.node_id.as_deref());
         for Request { nonce, range, layout, bytes } in requests {
             let mut pending =
@@ -247,23 +259,17 @@ impl Node {
         }
     }
 
-    fn round_trip_to(&self, peer: Option<&str>) -> Option<Duration> {
+    pub(super) fn round_trip_to(&self, peer: Option<&str>) -> Option<Duration> {
         self.members.get(peer?)?.contact.round_trip
     }
 
-    /// Fetches more from a peer, unless this range is already being fetched from it, or another
-    /// peer is sending a train.
-    pub(super) fn pull(&mut self, peer: Peer, start: &str, end: Option<&str>) {
-        let round_trip = self.round_trip_to(Some(&peer.node_id));
-        if self.exchanges.is_pulling(&peer.node_id, start, end)
-            || !self.exchanges.begin_train_from(&peer.node_id, round_trip, self.now)
-        {
-            return;
+    /// Asks a peer for the gossip that its last message had no room for.
+    pub(super) fn request_more(&mut self, peer: &Peer, range: (&str, Option<&str>)) {
+        if self.exchanges.may_continue(&peer.node_id, range.0) {
+            self.out.counters.pulls += 1;
+            let (target, options) = (self.view().target_of(peer), self.train_options(peer));
+            self.open_exchange(target, Purpose::More { attempt: 0 }, range, options);
         }
-        self.out.counters.pulls += 1;
-        let target = self.view().target_of(&peer);
-        let options = self.request_options(Some(&peer.node_id), peer.token);
-        self.open_exchange(target, Purpose::Pull { attempt: 0 }, (start, end), options);
     }
 
     /// Sets the timer for this request.
@@ -273,15 +279,31 @@ impl Node {
 
     /// Continues replies that were incomplete, and repeats lost requests.
     pub(super) fn continue_exchanges(&mut self) {
-        for (pending, repeated) in self.exchanges.take_due(self.now) {
-            if repeated {
-                let options =
-                    self.request_options(pending.target.node_id.as_deref(), pending.options.token);
-                self.repeat(pending, options);
-            } else if let Some(peer) = pending.responder {
-                self.pull(peer, &pending.start, pending.end.as_deref());
-            }
+        for (nonce, next) in self.exchanges.take_due(self.now) {
+            self.continue_exchange(nonce, next);
         }
         self.timers.lower(Timer::Exchange, self.exchanges.next_due());
+    }
+
+    pub(super) fn continue_exchange(&mut self, nonce: u64, next: Next) {
+        let ended = self.exchanges.get(nonce).filter(|_| next != Next::Nothing);
+        let Some(mut request) = ended.cloned() else { return };
+        match (next, &request.responder, &mut request.purpose) {
+            (Next::Pulled, ..) => {
+                self.after_pull(&request);
+                self.pull_logs();
+            }
+            (Next::Continue, Some(peer), _) => {
+                self.request_more(peer, (&request.start, request.end.as_deref()));
+            }
+            (Next::Repeat, _, Purpose::More { attempt } | Purpose::Urgent { attempt }) => {
+                *attempt += 1;
+                let RequestOptions { token, window, .. } = request.options;
+                let options = self.request_options(request.target.node_id.as_deref(), token);
+                // The first reply may still be on its way.
+                self.repeat(request, RequestOptions { window: window.div_ceil(2), ..options });
+            }
+            _ => {}
+        }
     }
 }

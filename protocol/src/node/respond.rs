@@ -2,13 +2,15 @@
 //! is still missing on either side.
 
 use crate::digest::{Digest, Heartbeats, Layout, LogState, Scope, SetMember, Versions};
+use crate::log::Progress;
 use crate::message::{Content, Header, Message};
-use crate::node::exchange::{Next, Purpose, RequestOptions};
+use crate::node::exchange::{Purpose, RequestOptions};
 use crate::node::receive::Context;
+use crate::node::replication::ledger::Account;
 use crate::node::requests::RequestedLog;
 use crate::node::send::Outgoing;
 use crate::node::{Node, Origin, View};
-use crate::wire::{EncodeOptions, size};
+use crate::wire::{Annex, EncodeOptions, size};
 
 /// An unproved address receives at most this many times the bytes that it has sent.
 pub(super) const REFLECTION_FACTOR: usize = 3;
@@ -35,7 +37,9 @@ impl View<'_> {
         let sender = &header.sender;
         let is_over = gossip.part.last && !gossip.part.more;
         let is_behind = self.members.get(&sender.node_id).is_some_and(|it| {
-            it.incarnation == sender.incarnation && it.version() < sender.version
+            it.incarnation == sender.incarnation
+                && it.version() < sender.version
+                && !it.has_source()
         });
         if is_over
             && is_behind
@@ -92,12 +96,11 @@ impl Node {
             // If there was no room for the digest, there is none for deltas.
             logs.clear();
         }
-        let wants =
-            self.exchanges.free_window(Some(peer), self.link.preferred_message_len, self.now)
-                as u64;
+        let wants = self.exchanges.gossip_window() as u64;
         let version = self.view().version_towards(header.versions);
         let push = Outgoing::push(reply_header, version, logs, self.granted(gossip.wants));
-        let outgoing = Outgoing { is_reply: true, have, wants, is_cut: cut, limit, ..push };
+        let offers = push.offers && context.pulls();
+        let outgoing = Outgoing { is_reply: true, offers, have, wants, is_cut: cut, limit, ..push };
         let encoded = self.encode(peer, outgoing);
         self.send(&header.sender.node_id, &self.view().reply_to(origin), encoded);
     }
@@ -116,17 +119,38 @@ impl Node {
         let (Some(layout), Some(theirs)) = (layout, &gossip.have) else { return false };
         self.confirm_leave(header, theirs);
         if let Some(catch_up) = &mut self.seeds.catch_up {
-            catch_up.await_logs(&layout, &theirs.versions.listed);
+            let sender = &header.sender;
+            let listed = theirs.versions.listed.iter().filter_map(|state| {
+                let owner = layout.member(state.position)?;
+                Some((&*owner.node_id, owner.incarnation, state.version))
+            });
+            let own = (!header.observer).then_some((
+                &*sender.node_id,
+                sender.incarnation,
+                sender.version,
+            ));
+            for state in listed.chain(own) {
+                catch_up.record_state(state, &sender.node_id, &self.members, self.now);
+            }
         }
         let version = self.view().version_towards(header.versions);
         let found = self.view().compare_logs(&layout, theirs, header, conflict);
-        let (lacking, logs) = (found.ours, found.to_send);
+        let (mut lacking, logs) = (found.ours, found.to_send);
+        lacking.retain(|ours| {
+            let listed = &theirs.versions.listed;
+            let index = listed.binary_search_by_key(&ours.position, |state| state.position);
+            let theirs = index.ok().and_then(|index| listed.get(index));
+            ours.progress.as_deref() != Some(&Progress::ELSEWHERE)
+                && theirs.is_none_or(|theirs| theirs.version > ours.version)
+        });
         let differ = !lacking.is_empty() || !logs.is_empty();
         if !logs.is_empty() {
             let push_header = self.view().reply_header(origin, header.nonce, None);
             let budget = self.granted(gossip.wants);
             let peer = &*header.sender.node_id;
-            let encoded = self.encode(peer, Outgoing::push(push_header, version, logs, budget));
+            let push = Outgoing::push(push_header, version, logs, budget);
+            let encoded =
+                self.encode(peer, Outgoing { offers: push.offers && context.pulls(), ..push });
             self.send(peer, &self.view().reply_to(origin), encoded);
         }
         let mut requested = self.view().missing_after_reply(context, &layout, lacking);
@@ -136,7 +160,10 @@ impl Node {
             // It would come with the same signature again.
             let sender = &*header.sender.node_id;
             let is_refused = |owner: &SetMember| {
-                self.suspects.has_sent_wrong_signature(&owner.node_id, sender, self.now)
+                self.ledger.is_in_debt(
+                    Account::Signatures { owner: &owner.node_id, peer: sender },
+                    self.now,
+                )
             };
             !owner.is_some_and(is_refused)
         });
@@ -163,22 +190,21 @@ impl Node {
         let Context { header, gossip, .. } = *context;
         let (sender, nonce) = (&*header.sender.node_id, header.echo);
         let Some(pending) = self.exchanges.get(nonce) else { return };
-        let (start, end) = (pending.start.clone(), pending.end.clone());
         // A peer that rejects this node replies without a digest, which says nothing of what it
         // has.
         let has_digest = pending.layout.is_none();
         // A peer's first token removes the limit on its replies, so continuing makes sense.
         let validated = gossip.part.more
             && pending.options.token == 0
-            && !matches!(pending.purpose, Purpose::Pull { .. } | Purpose::Leave);
+            && !matches!(pending.purpose, Purpose::More { .. } | Purpose::Pull | Purpose::Leave);
         let peer = context.peer();
         let differ = differ || progressed;
         let progressed = progressed || validated;
-        match self.exchanges.record(nonce, peer.clone(), gossip.part, progressed, self.now) {
-            Next::Wait => {}
-            Next::Done => self.exchanges.end_train_from(sender),
-            Next::Continue => self.pull(peer, &start, end.as_deref()),
+        if context.is_pulled && context.annex == Some(&Annex::Busy) {
+            self.wait_for(sender);
         }
+        let next = self.exchanges.record(nonce, peer, gossip.part, progressed, self.now);
+        self.continue_exchange(nonce, next);
         self.watch_exchange(nonce);
         if has_digest
             && let Some(catch_up) = &mut self.seeds.catch_up
@@ -186,7 +212,7 @@ impl Node {
         {
             catch_up.record_range(request, sender, &self.members, self.now);
         }
-        if gossip.part.last {
+        if gossip.part.last && !context.is_pulled {
             self.continue_round(sender, differ);
         }
     }

@@ -15,7 +15,7 @@ use crate::node::{Node, Target};
 use crate::wire::{EncodeOptions, Version, size};
 
 /// Bytes of deltas that are planned and encoded at a time, which takes a fraction of a millisecond.
-const SLICE: usize = 64 << 10;
+pub(super) const SLICE: usize = 64 << 10;
 
 /// Maximum number of unfinished replies, of which a peer gets one at a time. Further ones end after
 /// their first piece, and the peers ask again.
@@ -31,6 +31,8 @@ pub(super) struct Outgoing<'a> {
     /// Bytes of deltas that this node accepts in reply.
     pub(super) wants: u64,
     pub(super) logs: Vec<LogToSend<'a>>,
+    /// Long logs are only offered (rule T1).
+    pub(super) offers: bool,
     /// The digest was shortened for lack of room.
     pub(super) is_cut: bool,
     /// Maximum bytes of deltas.
@@ -56,6 +58,7 @@ impl<'a> Outgoing<'a> {
             have: None,
             wants: 0,
             logs,
+            offers: version >= Version::V2,
             is_cut: false,
             budget,
             limit: None,
@@ -75,6 +78,7 @@ pub(super) struct Encoded {
 #[derive(Clone, Debug)]
 pub(super) struct PendingTrain {
     is_reply: bool,
+    offers: bool,
     version: Version,
     /// The nonce of all its messages: a token for the peer's address.
     token: u64,
@@ -113,7 +117,7 @@ impl Node {
     /// Packs the content for a peer into as many messages as needed.
     pub(super) fn encode(&self, peer: &str, outgoing: Outgoing<'_>) -> Encoded {
         let Outgoing { header, version, is_reply, mut have, wants, logs, is_cut, .. } = outgoing;
-        let Outgoing { budget, limit, next_part, .. } = outgoing;
+        let Outgoing { budget, limit, next_part, offers, .. } = outgoing;
         // The report about the recipient is sent only once. So is this node's place, because the
         // recipient forgets the member set after the first part.
         let sender = SenderEntry { place: None, ..header.sender.clone() };
@@ -122,7 +126,8 @@ impl Node {
         let first = size::message_overhead(&header) + have.as_ref().map_or(0, size::digest);
         let least_piece = self.link.preferred_message_len;
         let piece = budget.min(SLICE.max(least_piece));
-        let mut train_budget = TrainBudget::new(self.link, piece, first, overhead);
+        let mut train_budget =
+            TrainBudget { offers, ..TrainBudget::new(self.link, piece, first, overhead) };
         if let Some(limit) = limit {
             // Only one message: the limit leaves no room for further headers.
             let rest = limit.saturating_sub(first);
@@ -150,6 +155,7 @@ impl Node {
             && self.out.replies.iter().all(|(it, ..)| **it != *peer);
         let rest = goes_on.then(|| PendingTrain {
             is_reply,
+            offers,
             version,
             token: header.nonce,
             remote: header.your_addr,
@@ -180,7 +186,12 @@ impl Node {
         }
         // At the end of the queue, so that all peers get their share.
         self.out.replies.extend(encoded.rest.map(|rest| (peer.into(), target.clone(), rest)));
-        for (node_id, version) in encoded.too_large {
+        self.report_too_large(encoded.too_large);
+    }
+
+    /// Counts entries that fit into no message, given by owner and version.
+    pub(super) fn report_too_large(&mut self, entries: Vec<(NodeId, u64)>) {
+        for (node_id, version) in entries {
             self.out.counters.entries_too_large += 1;
             if self.out.counters.entries_too_large == 1 {
                 let id = self.members.public_id(&node_id);
@@ -198,6 +209,7 @@ impl Node {
         let logs = reply.logs.iter().filter_map(|log| view.still_to_send(log)).collect();
         let outgoing = Outgoing {
             is_reply: reply.is_reply,
+            offers: reply.offers,
             next_part: reply.next_part,
             ..Outgoing::push(header, reply.version, logs, reply.left)
         };

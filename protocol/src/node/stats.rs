@@ -150,7 +150,7 @@ impl Node {
                 let (copy, fetch) = (&member.copy, member.fetch.as_ref());
                 (
                     copy.len() + fetch.map_or(0, |fetch| fetch.len()),
-                    copy.bytes() + fetch.map_or(0, |fetch| fetch.bytes()),
+                    copy.bytes() + member.received_bytes(),
                 )
             };
             self.members.iter().map(sizes).chain([(own.len(), own.bytes())])
@@ -162,7 +162,7 @@ impl Node {
             most_bytes: copies().map(|(_, bytes)| bytes).max().unwrap_or_default(),
             early_bytes: self.members.early_bytes(),
             pending: self.exchanges.pending_len(),
-            unsent: self.out.transmits.len() + self.out.replies.len(),
+            unsent: self.out.transmits.len() + self.out.replies.len() + self.readers.unsent(),
             notices: self.out.notices.len(),
         }
     }
@@ -189,6 +189,9 @@ pub struct NodeHealth {
     /// Bytes received from it, counted likewise. Without certificates, other nodes may send in its
     /// name.
     pub bytes_received: u64,
+    /// The node's gossip interval, in whole milliseconds. `None` until it has said so.
+    #[serde(default)]
+    pub gossip_interval: Option<Duration>,
 }
 
 impl Node {
@@ -214,6 +217,7 @@ impl Node {
             round_trip: contact.round_trip,
             bytes_sent: contact.bytes_sent,
             bytes_received: contact.bytes_received,
+            gossip_interval: contact.interval,
         }
     }
 }

@@ -19,8 +19,10 @@ pub(crate) enum Timer {
     Own,
     /// A key of another node expires.
     Expiry,
-    /// A reply has stalled, or a request can be forgotten.
+    /// A reply has stalled.
     Exchange,
+    /// A source may get its next pull.
+    Pull,
     /// Repeats the announcement of a leave, or ends it.
     Leave,
     /// Another process with this node's id may have stopped.
@@ -33,7 +35,7 @@ pub(crate) enum Timer {
     Credentials,
 }
 
-const COUNT: usize = 13;
+const COUNT: usize = 14;
 
 impl Timer {
     const ALL: [Timer; COUNT] = [
@@ -45,6 +47,7 @@ impl Timer {
         Timer::Own,
         Timer::Expiry,
         Timer::Exchange,
+        Timer::Pull,
         Timer::Leave,
         Timer::Yield,
         Timer::Push,

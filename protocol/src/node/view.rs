@@ -13,12 +13,12 @@ use crate::log::{LogToSend, PeerView};
 use crate::members::{LeastState, Member, Members};
 use crate::message::{Header, SelfReport, SenderEntry};
 use crate::node::credentials::proof;
-use crate::node::exchange::Peer;
 use crate::node::gossip::Rounds;
 use crate::node::own::OwnNode;
 use crate::node::seeds::Seeds;
 use crate::node::send::PendingLog;
 use crate::node::{Node, Origin, Path, Target};
+use crate::path::Peer;
 use crate::time::Timestamp;
 use crate::wire::{Version, VersionRange};
 

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use crate::error::DecodeError;
 use crate::message::{Content, Header, Message};
-use crate::wire::{DecodeLimits, Version, VersionRange, compress};
+use crate::wire::{Annex, DecodeLimits, Version, VersionRange, compress, message};
 
 /// First bytes of every message. In UTF-8, `C8` starts a character of two bytes, and `17` cannot
 /// continue one. So no text looks like a message.
@@ -231,9 +231,19 @@ impl<'a> Frame<'a> {
     /// [`DecodeError::Truncated`] and [`DecodeError::Malformed`]; the latter also for
     /// [`Kind::Unsupported`], which carries no message.
     pub fn message(&self) -> Result<Message<'_>, DecodeError> {
+        let (mut message, annex) = self.annexed_message()?;
+        if let (Some(Annex::Piece(_)), Content::Gossip(gossip)) = (annex, &mut message.content) {
+            // Without its annex, a piece would pass for the whole value.
+            gossip.give.pop();
+        }
+        Ok(message)
+    }
+
+    /// Decodes the body with its annex.
+    pub(crate) fn annexed_message(&self) -> Result<(Message<'_>, Option<Annex>), DecodeError> {
         let codec =
             self.codec.ok_or(DecodeError::Malformed("an unsupported response has no message"))?;
-        codec.decode(&self.envelope, self.kind, &self.body)
+        message::decode(&self.envelope, self.kind, codec, &self.body)
     }
 
     /// The kind of the message.

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{digest, log};
+use super::{Annex, Version, annex, digest, log};
 use crate::digest::{Digest, Scope};
 use crate::error::DecodeError;
 use crate::limits::MAX_PACKED_LEN;
@@ -66,10 +66,18 @@ impl Message<'_> {
 
     /// Encodes the message. See [`Message::encode`].
     pub fn encode_with(&self, options: &EncodeOptions) -> Vec<u8> {
+        self.encode_annexed(None, options)
+    }
+
+    /// Encodes the message with an annex, if the wire version has one.
+    pub(crate) fn encode_annexed(&self, annex: Option<&Annex>, options: &EncodeOptions) -> Vec<u8> {
         let envelope = Envelope::new(Kind::of(&self.content), options.version, &self.header);
         let mut out = Vec::with_capacity(INITIAL_CAPACITY + self.deltas_len());
         envelope.write(&mut out);
-        options.version.encode(self, &mut out);
+        encode(self, &mut out);
+        if let Some(annex) = annex.filter(|_| options.version >= Version::V2) {
+            annex::encode(annex, &mut out);
+        }
         if options.compress
             && let Some(shorter) = compress::shorten(envelope, &out)
         {
@@ -120,7 +128,7 @@ enum WireRejection {
     TooManyNodes,
 }
 
-pub(super) fn encode(message: &Message<'_>, out: &mut Vec<u8>) {
+fn encode(message: &Message<'_>, out: &mut Vec<u8>) {
     let mut writer = Writer::new(out);
     let unit = encode_header(&message.header, &mut writer);
     match &message.content {
@@ -172,8 +180,9 @@ fn check_len(len: usize, give: &[LogDelta<'_>]) -> Result<(), DecodeError> {
 pub(super) fn decode<'a>(
     envelope: &Envelope,
     kind: Kind,
+    version: Version,
     plain: &'a [u8],
-) -> Result<Message<'a>, DecodeError> {
+) -> Result<(Message<'a>, Option<Annex>), DecodeError> {
     let mut reader = Reader::new(plain);
     let (header, unit) = decode_header(envelope, &mut reader)?;
     let content = match kind {
@@ -214,8 +223,10 @@ pub(super) fn decode<'a>(
     if header.sender.place.is_some() && !has_set {
         return Err(DecodeError::Malformed("a position without a member set"));
     }
+    let has_annex = version >= Version::V2 && kind == Kind::Gossip && !reader.rest().is_empty();
+    let annex = has_annex.then(|| annex::decode(&mut reader)).transpose()?;
     reader.end()?;
-    Ok(Message { header, content })
+    Ok((Message { header, content }, annex))
 }
 
 // Flags of a header.

@@ -50,6 +50,10 @@
 //! kinds. So if you respond only to that error, you never respond to `Unsupported` with
 //! `Unsupported`.
 //!
+//! Version 2 has the messages of version 1, and an *annex* after those that transfer a long log.
+//! [`Message`](crate::message::Message) has no annex, and no incomplete values. A program that writes
+//! its requests in version 1, as `Message::encode` does, gets whole entries in reply.
+//!
 //! A new field is a new version. Bits and bytes that a version does not define are rejected.
 //!
 //! # Body
@@ -74,6 +78,7 @@
     clippy::indexing_slicing
 )]
 
+mod annex;
 mod bits;
 mod codec;
 mod compress;
@@ -94,6 +99,7 @@ use std::hash::Hasher;
 
 use siphasher::sip::SipHasher13;
 
+pub(crate) use annex::{Annex, Held, MAX_HELD, Piece};
 pub(crate) use envelope::unsupported;
 pub use envelope::{Envelope, Frame, Kind, encode_unsupported};
 pub(crate) use log::MAX_CREDENTIAL_LEN;
@@ -106,7 +112,7 @@ pub use version::VersionRange;
 pub const WIRE_VERSION_MIN: u8 = 1;
 
 /// Newest wire version that this build reads.
-pub const WIRE_VERSION_MAX: u8 = 1;
+pub const WIRE_VERSION_MAX: u8 = 2;
 
 /// The key for cluster hashes: part of the format, not a secret.
 const CLUSTER_HASH_KEY: &[u8; 16] = b"chitchat cluster";

@@ -1,13 +1,11 @@
-//! Wire versions: which ones a node reads, which ones two nodes share, and their codecs.
+//! Wire versions: which ones a node reads, and which ones two nodes share.
 
 use std::fmt;
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::error::DecodeError;
-use crate::message::Message;
-use crate::wire::{Envelope, Kind, WIRE_VERSION_MAX, WIRE_VERSION_MIN, message};
+use crate::wire::{WIRE_VERSION_MAX, WIRE_VERSION_MIN};
 
 /// The wire versions that a node reads and writes: a non-empty range.
 ///
@@ -95,8 +93,7 @@ impl<'de> Deserialize<'de> for VersionRange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Version {
     V1 = 1,
-    /// There is none yet. Tests use one that their peer cannot read, to show how nodes negotiate.
-    #[cfg(test)]
+    /// Adds offers and the [`Annex`](super::Annex).
     V2 = 2,
 }
 
@@ -107,32 +104,8 @@ impl Version {
     pub(crate) fn from_byte(byte: u8) -> Option<Version> {
         match byte {
             1 => Some(Version::V1),
-            #[cfg(test)]
             2 => Some(Version::V2),
             _ => None,
-        }
-    }
-
-    /// Appends the body of a message.
-    pub(super) fn encode(self, message: &Message<'_>, out: &mut Vec<u8>) {
-        match self {
-            Version::V1 => message::encode(message, out),
-            #[cfg(test)]
-            Version::V2 => super::tests::v2::encode(message, out),
-        }
-    }
-
-    /// Decodes a plain body.
-    pub(super) fn decode<'a>(
-        self,
-        envelope: &Envelope,
-        kind: Kind,
-        plain: &'a [u8],
-    ) -> Result<Message<'a>, DecodeError> {
-        match self {
-            Version::V1 => message::decode(envelope, kind, plain),
-            #[cfg(test)]
-            Version::V2 => super::tests::v2::decode(envelope, kind, plain),
         }
     }
 }

@@ -22,6 +22,7 @@ mod network;
 mod outages;
 mod scale;
 mod serving;
+mod slow_links;
 mod storm;
 mod transfer;
 mod watchers;

@@ -110,6 +110,9 @@ fn only_a_message_with_a_single_entry_exceeds_the_preferred_length() {
         sim.set(0, &format!("key-{key}"), &text_of(40 * key, key as u64));
     }
     sim.expect_within(10, "all agree", Sim::all_equal);
+    // Gossip carries this one whole, and the others were cut into pieces.
+    sim.set(0, "short", &text_of(3_000, 1));
+    sim.expect_within(10, "all agree", Sim::all_equal);
     let mut longer = 0;
     for captured in sim.tap.take().expect("a tap") {
         if captured.bytes.len() <= 1_400 {
@@ -172,7 +175,7 @@ fn a_value_of_a_mebibyte_passes_over_a_stream() {
 }
 
 #[test]
-fn a_value_too_large_for_a_relay_holds_up_nobody_else() {
+fn a_value_longer_than_the_messages_of_a_relay_passes_and_holds_up_nobody_else() {
     // Node-0 and node-3 have streams, but the only relay between them is limited to 1,400 bytes.
     let mut sim = Sim::new(8);
     for (index, link) in [STREAM, LinkLimits::new(1_400, 1_400), STREAM, STREAM].iter().enumerate()
@@ -191,7 +194,7 @@ fn a_value_too_large_for_a_relay_holds_up_nobody_else() {
         sim.all_have([3], "node-2", "other", Some("owner"))
             && sim.all_have([3], "node-1", "relay", Some("itself"))
     });
-    assert!(sim.host(1).running().counters().entries_too_large > 0);
+    assert!(sim.host(3).get("node-0", "a-large").is_some(), "it passes in pieces");
     assert!(sim.host(3).lists_live("node-0"), "its heartbeat passes");
     sim.links.heal();
     sim.expect_within(8, "without the detour all arrives", |sim| {

@@ -25,6 +25,12 @@ pub struct Conditions {
     /// Whether sending to an address where nobody listens causes a
     /// [`Report::Unreachable`](crate::Report::Unreachable). Default: true.
     pub report_unreachable: bool,
+    /// Bytes per second that reach a receiver, from all senders with a limited rate together.
+    /// Default: no limit.
+    pub rate: Option<u64>,
+    /// A message is lost if it would wait for longer behind others, because of the
+    /// [rate](Self::rate). Default: 300 ms.
+    pub max_queue_delay: Duration,
 }
 
 impl Default for Conditions {
@@ -36,6 +42,8 @@ impl Default for Conditions {
             reordering: 0.0,
             mtu: None,
             report_unreachable: true,
+            rate: None,
+            max_queue_delay: Duration::from_millis(300),
         }
     }
 }
@@ -63,6 +71,12 @@ impl Conditions {
     #[must_use]
     pub fn with_reordering(self, reordering: f64) -> Self {
         Self { reordering, ..self }
+    }
+
+    /// Sets the [rate](Self::rate), in bytes per second.
+    #[must_use]
+    pub fn with_rate(self, bytes_per_second: u64) -> Self {
+        Self { rate: Some(bytes_per_second), ..self }
     }
 
     /// Sets the [MTU](Self::mtu).
@@ -98,4 +112,6 @@ pub struct NetworkStats {
     pub dropped_nobody_listens: u64,
     /// Dropped because the receiver's queue was full, or the receiver was gone.
     pub dropped_queue_full: u64,
+    /// Dropped by [`Conditions::rate`].
+    pub dropped_rate: u64,
 }

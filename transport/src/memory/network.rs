@@ -32,6 +32,8 @@ pub(super) struct NetworkState {
     pub(super) blocked: HashSet<(SocketAddr, SocketAddr)>,
     /// Pairs of addresses with their own conditions, in this direction.
     pub(super) links: HashMap<(SocketAddr, SocketAddr), Conditions>,
+    /// Until when the link to each receiver is busy, if its rate is limited.
+    busy_until: BTreeMap<EndpointId, Instant>,
     rng: SmallRng,
     endpoints: BTreeMap<EndpointId, Endpoint>,
     /// The endpoint at each address, and the index of its socket.
@@ -49,6 +51,7 @@ impl NetworkState {
             stats: NetworkStats::default(),
             blocked: HashSet::new(),
             links: HashMap::new(),
+            busy_until: BTreeMap::new(),
             rng: SmallRng::seed_from_u64(seed),
             endpoints: BTreeMap::new(),
             listeners: BTreeMap::new(),
@@ -142,6 +145,7 @@ impl NetworkState {
     fn forget(&mut self, id: EndpointId) {
         if self.endpoints.get(&id).is_some_and(|endpoint| endpoint.closed && endpoint.unread) {
             self.endpoints.remove(&id);
+            self.busy_until.remove(&id);
         }
     }
 
@@ -226,13 +230,17 @@ impl NetworkState {
             self.report_unreachable(id, to, target, &conditions);
             return;
         };
+        let Some(passed_at) = self.pass_link(receiver, message.len(), &conditions) else {
+            self.stats.dropped_rate += 1;
+            return;
+        };
         let mut copies = 1;
         if self.chance(conditions.duplication) {
             self.stats.duplicated += 1;
             copies = 2;
         }
         for _ in 0..copies {
-            let at = Instant::now() + self.delay(&conditions);
+            let at = passed_at + self.delay(&conditions);
             let from = ReplyPath::new(source, socket as u64);
             let inbound = Inbound::Message(InboundMessage::new(message.clone(), from));
             if self.deliver(receiver, at, inbound) {
@@ -241,6 +249,24 @@ impl NetworkState {
                 self.stats.dropped_queue_full += 1;
             }
         }
+    }
+
+    /// When a message has passed the link to its receiver; `None` if the link's queue is full.
+    fn pass_link(
+        &mut self,
+        to: EndpointId,
+        len: usize,
+        conditions: &Conditions,
+    ) -> Option<Instant> {
+        let now = Instant::now();
+        let Some(rate) = conditions.rate else { return Some(now) };
+        let busy_until = self.busy_until.entry(to).or_insert(now);
+        if busy_until.saturating_duration_since(now) > conditions.max_queue_delay {
+            return None;
+        }
+        let nanos = (len as u64).saturating_mul(1_000_000_000).checked_div(rate)?;
+        *busy_until = now.max(*busy_until) + Duration::from_nanos(nanos);
+        Some(*busy_until)
     }
 
     fn report_unreachable(

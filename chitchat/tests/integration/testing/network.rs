@@ -98,3 +98,26 @@ fn messages_keep_to_the_limits_of_the_transport() {
         assert_eq!(cluster.network_stats().dropped_mtu, 0);
     });
 }
+
+#[test]
+fn a_large_state_crosses_a_limited_link_once_and_shows_its_progress() {
+    for_each_seed(2, async |seed| {
+        let mut cluster = converged(seed, 2).await;
+        cluster.set_conditions(Conditions::default().with_rate(100_000));
+        for key in 0..10_u64 {
+            let word = |index: u64| {
+                (key << 20 | index).wrapping_mul(0x9E37_79B9_7F4A_7C15).wrapping_pow(3)
+            };
+            let value: String = (0..3_125).map(|index| format!("{:016x}", word(index))).collect();
+            cluster.node(0).set(key.to_string(), value).unwrap();
+        }
+        cluster.run_for(Duration::from_secs(3)).await;
+        let transfer = cluster.node(1).stats().transfers.pop().expect("half of it has arrived");
+        assert_eq!((&*transfer.owner, transfer.source.as_deref()), ("node-0", Some("node-0")));
+        assert!((150_000..350_000).contains(&transfer.received_bytes), "{transfer:?}");
+        assert_eq!(transfer.total_bytes / 1_000, 500);
+        cluster.until_converged().await;
+        assert_eq!(cluster.node(1).stats().transfers, []);
+        assert!(cluster.network_stats().bytes_sent < 650_000);
+    });
+}

@@ -1,66 +1,52 @@
 //! Open requests, and the trains of messages that reply to them.
 
+mod pace;
 mod pending;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::digest::Layout;
 use crate::id::NodeId;
-use crate::limits::Limits;
+use crate::limits::{Limits, LinkLimits};
 use crate::message::Part;
+use crate::path::Peer;
 use crate::time::Timestamp;
+use crate::tuning::{
+    FIRST_ROUND_TRIP, GOSSIP_WINDOW, LEAST_PATIENCE, LEAST_REORDERING, LEAST_WINDOW,
+    LONGEST_BACK_OFF, MAX_ROUND_TRIP, REQUEST_LIFETIME, RETRANSMISSION, train_time,
+};
 
+use pace::{Ending, Pace};
 use pending::Table;
-pub(crate) use pending::{Peer, Pending, Purpose, RequestOptions};
+pub(crate) use pending::{Pending, Purpose, RequestOptions};
 
-/// Initial window, in bytes.
-const FIRST_WINDOW: usize = 64 << 10;
-/// Minimum window, in bytes.
-const LEAST_WINDOW: usize = 16 << 10;
-/// How often an unanswered pull or urgent request is repeated.
+/// How often an unanswered request is repeated, if it is repeated at all.
 const MAX_ATTEMPTS: u8 = 3;
-/// For how long one peer may send trains before others may take over, in intervals.
-const TRAIN_INTERVALS: u32 = 10;
-/// Minimum time to wait for the rest of a train. With less, delays by the scheduler would cause
-/// repeated requests.
-const LEAST_PATIENCE: Duration = Duration::from_millis(20);
-/// Minimum time to wait for missing parts after the last part has arrived.
-const LEAST_GAP_PATIENCE: Duration = Duration::from_millis(5);
-/// How long an ended request is remembered, and how long an unanswered one stays open if it is not
-/// repeated, in intervals.
-const LIFETIME_INTERVALS: u32 = 10;
-/// Round-trip time before the first measurement.
-const FIRST_ROUND_TRIP: Duration = Duration::from_millis(100);
-/// Longer times count as this.
-const MAX_ROUND_TRIP: Duration = Duration::from_secs(1);
+
+/// A train of datagrams is over if none arrives in the time that so many would take.
+const MISSED_DATAGRAMS: usize = 8;
+
+/// So many peers continue their gossip at the same time. More would send the same logs, and a single
+/// one could go on for ever.
+const MAX_CONTINUED: usize = 2;
 
 /// Updates a smoothed round-trip time.
 pub(crate) fn smoothed(before: Option<Duration>, sample: Duration) -> Duration {
-    // A longer delay is a stall rather than the network's latency.
     let sample = sample.min(MAX_ROUND_TRIP);
     before.map_or(sample, |before| (before * 7 + sample) / 8)
 }
 
-/// How long to wait for the next part of a train.
-fn patience(round_trip: Duration) -> Duration {
-    (round_trip * 2).max(LEAST_PATIENCE)
-}
-
-/// How long to wait for the reply to a request that is repeated. Doubles from the second repetition
-/// on.
-fn patience_with(round_trip: Duration, attempt: u8) -> Duration {
-    patience(round_trip) * (2 << attempt.saturating_sub(1))
-}
-
-/// What to do after a part of a reply.
+/// What follows from a part of a reply, or from the wait for one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// Wait for more parts.
-    Wait,
-    /// The exchange is over.
-    Done,
-    /// The exchange is over, and there is more to fetch.
+    Nothing,
+    /// There was no reply, and the request is sent again.
+    Repeat,
+    /// The reply was of use, and the peer has more.
     Continue,
+    /// A pull has ended, in whatever way.
+    Pulled,
 }
 
 /// Open requests, and ended ones whose late replies are still accepted.
@@ -69,81 +55,80 @@ pub(crate) struct Exchanges {
     table: Table,
     /// Maximum number of requests that are remembered.
     max_pending: usize,
-    /// How long an ended request is remembered.
-    lifetime: Duration,
-    /// Bytes of deltas to request at a time. All open pulls from a peer share it (rule P4).
-    window: usize,
     max_window: usize,
+    link: LinkLimits,
+    interval: Duration,
     /// Smoothed round-trip time to all peers, after the first reply. For those of which none is known.
     round_trip: Option<Duration>,
-    /// The peer that is sending a train. Other peers may send only one message meanwhile, so that
-    /// the same bytes do not arrive twice.
-    train: Option<IncomingTrain>,
-    /// After this time others may take over, because the peer may never finish.
-    max_train_time: Duration,
-}
-
-#[derive(Clone, Debug)]
-struct IncomingTrain {
-    sender: NodeId,
-    since: Timestamp,
-    /// Extended with every part, by `patience`.
-    until: Timestamp,
-    /// Long enough for all repetitions of a pull.
-    patience: Duration,
+    /// Of the peers that have recently been asked for a train.
+    paces: BTreeMap<NodeId, Pace>,
 }
 
 impl Exchanges {
-    pub(crate) fn new(limits: &Limits, gossip_interval: Duration) -> Exchanges {
-        let max_window = limits.max_train_bytes;
+    pub(crate) fn new(limits: &Limits, link: LinkLimits, interval: Duration) -> Exchanges {
         Exchanges {
             table: Table::default(),
             max_pending: limits.max_pending_exchanges.max(1),
-            lifetime: gossip_interval * LIFETIME_INTERVALS,
-            window: FIRST_WINDOW.min(max_window),
-            max_window,
+            max_window: limits.max_train_bytes,
+            link,
+            interval,
             round_trip: None,
-            train: None,
-            max_train_time: gossip_interval * TRAIN_INTERVALS,
+            paces: BTreeMap::new(),
         }
     }
 
-    /// How many bytes of deltas to request from a peer. Its open pulls count, because they share one
-    /// window. Those of other peers do not: a peer may never finish its reply.
-    pub(crate) fn free_window(
-        &self,
-        peer: Option<&str>,
-        one_message: usize,
+    /// How many bytes of deltas gossip accepts in reply. Few while a peer continues its gossip, so
+    /// that the same logs do not arrive twice.
+    pub(crate) fn gossip_window(&self) -> usize {
+        let is_quiet = self.paces.is_empty() || self.continued().next().is_none();
+        if is_quiet { GOSSIP_WINDOW } else { LEAST_WINDOW / 2 }.min(self.max_window)
+    }
+
+    /// How many bytes of deltas to request as the next train of a peer. `round_trip` is the one to
+    /// that peer.
+    pub(crate) fn train_window(
+        &mut self,
+        peer: &NodeId,
+        round_trip: Option<Duration>,
         now: Timestamp,
     ) -> usize {
-        match self.train_sender(now) {
-            Some(sender) if peer != Some(sender) => one_message,
-            _ => {
-                let pulls = self.open_pulls().filter(|it| it.target.node_id.as_deref() == peer);
-                let outstanding: usize = pulls.map(|pending| pending.options.window).sum();
-                self.window.saturating_sub(outstanding).max(one_message)
+        let pace = self.paces.entry(peer.clone()).or_insert_with(|| Pace::new(round_trip, now));
+        pace.used_at = now;
+        pace.window.min(self.max_window)
+    }
+
+    fn continued(&self) -> impl Iterator<Item = &Pending> {
+        let open = self.table.open().map(|(_, pending)| pending);
+        open.filter(|pending| matches!(pending.purpose, Purpose::More { .. }))
+    }
+
+    /// Whether to ask a peer for more of its gossip about the range of node ids with this start.
+    pub(crate) fn may_continue(&self, peer: &NodeId, start: &str) -> bool {
+        let mut others = Vec::new();
+        for pending in self.continued() {
+            match &pending.target.node_id {
+                Some(other) if other != peer && !others.contains(&other) => others.push(other),
+                Some(same) if same == peer && pending.start == start => return false,
+                _ => {}
             }
         }
+        others.len() < MAX_CONTINUED
     }
 
-    fn open_pulls(&self) -> impl Iterator<Item = &Pending> {
-        let is_pull = |pending: &&Pending| matches!(pending.purpose, Purpose::Pull { .. });
-        self.table.open().map(|(_, pending)| pending).filter(is_pull)
+    /// The peers that have an open pull.
+    pub(crate) fn pulled(&self) -> Vec<NodeId> {
+        let pulls = self.table.open().filter(|(_, pending)| pending.purpose == Purpose::Pull);
+        pulls.filter_map(|(_, pending)| pending.target.node_id.clone()).collect()
     }
 
-    /// Whether this range is already being fetched from this peer.
-    pub(crate) fn is_pulling(&self, peer: &str, start: &str, end: Option<&str>) -> bool {
-        self.open_pulls().any(|pending| {
-            pending.target.node_id.as_deref() == Some(peer)
-                && *pending.start == *start
-                && pending.end.as_deref() == end
-        })
+    /// How many pulls in a row have brought nothing from a peer.
+    pub(crate) fn failures(&self, peer: &str) -> u32 {
+        self.paces.get(peer).map_or(0, |pace| pace.failures)
     }
 
-    fn train_sender(&self, now: Timestamp) -> Option<&str> {
-        let train = self.train.as_ref()?;
-        let end = train.until.min(train.since + self.max_train_time);
-        (now <= end).then_some(&*train.sender)
+    /// From when a peer may get the next pull.
+    pub(crate) fn ready_at(&self, peer: &str) -> Timestamp {
+        self.paces.get(peer).map_or(Timestamp::MIN, |pace| pace.ready_at)
     }
 
     /// Number of requests that are remembered.
@@ -154,6 +139,11 @@ impl Exchanges {
     pub(crate) fn open(&mut self, nonce: u64, pending: Pending) {
         while self.table.len() >= self.max_pending {
             self.table.forget_one();
+        }
+        if pending.purpose == Purpose::Pull
+            && let Some(pace) = pending.paced_peer().and_then(|peer| self.paces.get_mut(peer))
+        {
+            pace.record_pull(nonce, LONGEST_BACK_OFF.of(self.interval), pending.started);
         }
         self.table.insert(nonce, pending);
     }
@@ -185,149 +175,121 @@ impl Exchanges {
         progressed: bool,
         now: Timestamp,
     ) -> Next {
-        let is_train = self.train.as_ref().is_some_and(|it| it.sender == peer.node_id);
-        // Parts after the end are applied, but change nothing here.
-        let Some(pending) = self.table.get_open_mut(nonce) else { return Next::Wait };
+        let Some(pending) = self.table.get_open_mut(nonce) else {
+            // A late part is applied, and shows that this peer needs more patience.
+            if let Some(late) = self.table.get(nonce).filter(|_| progressed)
+                && let Some(pace) = late.paced_peer().and_then(|peer| self.paces.get_mut(peer))
+            {
+                pace.took = pace.took.max(now.since(late.started));
+            }
+            return Next::Nothing;
+        };
         if pending.has_no_reply() {
-            self.round_trip = Some(smoothed(self.round_trip, now.since(pending.started)));
+            let sample = now.since(pending.started);
+            match pending.paced_peer().and_then(|peer| self.paces.get_mut(peer)) {
+                Some(pace) => pace.record_round_trip(sample),
+                None => self.round_trip = Some(smoothed(self.round_trip, sample)),
+            }
         }
         pending.record(peer, part, progressed, now);
         // If parts are missing, they may only be late: see `due`.
-        let concludes = pending.is_complete();
-        if let Some(train) = self.train.as_mut().filter(|_| is_train) {
-            train.until = now + train.patience;
-        }
-        if concludes { self.conclude(nonce, now) } else { Next::Wait }
+        if pending.is_complete() { self.conclude(nonce, now) } else { Next::Nothing }
     }
 
-    /// The train has ended or stalled: adapts the window, and decides what to do next.
+    /// The train has ended or stalled: adapts the pace, and decides what to do next.
     fn conclude(&mut self, nonce: u64, now: Timestamp) -> Next {
-        let Some(pending) = self.table.end(nonce, now) else {
-            return Next::Done;
+        let Some(pending) = self.table.end(nonce, now) else { return Next::Nothing };
+        let arrived = pending.parts.len().saturating_mul(self.link.preferred_message_len);
+        let ending = match (pending.is_complete(), pending.more) {
+            (true, true) => Ending::Full,
+            (true, false) => Ending::Last,
+            (false, _) if pending.last_index.is_none() => Ending::Cut(arrived),
+            (false, _) => Ending::Incomplete(arrived),
         };
-        let complete = pending.is_complete();
-        // Another peer must not slow down the trains of the one that sends them.
-        let responder = pending.responder.as_ref().map(|it| &it.node_id);
-        let sets_window = self.train.as_ref().is_none_or(|it| Some(&it.sender) == responder);
-        if sets_window && !complete {
-            self.window = (self.window / 2).max(LEAST_WINDOW.min(self.max_window));
-        } else if sets_window && pending.more && pending.progressed {
-            self.window = (self.window * 2).min(self.max_window);
+        if let Some(pace) = pending.paced_peer().and_then(|peer| self.paces.get_mut(peer)) {
+            pace.used_at = now;
+            if pending.progressed {
+                let took = pending.last_activity.since(pending.started);
+                pace.adapt(pending.options.window, took, ending, train_time(self.interval));
+                (pace.failures, pace.ready_at) = (0, now);
+            }
+            if !pending.is_complete() && (self.link.retransmits() || pace.failures > 2) {
+                // The train may still be in a queue, so the next request only looks for it.
+                pace.window = LEAST_WINDOW;
+            }
         }
-        if pending.progressed && (pending.more || !complete) { Next::Continue } else { Next::Done }
-    }
-
-    /// Lets this peer send a train, unless another one is sending. False if it may not.
-    pub(crate) fn begin_train_from(
-        &mut self,
-        peer: &NodeId,
-        round_trip: Option<Duration>,
-        now: Timestamp,
-    ) -> bool {
-        if self.train_sender(now).is_some_and(|sender| *sender != **peer) {
-            return false;
-        }
-        // A peer that goes on, or soon begins again, gets no new time, so that others can take over.
-        let last = self.train.as_ref().filter(|it| it.sender == *peer);
-        let last = last.filter(|it| now.since(it.since) < self.max_train_time * 2);
-        let since = last.map_or(now, |it| it.since);
-        let patience = patience_with(self.round_trip_to(round_trip), MAX_ATTEMPTS) * 2;
-        self.train =
-            Some(IncomingTrain { sender: peer.clone(), since, until: now + patience, patience });
-        true
-    }
-
-    pub(crate) fn end_train_from(&mut self, peer: &str) {
-        if let Some(train) = self.train.as_mut().filter(|it| *it.sender == *peer) {
-            train.until = Timestamp::MIN;
+        match pending.purpose {
+            Purpose::Pull => Next::Pulled,
+            Purpose::More { attempt } | Purpose::Urgent { attempt } if pending.has_no_reply() => {
+                if attempt < MAX_ATTEMPTS {
+                    Next::Repeat
+                } else {
+                    Next::Nothing
+                }
+            }
+            _ if pending.progressed && ending != Ending::Last => Next::Continue,
+            _ => Next::Nothing,
         }
     }
 
     /// The round-trip time to a peer, if that is known, or to all.
-    fn round_trip_to(&self, known: Option<Duration>) -> Duration {
+    pub(crate) fn round_trip_to(&self, known: Option<Duration>) -> Duration {
         known.or(self.round_trip).unwrap_or(FIRST_ROUND_TRIP)
     }
 
-    /// When to check this request next.
+    /// When to stop waiting for the reply to a request, or for its next part.
     fn due(&self, pending: &Pending) -> Timestamp {
-        let round_trip = self.round_trip_to(pending.round_trip);
-        let stalled = pending.last_activity + patience(round_trip);
-        match pending.purpose {
-            _ if pending.last_index.is_some() => {
-                pending.last_activity + round_trip.max(LEAST_GAP_PATIENCE)
-            }
-            _ if !pending.has_no_reply() => stalled,
-            Purpose::Pull { attempt } | Purpose::Urgent { attempt } => {
-                pending.last_activity + patience_with(round_trip, attempt)
-            }
-            Purpose::Round | Purpose::Logs | Purpose::Leave => {
-                pending.last_activity + self.lifetime
-            }
+        if pending.is_left_alone() {
+            return Timestamp::MAX;
         }
+        let round_trip = self.round_trip_to(pending.round_trip);
+        let short = (round_trip * 2).max(LEAST_PATIENCE);
+        let pace = pending.paced_peer().and_then(|peer| self.paces.get(peer));
+        let took = pace.map_or(Duration::ZERO, |pace| pace.took.min(MAX_ROUND_TRIP));
+        let long = RETRANSMISSION + (round_trip + took) * 2;
+        let patience = match pending.purpose {
+            Purpose::Urgent { attempt } if pending.has_no_reply() => {
+                short * (2 << attempt.saturating_sub(1))
+            }
+            _ if self.link.retransmits() => long,
+            _ if pending.has_no_reply() => short + took.max(train_time(self.interval)),
+            _ if pending.last_index.is_some() => round_trip.clamp(LEAST_REORDERING, short / 2),
+            _ => {
+                let missed = MISSED_DATAGRAMS * self.link.preferred_message_len;
+                let share = (missed as f64 / pending.options.window.max(1) as f64).min(2.0);
+                short.max(train_time(self.interval).mul_f64(share))
+            }
+        };
+        // No peer keeps a request open by trickling.
+        (pending.last_activity + patience).min(pending.started + patience + long * 2)
     }
 
     /// When to check this request next.
     pub(crate) fn due_of(&self, nonce: u64) -> Timestamp {
-        match self.table.get_open(nonce) {
-            Some(pending) => self.due(pending),
-            None => self.first_forgotten(),
-        }
+        self.table.get_open(nonce).map_or(Timestamp::MAX, |pending| self.due(pending))
     }
 
     /// When to call [`Exchanges::take_due`] next. Visits all open requests.
     pub(crate) fn next_due(&self) -> Timestamp {
-        let due = self.table.open().map(|(_, pending)| self.due(pending)).min();
-        due.unwrap_or(Timestamp::MAX).min(self.first_forgotten())
+        self.table.open().map(|(_, pending)| self.due(pending)).min().unwrap_or(Timestamp::MAX)
     }
 
-    fn first_forgotten(&self) -> Timestamp {
-        self.table.first_end().map_or(Timestamp::MAX, |at| at + self.lifetime)
+    /// Ends stalled exchanges, and returns their nonces with what follows. Late replies are still
+    /// used: to discard and repeat them would keep busy nodes busy.
+    pub(crate) fn take_due(&mut self, now: Timestamp) -> Vec<(u64, Next)> {
+        let due = self.table.open().filter(|(_, pending)| self.due(pending) <= now);
+        let due: Vec<u64> = due.map(|(nonce, _)| nonce).collect();
+        due.into_iter().map(|nonce| (nonce, self.conclude(nonce, now))).collect()
     }
 
-    /// Ends stalled exchanges. Returns those to continue, and whether each is the repetition of an
-    /// unanswered request.
-    pub(crate) fn take_due(&mut self, now: Timestamp) -> Vec<(Pending, bool)> {
-        self.table.forget_until(now - self.lifetime);
-        let is_due = |(_, pending): &(u64, &Pending)| self.due(pending) <= now;
-        let due: Vec<u64> = self.table.open().filter(is_due).map(|(nonce, _)| nonce).collect();
-        let mut again = Vec::new();
-        for nonce in due {
-            let Some(pending) = self.table.get_open(nonce) else {
-                continue;
-            };
-            if !pending.has_no_reply() {
-                // Some parts are lost or late.
-                let next = self.conclude(nonce, now);
-                let Some(pending) = self.table.get(nonce).cloned() else { continue };
-                if next == Next::Continue {
-                    again.push((pending, false));
-                } else if let Some(peer) = pending.responder {
-                    self.end_train_from(&peer.node_id);
-                }
-            } else if matches!(pending.purpose, Purpose::Pull { .. } | Purpose::Urgent { .. }) {
-                // Late replies are still used. To discard and repeat them would keep busy nodes
-                // busy.
-                let Some(mut pending) = self.table.end(nonce, now).cloned() else { continue };
-                match &mut pending.purpose {
-                    Purpose::Pull { attempt } | Purpose::Urgent { attempt }
-                        if *attempt < MAX_ATTEMPTS =>
-                    {
-                        *attempt += 1;
-                        again.push((pending, true));
-                    }
-                    // Another peer can take over after the next round.
-                    Purpose::Pull { .. } => {
-                        if let Some(peer) = &pending.target.node_id {
-                            self.end_train_from(peer);
-                        }
-                    }
-                    _ => {}
-                }
-            } else {
-                self.table.remove_open(nonce);
-            }
-        }
-        again
+    /// Forgets old requests and paces. Called in each round.
+    pub(crate) fn forget_old(&mut self, now: Timestamp) {
+        let then = now - REQUEST_LIFETIME.of(self.interval);
+        self.table.forget_until(then);
+        self.paces.retain(|peer, pace| {
+            pace.used_at > then
+                || self.table.open().any(|(_, pending)| pending.paced_peer() == Some(peer))
+        });
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::digest::Layout;
 use crate::id::NodeId;
 use crate::message::Part;
-use crate::node::{Path, Target};
+use crate::path::{Peer, Target};
 use crate::time::Timestamp;
 use crate::wire::Version;
 
@@ -26,10 +26,12 @@ pub(crate) enum Purpose {
     /// Requests some logs.
     Logs,
     /// Fetches what a reply did not contain. Repeated if there is no reply.
-    Pull {
+    More {
         /// Number of repetitions so far.
         attempt: u8,
     },
+    /// Requests the next train of the logs that are transferred from this peer.
+    Pull,
     /// Announces that this node leaves.
     Leave,
 }
@@ -70,22 +72,25 @@ pub(crate) struct Pending {
     pub(super) parts: BTreeSet<u32>,
     pub(super) last_index: Option<u32>,
     pub(super) more: bool,
-    pub(super) progressed: bool,
-}
-
-/// The peer that has replied.
-#[derive(Clone, Debug)]
-pub(crate) struct Peer {
-    pub(crate) node_id: NodeId,
-    pub(crate) path: Path,
-    /// Its token, which proves to it that it can reach this node.
-    pub(crate) token: u64,
+    pub(crate) progressed: bool,
 }
 
 impl Pending {
+    /// The peer whose pace has set the window, if this requests a train.
+    pub(crate) fn paced_peer(&self) -> Option<&NodeId> {
+        let is_train = matches!(self.purpose, Purpose::Pull | Purpose::More { .. });
+        self.target.node_id.as_ref().filter(|_| is_train)
+    }
+
     /// Whether no part of the reply has arrived.
     pub(super) fn has_no_reply(&self) -> bool {
         self.responder.is_none()
+    }
+
+    /// Whether nothing follows if the reply does not come.
+    pub(super) fn is_left_alone(&self) -> bool {
+        self.has_no_reply()
+            && matches!(self.purpose, Purpose::Round | Purpose::Logs | Purpose::Leave)
     }
 
     /// Records a part of the reply.
@@ -177,11 +182,6 @@ impl Table {
         self.open.iter().map(|(nonce, pending)| (*nonce, pending))
     }
 
-    /// Forgets an open request.
-    pub(super) fn remove_open(&mut self, nonce: u64) -> Option<Pending> {
-        self.open.remove(&nonce)
-    }
-
     /// Ends a request.
     pub(super) fn end(&mut self, nonce: u64, now: Timestamp) -> Option<&Pending> {
         let mut pending = self.open.remove(&nonce)?;
@@ -193,13 +193,9 @@ impl Table {
         Some(self.ended.entry(nonce).or_insert(pending))
     }
 
-    /// When the earliest of the ended requests ended.
-    pub(super) fn first_end(&self) -> Option<Timestamp> {
-        self.order.front().map(|(at, _)| *at)
-    }
-
-    /// Forgets requests that ended until then.
+    /// Forgets requests that ended until then, and those that nothing waits for.
     pub(super) fn forget_until(&mut self, then: Timestamp) {
+        self.open.retain(|_, pending| !pending.is_left_alone() || pending.started > then);
         while self.order.front().is_some_and(|(at, _)| *at <= then) {
             self.forget_first();
         }

@@ -2,8 +2,9 @@ use std::net::SocketAddr;
 
 use super::*;
 use crate::digest::{Layout, MemberHash, MemberSet};
-use crate::node::{Path, Target};
-use crate::wire::Version;
+use crate::path::{Path, Target};
+use crate::tuning::FIRST_WINDOW;
+use crate::wire::{Version, VersionRange};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -11,117 +12,93 @@ fn at(millis: i64) -> Timestamp {
     Timestamp::from_millis(millis)
 }
 
-fn pull(attempt: u8, now: Timestamp) -> Pending {
-    let target = Target::addr(SocketAddr::from(([10, 0, 0, 1], 7_280)));
+fn exchanges(link: LinkLimits) -> Exchanges {
+    Exchanges::new(&Limits::default(), link, INTERVAL)
+}
+
+fn peer(name: &str) -> Peer {
+    let path = Path { remote: SocketAddr::from(([10, 0, 0, 1], 7_280)), handle: 0 };
+    Peer { node_id: name.into(), path, token: 1, versions: VersionRange::BUILD }
+}
+
+fn window(exchanges: &mut Exchanges, name: &str) -> usize {
+    exchanges.train_window(&name.into(), Some(Duration::from_millis(1)), at(0))
+}
+
+fn request(exchanges: &mut Exchanges, nonce: u64, name: &str, purpose: Purpose) {
+    let target = Target { node_id: Some(name.into()), ..Target::addr(peer(name).path.remote) };
+    let window = window(exchanges, name);
     let options = RequestOptions {
         version: Version::V1,
         is_renegotiated: false,
         by_hashes: true,
         token: 0,
-        window: 1_200,
+        window,
     };
     let set = MemberSet::new(Vec::new(), &MemberHash::new(1, u64::MAX));
     let layout = Layout::list(std::sync::Arc::new(set), Vec::new());
-    Pending::new(target, Purpose::Pull { attempt }, options, (String::new(), None), layout, now)
+    exchanges
+        .open(nonce, Pending::new(target, purpose, options, (String::new(), None), layout, at(0)));
 }
 
 #[test]
-fn a_pull_is_repeated_and_later_each_time_from_the_second_on() {
-    let mut exchanges = Exchanges::new(&Limits::default(), INTERVAL);
-    let (mut now, mut next) = (at(0), pull(0, at(0)));
-    let mut waits = Vec::new();
-    for nonce in 1.. {
-        exchanges.open(nonce, next);
-        let due = exchanges.due_of(nonce);
-        assert!(exchanges.take_due(due - Duration::from_micros(1)).is_empty());
-        let again = exchanges.take_due(due).pop();
-        waits.push(due.since(now));
-        now = due;
-        match again {
-            Some((pending, true)) => next = Pending { last_activity: now, started: now, ..pending },
-            Some((_, false)) => panic!("it was not answered"),
-            None => break,
+fn an_urgent_request_is_repeated_later_each_time_and_a_late_reply_is_still_used() {
+    for (attempt, wait, next) in [
+        (0, 400, Next::Repeat),
+        (1, 400, Next::Repeat),
+        (2, 800, Next::Repeat),
+        (3, 1_600, Next::Nothing),
+    ] {
+        let mut exchanges = exchanges(LinkLimits::default());
+        request(&mut exchanges, 1, "peer", Purpose::Urgent { attempt });
+        assert_eq!(exchanges.take_due(at(wait - 1)), []);
+        assert_eq!(exchanges.take_due(at(wait)), [(1, next)]);
+        assert!(exchanges.get(1).is_some());
+        exchanges.forget_old(at(wait) + REQUEST_LIFETIME.of(INTERVAL));
+        assert!(exchanges.get(1).is_none(), "not for ever");
+    }
+}
+
+#[test]
+fn a_transport_that_retransmits_gets_the_time_for_it() {
+    let mut exchanges = exchanges(LinkLimits::new(64 << 10, 1 << 20));
+    request(&mut exchanges, 1, "peer", Purpose::Pull);
+    // A short last part has overtaken a long one.
+    exchanges.record(1, peer("peer"), Part { index: 1, last: true, more: true }, true, at(1));
+    assert_eq!(exchanges.take_due(at(1_000)), []);
+    assert_eq!(exchanges.take_due(at(2_000)), [(1, Next::Pulled)]);
+    assert_eq!(window(&mut exchanges, "peer"), LEAST_WINDOW);
+}
+
+#[test]
+fn a_reply_without_end_is_ended_and_takes_nothing_from_other_peers() {
+    let mut exchanges = exchanges(LinkLimits::default());
+    request(&mut exchanges, 1, "endless", Purpose::More { attempt: 0 });
+    assert!(!exchanges.may_continue(&"endless".into(), ""));
+    assert!(exchanges.may_continue(&"other".into(), ""));
+    let ended = (0..1_000).find(|&index| {
+        let now = at(i64::from(index) * 15);
+        exchanges.record(1, peer("endless"), Part { index, last: false, more: true }, true, now);
+        !exchanges.take_due(now).is_empty()
+    });
+    assert!(ended.is_some_and(|index| index > 100), "{ended:?}");
+    assert_eq!(window(&mut exchanges, "endless"), LEAST_WINDOW);
+    assert_eq!(window(&mut exchanges, "other"), FIRST_WINDOW);
+}
+
+#[test]
+fn the_window_is_what_the_link_carries_in_the_time_of_a_train() {
+    for bytes_per_ms in [32, 125, 1_250] {
+        let mut exchanges = exchanges(LinkLimits::default());
+        for nonce in 0..8 {
+            let took = 1 + window(&mut exchanges, "peer") / bytes_per_ms;
+            request(&mut exchanges, nonce, "peer", Purpose::Pull);
+            let part = Part { more: true, ..Part::default() };
+            assert_eq!(
+                exchanges.record(nonce, peer("peer"), part, true, at(took as i64)),
+                Next::Pulled
+            );
         }
-    }
-    let first = FIRST_ROUND_TRIP * 4;
-    assert_eq!(waits, [first, first, first * 2, first * 4]);
-}
-
-#[test]
-fn an_answer_to_a_pull_that_was_repeated_is_still_known() {
-    let mut exchanges = Exchanges::new(&Limits::default(), INTERVAL);
-    exchanges.open(1, pull(0, at(0)));
-    let due = exchanges.due_of(1);
-    assert_eq!(exchanges.take_due(due).len(), 1);
-    assert!(exchanges.get(1).is_some());
-    assert!(exchanges.take_due(due + INTERVAL * LIFETIME_INTERVALS).is_empty());
-    assert!(exchanges.get(1).is_none(), "not for ever");
-}
-
-#[test]
-fn a_late_reply_to_the_last_urgent_request_is_still_used() {
-    let mut exchanges = Exchanges::new(&Limits::default(), INTERVAL);
-    let purpose = Purpose::Urgent { attempt: MAX_ATTEMPTS };
-    exchanges.open(1, Pending { purpose, ..pull(0, at(0)) });
-    assert!(exchanges.take_due(exchanges.due_of(1)).is_empty());
-    assert!(exchanges.get(1).is_some());
-}
-
-#[test]
-fn another_peer_can_take_over_from_one_that_sends_trains_without_end() {
-    let mut exchanges = Exchanges::new(&Limits::default(), INTERVAL);
-    let [endless, other] = ["endless", "other"].map(NodeId::from);
-    let mut now = at(0);
-    let end = now + INTERVAL * TRAIN_INTERVALS;
-    while now <= end {
-        assert!(exchanges.begin_train_from(&endless, None, now));
-        assert!(!exchanges.begin_train_from(&other, None, now));
-        now = now + INTERVAL / 10;
-    }
-    assert!(exchanges.begin_train_from(&endless, None, now), "nobody else has sent anything");
-    assert!(exchanges.begin_train_from(&other, None, now));
-    assert!(!exchanges.begin_train_from(&endless, None, now));
-}
-
-/// A reply from this peer, which goes on for ever unless it ends here.
-fn reply(exchanges: &mut Exchanges, nonce: u64, peer: &NodeId, part: Part, now: Timestamp) -> Next {
-    let path = Path { remote: SocketAddr::from(([10, 0, 0, 1], 7_280)), handle: 0 };
-    let peer = Peer { node_id: peer.clone(), path, token: 1 };
-    exchanges.record(nonce, peer, part, true, now)
-}
-
-#[test]
-fn a_peer_that_never_ends_its_reply_takes_nothing_from_the_window_of_others() {
-    let mut exchanges = Exchanges::new(&Limits::default(), INTERVAL);
-    let [endless, other] = ["endless", "other"].map(NodeId::from);
-    assert!(exchanges.begin_train_from(&endless, None, at(0)));
-    let mut request = pull(0, at(0));
-    request.target.node_id = Some(endless.clone());
-    request.options.window = exchanges.free_window(Some(&endless), 1_200, at(0));
-    exchanges.open(1, request);
-    assert_eq!(exchanges.free_window(Some(&endless), 1_200, at(0)), 1_200, "it is in use");
-    let mut now = at(0);
-    for index in 0..1_000 {
-        now = at(i64::from(index) * 15);
-        let part = Part { index, last: false, more: true };
-        assert_eq!(reply(&mut exchanges, 1, &endless, part, now), Next::Wait);
-        assert!(exchanges.take_due(now).is_empty());
-    }
-    assert!(exchanges.begin_train_from(&other, None, now));
-    assert_eq!(exchanges.free_window(Some(&other), 1_200, now), FIRST_WINDOW);
-}
-
-#[test]
-fn incomplete_replies_of_others_do_not_slow_down_a_train() {
-    let mut exchanges = Exchanges::new(&Limits::default(), INTERVAL);
-    let [sender, other] = ["sender", "other"].map(NodeId::from);
-    assert!(exchanges.begin_train_from(&sender, None, at(0)));
-    for (nonce, peer, window) in [(1, &other, FIRST_WINDOW), (2, &sender, FIRST_WINDOW / 2)] {
-        exchanges.open(nonce, pull(0, at(0)));
-        // The first part is missing.
-        let part = Part { index: 1, last: true, more: true };
-        assert_eq!(reply(&mut exchanges, nonce, peer, part, at(0)), Next::Wait);
-        assert_eq!(exchanges.take_due(at(1_000)).len(), 1);
-        assert_eq!(exchanges.free_window(Some(&sender), 1_200, at(0)), window);
+        assert!((195..205).contains(&(window(&mut exchanges, "peer") / bytes_per_ms)));
     }
 }

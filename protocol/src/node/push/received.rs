@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use crate::digest::{Layout, LogState, MemberSet, Scope};
 use crate::id::NodeId;
-use crate::log::LogDelta;
-use crate::node::exchange::{Peer, RequestOptions};
+use crate::node::exchange::RequestOptions;
 use crate::node::receive::Context;
 use crate::node::requests::RequestedLog;
 use crate::node::respond::REFLECTION_FACTOR;
 use crate::node::{Node, Target, View};
+use crate::path::Peer;
 
 /// Minimum time between two requests for a log after a push, in halves of the push delay.
 const REQUEST_HALF_DELAYS: u32 = 5;
@@ -34,6 +34,11 @@ impl View<'_> {
     ) -> MissingLogs {
         let header = context.header;
         let request = |node_id: &NodeId| {
+            let mut sources =
+                self.members.get(node_id)?.transfer.iter().flat_map(|transfer| transfer.sources());
+            if sources.any(|source| *source.node_id == *header.sender.node_id) {
+                return None;
+            }
             Some((node_id.clone(), self.requested_log(set, node_id, header.nonce)?))
         };
         let lacks = |node_id: &NodeId, version: u64| {
@@ -87,12 +92,8 @@ impl Node {
         let gossip = context.gossip;
         if context.in_exchange {
             // This was the end of an exchange that the sender had started.
-            let is_incomplete = |delta: &LogDelta<'_>| {
-                self.members.get(&delta.node_id).is_some_and(|member| member.fetch.is_some())
-            };
-            let missing = gossip.part.more || gossip.give.iter().any(is_incomplete);
-            if gossip.part.last && missing && progressed {
-                self.pull(context.peer(), "", None);
+            if gossip.part.more && progressed {
+                self.request_more(&context.peer(), ("", None));
             }
             return;
         }
@@ -164,7 +165,8 @@ impl Node {
         let verified = context.origin.peer.as_ref().map(|_| context.origin.path);
         if let Some(path) = verified.or(member.contact.path) {
             let token = member.contact.token;
-            let peer = Peer { node_id: node_id.clone(), path, token };
+            let peer =
+                Peer { node_id: node_id.clone(), path, token, versions: context.header.versions };
             return Some((self.view().target_of(&peer), token, usize::MAX));
         }
         let target = self.view().target(sender)?;

@@ -1,4 +1,3 @@
-//! A second wire version, for tests.
+//! Tests of the codec.
 
 mod properties;
-pub(super) mod v2;

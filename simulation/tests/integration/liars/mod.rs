@@ -8,6 +8,7 @@ mod floods;
 mod framing;
 mod heartbeats;
 mod joining;
+mod pulls;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,0 +1,134 @@
+//! The ledger of work that members have caused (rules K7 and A3).
+//!
+//! Most of a log costs CPU time in proportion to its bytes, which the transport limits. All other
+//! work has a price in [`tuning`](crate::tuning), and time pays the debt. While an account is in
+//! debt, the node does no more of that work.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::id::NodeId;
+use crate::time::Timestamp;
+use crate::tuning::{BAN, CREDIT_OF_CREDENTIALS, CREDIT_OF_LOG};
+
+/// Beyond this number of accounts, the smallest debt is forgiven.
+const MAX_ACCOUNTS: usize = 8_192;
+
+/// Who pays, and for what. The owner pays for what it has signed, the peer for forgeries, and the
+/// pair if the blame is unclear. An account per peer alone would punish honest relays.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::node) enum Account<Id> {
+    /// A log, from any peer.
+    Log { owner: Id },
+    /// A log from one peer.
+    Relay { owner: Id, peer: Id },
+    /// Heads of a log that one peer sends without their credential.
+    Signatures { owner: Id, peer: Id },
+    /// New credentials from a peer.
+    Credentials { peer: Id },
+    /// Everything that a peer says about others.
+    Hearsay { peer: Id },
+}
+
+impl Account<&str> {
+    fn key(self) -> Account<NodeId> {
+        match self {
+            Account::Log { owner } => Account::Log { owner: owner.into() },
+            Account::Relay { owner, peer } => {
+                Account::Relay { owner: owner.into(), peer: peer.into() }
+            }
+            Account::Signatures { owner, peer } => {
+                Account::Signatures { owner: owner.into(), peer: peer.into() }
+            }
+            Account::Credentials { peer } => Account::Credentials { peer: peer.into() },
+            Account::Hearsay { peer } => Account::Hearsay { peer: peer.into() },
+        }
+    }
+
+    fn credit(self) -> Duration {
+        match self {
+            Account::Log { .. } | Account::Relay { .. } => CREDIT_OF_LOG,
+            Account::Credentials { .. } => CREDIT_OF_CREDENTIALS,
+            Account::Signatures { .. } | Account::Hearsay { .. } => Duration::ZERO,
+        }
+    }
+}
+
+/// When each debt is paid.
+#[derive(Clone, Debug, Default)]
+pub(in crate::node) struct Ledger {
+    paid_at: BTreeMap<Account<NodeId>, Timestamp>,
+}
+
+impl Ledger {
+    pub(in crate::node) fn charge(
+        &mut self,
+        account: Account<&str>,
+        price: Duration,
+        now: Timestamp,
+    ) {
+        if price.is_zero() {
+            return;
+        }
+        let paid_at = self.paid_at.entry(account.key()).or_insert(now);
+        *paid_at = (now.max(*paid_at) + price).min(now + BAN);
+        if self.paid_at.len() > MAX_ACCOUNTS
+            && let Some((smallest, _)) = self.paid_at.iter().min_by_key(|(_, paid_at)| **paid_at)
+        {
+            self.paid_at.remove(&smallest.clone());
+        }
+    }
+
+    /// From when an account is within its credit.
+    fn open_at(&self, account: Account<&str>) -> Timestamp {
+        if self.paid_at.is_empty() {
+            return Timestamp::MIN;
+        }
+        self.paid_at.get(&account.key()).map_or(Timestamp::MIN, |at| *at - account.credit())
+    }
+
+    pub(in crate::node) fn is_in_debt(&self, account: Account<&str>, now: Timestamp) -> bool {
+        self.open_at(account) > now
+    }
+
+    /// From when this node accepts a log from a peer.
+    pub(in crate::node) fn accepts_log_at(&self, owner: &str, peer: &str) -> Timestamp {
+        self.open_at(Account::Log { owner }).max(self.open_at(Account::Relay { owner, peer }))
+    }
+
+    /// Closes the accounts whose debts are paid.
+    pub(in crate::node) fn settle(&mut self, now: Timestamp) {
+        self.paid_at.retain(|_, paid_at| *paid_at > now);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_waits_for_the_debts_of_its_owner_and_of_its_sender_only() {
+        let (mut ledger, now, second) =
+            (Ledger::default(), Timestamp::ZERO, Duration::from_secs(1));
+        ledger.charge(Account::Log { owner: "a" }, CREDIT_OF_LOG, now);
+        ledger.charge(Account::Relay { owner: "a", peer: "liar" }, CREDIT_OF_LOG + second, now);
+        assert_eq!(ledger.accepts_log_at("a", "honest"), now);
+        assert_eq!(ledger.accepts_log_at("a", "liar"), now + second);
+        assert!(ledger.accepts_log_at("b", "liar") < now);
+        ledger.charge(Account::Log { owner: "a" }, BAN * 9, now);
+        assert_eq!(ledger.accepts_log_at("a", "honest"), now + BAN - CREDIT_OF_LOG);
+        ledger.settle(now + BAN);
+        assert!(ledger.paid_at.is_empty());
+    }
+
+    #[test]
+    fn many_small_debts_do_not_lift_a_ban() {
+        let (mut ledger, now) = (Ledger::default(), Timestamp::ZERO);
+        ledger.charge(Account::Hearsay { peer: "liar" }, BAN, now);
+        for owner in 0..MAX_ACCOUNTS + 10 {
+            ledger.charge(Account::Log { owner: &owner.to_string() }, CREDIT_OF_LOG, now);
+        }
+        assert_eq!(ledger.paid_at.len(), MAX_ACCOUNTS);
+        assert!(ledger.is_in_debt(Account::Hearsay { peer: "liar" }, now));
+    }
+}

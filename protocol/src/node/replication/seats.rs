@@ -1,0 +1,199 @@
+//! Which readers a source serves (rule T5).
+//!
+//! Only a complete copy can be passed on. So a source with a slow link should finish one reader,
+//! which then serves the others, and a source with a fast link should serve all at once. It finds
+//! out which it is: it adds seats for as long as that does not slow down its first reader.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::id::NodeId;
+use crate::time::Timestamp;
+use crate::tuning::{LONGEST_BACK_OFF, REFERRAL, train_time};
+
+const FIRST_SEATS: usize = 2;
+const MAX_SEATS: usize = 64;
+
+/// Below this share of its best rate, the first reader has been slowed down.
+const SLOWED: f64 = 0.75;
+
+/// After that, so many measurements pass before the next try with more seats.
+const REST: u8 = 4;
+
+/// Maximum number of hand-outs that are remembered.
+const MAX_HAND_OUTS: usize = 256;
+
+#[derive(Debug)]
+struct Seat {
+    reader: NodeId,
+    pulled_at: Timestamp,
+    /// Without a pull until then, the reader has gone elsewhere.
+    expires_at: Timestamp,
+}
+
+/// The rate of the first reader.
+#[derive(Debug, Default)]
+struct Gauge {
+    since: Option<Timestamp>,
+    bytes: usize,
+    /// Bytes per second.
+    best: f64,
+}
+
+#[derive(Debug)]
+pub(super) struct Seats {
+    interval: Duration,
+    /// In the order of arrival.
+    taken: Vec<Seat>,
+    count: usize,
+    gauge: Gauge,
+    /// A first reader has had the link to itself, so there is a rate to compare with.
+    is_calibrated: bool,
+    rest: u8,
+    used_at: Timestamp,
+}
+
+impl Seats {
+    pub(super) fn new(interval: Duration) -> Seats {
+        Seats {
+            interval,
+            taken: Vec::new(),
+            count: FIRST_SEATS,
+            gauge: Gauge::default(),
+            is_calibrated: false,
+            rest: 0,
+            used_at: Timestamp::MIN,
+        }
+    }
+
+    pub(super) fn is_seated(&self, reader: &str) -> bool {
+        self.taken.iter().any(|seat| *seat.reader == *reader)
+    }
+
+    fn is_first(&self, reader: &str) -> bool {
+        self.taken.first().is_some_and(|seat| *seat.reader == *reader)
+    }
+
+    /// Frees the seats of readers that no longer pull.
+    pub(super) fn expire(&mut self, now: Timestamp) {
+        while let Some(seat) = self.taken.iter().find(|seat| seat.expires_at < now) {
+            self.release(&seat.reader.clone());
+        }
+        if self.taken.is_empty() && now.since(self.used_at) > LONGEST_BACK_OFF.of(self.interval) {
+            *self = Seats::new(self.interval);
+        }
+    }
+
+    /// Whether to serve a pull of this reader.
+    pub(super) fn admit(&mut self, reader: &NodeId, round_trip: Duration, now: Timestamp) -> bool {
+        self.used_at = now;
+        if self.is_first(reader) {
+            self.measure(now);
+        } else if !self.is_seated(reader) && self.taken.len() < self.count {
+            self.taken.push(Seat { reader: reader.clone(), pulled_at: now, expires_at: now });
+        }
+        let Some(seat) = self.taken.iter_mut().find(|seat| seat.reader == *reader) else {
+            return false;
+        };
+        let pause = now.since(seat.pulled_at).min(LONGEST_BACK_OFF.of(self.interval));
+        seat.expires_at = now + (pause.max(round_trip) + train_time(self.interval)) * 3;
+        seat.pulled_at = now;
+        true
+    }
+
+    pub(super) fn record_sent(&mut self, reader: &str, bytes: usize) {
+        if self.is_first(reader) {
+            self.gauge.bytes = self.gauge.bytes.saturating_add(bytes);
+        }
+    }
+
+    /// A pull of the first reader shows that its earlier trains have arrived.
+    fn measure(&mut self, now: Timestamp) {
+        let Some(elapsed) = self.gauge.since.map(|since| now.since(since)) else {
+            self.gauge = Gauge { since: Some(now), ..Gauge::default() };
+            return;
+        };
+        if elapsed < train_time(self.interval) * 2 {
+            return;
+        }
+        let rate = self.gauge.bytes as f64 / elapsed.as_secs_f64();
+        let readers = self.taken.len();
+        // One lucky measurement must not set the standard.
+        let is_standard = readers == 1 || self.gauge.best == 0.0;
+        let best =
+            if is_standard { rate } else { self.gauge.best.max(self.gauge.best.midpoint(rate)) };
+        self.gauge = Gauge { since: Some(now), bytes: 0, best };
+        self.is_calibrated |= readers == 1;
+        if !self.is_calibrated {
+            self.count = 1;
+        } else if rate < best * SLOWED {
+            (self.count, self.rest) = (readers / 2, REST);
+        } else if self.rest > 0 {
+            self.rest -= 1;
+        } else {
+            self.count = (readers * 2).min(MAX_SEATS);
+        }
+        self.taken.truncate(self.count);
+    }
+
+    /// A reader has everything, or has gone.
+    pub(super) fn release(&mut self, reader: &str) {
+        if self.is_first(reader) {
+            // Readers that are done before a measurement are no burden.
+            if std::mem::take(&mut self.gauge).best == 0.0 {
+                self.count = (self.count + 1).min(MAX_SEATS);
+            }
+            self.is_calibrated &= self.taken.len() > FIRST_SEATS;
+        }
+        self.taken.retain(|seat| *seat.reader != *reader);
+    }
+}
+
+/// A version of this node's own log that has gone to a reader.
+#[derive(Debug)]
+struct HandOut {
+    version: u64,
+    reader: NodeId,
+    is_complete: bool,
+    /// Until then, other readers are left to that one.
+    until: Timestamp,
+}
+
+/// Lets a write leave its owner once. All nodes want it at the same moment, and the first reader can
+/// pass it on.
+#[derive(Debug, Default)]
+pub(super) struct HandOuts {
+    /// Ascending by version.
+    recent: VecDeque<HandOut>,
+}
+
+impl HandOuts {
+    /// Whether a reader with a copy of this version should get the rest from another peer.
+    pub(super) fn refers(&self, reader: &str, version: u64, now: Timestamp) -> bool {
+        let next = self.recent.iter().find(|hand_out| hand_out.version > version);
+        version > 0 && next.is_some_and(|next| now < next.until && *next.reader != *reader)
+    }
+
+    /// A reader has got a part of this version, or the last part.
+    pub(super) fn record(
+        &mut self,
+        reader: &NodeId,
+        (version, is_complete): (u64, bool),
+        interval: Duration,
+        now: Timestamp,
+    ) {
+        let until = now + if is_complete { REFERRAL.of(interval) } else { train_time(interval) };
+        let is_known =
+            |known: &HandOut| known.version >= version && known.is_complete >= is_complete;
+        if self.recent.iter().any(is_known) {
+            return;
+        }
+        self.recent.retain(|known| known.is_complete || !is_complete);
+        self.recent.push_back(HandOut { version, reader: reader.clone(), is_complete, until });
+        // The first one stays, and stands for all that have expired.
+        if self.recent.len() > MAX_HAND_OUTS {
+            self.recent.pop_front();
+            self.recent.iter_mut().take(1).for_each(|oldest| oldest.until = Timestamp::MIN);
+        }
+    }
+}

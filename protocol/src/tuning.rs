@@ -1,0 +1,104 @@
+//! The times, sizes and prices of the protocol, each with its reason.
+
+use std::time::Duration;
+
+/// A time in gossip intervals.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Intervals(pub(crate) u32);
+
+impl Intervals {
+    pub(crate) fn of(self, interval: Duration) -> Duration {
+        interval.saturating_mul(self.0)
+    }
+}
+
+// Exchanges (rules P1 to P4).
+
+/// How long a request is remembered for a late reply, and the pace of a peer for its next train.
+pub(crate) const REQUEST_LIFETIME: Intervals = Intervals(10);
+
+/// The round-trip time before the first measurement.
+pub(crate) const FIRST_ROUND_TRIP: Duration = Duration::from_millis(100);
+
+/// A longer round trip is a stall rather than the network's latency, and counts as this.
+pub(crate) const MAX_ROUND_TRIP: Duration = Duration::from_secs(2);
+
+/// With less patience, delays by the scheduler would cause repeated requests.
+pub(crate) const LEAST_PATIENCE: Duration = Duration::from_millis(20);
+
+/// How long parts may be reordered after the last one has arrived.
+pub(crate) const LEAST_REORDERING: Duration = Duration::from_millis(5);
+
+/// A transport that retransmits may be silent for this long: the first timeout of RFC 6298.
+pub(crate) const RETRANSMISSION: Duration = Duration::from_secs(1);
+
+/// How long a train should occupy its link. Heartbeats wait behind it, so this is a part of an
+/// interval. Shorter trains would consist of headers, and longer ones overflow the usual queues.
+pub(crate) fn train_time(interval: Duration) -> Duration {
+    (interval * 2 / 5).clamp(Duration::from_millis(25), Duration::from_millis(200))
+}
+
+/// The first window, in bytes: about one train at 256 kbit/s.
+pub(crate) const FIRST_WINDOW: usize = 8 << 10;
+
+/// The smallest window, in bytes. Such a train measures little more than the round trip.
+pub(crate) const LEAST_WINDOW: usize = 2 << 10;
+
+/// What gossip accepts in reply, in bytes.
+pub(crate) const GOSSIP_WINDOW: usize = 16 << 10;
+
+/// Scattered loss makes no window smaller than this, in bytes.
+pub(crate) const LOSSY_WINDOW: usize = 48 << 10;
+
+/// The first and the longest pause after a pull that has brought nothing.
+pub(crate) const FIRST_BACK_OFF: Duration = Duration::from_millis(25);
+pub(crate) const LONGEST_BACK_OFF: Intervals = Intervals(4);
+
+// Transfers (rules T1 to T6).
+
+/// Gossip carries this many bytes of a log. More is only offered, because several peers would send
+/// it at the same time.
+pub(crate) const SHORT_LOG: usize = 4 << 10;
+
+/// The shortest turn of a source: long enough for most transfers.
+pub(crate) const FIRST_TURN: Intervals = Intervals(2);
+
+/// The least time for which parts wait for another source. Gossip finds one in a round or two.
+pub(crate) const ORPHAN: Intervals = Intervals(4);
+
+/// Without progress for this long, a transfer has stalled. A joining node gives a silent seed the
+/// same time.
+pub(crate) const STALL: Intervals = Intervals(10);
+
+/// For this long after an owner has handed out its log, others get it from that reader.
+pub(crate) const REFERRAL: Intervals = Intervals(3);
+
+/// After mismatches for this long, the fault may be in this node's copy (rule K5).
+pub(crate) const MISMATCHES: Intervals = Intervals(10);
+
+// The ledger (rules K7 and A3). A price is the time for which the payer has to wait.
+
+/// 25,000 old entries per second take a tenth of the CPU time of one core.
+pub(crate) const PRICE_OF_OLD_ENTRY: Duration = Duration::from_micros(40);
+
+/// After a mismatch, the other entries of a small log have been hashed again.
+pub(crate) const PRICE_OF_MISMATCH: Duration = Duration::from_millis(10);
+
+/// Every node tells its readers of a restart.
+pub(crate) const PRICE_OF_RESTART: Duration = Duration::from_millis(100);
+
+/// A log does not have to wait until it owes more than this.
+pub(crate) const CREDIT_OF_LOG: Duration = Duration::from_millis(100);
+
+/// 500 per minute. To check one takes a tenth of a millisecond.
+pub(crate) const PRICE_OF_UNTRUSTED_CREDENTIAL: Duration = Duration::from_millis(120);
+
+/// During a change of CAs, an honest peer passes on hundreds of untrusted credentials at once.
+pub(crate) const CREDIT_OF_CREDENTIALS: Duration =
+    PRICE_OF_UNTRUSTED_CREDENTIAL.saturating_mul(499);
+
+/// The same signature would come again.
+pub(crate) const PRICE_OF_WRONG_SIGNATURE: Duration = Duration::from_secs(60);
+
+/// The price of a forgery, and the highest debt.
+pub(crate) const BAN: Duration = Duration::from_secs(3_600);

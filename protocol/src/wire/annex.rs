@@ -1,0 +1,159 @@
+//! The annex: what wire version 2 appends to the gossip messages of a transfer.
+
+use std::ops::Range;
+
+use crate::error::DecodeError;
+use crate::wire::codec::{Reader, Writer, bounded, strictly_above};
+use crate::wire::size::varint;
+
+/// Maximum number of ranges in each list of a [`Held`].
+pub(crate) const MAX_HELD: usize = 16;
+
+const PULL: u8 = 1;
+const PIECE: u8 = 2;
+const BUSY: u8 = 3;
+
+/// What a message means for a transfer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Annex {
+    /// The request is a pull. There is one element for each log that its digest lists.
+    Pull(Vec<Held>),
+    /// The last delta of the reply has one entry, whose value is a piece of the real one.
+    Piece(Piece),
+    /// The responder has the logs, but serves others now.
+    Busy,
+}
+
+/// The place of a piece in its value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Piece {
+    pub(crate) offset: usize,
+    /// The length of the whole value.
+    pub(crate) total: usize,
+}
+
+impl Piece {
+    /// The longest encoding of its annex.
+    pub(crate) const MAX_LEN: usize = 11;
+}
+
+/// What the sender of a pull has of a log, beyond what its digest says.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Held {
+    /// The version of the owner's newest credential.
+    pub(crate) credential_version: u64,
+    /// Versions `(from, to]` that have arrived before their predecessors, ascending.
+    pub(crate) early: Vec<(u64, u64)>,
+    /// Bytes of incomplete values, by the version of their entries, ascending.
+    pub(crate) pieces: Vec<(u64, Range<usize>)>,
+}
+
+impl Held {
+    /// An upper bound for the encoded length.
+    pub(crate) fn wire_len(&self) -> usize {
+        let early = self.early.iter().map(|(_, to)| 2 * varint(*to));
+        let pieces = self.pieces.iter().map(|(version, _)| varint(*version) + Piece::MAX_LEN);
+        varint(self.credential_version) + 2 + early.chain(pieces).sum::<usize>()
+    }
+}
+
+pub(super) fn encode(annex: &Annex, out: &mut Vec<u8>) {
+    let mut writer = Writer::new(out);
+    match annex {
+        Annex::Pull(logs) => {
+            writer.put(&PULL);
+            writer.put_len(logs.len());
+            for held in logs {
+                writer.put(&held.credential_version);
+                writer.put_len(held.early.len());
+                for (from, to) in &held.early {
+                    writer.put(&(from, to.wrapping_sub(*from)));
+                }
+                writer.put_len(held.pieces.len());
+                for (version, bytes) in &held.pieces {
+                    writer.put(&(version, bytes.start, bytes.end));
+                }
+            }
+        }
+        Annex::Piece(Piece { offset, total }) => writer.put(&(PIECE, offset, total)),
+        Annex::Busy => writer.put(&BUSY),
+    }
+}
+
+pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Annex, DecodeError> {
+    match reader.take()? {
+        PULL => Ok(Annex::Pull(reader.list(3, decode_held)?)),
+        PIECE => {
+            let Range { start: offset, end: total } = decode_bytes(reader)?;
+            Ok(Annex::Piece(Piece { offset, total }))
+        }
+        BUSY => Ok(Annex::Busy),
+        _ => Err(DecodeError::Malformed("an unknown annex")),
+    }
+}
+
+fn decode_held(reader: &mut Reader<'_>) -> Result<Held, DecodeError> {
+    let credential_version = bounded(reader.take()?)?;
+    let early = decode_ranges(reader, |reader| {
+        let from = bounded(reader.take()?)?;
+        Ok((from, strictly_above(from, reader.take()?)?))
+    })?;
+    let pieces =
+        decode_ranges(reader, |reader| Ok((bounded(reader.take()?)?, decode_bytes(reader)?)))?;
+    Ok(Held { credential_version, early, pieces })
+}
+
+fn decode_ranges<'a, T>(
+    reader: &mut Reader<'a>,
+    element: impl FnMut(&mut Reader<'a>) -> Result<T, DecodeError>,
+) -> Result<Vec<T>, DecodeError> {
+    let count: u64 = reader.take()?;
+    if count > MAX_HELD as u64 {
+        return Err(DecodeError::Malformed("more than 16 ranges"));
+    }
+    reader.items(count, 2, element)
+}
+
+fn decode_bytes(reader: &mut Reader<'_>) -> Result<Range<usize>, DecodeError> {
+    let (start, end): (u32, u32) = reader.take()?;
+    if start >= end {
+        return Err(DecodeError::Malformed("an empty range of bytes"));
+    }
+    Ok(start as usize..end as usize)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(bytes: &[u8]) -> Result<Annex, DecodeError> {
+        decode(&mut Reader::new(bytes))
+    }
+
+    /// The examples in docs/wire-format.md.
+    #[test]
+    fn golden_annexes_are_written_and_read_as_ever() {
+        let held = Held { credential_version: 3, early: vec![(9, 12)], pieces: vec![(8, 0..300)] };
+        let golden: [(Annex, &[u8]); 3] = [
+            (Annex::Pull(vec![held]), &[1, 1, 3, 1, 9, 3, 1, 8, 0, 0xAC, 2]),
+            (Annex::Piece(Piece { offset: 300, total: 1_000 }), &[2, 0xAC, 2, 0xE8, 7]),
+            (Annex::Busy, &[3]),
+        ];
+        for (annex, bytes) in golden {
+            let mut written = Vec::new();
+            encode(&annex, &mut written);
+            assert_eq!(written, bytes);
+            assert_eq!(read(bytes), Ok(annex));
+            while written.pop().is_some() {
+                assert_eq!(read(&written), Err(DecodeError::Truncated));
+            }
+        }
+    }
+
+    #[test]
+    fn unknown_kinds_empty_ranges_and_long_lists_are_rejected() {
+        for bytes in [&[0][..], &[4], &[2, 5, 5], &[1, 1, 0, 1, 9, 0, 0], &[1, 1, 0, 17, 0]] {
+            assert!(matches!(read(bytes), Err(DecodeError::Malformed(_))), "{bytes:?}");
+        }
+    }
+}
