@@ -68,6 +68,8 @@ fn calls() -> Errors {
         ForgetError::NoRoom { error: WriteError::TooManyKeys { limit: 1 } },
         chitchat::Error::NotForgotten(ForgetError::Itself),
         chitchat::Error::Closed { reason: CloseReason::Shutdown },
+        chitchat::Error::BadSeed(Box::new(ConfigError::SeedWithoutPort { seed: key() })),
+        chitchat::Error::Unreachable { address: "a:1".into(), reason: "no reply".into() },
         SendError::QueueFull,
         SendError::TooLarge { len: 2, limit: 1 },
         SendError::NoUsableAddress,

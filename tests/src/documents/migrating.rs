@@ -132,6 +132,15 @@ fn what_was_configured_can_be_configured() {
 }
 
 #[tokio::test]
+async fn what_was_discovered_can_be_passed_on() {
+    let (one, two) = two_nodes(&MemoryNetwork::new(1)).await;
+    let mut seeds = one.watch(|snapshot| snapshot.seeds().len());
+    one.set_seeds(two.local_addrs()).expect("they are valid");
+    assert_eq!(seeds.changed().await, Ok(1));
+    assert_eq!(one.contact(one.local_addrs()[0]).await.expect("it is here"), "one");
+}
+
+#[tokio::test]
 async fn what_was_read_under_the_lock_is_in_the_snapshot() {
     let network = MemoryNetwork::new(1);
     let (one, two) = two_nodes(&network).await;
