@@ -3,17 +3,18 @@
 use std::process::Stdio;
 use std::time::Duration;
 
+use chitchat_admin::api::WatchEvent;
 use clap::Args;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::client::{Client, Lines, Target, encoded};
 use crate::config::parse::duration;
 use crate::exit::Failure;
 use crate::output;
 
-/// Changes within this time are passed to the command together.
+/// Changes within this time after the first are passed to the command together.
 const COLLECTION_TIME: Duration = Duration::from_millis(100);
 /// Time between attempts to reconnect.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -74,19 +75,28 @@ async fn print(mut lines: Lines<'_>) -> Result<Failure, Failure> {
 ///
 /// Reads nothing while the command runs, so the node skips intermediate changes.
 async fn run(args: &WatchArgs, mut lines: Lines<'_>) -> Result<Failure, Failure> {
+    // The first run gets the whole state, however long that takes to arrive.
+    let mut is_in_snapshot = true;
     loop {
         let mut changes = String::new();
+        let mut deadline = Instant::now();
         let gone = loop {
-            let next = async {
-                if changes.is_empty() {
-                    Some(lines.next().await)
-                } else {
-                    timeout(COLLECTION_TIME, lines.next()).await.ok()
-                }
+            let next = if changes.is_empty() {
+                let first = lines.next().await;
+                deadline = Instant::now() + COLLECTION_TIME;
+                Some(first)
+            } else if is_in_snapshot {
+                Some(lines.next().await)
+            } else {
+                timeout_at(deadline, lines.next()).await.ok()
             };
-            match next.await {
+            match next {
                 Some(Ok(line)) if line.is_empty() => {}
-                Some(Ok(line)) => changes.extend([&*line, "\n"]),
+                Some(Ok(line)) => {
+                    is_in_snapshot = is_in_snapshot
+                        && !matches!(serde_json::from_str(&line), Ok(WatchEvent::SnapshotEnd));
+                    changes.extend([&*line, "\n"]);
+                }
                 Some(Err(gone)) => break Some(gone),
                 None => break None,
             }

@@ -132,6 +132,24 @@ fn a_command_runs_for_changes_one_at_a_time() {
 }
 
 #[test]
+fn a_command_runs_although_changes_never_pause() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let url = format!("http://{}", listener.local_addr().expect("an address"));
+    let mut watcher =
+        Running::start(&mut chitchat(["watch", "--url", &url, "--exec", "echo", "ran"]));
+    let (mut stream, _) = listener.accept().expect("a client");
+    let _ = stream.read(&mut [0; 1_000]).expect("a request");
+    writeln!(stream, "HTTP/1.1 200 OK\r\n\r\n{}", json!({"type": "snapshot_end"})).expect("taken");
+    let change = json!({"type": "key_deleted", "node_id": "a", "key": "k"});
+    std::thread::spawn(move || {
+        while writeln!(stream, "{change}").is_ok() {
+            std::thread::sleep(std::time::Duration::from_millis(5));
+        }
+    });
+    assert_eq!([watcher.line(), watcher.line()], ["ran\n"; 2]);
+}
+
+#[test]
 fn a_command_that_does_not_end_is_killed_and_runs_again_for_the_next_change() {
     let agent = Agent::start("a", &[]);
     let mut command = chitchat(["watch", "--exec-timeout", "10ms", "--socket"]);
