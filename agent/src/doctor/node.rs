@@ -45,6 +45,9 @@ pub(super) async fn examine(
             Err(_) => config.map(|config| config.node.seeds().to_vec()).unwrap_or_default(),
         };
         examine_contact(&seeds, &nodes, &stats, findings);
+        if let Some(found) = &stats.transport.small_mtu {
+            findings.add(Level::Fault, "network", found);
+        }
         examine_signatures(&stats, findings);
     }
     examine_dead(&nodes, findings);
