@@ -188,6 +188,7 @@ fn only_whom_we_asked_may_answer_whatever_its_certificate() {
             expected.messages_received += 1;
             expected.bytes_received += bytes.len() as u64;
             expected.rejected_unsolicited += 1;
+            expected.messages_without_notary += 1;
             assert_eq!(after.counters, expected, "seed {seed}");
             assert_eq!(after.notices, before.notices, "seed {seed}");
         }
