@@ -128,9 +128,18 @@ impl ChitchatConfigBuilder {
         self
     }
 
-    /// How long to collect changes before they are pushed together. Default: 20 ms; 1 ms to 1 s.
+    /// The least time to collect changes before they are pushed. Default: 20 ms; 1 ms to 1 s.
     pub fn push_delay(mut self, delay: Duration) -> Self {
         self.protocol.push_delay = delay;
+        self
+    }
+
+    /// As a cluster gets busier, changes are collected for longer: from
+    /// [`push_delay`](Self::push_delay) up to this. Default: no bound, so that under heavy load only
+    /// rounds remain. At least `push_delay`; with exactly that, pushes keep their full speed at any
+    /// cost.
+    pub fn max_push_delay(mut self, delay: Duration) -> Self {
+        self.protocol.max_push_delay = Some(delay);
         self
     }
 

@@ -55,6 +55,10 @@ pub struct Config {
     pub push_fanout: usize,
     /// How long to collect changes before they are pushed together. Default: 20 ms; 1 ms to 1 s.
     pub push_delay: Duration,
+    /// As a cluster gets busier, changes are collected for longer: from `push_delay` up to this.
+    /// Default: `None`, no bound, so that under heavy load only rounds remain. At least
+    /// `push_delay`; with exactly that, pushes keep their full speed at any cost.
+    pub max_push_delay: Option<Duration>,
     /// Traffic budget for pushes and the requests that follow from them, in bytes per second.
     /// Changes beyond it spread by rounds. Default: 65,536; at least 1,024.
     pub push_bytes_per_second: u64,
@@ -106,6 +110,7 @@ impl Config {
             fanout: 3,
             push_fanout: 3,
             push_delay: Duration::from_millis(20),
+            max_push_delay: None,
             push_bytes_per_second: 65_536,
             phi_threshold: 8.0,
             max_interval: None,
@@ -238,6 +243,9 @@ impl Config {
         if !(Duration::from_millis(1)..=Duration::from_secs(1)).contains(&self.push_delay) {
             let value = format!("{:?}", self.push_delay);
             return out_of_range("push_delay", value, "between 1 ms and 1 s");
+        }
+        if let Some(delay) = self.max_push_delay.filter(|delay| *delay < self.push_delay) {
+            return out_of_range("max_push_delay", format!("{delay:?}"), "at least push_delay");
         }
         if self.push_bytes_per_second < 1_024 {
             let value = self.push_bytes_per_second.to_string();

@@ -52,6 +52,7 @@ const TUNING: &[(&str, &str, &str)] = &[
     ("fanout", "COUNT", "Most peers to gossip with in a round"),
     ("push_fanout", "COUNT", "Most peers that get a write at once"),
     ("push_delay", "TIME", "Least time to collect writes before a push"),
+    ("max_push_delay", "TIME", "Longest time to collect writes in a busy cluster"),
     ("push_bytes_per_second", "SIZE", "Traffic budget of pushes"),
     ("marked_for_deletion_grace_period", "TIME", "How long tombstones are kept"),
     ("seeds_interval", "TIME", "Time between DNS lookups of the seeds"),

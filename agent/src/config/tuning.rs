@@ -28,6 +28,7 @@ pub(super) fn node(values: &Values, mut builder: Builder) -> Result<Builder, Con
         fanout: count,
         push_fanout: count,
         push_delay: duration,
+        max_push_delay: duration,
         push_bytes_per_second: size,
         marked_for_deletion_grace_period: duration,
         seeds_interval: duration,
