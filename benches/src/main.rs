@@ -71,7 +71,7 @@ fn time_steps(args: &Steps) -> anyhow::Result<()> {
 fn measure_all(bench: &Bench) -> anyhow::Result<()> {
     let mut out = std::io::stdout().lock();
     let runs = bench.runs();
-    anyhow::ensure!(!runs.is_empty(), "none of the subjects has such a transport");
+    anyhow::ensure!(!runs.is_empty(), "none of the subjects supports this transport and case");
     let json = bench.common().json;
     let (mut lines, mut failed) = (Vec::new(), 0);
     for run in &runs {
@@ -101,6 +101,9 @@ fn measure_here(bench: &Bench) -> anyhow::Result<()> {
     let [subject] = bench.common().subject[..] else { anyhow::bail!("which of the subjects?") };
     let line = match subject {
         Which::Chitchat => measure::<Ours>(bench),
+        Which::ChitchatNoPushes => {
+            measure::<Ours>(&bench.without_pushes()).map(|line| line.with_variant("no pushes"))
+        }
         Which::Original => measure::<Original<false>>(bench),
         Which::OriginalV1 => measure::<Original<true>>(bench),
         #[cfg(feature = "memberlist")]
@@ -117,6 +120,7 @@ fn measure<S: KeyValueStore>(bench: &Bench) -> anyhow::Result<Line> {
         Bench::ScaleKeys(args) => workloads::steady::scale_keys::<S>(args),
         Bench::Churn(args) => workloads::churn::churn::<S>(args),
         Bench::Join(args) => workloads::join::join::<S>(args),
+        Bench::SlowLink(args) => workloads::slow_link::slow_link::<S>(args),
         Bench::Limit(args) => workloads::limit::limit::<S>(args),
         Bench::Detect(args) => workloads::detect::detect::<S>(args),
         Bench::FalseDeaths(args) => workloads::false_deaths::false_deaths::<S>(args),

@@ -22,6 +22,13 @@ impl Line {
         Line(map)
     }
 
+    /// Adds to the name of the subject how it differs from its defaults.
+    pub(crate) fn with_variant(mut self, variant: &str) -> Line {
+        let subject = format!("{}, {variant}", self.text(HEAD[1]));
+        self.0.insert(HEAD[1].to_owned(), json!(subject));
+        self
+    }
+
     pub(crate) fn count(&mut self, name: &str, count: u64) {
         self.0.insert(name.to_owned(), json!(count));
     }

@@ -16,7 +16,9 @@ use crate::apart;
 use crate::args::{Common, Time};
 use crate::heap::Heap;
 use crate::machine::cpu_time;
-use crate::subject::{KeyValueStore, NodeSpec, Peer, Subject, Traffic, TransportKind};
+use crate::subject::{
+    KeyValueStore, MAX_DATAGRAM, NodeSpec, Peer, Subject, Traffic, TransportKind,
+};
 
 /// The prefix of all keys.
 pub(crate) const PREFIX: &str = "k:";
@@ -38,6 +40,8 @@ pub(crate) struct World<S: Subject> {
     pub(crate) interval: Duration,
     /// The time within which [`World::start`] starts nodes.
     pub(crate) start_within: Duration,
+    /// See [`NodeSpec::max_message_len`].
+    pub(crate) max_message_len: usize,
     pub(crate) rng: StdRng,
     is_virtual: bool,
     /// `None`: the library's default.
@@ -78,6 +82,7 @@ impl<S: Subject> World<S> {
             peers: Vec::new(),
             interval,
             start_within: interval,
+            max_message_len: MAX_DATAGRAM,
             rng: StdRng::seed_from_u64(common.seed),
             is_virtual,
             gossip_interval,
@@ -154,6 +159,7 @@ impl<S: Subject> World<S> {
             cluster_size,
             interval: self.gossip_interval,
             push_fanout: self.push_fanout,
+            max_message_len: self.max_message_len,
             key_values,
         })
     }

@@ -72,9 +72,9 @@ pub(crate) struct Churn {
     #[arg(long, default_value_t = 100, value_parser = some())]
     pub(crate) keys: u32,
 
-    /// Writes per node and second.
-    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1_000))]
-    pub(crate) writes: u32,
+    /// Writes per node and second, from 0.001 to 1000. With 0.2, each node writes every 5 s.
+    #[arg(long, default_value_t = 10.0, value_parser = write_rate)]
+    pub(crate) writes: f64,
 
     /// Intervals to measure.
     #[arg(long, default_value_t = 20, value_parser = some())]
@@ -98,6 +98,32 @@ pub(crate) struct Join {
 }
 
 #[derive(Clone, Debug, Args)]
+pub(crate) struct SlowLink {
+    #[command(flatten)]
+    pub(crate) common: Common,
+
+    /// Rate of the link in kbit/s; separate several numbers with commas.
+    #[arg(long, value_delimiter = ',', default_value = "256,1000,10000", value_parser = some())]
+    pub(crate) kbits: Vec<u32>,
+
+    /// Nodes in the cluster, including the writer and the reader.
+    #[arg(long, default_value_t = 5, value_parser = nodes())]
+    pub(crate) nodes: u32,
+
+    /// Number of values in the state.
+    #[arg(long, default_value_t = 90, value_parser = some())]
+    pub(crate) values: u32,
+
+    /// Length of each value.
+    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=1 << 20))]
+    pub(crate) value_bytes: u32,
+
+    /// Timeout in seconds.
+    #[arg(long, default_value_t = 600)]
+    pub(crate) limit: u64,
+}
+
+#[derive(Clone, Debug, Args)]
 pub(crate) struct Converge {
     #[command(flatten)]
     pub(crate) common: Common,
@@ -113,6 +139,14 @@ pub(crate) struct Converge {
     /// Number of clusters, started in turn.
     #[arg(long, default_value_t = 10, value_parser = some())]
     pub(crate) repeats: u32,
+
+    /// Start all nodes at the same instant, instead of within one interval.
+    #[arg(long)]
+    pub(crate) at_once: bool,
+
+    /// Timeout in seconds for each cluster.
+    #[arg(long, default_value_t = 600)]
+    pub(crate) limit: u64,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -174,6 +208,13 @@ pub(crate) enum Condition {
     StoppedMachine,
     /// Each machine freezes for 0.5 to 5 s every two minutes.
     ShortPauses,
+}
+
+fn write_rate(text: &str) -> Result<f64, String> {
+    match text.parse() {
+        Ok(rate) if (0.001..=1_000.0).contains(&rate) => Ok(rate),
+        _ => Err("not a number from 0.001 to 1000".to_owned()),
+    }
 }
 
 fn share(text: &str) -> Result<f64, String> {
@@ -254,8 +295,8 @@ pub(crate) struct Peers {
     #[arg(long, value_delimiter = ',', default_value = "100", value_parser = nodes())]
     pub(crate) nodes: Vec<u32>,
 
-    /// Clusters that are started, one after the other.
-    #[arg(long, default_value_t = 3, value_parser = some())]
+    /// Clusters that are started, one after the other. The result is their median and range.
+    #[arg(long, default_value_t = 5, value_parser = some())]
     pub(crate) starts: u32,
 
     /// Seconds for which idle nodes are measured, after half as long has passed. What memberlist

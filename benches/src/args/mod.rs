@@ -5,11 +5,11 @@ mod each;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
-use crate::subject::TransportKind;
+use crate::subject::{MAX_DATAGRAM, TransportKind};
 pub(crate) use alone::{Plot, Steps};
 pub(crate) use each::{
     Churn, Condition, Converge, Detect, FalseDeaths, Join, Limit, Memory, MemoryOf, Pause, Peers,
-    QuicOverhead, ScaleKeys, Steady,
+    QuicOverhead, ScaleKeys, SlowLink, Steady,
 };
 
 /// Compares the costs of chitchat with those of the original, chitchat 0.13 from crates.io.
@@ -50,6 +50,10 @@ pub(crate) enum Bench {
     Churn(Churn),
     /// A node joins a cluster with a large state: the time until it has everything.
     Join(Join),
+    /// A node reads a large state through a link with a limited rate: time, copies and memory.
+    ///
+    /// Always in memory. The original is left out if a value does not fit into a datagram.
+    SlowLink(SlowLink),
     /// Nodes join and leave until there are many members: whether gossip still works.
     Limit(Limit),
     /// A node dies: the time until the others mark it dead.
@@ -58,7 +62,7 @@ pub(crate) enum Bench {
     ///
     /// Always in virtual time and in memory.
     FalseDeaths(FalseDeaths),
-    /// All nodes start within one interval: the time until all see each other.
+    /// All nodes start within one interval: the time and CPU time until all see each other.
     Converge(Converge),
     /// The whole process pauses: which nodes are marked dead, and how many messages follow.
     ///
@@ -77,7 +81,7 @@ pub(crate) enum Bench {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Common {
     /// What is measured; several with commas. [default: chitchat,original; peers: all but
-    /// original-v1]
+    /// chitchat-no-pushes and original-v1]
     #[arg(long, value_enum, value_delimiter = ',')]
     pub(crate) subject: Vec<Which>,
 
@@ -91,7 +95,8 @@ pub(crate) struct Common {
     pub(crate) transport: Vec<TransportKind>,
 
     /// Time between two rounds of gossip, in milliseconds. memberlist and foca keep their own.
-    /// [default: 1000; detect and pause: 300; false-deaths: 500; peers: the library's]
+    /// [default: 1000; detect and pause: 300; false-deaths and slow-link: 500; peers: the
+    /// library's]
     #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(10..=60_000))]
     pub(crate) interval: Option<u64>,
 
@@ -113,6 +118,8 @@ pub(crate) struct Common {
 pub(crate) enum Which {
     /// The library in this workspace.
     Chitchat,
+    /// The same with --push-fanout 0: writes spread only by gossip rounds.
+    ChitchatNoPushes,
     /// chitchat 0.13.0.
     Original,
     /// chitchat 0.13.0 with its compressed wire format, which is not the default.
@@ -128,7 +135,7 @@ impl Which {
     /// Whether it can use a transport.
     fn has(self, transport: TransportKind) -> bool {
         match self {
-            Which::Chitchat => true,
+            Which::Chitchat | Which::ChitchatNoPushes => true,
             Which::Original | Which::OriginalV1 => {
                 matches!(transport, TransportKind::Memory | TransportKind::Udp)
             }
@@ -184,6 +191,7 @@ macro_rules! common {
             | Bench::ScaleKeys(ScaleKeys { common, .. })
             | Bench::Churn(Churn { common, .. })
             | Bench::Join(Join { common, .. })
+            | Bench::SlowLink(SlowLink { common, .. })
             | Bench::Limit(Limit { common, .. })
             | Bench::Detect(Detect { common, .. })
             | Bench::FalseDeaths(FalseDeaths { common, .. })
@@ -201,11 +209,28 @@ impl Bench {
         common!(self)
     }
 
+    /// The same measurement with pushes switched off.
+    pub(crate) fn without_pushes(&self) -> Bench {
+        let mut bench = self.clone();
+        common!(&mut bench).push_fanout = Some(0);
+        bench
+    }
+
+    /// Whether a subject can carry the values of this measurement.
+    fn suits(&self, subject: Which) -> bool {
+        match (self, subject) {
+            (Bench::SlowLink(args), Which::Original | Which::OriginalV1) => {
+                (args.value_bytes as usize) < MAX_DATAGRAM
+            }
+            _ => true,
+        }
+    }
+
     /// Fills in defaults that depend on the measurement.
     pub(crate) fn complete(&mut self) {
         let interval = match self {
             Bench::Detect(_) | Bench::Pause(_) => Some(300),
-            Bench::FalseDeaths(_) => Some(500),
+            Bench::FalseDeaths(_) | Bench::SlowLink(_) => Some(500),
             Bench::Peers(_) => None,
             _ => Some(1_000),
         };
@@ -245,6 +270,7 @@ impl Bench {
             Bench::ScaleKeys(args) => last(&mut args.keys),
             Bench::Churn(args) => last(&mut args.nodes),
             Bench::Join(args) => last(&mut args.megabytes),
+            Bench::SlowLink(args) => last(&mut args.kbits),
             Bench::Limit(args) => last(&mut args.members),
             Bench::Detect(args) => last(&mut args.nodes),
             Bench::FalseDeaths(args) => last(&mut args.condition),
@@ -266,6 +292,7 @@ impl Bench {
             Bench::ScaleKeys(args) => each("keys", &args.keys),
             Bench::Churn(args) => each("nodes", &args.nodes),
             Bench::Join(args) => each("megabytes", &args.megabytes),
+            Bench::SlowLink(args) => each("kbits", &args.kbits),
             Bench::Limit(args) => each("members", &args.members),
             Bench::Detect(args) => each("nodes", &args.nodes),
             Bench::FalseDeaths(args) => each("condition", &names(&args.condition)),
@@ -282,7 +309,7 @@ impl Bench {
         let common = self.common();
         let mut runs = Vec::new();
         for case in self.cases() {
-            for subject in &common.subject {
+            for subject in common.subject.iter().filter(|subject| self.suits(**subject)) {
                 let transports = common.transport.iter().filter(|it| subject.has(**it));
                 runs.extend(transports.map(|it| Run::new(*subject, *it, &case)));
             }
@@ -366,6 +393,14 @@ mod tests {
     }
 
     #[test]
+    fn the_original_is_left_out_if_it_cannot_carry_the_values() {
+        for (len, runs) in [(10_000, 2), (900_000, 1)] {
+            let line = format!("chitchat-benches slow-link --kbits 1000 --value-bytes {len}");
+            assert_eq!(parse(&line).unwrap().runs().len(), runs);
+        }
+    }
+
+    #[test]
     fn mistakes_are_rejected() {
         for wrong in [
             "steady --nodes 1",
@@ -379,6 +414,9 @@ mod tests {
             "false-deaths --condition rain",
             "limit --members 9",
             "join --megabytes 0",
+            "churn --writes 0",
+            "churn --writes NaN",
+            "slow-link --kbits 0",
             "memory --of nothing",
             "plot --out a.svg",
             "plot --figure bytes",

@@ -1,6 +1,7 @@
 //! What is measured: libraries behind one interface, so that the same code measures all of them.
 
 pub(crate) mod foca;
+mod link_queue;
 #[cfg(feature = "memberlist")]
 pub(crate) mod memberlist;
 pub(crate) mod original;
@@ -10,6 +11,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::workloads::false_deaths::FaultyCluster;
+
+/// The limit of a datagram over IPv4.
+pub(crate) const MAX_DATAGRAM: usize = 65_507;
 
 /// What the nodes talk over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -43,6 +47,8 @@ pub(crate) struct NodeSpec {
     pub(crate) interval: Option<Duration>,
     /// Of the library of this workspace; `None`: its default.
     pub(crate) push_fanout: Option<usize>,
+    /// The longest message of this library in the memory network, in bytes.
+    pub(crate) max_message_len: usize,
     pub(crate) key_values: Vec<(String, String)>,
 }
 
@@ -130,6 +136,13 @@ pub(crate) trait KeyValueStore: Subject {
 
     /// From now on this share of the messages is lost. Within the process only.
     fn set_loss(network: &Self::Network, share: f64);
+
+    /// Limits the rate at which messages from all other nodes reach `reader`. Within the process
+    /// only, and for one reader.
+    fn limit_rate(network: &Self::Network, others: &[Peer], reader: &Peer, bytes_per_second: u64);
+
+    /// A counter of the bytes that reach the reader of [`Self::limit_rate`].
+    fn carried_bytes(network: &Self::Network, reader: &Self::Node) -> u64;
 
     /// Connections that are open now, each counted at both ends.
     fn connections(nodes: &[Self::Node]) -> usize;

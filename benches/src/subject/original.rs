@@ -19,11 +19,12 @@ use rand::{RngExt, SeedableRng};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use crate::subject::{KeyValueStore, NodeSpec, OnChange, Peer, Subject, Traffic, TransportKind};
+use crate::subject::link_queue::LinkQueue;
+use crate::subject::{
+    KeyValueStore, MAX_DATAGRAM, NodeSpec, OnChange, Peer, Subject, Traffic, TransportKind,
+};
 use crate::workloads::false_deaths::FaultyCluster;
 
-/// The limit of a datagram over IPv4.
-const MAX_DATAGRAM: usize = 65_507;
 /// As in what it is built into: the library has no default for users.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// As by default in what it is built into, and in ours.
@@ -39,6 +40,8 @@ struct Counters {
     bytes: AtomicU64,
     longest: AtomicU64,
     errors: AtomicU64,
+    /// Bytes that have passed a limited link.
+    carried_bytes: AtomicU64,
 }
 
 /// What goes wrong.
@@ -48,6 +51,8 @@ struct Faults {
     dice: StdRng,
     /// Nodes that stand still, and whether what arrives meanwhile is lost.
     paused: HashMap<SocketAddr, bool>,
+    /// Receivers behind a limited link, with its rate in bytes per second.
+    rates: HashMap<SocketAddr, u64>,
 }
 
 impl Faults {
@@ -69,6 +74,7 @@ struct CountedSocket {
     inner: Box<dyn Socket>,
     addr: SocketAddr,
     network: Counted,
+    link: LinkQueue<RecvOutcome>,
 }
 
 #[async_trait]
@@ -76,7 +82,7 @@ impl Transport for Counted {
     async fn open(&self, addr: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
         let inner = self.inner.open(addr).await?;
         let addr = inner.local_addr()?;
-        Ok(Box::new(CountedSocket { inner, addr, network: self.clone() }))
+        Ok(Box::new(CountedSocket { inner, addr, network: self.clone(), link: LinkQueue::new() }))
     }
 }
 
@@ -133,7 +139,21 @@ impl Socket for CountedSocket {
 
     async fn recv(&mut self) -> anyhow::Result<RecvOutcome> {
         self.network.pass_pause(self.addr).await;
-        self.inner.recv().await
+        loop {
+            let message = tokio::select! {
+                biased;
+                Some(message) = self.link.pop() => {
+                    let len = message.num_bytes_received as u64;
+                    self.network.counters.carried_bytes.fetch_add(len, Relaxed);
+                    return Ok(message);
+                }
+                message = self.inner.recv() => message?,
+            };
+            let rate = self.network.faults().rates.get(&self.addr).copied();
+            let Some(rate) = rate else { return Ok(message) };
+            let len = message.num_bytes_received;
+            self.link.push(message, len, rate);
+        }
     }
 }
 
@@ -155,7 +175,12 @@ impl<const COMPRESSED: bool> Subject for Original<COMPRESSED> {
             }
         };
         let dice = StdRng::seed_from_u64(seed);
-        let faults = Arc::new(Mutex::new(Faults { loss: 0.0, dice, paused: HashMap::new() }));
+        let faults = Arc::new(Mutex::new(Faults {
+            loss: 0.0,
+            dice,
+            paused: HashMap::new(),
+            rates: HashMap::new(),
+        }));
         Ok(Counted { inner, counters: Arc::default(), faults, resumed: Arc::default() })
     }
 
@@ -226,6 +251,14 @@ impl<const COMPRESSED: bool> KeyValueStore for Original<COMPRESSED> {
         network.faults().loss = share;
     }
 
+    fn limit_rate(network: &Counted, _others: &[Peer], reader: &Peer, bytes_per_second: u64) {
+        network.faults().rates.insert(reader.addr, bytes_per_second);
+    }
+
+    fn carried_bytes(network: &Counted, _reader: &ChitchatHandle) -> u64 {
+        network.counters.carried_bytes.load(Relaxed)
+    }
+
     fn connections(_nodes: &[ChitchatHandle]) -> usize {
         0
     }
@@ -283,6 +316,7 @@ impl<const COMPRESSED: bool> FaultyCluster for Cluster<COMPRESSED> {
                 cluster_size: nodes,
                 interval: Some(interval),
                 push_fanout: None,
+                max_message_len: MAX_DATAGRAM,
                 key_values: Vec::new(),
             };
             cluster.nodes.push(Original::<COMPRESSED>::spawn(&cluster.network, spec).await?);

@@ -20,6 +20,8 @@ use crate::workloads::false_deaths::FaultyCluster;
 pub(crate) struct Ours;
 
 const CLUSTER: &str = "benches";
+/// The memory network's default: a message fits into one packet.
+const PREFERRED_LEN: usize = 1_400;
 
 pub(crate) enum Network {
     Memory(MemoryNetwork),
@@ -76,7 +78,11 @@ impl Subject for Ours {
             .tokio_clock()
             .build()?;
         Ok(match network {
-            Network::Memory(network) => chitchat::spawn(config, network.transport()).await?,
+            Network::Memory(network) => {
+                let transport =
+                    network.transport().with_message_lens(PREFERRED_LEN, spec.max_message_len);
+                chitchat::spawn(config, transport).await?
+            }
             Network::Udp => chitchat::spawn(config, PlainUdpTransport::new()).await?,
             Network::Secure { over_quic, ca, issuing } => {
                 let begin = thread_time();
@@ -157,6 +163,18 @@ impl KeyValueStore for Ours {
         if let Network::Memory(network) = network {
             network.set_conditions(Conditions::default().with_loss(share));
         }
+    }
+
+    fn limit_rate(network: &Network, others: &[Peer], reader: &Peer, bytes_per_second: u64) {
+        if let Network::Memory(network) = network {
+            let senders: Vec<_> = others.iter().map(|peer| peer.addr).collect();
+            let limited = Conditions::default().with_rate(bytes_per_second);
+            network.set_conditions_between(&senders, &[reader.addr], Some(&limited));
+        }
+    }
+
+    fn carried_bytes(_network: &Network, reader: &ChitchatHandle) -> u64 {
+        reader.stats().transport.bytes_received
     }
 
     fn connections(nodes: &[ChitchatHandle]) -> usize {

@@ -47,7 +47,8 @@ impl Book {
 
 pub(crate) fn churn<S: KeyValueStore>(args: &Churn) -> anyhow::Result<Line> {
     let (nodes, keys) = (args.nodes[0] as usize, args.keys as usize);
-    let mut line = Line::new("churn", S::NAME, format!("{nodes} nodes"));
+    let name = S::name_over(args.common.transport[0]);
+    let mut line = Line::new("churn", &name, format!("{nodes} nodes"));
     let mut world = settled::<S>(&args.common, nodes, keys)?;
 
     let book = Arc::new(Book::default());
@@ -62,7 +63,7 @@ pub(crate) fn churn<S: KeyValueStore>(args: &Churn) -> anyhow::Result<Line> {
         };
         world.run(S::on_change(node, PREFIX, Box::new(seen)));
     }
-    let period = Duration::from_secs(1) / args.writes;
+    let period = Duration::from_secs(1).div_f64(args.writes);
     let phases: Vec<Duration> = (0..nodes).map(|_| period.mul_f64(world.rng.random())).collect();
     let world = world;
     let length = world.interval * args.rounds;

@@ -10,6 +10,7 @@ pub(crate) mod memory;
 pub(crate) mod pause;
 pub(crate) mod peers;
 pub(crate) mod quic_overhead;
+pub(crate) mod slow_link;
 pub(crate) mod steady;
 
 use std::time::Duration;

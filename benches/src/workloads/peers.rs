@@ -54,7 +54,10 @@ pub(crate) fn peers<S: Subject>(args: &Peers) -> anyhow::Result<Line> {
         starts.start::<S>(args)?;
     }
 
-    line.figure("all see all after all start at once (s)", median(starts.seconds));
+    starts.seconds.sort_by(f64::total_cmp);
+    line.figure("all see all after all start at once (s)", quantile(&starts.seconds, 0.5));
+    line.figure("the same: fastest start (s)", quantile(&starts.seconds, 0.0));
+    line.figure("the same: slowest start (s)", quantile(&starts.seconds, 1.0));
     line.figure("the same: CPU time per node (ms)", per_node(median(starts.cpu_ms)));
     line.figure("a write: seen by a peer (s)", median(arrivals.at_each));
     line.figure("a write: seen by all (s)", median(arrivals.at_all));
