@@ -82,7 +82,9 @@ def in_source(root: Path) -> Iterator[str]:
         if package.get("publish", True):
             prefix = f"feature {package['name']}"
             yield from (f"{prefix} {name}" for name in features if not name.startswith("_"))
-            yield from (f"{prefix} default {name}" for name in features.get("default", []))
+            # No program depends on a binary, so its defaults may change.
+            if "bin" not in manifest:
+                yield from (f"{prefix} default {name}" for name in features.get("default", []))
     # A node exports some metrics only after an event. A test keeps this table equal to the code.
     row = r"^\| `(chitchat_\w+)` \| (counter|gauge) \|[^|]*\| `?(\w*)"
     for metric in re.findall(row, (root / "docs/prometheus.md").read_text(), re.MULTILINE):
@@ -122,11 +124,20 @@ def over_http(address: str) -> Iterator[str]:
     for path, methods in api["paths"].items():
         for method, operation in methods.items():
             route = f"route {method.upper()} {path}"
-            yield from (f"{route} {code}" for code in operation["responses"])
+            # The description may sum up errors as 4XX. The exact 404 is requested below.
+            yield from (f"{route} {code[0]}XX" for code in operation["responses"])
             yield from (f"{route} {found['name']}=" for found in operation.get("parameters", []))
     for name, schema in api["components"]["schemas"].items():
         yield from schema_fields(f"schema {name}", schema)
-    for path in ("/", "/live", "/metrics", "/v1/self", "/v1/nodes/a", "/v1/targets?port-key=p"):
+    for path in (
+        "/",
+        "/live",
+        "/metrics",
+        "/v1/self",
+        "/v1/nodes/a",
+        "/v1/nodes/missing",
+        "/v1/targets?port-key=p",
+    ):
         yield f"status {path} {get(address, path)[0]}"
     yield from fields("json /v1/stats ", json.loads(get(address, "/v1/stats")[1]))
 
