@@ -237,7 +237,7 @@ impl<C: Choices> World<'_, C> {
             let is_forked = self.other.is_some();
             if let Some((copy, fetch)) = self.copies.get_mut(to) {
                 let starts_over = is_forked && copy.version() > 0;
-                *fetch = starts_over.then(|| Box::new(Fetch::start_over(self.now)));
+                *fetch = starts_over.then(|| Box::new(Fetch::start_over()));
             }
             self.in_flight.clear();
             for _ in 0..3 {
