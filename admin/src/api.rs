@@ -6,6 +6,7 @@
 //! | `GET /v1/nodes/{id}`, `GET /v1/self` | [`Node`] | |
 //! | `GET /v1/watch` | [`WatchEvent`]s, for as long as the client reads | |
 //! | `GET /v1/stats` | [`chitchat::Stats`] | |
+//! | `GET /v1/transfers` | list of [`Transfer`] | |
 //! | `GET /v1/seeds` | [`Seeds`] | |
 //! | `GET /v1/targets?port-key=metrics-port` | list of [`Targets`] | |
 //! | `GET /metrics` | Prometheus text | |
@@ -93,12 +94,38 @@ pub struct Node {
     /// Its last heartbeat, and the traffic with it. `None` for the responding member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
+    /// Its gossip interval in milliseconds. `None` if it has not told the responding member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gossip_interval_ms: Option<u64>,
+    /// A newer state of it that is on its way. Only in responses about a single node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transfer: Option<Transfer>,
     /// The latest known version of its log. Equal on all members once they have the same state.
     pub max_version: u64,
     /// The number of its keys, including hidden ones.
     pub key_count: usize,
     /// Its keys and values. Over TCP, only those that the server is configured to show.
     pub keys: BTreeMap<String, String>,
+}
+
+/// A member's state that is on its way to the responding member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct Transfer {
+    /// Whose state it is. A new member is listed only when its first state is complete.
+    pub owner: String,
+    /// The member that sends it. `None` while another one is being looked for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
+    /// Bytes so far.
+    pub received_bytes: u64,
+    /// Bytes in all, as far as known. This can grow.
+    pub total_bytes: u64,
+    /// Milliseconds since the last progress.
+    pub idle_ms: u64,
+    /// Whether it has made no progress for too long.
+    pub stalled: bool,
 }
 
 /// The status of a member.
@@ -342,6 +369,9 @@ pub struct Traffic {
     pub bytes_received: u64,
     /// Counts of what was rejected, by reason, without zeros.
     pub rejected: BTreeMap<String, u64>,
+    /// Up to ten current transfers, stalled ones first. Not kept in the history.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub transfers: Vec<Transfer>,
 }
 
 /// The possible actions for each node, in the order of the buttons.

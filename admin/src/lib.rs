@@ -29,6 +29,7 @@ mod probe;
 mod prometheus;
 mod query;
 mod serve;
+mod transfers;
 mod view;
 mod watch;
 mod write_timeout;
@@ -90,6 +91,7 @@ pub fn router_with(node: ChitchatHandle, access: Access) -> Router {
         .route("/v1/self", get(nodes::own))
         .route("/v1/watch", get(watch::watch))
         .route("/v1/stats", get(nodes::stats))
+        .route("/v1/transfers", get(transfers::all))
         .route("/v1/seeds", get(nodes::seeds))
         .route("/v1/targets", get(prometheus::targets))
         .route("/metrics", get(prometheus::metrics))

@@ -9,8 +9,8 @@ use chitchat::{ClusterStateSnapshot, Event, NodeState, NodeStatus};
 use tokio::time::{Instant, sleep_until};
 
 use crate::api::{Health, Level, TimelineEntry, Traffic, WatchEvent};
-use crate::notice;
 use crate::view::{Brief, View, reason};
+use crate::{notice, transfers};
 
 /// How often clients get new figures.
 const TICK: Duration = Duration::from_secs(1);
@@ -24,6 +24,8 @@ const MAX_ENTRIES: usize = 300;
 /// Maximum number of kept entries with the same cause. Otherwise, a member that restarts ten times a
 /// second, or that passes on one bad certificate after another, would soon displace those of others.
 const MAX_OF_CAUSE: usize = 30;
+/// Maximum number of transfers in a tick. A joining node may have one for each member.
+const MAX_TRANSFERS: usize = 10;
 /// A notice with the same text is recorded at most once in this time.
 const REPEATED_AFTER: Duration = Duration::from_secs(600);
 
@@ -131,7 +133,7 @@ impl Records {
         let now = Instant::now();
         if self.sample_due <= now {
             self.sample_due = now + SAMPLE_INTERVAL;
-            self.traffic.push_back(traffic.clone());
+            self.traffic.push_back(Traffic { transfers: Vec::new(), ..traffic.clone() });
             self.traffic.drain(..self.traffic.len().saturating_sub(MAX_TRAFFIC));
         }
         self.ticks += 1;
@@ -287,6 +289,7 @@ fn traffic(view: &View) -> Traffic {
         bytes_sent: counters.bytes_sent,
         bytes_received: counters.bytes_received,
         rejected,
+        transfers: transfers::by_urgency(stats.transfers).take(MAX_TRANSFERS).collect(),
     }
 }
 

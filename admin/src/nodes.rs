@@ -36,11 +36,18 @@ pub(crate) async fn one(
 ) -> Result<Json<api::Node>, ErrorResponse> {
     let prefix = parameters.take_one("prefix")?.unwrap_or_default();
     parameters.end("prefix")?;
+    let mut transfers = view.node.stats().transfers.into_iter();
+    let transfer = transfers.find(|transfer| transfer.owner == node_id).map(api::Transfer::from);
     let snapshot = view.node.snapshot();
     let state = snapshot.node(&node_id).ok_or_else(|| {
-        ErrorResponse::not_found(format!("there is no node {node_id:?}; check the name"))
+        ErrorResponse::not_found(match &transfer {
+            Some(transfer) => {
+                format!("the state of {node_id:?} is still arriving: {transfer}; try again later")
+            }
+            None => format!("there is no node {node_id:?}; check the name"),
+        })
     })?;
-    Ok(Json(view.describe(state, &prefix)))
+    Ok(Json(api::Node { transfer, ..view.describe(state, &prefix) }))
 }
 
 /// `GET /v1/self`

@@ -6,7 +6,7 @@ use chitchat::transport::{CredentialsReport, Report};
 use chitchat::{Notice, OperatorNotice};
 
 use crate::api::Level::{Bad, Good, Info, Warning};
-use crate::api::{Level, TimelineEntry};
+use crate::api::{Level, TimelineEntry, Transfer};
 use crate::monitor::Cause;
 use crate::view::Brief;
 
@@ -63,6 +63,7 @@ fn of_node(notice: &Notice) -> Option<Entry> {
         Notice::IdentityConflictOver => {
             this(Good, "the other process with this node's id is gone".into())
         }
+Notice::TransferStalled { transfer } => about(&transfer.owner, Warning, format!("transfer stalled: {}", Transfer::from(transfer.clone()))),
         Notice::ForeignWrite { peer } => {
             about(peer, Warning, "sent changes to this node's own keys; they were rejected".into())
         }

@@ -16,7 +16,8 @@ use utoipa::OpenApi;
 use utoipa::openapi::PathItem;
 
 use crate::api::{
-    Contact, Error, Forgotten, Left, Node, Nodes, Seeds, Status, Targets, WatchEvent, WriteResult,
+    Contact, Error, Forgotten, Left, Node, Nodes, Seeds, Status, Targets, Transfer, WatchEvent,
+    WriteResult,
 };
 
 #[derive(OpenApi)]
@@ -24,7 +25,7 @@ use crate::api::{
     info(title = "chitchat", description = "The members of a cluster, as one of them sees it."),
     paths(
         nodes, node, own, watch, stats, seeds, targets, metrics, live, ready, set, delete, forget,
-        join, leave
+        join, leave, transfers
     ),
     components(schemas(Status, StatusFilter, Condition))
 )]
@@ -113,6 +114,14 @@ fn watch() {}
     responses((status = 200, body = Object), (status = "4XX", body = Error))
 )]
 fn stats() {}
+
+/// The states of other members that are on their way, stalled ones first.
+#[utoipa::path(
+    get,
+    path = "/v1/transfers",
+    responses((status = 200, body = Vec<Transfer>), (status = "4XX", body = Error))
+)]
+fn transfers() {}
 
 /// The node's seeds, and whether it has joined.
 #[utoipa::path(
@@ -249,7 +258,7 @@ async fn every_route_of_openapi_json_exists() {
     let node = node.expect("the node starts");
     let app = crate::router(node.clone()).merge(crate::control_router(node));
     let paths = Document::openapi().paths.paths;
-    assert_eq!(paths.len(), 14);
+    assert_eq!(paths.len(), 15);
     for (path, PathItem { get, put, post, delete, .. }) in paths {
         let methods = [("GET", get), ("PUT", put), ("POST", post), ("DELETE", delete)];
         for (method, _) in methods.into_iter().filter(|(_, operation)| operation.is_some()) {

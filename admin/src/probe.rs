@@ -34,7 +34,9 @@ pub(crate) async fn ready(State(view): State<Arc<View>>) -> Result<&'static str,
         Err(unavailable(format!("fewer than {needed} nodes are alive")))
     } else if view.has_joined().await {
         Ok("ready\n")
-    } else if view.node.health().is_ok_and(|others| !others.is_empty()) {
+    } else if view.join_report().await.is_some()
+        || view.node.health().is_ok_and(|others| !others.is_empty())
+    {
         Err(unavailable("the state of the cluster has not arrived yet"))
     } else if view.since.elapsed() >= ALONE_AFTER {
         Ok("ready: no seed has responded\n")

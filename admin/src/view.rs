@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chitchat::{ChitchatHandle, NodeHealth, NodeState, NodeStatus};
+use chitchat::{ChitchatHandle, JoinReport, NodeHealth, NodeState, NodeStatus};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -24,9 +24,17 @@ pub(crate) struct View {
 }
 
 impl View {
+    /// `None` while the node waits for the state of its cluster.
+    pub(crate) async fn join_report(&self) -> Option<JoinReport> {
+        tokio::time::timeout(Duration::ZERO, self.node.joined()).await.ok()?.ok()
+    }
+
     /// Whether the node has joined its cluster. Does not wait for that.
     pub(crate) async fn has_joined(&self) -> bool {
-        tokio::time::timeout(Duration::ZERO, self.node.joined()).await.is_ok()
+        // `joined` gives up on states that stop arriving. If none has arrived, the node is cut off.
+        self.join_report()
+            .await
+            .is_some_and(|report| report.incomplete.is_empty() || self.node.snapshot().len() > 1)
     }
 
     /// What the failure detector knows about a member. `None` for this node itself, and if the node
@@ -40,6 +48,10 @@ impl View {
 
     pub(crate) fn describe(&self, state: &NodeState, prefix: &str) -> api::Node {
         let (id, health) = (state.id(), self.health_of(state));
+        let gossip_interval = match health {
+            Some(health) => health.gossip_interval,
+            None => self.node.snapshot().is_self(id).then(|| self.node.gossip_interval()),
+        };
         api::Node {
             node_id: id.node_id.to_string(),
             generation_id: id.generation_id,
@@ -49,6 +61,8 @@ impl View {
             addrs: state.advertise_addrs().to_vec(),
             certificate: certificate(state),
             health: health.map(Into::into),
+            gossip_interval_ms: gossip_interval.map(milliseconds),
+            transfer: None,
             max_version: state.max_version(),
             key_count: state.num_key_values(),
             keys: self.access.keys(state, prefix),
@@ -115,9 +129,12 @@ impl fmt::Display for Brief {
     }
 }
 
+pub(crate) fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
 impl From<NodeHealth> for api::Health {
     fn from(health: NodeHealth) -> Self {
-        let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         Self {
             phi: health.phi,
             silence_ms: milliseconds(health.silence),

@@ -132,6 +132,12 @@ impl ChitchatHandle {
         &self.shared().local_addrs
     }
 
+    /// The configured time between two rounds of gossip.
+    #[must_use]
+    pub fn gossip_interval(&self) -> Duration {
+        self.shared().core_even_if_closed().node.config().gossip_interval
+    }
+
     /// Sets a key of this node. Returns the version of the write, or `None` if the key already had
     /// this value and no time to live.
     ///

@@ -88,6 +88,7 @@ pub(super) async fn run(config: Config, args: &Args, node_thread: &Handle) -> Re
         // The start may wait for its certificate.
         () = signals.end() => return Ok(()),
     };
+    tokio::spawn(log_incomplete_join(node.clone()));
     let http = listeners.http();
     if let Some(http) = http {
         announce_metrics(http, &config, &node).map_err(Failure::failed)?;
@@ -137,6 +138,19 @@ pub(super) async fn run(config: Config, args: &Args, node_thread: &Handle) -> Re
 fn log_warnings(config: &Config) {
     for warning in &config.warnings {
         tracing::warn!("{}", output::printable(warning));
+    }
+}
+
+async fn log_incomplete_join(node: ChitchatHandle) {
+    if let Ok(report) = node.joined().await
+        && !report.incomplete.is_empty()
+    {
+        let nodes: Vec<_> = report.incomplete.iter().take(10).collect();
+        tracing::warn!(
+            count = report.incomplete.len(),
+            ?nodes,
+            "joined without the state of some nodes"
+        );
     }
 }
 

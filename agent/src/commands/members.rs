@@ -204,6 +204,10 @@ fn show(node: &Node) -> Result<(), Failure> {
             (output::bytes(health.bytes_sent), output::bytes(health.bytes_received));
         row("traffic", Style::Plain, format!("{sent} sent to it, {received} received"));
     }
+    if let Some(transfer) = &node.transfer {
+        let style = if transfer.stalled { Style::Warning } else { Style::Plain };
+        row("transfer", style, transfer.to_string());
+    }
     if let Some(certificate) = &node.certificate {
         let text = match certificate.not_after.duration_since(SystemTime::now()) {
             Ok(left) if left > ENDLESS => "never expires".to_owned(),

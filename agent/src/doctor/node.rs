@@ -1,16 +1,17 @@
 //! Checks the state of the running node and its peers.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chitchat::Stats;
-use chitchat_admin::api::{Node, Nodes, Seeds, Status};
+use chitchat_admin::api::{Node, Nodes, Seeds, Status, Transfer};
 
 use super::{Findings, Level, views};
 use crate::client::Client;
 use crate::config::Config;
 use crate::output::brief;
 
-/// Maximum number of dead nodes that are listed individually.
+/// Maximum number of nodes that are listed individually.
 const MAX_LISTED: usize = 5;
 /// Smaller differences between clocks do no harm.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(30);
@@ -45,12 +46,16 @@ pub(super) async fn examine(
             Err(_) => config.map(|config| config.node.seeds().to_vec()).unwrap_or_default(),
         };
         examine_contact(&seeds, &nodes, &stats, findings);
+        examine_transfers(&stats, findings);
         if let Some(found) = &stats.transport.small_mtu {
             findings.add(Level::Fault, "network", found);
         }
         examine_signatures(&stats, findings);
     }
     examine_dead(&nodes, findings);
+    if let Some(own_ms) = own.and_then(|node| node.gossip_interval_ms) {
+        examine_intervals(own_ms, &nodes, findings);
+    }
     examine_clock(&nodes, findings);
     views::examine(client, &nodes, findings).await;
 }
@@ -80,6 +85,8 @@ fn examine_contact(seeds: &[String], nodes: &Nodes, stats: &Stats, findings: &mu
     let seeds: Vec<&str> = seeds.iter().filter(|it| !is_own(it)).map(|it| &**it).collect();
     if alive > 0 {
         findings.add(Level::Good, "peers", format!("{alive} alive"));
+    } else if stats.transfers.iter().any(|transfer| !transfer.is_stalled) {
+        findings.add(Level::Good, "peers", "joining: the state of the cluster is arriving");
     } else if !seeds.is_empty() {
         let text = format!(
             "no peer or seed responds ({}); check that a seed is running, and that no firewall \
@@ -100,6 +107,43 @@ fn examine_signatures(stats: &Stats, findings: &mut Findings) {
         let text = "a peer did not sign its state, and was not admitted; this node's log names \
                     it, and its transport must forward notary()";
         findings.add(Level::Warning, "signatures", text);
+    }
+}
+
+fn examine_transfers(stats: &Stats, findings: &mut Findings) {
+    let stalled = stats.transfers.iter().filter(|transfer| transfer.is_stalled);
+    for transfer in stalled.clone().take(MAX_LISTED).cloned().map(Transfer::from) {
+        let text = format!(
+            "the state of {} has stopped arriving ({transfer}); check the links to other nodes for \
+             loss, and their MTU",
+            transfer.owner
+        );
+        findings.add(Level::Warning, "transfers", text);
+    }
+    if let more @ 1.. = stalled.skip(MAX_LISTED).count() {
+        findings.add(Level::Warning, "transfers", format!("and {more} more; see /v1/transfers"));
+    }
+}
+
+/// Names the live members whose gossip interval differs from this node's.
+fn examine_intervals(own_ms: u64, nodes: &Nodes, findings: &mut Findings) {
+    let mut by_interval: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
+    for node in nodes.nodes.iter().filter(|node| node.status == Status::Alive) {
+        if let Some(other_ms) = node.gossip_interval_ms.filter(|other_ms| *other_ms != own_ms) {
+            by_interval.entry(other_ms).or_default().push(&node.node_id);
+        }
+    }
+    for (other_ms, names) in by_interval.into_iter().take(MAX_LISTED) {
+        let [own, other] =
+            [own_ms, other_ms].map(|ms| humantime::format_duration(Duration::from_millis(ms)));
+        let (listed, rest) = names.split_at(names.len().min(MAX_LISTED));
+        let more =
+            if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
+        let text = format!(
+            "`gossip_interval` is {own} here, but {other} on {}{more}; set the same on all nodes",
+            listed.join(", ")
+        );
+        findings.add(Level::Warning, "intervals", text);
     }
 }
 

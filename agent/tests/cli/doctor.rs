@@ -206,3 +206,38 @@ async fn the_doctor_finds_clocks_and_views_that_differ() {
     assert_found(&findings, &["fault clock", " b", "NTP"]);
     assert_found(&findings, &["fault views", "a, b"]);
 }
+
+#[test]
+fn the_doctor_names_gossip_intervals_that_differ() {
+    let agent = Agent::start("a", &["--phi-threshold=1000"]);
+    let _same = Agent::start("b-equal", &["--seeds", agent.addr()]);
+    let _slow = Agent::start("c-slow", &["--seeds", agent.addr(), "--gossip-interval=200ms"]);
+    agent.until(&["members", "--json"], |state| state["nodes"][2]["gossip_interval_ms"] == 200);
+    let found = findings(&["--socket", agent.socket().to_str().expect("text")]);
+    assert_found(&found, &["warning intervals", "50ms", "200ms", "c-slow"]);
+    assert!(!found.contains("b-equal"), "{found}");
+}
+
+/// The responses of a real agent, with a transfer added.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_stalled_transfer_is_shown_by_doctor_and_members() {
+    let agent = Agent::start("a", &[]);
+    let status = serde_json::json!({
+        "owner": "a", "source": "relay", "received_bytes": 1_200_000, "total_bytes": 4_500_000,
+        "idle": Duration::from_secs(9), "is_stalled": true,
+    });
+    let status: chitchat::TransferStatus = serde_json::from_value(status).expect("a transfer");
+    let mut app = axum::Router::new();
+    for path in ["/v1/nodes", "/v1/nodes/a", "/v1/stats"] {
+        let mut body: Value = serde_json::from_str(&agent.get(path)).expect("JSON");
+        body["transfers"] = serde_json::json!([status]);
+        body["transfer"] = serde_json::json!(chitchat_admin::api::Transfer::from(status.clone()));
+        app = app.route(path, axum::routing::get(axum::Json(body)));
+    }
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let url = format!("http://{}", listener.local_addr().expect("an address"));
+    tokio::spawn(chitchat_admin::serve(listener, app, std::future::pending()));
+    assert_found(&findings(&["--url", &url]), &["warning transfers", "relay", "1.2 MB", "4.5 MB"]);
+    let shown = run(&mut chitchat(["members", "a", "--url", &url])).success();
+    assert_found(&shown, &["transfer", "relay", "1.2 MB", "4.5 MB"]);
+}

@@ -151,6 +151,8 @@ impl Browser {
             .await;
         assert!(outside.is_empty(), "loaded from elsewhere: {outside:?}");
         let mut problems = self.log().await;
+        // The browser's own start page complains if the machine's network is slow or absent.
+        problems.retain(|line| !line.contains("\"chrome://"));
         problems.retain(|line| !expected.iter().any(|it| line.contains(it)));
         assert!(problems.is_empty(), "{problems:#?}");
         self.session.end().await;

@@ -126,7 +126,11 @@ async fn pictures_of_a_cluster_with_trouble() {
                 "phi": 6.3, "silence_ms": 4_800, "tolerated_silence_ms": 6_100, "heartbeat": 9,
             },
         });
-        let traffic = traffic(0, 120 * 5_600, rejected);
+        let mut traffic = traffic(0, 120 * 5_600, rejected);
+        traffic["transfers"] = json!([{
+            "owner": "indexer-3", "source": "indexer-1", "received_bytes": 2_700_000,
+            "total_bytes": 4_500_000, "idle_ms": 20, "stalled": false,
+        }]);
         stage.say(json!({ "type": "vitals", "silent": silent, "traffic": traffic }));
         browser.show(scheme, width, height).await;
         browser.open(&format!("http://{}/", stage.addr)).await;

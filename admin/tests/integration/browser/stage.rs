@@ -163,3 +163,28 @@ async fn a_node_that_restarts_all_the_time_does_not_displace_the_events_of_other
     assert_eq!(events[29..], ["restless restart 271", "b dead"]);
     browser.end(&[]).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transfer_has_a_progress_bar_while_it_lasts() {
+    let Some(browser) = crate::browser::chromium::Browser::start().await else { return };
+    let stage = Stage::open(Router::new()).await;
+    stage.begin(&[node("a", "10.0.0.1", "x"), node("b", "10.0.0.2", "x")], json!([]));
+    browser.open(&format!("http://{}/", stage.addr)).await;
+    let report = |transfers: Value| {
+        let mut traffic = traffic(0, 1_000_000, json!({}));
+        traffic["transfers"] = transfers;
+        stage.say(json!({ "type": "vitals", "silent": {}, "traffic": traffic }));
+    };
+    for (bytes, stalled, class) in [(1, false, "muted"), (3, true, "warning")] {
+        report(json!([{
+            "owner": "<i>new", "source": "b", "received_bytes": bytes, "total_bytes": 4,
+            "idle_ms": 0, "stalled": stalled,
+        }]));
+        let bar = format!("document.querySelector('#arriving .{class} progress')");
+        browser.until(&format!("{bar}?.position === {bytes} / 4")).await;
+    }
+    assert_eq!(browser.text("#arriving b").await, "<i>new");
+    report(json!([]));
+    browser.until("document.getElementById('transfers').hidden").await;
+    browser.end(&[]).await;
+}

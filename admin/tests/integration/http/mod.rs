@@ -12,4 +12,5 @@ mod probe;
 mod prometheus;
 mod schema;
 mod serve;
+mod transfers;
 mod watch;

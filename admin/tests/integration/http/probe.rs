@@ -58,6 +58,7 @@ async fn a_node_that_waits_for_the_state_of_its_cluster_is_not_ready_however_lon
     let (status, body) = ask(&app, "GET", "/ready", "").await;
     assert!(status == StatusCode::SERVICE_UNAVAILABLE && body.contains("state"), "{body}");
     network.set_conditions(Conditions::default());
+    node.watcher().wait_for(|seen| seen.len() == 2).await.expect("it runs");
     node.joined().await.expect("it runs");
     assert_eq!(ask(&app, "GET", "/ready", "").await.0, StatusCode::OK);
     assert!(node.snapshot().node("a").is_some_and(|seed| seed.get("2").is_some()));
