@@ -54,6 +54,35 @@ pub(crate) const LOSSY_WINDOW: usize = 48 << 10;
 pub(crate) const FIRST_BACK_OFF: Duration = Duration::from_millis(25);
 pub(crate) const LONGEST_BACK_OFF: Intervals = Intervals(4);
 
+// Partners and liveness (rules P7, P8 and D).
+
+/// The first and the longest rest of a member that does not answer. Each is four times the last.
+pub(crate) const FIRST_REST: Intervals = Intervals(8);
+pub(crate) const LONGEST_REST: Intervals = Intervals(1_200);
+
+/// Most gateways keep an unused mapping for at least this long, and transports a connection.
+pub(crate) const CONNECTION_LIFETIME: Duration = Duration::from_secs(30);
+
+/// How long before its deadline a member gets the last call, which may need a handshake.
+pub(crate) fn last_call_lead(interval: Duration, round_trip: Duration) -> Duration {
+    (round_trip * 4).min(interval)
+}
+
+/// How much longer it has for its reply, in case its machine is busy.
+pub(crate) fn last_call_grace(interval: Duration) -> Duration {
+    interval / 4
+}
+
+/// How long it takes to find out whether a new part of the cluster can be reached.
+pub(crate) const EXPLORATION: Intervals = Intervals(12);
+
+/// A member that cannot be asked is given this share of its timeout again. That is more than the
+/// four heartbeats that a liar can hide, and a crash still takes less than twice the usual time.
+pub(crate) const REPRIEVE: f32 = 0.6;
+
+/// A peer's gossip interval counts as at most so many of this node's.
+pub(crate) const SLOWEST_PEER: f32 = 10.0;
+
 // Transfers (rules T1 to T6).
 
 /// Gossip carries this many bytes of a log. More is only offered, because several peers would send

@@ -19,6 +19,14 @@ const QUEUED: u32 = 3;
 /// time must not do more.
 const HURRY_PAUSE: u32 = 20;
 
+/// Whether this node hears its peers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Hearing {
+    Normal,
+    JustLost,
+    Lost,
+}
+
 /// Times when this process did not run or received nothing, so that silence said nothing about its
 /// peers.
 #[derive(Clone, Debug)]
@@ -63,23 +71,19 @@ impl SelfHealth {
         }
     }
 
-    /// How often to call [`SelfHealth::tick`].
-    pub(crate) fn tick_interval(&self) -> Duration {
-        self.interval / 10
-    }
-
-    /// When to call [`SelfHealth::tick`] next.
+    /// When to call [`SelfHealth::tick`] at the latest. Rounds and messages usually come sooner.
     pub(crate) fn next_tick(&self) -> Timestamp {
-        self.last_tick + self.tick_interval()
+        self.last_tick + self.interval * 3 / 4
     }
 
-    /// Called with every input. Returns how long this process was paused, if that was longer than a
-    /// quarter of the interval.
-    pub(crate) fn tick(&mut self, now: Timestamp) -> Option<Duration> {
+    /// Called with every input. Returns the time since the last one if this process was paused:
+    /// the tick, or a round that was `due`, is late by more than a quarter of the interval.
+    pub(crate) fn tick(&mut self, due: Timestamp, now: Timestamp) -> Option<Duration> {
+        let late = now.since(due.clamp(self.last_tick, self.next_tick()));
         let gap = now.since(self.last_tick);
         let from = self.last_tick;
         self.last_tick = now;
-        if gap <= self.interval / 4 + self.tick_interval() {
+        if late <= self.interval / 4 {
             return None;
         }
         self.record(from, now);
@@ -176,20 +180,18 @@ impl SelfHealth {
 
     /// Whether this node is deaf, so that no peer must be marked dead: it has at least two live
     /// peers and has received nothing for three intervals. After ten more intervals this no longer
-    /// counts. Returns whether it is deaf, and whether that is new.
-    pub(crate) fn is_deaf(&mut self, now: Timestamp, live_peers: usize) -> (bool, bool) {
+    /// counts.
+    pub(crate) fn update_hearing(&mut self, now: Timestamp, live_peers: usize) -> Hearing {
         let silence = self.silence(now);
         let within = silence > self.interval * DEAF_AFTER && silence < self.interval * DOUBT;
-        let deaf = within && (self.deaf || live_peers >= 2);
-        let is_new = deaf && !self.deaf;
-        if deaf {
-            self.deaf = true;
+        if !within || !self.deaf && live_peers < 2 {
+            return Hearing::Normal;
         }
-        (deaf, is_new)
+        if std::mem::replace(&mut self.deaf, true) { Hearing::Lost } else { Hearing::JustLost }
     }
 
     /// Until when this node counts as deaf if no message arrives.
-    pub(crate) fn doubt_ends(&self, now: Timestamp) -> Timestamp {
+    pub(crate) fn deafness_ends(&self, now: Timestamp) -> Timestamp {
         let forgiven = self.forgiven(self.last_heard, now);
         self.last_heard + forgiven + self.interval * DOUBT
     }

@@ -6,11 +6,13 @@
 //! the rules (D1 to D9).
 
 mod health;
+mod report;
 mod silences;
 mod vitals;
 mod window;
 
-pub(crate) use health::SelfHealth;
+pub(crate) use health::{Hearing, SelfHealth};
+pub(crate) use report::HeartbeatReport;
 pub(crate) use vitals::{Detector, Vitals, calm_timeout};
 
 #[cfg(test)]

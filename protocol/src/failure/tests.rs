@@ -149,9 +149,9 @@ fn a_stale_increment_of_a_dead_node_is_no_sign_of_life() {
 fn what_this_process_slept_through_revives_nobody() {
     let mut health = SelfHealth::new(INTERVAL, at(0));
     let (mut vitals, last) = calm_peer(&health);
-    health.tick(last);
+    health.tick(Timestamp::MAX, last);
     let now = last + millis(1_800_000);
-    health.tick(now);
+    health.tick(Timestamp::MAX, now);
     // The rest of the cluster was awake, and knows that this heartbeat is old.
     vitals.record(vitals.heartbeat() + 1, millis(1_799_500), now, &health, &mut detector());
     assert!(is_live(&vitals, now, &health), "who was live is given the time");
@@ -181,9 +181,9 @@ fn a_forged_heartbeat_at_the_end_of_the_range_is_rejected() {
 #[test]
 fn own_pauses_are_forgiven_once() {
     let mut health = SelfHealth::new(INTERVAL, at(0));
-    assert_eq!(health.tick(at(50)), None);
-    assert_eq!(health.tick(at(5_050)), Some(millis(5_000)));
-    assert_eq!(health.tick(at(5_100)), None);
+    assert_eq!(health.tick(Timestamp::MAX, at(50)), None);
+    assert_eq!(health.tick(Timestamp::MAX, at(5_050)), Some(millis(5_000)));
+    assert_eq!(health.tick(Timestamp::MAX, at(5_100)), None);
     assert_eq!(health.forgiven(at(0), at(6_000)), millis(5_000));
     assert_eq!(health.forgiven(at(3_050), at(4_050)), millis(1_000));
     assert_eq!(health.forgiven(at(5_050), at(6_000)), Duration::ZERO);
@@ -196,8 +196,8 @@ fn own_pauses_are_forgiven_once() {
 fn a_pause_of_the_whole_process_kills_nobody() {
     let mut health = SelfHealth::new(INTERVAL, at(0));
     let (vitals, last) = calm_peer(&health);
-    health.tick(last);
-    health.tick(last + millis(30_000));
+    health.tick(Timestamp::MAX, last);
+    health.tick(Timestamp::MAX, last + millis(30_000));
     assert!(is_live(&vitals, last + millis(31_000), &health));
     assert!(!is_live(&vitals, last + millis(30_000) + INTERVAL * 9, &health));
 }
@@ -208,10 +208,10 @@ fn only_the_last_pauses_are_remembered() {
     let mut now = 0;
     for _ in 0..100 {
         now += 1_000;
-        health.tick(at(now));
+        health.tick(Timestamp::MAX, at(now));
         for _ in 0..10 {
             now += 50;
-            health.tick(at(now));
+            health.tick(Timestamp::MAX, at(now));
         }
     }
     assert_eq!(health.forgiven(at(0), at(now)), millis(8_000));
@@ -224,21 +224,21 @@ fn a_deaf_node_declares_nobody_dead_for_ten_intervals() {
     let mut tick_to = |health: &mut SelfHealth, until: i64| {
         while now < until {
             now += 50;
-            health.tick(at(now));
+            health.tick(Timestamp::MAX, at(now));
         }
         at(now)
     };
     let heard = tick_to(&mut health, 1_000);
     health.heard(heard);
     let later = tick_to(&mut health, 2_400);
-    assert_eq!(health.is_deaf(later, 5), (false, false));
+    assert_eq!(health.update_hearing(later, 5), Hearing::Normal);
     let later = tick_to(&mut health, 2_600);
-    assert_eq!(health.is_deaf(later, 1), (false, false), "one silent peer is no deafness");
-    assert_eq!(health.is_deaf(later, 2), (true, true));
-    assert_eq!(health.is_deaf(later, 2), (true, false), "told once");
-    assert_eq!(health.doubt_ends(later), at(1_000) + INTERVAL * 13);
+    assert_eq!(health.update_hearing(later, 1), Hearing::Normal, "one silent peer is no deafness");
+    assert_eq!(health.update_hearing(later, 2), Hearing::JustLost);
+    assert_eq!(health.update_hearing(later, 2), Hearing::Lost, "told once");
+    assert_eq!(health.deafness_ends(later), at(1_000) + INTERVAL * 13);
     let later = tick_to(&mut health, 7_600);
-    assert_eq!(health.is_deaf(later, 2), (false, false), "the doubt ends");
+    assert_eq!(health.update_hearing(later, 2), Hearing::Normal, "the doubt ends");
     assert_eq!(health.heard(later), Some(millis(6_600)));
     assert_eq!(health.forgiven(at(0), later), Duration::ZERO, "what came of it stands");
 }
@@ -247,9 +247,9 @@ fn a_deaf_node_declares_nobody_dead_for_ten_intervals() {
 fn a_short_deafness_is_forgiven() {
     let mut health = SelfHealth::new(INTERVAL, at(0));
     for tick in 1..=80 {
-        health.tick(at(50 * tick));
+        health.tick(Timestamp::MAX, at(50 * tick));
     }
-    assert_eq!(health.is_deaf(at(4_000), 2), (true, true));
+    assert_eq!(health.update_hearing(at(4_000), 2), Hearing::JustLost);
     assert_eq!(health.heard(at(4_000)), Some(millis(4_000)));
     assert_eq!(health.forgiven(at(0), at(5_000)), millis(4_000));
 }
@@ -262,4 +262,12 @@ fn half_of_the_peers_dead_within_two_intervals_is_told_once() {
     assert_eq!(health.died(1, 5, at(1_600)), Some(5));
     assert_eq!(health.died(1, 4, at(1_700)), None);
     assert_eq!(health.died(2, 2, at(5_000)), None, "two are no mass");
+}
+
+#[test]
+fn sleep_is_no_pause_but_a_late_round_is() {
+    let mut health = SelfHealth::new(INTERVAL, at(0));
+    assert_eq!(health.tick(at(500), at(375)), None);
+    assert_eq!(health.tick(at(500), at(630)), Some(millis(255)));
+    assert_eq!(health.tick(at(1_130), at(1_131)), Some(millis(501)), "longer than an interval");
 }

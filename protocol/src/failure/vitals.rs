@@ -8,6 +8,7 @@ use crate::failure::silences::{CALM_SILENCE, Silences};
 use crate::failure::window::Window;
 use crate::log::MAX_VERSION;
 use crate::time::Timestamp;
+use crate::tuning::SLOWEST_PEER;
 
 /// Silence that is tolerated beyond the usual silence of all members, in intervals (rule D4).
 const MARGIN: f32 = 3.0;
@@ -22,6 +23,9 @@ const LEAST_DEVIATION: f32 = 0.42;
 
 /// A sample this many deviations above the mean is an outage.
 const OUTAGE: f32 = 6.0;
+/// What is left of the stretch by a slow relay after each heartbeat that took another way.
+const STRETCH_FADING: f32 = 0.9;
+
 /// The scale of phi: it has this value when the tolerated silence is over.
 const SCALE: f32 = 8.0;
 
@@ -34,6 +38,10 @@ pub(crate) struct Detector {
     /// No timeout is shorter than this.
     least_timeout: Duration,
     silences: Silences,
+    /// The stretch of the peer whose message is being handled.
+    sender_stretch: f32,
+    /// The stretch of the slowest live member.
+    slowest: f32,
 }
 
 impl Detector {
@@ -43,7 +51,33 @@ impl Detector {
         let seconds = 0.99 * phi_threshold / f64::from(SCALE) * least;
         let least_timeout = Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
         let silences = Silences::new(interval);
-        Detector { interval, phi_threshold, max_interval, least_timeout, silences }
+        Detector {
+            interval,
+            phi_threshold,
+            max_interval,
+            least_timeout,
+            silences,
+            sender_stretch: 1.0,
+            slowest: 1.0,
+        }
+    }
+
+    /// The heartbeats that follow come from a peer with this gossip interval.
+    pub(crate) fn set_sender_interval(&mut self, interval: Duration) {
+        self.sender_stretch = self.stretch_of(interval);
+    }
+
+    /// Sets the longest gossip interval of any live member.
+    pub(crate) fn set_slowest(&mut self, interval: Duration) {
+        self.slowest = self.stretch_of(interval);
+    }
+
+    fn stretch_of(&self, interval: Duration) -> f32 {
+        if interval <= self.interval {
+            1.0
+        } else {
+            interval.div_duration_f32(self.interval).min(SLOWEST_PEER)
+        }
     }
 
     /// The silence at which phi is 8, in seconds, for a member that is heard as often as others.
@@ -76,12 +110,35 @@ pub(crate) struct Vitals {
     heartbeat: u64,
     last_heartbeat_at: Timestamp,
     window: Window,
+    /// How many times as long as this node's the peer's gossip interval is; at least 1 (rule D11).
+    own_stretch: f32,
+    /// The same for the slowest of the peer and its recent relays.
+    stretch: f32,
 }
 
 impl Vitals {
     /// A peer that was just discovered.
     pub(crate) fn new(heartbeat: u64, last_heartbeat_at: Timestamp, detector: &Detector) -> Vitals {
-        Vitals { heartbeat, last_heartbeat_at, window: Window::prior(detector.interval) }
+        Vitals {
+            heartbeat,
+            last_heartbeat_at,
+            window: Window::prior(detector.interval),
+            own_stretch: 1.0,
+            stretch: detector.sender_stretch.max(detector.slowest),
+        }
+    }
+
+    /// Sets the peer's gossip interval, if it is known.
+    pub(crate) fn set_interval(&mut self, interval: Option<Duration>, detector: &mut Detector) {
+        self.own_stretch = interval.map_or(1.0, |interval| detector.stretch_of(interval));
+        self.stretch = self.stretch.max(self.own_stretch);
+        detector.slowest = detector.slowest.max(self.own_stretch);
+    }
+
+    /// The interval by which heartbeats of the peer in the present message are compared.
+    pub(crate) fn interval(&self, detector: &Detector) -> Duration {
+        let stretch = self.stretch.max(detector.sender_stretch);
+        if stretch > 1.0 { detector.interval.mul_f32(stretch) } else { detector.interval }
     }
 
     /// The latest heartbeat.
@@ -128,6 +185,8 @@ impl Vitals {
             return false;
         }
         let elapsed = self.elapsed(now, health);
+        self.stretch =
+            (self.stretch * STRETCH_FADING).max(self.own_stretch).max(detector.sender_stretch);
         self.heartbeat = heartbeat;
         self.last_heartbeat_at = self.last_heartbeat_at.max(now - age);
         // If the heartbeat is too old to make the peer alive, it says nothing about how regularly
@@ -139,7 +198,7 @@ impl Vitals {
             self.window.sample(elapsed.min(detector.max_interval), most);
             // A longer silence was an outage of this member, and says nothing about others. Its own
             // timeout may be higher, if it is often silent for that long.
-            if elapsed <= detector.timeout(detector.usual_allowance()) {
+            if self.stretch <= 1.0 && elapsed <= detector.timeout(detector.usual_allowance()) {
                 detector.silences.record(elapsed);
             }
         }
@@ -155,7 +214,7 @@ impl Vitals {
     /// The silence at which phi is 8.
     fn allowance(&self, detector: &Detector) -> f32 {
         let own = self.window.mean() + DEVIATIONS * self.window.deviation();
-        own.max(detector.usual_allowance())
+        own.max(detector.usual_allowance() * self.stretch)
     }
 
     /// The current phi (rule D4).
@@ -169,6 +228,11 @@ impl Vitals {
         detector.timeout(self.allowance(detector))
     }
 
+    /// How much more is tolerated if the heartbeats may now come through the slowest member.
+    pub(crate) fn detour(&self, detector: &Detector) -> Duration {
+        detector.timeout(detector.usual_allowance() * (detector.slowest - self.stretch).max(0.0))
+    }
+
     /// Whether the peer has been silent for unusually long, and will soon be marked dead (rule D9).
     pub(crate) fn is_in_doubt(
         &self,
@@ -176,7 +240,8 @@ impl Vitals {
         health: &SelfHealth,
         detector: &Detector,
     ) -> bool {
-        let tolerated = self.allowance(detector) - IN_DOUBT * detector.interval.as_secs_f32();
+        let tolerated =
+            self.allowance(detector) - IN_DOUBT * self.stretch * detector.interval.as_secs_f32();
         self.elapsed(now, health).as_secs_f32() > tolerated
     }
 

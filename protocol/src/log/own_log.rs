@@ -8,6 +8,7 @@ use chitchat_notary::Signature;
 
 use crate::error::WriteError;
 use crate::limits::Limits;
+use crate::log::KEY_INTERVAL;
 use crate::log::copy::LogCopy;
 use crate::log::entries::{ENTRY_OVERHEAD, Entries};
 use crate::log::head::Head;
@@ -192,6 +193,19 @@ impl OwnLog {
     /// Sets a reserved key.
     pub(crate) fn set_reserved(&mut self, key: &str, value: &str, now: Timestamp) -> Option<u64> {
         self.put(key, value, None, now)
+    }
+
+    /// Announces the gossip interval. Peers reserve no room for that, so it counts like a key of the
+    /// application.
+    pub(crate) fn announce_interval(
+        &mut self,
+        interval: Duration,
+        now: Timestamp,
+    ) -> Result<(), WriteError> {
+        let value = interval.as_millis().to_string();
+        self.check_room([(KEY_INTERVAL, value.len())])?;
+        self.put(KEY_INTERVAL, &value, None, now);
+        Ok(())
     }
 
     pub(super) fn put(

@@ -13,6 +13,8 @@ pub(crate) const RESERVED_PREFIX: &str = "\0";
 pub(crate) const KEY_ADDRS: &str = "\0addrs";
 /// The wire versions that the node reads, as `oldest-newest`.
 pub(crate) const KEY_PROTOCOL: &str = "\0wire";
+/// The node's gossip interval in milliseconds, once it has met a peer with a shorter one.
+pub(crate) const KEY_INTERVAL: &str = "\0interval";
 /// What the node announces about its certificate.
 pub(crate) const KEY_CERTIFICATE: &str = "\0certificate";
 /// [`STATUS_LEFT`], once the node has left.

@@ -10,9 +10,10 @@ use crate::digest::{FullHash, LogState};
 use crate::failure::Vitals;
 use crate::id::Incarnation;
 use crate::log::{
-    Fetch, ForgetRequest, KEY_ADDRS, KEY_PROTOCOL, KEY_STATUS, LogCopy, LogDelta, PeerView,
-    Progress, STATUS_LEFT, decode_addrs,
+    Fetch, ForgetRequest, KEY_ADDRS, KEY_INTERVAL, KEY_PROTOCOL, KEY_STATUS, LogCopy, LogDelta,
+    PeerView, Progress, STATUS_LEFT, decode_addrs,
 };
+use crate::members::reach::Reach;
 use crate::members::{LeastState, Transfer};
 use crate::path::Path;
 use crate::snapshot::NodeStatus;
@@ -27,6 +28,8 @@ use crate::wire::{Held, MAX_HELD, VersionRange};
 pub(crate) struct Member {
     pub(crate) incarnation: Incarnation,
     pub(crate) vitals: Vitals,
+    /// The [tag](super::Members::tag) of the peer that has brought the latest heartbeat.
+    pub(crate) relay: Option<u32>,
     pub(crate) status: NodeStatus,
     pub(crate) copy: LogCopy,
     /// A later state that is being fetched.
@@ -77,6 +80,7 @@ impl Member {
         Member {
             incarnation,
             vitals,
+            relay: None,
             status,
             copy: LogCopy::new(),
             fetch: None,
@@ -237,7 +241,10 @@ impl Member {
         self.asks_to_forget = ForgetRequest::entries(self.copy.map()).next().is_some();
         let versions = value(KEY_PROTOCOL).and_then(VersionRange::from_text);
         let addrs = value(KEY_ADDRS).map(decode_addrs).unwrap_or_default();
+        let interval =
+            value(KEY_INTERVAL).and_then(|ms| ms.parse().ok()).map(Duration::from_millis);
         let contact = &mut self.contact;
+        contact.interval = contact.interval.or(interval);
         contact.versions = contact.versions.or(versions);
         contact.set_addrs(addrs);
     }
@@ -262,6 +269,7 @@ pub(crate) struct Contact {
     pub(crate) path: Option<Path>,
     /// When that message came. Reset when the node announces new addresses.
     path_at: Timestamp,
+    pub(crate) reach: Reach,
     /// Its last token, which proves to it that it can reach us.
     pub(crate) token: u64,
     /// The wire versions that it reads, according to its last message, or before the first one to
@@ -286,6 +294,7 @@ impl Default for Contact {
             addrs: Arc::from([]),
             path: None,
             path_at: Timestamp::MIN,
+            reach: Reach::UNKNOWN,
             token: 0,
             versions: None,
             reported_versions: false,

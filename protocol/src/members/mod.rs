@@ -2,6 +2,7 @@
 
 mod current_set;
 mod member;
+mod reach;
 mod removed;
 mod transfer;
 
@@ -9,9 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::digest::{MemberHash, MemberSet};
+use crate::digest::{FullHash, MemberHash, MemberSet};
 use crate::id::{ChitchatId, Incarnation, NodeId};
 use crate::log::LogDelta;
+use crate::message::SenderEntry;
 use crate::snapshot::NodeStatus;
 use crate::time::Timestamp;
 
@@ -114,6 +116,16 @@ impl Members {
     /// The hash function for members.
     pub(crate) fn hash(&self) -> MemberHash {
         self.hash
+    }
+
+    /// A short name for the member with this hash. Only a hint, because two may have the same.
+    pub(crate) fn tag(&self, hash: FullHash) -> u32 {
+        self.hash.short(hash, 0)
+    }
+
+    /// The tag of a message's sender, which may not be a member yet.
+    pub(crate) fn tag_of(&self, sender: &SenderEntry<'_>) -> u32 {
+        self.tag(self.hash.member(&sender.node_id, &sender.incarnation))
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -220,6 +232,9 @@ impl Members {
         }
         let before = (member.is_gossiped(), member.is_live());
         member.status = status;
+        if member.is_live() {
+            member.contact.reach.forgive();
+        }
         let (is_gossiped, is_live) = (member.is_gossiped(), member.is_live());
         self.live -= usize::from(before.1);
         self.live += usize::from(is_live);

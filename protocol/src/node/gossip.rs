@@ -10,6 +10,8 @@ use crate::active_set::ActiveSet;
 use crate::id::NodeId;
 use crate::members::Member;
 use crate::node::exchange::Purpose;
+use crate::node::last_call::MAX_LAST_CALLS;
+use crate::node::partners::Census;
 use crate::node::timers::Timer;
 use crate::node::{Node, Target};
 use crate::time::Timestamp;
@@ -28,6 +30,9 @@ pub(super) struct Rounds {
     /// time.
     pub(super) rotation: usize,
     pub(super) active: ActiveSet,
+    pub(super) census: Census,
+    /// How many more last calls this round allows (rule D10).
+    pub(super) last_calls: usize,
 }
 
 impl Rounds {
@@ -38,6 +43,8 @@ impl Rounds {
             awaited: None,
             rotation,
             active: ActiveSet::default(),
+            census: Census::default(),
+            last_calls: MAX_LAST_CALLS,
         }
     }
 
@@ -51,8 +58,8 @@ impl Rounds {
     }
 }
 
-/// How long to wait for a peer before asking the next one, as a fraction of the interval. With a
-/// large fanout it is less, so that all are asked within half an interval.
+/// How long to wait for a peer before asking the next one, as a fraction of the interval, unless
+/// the round trip is longer. With a large fanout it is less.
 const QUEUE_PATIENCE: usize = 10;
 
 /// How many live peers to ask at once in the first round after an own pause.
@@ -72,6 +79,7 @@ impl Node {
     /// Runs one round of gossip: raises the heartbeat, updates the members' status, and starts
     /// exchanges.
     pub(super) fn round(&mut self) {
+        let late = self.now.since(self.rounds.due);
         let next = self.rounds.schedule_next(self.config.gossip_interval, self.now);
         self.timers.set(Timer::Round, next);
         self.detector.update();
@@ -87,11 +95,25 @@ impl Node {
             self.own.identity.beat(self.now);
         }
         self.rounds.rotation = self.rounds.rotation.wrapping_add(1);
+        (self.rounds.census, self.rounds.last_calls) =
+            (self.view().census(self.rounds.census), MAX_LAST_CALLS);
+        self.detector.set_slowest(self.rounds.census.slowest);
+        self.note_lateness(late);
         let mut rng = self.rng.fork();
         let (at_once, purpose, silent) = self.in_a_hurry(&mut rng);
         let count = at_once + self.config.fanout;
         let (view, seeds, rounds) = self.split();
-        let (mut live, others) = view.choose_targets(count, seeds, &mut rounds.active, &mut rng);
+        let (mut live, others) =
+            view.choose_targets(count, seeds, (&mut rounds.active, rounds.census), &mut rng);
+        // The peer that last knew of the silent members may be the only one that can.
+        let is_many = silent.len() == MAX_SILENT || rounds.census.is_restricted;
+        let relays = view.main_relays(
+            silent.iter().filter(|_| is_many).filter_map(|peer| view.members.get(peer)),
+        );
+        if let Some(relay) = relays.first().and_then(|relay| view.target(relay)) {
+            live.retain(|target| target.node_id != relay.node_id);
+            live.insert(0, relay);
+        }
         // The seed is asked in each round until this node has caught up (rule P14).
         let seed = self.seeds.catch_up.as_ref().and_then(|it| it.seed.as_ref());
         if let Some(seed) = seed.and_then(|seed| self.view().target(seed)) {
@@ -108,11 +130,13 @@ impl Node {
         for target in others {
             self.gossip_with(target, Purpose::Round);
         }
-        if self.view().capacity().is_none() {
-            for peer in silent {
-                if let Some(target) = self.view().proved_target(&peer) {
-                    self.gossip_with(target, Purpose::Round);
-                }
+        for peer in silent {
+            // A handshake is left to the last call.
+            let is_connected = |member: &Member| member.contact.reach.is_connected(self.now);
+            let is_cheap = self.view().capacity().is_none()
+                || self.members.get(&peer).is_some_and(is_connected);
+            if let Some(target) = self.view().proved_target(&peer).filter(|_| is_cheap) {
+                self.gossip_with(target, Purpose::Round);
             }
         }
         self.revisit_aliases();
@@ -153,7 +177,12 @@ impl Node {
         if !self.rounds.waiting.is_empty() {
             let part =
                 u32::try_from(QUEUE_PATIENCE.max(2 * self.config.fanout)).unwrap_or(u32::MAX);
-            self.timers.set(Timer::Queue, self.now + self.config.gossip_interval / part);
+            let mut patience = self.config.gossip_interval / part;
+            if !self.rounds.census.is_restricted {
+                let known = self.round_trip_to(target.node_id.as_deref());
+                patience = patience.max(self.exchanges.round_trip_to(known) * 3 / 2);
+            }
+            self.timers.set(Timer::Queue, self.now + patience);
         }
         self.gossip_with(target, Purpose::Round);
     }
@@ -166,10 +195,11 @@ impl Node {
         }
         self.rounds.awaited = None;
         let live = self.members.live();
-        let out_of_reach = live.saturating_sub(self.view().live_within_reach().count());
+        let Census { out_of_reach, is_restricted, .. } = self.rounds.census;
         let hears_enough = out_of_reach == 0
-            || self.rng.random_range(0..live) >= out_of_reach.saturating_mul(MANY_OUT_OF_REACH);
-        if !logs_differ && hears_enough {
+            || self.rng.random_range(0..live.max(1))
+                >= out_of_reach.saturating_mul(MANY_OUT_OF_REACH);
+        if !logs_differ && hears_enough && !is_restricted {
             self.rounds.waiting.clear();
         }
         self.open_next();

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use crate::digest::{Digest, Heartbeat, Heartbeats, Layout};
 use crate::event::Notice;
-use crate::failure::Vitals;
+use crate::failure::{HeartbeatReport, Vitals};
 use crate::id::{Incarnation, NodeId};
-use crate::log::{LogDelta, MAX_VERSION};
+use crate::log::{KEY_INTERVAL, MAX_VERSION};
 use crate::members::Member;
 use crate::message::{Header, SelfReport};
 use crate::node::compare_heartbeats::HeartbeatComparison;
@@ -53,22 +53,6 @@ impl Recognition {
     }
 }
 
-/// A heartbeat in a message, from the node itself or from a peer.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct HeartbeatReport {
-    pub(crate) incarnation: Incarnation,
-    pub(crate) heartbeat: u64,
-    /// `None` if unknown.
-    pub(crate) age: Option<Duration>,
-}
-
-impl From<&LogDelta<'_>> for HeartbeatReport {
-    fn from(delta: &LogDelta<'_>) -> HeartbeatReport {
-        let LogDelta { incarnation, heartbeat, age, .. } = *delta;
-        HeartbeatReport { incarnation, heartbeat, age }
-    }
-}
-
 impl View<'_> {
     /// Whether a later incarnation of a node is known, or this heartbeat of a removed one (rule
     /// L7).
@@ -108,15 +92,22 @@ impl Node {
         // own queue.
         let delay = self.health.aged(round_trip / 2, self.now);
         let HeartbeatComparison { ours, newer, own, .. } =
-            self.view().compare_heartbeats(layout, digest, header, delay);
+            self.view().compare_heartbeats(layout, digest, header, delay, &self.detector);
         if let Some(sender) = self.members.get_mut(reporter)
             && sender.incarnation == header.sender.incarnation
         {
             let emitted_at = self.now - delay - header.sender.age;
             sender.contact.set_own_heartbeat(header.sender.heartbeat, emitted_at);
         }
+        if self.is_forger(reporter) {
+            return (ours, false);
+        }
+        let relay = (!newer.is_empty()).then(|| self.members.tag_of(&header.sender));
         for (place, report) in newer {
             let index = self.members.index_at(layout.set(), place);
+            if let Some((_, member)) = index.and_then(|index| self.members.nth_mut(index)) {
+                member.relay = relay;
+            }
             if !index.is_some_and(|index| self.record_fast(index, report, reporter))
                 && let Some(it) = layout.set().get(place)
             {
@@ -136,6 +127,7 @@ impl Node {
     /// Returns what the sender is to this node. What it says about this node's own id counts only
     /// if it has `proven` its address, so that a forged address cannot change this node's identity.
     pub(super) fn record_sender(&mut self, header: &Header<'_>, proven: bool) -> Recognition {
+        self.detector.set_sender_interval(header.gossip_interval);
         if let Some(silence) = self.health.heard(self.now) {
             self.out.notify(Notice::HearingAgain { silence });
             self.timers.lower(Timer::Liveness, self.now);
@@ -167,6 +159,18 @@ impl Node {
         self.record_heartbeat(&sender.node_id, report, &sender.node_id)
     }
 
+    /// Tells all nodes this node's interval if a peer has a shorter one. Those that hear of this node
+    /// only through others would expect more heartbeats (rule D11).
+    pub(super) fn announce_interval(&mut self, of_peer: Duration) {
+        let interval = self.config.gossip_interval;
+        if of_peer.as_millis() < interval.as_millis()
+            && self.own.log.state().get(KEY_INTERVAL).is_none()
+        {
+            // If the log is full, only the peers that hear this node directly know.
+            let _ = self.write(self.now, |log, now| log.announce_interval(interval, now));
+        }
+    }
+
     /// Corrects the sender's heartbeat if others have overstated it.
     fn correct_heartbeat(&mut self, header: &Header<'_>) {
         let sender = &header.sender;
@@ -177,7 +181,7 @@ impl Node {
         }
         let known = member.vitals.heartbeat();
         let since_known = emitted.since(member.vitals.last_heartbeat_at());
-        let longest = self.config.gossip_interval * OVERSTATED_AFTER;
+        let longest = self.config.gossip_interval.max(header.gossip_interval) * OVERSTATED_AFTER;
         if known > sender.heartbeat.saturating_add(MAX_LEAP) {
             member.vitals = Vitals::new(sender.heartbeat, emitted, &self.detector);
         } else if known >= sender.heartbeat && since_known > longest {

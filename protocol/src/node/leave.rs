@@ -49,10 +49,19 @@ impl Node {
         if self.leaving.is_some() {
             return;
         }
-        let needed = self.view().live_within_reach().take(ENOUGH).count();
+        let needed = self.witnesses().take(ENOUGH).count();
         let ends = self.now + self.config.gossip_interval * 2;
         self.leaving = Some(Leaving { confirmed: BTreeSet::new(), needed, ends });
         self.announce_leave();
+    }
+
+    /// The peers that can confirm a leave.
+    fn witnesses(&self) -> impl Iterator<Item = &NodeId> {
+        self.view().live_within_reach().filter(|peer| {
+            let was_heard =
+                self.members.get(peer).is_some_and(|member| member.contact.reach.was_heard());
+            was_heard || !self.rounds.census.is_restricted
+        })
     }
 
     /// The result of the leave; `None` while it is in progress.
@@ -81,11 +90,7 @@ impl Node {
             return;
         }
         let confirmed = &leaving.confirmed;
-        let unconfirmed = self
-            .view()
-            .live_within_reach()
-            .filter(|node_id| !confirmed.contains(*node_id))
-            .cloned();
+        let unconfirmed = self.witnesses().filter(|node_id| !confirmed.contains(*node_id)).cloned();
         let peers = unconfirmed.sample(&mut rng, NOTIFIED_AT_ONCE);
         self.own.seal(&self.config);
         for peer in peers {

@@ -1,56 +1,13 @@
-//! Marks members dead, removes them, and makes room for new ones (rules D5, D7, L6 to L8).
+//! Removes members, and makes room for new ones (rules L6 to L8).
 
-use std::time::Duration;
-
-use crate::event::Notice;
 use crate::members::Member;
 use crate::node::Node;
-use crate::node::timers::Timer;
 use crate::snapshot::NodeStatus;
-use crate::time::Timestamp;
 
 /// How many intervals after its death a member is removed because another one has asked for it.
 const CERTAIN_AFTER: u32 = 10;
 
 impl Node {
-    /// Marks members dead that have been silent for too long (rules D5, D7).
-    pub(super) fn declare_dead(&mut self) {
-        let (deaf, is_new) = self.health.is_deaf(self.now, self.members.live());
-        if is_new {
-            self.out.notify(Notice::Deaf);
-        }
-        if deaf {
-            // All peers are silent, so this says nothing about any one of them.
-            self.timers.set(Timer::Liveness, self.health.doubt_ends(self.now));
-            return;
-        }
-        let mut next = Timestamp::MAX;
-        let mut dead = Vec::new();
-        for (node_id, member) in self.members.iter().filter(|(_, member)| member.is_live()) {
-            let due = member.vitals.deadline(self.now, &self.health, &self.detector);
-            if due < self.now {
-                dead.push(node_id.clone());
-            } else {
-                // A member is dead only after its deadline has passed.
-                next = next.min(due + Duration::from_micros(1));
-            }
-        }
-        for node_id in &dead {
-            self.members.set_status(node_id, NodeStatus::Dead);
-            self.out.dirty.insert(node_id.clone());
-        }
-        let live = self.members.live();
-        if !dead.is_empty()
-            && let Some(failed) = self.health.died(dead.len(), live, self.now)
-        {
-            self.out.notify(Notice::MassFailure { failed, live });
-        }
-        self.timers.set(Timer::Liveness, next);
-        if self.members.live() == 0 && !dead.is_empty() {
-            self.timers.lower(Timer::Join, self.now);
-        }
-    }
-
     /// Schedules silent members for deletion after half of the grace period, and removes them after
     /// all of it (rules L6, L7), or on request (rule L9). Both times count from when the last
     /// heartbeat was emitted, so that a dead node disappears everywhere at the same time.

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::event::Notice;
+use crate::failure::HeartbeatReport;
 use crate::id::NodeId;
 use crate::log::{Head, LogDelta};
 use crate::members::Credential;
 use crate::message::Rejection;
 use crate::node::Node;
 use crate::node::credentials::ProofError;
-use crate::node::heartbeats::{HeartbeatReport, Recognition};
+use crate::node::heartbeats::Recognition;
 use crate::node::receive::Context;
 use crate::node::replication::ledger::Account;
 use crate::node::timers::Timer;
@@ -106,7 +107,9 @@ impl Node {
             let is_other = novelty.is_other_history;
             return Err(if is_other { Rejected::TwoHistories } else { Rejected::Stale });
         }
+        let relay = is_new_member.then(|| self.members.tag_of(&context.header.sender));
         let Some(member) = self.members.get_mut(&delta.node_id) else { return Ok(false) };
+        member.relay = member.relay.or(relay);
         if member.status == NodeStatus::ScheduledForDeletion {
             return Err(Rejected::Expired);
         }
@@ -269,13 +272,22 @@ impl Node {
     pub(super) fn after_change(&mut self, node_id: &str, context: &Context<'_>) {
         let now = self.now;
         let Some(member) = self.members.get_mut(node_id) else { return };
+        let is_first = !member.has_changed();
         member.copy_changed(now);
+        member.vitals.set_interval(member.contact.interval, &mut self.detector);
+        // Only its log shows that a new member has a longer interval.
+        let is_alive = is_first
+            && member.vitals.revives(now, &self.detector)
+            && member.status == NodeStatus::Dead;
         let left = member.has_left();
         if let Some(due) = member.copy.next_deadline() {
             self.timers.lower(Timer::Expiry, due);
         }
         if left && member.status != NodeStatus::ScheduledForDeletion {
             self.members.set_status(node_id, NodeStatus::Left);
+        } else if is_alive {
+            self.members.set_status(node_id, NodeStatus::Alive);
+            self.timers.lower(Timer::Liveness, now);
         }
         self.report_versions_of(node_id);
         let node_id = NodeId::from(node_id);

@@ -15,6 +15,7 @@ mod forget;
 mod gossip;
 mod heartbeats;
 mod identity;
+mod last_call;
 mod leave;
 mod lifecycle;
 mod logs;
@@ -156,7 +157,6 @@ impl Node {
         };
         node.out.dirty.insert(node.config.node_id.clone());
         node.timers.set(Timer::Round, now);
-        node.timers.set(Timer::Watchdog, node.health.next_tick());
         node.update_own_timer();
         node.publish();
         Ok(node)
@@ -258,7 +258,6 @@ impl Node {
                 Timer::Round => self.round(),
                 Timer::Queue => self.open_next(),
                 Timer::Join => self.join(),
-                Timer::Watchdog => self.timers.set(Timer::Watchdog, self.health.next_tick()),
                 Timer::Liveness => self.declare_dead(),
                 Timer::Own => self.update_own_log(),
                 Timer::Expiry => self.expire_entries(),
@@ -275,7 +274,7 @@ impl Node {
 
     /// When to call [`Node::handle_timeout`] next. Changes with every call.
     pub fn poll_timeout(&self) -> Timestamp {
-        self.timers.next()
+        self.timers.next().min(self.health.next_tick())
     }
 
     /// The next message to send. After every other call, call this until it returns `None`.
@@ -311,7 +310,7 @@ impl Node {
     fn advance(&mut self, now: Timestamp) {
         // Only a faulty driver's clock goes backwards. Standing still does no harm.
         self.now = self.now.max(now);
-        let Some(pause) = self.health.tick(self.now) else { return };
+        let Some(pause) = self.health.tick(self.timers.due(Timer::Round), self.now) else { return };
         if let Some(catch_up) = &mut self.seeds.catch_up {
             catch_up.forgive(pause);
         }

@@ -1,13 +1,15 @@
-//! Eager push (rules N1 to N4): sends changes at once instead of waiting for a round.
+//! Eager push (rules N1 to N5): sends changes at once instead of waiting for a round.
 //!
 //! This is only an optimisation. Whatever a push does not deliver, because it is lost or exceeds
 //! the budget, comes with a round.
 
+mod load;
 mod received;
 mod recent;
 mod token_bucket;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
@@ -19,6 +21,8 @@ use crate::limits::LinkLimits;
 use crate::log::{PeerView, Train, TrainBudget};
 use crate::members::Member;
 use crate::message::{Content, Gossip, Message};
+use crate::node::exchange::Purpose;
+use crate::node::push::load::{Gear, Load};
 use crate::node::send::PendingLog;
 use crate::node::timers::Timer;
 use crate::node::{Node, Target};
@@ -54,6 +58,11 @@ pub(super) struct Pushes {
     requested_in_vain: bool,
     /// The traffic budget for pushes and the requests that follow from them.
     budget: TokenBucket,
+    /// What the last exchange took of it.
+    request_len: u64,
+    load: Load,
+    /// When the next push is due, or the last one was.
+    due: Timestamp,
 }
 
 /// A log's changes to push.
@@ -75,6 +84,9 @@ impl Pushes {
             requested: BTreeMap::new(),
             requested_unknown_at: Timestamp::MIN,
             requested_in_vain: false,
+            request_len: 1,
+            load: Load::new(now),
+            due: now,
             budget: TokenBucket::new(config.push_bytes_per_second, now),
         }
     }
@@ -126,6 +138,10 @@ impl Node {
         if self.own.log.version() == since || !self.pushes() {
             return;
         }
+        // Writes that go into one push count once.
+        if !self.pushes.waiting.contains_key(&self.config.node_id) {
+            self.note_changes(1);
+        }
         self.pushes.own_changed_at = self.now;
         self.push_soon(self.config.node_id.clone(), self.own.identity.incarnation, since);
     }
@@ -141,21 +157,69 @@ impl Node {
     /// changes are collected.
     fn push_soon(&mut self, node_id: NodeId, incarnation: Incarnation, since: u64) {
         self.pushes.note(node_id, Change { incarnation, since, heard_at: self.now });
-        self.timers.lower(Timer::Push, self.now + self.config.push_delay);
+        self.schedule_push();
         self.list_soon();
+    }
+
+    fn gear(&self) -> Gear {
+        self.pushes.load.gear(&self.config, self.now)
+    }
+
+    fn schedule_push(&mut self) {
+        let delay = match self.gear() {
+            Gear::Push(delay) | Gear::Exchange(delay) => delay,
+            Gear::Rounds => self.config.gossip_interval,
+        };
+        self.timers.lower(Timer::Push, self.now + delay);
+        self.pushes.due = self.timers.due(Timer::Push);
+    }
+
+    /// A log has grown by so many versions, in whatever way they came.
+    pub(super) fn note_changes(&mut self, versions: u64) {
+        self.pushes.load.record_changes(versions, &self.config, self.now);
+    }
+
+    /// A timer was late by this much.
+    pub(super) fn note_lateness(&mut self, late: Duration) {
+        self.pushes.load.record_lateness(late, &self.config);
     }
 
     /// Rule N3: schedules the list.
     fn list_soon(&mut self) {
-        self.timers.lower(Timer::List, self.now + self.config.push_delay * LIST_DELAYS);
+        if let Gear::Push(delay) = self.gear() {
+            self.timers.lower(Timer::List, self.now + delay * LIST_DELAYS);
+        }
+    }
+
+    /// Passes on what has changed since the last time.
+    pub(super) fn push(&mut self) {
+        let changes = std::mem::take(&mut self.pushes.waiting);
+        self.note_lateness(self.now.since(self.pushes.due));
+        match self.gear() {
+            _ if !self.pushes() => {}
+            Gear::Push(_) => self.push_changes(&changes),
+            Gear::Exchange(_) => self.exchange_changes(),
+            Gear::Rounds => {}
+        }
+    }
+
+    /// Rule N5: gossips with one peer, as in a round.
+    fn exchange_changes(&mut self) {
+        let Some((target, _)) = self.push_targets(1).pop() else { return };
+        if self.pushes.budget.left(self.now) < self.pushes.request_len {
+            self.out.counters.pushes_withheld += 1;
+            return;
+        }
+        let before = self.out.counters.bytes_sent;
+        self.gossip_with(target, Purpose::Round);
+        let len = self.out.counters.bytes_sent - before;
+        self.pushes.budget.spend(len as usize);
+        self.pushes.request_len = len.min(self.config.push_bytes_per_second).max(1);
+        self.out.counters.pushes += 1;
     }
 
     /// Sends the collected changes to a few peers.
-    pub(super) fn push(&mut self) {
-        let changes = std::mem::take(&mut self.pushes.waiting);
-        if changes.is_empty() || !self.pushes() {
-            return;
-        }
+    fn push_changes(&mut self, changes: &BTreeMap<NodeId, Change>) {
         self.own.seal(&self.config);
         let targets = self.push_targets(self.config.push_fanout);
         let left = self.pushes.budget.left(self.now);
@@ -205,7 +269,7 @@ impl Node {
             if goes_on && heard_at >= oldest {
                 let (incarnation, since) = (log.incarnation, log.peer.version);
                 self.pushes.note(log.node_id, Change { incarnation, since, heard_at });
-                self.timers.lower(Timer::Push, self.now + self.config.push_delay);
+                self.schedule_push();
             }
         }
         // The push contained the list. It is sent once more, counted from now.
@@ -257,7 +321,10 @@ impl Node {
         let (view, _, rounds) = self.split();
         // In random order, so that it is not always the same peers that miss out when the budget is
         // short.
-        let drawn = view.draw_partners(count, &mut rounds.active, &mut rng);
+        let mut drawn = view.draw_partners(count, &mut rounds.active, &mut rng);
+        if rounds.census.is_restricted {
+            drawn = view.answering(&drawn, count, &mut rng);
+        }
         let target = |peer: &NodeId| Some((view.target(peer)?, view.version_for(Some(peer))));
         drawn.into_iter().filter_map(target).collect()
     }
@@ -309,6 +376,13 @@ impl Node {
     /// A copy has changed. If the log was pulled, or requested because of a push, other nodes may
     /// lack it too.
     pub(super) fn note_growth(&mut self, node_id: &NodeId, is_pulled: bool) {
+        if self.pushes() && !matches!(self.gear(), Gear::Push(_)) {
+            // What an exchange has brought is passed on with the next.
+            if self.timers.due(Timer::Push) == Timestamp::MAX {
+                self.schedule_push();
+            }
+            return;
+        }
         let since = self.listed_since();
         self.pushes.recent.note(node_id, since, self.now);
         if is_pulled || self.pushes.has_requested_since(node_id, since) {

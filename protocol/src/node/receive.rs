@@ -102,6 +102,9 @@ impl Node {
             conflict |= more;
         }
         let progressed = self.apply_all(&gossip.give, &context);
+        if context.proven {
+            self.announce_interval(header.gossip_interval);
+        }
         self.own.seal(&self.config);
         match context.kind {
             GossipKind::Request => match (context.annex, &layout) {
@@ -361,6 +364,8 @@ impl Node {
         if member.incarnation == header.sender.incarnation {
             member.contact.versions = Some(header.versions);
             member.contact.interval = Some(header.gossip_interval);
+            member.vitals.set_interval(member.contact.interval, &mut self.detector);
+            member.contact.reach.record_heard(self.now);
             member.contact.set_path(origin.path, self.now);
             member.contact.token = token.unwrap_or(member.contact.token);
         }

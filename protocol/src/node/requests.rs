@@ -249,6 +249,12 @@ impl Node {
         let options =
             RequestOptions { window: options.window.div_ceil(requests.len().max(1)), ..options };
         let round_trip = self.round_trip_to(target.node_id.as_deref());
+        if let Some(member) = target.node_id.as_deref().and_then(|peer| self.members.get_mut(peer))
+        {
+            let patience =
+                self.config.gossip_interval / 2 + self.exchanges.round_trip_to(round_trip) * 4;
+            member.contact.reach.record_request(patience, self.now);
+        }
         for Request { nonce, range, layout, bytes } in requests {
             let mut pending =
                 Pending::new(target.clone(), purpose, options, range, layout, self.now);

@@ -11,8 +11,6 @@ pub(crate) enum Timer {
     Queue,
     /// Ask the seeds again, while there is no live peer.
     Join,
-    /// Detects pauses of this process.
-    Watchdog,
     /// The earliest time at which a member may have to be marked dead.
     Liveness,
     /// One of this node's keys expires, or a tombstone can be dropped.
@@ -35,14 +33,13 @@ pub(crate) enum Timer {
     Credentials,
 }
 
-const COUNT: usize = 14;
+const COUNT: usize = 13;
 
 impl Timer {
     const ALL: [Timer; COUNT] = [
         Timer::Round,
         Timer::Queue,
         Timer::Join,
-        Timer::Watchdog,
         Timer::Liveness,
         Timer::Own,
         Timer::Expiry,

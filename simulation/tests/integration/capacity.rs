@@ -54,7 +54,12 @@ fn three_hundred_nodes_with_room_for_thirty_two_peers_each_are_one_cluster() {
     }
     let counts: Vec<usize> = peers.values().map(BTreeSet::len).collect();
     assert_eq!(counts.len(), 300);
-    assert!(counts.iter().all(|count| (12..=19).contains(count)), "{counts:?}");
+    assert!(counts.iter().all(|count| *count >= 12), "{counts:?}");
+    // A peer that has dialled may be asked too, because that needs no further connection (rule D9).
+    for (node, asked) in &peers {
+        let dialled = asked.iter().filter(|peer| !peers[peer].contains(node)).count();
+        assert!(dialled <= 19, "{node} has dialled {dialled} peers");
+    }
     assert!(sim.all_see_all() && sim.false_deaths() == 0);
 }
 

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod binding;
+mod busy;
 mod capacity;
 mod checker;
 mod convergence;
@@ -24,5 +25,6 @@ mod scale;
 mod serving;
 mod slow_links;
 mod storm;
+mod topologies;
 mod transfer;
 mod watchers;

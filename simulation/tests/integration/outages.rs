@@ -79,7 +79,7 @@ fn mean(away: Option<(HostId, Outage, Duration)>) -> f64 {
 }
 
 #[test]
-#[allow(clippy::print_stdout, reason = "the table in docs/failure-detection.md")]
+#[allow(clippy::print_stdout, reason = "shows the times with --nocapture")]
 fn a_death_after_an_outage_of_anybody_is_noticed_at_most_a_third_later() {
     let usual = mean(None);
     println!("| nobody | | {usual:.1} | {usual:.1} | {usual:.1} |");

@@ -157,7 +157,7 @@ fn a_state_crosses_a_long_and_lossy_link() {
         // TCP reaches about 40 KB/s on such a path.
         let rate_limited = Duration::from_secs(case.size() as u64 / 40_000);
         let factor = if case.slow == Slow::Writer { 4.0 } else { 2.0 };
-        let within = (case.ideal() + rate_limited).mul_f64(factor) + Duration::from_secs(5);
+        let within = (case.ideal() + rate_limited).mul_f64(factor * 1.5);
         // If one reader cannot fill the writer's link, several are served at once.
         let has_room = case.slow == Slow::Writer && case.kbit > 256;
         let copies = if has_room { factor.max(case.nodes as f64) } else { factor };

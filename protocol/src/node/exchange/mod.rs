@@ -34,7 +34,8 @@ const MAX_CONTINUED: usize = 2;
 /// Updates a smoothed round-trip time.
 pub(crate) fn smoothed(before: Option<Duration>, sample: Duration) -> Duration {
     let sample = sample.min(MAX_ROUND_TRIP);
-    before.map_or(sample, |before| (before * 7 + sample) / 8)
+    // One late reply is more likely from a peer that has paused than from a longer path.
+    before.map_or(sample, |before| (before * 7 + sample.min(before * 3 + FIRST_ROUND_TRIP)) / 8)
 }
 
 /// What follows from a part of a reply, or from the wait for one.

@@ -108,6 +108,11 @@ impl Node {
                 {
                     transfer.record_state(now);
                 }
+                self.note_changes(if delta.from == 0 {
+                    1
+                } else {
+                    delta.entries.len().max(1) as u64
+                });
                 self.after_change(owner, context);
                 if is_first && owner == peer {
                     self.push_newcomer(delta.owner(), delta.incarnation);

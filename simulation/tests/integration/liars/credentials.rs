@@ -6,7 +6,9 @@ use std::time::Duration;
 use chitchat_protocol::{Incarnation, LogDelta, NodeId};
 use chitchat_simulation::{Puppet, Sim};
 
-use super::{SEEDS, cluster, expect_the_truth, mallory, overheard, reload, true_part};
+use super::{
+    SEEDS, cluster, expect_the_truth, in_all_networks, mallory, overheard, reload, true_part,
+};
 
 /// A message may contain several parts of a log. Their head is verified once.
 #[test]
@@ -72,7 +74,8 @@ fn a_node_whose_certificate_was_stolen_returns_with_a_new_one() {
             if is_removed {
                 sim.expect_within(40, "it is dead", |sim| !sim.anybody_lists_live("node-3"));
                 sim.with(0, |node, now| node.forget("node-3", now)).expect("it is dead");
-                sim.expect_within(10, "it is removed", |sim| sim.all_give("node-3", None));
+                // It must have been dead for ten intervals, by the present timeout of each node.
+                sim.expect_within(14, "it is removed", |sim| sim.all_give("node-3", None));
             }
             ca.replace("node-3");
             reload(&mut sim);
@@ -85,3 +88,9 @@ fn a_node_whose_certificate_was_stolen_returns_with_a_new_one() {
         }
     }
 }
+
+in_all_networks!(
+    a_true_head_proves_no_other_incarnation,
+    nobody_can_withhold_the_credential_of_a_log,
+    a_node_whose_certificate_was_stolen_returns_with_a_new_one,
+);

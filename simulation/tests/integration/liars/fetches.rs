@@ -6,7 +6,9 @@ use chitchat_protocol::message::{Content, Gossip, Part};
 use chitchat_protocol::{DeltaEntry, DeltaOp, LogDelta};
 use chitchat_simulation::{HostId, Puppet, Sim, SimCa, text_of};
 
-use super::{cluster, lie_until, mallory, reload, true_part, true_part_from};
+use super::{
+    cluster, in_all_networks, isolate, lie_until, mallory, reload, true_part, true_part_from,
+};
 
 /// Entries of node-2, of 500 bytes each.
 const ENTRIES: u64 = 1_000;
@@ -185,7 +187,7 @@ fn join_beside_parts(room: usize, count: usize) -> usize {
     let (mut sim, joiner) = before_a_join(room);
     let mut mallory = mallory(&mut sim);
     let parts = parts_of_mallory(&mallory, count, 10_000);
-    sim.links.partition(&[joiner], &[0, 1, 2, 3]);
+    isolate(&mut sim, joiner);
     sim.start(joiner);
     let mut fullest = 0;
     for _ in 0..20 {
@@ -218,7 +220,7 @@ fn hold_up_a_joiner(parts_per_train: u32) {
     let (mut sim, joiner) = before_a_join(16 << 20);
     let mut mallory = mallory(&mut sim);
     let parts = parts_of_mallory(&mallory, 1_000, 100);
-    sim.links.partition(&[joiner], &[0, 1, 2, 3]);
+    isolate(&mut sim, joiner);
     sim.start(joiner);
     let request = mallory.request(Vec::new());
     mallory.say(&mut sim, joiner, &request);
@@ -406,7 +408,7 @@ fn a_member_that_ends_and_begins_trains_again_and_again_holds_up_nobody_for_long
     let (mut sim, joiner) = before_a_join(16 << 20);
     let mut mallory = mallory(&mut sim);
     let parts = parts_of_mallory(&mallory, 1_000, 100);
-    sim.links.partition(&[joiner], &[0, 1, 2, 3]);
+    isolate(&mut sim, joiner);
     sim.start(joiner);
     let request = mallory.request(Vec::new());
     mallory.say(&mut sim, joiner, &request);
@@ -578,3 +580,19 @@ fn early_parts_with_unknown_versions_do_not_keep_a_large_state_from_a_new_node()
         }
     });
 }
+
+in_all_networks!(
+    a_large_state_arrives_whatever_a_liar_sends_meanwhile,
+    false_parts_for_every_place_do_not_keep_a_large_state_from_a_new_node,
+    parts_of_a_log_that_arrive_in_order_need_no_room,
+    a_member_that_always_has_more_to_send_holds_up_nobody_for_long,
+    no_member_can_use_up_the_room_for_early_parts_of_others,
+    the_room_for_early_parts_is_free_again_after_a_mismatch,
+    the_newest_head_from_a_liar_does_not_keep_a_busy_log_from_a_new_node,
+    old_credentials_of_a_node_do_not_keep_its_log_from_a_new_node,
+    a_liar_that_sends_a_log_slowly_gives_way_to_others,
+    a_long_credential_does_not_fill_the_memory,
+    a_member_that_ends_and_begins_trains_again_and_again_holds_up_nobody_for_long,
+    an_old_state_above_the_limits_does_not_keep_the_latest_from_a_new_node,
+    early_parts_with_unknown_versions_do_not_keep_a_large_state_from_a_new_node,
+);

@@ -3,7 +3,7 @@
 use chitchat_protocol::{LogDelta, Notice};
 use chitchat_simulation::{Puppet, Sim};
 
-use super::{SEEDS, cluster, mallory, notices};
+use super::{SEEDS, cluster, in_all_networks, mallory, notices};
 
 fn is_accusation(notice: &Notice) -> bool {
     matches!(notice, Notice::Liar { peer, .. } if **peer != *"mallory")
@@ -149,3 +149,9 @@ fn a_credential_that_a_push_makes_obsolete_during_a_fetch_accuses_nobody_who_pas
         expect_no_accusation(&sim);
     }
 }
+
+in_all_networks!(
+    two_credentials_of_one_version_accuse_nobody_who_passes_them_on,
+    a_credential_that_is_replaced_during_a_fetch_accuses_nobody_who_passes_it_on,
+    a_credential_that_a_push_makes_obsolete_during_a_fetch_accuses_nobody_who_passes_it_on,
+);

@@ -7,7 +7,7 @@ use chitchat_protocol::message::SelfReport;
 use chitchat_protocol::{Event, Incarnation};
 use chitchat_simulation::{Claim, Puppet, Sim};
 
-use super::{SEEDS, cluster, logs_in, mallory};
+use super::{SEEDS, cluster, in_all_networks, logs_in, mallory, true_part};
 
 /// The highest heartbeat of a node that any host knows.
 fn heartbeat_of(sim: &Sim, node_id: &str) -> u64 {
@@ -196,7 +196,7 @@ fn a_node_that_was_forgotten_while_it_was_away_returns_whatever_heartbeat_others
     for seed in 0..SEEDS {
         let mut sim = cluster(seed, 10);
         let mut mallory = mallory(&mut sim);
-        let others: Vec<usize> = (0..10).filter(|host| *host != 2).collect();
+        let others: Vec<usize> = (0..sim.hosts().count()).filter(|host| *host != 2).collect();
         let incarnation = sim.host(2).running().incarnation();
         sim.links.partition(&[2], &others);
         sim.expect_within(20, "it is dead", |sim| {
@@ -317,3 +317,36 @@ fn nobody_can_have_a_live_node_removed_with_false_heartbeats() {
         }
     }
 }
+
+#[test]
+fn a_proven_forger_cannot_keep_a_dead_node_alive() {
+    let mut sim = cluster(1, 4);
+    let mut mallory = mallory(&mut sim);
+    let mut forged = true_part(&mut sim, &mut mallory);
+    forged.head.version += 1;
+    let (run, forgery) = (forged.incarnation, mallory.follow_up(vec![forged]));
+    mallory.say(&mut sim, 0, &forgery);
+    assert_eq!(sim.host(0).running().counters().forgeries, 1);
+    sim.kill(2);
+    for _ in 0..16 {
+        mallory.heartbeat += 1;
+        let claim = Puppet::claim("node-2", run, heartbeat_of(&sim, "node-2") + 1, 0);
+        let push = mallory.push_heartbeats(&[claim]);
+        mallory.say(&mut sim, 0, &push);
+        sim.run_rounds(1);
+    }
+    assert!(!sim.anybody_lists_live("node-2"));
+}
+
+in_all_networks!(
+    nobody_can_make_a_live_node_look_dead,
+    nobody_can_make_a_live_node_look_dead_step_by_step,
+    nobody_can_hide_a_live_node_by_overstating_the_heartbeats_of_all_others,
+    nobody_can_hide_live_nodes_from_those_that_it_has_made_impatient,
+    nobody_can_drive_the_heartbeat_of_another_out_of_sight,
+    a_node_that_was_forgotten_while_it_was_away_returns_whatever_heartbeat_others_invented,
+    a_joiner_that_hears_of_a_node_from_a_liar_first_lists_it_live,
+    nobody_can_make_the_heartbeats_of_another_look_the_same,
+    nobody_can_have_a_live_node_removed_with_false_heartbeats,
+    a_proven_forger_cannot_keep_a_dead_node_alive,
+);

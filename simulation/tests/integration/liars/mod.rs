@@ -10,17 +10,54 @@ mod heartbeats;
 mod joining;
 mod pulls;
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
 use chitchat_protocol::digest::Scope;
 use chitchat_protocol::message::{Content, Gossip, SelfReport};
 use chitchat_protocol::{
-    DeltaOp, Event, Head, Incarnation, Lease, LogDelta, NodeId, NodeStatus, Notary, Notice,
+    DeltaOp, Event, Head, Incarnation, Lease, LinkLimits, LogDelta, NodeId, NodeStatus, Notary,
+    Notice,
 };
 use chitchat_simulation::{Captured, HostId, Puppet, Sim, SimCa, text_of};
 
 const SEEDS: u64 = 5;
+
+/// More nodes than can all be connected with each other.
+const LIMITED_COUNT: usize = 16;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Network {
+    Open,
+    /// Twelve connections per node, as over QUIC and TCP.
+    Limited,
+    /// The same, and only hosts 0 and 1 can be dialled.
+    BehindNat,
+}
+
+thread_local! {
+    /// The network of the clusters that this test creates.
+    static NETWORK: Cell<Network> = const { Cell::new(Network::Open) };
+}
+
+/// Runs these tests in the other networks too.
+macro_rules! in_all_networks {
+    ($($test:ident),+ $(,)?) => {
+        in_all_networks!(@ with_twelve_connections, Limited, $($test)+);
+        in_all_networks!(@ behind_nat, BehindNat, $($test)+);
+    };
+    (@ $module:ident, $network:ident, $($test:ident)+) => {
+        mod $module {$(
+            #[test]
+            fn $test() {
+                crate::liars::NETWORK.set(crate::liars::Network::$network);
+                super::$test();
+            }
+        )+}
+    };
+}
+use in_all_networks;
 
 /// Nodes with credentials, each with its own key.
 fn cluster(seed: u64, count: usize) -> Sim {
@@ -30,13 +67,26 @@ fn cluster(seed: u64, count: usize) -> Sim {
 fn cluster_with(seed: u64, count: usize, ca: Option<Arc<SimCa>>) -> Sim {
     let mut sim = Sim::new(seed);
     sim.ca = ca;
+    let network = NETWORK.get();
+    let count = if network == Network::Open { count } else { count.max(LIMITED_COUNT) };
+    let limit = (network != Network::Open).then_some(12);
+    if network == Network::BehindNat {
+        sim.links.connections.put_behind_nat(2..count);
+    }
     for index in 0..count {
-        let host = sim.add_host(Sim::config(&format!("node-{index}")), &[0]);
+        let link = LinkLimits::default().with_max_peers(limit);
+        let host = sim.add_host_with(Sim::config(&format!("node-{index}")), link, &[0]);
         sim.start(host);
         sim.set(host, "name", &format!("of {index}"));
     }
     sim.expect_within(8, "all see all", |sim| sim.all_see_all() && sim.all_equal());
     sim
+}
+
+/// Disconnects a host from all others.
+fn isolate(sim: &mut Sim, host: HostId) {
+    let others: Vec<HostId> = (0..sim.hosts().count()).filter(|other| *other != host).collect();
+    sim.links.partition(&[host], &others);
 }
 
 /// A regular member, known to host 0.
@@ -48,7 +98,7 @@ fn mallory(sim: &mut Sim) -> Puppet {
 /// node-2, so that the false claim arrives first.
 fn overheard(sim: &mut Sim) -> LogDelta<'static> {
     sim.tap = Some(Vec::new());
-    sim.links.partition(&[0], &[1, 2, 3]);
+    isolate(sim, 0);
     sim.set(2, "name", "of 2, changed");
     for _ in 0..100 {
         sim.run_for(sim.host(0).interval() / 10);
@@ -71,7 +121,12 @@ fn true_part(sim: &mut Sim, mallory: &mut Puppet) -> LogDelta<'static> {
 
 /// The same from this host.
 fn true_part_from(sim: &mut Sim, mallory: &mut Puppet, host: HostId) -> LogDelta<'static> {
-    let request = mallory.request(Vec::new());
+    // Logs that share a message are cut into more parts.
+    let others = sim.host(host).snapshot().nodes().filter(|node| node.id().node_id != "node-2");
+    let others = others.filter(|_| NETWORK.get() != Network::Open);
+    let claims = others
+        .map(|node| Puppet::claim(&node.id().node_id, node.incarnation(), 0, node.max_version()));
+    let request = mallory.request(claims.collect());
     let logs = logs_in(&mallory.say(sim, host, &request));
     logs.into_iter().find(|it| it.node_id == "node-2").expect("it is known there")
 }
@@ -316,7 +371,7 @@ fn invented_nodes_are_listed_nowhere_and_keep_nobody_out() {
             let push = mallory.follow_up((first..first + 100).map(invented).collect());
             mallory.say(&mut sim, 0, &push);
         }
-        assert_eq!(sim.host(0).snapshot().nodes().count(), 4, "three nodes and mallory");
+        assert_eq!(sim.host(0).snapshot().nodes().count(), sim.hosts().count() + 1, "and mallory");
         let host = sim.add_host(Sim::config("newcomer"), &[0]);
         sim.start(host);
         sim.expect_within(8, "it gets in", |sim| sim.host(1).lists_live("newcomer"));
@@ -421,7 +476,9 @@ fn a_node_with_two_histories_is_reported_and_all_end_with_one() {
 fn who_is_revoked_goes_with_all_that_it_said_and_what_others_signed_stays() {
     let mut sim = cluster(1, 4);
     mallory(&mut sim);
-    sim.expect_within(10, "it is known", |sim| sim.host(1).get("mallory", "hers").is_some());
+    sim.expect_within(10, "it is known", |sim| {
+        sim.all_have(0..4, "mallory", "hers", Some("honest"))
+    });
     let ca = Arc::clone(sim.ca.as_ref().expect("set above"));
     ca.replace("mallory");
     reload(&mut sim);
@@ -646,7 +703,7 @@ fn a_forgotten_node_of_which_only_a_part_arrives_is_soon_gone_again() {
     let is_gone = |sim: &Sim| {
         let nodes = |host: &usize| sim.host(*host).running().footprint().nodes;
         // Mallory is silent, but known.
-        others.iter().all(|host| nodes(host) == 8)
+        others.iter().all(|host| nodes(host) == sim.hosts().count())
     };
     sim.expect_within(40, "it is forgotten", is_gone);
     for (lie, ahead) in [(part, 1_000), (whole, 2_000)] {
@@ -681,7 +738,7 @@ fn a_certificate_that_a_member_used_before_its_removal_does_not_matter() {
     for seed in 0..SEEDS {
         let mut sim = cluster(seed, 4);
         let others = [0, 1, 3];
-        sim.links.partition(&[2], &others);
+        isolate(&mut sim, 2);
         sim.expect_within(20, "it is dead", |sim| {
             others.iter().all(|host| !sim.host(*host).lists_live("node-2"))
         });
@@ -725,3 +782,30 @@ fn a_large_log_that_a_new_node_refuses_does_not_keep_it_from_joining() {
     sim.start(joiner);
     sim.expect_within(40, "it has joined", |sim| sim.host(joiner).running().has_caught_up());
 }
+
+in_all_networks!(
+    nobody_can_change_hide_or_delete_a_key_of_another,
+    nobody_can_end_a_key_of_another_that_has_no_time_to_live,
+    nobody_can_write_under_the_name_of_another,
+    nobody_can_sign_with_the_credential_of_another,
+    nobody_can_make_another_node_announce_itself_again,
+    a_node_that_is_shown_a_later_run_of_itself_takes_a_still_later_one,
+    invented_nodes_are_listed_nowhere_and_keep_nobody_out,
+    a_flood_of_strange_credentials_is_looked_at_only_so_often,
+    true_but_old_news_change_nothing,
+    half_a_state_from_a_liar_does_not_keep_the_whole_from_others,
+    a_node_with_two_histories_is_reported_and_all_end_with_one,
+    who_is_revoked_goes_with_all_that_it_said_and_what_others_signed_stays,
+    a_dead_node_is_listed_no_longer_than_somebody_goes_on_lying,
+    without_credentials_from_the_start_nobody_is_heard,
+    a_forgotten_node_does_not_come_back_as_it_was_before_it_left,
+    a_forgotten_node_that_is_restored_from_an_image_learns_that_it_was_further,
+    two_members_cannot_freeze_the_log_of_a_third,
+    a_removed_node_with_a_lower_generation_returns_whatever_a_liar_has_said,
+    a_member_that_names_another_incarnation_to_each_node_makes_no_digest_longer,
+    a_member_of_which_only_a_part_ever_arrives_is_soon_gone,
+    a_forgotten_node_of_which_only_a_part_arrives_is_soon_gone_again,
+    a_node_that_restarts_is_not_sent_its_former_log,
+    a_certificate_that_a_member_used_before_its_removal_does_not_matter,
+    a_large_log_that_a_new_node_refuses_does_not_keep_it_from_joining,
+);
