@@ -5,14 +5,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chitchat_transport::connections::{BULK_FROM, End, Hub, MESSAGE_LIMIT};
+use chitchat_transport::connections::{BULK_FROM, End, Hub};
 use quinn::{Connection, ConnectionError, SendDatagramError};
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use crate::ending::end_of;
-use crate::link::read::{NoMessage, read_message};
+use crate::link::read::{Inflow, NoMessage, read_message};
 use crate::link::write::send_message;
 use crate::link::{QuicLink, note_sent};
 use crate::protocol::Quic;
@@ -43,7 +42,7 @@ struct Driver {
     /// A message that is waiting for a stream.
     held: Option<Bytes>,
     reading: JoinSet<Result<Bytes, NoMessage>>,
-    room: Arc<Semaphore>,
+    inflow: Arc<Inflow>,
     /// Until when to read nothing, because the peer has sent too many messages.
     paused_until: Option<Instant>,
 }
@@ -64,7 +63,7 @@ pub(crate) async fn drive(
         datagram_waits: false,
         held: None,
         reading: JoinSet::new(),
-        room: Arc::new(Semaphore::new(MESSAGE_LIMIT)),
+        inflow: Arc::new(Inflow::new()),
         paused_until: None,
     };
     let error = driver.run().await;
@@ -98,7 +97,7 @@ impl Driver {
                 stream = connection.accept_uni(), if takes_streams => match stream {
                     Ok(stream) => {
                         self.spend();
-                        self.reading.spawn(read_message(stream, Arc::clone(&self.room)));
+                        self.reading.spawn(read_message(stream, Arc::clone(&self.inflow)));
                     }
                     Err(error) => return error,
                 },
@@ -150,7 +149,7 @@ impl Driver {
         while may_read()
             && let Ok(stream) = connection.accept_uni().await
         {
-            self.reading.spawn(read_message(stream, Arc::clone(&self.room)));
+            self.reading.spawn(read_message(stream, Arc::clone(&self.inflow)));
         }
         while let Some(read) = self.reading.join_next().await {
             if let Ok(read) = read {

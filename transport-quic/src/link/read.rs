@@ -1,6 +1,8 @@
 //! Reads a message from a stream: its length in four bytes, the message, and the end.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -11,10 +13,9 @@ use tokio::time::timeout;
 
 use crate::code::STREAM_REJECTED;
 
-/// How long a stream may take, in addition to the time for its length.
-const TIMEOUT: Duration = Duration::from_secs(10);
-/// Minimum speed for long messages, in bytes per second.
-const LEAST_RATE: u64 = 16 << 10;
+/// A stream is given up if no stream of its connection advances for this long. Its own bytes do not
+/// decide, because the peer sends one message after the other.
+const PATIENCE: Duration = Duration::from_secs(10);
 /// Allocate memory as bytes arrive, not as they are announced.
 const CHUNK: usize = 64 << 10;
 
@@ -25,16 +26,43 @@ pub(super) enum NoMessage {
     Cut,
     /// It is too long, or has another length than it says.
     Malformed,
-    /// It arrived too slowly.
+    /// It has stopped arriving.
     TooSlow,
 }
 
-/// `room` limits the bytes of long messages that a connection receives at the same time.
+/// What the incoming streams of a connection share.
+#[derive(Debug)]
+pub(super) struct Inflow {
+    /// Limits the bytes of long messages that are received at the same time.
+    room: Semaphore,
+    /// Bytes so far. Wraps around.
+    arrived: AtomicUsize,
+}
+
+impl Inflow {
+    pub(super) fn new() -> Self {
+        Self { room: Semaphore::new(MESSAGE_LIMIT), arrived: AtomicUsize::new(0) }
+    }
+
+    /// Runs `reading` for as long as bytes keep arriving.
+    async fn while_flowing<T>(&self, reading: impl Future<Output = T>) -> Option<T> {
+        let mut reading = pin!(reading);
+        loop {
+            let before = self.arrived.load(Ordering::Relaxed);
+            let read = timeout(PATIENCE, &mut reading).await.ok();
+            if read.is_some() || self.arrived.load(Ordering::Relaxed) == before {
+                return read;
+            }
+        }
+    }
+}
+
 pub(super) async fn read_message(
     mut stream: RecvStream,
-    room: Arc<Semaphore>,
+    inflow: Arc<Inflow>,
 ) -> Result<Bytes, NoMessage> {
-    let result = read(&mut stream, &room).await;
+    let result =
+        inflow.while_flowing(read(&mut stream, &inflow)).await.unwrap_or(Err(NoMessage::TooSlow));
     if result.is_err() {
         // It may already have ended.
         let _ = stream.stop(STREAM_REJECTED);
@@ -42,34 +70,22 @@ pub(super) async fn read_message(
     result
 }
 
-async fn read(stream: &mut RecvStream, room: &Semaphore) -> Result<Bytes, NoMessage> {
+async fn read(stream: &mut RecvStream, inflow: &Inflow) -> Result<Bytes, NoMessage> {
     let mut prefix = [0; 4];
-    let header = timeout(TIMEOUT, stream.read_exact(&mut prefix));
-    header.await.map_err(|_| NoMessage::TooSlow)?.map_err(|_| NoMessage::Cut)?;
+    stream.read_exact(&mut prefix).await.map_err(|_| NoMessage::Cut)?;
     let len = usize::try_from(u32::from_be_bytes(prefix)).unwrap_or(usize::MAX);
     if len > MESSAGE_LIMIT {
         return Err(NoMessage::Malformed);
     }
-    let seconds = u64::from(u32::from_be_bytes(prefix)) / LEAST_RATE;
-    let body = timeout(TIMEOUT + Duration::from_secs(seconds), read_body(stream, len, room));
-    body.await.map_err(|_| NoMessage::TooSlow)?
-}
-
-async fn read_body(
-    stream: &mut RecvStream,
-    len: usize,
-    room: &Semaphore,
-) -> Result<Bytes, NoMessage> {
     // Short messages do not wait for long ones. Their number is limited by that of the streams.
     let permits = if len > BULK_FROM { u32::try_from(len).unwrap_or(u32::MAX) } else { 0 };
-    let _room = room.acquire_many(permits).await.map_err(|_| NoMessage::Cut)?;
+    let _room = inflow.room.acquire_many(permits).await.map_err(|_| NoMessage::Cut)?;
     let mut message = BytesMut::with_capacity(len.min(CHUNK));
     while message.len() < len {
         let chunk = stream.read_chunk(len - message.len(), true).await;
-        match chunk.map_err(|_| NoMessage::Cut)? {
-            Some(chunk) => message.extend_from_slice(&chunk.bytes),
-            None => return Err(NoMessage::Malformed),
-        }
+        let chunk = chunk.map_err(|_| NoMessage::Cut)?.ok_or(NoMessage::Malformed)?;
+        inflow.arrived.fetch_add(chunk.bytes.len(), Ordering::Relaxed);
+        message.extend_from_slice(&chunk.bytes);
     }
     match stream.read_chunk(1, true).await {
         Ok(None) => Ok(message.freeze()),

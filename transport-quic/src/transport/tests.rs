@@ -198,6 +198,36 @@ async fn a_short_message_does_not_wait_for_a_long_one_that_stands() {
     assert_eq!(b.message().await.bytes.len(), 10_000);
 }
 
+#[tokio::test]
+async fn streams_are_waited_for_while_one_of_them_advances() {
+    let (a, mut b) = pair().await;
+    a.send(&b.to("b"), b"hello");
+    b.message().await;
+    until("it is acknowledged", || !a.hub.connections().of_node("b").unwrap().unanswered.holds())
+        .await;
+    let connection = a.hub.connections().of_node("b").unwrap().wire.connection().clone();
+    let _silent = connection.open_uni().await.unwrap();
+    let mut slow = connection.open_uni().await.unwrap();
+    let pass_a_second = async || {
+        sleep(Duration::from_millis(40)).await;
+        pause();
+        advance(Duration::from_secs(1)).await;
+        resume();
+    };
+    slow.write_all(&25_u32.to_be_bytes()).await.unwrap();
+    for byte in 0..25 {
+        slow.write_all(&[byte]).await.unwrap();
+        pass_a_second().await;
+    }
+    slow.finish().unwrap();
+    assert_eq!(b.message().await.bytes.len(), 25);
+    assert_eq!(b.sender.stats().dropped_malformed, 0);
+    for _ in 0..25 {
+        pass_a_second().await;
+    }
+    assert_eq!(b.sender.stats().dropped_malformed, 1);
+}
+
 /// Replies that arrived meanwhile are still unread, so the time limit restarts.
 #[test]
 fn a_peer_is_not_given_up_because_we_were_stopped() {

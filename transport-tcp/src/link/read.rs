@@ -12,17 +12,15 @@ use bytes::BytesMut;
 use chitchat_transport::connections::{End, Hub, SharedBucket};
 use chitchat_transport::errno::classify;
 use tokio::io::{AsyncRead, ReadBuf};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::frame::{Decoder, FRAME_LIMIT, HEADER, Malformed, Received};
 use crate::greeting::drain;
 use crate::link::{TcpLink, broken_off, note_heard};
 use crate::transport::Tcp;
 
-/// How long a frame may take, and a long message in addition to the time for its length.
+/// A peer that is silent for this long in the middle of a message is given up.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// A peer that sends long messages more slowly than this, in bytes per second, is given up.
-const LEAST_RATE: u64 = 16 << 10;
 
 /// The receiving side of a connection.
 #[derive(Debug)]
@@ -30,16 +28,12 @@ pub(super) struct Reader<R> {
     half: R,
     input: BytesMut,
     decoder: Decoder,
-    /// Deadline for the current frame.
-    frame_due: Option<Instant>,
-    /// Deadline for the current long message.
-    long_due: Option<Instant>,
 }
 
 impl<R: AsyncRead + Unpin> Reader<R> {
     /// `input` has the bytes that were read during the handshake.
     pub(super) fn new(half: R, input: BytesMut) -> Self {
-        Self { half, input, decoder: Decoder::default(), frame_due: None, long_due: None }
+        Self { half, input, decoder: Decoder::default() }
     }
 
     /// Receives messages until the connection ends. Dropping the future loses nothing.
@@ -66,30 +60,20 @@ impl<R: AsyncRead + Unpin> Reader<R> {
     }
 
     async fn read(&mut self) -> Result<io::Result<usize>, End> {
+        let is_idle = self.input.is_empty() && self.decoder.awaits().is_none();
         let reading = read_some(&mut self.half, &mut self.input);
-        match [self.frame_due, self.long_due].into_iter().flatten().min() {
-            None => Ok(reading.await),
-            Some(due) => timeout_at(due, reading).await.map_err(|_| End::Malformed("too slow")),
+        if is_idle {
+            return Ok(reading.await);
         }
+        timeout(PATIENCE, reading).await.map_err(|_| End::Malformed("too slow"))
     }
 
     async fn take_frames(&mut self, link: &TcpLink, hub: &Hub<Tcp>) -> Result<(), End> {
         while let Some(received) = self.decoder.next(&mut self.input).map_err(malformed)? {
-            self.frame_due = None;
             match received {
-                Received::Message(message) => {
-                    if self.decoder.awaits().is_none() {
-                        self.long_due = None;
-                    }
-                    hub.deliver(link, message);
-                }
-                Received::Part { first: true } => {
-                    let seconds = self.decoder.awaits().unwrap_or_default() as u64 / LEAST_RATE;
-                    self.long_due = Some(Instant::now() + PATIENCE + Duration::from_secs(seconds));
-                    // Count it when it is complete.
-                    continue;
-                }
-                Received::Part { first: false } => continue,
+                Received::Message(message) => hub.deliver(link, message),
+                // Count it when it is complete.
+                Received::Part { .. } => continue,
                 Received::Goodbye { code, reason } => {
                     return Err(End::closed_by_peer(code, &reason, link.dialled.is_some()));
                 }
@@ -99,27 +83,20 @@ impl<R: AsyncRead + Unpin> Reader<R> {
                 }
                 Received::Pong => {}
             }
-            self.spend(&link.bucket).await;
+            spend(&link.bucket).await;
         }
         if self.input.is_empty() {
             // An idle connection has no buffer.
             self.input = BytesMut::new();
-        } else {
-            self.frame_due.get_or_insert_with(|| Instant::now() + PATIENCE);
         }
         Ok(())
     }
+}
 
-    /// Counts a message of the peer. If there are too many, reading pauses, and TCP slows the peer
-    /// down.
-    async fn spend(&mut self, bucket: &SharedBucket) {
-        while let Err(wait) = bucket.take(Instant::now()) {
-            let wait = wait.max(Duration::from_millis(1));
-            sleep(wait).await;
-            for due in [&mut self.frame_due, &mut self.long_due].into_iter().flatten() {
-                *due += wait;
-            }
-        }
+/// Counts a message of the peer. If there are too many, reading pauses, and TCP slows the peer down.
+async fn spend(bucket: &SharedBucket) {
+    while let Err(wait) = bucket.take(Instant::now()) {
+        sleep(wait.max(Duration::from_millis(1))).await;
     }
 }
 

@@ -425,6 +425,19 @@ async fn a_message_that_is_not_ended_is_not_waited_for_and_others_pass_meanwhile
 }
 
 #[tokio::test]
+async fn a_message_is_waited_for_while_its_bytes_keep_arriving() {
+    let mut a = End::open("a").await;
+    let mut slow = Puppet::dial(a.addr(), "slow").await;
+    let mut frame = BytesMut::new();
+    put_message(&mut frame, b"a byte a second");
+    for byte in frame {
+        slow.stream.write_all(&[byte]).await.unwrap();
+        pass(Duration::from_secs(1)).await;
+    }
+    assert_eq!(a.message().await.bytes, "a byte a second");
+}
+
+#[tokio::test]
 async fn a_flood_is_held_up_and_those_beside_it_are_not() {
     let mut a = End::open("a").await;
     let mut flood = Puppet::dial(a.addr(), "flood").await;
