@@ -116,8 +116,8 @@ fn transport(config: &QuicConfig, keep_alive: Option<Duration>) -> TransportConf
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
         .receive_window(VarInt::from_u32(WINDOW))
         .send_window(u64::from(WINDOW))
-        // Send one message after the other: a complete one is of use, and two halves are not.
-        .send_fairness(false)
+        // Otherwise a stream that has begun would yield to no other, whatever their priorities.
+        .send_fairness(true)
         .datagram_receive_buffer_size(Some(DATAGRAM_RECEIVE_BUFFER))
         .datagram_send_buffer_size(DATAGRAM_SEND_BUFFER)
         .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(idle))))

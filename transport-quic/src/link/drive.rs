@@ -22,6 +22,7 @@ use crate::setup::MAX_STREAMS;
 const BULK_IN_FLIGHT: usize = 4 << 20;
 /// Half of the peer's streams stay free for other messages.
 const BULK_STREAMS: usize = MAX_STREAMS as usize / 2;
+const SHORT_PRIORITY: i32 = i32::MAX;
 const BULK_PRIORITY: i32 = -1;
 
 /// What happened to a message.
@@ -35,6 +36,8 @@ struct Driver {
     link: Arc<QuicLink>,
     connection: Connection,
     sending: JoinSet<Sent>,
+    /// Streams that were opened since none was being sent.
+    streams_in_a_row: i32,
     bulk_streams: usize,
     bulk_in_flight: usize,
     /// A datagram is waiting for room, and all others behind it.
@@ -58,6 +61,7 @@ pub(crate) async fn drive(
         link,
         connection,
         sending: JoinSet::new(),
+        streams_in_a_row: 0,
         bulk_streams: 0,
         bulk_in_flight: 0,
         datagram_waits: false,
@@ -186,7 +190,7 @@ impl Driver {
                 self.held = Some(message);
                 return false;
             }
-            self.send_on_stream(message, 0);
+            self.send_on_stream(message, SHORT_PRIORITY);
             return true;
         }
         let len = message.len();
@@ -207,6 +211,11 @@ impl Driver {
     }
 
     fn send_on_stream(&mut self, message: Bytes, priority: i32) {
+        // Each stream ranks below the earlier ones of its kind, so that they are sent one after the
+        // other: a complete message is of use, and two halves are not.
+        self.streams_in_a_row =
+            if self.sending.is_empty() { 0 } else { self.streams_in_a_row.saturating_add(1) };
+        let priority = priority - self.streams_in_a_row;
         let len = message.len();
         note_sent(&self.link);
         self.link.wire.in_flight.fetch_add(1, Ordering::Relaxed);

@@ -199,6 +199,23 @@ async fn a_short_message_does_not_wait_for_a_long_one_that_stands() {
 }
 
 #[tokio::test]
+async fn a_short_stream_overtakes_a_long_one_that_has_begun_and_long_ones_keep_their_order() {
+    let (a, mut b) = pair().await;
+    a.send(&b.to("b"), b"hello");
+    b.message().await;
+    let connection = a.hub.connections().of_node("b").unwrap().wire.connection().clone();
+    a.send(&b.to("b"), &[0; 1_000_000]);
+    a.send(&b.to("b"), &[0; 500_000]);
+    while connection.stats().frame_tx.stream == 0 {
+        tokio::task::yield_now().await;
+    }
+    a.send(&b.to("b"), &[0; 5_000]);
+    assert_eq!(b.message().await.bytes.len(), 5_000);
+    assert!(connection.stats().udp_tx.bytes < 1_000_000);
+    assert_eq!(b.message().await.bytes.len(), 1_000_000);
+}
+
+#[tokio::test]
 async fn streams_are_waited_for_while_one_of_them_advances() {
     let (a, mut b) = pair().await;
     a.send(&b.to("b"), b"hello");
