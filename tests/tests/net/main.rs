@@ -11,6 +11,7 @@ mod joining;
 mod memory;
 mod mixed_limits;
 mod namespaces;
+mod narrow_link;
 mod netns;
 mod newcomers;
 mod node_process;

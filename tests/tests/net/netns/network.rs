@@ -109,6 +109,25 @@ impl Network {
         Ok(())
     }
 
+    /// Limits the link from the switch to a host to a rate such as `2mbit`. Returns `false` if the
+    /// kernel cannot do that.
+    pub(crate) fn limit_towards(&self, host: &str, rate: &str) -> bool {
+        self.tc(&format!("qdisc add dev port-{host} root tbf rate {rate} burst 8k latency 300ms"))
+            .inspect_err(|why| say(&format!("skipped: links cannot be limited here: {why}")))
+            .is_ok()
+    }
+
+    /// The bytes that this link has carried since it was limited, with all headers.
+    pub(crate) fn carried_towards(&self, host: &str) -> usize {
+        let json = self.tc(&format!("-s -j qdisc show dev port-{host}")).expect("it is limited");
+        let mut queues: serde_json::Value = serde_json::from_str(&json).expect("JSON");
+        serde_json::from_value(queues[0]["bytes"].take()).expect("a number")
+    }
+
+    fn tc(&self, args: &str) -> Result<String, String> {
+        ip(&format!("netns exec {}-switch tc {args}", self.prefix))
+    }
+
     /// Adds a host with these addresses, such as `10.77.0.1` and `fd77::1`. Without an IPv6
     /// address, IPv6 is disabled.
     pub(crate) fn host(&mut self, name: &str, addrs: &[&str]) -> Host {
