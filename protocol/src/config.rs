@@ -62,8 +62,8 @@ pub struct Config {
     /// Traffic budget for pushes and the requests that follow from them, in bytes per second.
     /// Changes beyond it spread by rounds. Default: 65,536; at least 1,024.
     pub push_bytes_per_second: u64,
-    /// A node is marked dead when its phi exceeds this. Default: 8, which takes 5 to 9 intervals
-    /// without a heartbeat on a steady network. Detection time is proportional to it.
+    /// A node is marked dead when its phi exceeds this. Default: 8, which tolerates three intervals
+    /// more than the usual time between heartbeats. Detection time is proportional to it.
     pub phi_threshold: f64,
     /// The longest time between two heartbeats that the failure detector learns; longer ones count
     /// as this. `None`, the default: 10 s, or 10 gossip intervals if that is longer. At least two

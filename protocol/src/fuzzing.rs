@@ -1,7 +1,7 @@
 //! Internals for the fuzz targets of this repository. Not part of the API: it may change with any
 //! release.
 
-use crate::log::schedule::{Choices, Size, run};
+use crate::log::model::{Choices, Size, run};
 
 /// Choices from the fuzzer's input. After its end, always the first.
 struct Input<'a>(&'a [u8]);

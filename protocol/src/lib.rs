@@ -67,7 +67,6 @@
 //! `docs/algorithm.md` in the repository explains the algorithm and its terms. Its rules have
 //! numbers, such as K1, which the code cites.
 
-mod active_set;
 mod certificate;
 mod config;
 pub mod digest;

@@ -131,3 +131,51 @@ pub(crate) const PRICE_OF_WRONG_SIGNATURE: Duration = Duration::from_secs(60);
 
 /// The price of a forgery, and the highest debt.
 pub(crate) const BAN: Duration = Duration::from_secs(3_600);
+
+// Own pauses and deafness, addresses, digests and heartbeats.
+
+/// How often one seat is drawn again. A faster rotation costs handshakes, and leaves more unused
+/// connections open.
+pub(crate) const SEAT_ROTATION: Duration = Duration::from_secs(60);
+
+/// After this many intervals without any message, the fault is probably here.
+pub(crate) const DEAF_AFTER: Intervals = Intervals(3);
+
+/// After this many intervals without any message, peers are marked dead after all.
+pub(crate) const DEAF_UNTIL: Intervals = Intervals(13);
+
+/// For this many intervals after a pause, messages may have been queued during it.
+pub(crate) const QUEUED_AFTER_PAUSE: Intervals = Intervals(3);
+
+/// Minimum number of intervals between two hurried rounds. A machine that is overloaded all the
+/// time must not do more.
+pub(crate) const HURRY_PAUSE: Intervals = Intervals(20);
+
+/// An address at which a request came back is tried again after this many intervals. Gossip with
+/// itself thus costs a node one message in that time.
+pub(crate) const LOOP_LIFETIME: Intervals = Intervals(20);
+
+/// A vote of this age, in intervals, is dropped when a newer one differs.
+pub(crate) const VOTE_LIFETIME: Intervals = Intervals(20);
+
+/// For how many intervals after the last request an address is remembered.
+pub(crate) const CONTACT_LIFETIME: Intervals = Intervals(10);
+
+/// The path of a message is used for this many intervals, even if the sender advertises other
+/// addresses. Most gateways keep a mapping for longer.
+pub(crate) const PATH_LIFETIME: Intervals = Intervals(20);
+
+/// For how many intervals after a change a version is listed. Then most nodes have it, and a hash
+/// is cheaper.
+pub(crate) const VERSION_LISTED: Intervals = Intervals(3);
+
+/// If a member's own heartbeat was emitted this many intervals after the known one, but has no higher
+/// number, others have overstated the known one. Messages are hardly ever that late.
+pub(crate) const OVERSTATED_AFTER: Intervals = Intervals(2);
+
+/// A heartbeat that was emitted this many intervals after the recorded one is certainly later,
+/// although ages are not exact.
+pub(crate) const CERTAINLY_LATER: Intervals = Intervals(10);
+
+/// How many intervals after its death a member is removed because another one has asked for it.
+pub(crate) const CERTAINLY_DEAD: Intervals = Intervals(10);

@@ -4,20 +4,12 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::time::Timestamp;
+use crate::tuning::{DEAF_AFTER, DEAF_UNTIL, HURRY_PAUSE, QUEUED_AFTER_PAUSE};
 
 /// Number of own pauses that are remembered.
 const REMEMBERED: usize = 8;
-/// After this many intervals without any message, the fault is probably here.
-const DEAF_AFTER: u32 = 3;
-/// After this many intervals without any message, peers are marked dead after all.
-const DOUBT: u32 = 13;
 /// Fewer deaths are not a mass failure.
 const LEAST_MASS: usize = 3;
-/// For this many intervals after a pause, messages may have been queued during it.
-const QUEUED: u32 = 3;
-/// Minimum number of intervals between two hurried rounds. A machine that is overloaded all the
-/// time must not do more.
-const HURRY_PAUSE: u32 = 20;
 
 /// Whether this node hears its peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,12 +82,12 @@ impl SelfHealth {
         let before = self.queue.filter(|it| now < it.until + gap).map(|it| it.longest);
         self.queue = Some(Queue {
             since: now,
-            until: now + self.interval * QUEUED,
+            until: now + QUEUED_AFTER_PAUSE.of(self.interval),
             longest: before.unwrap_or_default().max(gap),
         });
         if gap > self.interval * 2 && now >= self.may_hurry_at {
             self.hurries = true;
-            self.may_hurry_at = now + self.interval * HURRY_PAUSE;
+            self.may_hurry_at = now + HURRY_PAUSE.of(self.interval);
         }
         Some(gap)
     }
@@ -150,7 +142,7 @@ impl SelfHealth {
             self.deaf = false;
             // After that, peers were marked dead. To subtract the time now would make the next
             // outdated heartbeat of a dead one look recent.
-            if self.silence(now) < self.interval * DOUBT {
+            if self.silence(now) < DEAF_UNTIL.of(self.interval) {
                 self.record(self.last_heard, now);
             }
         }
@@ -183,7 +175,8 @@ impl SelfHealth {
     /// counts.
     pub(crate) fn update_hearing(&mut self, now: Timestamp, live_peers: usize) -> Hearing {
         let silence = self.silence(now);
-        let within = silence > self.interval * DEAF_AFTER && silence < self.interval * DOUBT;
+        let within =
+            silence > DEAF_AFTER.of(self.interval) && silence < DEAF_UNTIL.of(self.interval);
         if !within || !self.deaf && live_peers < 2 {
             return Hearing::Normal;
         }
@@ -193,6 +186,6 @@ impl SelfHealth {
     /// Until when this node counts as deaf if no message arrives.
     pub(crate) fn deafness_ends(&self, now: Timestamp) -> Timestamp {
         let forgiven = self.forgiven(self.last_heard, now);
-        self.last_heard + forgiven + self.interval * DOUBT
+        self.last_heard + forgiven + DEAF_UNTIL.of(self.interval)
     }
 }

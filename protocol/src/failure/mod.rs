@@ -1,9 +1,8 @@
 //! Failure detection: when does silence mean death?
 //!
 //! Each node decides for itself, from the heartbeats that it receives directly or through others.
-//! The detector is derived from phi-accrual (Hayashibara et al., 2004). With the default threshold
-//! of 8 and a steady network, a node is marked dead after 5 to 9 intervals. docs/algorithm.md has
-//! the rules (D1 to D9).
+//! The detector is derived from phi-accrual (Hayashibara et al., 2004).
+//! docs/algorithm.md has the rules (D1 to D11).
 
 mod health;
 mod report;

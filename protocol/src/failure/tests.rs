@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::health::SelfHealth;
 use super::vitals::{Detector, Vitals, calm_timeout};
+use crate::failure::Hearing;
 use crate::time::Timestamp;
 
 const INTERVAL: Duration = Duration::from_millis(500);

@@ -4,13 +4,13 @@ use std::cell::Cell;
 
 use crate::limits::Limits;
 use crate::log::delta::LogDelta;
-use crate::log::entries::Entries;
 use crate::log::fetch::Fetch;
 use crate::log::head::Head;
-use crate::log::key::Key;
-use crate::log::map::SortedMap;
 use crate::log::reserved::{MAX_RESERVED_KEY_LEN, MAX_RESERVED_VALUE_LEN};
-use crate::log::value::VersionedValue;
+use crate::log::store::entries::Entries;
+use crate::log::store::key::Key;
+use crate::log::store::map::SortedMap;
+use crate::log::store::value::VersionedValue;
 use crate::time::Timestamp;
 
 /// A copy of one owner's log.

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use crate::log::MAX_VERSION;
 use crate::log::copy::{DropReason, LogCopy};
 use crate::log::delta::LogDelta;
-use crate::log::entries::Entries;
 use crate::log::head::Head;
+use crate::log::store::entries::Entries;
 use crate::time::Timestamp;
 
 /// The parts so far.

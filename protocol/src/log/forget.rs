@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use crate::error::ForgetError;
 use crate::id::{Incarnation, NodeId};
-use crate::log::map::SortedMap;
 use crate::log::own_log::OwnLog;
 use crate::log::reserved::KEY_FORGET;
-use crate::log::value::VersionedValue;
+use crate::log::store::map::SortedMap;
+use crate::log::store::value::VersionedValue;
 use crate::time::Timestamp;
 
 /// Asks all nodes that consider a member dead to remove it.

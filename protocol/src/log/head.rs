@@ -4,8 +4,8 @@ use chitchat_notary::Signature;
 
 use crate::id::Incarnation;
 use crate::log::delta::DeltaEntry;
-use crate::log::entries::Entries;
-use crate::log::root::Root;
+use crate::log::store::entries::Entries;
+use crate::log::store::root::Root;
 use crate::time::Timestamp;
 
 /// The signed bytes start with this. No other protocol uses it, so signatures cannot be reused (as

@@ -11,44 +11,39 @@
 
 mod copy;
 mod delta;
-mod entries;
 mod fetch;
 mod forget;
 mod head;
-mod key;
-mod map;
+#[cfg(any(test, feature = "__fuzzing"))]
+#[allow(clippy::indexing_slicing)]
+pub(crate) mod model;
 mod own_log;
 mod pieces;
 mod plan;
 mod reserved;
-mod root;
-#[cfg(any(test, feature = "__fuzzing"))]
-#[allow(clippy::indexing_slicing)]
-pub(crate) mod schedule;
+mod store;
 mod train;
-mod value;
-mod version_index;
 
 #[cfg(test)]
 mod tests;
 
 pub(crate) use copy::{DropReason, LogCopy, Taken};
 pub use delta::{DeltaEntry, DeltaOp, Lease, LogDelta};
-pub(crate) use entries::ENTRY_OVERHEAD;
 pub(crate) use fetch::Fetch;
 pub use fetch::Progress;
 pub(crate) use forget::{ForgetRequest, ForgetRequests};
 pub use head::Head;
 pub(crate) use head::Owner;
-pub(crate) use key::Key;
-pub(crate) use map::{Difference, SortedMap};
 pub(crate) use own_log::{FirstEntry, OwnLog};
 pub(crate) use pieces::{Cutter, Pieces, Room};
 pub(crate) use plan::{LogToSend, PeerView, Planned};
 pub(crate) use reserved::*;
-pub use root::Root;
+pub(crate) use store::entries::ENTRY_OVERHEAD;
+pub(crate) use store::key::Key;
+pub(crate) use store::map::{Difference, SortedMap};
+pub use store::root::Root;
+pub use store::value::VersionedValue;
 pub(crate) use train::{Train, TrainBudget};
-pub use value::VersionedValue;
 
 /// The highest version, heartbeat and generation. It leaves room for calculations without overflow.
 pub(crate) const MAX_VERSION: u64 = 1 << 62;

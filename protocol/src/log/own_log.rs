@@ -10,11 +10,11 @@ use crate::error::WriteError;
 use crate::limits::Limits;
 use crate::log::KEY_INTERVAL;
 use crate::log::copy::LogCopy;
-use crate::log::entries::{ENTRY_OVERHEAD, Entries};
 use crate::log::head::Head;
-use crate::log::key::Key;
 use crate::log::reserved::RESERVED_PREFIX;
-use crate::log::value::VersionedValue;
+use crate::log::store::entries::{ENTRY_OVERHEAD, Entries};
+use crate::log::store::key::Key;
+use crate::log::store::value::VersionedValue;
 use crate::time::Timestamp;
 
 /// This node's own log. Every write that changes something takes the next version.

@@ -6,7 +6,7 @@ use crate::id::{Incarnation, NodeId};
 use crate::log::copy::LogCopy;
 use crate::log::delta::{DeltaEntry, DeltaOp, Lease, LogDelta};
 use crate::log::fetch::Progress;
-use crate::log::value::VersionedValue;
+use crate::log::store::value::VersionedValue;
 use crate::time::Timestamp;
 use crate::tuning::SHORT_LOG;
 use crate::wire::size;

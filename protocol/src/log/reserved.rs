@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 
 use crate::id::NodeId;
-use crate::log::entries::ENTRY_OVERHEAD;
+use crate::log::store::entries::ENTRY_OVERHEAD;
 
 /// Keys that begin with this belong to the protocol.
 pub(crate) const RESERVED_PREFIX: &str = "\0";

@@ -2,41 +2,18 @@
 //!
 //! This file dispatches inputs to the modules beside it.
 
-mod addresses;
-mod catch_up;
-mod compare_heartbeats;
-mod compare_logs;
-mod conflict;
-mod contacts;
-mod credentials;
-mod draft;
 mod exchange;
-mod forget;
-mod gossip;
-mod heartbeats;
-mod identity;
-mod last_call;
-mod leave;
-mod lifecycle;
-mod logs;
-mod negotiation;
+mod liveness;
 mod outputs;
 mod own;
-mod partners;
 mod publish;
 mod push;
 mod receive;
 mod replication;
-mod requests;
-mod respond;
-mod seeds;
-mod send;
+mod round;
 mod stats;
 mod timers;
-mod tokens;
 mod view;
-mod wall_clock;
-mod writes;
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
@@ -62,22 +39,22 @@ use crate::snapshot::ClusterStateSnapshot;
 use crate::time::Timestamp;
 use crate::wire::{self, Frame, Kind, Version};
 
-use contacts::Contacts;
 use exchange::Exchanges;
-use gossip::Rounds;
-use leave::Leaving;
 use outputs::Outputs;
 use own::OwnNode;
+use own::leave::Leaving;
 use push::Pushes;
 use receive::Encoding;
 use replication::ledger::Ledger;
 use replication::serve::Readers;
-use seeds::Seeds;
+use round::contacts::Contacts;
+use round::gossip::Rounds;
+use round::seeds::Seeds;
 use timers::{Timer, Timers};
 use view::View;
 
-pub use leave::LeaveOutcome;
 pub use outputs::Transmit;
+pub use own::leave::LeaveOutcome;
 pub use stats::{Counters, Footprint, NodeHealth};
 
 /// A node of a cluster, without I/O. You pass it messages and the time, and it returns what to send

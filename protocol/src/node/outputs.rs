@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, VecDeque};
 
 use crate::event::Notice;
 use crate::id::NodeId;
-use crate::node::negotiation::Incompatible;
-use crate::node::send::PendingTrain;
+use crate::node::exchange::incompatible::Incompatible;
+use crate::node::exchange::send::PendingTrain;
 use crate::node::stats::Counters;
 use crate::path::Target;
 

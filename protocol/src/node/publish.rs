@@ -7,7 +7,7 @@ use crate::certificate::CertificateInfo;
 use crate::config::Config;
 use crate::id::{ChitchatId, NodeId};
 use crate::log::{FirstEntry, KEY_ADDRS, KEY_CERTIFICATE, KEY_PROTOCOL, Key, encode_addrs};
-use crate::node::addresses::OwnAddresses;
+use crate::node::own::addresses::OwnAddresses;
 use crate::node::{Node, View};
 use crate::snapshot::{ClusterStateSnapshot, NodeState, NodeStatus};
 

@@ -1,7 +1,7 @@
 //! Handles every received message.
 //!
 //! The steps: authenticate the sender, record heartbeats, apply deltas, and then
-//! [respond](super::respond) if there is something to say.
+//! [respond](super::exchange::respond) if there is something to say.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::id::NodeId;
 use crate::members::Member;
 use crate::message::{Content, Gossip, Header, Message, Rejection};
 use crate::node::exchange::{Purpose, smoothed};
-use crate::node::heartbeats::Recognition;
+use crate::node::liveness::heartbeats::Recognition;
 use crate::node::timers::Timer;
 use crate::node::{Node, Origin};
 use crate::path::Peer;

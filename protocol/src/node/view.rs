@@ -1,8 +1,6 @@
 //! What this node knows, for everything that only reads it.
 
 use std::borrow::Cow;
-use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::Config;
@@ -12,19 +10,13 @@ use crate::limits::LinkLimits;
 use crate::log::{LogToSend, PeerView};
 use crate::members::{LeastState, Member, Members};
 use crate::message::{Header, SelfReport, SenderEntry};
-use crate::node::credentials::proof;
-use crate::node::gossip::Rounds;
+use crate::node::exchange::send::PendingLog;
 use crate::node::own::OwnNode;
-use crate::node::seeds::Seeds;
-use crate::node::send::PendingLog;
-use crate::node::{Node, Origin, Path, Target};
-use crate::path::Peer;
+use crate::node::replication::verify::proof;
+use crate::node::round::gossip::Rounds;
+use crate::node::round::seeds::Seeds;
+use crate::node::{Node, Origin};
 use crate::time::Timestamp;
-use crate::wire::{Version, VersionRange};
-
-/// The path of a message is used for this many intervals, even if the sender advertises other
-/// addresses. Most gateways keep a mapping for longer.
-const PATH_INTERVALS: u32 = 20;
 
 /// What this node knows about itself and the other members. Digests, deltas and replies are made
 /// from it.
@@ -183,111 +175,6 @@ impl<'a> View<'a> {
         self.has_room()
             || self.members.get(node_id).is_some()
             || self.members.eviction_candidate().is_some()
-    }
-
-    /// How to reach a member. `None` if it has no usable address or path, or no wire version in
-    /// common with this node (rule W4).
-    pub(super) fn target(self, node_id: &str) -> Option<Target> {
-        let (node_id, member) = self.members.get_key_value(node_id)?;
-        if !self.may_share_version(member) {
-            return None;
-        }
-        let last_path = self.useful_path(member);
-        let addrs = self.own.addresses.usable(member.contact.addrs());
-        let reachable = last_path.is_some() || !addrs.is_empty();
-        reachable.then(|| Target { node_id: Some(node_id.clone()), addrs, last_path })
-    }
-
-    /// How to reach a member where it has proved to be. At the addresses that it announces, there
-    /// may be a victim to which it directs traffic.
-    pub(super) fn proved_target(self, node_id: &str) -> Option<Target> {
-        let (node_id, member) = self.members.get_key_value(node_id)?;
-        let last_path = Some(member.contact.path.filter(|_| self.may_share_version(member))?);
-        Some(Target { node_id: Some(node_id.clone()), addrs: Arc::from([]), last_path })
-    }
-
-    /// How to reach a peer that has just replied: the path of its reply works.
-    pub(super) fn target_of(self, peer: &Peer) -> Target {
-        let addrs = self.usable_addrs(&peer.node_id);
-        Target { node_id: Some(peer.node_id.clone()), addrs, last_path: Some(peer.path) }
-    }
-
-    /// Back to where a message came from. A reply to a verified peer may take another path if this
-    /// one is gone, because the peer has to prove its identity there as well. A reply to an
-    /// unverified one must not, because anyone can use any name.
-    pub(super) fn reply_to(self, origin: &Origin) -> Target {
-        let addrs = origin.peer.as_deref().map(|peer| self.usable_addrs(peer));
-        Target {
-            node_id: origin.peer.clone(),
-            addrs: addrs.unwrap_or_else(|| Arc::from([])),
-            last_path: Some(origin.path),
-        }
-    }
-
-    /// The usable addresses of a node; none if it is unknown.
-    fn usable_addrs(self, node_id: &str) -> Arc<[SocketAddr]> {
-        self.members.get(node_id).map_or_else(
-            || Arc::from([]),
-            |member| self.own.addresses.usable(member.contact.addrs()),
-        )
-    }
-
-    /// The path of a member's last message, if it is of use: because the member has no addresses,
-    /// or because the message is recent and came from another address than those. Then the member
-    /// has moved, or is behind a gateway.
-    fn useful_path(self, member: &Member) -> Option<Path> {
-        let path = if member.contact.addrs().is_empty() {
-            member.contact.path
-        } else {
-            let since = self.now - self.config.gossip_interval * PATH_INTERVALS;
-            member
-                .contact
-                .path_since(since)
-                .filter(|path| !member.contact.addrs().contains(&path.remote))
-        };
-        path.filter(|path| self.own.addresses.can_reach(&path.remote))
-    }
-
-    /// Whether [`View::target`] would return a target.
-    pub(super) fn is_within_reach(self, member: &Member) -> bool {
-        let has_way = member.contact.addrs().iter().any(|addr| self.own.addresses.can_use(addr))
-            || self.useful_path(member).is_some();
-        has_way && self.may_share_version(member)
-    }
-
-    /// All reachable live members, sorted by id.
-    pub(super) fn live_within_reach(self) -> impl Iterator<Item = &'a NodeId> {
-        self.members
-            .iter()
-            .filter(move |(_, member)| member.is_live() && self.is_within_reach(member))
-            .map(|(node_id, _)| node_id)
-    }
-
-    /// The last token of a peer, or 0.
-    pub(super) fn token_of(self, target: &Target) -> u64 {
-        let peer = target.node_id.as_deref().and_then(|peer| self.members.get(peer));
-        peer.map_or(0, |member| member.contact.token)
-    }
-
-    /// Whether this node and a member may have a version in common.
-    pub(super) fn may_share_version(self, member: &Member) -> bool {
-        let ours = self.config.wire_versions;
-        member.contact.versions.is_none_or(|theirs| ours.newest_common(theirs).is_some())
-    }
-
-    /// The version for messages to a node: the newest that both read, or the oldest if the node's
-    /// range is unknown (rule W1).
-    pub(super) fn version_for(self, node_id: Option<&str>) -> Version {
-        let member = node_id.and_then(|node_id| self.members.get(node_id));
-        let theirs = member.and_then(|member| member.contact.versions);
-        self.version_towards(theirs.unwrap_or(self.config.wire_versions.oldest_only()))
-    }
-
-    /// The version for messages to a peer with this range.
-    pub(super) fn version_towards(self, theirs: VersionRange) -> Version {
-        let ours = self.config.wire_versions;
-        let common = ours.newest_common(theirs).unwrap_or(ours.oldest());
-        Version::from_byte(common).unwrap_or(Version::OLDEST)
     }
 }
 

@@ -6,7 +6,7 @@ use rand::{RngExt, SeedableRng};
 use crate::id::Incarnation;
 use crate::limits::Limits;
 use crate::log::fetch::MAX_NAMED;
-use crate::log::schedule::{Choices, Size, run};
+use crate::log::model::{Choices, Size, run};
 use crate::log::{DeltaEntry, DeltaOp, DropReason, Head, Lease, LogCopy, LogDelta, Taken};
 use crate::time::Timestamp;
 

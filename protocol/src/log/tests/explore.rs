@@ -164,7 +164,7 @@ impl Explorer {
             self.add(world, Receiver { copy: copy.clone(), fetch: None });
         }
         if version > 0 {
-            let fetch = Some(Box::new(Fetch::start_over(Timestamp::ZERO)));
+            let fetch = Some(Box::new(Fetch::start_over()));
             self.add(world, Receiver { copy, fetch });
         }
     }

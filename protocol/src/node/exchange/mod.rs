@@ -1,7 +1,15 @@
 //! Open requests, and the trains of messages that reply to them.
 
+pub(super) mod draft;
+pub(super) mod incompatible;
+pub(super) mod negotiation;
 mod pace;
 mod pending;
+pub(super) mod reach;
+pub(super) mod requests;
+pub(super) mod respond;
+pub(super) mod send;
+pub(super) mod tokens;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

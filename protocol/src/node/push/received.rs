@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use crate::digest::{Layout, LogState, MemberSet, Scope};
 use crate::id::NodeId;
 use crate::node::exchange::RequestOptions;
+use crate::node::exchange::requests::RequestedLog;
+use crate::node::exchange::respond::REFLECTION_FACTOR;
 use crate::node::receive::Context;
-use crate::node::requests::RequestedLog;
-use crate::node::respond::REFLECTION_FACTOR;
 use crate::node::{Node, Target, View};
 use crate::path::Peer;
 

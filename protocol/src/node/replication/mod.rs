@@ -14,8 +14,11 @@
 //!   │  pull: "24 KiB after that piece" …          │
 //! ```
 
+pub(super) mod apply;
 mod collect;
+pub(super) mod compare;
 pub(super) mod ledger;
 pub(super) mod pull;
 mod seats;
 pub(super) mod serve;
+pub(super) mod verify;

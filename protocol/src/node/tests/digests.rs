@@ -103,8 +103,8 @@ fn a_newcomer_makes_sets_differ_and_they_agree_again() {
         net.hosts[..7].iter().any(|host| !host.node.as_ref().unwrap().members.sets_agree)
     };
     let mut differed = false;
-    for _ in 0..100 {
-        net.run_for(INTERVAL / 20);
+    for _ in 0..2_500 {
+        net.run_for(INTERVAL / 500);
         differed |= differ(&net);
     }
     assert!(differed, "the sets never differed: nothing was tested");
@@ -179,7 +179,7 @@ fn hashes_that_collide_delay_and_do_no_lasting_harm() {
 #[test]
 fn a_heartbeat_that_was_not_is_found_by_its_owner_and_surpassed() {
     // As after a forgery, or a collision of 64-bit hashes.
-    for (seed, ahead) in [(1, 1), (2, 3), (3, 17), (4, 1_001), (5, 1_022)] {
+    for (seed, ahead) in [(1, 1), (2, 3), (3, 17), (6, 1_001), (7, 1_001), (5, 1_022)] {
         let mut net = Net::with(seed, &[range(1, 2); 6]);
         net.expect_within(10, "agreement", Net::is_converged);
         net.run_for(INTERVAL * 20);

@@ -9,9 +9,9 @@ use rand::{RngExt, SeedableRng};
 
 use crate::config::Config;
 use crate::event::Notice;
+use crate::failure::HeartbeatReport;
 use crate::limits::LinkLimits;
 use crate::message::Content;
-use crate::node::heartbeats::HeartbeatReport;
 use crate::node::{Node, Origin};
 use crate::time::Timestamp;
 use crate::wire::{DecodeLimits, Envelope, Frame, Kind, VersionRange};

@@ -153,18 +153,22 @@ fn strangers_of_later_versions_cost_bounded_memory_and_are_answered_in_their_clu
 }
 
 #[test]
-fn neither_version_can_be_taken_for_the_other() {
+fn only_version_2_has_an_annex() {
     let mut net = Net::with(7, &[range(1, 2), range(1, 2)]);
     net.run_for(INTERVAL);
     let header = net.node(0).view().header(1, 2);
     let message =
         Message { header, content: Content::Gossip(Gossip { wants: 3, ..Gossip::default() }) };
     let limits = DecodeLimits { versions: range(1, 2), ..DecodeLimits::default() };
-    for (version, other) in [(Version::V1, 2), (Version::V2, 1)] {
-        let options = crate::wire::EncodeOptions::in_version(version);
-        let mut bytes = message.encode_with(&options);
-        assert_eq!(Message::decode(&bytes, &limits).as_ref(), Ok(&message));
-        bytes[2] = other;
-        assert!(Message::decode(&bytes, &limits).is_err());
-    }
+    let encode = |version| {
+        message.encode_annexed(
+            Some(&crate::wire::Annex::Busy),
+            &crate::wire::EncodeOptions::in_version(version),
+        )
+    };
+    assert_eq!(encode(Version::V1), message.encode());
+    let mut bytes = encode(Version::V2);
+    assert_eq!(Message::decode(&bytes, &limits).as_ref(), Ok(&message));
+    bytes[2] = 1;
+    assert!(Message::decode(&bytes, &limits).is_err());
 }

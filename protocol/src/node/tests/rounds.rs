@@ -4,6 +4,7 @@ use super::net::{INTERVAL, Net, range};
 use crate::node::exchange::Purpose;
 use crate::node::{Node, Transmit};
 use crate::time::Timestamp;
+use crate::tuning::EXPLORATION;
 use crate::wire::Envelope;
 
 /// The number of requests that a node wants to send in an ordinary round.
@@ -23,6 +24,7 @@ fn requests(node: &mut Node, counts: impl Fn(Purpose) -> bool) -> usize {
 /// A node in a cluster that has converged, at the start of its next round.
 fn in_round(net: &mut Net) -> (&mut Node, Timestamp) {
     net.settle();
+    net.run_for(EXPLORATION.of(INTERVAL));
     let node = net.node_mut(0);
     let rounds = node.counters().rounds;
     loop {

@@ -1,0 +1,102 @@
+//! Handles peers that cannot read what this node writes, or the other way round (rules W2 to W4).
+
+use std::net::SocketAddr;
+
+use crate::event::Notice;
+use crate::id::NodeId;
+use crate::node::exchange::RequestOptions;
+use crate::node::outputs::Outputs;
+use crate::node::{Node, Origin};
+use crate::wire::{self, Envelope, Frame, Version, VersionRange};
+
+impl Outputs {
+    /// Counts a message or member without a common wire version, and reports the peer once.
+    fn report_incompatible(
+        &mut self,
+        peer: Option<NodeId>,
+        addrs: &[SocketAddr],
+        theirs: VersionRange,
+        ours: VersionRange,
+    ) {
+        self.counters.no_common_version += 1;
+        // A member may already have been reported by its address, before its name was known.
+        let mut is_new = addrs.is_empty();
+        for addr in addrs {
+            is_new |= self.incompatible.report(*addr);
+        }
+        if is_new {
+            let addr = addrs.first().copied();
+            self.notify(Notice::UnsupportedVersion { peer, addr, theirs, ours });
+        }
+    }
+}
+
+impl Node {
+    /// Responds to a message in an unknown version. Nobody responds to the response (rule W3).
+    pub(in crate::node) fn reject_version(&mut self, origin: &Origin, bytes: &[u8]) {
+        self.out.counters.rejected_version += 1;
+        let Ok(envelope) = Envelope::parse(bytes) else { return };
+        if envelope.cluster_id_hash != self.own.cluster_id_hash {
+            return;
+        }
+        let Ok(theirs) = envelope.versions() else { return };
+        let ours = self.config.wire_versions;
+        if ours.newest_common(theirs).is_none() {
+            self.out.report_incompatible(origin.peer.clone(), &[origin.path.remote], theirs, ours);
+        }
+        let response = wire::unsupported(ours, self.own.cluster_id_hash, envelope.nonce);
+        self.transmit(None, self.view().reply_to(origin), response);
+    }
+
+    /// A peer could not read a request. It is repeated once in a version that the peer reads (rule
+    /// W2).
+    pub(in crate::node) fn handle_unsupported(&mut self, origin: &Origin, frame: &Frame<'_>) {
+        let nonce = frame.echo();
+        let Some(pending) = self.exchanges.get_without_reply(nonce) else {
+            self.out.counters.rejected_unsolicited += 1;
+            return;
+        };
+        let recipient = pending.target.node_id.clone();
+        if origin.peer.is_some() && recipient.is_some() && origin.peer != recipient {
+            self.out.counters.rejected_unsolicited += 1;
+            return;
+        }
+        let pending = pending.clone();
+        self.exchanges.finish(nonce, self.now);
+        let (theirs, ours) = (frame.peer_range(), self.config.wire_versions);
+        let Some(version) = ours.newest_common(theirs) else {
+            self.out.report_incompatible(origin.peer.clone(), &[origin.path.remote], theirs, ours);
+            return;
+        };
+        let Some(version) = Version::from_byte(version) else { return };
+        if pending.options.is_renegotiated || pending.options.version == version {
+            self.out.counters.rejected_malformed += 1;
+            return;
+        }
+        // The range is not remembered, because `Unsupported` does not name an incarnation. The
+        // reply will.
+        self.out.counters.renegotiated += 1;
+        let options =
+            self.request_options(pending.target.node_id.as_deref(), pending.options.token);
+        self.repeat(pending, RequestOptions { version, is_renegotiated: true, ..options });
+    }
+
+    /// A member may announce through others that it shares no version with this node. It is left to
+    /// those others (rule W4), and reported once.
+    pub(in crate::node) fn report_versions_of(&mut self, node_id: &str) {
+        let Some(member) = self.members.get(node_id) else { return };
+        let Some(theirs) = member.contact.versions else { return };
+        if self.view().may_share_version(member)
+            || member.contact.reported_versions
+            || !member.is_shown()
+        {
+            return;
+        }
+        let addrs = member.contact.addrs().clone();
+        if let Some(member) = self.members.get_mut(node_id) {
+            member.contact.reported_versions = true;
+        }
+        let ours = self.config.wire_versions;
+        self.out.report_incompatible(Some(NodeId::from(node_id)), &addrs, theirs, ours);
+    }
+}

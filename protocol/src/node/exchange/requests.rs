@@ -1,0 +1,319 @@
+//! Requests: creates them, with a digest of all members or of some. Repeats urgent
+//! requests that get no reply, and sends further ones while there is more to fetch.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rand::{RngExt, SeedableRng};
+
+use crate::digest::{Digest, Layout, LogState, MemberSet, Scope, Versions};
+use crate::message::{Content, Gossip, Header, Message};
+use crate::node::exchange::draft::Draft;
+use crate::node::exchange::{Next, Pending, Purpose, RequestOptions};
+use crate::node::timers::Timer;
+use crate::node::{Node, Target, View};
+use crate::path::Peer;
+use crate::wire::{EncodeOptions, size};
+
+/// An encoded request.
+pub(in crate::node) struct Request {
+    /// The reply echoes it.
+    pub(in crate::node) nonce: u64,
+    /// The range of node ids that the request covers.
+    pub(in crate::node) range: (String, Option<String>),
+    /// The members that the request is about.
+    pub(in crate::node) layout: Layout,
+    pub(in crate::node) bytes: Vec<u8>,
+}
+
+/// A log to request. Its owner may be unknown.
+#[derive(Clone, Debug)]
+pub(in crate::node) struct RequestedLog {
+    /// Short hash of the owner, mixed with the nonce of the message that led to this request.
+    pub(in crate::node) hash: u32,
+    /// The owner's place in the member set; `None` if only the hash is known.
+    pub(in crate::node) place: Option<u32>,
+    /// What this node holds of the log.
+    pub(in crate::node) log: LogState,
+}
+
+impl View<'_> {
+    /// What to request of a member's log after a message with this nonce.
+    pub(in crate::node) fn requested_log(
+        self,
+        set: &MemberSet,
+        node_id: &str,
+        nonce: u64,
+    ) -> Option<RequestedLog> {
+        let member = self.members.get(node_id)?;
+        let hash = self.members.hash().short(member.hash(), nonce);
+        let place = set.place_of(node_id).and_then(|it| u32::try_from(it).ok());
+        Some(RequestedLog { hash, place, log: member.log_state(0) })
+    }
+
+    /// Creates requests about consecutive members, each within the preferred length. The version of
+    /// the `peer`'s own log is listed, so that it can reply with what it has written since.
+    pub(in crate::node) fn encode_range_requests(
+        self,
+        set: &Arc<MemberSet>,
+        (start, end): (&str, Option<&str>),
+        peer: Option<&str>,
+        options: RequestOptions,
+        rng: &mut impl RngExt,
+    ) -> Vec<Request> {
+        let by_hashes = options.by_hashes;
+        let mut header = self.header(0, options.token);
+        if !by_hashes && !self.own.is_observer() {
+            let own = set.place_of(&self.config.node_id);
+            header.sender.place = own.and_then(|it| u32::try_from(it).ok());
+        }
+        let drafts = self.draft_digests(set, (start, end), peer, &header, by_hashes);
+        let options = self.share_window(options, drafts.len());
+        let next_starts = drafts.iter().skip(1).map(|next| Some(next.start));
+        let ends: Vec<Option<&str>> = next_starts.chain([end]).collect();
+        let encode = |(draft, end): (Draft<'_>, Option<&str>)| {
+            let nonce = rng.random();
+            let (start, places) = (draft.start, draft.places());
+            let scope = self.digest_scope(set, places.clone(), by_hashes, nonce, (start, end));
+            let have = self.finish_digest(draft, scope, nonce);
+            let layout = Layout::run(Arc::clone(set), places, None);
+            let range = (start.to_owned(), end.map(str::to_owned));
+            Request { nonce, range, layout, bytes: encode_request(&header, nonce, have, options) }
+        };
+        drafts.into_iter().zip(ends).map(encode).collect()
+    }
+
+    /// Creates requests for some logs, of at most `limit` bytes in all. The hashes are mixed with
+    /// `nonce`.
+    fn encode_log_requests(
+        self,
+        set: &Arc<MemberSet>,
+        (nonce, logs): (u64, &[RequestedLog]),
+        options: RequestOptions,
+        limit: usize,
+        rng: &mut impl RngExt,
+    ) -> Vec<Request> {
+        let header = self.header(0, options.token);
+        let groups = self.group_logs(logs, &header, limit);
+        let options = self.share_window(options, groups.len());
+        let encode = |group: &[RequestedLog]| {
+            let listed =
+                (0..).zip(group).map(|(position, it)| LogState { position, ..it.log.clone() });
+            let versions = Versions { hashes: Vec::new(), listed: listed.collect() };
+            let scope = Scope::Hashes { nonce, hashes: group.iter().map(|it| it.hash).collect() };
+            let have = Digest { scope, versions, ..Digest::default() };
+            let layout = Layout::list(Arc::clone(set), group.iter().map(|it| it.place).collect());
+            let nonce = rng.random();
+            let bytes = encode_request(&header, nonce, have, options);
+            Request { nonce, range: (String::new(), None), layout, bytes }
+        };
+        groups.into_iter().map(encode).collect()
+    }
+
+    /// Groups logs so that each group fits into a request with this header, and all requests
+    /// together take at most `limit` bytes. What does not fit is left out.
+    fn group_logs<'l>(
+        self,
+        logs: &'l [RequestedLog],
+        header: &Header<'_>,
+        limit: usize,
+    ) -> Vec<&'l [RequestedLog]> {
+        let overhead = size::message_overhead(header) + size::digest_base(&Digest::default());
+        let len_of = |it: &RequestedLog| size::hashed_log_state(&it.log);
+        let mut groups = Vec::new();
+        let (mut rest, mut left) = (logs, limit);
+        while !rest.is_empty() {
+            let mut len = overhead;
+            let room = self.link.preferred_message_len.min(left);
+            let fits = |it: &&RequestedLog| {
+                len += len_of(it);
+                len <= room
+            };
+            let count = rest.iter().take_while(fits).count();
+            if count == 0 {
+                break;
+            }
+            let (group, others) = rest.split_at(count);
+            left = left.saturating_sub(overhead + group.iter().map(len_of).sum::<usize>());
+            groups.push(group);
+            rest = others;
+        }
+        groups
+    }
+
+    /// Options for each of several requests: they share the window.
+    fn share_window(self, options: RequestOptions, count: usize) -> RequestOptions {
+        let window = options.window.div_ceil(count.max(1));
+        RequestOptions { window, ..options }
+    }
+}
+
+/// Encodes a request with this nonce, and otherwise with the fields of `header`.
+fn encode_request(
+    header: &Header<'_>,
+    nonce: u64,
+    have: Digest<'_>,
+    options: RequestOptions,
+) -> Vec<u8> {
+    let gossip = Gossip { have: Some(have), wants: options.window as u64, ..Gossip::default() };
+    let header = Header { nonce, ..header.clone() };
+    Message { header, content: Content::Gossip(gossip) }
+        .encode_with(&EncodeOptions::in_version(options.version))
+}
+
+impl Node {
+    /// The current member set.
+    pub(in crate::node) fn member_set(&mut self) -> Arc<MemberSet> {
+        self.members.set(&self.config.node_id, self.own.identity.incarnation)
+    }
+
+    /// The options of a request to a peer that has sent this token.
+    pub(in crate::node) fn request_options(
+        &self,
+        peer: Option<&str>,
+        token: u64,
+    ) -> RequestOptions {
+        let window = self.exchanges.gossip_window();
+        RequestOptions {
+            version: self.view().version_for(peer),
+            is_renegotiated: false,
+            by_hashes: !self.members.sets_agree,
+            token,
+            window,
+        }
+    }
+
+    /// The options of a request for the next train of a peer.
+    pub(in crate::node) fn train_options(&mut self, peer: &Peer) -> RequestOptions {
+        let round_trip = self.round_trip_to(Some(&peer.node_id));
+        let window = self.exchanges.train_window(&peer.node_id, round_trip, self.now);
+        let version = self.view().version_towards(peer.versions);
+        RequestOptions { window, version, ..self.request_options(None, peer.token) }
+    }
+
+    /// Sends a peer what this node holds of all members.
+    pub(in crate::node) fn gossip_with(&mut self, target: Target, purpose: Purpose) {
+        let options =
+            self.request_options(target.node_id.as_deref(), self.view().token_of(&target));
+        self.open_exchange(target, purpose, ("", None), options);
+    }
+
+    /// Sends what this node holds of a range of members, in as many requests as needed. Each gets
+    /// its own reply.
+    fn open_exchange(
+        &mut self,
+        target: Target,
+        purpose: Purpose,
+        range: (&str, Option<&str>),
+        options: RequestOptions,
+    ) {
+        let set = self.member_set();
+        let mut rng = self.rng.fork();
+        let peer = target.node_id.as_deref();
+        let requests = self.view().encode_range_requests(&set, range, peer, options, &mut rng);
+        self.request(&target, purpose, options, requests);
+    }
+
+    /// Sends a request about the same range of node ids again. Requests about single members have
+    /// no range, and become requests about all.
+    pub(in crate::node) fn repeat(&mut self, request: Pending, options: RequestOptions) {
+        let range = (&*request.start, request.end.as_deref());
+        let purpose =
+            if request.purpose == Purpose::Pull { Purpose::Round } else { request.purpose };
+        self.open_exchange(request.target, purpose, range, options);
+    }
+
+    /// Requests logs from a peer, using at most `limit` bytes. The hashes are mixed with `nonce`.
+    /// Returns the bytes used, and the number of logs that fitted.
+    pub(in crate::node) fn request_logs(
+        &mut self,
+        target: &Target,
+        set: &Arc<MemberSet>,
+        logs: (u64, &[RequestedLog]),
+        options: RequestOptions,
+        limit: usize,
+    ) -> (usize, usize) {
+        let options = RequestOptions { by_hashes: true, ..options };
+        let mut rng = self.rng.fork();
+        let requests = self.view().encode_log_requests(set, logs, options, limit, &mut rng);
+        let spent = requests.iter().map(|request| request.bytes.len()).sum();
+        let count = requests.iter().map(|request| request.layout.len()).sum();
+        self.request(target, Purpose::Logs, options, requests);
+        (spent, count)
+    }
+
+    /// Sends requests and remembers them. They share the window.
+    pub(in crate::node) fn request(
+        &mut self,
+        target: &Target,
+        purpose: Purpose,
+        options: RequestOptions,
+        requests: Vec<Request>,
+    ) {
+        let options =
+            RequestOptions { window: options.window.div_ceil(requests.len().max(1)), ..options };
+        let round_trip = self.round_trip_to(target.node_id.as_deref());
+        if let Some(member) = target.node_id.as_deref().and_then(|peer| self.members.get_mut(peer))
+        {
+            let patience =
+                self.config.gossip_interval / 2 + self.exchanges.round_trip_to(round_trip) * 4;
+            member.contact.reach.record_request(patience, self.now);
+        }
+        for Request { nonce, range, layout, bytes } in requests {
+            let mut pending =
+                Pending::new(target.clone(), purpose, options, range, layout, self.now);
+            pending.round_trip = round_trip;
+            self.exchanges.open(nonce, pending);
+            self.watch_exchange(nonce);
+            self.transmit(target.node_id.as_deref(), target.clone(), bytes);
+        }
+    }
+
+    pub(in crate::node) fn round_trip_to(&self, peer: Option<&str>) -> Option<Duration> {
+        self.members.get(peer?)?.contact.round_trip
+    }
+
+    /// Asks a peer for the gossip that its last message had no room for.
+    pub(in crate::node) fn request_more(&mut self, peer: &Peer, range: (&str, Option<&str>)) {
+        if self.exchanges.may_continue(&peer.node_id, range.0) {
+            self.out.counters.pulls += 1;
+            let (target, options) = (self.view().target_of(peer), self.train_options(peer));
+            self.open_exchange(target, Purpose::More { attempt: 0 }, range, options);
+        }
+    }
+
+    /// Sets the timer for this request.
+    pub(in crate::node) fn watch_exchange(&mut self, nonce: u64) {
+        self.timers.lower(Timer::Exchange, self.exchanges.due_of(nonce));
+    }
+
+    /// Continues replies that were incomplete, and repeats lost requests.
+    pub(in crate::node) fn continue_exchanges(&mut self) {
+        for (nonce, next) in self.exchanges.take_due(self.now) {
+            self.continue_exchange(nonce, next);
+        }
+        self.timers.lower(Timer::Exchange, self.exchanges.next_due());
+    }
+
+    pub(in crate::node) fn continue_exchange(&mut self, nonce: u64, next: Next) {
+        let ended = self.exchanges.get(nonce).filter(|_| next != Next::Nothing);
+        let Some(mut request) = ended.cloned() else { return };
+        match (next, &request.responder, &mut request.purpose) {
+            (Next::Pulled, ..) => {
+                self.after_pull(&request);
+                self.pull_logs();
+            }
+            (Next::Continue, Some(peer), _) => {
+                self.request_more(peer, (&request.start, request.end.as_deref()));
+            }
+            (Next::Repeat, _, Purpose::More { attempt } | Purpose::Urgent { attempt }) => {
+                *attempt += 1;
+                let RequestOptions { token, window, .. } = request.options;
+                let options = self.request_options(request.target.node_id.as_deref(), token);
+                // The first reply may still be on its way.
+                self.repeat(request, RequestOptions { window: window.div_ceil(2), ..options });
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,276 @@
+//! Responds to a received message: replies to a request, and after a reply sends and requests what
+//! is still missing on either side.
+
+use crate::digest::{Digest, Heartbeats, Layout, LogState, Scope, SetMember, Versions};
+use crate::log::Progress;
+use crate::message::{Content, Header, Message};
+use crate::node::exchange::requests::RequestedLog;
+use crate::node::exchange::send::Outgoing;
+use crate::node::exchange::{Purpose, RequestOptions};
+use crate::node::receive::Context;
+use crate::node::replication::ledger::Account;
+use crate::node::{Node, Origin, View};
+use crate::wire::{Annex, EncodeOptions, size};
+
+/// An unproved address receives at most this many times the bytes that it has sent.
+pub(in crate::node) const REFLECTION_FACTOR: usize = 3;
+
+impl View<'_> {
+    /// Finds the logs of which a responder has more than this node: those that the reply has shown,
+    /// and its own if it has written since, unless more parts of the reply follow.
+    fn missing_after_reply(
+        self,
+        context: &Context<'_>,
+        layout: &Layout,
+        lacking: Vec<LogState>,
+    ) -> Vec<RequestedLog> {
+        let Context { header, gossip, .. } = *context;
+        let (set, hash) = (layout.set(), self.members.hash());
+        let mut requested: Vec<RequestedLog> = lacking
+            .into_iter()
+            .filter_map(|log| {
+                let place = layout.place(log.position)?;
+                let hash = hash.short(set.get(place)?.hash, header.nonce);
+                Some(RequestedLog { hash, place: u32::try_from(place).ok(), log })
+            })
+            .collect();
+        let sender = &header.sender;
+        let is_over = gossip.part.last && !gossip.part.more;
+        let is_behind = self.members.get(&sender.node_id).is_some_and(|it| {
+            it.incarnation == sender.incarnation
+                && it.version() < sender.version
+                && !it.has_source()
+        });
+        if is_over
+            && is_behind
+            && let Some(log) = self.requested_log(set, &sender.node_id, header.nonce)
+            && log.place.is_some()
+            && requested.iter().all(|it| it.place != log.place)
+        {
+            requested.push(log);
+        }
+        requested
+    }
+}
+
+impl Node {
+    /// Responds to a message with a single one, including what this node knows about the sender's
+    /// own id.
+    pub(in crate::node) fn send_back(
+        &mut self,
+        origin: &Origin,
+        header: &Header<'_>,
+        content: Content<'_>,
+    ) {
+        let options = EncodeOptions::in_version(self.view().version_towards(header.versions));
+        let report = self.view().report_on(&header.sender);
+        let reply_header = self.view().reply_header(origin, header.nonce, report);
+        let bytes = Message { header: reply_header, content }.encode_with(&options);
+        self.transmit(Some(&header.sender.node_id), self.view().reply_to(origin), bytes);
+    }
+
+    /// Replies to a request with the differences, and with what the requester lacks.
+    pub(in crate::node) fn reply(
+        &mut self,
+        context: &Context<'_>,
+        layout: Option<Layout>,
+        heartbeats: Heartbeats,
+        conflict: bool,
+    ) {
+        let Context { origin, header, gossip, len, proven, .. } = *context;
+        let limit = if proven { None } else { Some(REFLECTION_FACTOR * len) };
+        let peer = &*header.sender.node_id;
+        let report = self.view().report_on(&header.sender);
+        let mut reply_header = self.view().reply_header(origin, header.nonce, report);
+        let (mut logs, mut have, mut cut) = (Vec::new(), None, false);
+        if let (Some(layout), Some(theirs)) = (&layout, &gossip.have) {
+            reply_header.sender.place = self.view().own_place(theirs, layout.set());
+            let found = self.view().compare_logs(layout, theirs, header, conflict);
+            logs = found.to_send;
+            let count = u32::try_from(layout.len()).unwrap_or(u32::MAX);
+            let scope = Scope::AsRequested { count, same_set: layout.same_set };
+            let versions = Versions { hashes: Vec::new(), listed: found.ours };
+            let mut digest = Digest { scope, heartbeats, versions };
+            let preferred = self.link.preferred_message_len;
+            let room = limit.unwrap_or(usize::MAX).min(preferred);
+            let room = room.saturating_sub(size::message_overhead(&reply_header));
+            cut = fit(&mut digest, room, self.rounds.rotation);
+            have = Some(digest);
+        }
+        if cut && limit.is_some() {
+            // If there was no room for the digest, there is none for deltas.
+            logs.clear();
+        }
+        let wants = self.exchanges.gossip_window() as u64;
+        let version = self.view().version_towards(header.versions);
+        let push = Outgoing::push(reply_header, version, logs, self.granted(gossip.wants));
+        let offers = push.offers && context.pulls();
+        let outgoing = Outgoing { is_reply: true, offers, have, wants, is_cut: cut, limit, ..push };
+        let encoded = self.encode(peer, outgoing);
+        self.send(&header.sender.node_id, &self.view().reply_to(origin), encoded);
+    }
+
+    /// After a reply: pushes what the responder lacks, and requests what this node lacks. True if
+    /// there was any of either.
+    pub(in crate::node) fn follow_up(
+        &mut self,
+        context: &Context<'_>,
+        layout: Option<Layout>,
+        conflict: bool,
+        progressed: bool,
+    ) -> bool {
+        let Context { origin, header, gossip, .. } = *context;
+        self.remember_path(origin, header, Some(header.nonce));
+        let (Some(layout), Some(theirs)) = (layout, &gossip.have) else { return false };
+        self.confirm_leave(header, theirs);
+        if let Some(catch_up) = &mut self.seeds.catch_up {
+            let sender = &header.sender;
+            let listed = theirs.versions.listed.iter().filter_map(|state| {
+                let owner = layout.member(state.position)?;
+                Some((&*owner.node_id, owner.incarnation, state.version))
+            });
+            let own = (!header.observer).then_some((
+                &*sender.node_id,
+                sender.incarnation,
+                sender.version,
+            ));
+            for state in listed.chain(own) {
+                catch_up.record_state(state, &sender.node_id, &self.members, self.now);
+            }
+        }
+        let version = self.view().version_towards(header.versions);
+        let found = self.view().compare_logs(&layout, theirs, header, conflict);
+        let (mut lacking, logs) = (found.ours, found.to_send);
+        lacking.retain(|ours| {
+            let listed = &theirs.versions.listed;
+            let index = listed.binary_search_by_key(&ours.position, |state| state.position);
+            let theirs = index.ok().and_then(|index| listed.get(index));
+            ours.progress.as_deref() != Some(&Progress::ELSEWHERE)
+                && theirs.is_none_or(|theirs| theirs.version > ours.version)
+        });
+        let differ = !lacking.is_empty() || !logs.is_empty();
+        if !logs.is_empty() {
+            let push_header = self.view().reply_header(origin, header.nonce, None);
+            let budget = self.granted(gossip.wants);
+            let peer = &*header.sender.node_id;
+            let push = Outgoing::push(push_header, version, logs, budget);
+            let encoded =
+                self.encode(peer, Outgoing { offers: push.offers && context.pulls(), ..push });
+            self.send(peer, &self.view().reply_to(origin), encoded);
+        }
+        let mut requested = self.view().missing_after_reply(context, &layout, lacking);
+        requested.retain(|log| {
+            let place = log.place.and_then(|place| usize::try_from(place).ok());
+            let owner = place.and_then(|place| layout.set().get(place));
+            // It would come with the same signature again.
+            let sender = &*header.sender.node_id;
+            let is_refused = |owner: &SetMember| {
+                self.ledger.is_in_debt(
+                    Account::Signatures { owner: &owner.node_id, peer: sender },
+                    self.now,
+                )
+            };
+            !owner.is_some_and(is_refused)
+        });
+        // Some peers state writes that they do not send, or that this node does not accept yet. If a
+        // request for logs brought nothing, the next round tries again, and not the next message.
+        let request = self.exchanges.get(header.echo);
+        let is_in_vain = request.is_some_and(|it| it.purpose == Purpose::Logs) && !progressed;
+        if requested.is_empty() || is_in_vain {
+            return differ;
+        }
+        let target = self.view().target_of(&context.peer());
+        // The set may have changed since the request.
+        let options = RequestOptions {
+            version,
+            ..self.request_options(target.node_id.as_deref(), header.nonce)
+        };
+        let logs = (header.nonce, &*requested);
+        self.request_logs(&target, layout.set(), logs, options, usize::MAX);
+        true
+    }
+
+    /// Records a part of a reply, and continues if there is more to fetch.
+    pub(in crate::node) fn record_reply(
+        &mut self,
+        context: &Context<'_>,
+        progressed: bool,
+        differ: bool,
+    ) {
+        let Context { header, gossip, .. } = *context;
+        let (sender, nonce) = (&*header.sender.node_id, header.echo);
+        let Some(pending) = self.exchanges.get(nonce) else { return };
+        // A peer that rejects this node replies without a digest, which says nothing of what it
+        // has.
+        let has_digest = pending.layout.is_none();
+        // A peer's first token removes the limit on its replies, so continuing makes sense.
+        let validated = gossip.part.more
+            && pending.options.token == 0
+            && !matches!(pending.purpose, Purpose::More { .. } | Purpose::Pull | Purpose::Leave);
+        let peer = context.peer();
+        let differ = differ || progressed;
+        let progressed = progressed || validated;
+        if context.is_pulled && context.annex == Some(&Annex::Busy) {
+            self.wait_for(sender);
+        }
+        let next = self.exchanges.record(nonce, peer, gossip.part, progressed, self.now);
+        self.continue_exchange(nonce, next);
+        self.watch_exchange(nonce);
+        if has_digest
+            && let Some(catch_up) = &mut self.seeds.catch_up
+            && let Some(request) = self.exchanges.get(nonce)
+        {
+            catch_up.record_range(request, sender, &self.members, self.now);
+        }
+        if gossip.part.last && !context.is_pulled {
+            self.continue_round(sender, differ);
+        }
+    }
+
+    /// The responder has another member set. Repeats the request with hashes, which any node can
+    /// read.
+    pub(in crate::node) fn repeat_with_hashes(&mut self, nonce: u64, token: u64) {
+        let Some(pending) = self.exchanges.get_without_reply(nonce).cloned() else {
+            // Otherwise the peer could have the same request repeated again and again.
+            self.out.counters.rejected_unsolicited += 1;
+            return;
+        };
+        self.exchanges.finish(nonce, self.now);
+        if pending.options.by_hashes {
+            self.out.counters.rejected_malformed += 1;
+            return;
+        }
+        self.members.sets_agree = false;
+        let options = self.request_options(pending.target.node_id.as_deref(), token);
+        self.repeat(pending, options);
+    }
+}
+
+/// Shortens the lists of a reply to fit, starting at a different element each time. True if
+/// something was omitted.
+fn fit(digest: &mut Digest<'_>, room: usize, rotation: usize) -> bool {
+    let mut left = room.saturating_sub(size::digest_base(digest));
+    let mut cut = keep(&mut digest.heartbeats.listed, rotation, &mut left, size::heartbeat);
+    cut |= keep(&mut digest.versions.listed, rotation, &mut left, size::log_state);
+    cut
+}
+
+/// Keeps the elements of a list that fit, starting at `start` and wrapping around. True if some
+/// were omitted.
+fn keep<T>(list: &mut Vec<T>, start: usize, left: &mut usize, len: impl Fn(&T) -> usize) -> bool {
+    let count = list.len();
+    if list.iter().map(&len).sum::<usize>() <= *left {
+        *left -= list.iter().map(&len).sum::<usize>();
+        return false;
+    }
+    let mut kept = vec![false; count];
+    for index in (0..count).map(|offset| (start + offset) % count) {
+        let (Some(item), Some(kept)) = (list.get(index), kept.get_mut(index)) else { break };
+        let Some(rest) = left.checked_sub(len(item)) else { break };
+        *left = rest;
+        *kept = true;
+    }
+    let mut kept = kept.into_iter();
+    list.retain(|_| kept.next().unwrap_or(false));
+    true
+}

@@ -1,0 +1,223 @@
+//! Packs a digest, and the logs that a peer lacks, into messages.
+//!
+//! Planning and encoding a long reply takes milliseconds, during which the node could do nothing
+//! else. So only the first piece is created at once, and the next when its messages have been
+//! taken: see [`Node::poll_transmit`].
+
+use std::net::SocketAddr;
+
+use crate::digest::Digest;
+use crate::event::Notice;
+use crate::id::{Incarnation, NodeId};
+use crate::log::{LogToSend, PeerView, Train, TrainBudget};
+use crate::message::{Content, Gossip, Header, Message, Part, SenderEntry};
+use crate::node::{Node, Target};
+use crate::wire::{EncodeOptions, Version, size};
+
+/// Bytes of deltas that are planned and encoded at a time, which takes a fraction of a millisecond.
+pub(in crate::node) const SLICE: usize = 64 << 10;
+
+/// Maximum number of unfinished replies, of which a peer gets one at a time. Further ones end after
+/// their first piece, and the peers ask again.
+const MAX_PENDING_REPLIES: usize = 64;
+
+/// The content of a message, or of several.
+pub(in crate::node) struct Outgoing<'a> {
+    pub(in crate::node) header: Header<'a>,
+    pub(in crate::node) version: Version,
+    /// It replies to the message that the header echoes.
+    pub(in crate::node) is_reply: bool,
+    pub(in crate::node) have: Option<Digest<'a>>,
+    /// Bytes of deltas that this node accepts in reply.
+    pub(in crate::node) wants: u64,
+    pub(in crate::node) logs: Vec<LogToSend<'a>>,
+    /// Long logs are only offered (rule T1).
+    pub(in crate::node) offers: bool,
+    /// The digest was shortened for lack of room.
+    pub(in crate::node) is_cut: bool,
+    /// Maximum bytes of deltas.
+    pub(in crate::node) budget: usize,
+    /// Maximum bytes of all messages together, for an unproved address.
+    pub(in crate::node) limit: Option<usize>,
+    /// Index of the first message among the parts of a reply. Above 0, this continues a long reply.
+    pub(in crate::node) next_part: usize,
+}
+
+impl<'a> Outgoing<'a> {
+    /// A push of these logs.
+    pub(in crate::node) fn push(
+        header: Header<'a>,
+        version: Version,
+        logs: Vec<LogToSend<'a>>,
+        budget: usize,
+    ) -> Outgoing<'a> {
+        Outgoing {
+            header,
+            version,
+            is_reply: false,
+            have: None,
+            wants: 0,
+            logs,
+            offers: version >= Version::V2,
+            is_cut: false,
+            budget,
+            limit: None,
+            next_part: 0,
+        }
+    }
+}
+
+/// Encoded messages, the rest of a long reply, and entries that fit into no message.
+pub(in crate::node) struct Encoded {
+    messages: Vec<Vec<u8>>,
+    rest: Option<PendingTrain>,
+    too_large: Vec<(NodeId, u64)>,
+}
+
+/// The rest of a long reply, or of a long push that follows a reply.
+#[derive(Clone, Debug)]
+pub(in crate::node) struct PendingTrain {
+    is_reply: bool,
+    offers: bool,
+    version: Version,
+    /// The nonce of all its messages: a token for the peer's address.
+    token: u64,
+    /// The peer's address as seen by this node.
+    remote: Option<SocketAddr>,
+    echo: u64,
+    logs: Vec<PendingLog>,
+    /// Bytes of deltas that may still be sent.
+    left: usize,
+    /// Index of the next part.
+    next_part: usize,
+}
+
+/// A log of which the peer lacks something, between two pieces of a reply.
+#[derive(Clone, Debug)]
+pub(in crate::node) struct PendingLog {
+    pub(in crate::node) node_id: NodeId,
+    pub(in crate::node) incarnation: Incarnation,
+    pub(in crate::node) peer: PeerView,
+}
+
+impl From<LogToSend<'_>> for PendingLog {
+    fn from(log: LogToSend<'_>) -> PendingLog {
+        let LogToSend { node_id, incarnation, peer, .. } = log;
+        PendingLog { node_id: node_id.clone(), incarnation, peer }
+    }
+}
+
+impl Node {
+    /// How many of the requested bytes a peer gets.
+    pub(in crate::node) fn granted(&self, wants: u64) -> usize {
+        let wants = usize::try_from(wants).unwrap_or(usize::MAX);
+        wants.min(self.config.limits.max_train_bytes)
+    }
+
+    /// Packs the content for a peer into as many messages as needed.
+    pub(in crate::node) fn encode(&self, peer: &str, outgoing: Outgoing<'_>) -> Encoded {
+        let Outgoing { header, version, is_reply, mut have, wants, logs, is_cut, .. } = outgoing;
+        let Outgoing { budget, limit, next_part, offers, .. } = outgoing;
+        // The report about the recipient is sent only once. So is this node's place, because the
+        // recipient forgets the member set after the first part.
+        let sender = SenderEntry { place: None, ..header.sender.clone() };
+        let bare = Header { sender, about_you: None, ..header.clone() };
+        let overhead = size::message_overhead(&bare);
+        let first = size::message_overhead(&header) + have.as_ref().map_or(0, size::digest);
+        let least_piece = self.link.preferred_message_len;
+        let piece = budget.min(SLICE.max(least_piece));
+        let mut train_budget =
+            TrainBudget { offers, ..TrainBudget::new(self.link, piece, first, overhead) };
+        if let Some(limit) = limit {
+            // Only one message: the limit leaves no room for further headers.
+            let rest = limit.saturating_sub(first);
+            train_budget.total = rest.min(budget).min(train_budget.first_room);
+            train_budget.first_part = train_budget.total;
+        }
+        let mut train = if next_part == 0 {
+            Train::pack(logs, train_budget, self.rounds.rotation, self.now)
+        } else {
+            train_budget.first_part = budget;
+            Train::pack_on(logs, train_budget, self.now)
+        };
+        if train.messages.is_empty() {
+            // The first message has the digest, and a later one says that there is no more.
+            train.messages.push(Vec::new());
+        }
+        let count = train.messages.len();
+        let left = if limit.is_none() { budget.saturating_sub(train.spent) } else { 0 };
+        // A smaller piece would consist mostly of headers. If nothing was sent, the next entry
+        // exceeds what is left.
+        let goes_on = train.more
+            && train.spent > 0
+            && left >= least_piece
+            && self.out.replies.len() < MAX_PENDING_REPLIES
+            && self.out.replies.iter().all(|(it, ..)| **it != *peer);
+        let rest = goes_on.then(|| PendingTrain {
+            is_reply,
+            offers,
+            version,
+            token: header.nonce,
+            remote: header.your_addr,
+            echo: header.echo,
+            logs: train.rest.drain(..).map(PendingLog::from).collect(),
+            left,
+            next_part: next_part + count,
+        });
+        // A node that has just started cannot tell what the requester lacks (rule P14).
+        let more = train.more || is_cut || is_reply && self.may_lack_state();
+        let mut full = Some(header);
+        let encode = |(index, give): (usize, Vec<_>)| {
+            let last = !goes_on && index + 1 == count;
+            let part = part(next_part + index, last, more);
+            let (have, wants) = (have.take(), if index == 0 { wants } else { 0 });
+            let gossip = Gossip { is_reply, part, have, give, wants };
+            let header = full.take().unwrap_or_else(|| bare.clone());
+            Message { header, content: Content::Gossip(gossip) }
+                .encode_with(&EncodeOptions::in_version(version))
+        };
+        let messages = train.messages.into_iter().enumerate().map(encode).collect();
+        Encoded { messages, rest, too_large: train.too_large }
+    }
+
+    pub(in crate::node) fn send(&mut self, peer: &str, target: &Target, encoded: Encoded) {
+        for bytes in encoded.messages {
+            self.transmit(Some(peer), target.clone(), bytes);
+        }
+        // At the end of the queue, so that all peers get their share.
+        self.out.replies.extend(encoded.rest.map(|rest| (peer.into(), target.clone(), rest)));
+        self.report_too_large(encoded.too_large);
+    }
+
+    /// Counts entries that fit into no message, given by owner and version.
+    pub(in crate::node) fn report_too_large(&mut self, entries: Vec<(NodeId, u64)>) {
+        for (node_id, version) in entries {
+            self.out.counters.entries_too_large += 1;
+            if self.out.counters.entries_too_large == 1 {
+                let id = self.members.public_id(&node_id);
+                self.out.notify(Notice::EntryTooLarge { id, version });
+            }
+        }
+    }
+
+    /// Sends the next piece of the reply whose turn it is.
+    pub(in crate::node) fn continue_reply(&mut self) {
+        let Some((peer, target, reply)) = self.out.replies.pop_front() else { return };
+        self.own.seal(&self.config);
+        let view = self.view();
+        let header = Header { your_addr: reply.remote, ..view.header(reply.token, reply.echo) };
+        let logs = reply.logs.iter().filter_map(|log| view.still_to_send(log)).collect();
+        let outgoing = Outgoing {
+            is_reply: reply.is_reply,
+            offers: reply.offers,
+            next_part: reply.next_part,
+            ..Outgoing::push(header, reply.version, logs, reply.left)
+        };
+        let encoded = self.encode(&peer, outgoing);
+        self.send(&peer, &target, encoded);
+    }
+}
+
+fn part(index: usize, last: bool, more: bool) -> Part {
+    Part { index: u32::try_from(index).unwrap_or(u32::MAX), last, more: more && last }
+}

@@ -1,0 +1,59 @@
+//! Tokens: a peer that returns one has proved its address (rule P6).
+
+use std::hash::Hasher;
+use std::net::IpAddr;
+
+use siphasher::sip::SipHasher13;
+
+use crate::node::Origin;
+use crate::time::Timestamp;
+
+/// How long a token is valid, at least, in microseconds.
+const EPOCH_MICROS: i64 = 60 * 1_000_000;
+
+/// Issues and checks tokens. Nothing is stored for them, so a flood of requests costs no memory.
+#[derive(Clone, Debug)]
+pub(in crate::node) struct Tokens {
+    keys: (u64, u64),
+}
+
+impl Tokens {
+    pub(in crate::node) fn new(key: u64, other_key: u64) -> Tokens {
+        Tokens { keys: (key, other_key) }
+    }
+
+    /// A token that only a recipient at this address can know.
+    pub(in crate::node) fn issue(&self, origin: &Origin, now: Timestamp) -> u64 {
+        self.of_epoch(origin, epoch(now))
+    }
+
+    /// Whether this is a token for the peer's address, from this epoch or the one before.
+    pub(in crate::node) fn is_valid(&self, origin: &Origin, token: u64, now: Timestamp) -> bool {
+        let epoch = epoch(now);
+        token == self.of_epoch(origin, epoch) || token == self.of_epoch(origin, epoch - 1)
+    }
+
+    /// For a verified peer it depends on the node id, because the next message may come over
+    /// another connection, and so from another address.
+    fn of_epoch(&self, origin: &Origin, epoch: i64) -> u64 {
+        let mut hasher = SipHasher13::new_with_keys(self.keys.0, self.keys.1);
+        if let Some(peer) = &origin.peer {
+            hasher.write_u8(b'i');
+            hasher.write(peer.as_bytes());
+        } else {
+            let remote = origin.path.remote;
+            match remote.ip().to_canonical() {
+                IpAddr::V4(ip) => hasher.write(&ip.octets()),
+                IpAddr::V6(ip) => hasher.write(&ip.octets()),
+            }
+            hasher.write_u16(remote.port());
+        }
+        hasher.write_i64(epoch);
+        // Never 0, which stands for "no token".
+        hasher.finish() | 1
+    }
+}
+
+fn epoch(now: Timestamp) -> i64 {
+    now.as_micros().div_euclid(EPOCH_MICROS)
+}

@@ -1,0 +1,160 @@
+//! Compares the heartbeats in a digest with those that this node knows (rules P12 and P13).
+
+use std::time::Duration;
+
+use crate::digest::{
+    Cell, Digest, Heartbeat, HeartbeatHash, Heartbeats, Layout, Reading, cell_age, read,
+};
+use crate::failure::{Detector, HeartbeatReport};
+use crate::members::Member;
+use crate::message::Header;
+use crate::node::View;
+
+/// Compares the heartbeats that a peer knows with those that this node knows.
+pub(in crate::node) struct HeartbeatComparison<'a> {
+    view: View<'a>,
+    detector: &'a Detector,
+    header: &'a Header<'a>,
+    /// The members of the peer's digest.
+    layout: &'a Layout,
+    /// This node's place in the member set.
+    me: Option<usize>,
+    /// The digest was on its way for about this long.
+    delay: Duration,
+    /// The sender had a later heartbeat `delay` ago, so the digest took longer than that.
+    is_overtaken: bool,
+    /// What the sender does not know yet.
+    pub(in crate::node) ours: Heartbeats,
+    /// What this node does not know yet, by place in the member set.
+    pub(in crate::node) newer: Vec<(usize, HeartbeatReport)>,
+    /// This node's own heartbeat as the sender knows it.
+    pub(in crate::node) own: Option<Heartbeat>,
+    /// What this node knows of members that neither of the two considers alive.
+    not_alive: Vec<Heartbeat>,
+    /// Hash of the heartbeats of members that the sender does not consider alive, as this node
+    /// knows them.
+    not_alive_hash: HeartbeatHash,
+}
+
+impl<'a> View<'a> {
+    /// Compares the heartbeats of a digest, which was on its way for about as long as `delay`, with
+    /// the known ones.
+    pub(in crate::node) fn compare_heartbeats(
+        self,
+        layout: &'a Layout,
+        digest: &Digest<'_>,
+        header: &'a Header<'a>,
+        delay: Duration,
+        detector: &'a Detector,
+    ) -> HeartbeatComparison<'a> {
+        let sender = self.members.get(&header.sender.node_id);
+        let sender = sender.filter(|it| it.incarnation == header.sender.incarnation);
+        let (heartbeat, interval) = (header.sender.heartbeat, header.gossip_interval);
+        // A liar may have overstated the sender's heartbeat, so that its digests look late.
+        let is_overtaken = |it: &Member| {
+            it.vitals.heartbeat() > heartbeat
+                && it.contact.is_next_due(heartbeat, interval, self.now - delay)
+        };
+        let mut found = HeartbeatComparison {
+            view: self,
+            detector,
+            header,
+            layout,
+            me: layout.set().place_of(&self.config.node_id),
+            delay,
+            is_overtaken: sender.is_some_and(is_overtaken),
+            ours: Heartbeats::default(),
+            newer: Vec::new(),
+            own: None,
+            not_alive: Vec::new(),
+            not_alive_hash: self.members.hash().heartbeats(header.nonce),
+        };
+        let theirs = &digest.heartbeats;
+        let cells = (0_u32..).zip(theirs.cells.iter().copied());
+        for (position, cell) in cells.chain(theirs.newer.iter().copied()) {
+            found.compare_cell(position, cell);
+        }
+        for heartbeat in &theirs.listed {
+            found.compare_listed(heartbeat);
+        }
+        if !found.not_alive.is_empty() && found.not_alive_hash.finish() != theirs.not_alive {
+            found.ours.listed.append(&mut found.not_alive);
+        }
+        found.ours.listed.sort_unstable_by_key(|it| it.position);
+        found.ours.listed.dedup_by_key(|it| it.position);
+        found
+    }
+}
+
+impl HeartbeatComparison<'_> {
+    fn compare_cell(&mut self, position: u32, cell: Cell) {
+        let place = self.layout.place(position);
+        // Each of the two nodes knows its own heartbeat best.
+        if self.layout.is_sender(position) || place.is_some() && place == self.me {
+            return;
+        }
+        let (view, set) = (self.view, self.layout.set());
+        let known = place.and_then(|place| Some((place, view.members.at(set, place)?)));
+        match (cell, known) {
+            (Cell::Live { heartbeat, age }, Some((place, member))) => {
+                self.compare_live((position, place), (heartbeat, age), member);
+            }
+            (Cell::Live { .. }, None) => {}
+            (Cell::NotAlive, Some((_, member))) => {
+                self.not_alive_hash.add(position, member.vitals.heartbeat());
+                // If the member is alive here, the peer needs its full heartbeat: a cell is read
+                // with the help of a recent one.
+                let full = view.heartbeat_of(position, member);
+                let list =
+                    if member.is_live() { &mut self.ours.listed } else { &mut self.not_alive };
+                list.push(full);
+            }
+            (Cell::NotAlive, None) => self.not_alive_hash.add(position, 0),
+        }
+    }
+
+    /// Compares the heartbeat and the age in the cell of a live member with what is known of it.
+    fn compare_live(
+        &mut self,
+        (position, place): (u32, usize),
+        (heartbeat, age): (u8, u8),
+        member: &Member,
+    ) {
+        let view = self.view;
+        let age = cell_age(age, self.header.gossip_interval);
+        let age = age.start.saturating_add(self.delay)..age.end.saturating_add(self.delay);
+        let known = (member.vitals.heartbeat(), view.age_of(member));
+        match read(heartbeat, &age, known, member.vitals.interval(self.detector)) {
+            Reading::Same => {}
+            Reading::Older => match view.cell_of(member) {
+                cell @ Cell::Live { .. } => self.ours.newer.push((position, cell)),
+                Cell::NotAlive => self.ours.listed.push(view.heartbeat_of(position, member)),
+            },
+            // The age is wrong, so this may be an older heartbeat that looks later.
+            Reading::Newer(..) if self.is_overtaken => {}
+            Reading::Newer(heartbeat, age) => {
+                let incarnation = member.incarnation;
+                let report = HeartbeatReport { incarnation, heartbeat, age: Some(age) };
+                self.newer.push((place, report));
+            }
+        }
+    }
+
+    fn compare_listed(&mut self, theirs: &Heartbeat) {
+        let (view, set) = (self.view, self.layout.set());
+        let Some(place) = self.layout.place(theirs.position) else { return };
+        if Some(place) == self.me {
+            self.own = Some(*theirs);
+            return;
+        }
+        let Some(member) = view.members.at(set, place) else { return };
+        let (known, incarnation) = (member.vitals.heartbeat(), member.incarnation);
+        if theirs.heartbeat > known {
+            let age = theirs.age.map(|age| age.saturating_add(self.delay));
+            let report = HeartbeatReport { incarnation, heartbeat: theirs.heartbeat, age };
+            self.newer.push((place, report));
+        } else if theirs.heartbeat < known {
+            self.ours.listed.push(view.heartbeat_of(theirs.position, member));
+        }
+    }
+}

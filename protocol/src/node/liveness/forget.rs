@@ -1,0 +1,67 @@
+//! Removing a dead node from the whole cluster on request (rule L9).
+//!
+//! The node that is asked removes the dead one and writes a request into its own log, which spreads
+//! like any other write. The others obey if they consider the node dead too:
+//!
+//! ```text
+//! forget c ──► a ── log of a: "forget c up to heartbeat 98" ──┬──► b: c is dead, so removes it
+//!                                                             └──► d: c is alive, so keeps it
+//! ```
+//!
+//! The request lives as long as any node may still list the dead one, so that no one who missed it
+//! brings it back.
+
+use crate::error::ForgetError;
+use crate::log::{ForgetRequest, ForgetRequests, LogDelta};
+use crate::node::{Node, View};
+use crate::time::Timestamp;
+
+/// How many heartbeats of a dead node others may have heard beyond the last one known here.
+const MAX_UNHEARD: u64 = 16;
+
+impl<'a> View<'a> {
+    /// The requests in all logs; nearly always none. They apply only to members that are not alive.
+    pub(in crate::node) fn forget_requests(self) -> ForgetRequests<'a> {
+        let asking = self.members.iter().filter(|(_, member)| member.asks_to_forget());
+        let own = (&self.config.node_id, self.own.log.state().map());
+        let others = asking.map(|(node_id, it)| (node_id, it.copy.map()));
+        ForgetRequests::of([own].into_iter().chain(others))
+    }
+
+    /// Whether a delta brings back a dead node that was to be forgotten.
+    pub(in crate::node) fn is_forgotten(self, delta: &LogDelta<'_>) -> bool {
+        let requests = self.forget_requests();
+        requests.requested_by(&delta.node_id, delta.incarnation, delta.heartbeat).is_some()
+    }
+}
+
+impl Node {
+    /// Removes a node that is dead or has left, with its key-values, from the whole cluster: here
+    /// immediately, elsewhere in the next round if it has left, or when it has been dead for ten
+    /// intervals. If it restarts, or can be reached again, it is back immediately.
+    ///
+    /// Otherwise it disappears after the
+    /// [`dead_node_grace_period`](crate::Config::dead_node_grace_period).
+    pub fn forget(&mut self, node_id: &str, now: Timestamp) -> Result<(), ForgetError> {
+        if *node_id == *self.config.node_id {
+            return Err(ForgetError::Itself);
+        }
+        if self.leaving.is_some() || self.own.is_observer() {
+            return Err(ForgetError::NotGossiping);
+        }
+        let Some(member) = self.members.get(node_id) else {
+            return Err(ForgetError::Unknown { node_id: node_id.into() });
+        };
+        if member.is_live() {
+            return Err(ForgetError::Alive { node_id: node_id.into() });
+        }
+        let heartbeat = member.vitals.heartbeat().saturating_add(MAX_UNHEARD);
+        let request = ForgetRequest { incarnation: member.incarnation, heartbeat };
+        let kept_until = member.vitals.last_heartbeat_at() + self.config.dead_node_grace_period();
+        // Even if little time is left, the request must reach everyone.
+        let ttl = kept_until.since(now).max(self.config.gossip_interval * 10);
+        self.write(now, |own, now| own.request_to_forget(node_id, &request, ttl, now))?;
+        self.advance_members();
+        Ok(())
+    }
+}

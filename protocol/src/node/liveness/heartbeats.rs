@@ -1,0 +1,316 @@
+//! Records heartbeats: who is alive, and as which incarnation.
+
+use std::time::Duration;
+
+use crate::digest::{Digest, Heartbeat, Heartbeats, Layout};
+use crate::event::Notice;
+use crate::failure::{HeartbeatReport, Vitals};
+use crate::id::{Incarnation, NodeId};
+use crate::log::{KEY_INTERVAL, MAX_VERSION};
+use crate::members::Member;
+use crate::message::{Header, SelfReport};
+use crate::node::liveness::compare::HeartbeatComparison;
+use crate::node::timers::Timer;
+use crate::node::{Node, View};
+use crate::snapshot::NodeStatus;
+use crate::tuning::{CERTAINLY_LATER, OVERSTATED_AFTER};
+
+/// A heartbeat that others report counts as at most this far ahead of the known one. The owner
+/// raises its own heartbeat above what it hears (rule C2), so a liar could otherwise use up all
+/// numbers with one message.
+pub(in crate::node) const MAX_LEAP: u64 = 1 << 20;
+
+/// A late message may have a heartbeat that is up to this far below the recorded one of a removed
+/// node. If a lower one was certainly emitted later, the record is false.
+const MAX_LATE: u64 = 64;
+
+/// What a node id and incarnation in a message are to this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Recognition {
+    /// A member.
+    Member,
+    /// Not a member yet, but may become one.
+    New,
+    /// Superseded by a later incarnation, or removed.
+    Superseded,
+    /// Its generation is too far ahead of the wall clock.
+    FromTheFuture,
+    /// It has been dead for so long that all nodes are about to remove it.
+    Expired,
+}
+
+impl Recognition {
+    /// Whether messages from such a sender are rejected.
+    pub(crate) fn is_rejected(self) -> bool {
+        matches!(self, Recognition::Superseded | Recognition::FromTheFuture | Recognition::Expired)
+    }
+}
+
+impl View<'_> {
+    /// Whether a later incarnation of a node is known, or this heartbeat of a removed one (rule
+    /// L7).
+    pub(in crate::node) fn is_outdated(self, node_id: &str, report: HeartbeatReport) -> bool {
+        let HeartbeatReport { incarnation, heartbeat, age } = report;
+        if let Some(member) = self.members.get(node_id) {
+            return incarnation < member.incarnation;
+        }
+        let Some(removed) = self.members.removed.get(node_id) else { return false };
+        // Before the node was removed, others may have overstated its heartbeat.
+        let is_later = |age| {
+            let silence = (self.now - age).since(removed.last_heartbeat_at);
+            silence > CERTAINLY_LATER.of(self.config.gossip_interval)
+        };
+        let is_overstated = self.own.credentials.is_on()
+            && incarnation == removed.incarnation
+            && heartbeat.saturating_add(MAX_LATE) < removed.heartbeat
+            && age.is_some_and(is_later);
+        (incarnation, heartbeat) <= (removed.incarnation, removed.heartbeat) && !is_overstated
+    }
+}
+
+impl Node {
+    /// Records the heartbeats of a digest. Returns what to reply about them, and whether there is
+    /// a conflict about this node's own heartbeat.
+    pub(in crate::node) fn record_heartbeats(
+        &mut self,
+        layout: &Layout,
+        digest: &Digest<'_>,
+        header: &Header<'_>,
+        proven: bool,
+    ) -> (Heartbeats, bool) {
+        let reporter = &*header.sender.node_id;
+        let sender = self.members.get(reporter);
+        let round_trip = sender.and_then(|member| member.contact.round_trip).unwrap_or_default();
+        // The message has probably been on its way for this long, including the time in this node's
+        // own queue.
+        let delay = self.health.aged(round_trip / 2, self.now);
+        let HeartbeatComparison { ours, newer, own, .. } =
+            self.view().compare_heartbeats(layout, digest, header, delay, &self.detector);
+        if let Some(sender) = self.members.get_mut(reporter)
+            && sender.incarnation == header.sender.incarnation
+        {
+            let emitted_at = self.now - delay - header.sender.age;
+            sender.contact.set_own_heartbeat(header.sender.heartbeat, emitted_at);
+        }
+        if self.is_forger(reporter) {
+            return (ours, false);
+        }
+        let relay = (!newer.is_empty()).then(|| self.members.tag_of(&header.sender));
+        for (place, report) in newer {
+            let index = self.members.index_at(layout.set(), place);
+            if let Some((_, member)) = index.and_then(|index| self.members.nth_mut(index)) {
+                member.relay = relay;
+            }
+            if !index.is_some_and(|index| self.record_fast(index, report, reporter))
+                && let Some(it) = layout.set().get(place)
+            {
+                self.record_slow(&it.node_id, report, reporter);
+            }
+        }
+        let conflict = own.is_some_and(|Heartbeat { heartbeat, age, .. }| {
+            let incarnation = self.own.identity.incarnation;
+            let report = SelfReport { incarnation, heartbeat, age, version: 0, proof: None };
+            proven && self.handle_self_report(&report, Some(reporter))
+        });
+        (ours, conflict)
+    }
+
+    /// Records the sender of a message, and what it says about itself.
+    ///
+    /// Returns what the sender is to this node. What it says about this node's own id counts only
+    /// if it has `proven` its address, so that a forged address cannot change this node's identity.
+    pub(in crate::node) fn record_sender(
+        &mut self,
+        header: &Header<'_>,
+        proven: bool,
+    ) -> Recognition {
+        self.detector.set_sender_interval(header.gossip_interval);
+        if let Some(silence) = self.health.heard(self.now) {
+            self.out.notify(Notice::HearingAgain { silence });
+            self.timers.lower(Timer::Liveness, self.now);
+        }
+        let sender = &header.sender;
+        if *sender.node_id == *self.config.node_id {
+            // Another process with this node's id speaks for itself.
+            if proven && !header.observer {
+                let report = SelfReport {
+                    incarnation: sender.incarnation,
+                    heartbeat: sender.heartbeat,
+                    age: Some(sender.age),
+                    version: sender.version,
+                    proof: None,
+                };
+                self.handle_self_report(&report, None);
+            }
+            return Recognition::Superseded;
+        }
+        let report = HeartbeatReport {
+            incarnation: sender.incarnation,
+            heartbeat: if header.observer { 0 } else { sender.heartbeat },
+            age: Some(sender.age),
+        };
+        if self.own.credentials.is_on() {
+            self.correct_heartbeat(header);
+        }
+        // The node itself confirms that it exists.
+        self.record_heartbeat(&sender.node_id, report, &sender.node_id)
+    }
+
+    /// Tells all nodes this node's interval if a peer has a shorter one. Those that hear of this node
+    /// only through others would expect more heartbeats (rule D11).
+    pub(in crate::node) fn announce_interval(&mut self, of_peer: Duration) {
+        let interval = self.config.gossip_interval;
+        if of_peer.as_millis() < interval.as_millis()
+            && self.own.log.state().get(KEY_INTERVAL).is_none()
+        {
+            // If the log is full, only the peers that hear this node directly know.
+            let _ = self.write(self.now, |log, now| log.announce_interval(interval, now));
+        }
+    }
+
+    /// Corrects the sender's heartbeat if others have overstated it.
+    fn correct_heartbeat(&mut self, header: &Header<'_>) {
+        let sender = &header.sender;
+        let emitted = self.now - self.health.aged(sender.age, self.now);
+        let Some(member) = self.members.get_mut(&sender.node_id) else { return };
+        if member.incarnation != sender.incarnation {
+            return;
+        }
+        let known = member.vitals.heartbeat();
+        let since_known = emitted.since(member.vitals.last_heartbeat_at());
+        let longest = OVERSTATED_AFTER.of(self.config.gossip_interval.max(header.gossip_interval));
+        if known > sender.heartbeat.saturating_add(MAX_LEAP) {
+            member.vitals = Vitals::new(sender.heartbeat, emitted, &self.detector);
+        } else if known >= sender.heartbeat && since_known > longest {
+            member.vitals.lower(sender.heartbeat.saturating_sub(1));
+        }
+    }
+
+    /// Records a heartbeat, from the node itself or through others (rules D2, L2, L7).
+    pub(in crate::node) fn record_heartbeat(
+        &mut self,
+        node_id: &str,
+        report: HeartbeatReport,
+        reporter: &str,
+    ) -> Recognition {
+        let report = HeartbeatReport {
+            age: report.age.map(|age| self.health.aged(age, self.now)),
+            ..report
+        };
+        let index = self.members.index(node_id);
+        if index.is_some_and(|index| self.record_fast(index, report, reporter)) {
+            return Recognition::Member;
+        }
+        self.record_slow(node_id, report, reporter)
+    }
+
+    /// The fast path of [`Node::record_heartbeat`], for a known heartbeat and for a newer one of a
+    /// live member. False if it is another case.
+    fn record_fast(&mut self, index: usize, report: HeartbeatReport, reporter: &str) -> bool {
+        let HeartbeatReport { incarnation, heartbeat, age } = report;
+        let acceptance = self.config.acceptance();
+        let (now, health, detector) = (self.now, &self.health, &mut self.detector);
+        let Some((node_id, member)) = self.members.nth_mut(index) else { return false };
+        if member.incarnation != incarnation {
+            return false;
+        }
+        let heartbeat = credible(heartbeat, member, *reporter == **node_id);
+        if member.vitals.heartbeat() >= heartbeat {
+            return true;
+        }
+        let Some(age) = age.filter(|age| *age <= acceptance && member.is_live()) else {
+            return false;
+        };
+        if member.vitals.record(heartbeat, age, now, health, detector)
+            && member.vitals.deadline_is_after(detector) < self.timers.due(Timer::Liveness)
+        {
+            let due = member.vitals.deadline(now, health, detector);
+            self.timers.lower(Timer::Liveness, due);
+        }
+        true
+    }
+
+    /// All other cases of [`Node::record_heartbeat`].
+    fn record_slow(
+        &mut self,
+        node_id: &str,
+        report: HeartbeatReport,
+        reporter: &str,
+    ) -> Recognition {
+        let HeartbeatReport { incarnation, heartbeat, age } = report;
+        let acceptance = self.config.acceptance();
+        if self.is_from_the_future(incarnation) {
+            return Recognition::FromTheFuture;
+        }
+        let accepted = age.filter(|age| *age <= acceptance);
+        if self.view().is_outdated(node_id, report) {
+            self.out.counters.rejected_superseded += 1;
+            return Recognition::Superseded;
+        }
+        let Some(member) = self.members.get(node_id) else {
+            return if accepted.is_some() { Recognition::New } else { Recognition::Expired };
+        };
+        let Some(age) = accepted else {
+            return if incarnation == member.incarnation {
+                Recognition::Member
+            } else {
+                Recognition::Expired
+            };
+        };
+        if incarnation > member.incarnation {
+            return Recognition::New;
+        }
+        let (now, health, detector) = (self.now, &self.health, &mut self.detector);
+        let Some(member) = self.members.get_mut(node_id) else {
+            return Recognition::New;
+        };
+        let heartbeat = credible(heartbeat, member, *reporter == *node_id);
+        if member.vitals.record(heartbeat, age, now, health, detector) {
+            let is_live = member.is_live() || member.vitals.revives(now, detector);
+            let status = match member.status {
+                // Alive again after a newer heartbeat, if that is recent enough (rule D5).
+                _ if is_live && !member.has_left() => NodeStatus::Alive,
+                // Recent enough to be gossiped again (rule L6).
+                NodeStatus::ScheduledForDeletion if member.has_left() => NodeStatus::Left,
+                NodeStatus::ScheduledForDeletion => NodeStatus::Dead,
+                status => status,
+            };
+            if status == NodeStatus::Alive {
+                let due = member.vitals.deadline(now, health, detector);
+                self.timers.lower(Timer::Liveness, due);
+            }
+            if self.members.set_status(node_id, status) {
+                self.out.dirty.insert(NodeId::from(node_id));
+            }
+        }
+        Recognition::Member
+    }
+
+    /// A new member, starting with this heartbeat.
+    pub(in crate::node) fn new_member(
+        &mut self,
+        incarnation: Incarnation,
+        heartbeat: u64,
+        age: Duration,
+    ) -> Member {
+        // Leaves enough numbers for the real heartbeats, which the owner raises above false ones.
+        let heartbeat = heartbeat.min(MAX_VERSION / 2);
+        let vitals = Vitals::new(heartbeat, self.now - age, &self.detector);
+        let live = vitals.revives(self.now, &self.detector);
+        if live {
+            let due = vitals.deadline(self.now, &self.health, &self.detector);
+            self.timers.lower(Timer::Liveness, due);
+        }
+        let status = if live { NodeStatus::Alive } else { NodeStatus::Dead };
+        Member::new(incarnation, vitals, status)
+    }
+}
+
+/// Limits a heartbeat that another peer reports ([`MAX_LEAP`]).
+fn credible(heartbeat: u64, member: &Member, speaks_for_itself: bool) -> u64 {
+    if speaks_for_itself {
+        heartbeat
+    } else {
+        heartbeat.min(member.vitals.heartbeat().saturating_add(MAX_LEAP))
+    }
+}

@@ -1,0 +1,84 @@
+//! Removes members, and makes room for new ones (rules L6 to L8).
+
+use crate::members::Member;
+use crate::node::Node;
+use crate::snapshot::NodeStatus;
+use crate::tuning::CERTAINLY_DEAD;
+
+impl Node {
+    /// Schedules silent members for deletion after half of the grace period, and removes them after
+    /// all of it (rules L6, L7), or on request (rule L9). Both times count from when the last
+    /// heartbeat was emitted, so that a dead node disappears everywhere at the same time.
+    pub(in crate::node) fn advance_members(&mut self) {
+        let (grace, interval) = (self.config.dead_node_grace_period(), self.config.gossip_interval);
+        let requests = self.view().forget_requests();
+        // Nobody passes on a member of which only a part of the log has arrived, so the member sets
+        // of nodes would differ.
+        let has_caught_up = self.has_caught_up();
+        let is_stub = |member: &Member| {
+            // Peers would go on to send a log that exceeds the limits if digests did not name it.
+            let is_named = member.oversized > 0 && (member.is_live() || member.is_passed_on);
+            let is_arriving =
+                member.transfer.as_ref().is_some_and(|transfer| !transfer.is_abandoned(self.now));
+            has_caught_up && !member.is_shown() && !is_named && !is_arriving
+        };
+        let mut stubs = Vec::new();
+        let mut scheduled = Vec::new();
+        let mut removed = Vec::new();
+        for (node_id, member) in self.members.iter() {
+            if member.is_live() {
+                // It stays a member, because its former run could return otherwise.
+                stubs.extend(is_stub(member).then(|| node_id.clone()));
+                continue;
+            }
+            let silent = self.now.since(member.vitals.last_heartbeat_at());
+            let (incarnation, heartbeat) = (member.incarnation, member.vitals.heartbeat());
+            let is_requested = || {
+                // A liar can make a live member look dead for a moment.
+                let is_certain = || {
+                    let due = member.vitals.deadline(self.now, &self.health, &self.detector);
+                    member.has_left() || self.now.since(due) > CERTAINLY_DEAD.of(interval)
+                };
+                let by = requests.requested_by(node_id, incarnation, heartbeat);
+                by.is_some_and(|by| *by == self.config.node_id || is_certain())
+            };
+            if silent > grace || is_stub(member) || is_requested() {
+                removed.push(node_id.clone());
+            } else if silent > self.config.acceptance() {
+                scheduled.push(node_id.clone());
+            }
+        }
+        for node_id in stubs {
+            self.members.set_stub(&node_id, true);
+        }
+        for node_id in scheduled {
+            if self.members.set_status(&node_id, NodeStatus::ScheduledForDeletion) {
+                self.out.dirty.insert(node_id);
+            }
+        }
+        for node_id in removed {
+            self.members.remove(&node_id, self.now);
+            self.out.dirty.insert(node_id);
+        }
+        let limit = self.config.limits.max_removed_nodes;
+        self.out.counters.removed_forgotten += self.members.removed.trim(limit, self.now - grace);
+    }
+
+    /// Makes room for a new node, by removing another one if necessary (rule L8). Only a live node
+    /// that introduces itself may replace another.
+    pub(in crate::node) fn make_room(&mut self, is_hearsay: bool, is_live: bool) -> bool {
+        if self.view().has_room() {
+            return true;
+        }
+        if is_hearsay || !is_live {
+            return false;
+        }
+        let Some(candidate) = self.members.eviction_candidate() else {
+            return false;
+        };
+        self.members.remove(&candidate, self.now);
+        self.out.dirty.insert(candidate);
+        self.out.counters.nodes_evicted += 1;
+        true
+    }
+}

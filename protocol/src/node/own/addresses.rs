@@ -1,0 +1,230 @@
+//! The addresses that this node advertises, and those that lead back to itself.
+
+use std::collections::VecDeque;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::config::Config;
+use crate::id::NodeId;
+use crate::log::{KEY_ADDRS, MAX_ADDRS, canonical, encode_addrs};
+use crate::members::Member;
+use crate::node::Node;
+use crate::time::Timestamp;
+use crate::tuning::{LOOP_LIFETIME, VOTE_LIFETIME};
+
+/// Number of votes that are remembered per address family.
+const MAX_REPORTS: usize = 16;
+/// Number of addresses that are remembered as leading back here.
+const MAX_LOOPS: usize = 32;
+
+/// What this node knows of its own addresses.
+#[derive(Clone, Debug)]
+pub(crate) struct OwnAddresses {
+    /// Configured addresses, which are never changed.
+    configured: Vec<SocketAddr>,
+    bound: Vec<SocketAddr>,
+    /// Newest last.
+    reports: VecDeque<Report>,
+    /// Addresses at which our own messages came back, and when.
+    loops: VecDeque<(SocketAddr, Timestamp)>,
+    advertised: Vec<SocketAddr>,
+}
+
+/// A vote: a peer has seen us at an address.
+#[derive(Clone, Debug)]
+struct Report {
+    reporter: NodeId,
+    addr: SocketAddr,
+    at: Timestamp,
+}
+
+impl Report {
+    fn is_of_family(&self, addr: SocketAddr) -> bool {
+        self.addr.is_ipv4() == addr.is_ipv4()
+    }
+}
+
+impl OwnAddresses {
+    pub(crate) fn new(config: &Config) -> OwnAddresses {
+        let mut addresses = OwnAddresses {
+            configured: config.advertise_addrs.iter().copied().map(canonical).collect(),
+            bound: config.bound_addrs.iter().copied().map(canonical).collect(),
+            reports: VecDeque::new(),
+            loops: VecDeque::new(),
+            advertised: Vec::new(),
+        };
+        addresses.advertised = addresses.derive();
+        addresses
+    }
+
+    /// The addresses to advertise.
+    pub(crate) fn advertised(&self) -> &[SocketAddr] {
+        &self.advertised
+    }
+
+    /// Whether a message to this address would come back to this node.
+    pub(crate) fn is_own(&self, addr: &SocketAddr) -> bool {
+        let addr = canonical(*addr);
+        self.advertised.contains(&addr) && self.is_confirmed(addr)
+            || self.loops.iter().any(|(other, _)| *other == addr)
+            || self.bound.contains(&addr) && !addr.ip().is_unspecified()
+    }
+
+    /// Whether this seed address probably means this node: a loopback address with its port, while
+    /// it listens on others only. Some systems resolve the name of the host itself to one, such as
+    /// 127.0.1.1 on Debian.
+    ///
+    /// Another process of this host could listen there. So the node goes on to send requests to it.
+    pub(crate) fn means_this_host(&self, addr: &SocketAddr) -> bool {
+        let is_here = |ip: IpAddr| ip.is_loopback() || ip.is_unspecified();
+        canonical(*addr).ip().is_loopback()
+            && self.bound.iter().any(|bound| bound.port() == addr.port())
+            && !self.bound.iter().any(|bound| is_here(bound.ip()))
+    }
+
+    /// One vote is not enough: a liar could name the address of another node, and so separate them.
+    fn is_confirmed(&self, addr: SocketAddr) -> bool {
+        let votes = self.reports.iter().filter(|report| report.addr == addr).count();
+        votes > 1 || self.configured.contains(&addr)
+    }
+
+    /// Whether there is a socket for this address family. If the bound addresses are unknown, every
+    /// family counts as reachable.
+    pub(crate) fn can_reach(&self, addr: &SocketAddr) -> bool {
+        let addr = canonical(*addr);
+        self.bound.is_empty() || self.bound.iter().any(|bound| bound.is_ipv4() == addr.is_ipv4())
+    }
+
+    /// Whether a message to this address can reach another node.
+    pub(crate) fn can_use(&self, addr: &SocketAddr) -> bool {
+        self.can_reach(addr) && !self.is_own(addr)
+    }
+
+    /// Those of a member's addresses at which a message can reach it.
+    pub(crate) fn usable(&self, addrs: &Arc<[SocketAddr]>) -> Arc<[SocketAddr]> {
+        if addrs.iter().all(|addr| self.can_use(addr)) {
+            return addrs.clone();
+        }
+        addrs.iter().filter(|addr| self.can_use(addr)).copied().collect()
+    }
+
+    /// One of our own messages came back. If it was sent to a single address, that one leads here.
+    /// If there were several, any of them could be the one.
+    pub(crate) fn learn_loop(&mut self, addrs: &[SocketAddr], now: Timestamp) {
+        if let [addr] = addrs
+            && !self.is_own(addr)
+        {
+            self.loops.push_back((canonical(*addr), now));
+        }
+        while self.loops.len() > MAX_LOOPS {
+            self.loops.pop_front();
+        }
+    }
+
+    /// Forgets old loops. The message may have been replayed by an attacker, or the address may
+    /// lead elsewhere now. A node that ignored its only seed forever would stay alone.
+    pub(crate) fn forget_loops(&mut self, gossip_interval: Duration, now: Timestamp) {
+        self.loops.retain(|(_, at)| now.since(*at) < LOOP_LIFETIME.of(gossip_interval));
+    }
+
+    /// Records a peer's vote. Votes for other addresses are dropped if they are older than
+    /// `max_age` or come from members that are not alive: otherwise a new address would not get a
+    /// majority for a long time. True if the advertised addresses changed.
+    pub(crate) fn record_vote(
+        &mut self,
+        reporter: &str,
+        addr: SocketAddr,
+        now: Timestamp,
+        max_age: Duration,
+        is_live: impl Fn(&str) -> bool,
+    ) -> bool {
+        let addr = canonical(addr);
+        let wildcard = self
+            .bound
+            .iter()
+            .any(|bound| bound.ip().is_unspecified() && bound.is_ipv4() == addr.is_ipv4());
+        if !self.configured.is_empty() || !wildcard || addr.ip().is_unspecified() {
+            return false;
+        }
+        self.reports.retain(|report| {
+            let counts = now.since(report.at) <= max_age && is_live(&report.reporter);
+            let stays = *report.reporter != *reporter && (report.addr == addr || counts);
+            stays || !report.is_of_family(addr)
+        });
+        self.reports.push_back(Report { reporter: NodeId::from(reporter), addr, at: now });
+        let family = || self.reports.iter().filter(|report| report.is_of_family(addr));
+        if family().count() > MAX_REPORTS
+            && let Some(oldest) = self.reports.iter().position(|report| report.is_of_family(addr))
+        {
+            self.reports.remove(oldest);
+        }
+        self.update()
+    }
+
+    fn update(&mut self) -> bool {
+        let derived = self.derive();
+        let changed = derived != self.advertised;
+        self.advertised = derived;
+        changed
+    }
+
+    /// Configured addresses are used as they are. Otherwise: specific bound addresses, and for each
+    /// unspecified one the address that most peers report. Loopback addresses mean nothing to other
+    /// hosts, so they are used only if there is nothing else.
+    fn derive(&self) -> Vec<SocketAddr> {
+        if !self.configured.is_empty() {
+            return self.configured.clone();
+        }
+        let mut addrs: Vec<SocketAddr> =
+            self.bound.iter().filter(|addr| !addr.ip().is_unspecified()).copied().collect();
+        for ipv4 in [true, false] {
+            let wildcard =
+                |addr: &&SocketAddr| addr.ip().is_unspecified() && addr.is_ipv4() == ipv4;
+            if self.bound.iter().any(|addr| wildcard(&addr)) {
+                addrs.extend(self.most_reported(ipv4));
+            }
+        }
+        if addrs.iter().any(|addr| !addr.ip().is_loopback()) {
+            addrs.retain(|addr| !addr.ip().is_loopback());
+        }
+        addrs.sort_unstable();
+        addrs.dedup();
+        addrs.truncate(MAX_ADDRS);
+        addrs
+    }
+
+    /// The address that most peers report. Others are preferred to loopback, and the current one
+    /// wins a tie.
+    fn most_reported(&self, ipv4: bool) -> Option<SocketAddr> {
+        let reports = || self.reports.iter().map(|report| report.addr);
+        let votes = |addr: SocketAddr| reports().filter(|seen| *seen == addr).count();
+        reports().filter(|addr| addr.is_ipv4() == ipv4).max_by_key(|addr| {
+            (!addr.ip().is_loopback(), votes(*addr), self.advertised.contains(addr), *addr)
+        })
+    }
+}
+
+impl Node {
+    /// A peer has reported this node's address. If others are advertised now, announces them. The
+    /// identity stays the same.
+    pub(in crate::node) fn record_own_address(&mut self, reporter: &str, mut addr: SocketAddr) {
+        let same_family = |bound: &&SocketAddr| bound.is_ipv4() == canonical(addr).is_ipv4();
+        if let Some(bound) = self.own.addresses.bound.iter().find(same_family)
+            && bound.port() != addr.port()
+            && self.met_by_fresh_dial(reporter)
+        {
+            addr.set_port(bound.port());
+        }
+        let max_age = VOTE_LIFETIME.of(self.config.gossip_interval);
+        let is_live = |peer: &str| self.members.get(peer).is_some_and(Member::is_live);
+        if !self.own.addresses.record_vote(reporter, addr, self.now, max_age, is_live) {
+            return;
+        }
+        let text = encode_addrs(self.own.addresses.advertised());
+        let before = self.own.log.version();
+        self.own.log.set_reserved(KEY_ADDRS, &text, self.now);
+        self.out.dirty.insert(self.config.node_id.clone());
+        self.push_own(before);
+    }
+}

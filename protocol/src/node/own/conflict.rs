@@ -1,0 +1,134 @@
+//! Handles what peers report about this node's own id (rules C1 to C4, L3, L4).
+
+use rand::RngExt;
+
+use crate::event::Notice;
+use crate::id::{Incarnation, NodeId};
+use crate::message::{Header, Rejection, SelfReport};
+use crate::node::Node;
+use crate::node::liveness::heartbeats::MAX_LEAP;
+use crate::node::own::identity::Verdict;
+use crate::node::replication::ledger::Account;
+use crate::node::timers::Timer;
+use crate::tuning::PRICE_OF_UNTRUSTED_CREDENTIAL;
+
+impl Node {
+    /// Handles a report about this node's own id. `peer` is `None` if another process with this id
+    /// speaks for itself. True if there is a conflict: then nothing of the own log is sent in this
+    /// exchange.
+    pub(in crate::node) fn handle_self_report(
+        &mut self,
+        report: &SelfReport<'_>,
+        peer: Option<&str>,
+    ) -> bool {
+        if peer.is_some_and(|peer| !self.believes(report, peer)) {
+            self.out.counters.rejected_reports += 1;
+            return false;
+        }
+        if self.is_from_the_future(report.incarnation) {
+            return false;
+        }
+        let mut report = SelfReport { proof: None, ..*report };
+        if self.own.credentials.is_on() && report.incarnation == self.own.identity.incarnation {
+            // Peers limit reported heartbeats in the same way. So no report can use up the numbers,
+            // which would force this node to announce itself again.
+            report.heartbeat = report.heartbeat.min(self.own.identity.heartbeat + MAX_LEAP);
+        }
+        match self.own.identity.judge(&report, self.own.log.version(), self.now) {
+            Verdict::Agrees => false,
+            Verdict::Bump(generation_id) => {
+                self.bump(generation_id);
+                true
+            }
+            Verdict::Yield => {
+                self.out.dirty.insert(self.config.node_id.clone());
+                self.out.notify(Notice::IdentityConflict { other: report.incarnation });
+                self.timers.set(Timer::Yield, self.own.identity.yield_ends());
+                true
+            }
+            Verdict::Wait => {
+                self.timers.set(Timer::Yield, self.own.identity.yield_ends());
+                true
+            }
+        }
+    }
+
+    /// Whether to believe a report about this node's own id. With credentials, anything that this
+    /// node has not said itself must be proved. Otherwise anyone could make it announce everything
+    /// again.
+    fn believes(&mut self, report: &SelfReport<'_>, peer: &str) -> bool {
+        let own = &self.own.identity;
+        if !self.own.credentials.is_on() || report.incarnation < own.incarnation {
+            return true;
+        }
+        if report.incarnation == own.incarnation && report.version <= self.own.log.version() {
+            return true;
+        }
+        if self.ledger.is_in_debt(Account::Credentials { peer }, self.now) {
+            return false;
+        }
+        let is_proven = self.view().is_proven(report);
+        if !is_proven {
+            self.ledger.charge(
+                Account::Credentials { peer },
+                PRICE_OF_UNTRUSTED_CREDENTIAL,
+                self.now,
+            );
+        }
+        is_proven
+    }
+
+    /// Checks whether the other process with this node's id has stopped.
+    pub(in crate::node) fn check_yield(&mut self) {
+        let ends = self.own.identity.yield_ends();
+        if self.now < ends {
+            self.timers.set(Timer::Yield, ends);
+        } else if let Some(other) = self.own.identity.yields_to() {
+            self.bump(other.generation_id);
+            self.out.notify(Notice::IdentityConflictOver);
+        }
+    }
+
+    /// Takes a generation above this one.
+    fn bump(&mut self, generation_id: u64) {
+        self.take_generation(self.own.identity.generation_above(generation_id));
+    }
+
+    /// Takes a new incarnation, and announces all current keys under it.
+    pub(in crate::node) fn take_generation(&mut self, generation_id: u64) {
+        let from = self.own.identity.incarnation;
+        let boot = self.rng.random();
+        self.own.bump(generation_id, boot, &self.config, self.link, self.now);
+        self.update_own_timer();
+        self.timers.stop(Timer::Yield);
+        self.out.dirty.insert(self.config.node_id.clone());
+        if self.leaving.is_some() {
+            self.announce_leave();
+        }
+        self.out.notify(Notice::GenerationBumped { from, to: self.own.identity.incarnation });
+    }
+
+    /// A peer has rejected this node.
+    pub(in crate::node) fn handle_rejected(&mut self, header: &Header<'_>, reason: Rejection) {
+        // It must come from the request's recipient, if that is known (rule P1).
+        let is_recipient = |peer: &NodeId| **peer == *header.sender.node_id;
+        let pending = self.exchanges.get(header.echo);
+        if !pending.is_some_and(|it| it.target.node_id.as_ref().is_none_or(is_recipient)) {
+            self.out.counters.rejected_unsolicited += 1;
+            return;
+        }
+        self.exchanges.finish(header.echo, self.now);
+        let peer = NodeId::from(&*header.sender.node_id);
+        self.out.notify(Notice::RejectedByPeer { peer, reason });
+        if reason == Rejection::GenerationFromTheFuture {
+            self.correct_generation();
+        }
+    }
+
+    /// Whether a generation is so far ahead of the wall clock that it is rejected (rule L3).
+    pub(in crate::node) fn is_from_the_future(&mut self, incarnation: Incarnation) -> bool {
+        let is_rejected = self.is_ahead_of_clock(incarnation.generation_id);
+        self.out.counters.rejected_future += u64::from(is_rejected);
+        is_rejected
+    }
+}

@@ -1,0 +1,92 @@
+//! This node itself: its incarnation, its log, and what proves them.
+
+pub(super) mod addresses;
+pub(super) mod conflict;
+pub(super) mod credential;
+pub(super) mod identity;
+pub(super) mod leave;
+pub(super) mod wall_clock;
+pub(super) mod writes;
+
+use rand::RngExt;
+
+use crate::config::{Config, max_entry_len};
+use crate::id::Incarnation;
+use crate::limits::LinkLimits;
+use crate::log::{OwnLog, Owner};
+use crate::node::exchange::tokens::Tokens;
+use crate::node::own::addresses::OwnAddresses;
+use crate::node::own::credential::Credentials;
+use crate::node::own::identity::Identity;
+use crate::node::publish;
+use crate::time::{Timestamp, WallClock};
+use crate::wire;
+
+/// This node, as its members know it.
+#[derive(Debug)]
+pub(super) struct OwnNode {
+    pub(super) cluster_id_hash: u64,
+    pub(super) tokens: Tokens,
+    pub(super) wall_clock: WallClock,
+    pub(super) identity: Identity,
+    pub(super) log: OwnLog,
+    pub(super) credentials: Credentials,
+    pub(super) addresses: OwnAddresses,
+}
+
+impl OwnNode {
+    pub(super) fn new(
+        config: &Config,
+        link: LinkLimits,
+        rng: &mut impl RngExt,
+        now: Timestamp,
+    ) -> OwnNode {
+        let generation_id = config.generation_id.unwrap_or(config.wall_clock_ms);
+        let incarnation = Incarnation { generation_id, boot: rng.random() };
+        let addresses = OwnAddresses::new(config);
+        let reserved = publish::reserved_entries(&addresses, config);
+        let entries = reserved.into_iter().chain(publish::initial_entries(config));
+        OwnNode {
+            cluster_id_hash: wire::cluster_id_hash(&config.cluster_id),
+            tokens: Tokens::new(rng.random(), rng.random()),
+            wall_clock: WallClock::new(config.wall_clock_ms, now),
+            identity: Identity::new(incarnation, config.gossip_interval, now),
+            log: OwnLog::new(config.limits, max_entry_len(link, &config.node_id), entries, now),
+            credentials: Credentials::default(),
+            addresses,
+        }
+    }
+
+    /// Whether this node only observes: another process uses its id, or it has no credential yet.
+    pub(super) fn is_observer(&self) -> bool {
+        let Credentials { notary, own, .. } = &self.credentials;
+        self.identity.is_yielding() || notary.is_some() && own.is_none()
+    }
+
+    /// Takes another incarnation, with all current keys.
+    pub(super) fn bump(
+        &mut self,
+        generation_id: u64,
+        boot: u64,
+        config: &Config,
+        link: LinkLimits,
+        now: Timestamp,
+    ) {
+        self.identity.bump(generation_id, boot, now);
+        self.credentials.drop_own();
+        let reserved = publish::reserved_entries(&self.addresses, config);
+        let entries = reserved.into_iter().chain(self.log.live_entries(now));
+        self.log = OwnLog::new(config.limits, max_entry_len(link, &config.node_id), entries, now);
+    }
+
+    /// Creates a signed head for the current state. Called before anything of it is sent.
+    pub(super) fn seal(&mut self, config: &Config) {
+        let owner = Owner {
+            cluster_id: &config.cluster_id,
+            node_id: &config.node_id,
+            incarnation: self.identity.incarnation,
+        };
+        let Credentials { notary, own, .. } = &self.credentials;
+        self.log.seal(|head| notary.as_ref()?.sign(&head.to_sign(&owner, own.as_deref()?)));
+    }
+}

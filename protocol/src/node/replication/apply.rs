@@ -1,0 +1,301 @@
+//! Applies deltas: checks credentials and limits, admits new members, and updates what depends on
+//! the logs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::event::Notice;
+use crate::failure::HeartbeatReport;
+use crate::id::NodeId;
+use crate::log::{Head, LogDelta};
+use crate::members::Credential;
+use crate::message::Rejection;
+use crate::node::Node;
+use crate::node::liveness::heartbeats::Recognition;
+use crate::node::receive::Context;
+use crate::node::replication::ledger::Account;
+use crate::node::replication::verify::ProofError;
+use crate::node::timers::Timer;
+use crate::snapshot::NodeStatus;
+use crate::tuning::PRICE_OF_RESTART;
+use crate::wire::{Annex, Piece, Version};
+
+/// The head that a message has shown for each owner, or `None` if that was not accepted.
+///
+/// Only the first head of an owner is verified: an honest message has no other, and verifying costs
+/// CPU time.
+type VerifiedHeads<'a> = BTreeMap<&'a str, Option<&'a Head>>;
+
+/// Why a delta is not applied.
+#[derive(Debug)]
+enum Rejected {
+    /// The sender has lied before.
+    Distrusted,
+    /// The log has taken too much CPU time, and has to wait.
+    Postponed,
+    /// This node's own writes, which have come back in a push.
+    Echo,
+    /// Changes to this node's own log that it did not make.
+    ForeignWrite,
+    Invalid,
+    /// A later incarnation of the owner is known, or a later heartbeat from before its removal.
+    Superseded,
+    /// The owner has been dead for too long.
+    Expired,
+    /// The owner is not a member and cannot become one. The reason has been counted.
+    NotAdmitted,
+    /// The state is not later than the one that this node has.
+    Stale,
+    /// The owner has signed another state with the same version.
+    TwoHistories,
+    /// The owner's signature is missing or wrong.
+    Unproven(ProofError),
+}
+
+/// The state that a delta belongs to, compared with what this node has of the log.
+#[derive(Clone, Copy, Debug)]
+struct Novelty {
+    is_later: bool,
+    /// It has the version of this node's copy, but is another state. The owner has two histories.
+    is_other_history: bool,
+    /// Another part of it was accepted before. All parts of a state have the same head.
+    is_being_fetched: bool,
+}
+
+impl Node {
+    /// Applies the deltas of a message. True if any of them made progress.
+    pub(in crate::node) fn apply_all(
+        &mut self,
+        deltas: &[LogDelta<'_>],
+        context: &Context<'_>,
+    ) -> bool {
+        let mut progress = false;
+        let mut verified = VerifiedHeads::new();
+        for (index, delta) in deltas.iter().enumerate() {
+            let piece = match context.annex {
+                Some(Annex::Piece(piece)) if index + 1 == deltas.len() => Some(*piece),
+                _ => None,
+            };
+            match self.apply(delta, piece, context, &mut verified) {
+                Ok(progressed) => progress |= progressed,
+                Err(rejected) => self.count_rejected(rejected, delta, context),
+            }
+            if let Some(catch_up) = &mut self.seeds.catch_up {
+                let state = (&*delta.node_id, delta.incarnation, delta.head.version);
+                catch_up.record_state(
+                    state,
+                    &context.header.sender.node_id,
+                    &self.members,
+                    self.now,
+                );
+            }
+        }
+        progress
+    }
+
+    /// Applies a delta. True if it made progress.
+    fn apply<'a>(
+        &mut self,
+        delta: &'a LogDelta<'_>,
+        piece: Option<Piece>,
+        context: &Context<'_>,
+        verified: &mut VerifiedHeads<'a>,
+    ) -> Result<bool, Rejected> {
+        let reporter = &*context.header.sender.node_id;
+        self.check_content(delta, context)?;
+        let novelty = self.novelty_of(delta);
+        let new_credential = self.verify_once(delta, novelty, reporter, verified)?;
+        let is_new_member = self.record_owner(delta, reporter)?;
+        if !novelty.is_later {
+            let is_other = novelty.is_other_history;
+            return Err(if is_other { Rejected::TwoHistories } else { Rejected::Stale });
+        }
+        let relay = is_new_member.then(|| self.members.tag_of(&context.header.sender));
+        let Some(member) = self.members.get_mut(&delta.node_id) else { return Ok(false) };
+        member.relay = member.relay.or(relay);
+        if member.status == NodeStatus::ScheduledForDeletion {
+            return Err(Rejected::Expired);
+        }
+        if let Some(removed) = new_credential.and_then(|it| member.add_credential(it)) {
+            if removed == delta.head.credential_version {
+                return Err(Rejected::Stale);
+            }
+            if member.fetch.as_ref().is_some_and(|fetch| fetch.uses_credential(removed)) {
+                // The owner may have another credential of the same version. With that one, this
+                // node would look like a liar when it passes the state on.
+                self.members.drop_fetch(&delta.node_id);
+            }
+        }
+        verified.insert(&delta.node_id, Some(&delta.head));
+        Ok(self.take(delta, piece, context) || is_new_member)
+    }
+
+    /// Rejects a delta that is of no use even if the owner has signed it.
+    fn check_content(&self, delta: &LogDelta<'_>, context: &Context<'_>) -> Result<(), Rejected> {
+        let reporter = &*context.header.sender.node_id;
+        if self.is_forger(reporter) && *delta.node_id != *reporter {
+            return Err(Rejected::Distrusted);
+        }
+        if self.ledger.accepts_log_at(&delta.node_id, reporter) > self.now {
+            return Err(Rejected::Postponed);
+        }
+        if *delta.node_id == *self.config.node_id {
+            // Rule L1: only the owner writes its log.
+            let is_echo = delta.incarnation == self.own.identity.incarnation
+                && delta.head.version <= self.own.log.version();
+            return Err(if is_echo { Rejected::Echo } else { Rejected::ForeignWrite });
+        }
+        let is_offer = delta.is_offer() && context.version >= Version::V2;
+        if !is_offer && !delta.is_valid() {
+            return Err(Rejected::Invalid);
+        }
+        if self.view().is_outdated(&delta.node_id, HeartbeatReport::from(delta)) {
+            return Err(Rejected::Superseded);
+        }
+        let least = self.members.least_state(&delta.node_id, delta.incarnation);
+        if delta.head.version < least.version {
+            return Err(Rejected::Stale);
+        }
+        Ok(())
+    }
+
+    fn novelty_of(&self, delta: &LogDelta<'_>) -> Novelty {
+        let head = &delta.head;
+        let member = self.members.get(&delta.node_id);
+        let Some(member) = member.filter(|member| member.incarnation == delta.incarnation) else {
+            return Novelty { is_later: true, is_other_history: false, is_being_fetched: false };
+        };
+        let ours = member.copy.head();
+        Novelty {
+            is_later: head.version > member.version(),
+            is_other_history: self.own.credentials.is_on()
+                && ours.version == head.version
+                && ours.root != head.root,
+            is_being_fetched: member.fetch.as_ref().is_some_and(|fetch| fetch.head() == head),
+        }
+    }
+
+    /// Verifies that the owner has signed the head, unless this is already known. Returns the
+    /// owner's credential if it is new.
+    fn verify_once<'a>(
+        &self,
+        delta: &'a LogDelta<'_>,
+        novelty: Novelty,
+        reporter: &str,
+        verified: &mut VerifiedHeads<'a>,
+    ) -> Result<Option<Arc<Credential>>, Rejected> {
+        let is_new = novelty.is_later && !novelty.is_being_fetched;
+        if !is_new && !novelty.is_other_history {
+            return Ok(None);
+        }
+        if let Some(head) = verified.get(&*delta.node_id) {
+            // A head does not name an incarnation. It counts only for the one for which it was
+            // verified.
+            let member = self.members.get(&delta.node_id);
+            let is_same = member.is_some_and(|member| member.incarnation == delta.incarnation);
+            let is_verified = is_same && *head == Some(&delta.head);
+            return if is_verified { Ok(None) } else { Err(Rejected::Stale) };
+        }
+        verified.insert(&delta.node_id, None);
+        self.view().check_owner(delta, reporter, &self.ledger).map_err(Rejected::Unproven)
+    }
+
+    /// Records the heartbeat of a delta. True if the owner is a new member.
+    fn record_owner(&mut self, delta: &LogDelta<'_>, reporter: &str) -> Result<bool, Rejected> {
+        match self.record_heartbeat(&delta.node_id, HeartbeatReport::from(delta), reporter) {
+            Recognition::Member => Ok(false),
+            Recognition::New => {
+                let age = delta.age.map(|age| self.health.aged(age, self.now));
+                let is_admitted = age.is_some_and(|age| self.admit(delta, age, reporter));
+                if is_admitted { Ok(true) } else { Err(Rejected::NotAdmitted) }
+            }
+            Recognition::Superseded | Recognition::FromTheFuture => Err(Rejected::NotAdmitted),
+            Recognition::Expired => Err(Rejected::Expired),
+        }
+    }
+
+    fn count_rejected(&mut self, rejected: Rejected, delta: &LogDelta<'_>, context: &Context<'_>) {
+        let counters = &mut self.out.counters;
+        match rejected {
+            Rejected::Echo | Rejected::NotAdmitted => {}
+            Rejected::Distrusted => counters.deltas_distrusted += 1,
+            Rejected::Postponed => counters.deltas_postponed += 1,
+            Rejected::Invalid => counters.deltas_invalid += 1,
+            Rejected::Superseded => counters.rejected_superseded += 1,
+            Rejected::Expired => counters.rejected_expired += 1,
+            Rejected::Stale => counters.deltas_stale += 1,
+            Rejected::ForeignWrite => {
+                counters.rejected_foreign_writes += 1;
+                let peer = NodeId::from(&*context.header.sender.node_id);
+                self.out.notify(Notice::ForeignWrite { peer });
+            }
+            Rejected::TwoHistories => {
+                counters.deltas_stale += 1;
+                let (id, version) = (self.members.public_id(&delta.node_id), delta.head.version);
+                self.out.notify(Notice::TwoHistories { id, version });
+            }
+            Rejected::Unproven(error) => self.distrust(error, &delta.node_id, context),
+        }
+    }
+
+    /// Adds a new member or a later incarnation, if there is room.
+    fn admit(&mut self, delta: &LogDelta<'_>, age: Duration, reporter: &str) -> bool {
+        let is_hearsay = *delta.node_id != *reporter;
+        let member = self.new_member(delta.incarnation, delta.heartbeat, age);
+        if !member.is_live() && self.view().is_forgotten(delta) {
+            return false;
+        }
+        if self.members.get(&delta.node_id).is_some() {
+            // Nothing of the earlier one remains (rule L2).
+            self.ledger.charge(Account::Log { owner: &delta.node_id }, PRICE_OF_RESTART, self.now);
+            self.out.dirty.insert(delta.owner());
+        } else if !self.make_room(is_hearsay, member.is_live()) {
+            self.out.counters.rejected_nodes += 1;
+            let (node_id, reason) = (delta.owner(), Rejection::TooManyNodes);
+            if !is_hearsay {
+                self.out.notify(Notice::NodeRejected { node_id, reason });
+            }
+            return false;
+        }
+        self.members.insert(delta.owner(), member);
+        self.note_newcomer();
+        true
+    }
+
+    /// Checks that each copy of a log is exactly the state that its head describes (rule K1).
+    #[cfg(any(test, feature = "__fuzzing"))]
+    #[doc(hidden)]
+    pub fn check_copies(&self) -> Result<(), String> {
+        self.members.iter().try_for_each(|(node_id, member)| {
+            member.copy.check_state().map_err(|error| format!("copy of {node_id}: {error}"))
+        })
+    }
+
+    /// Updates what depends on a copy after it has changed.
+    pub(in crate::node) fn after_change(&mut self, node_id: &str, context: &Context<'_>) {
+        let now = self.now;
+        let Some(member) = self.members.get_mut(node_id) else { return };
+        let is_first = !member.has_changed();
+        member.copy_changed(now);
+        member.vitals.set_interval(member.contact.interval, &mut self.detector);
+        // Only its log shows that a new member has a longer interval.
+        let is_alive = is_first
+            && member.vitals.revives(now, &self.detector)
+            && member.status == NodeStatus::Dead;
+        let left = member.has_left();
+        if let Some(due) = member.copy.next_deadline() {
+            self.timers.lower(Timer::Expiry, due);
+        }
+        if left && member.status != NodeStatus::ScheduledForDeletion {
+            self.members.set_status(node_id, NodeStatus::Left);
+        } else if is_alive {
+            self.members.set_status(node_id, NodeStatus::Alive);
+            self.timers.lower(Timer::Liveness, now);
+        }
+        self.report_versions_of(node_id);
+        let node_id = NodeId::from(node_id);
+        self.note_growth(&node_id, context.is_pulled);
+        self.out.dirty.insert(node_id);
+    }
+}

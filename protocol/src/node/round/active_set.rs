@@ -1,0 +1,173 @@
+//! Which peers to gossip with when the transport cannot hold connections with all of them (rule
+//! P8).
+//!
+//! Each node draws its set at random. Together the sets form a random graph of out-degree `k`,
+//! which is almost surely connected unless `k` is very small. The sets also keep changing, so that
+//! no group stays isolated by bad luck.
+//!
+//! A set has numbered seats. Each belongs to the live peer that has the highest hash together with
+//! the seat's random number. So a set is a random sample of the live peers at any time: after a
+//! partition, those that come back take their share of the seats at once, and they are the same
+//! peers as before.
+
+use std::collections::VecDeque;
+use std::hash::Hasher as _;
+
+use rand::RngExt;
+use siphasher::sip::SipHasher13;
+
+use crate::digest::mix;
+use crate::id::NodeId;
+use crate::time::Timestamp;
+use crate::tuning::SEAT_ROTATION;
+
+/// A slowly changing set of live peers.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ActiveSet {
+    /// The numbers of the seats. The oldest come first.
+    seats: VecDeque<u64>,
+    rotated_at: Option<Timestamp>,
+    /// Who has the seats, and how many live peers there were when that was last determined.
+    chosen: Vec<NodeId>,
+    chosen_of: usize,
+}
+
+impl ActiveSet {
+    /// Empties the set: there is room for connections with all peers.
+    pub(crate) fn clear(&mut self) {
+        *self = ActiveSet::default();
+    }
+
+    /// The current members, unless they have to be chosen again: a seat is to be drawn, or the
+    /// number of live peers has changed. Choosing takes much longer, because it compares all
+    /// peers.
+    pub(crate) fn chosen(&self, live: usize, now: Timestamp) -> Option<&[NodeId]> {
+        let is_current = self.rotated_at.is_some_and(|at| now.since(at) < SEAT_ROTATION);
+        (is_current && self.chosen_of == live).then_some(&self.chosen)
+    }
+
+    /// Chooses the members from those of the `live` peers that are within reach.
+    pub(crate) fn choose<'a>(
+        &mut self,
+        reachable: Vec<&'a NodeId>,
+        size: usize,
+        live: usize,
+        now: Timestamp,
+        rng: &mut impl RngExt,
+    ) -> Vec<&'a NodeId> {
+        if now.since(*self.rotated_at.get_or_insert(now)) >= SEAT_ROTATION {
+            self.rotated_at = Some(now);
+            self.seats.pop_front();
+        }
+        self.seats.truncate(size);
+        while self.seats.len() < size {
+            self.seats.push_back(rng.random());
+        }
+        let mut free: Vec<(u64, &NodeId)> =
+            reachable.into_iter().map(|peer| (hash(peer), peer)).collect();
+        let mut chosen = Vec::with_capacity(size);
+        for seat in &self.seats {
+            let best = (0..free.len()).max_by_key(|peer| mix(free[*peer].0 ^ seat));
+            chosen.extend(best.map(|peer| free.swap_remove(peer).1));
+        }
+        self.chosen = chosen.iter().copied().cloned().collect();
+        self.chosen_of = live;
+        chosen
+    }
+}
+
+fn hash(peer: &NodeId) -> u64 {
+    let mut hasher = SipHasher13::new();
+    hasher.write(peer.as_bytes());
+    hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use rand::SeedableRng;
+    use rand::rngs::StdRng;
+
+    use std::time::Duration;
+
+    use super::*;
+
+    fn ids(range: std::ops::Range<u32>) -> Vec<NodeId> {
+        range.map(|number| NodeId::from(format!("node-{number:03}"))).collect()
+    }
+
+    fn names(chosen: &[&NodeId]) -> BTreeSet<String> {
+        chosen.iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn the_set_has_its_size_and_changes_by_one_every_minute() {
+        let all = ids(0..100);
+        for seed in 0..20 {
+            let mut rng = StdRng::seed_from_u64(seed);
+            let mut set = ActiveSet::default();
+            let mut at = |seconds: u64| {
+                let now = Timestamp::ZERO + Duration::from_secs(seconds);
+                names(&set.choose(all.iter().collect(), 16, all.len(), now, &mut rng))
+            };
+            let (mut last, mut changes) = (at(0), 0);
+            assert_eq!(last.len(), 16, "seed {seed}");
+            for second in 1..1_200 {
+                let next = at(second);
+                assert_eq!(next.len(), 16, "seed {seed}");
+                let changed = next.difference(&last).count();
+                // The same peer may get the new seat, but rarely.
+                assert!(changed <= usize::from(second % 60 == 0), "seed {seed}, {second} s");
+                changes += changed;
+                last = next;
+            }
+            assert!(changes >= 16, "seed {seed}: {changes}");
+        }
+    }
+
+    #[test]
+    fn all_members_have_changed_after_as_many_rotations() {
+        let all = ids(0..100);
+        let mut rng = StdRng::seed_from_u64(1);
+        let mut set = ActiveSet::default();
+        let first =
+            names(&set.choose(all.iter().collect(), 8, all.len(), Timestamp::ZERO, &mut rng));
+        let mut seen = BTreeSet::new();
+        for step in 1..=8 {
+            let now = Timestamp::ZERO + SEAT_ROTATION * step;
+            seen = names(&set.choose(all.iter().collect(), 8, all.len(), now, &mut rng));
+        }
+        // A replaced member may be drawn again, but rarely.
+        assert!(seen.intersection(&first).count() <= 2, "{first:?} {seen:?}");
+    }
+
+    #[test]
+    fn the_dead_are_replaced_at_once_and_nobody_else_and_take_their_seats_when_they_return() {
+        let all = ids(0..100);
+        let mut rng = StdRng::seed_from_u64(2);
+        let mut set = ActiveSet::default();
+        let before =
+            names(&set.choose(all.iter().collect(), 16, all.len(), Timestamp::ZERO, &mut rng));
+        let dead: BTreeSet<&String> = before.iter().take(5).collect();
+        let live: Vec<&NodeId> =
+            all.iter().filter(|peer| !dead.contains(&peer.to_string())).collect();
+        let now = Timestamp::ZERO + Duration::from_secs(1);
+        let after = names(&set.choose(live, 16, 95, now, &mut rng));
+        assert_eq!(after.len(), 16);
+        assert_eq!(before.intersection(&after).count(), 11);
+        let returned = names(&set.choose(all.iter().collect(), 16, all.len(), now, &mut rng));
+        assert_eq!(returned, before);
+    }
+
+    #[test]
+    fn a_set_larger_than_what_lives_is_all_of_it() {
+        let all = ids(0..5);
+        let mut rng = StdRng::seed_from_u64(3);
+        let mut set = ActiveSet::default();
+        for step in 0..10 {
+            let now = Timestamp::ZERO + SEAT_ROTATION * step;
+            assert_eq!(set.choose(all.iter().collect(), 16, all.len(), now, &mut rng).len(), 5);
+        }
+    }
+}

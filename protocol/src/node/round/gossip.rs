@@ -1,0 +1,234 @@
+//! Rounds of gossip: which peers are asked, and when (rule P2).
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use rand::seq::IteratorRandom;
+use rand::{RngExt, SeedableRng};
+
+use crate::id::NodeId;
+use crate::members::Member;
+use crate::node::exchange::Purpose;
+use crate::node::liveness::last_call::MAX_LAST_CALLS;
+use crate::node::round::active_set::ActiveSet;
+use crate::node::round::partners::Census;
+use crate::node::timers::Timer;
+use crate::node::{Node, Target};
+use crate::time::Timestamp;
+
+/// What this node remembers from one round of gossip to the next.
+#[derive(Clone, Debug)]
+pub(in crate::node) struct Rounds {
+    /// When the next round is due.
+    due: Timestamp,
+    /// The live peers of this round. They are asked one after the other, so that each hears what
+    /// the one before has said, until one replies that its logs are the same.
+    waiting: VecDeque<Target>,
+    /// The peer whose reply is awaited.
+    awaited: Option<NodeId>,
+    /// Grows with every round. A list that is too long for a message begins at another element each
+    /// time.
+    pub(in crate::node) rotation: usize,
+    pub(in crate::node) active: ActiveSet,
+    pub(in crate::node) census: Census,
+    /// How many more last calls this round allows (rule D10).
+    pub(in crate::node) last_calls: usize,
+}
+
+impl Rounds {
+    pub(in crate::node) fn new(rotation: usize, now: Timestamp) -> Rounds {
+        Rounds {
+            due: now,
+            waiting: VecDeque::new(),
+            awaited: None,
+            rotation,
+            active: ActiveSet::default(),
+            census: Census::default(),
+            last_calls: MAX_LAST_CALLS,
+        }
+    }
+
+    /// Schedules the next round an interval after this one was due. So a busy node, which is always
+    /// a little late, still runs as many rounds as others. After a pause, missed rounds are skipped
+    /// (rule D6).
+    fn schedule_next(&mut self, interval: Duration, now: Timestamp) -> Timestamp {
+        let is_late = now.since(self.due) > interval / 4;
+        self.due = if is_late { now } else { self.due } + interval;
+        self.due
+    }
+}
+
+/// How long to wait for a peer before asking the next one, as a fraction of the interval, unless
+/// the round trip is longer. With a large fanout it is less.
+const QUEUE_PATIENCE: usize = 10;
+
+/// How many live peers to ask at once in the first round after an own pause.
+const AFTER_PAUSE: usize = 16;
+
+/// How many live peers to ask at once while a member is about to be marked dead.
+const IN_DOUBT: usize = 2;
+
+/// How many of the members that are about to be marked dead are asked themselves.
+const MAX_SILENT: usize = 8;
+
+/// If one in so many live members is out of reach, all peers of a round are asked. If fewer are,
+/// accordingly less often, because any member can announce an address that nobody can use.
+const MANY_OUT_OF_REACH: usize = 10;
+
+impl Node {
+    /// Runs one round of gossip: raises the heartbeat, updates the members' status, and starts
+    /// exchanges.
+    pub(in crate::node) fn round(&mut self) {
+        let late = self.now.since(self.rounds.due);
+        let next = self.rounds.schedule_next(self.config.gossip_interval, self.now);
+        self.timers.set(Timer::Round, next);
+        self.detector.update();
+        self.ledger.settle(self.now);
+        self.exchanges.forget_old(self.now);
+        self.readers.expire(self.now);
+        self.tend_transfers();
+        self.advance_members();
+        self.own.addresses.forget_loops(self.config.gossip_interval, self.now);
+        self.own.credentials.retry();
+        self.out.counters.rounds += 1;
+        if self.leaving.is_none() {
+            self.own.identity.beat(self.now);
+        }
+        self.rounds.rotation = self.rounds.rotation.wrapping_add(1);
+        (self.rounds.census, self.rounds.last_calls) =
+            (self.view().census(self.rounds.census), MAX_LAST_CALLS);
+        self.detector.set_slowest(self.rounds.census.slowest);
+        self.note_lateness(late);
+        let mut rng = self.rng.fork();
+        let (at_once, purpose, silent) = self.in_a_hurry(&mut rng);
+        let count = at_once + self.config.fanout;
+        let (view, seeds, rounds) = self.split();
+        let (mut live, others) =
+            view.choose_targets(count, seeds, (&mut rounds.active, rounds.census), &mut rng);
+        // The peer that last knew of the silent members may be the only one that can.
+        let is_many = silent.len() == MAX_SILENT || rounds.census.is_restricted;
+        let relays = view.main_relays(
+            silent.iter().filter(|_| is_many).filter_map(|peer| view.members.get(peer)),
+        );
+        if let Some(relay) = relays.first().and_then(|relay| view.target(relay)) {
+            live.retain(|target| target.node_id != relay.node_id);
+            live.insert(0, relay);
+        }
+        // The seed is asked in each round until this node has caught up (rule P14).
+        let seed = self.seeds.catch_up.as_ref().and_then(|it| it.seed.as_ref());
+        if let Some(seed) = seed.and_then(|seed| self.view().target(seed)) {
+            // First, because the queue ends with the first peer that has the same logs.
+            live.retain(|it| it.node_id != seed.node_id);
+            live.insert(0, seed);
+        }
+        self.rounds.waiting = live.split_off(at_once.min(live.len())).into();
+        self.rounds.awaited = None;
+        self.open_next();
+        for target in live {
+            self.gossip_with(target, purpose);
+        }
+        for target in others {
+            self.gossip_with(target, Purpose::Round);
+        }
+        for peer in silent {
+            // A handshake is left to the last call.
+            let is_connected = |member: &Member| member.contact.reach.is_connected(self.now);
+            let is_cheap = self.view().capacity().is_none()
+                || self.members.get(&peer).is_some_and(is_connected);
+            if let Some(target) = self.view().proved_target(&peer).filter(|_| is_cheap) {
+                self.gossip_with(target, Purpose::Round);
+            }
+        }
+        self.revisit_aliases();
+        if self.members.live() == 0 && !self.seeds.addrs.is_empty() {
+            let due = self.now + self.config.gossip_interval / 4;
+            self.timers.set(Timer::Join, due);
+        }
+    }
+
+    /// How many live peers to ask at once in this round, and with which requests. Then the members
+    /// that are about to be marked dead.
+    fn in_a_hurry(&mut self, rng: &mut impl RngExt) -> (usize, Purpose, Vec<NodeId>) {
+        if self.health.take_hurry() {
+            // Peers are about to mark this node dead, because it has paused (rule D6). To repeat
+            // these requests would add to the load that may have been the reason.
+            return (AFTER_PAUSE, Purpose::Round, Vec::new());
+        }
+        let is_in_doubt = |(_, it): &(&NodeId, &Member)| {
+            it.is_live() && it.vitals.is_in_doubt(self.now, &self.health, &self.detector)
+        };
+        let in_doubt = self.members.iter().filter(is_in_doubt).map(|(node_id, _)| node_id);
+        let silent: Vec<NodeId> = in_doubt.sample(rng, MAX_SILENT).into_iter().cloned().collect();
+        if silent.is_empty() {
+            return (0, Purpose::Round, silent);
+        }
+        // Others may have heard of a silent member. But if a liar has claimed a later heartbeat, only
+        // the member itself can tell (rule D9).
+        self.out.counters.rounds_in_doubt += 1;
+        (IN_DOUBT, Purpose::Urgent { attempt: 0 }, silent)
+    }
+
+    /// Starts the next exchange of the round. The one after it follows when this one is answered,
+    /// or after a while (rule P2).
+    pub(in crate::node) fn open_next(&mut self) {
+        self.timers.stop(Timer::Queue);
+        let Some(target) = self.rounds.waiting.pop_front() else { return };
+        self.rounds.awaited = target.node_id.clone();
+        if !self.rounds.waiting.is_empty() {
+            let part =
+                u32::try_from(QUEUE_PATIENCE.max(2 * self.config.fanout)).unwrap_or(u32::MAX);
+            let mut patience = self.config.gossip_interval / part;
+            if !self.rounds.census.is_restricted {
+                let known = self.round_trip_to(target.node_id.as_deref());
+                patience = patience.max(self.exchanges.round_trip_to(known) * 3 / 2);
+            }
+            self.timers.set(Timer::Queue, self.now + patience);
+        }
+        self.gossip_with(target, Purpose::Round);
+    }
+
+    /// A peer has replied. If its logs are the same as ours, the next one need not be asked, unless
+    /// this node hears many members only through others (rule P2).
+    pub(in crate::node) fn continue_round(&mut self, peer: &str, logs_differ: bool) {
+        if self.rounds.awaited.as_deref() != Some(peer) {
+            return;
+        }
+        self.rounds.awaited = None;
+        let live = self.members.live();
+        let Census { out_of_reach, is_restricted, .. } = self.rounds.census;
+        let hears_enough = out_of_reach == 0
+            || self.rng.random_range(0..live.max(1))
+                >= out_of_reach.saturating_mul(MANY_OUT_OF_REACH);
+        if !logs_differ && hears_enough && !is_restricted {
+            self.rounds.waiting.clear();
+        }
+        self.open_next();
+    }
+
+    /// Without live peers, seeds are asked four times per interval.
+    pub(in crate::node) fn join(&mut self) {
+        if self.members.live() > 0 || self.seeds.addrs.is_empty() {
+            return;
+        }
+        self.timers.set(Timer::Join, self.now + self.config.gossip_interval / 4);
+        let seeds = self.view().usable_seeds(&self.seeds);
+        for seed in self.seeds.search.step(seeds, self.config.fanout, &mut self.rng) {
+            self.gossip_with(Target::addr(seed), Purpose::Round);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rounds_keep_their_pace_and_missed_ones_are_not_made_up_for() {
+        let at = Timestamp::from_millis;
+        let interval = Duration::from_millis(1_000);
+        let mut rounds = Rounds::new(0, at(0));
+        assert_eq!(rounds.schedule_next(interval, at(0)), at(1_000));
+        assert_eq!(rounds.schedule_next(interval, at(1_200)), at(2_000), "a little late");
+        assert_eq!(rounds.schedule_next(interval, at(9_300)), at(10_300), "after a pause");
+    }
+}
