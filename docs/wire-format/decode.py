@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Decodes messages of the wire format, and prints them as JSON.
 
-Written from wire-format.md alone, with only Python's standard library. Read it together with that
+Follows wire-format.md, with only Python's standard library. Read it together with that
 page, or use it to check a node's messages independently. It is not fast.
 
     decode.py FILE...          raw bytes, or vectors (name ends in .json); one line of JSON for each message
@@ -18,13 +18,14 @@ import unicodedata
 
 MAGIC = b"\xc8\x17"
 ENVELOPE_LEN = 31
-VERSIONS = (1,)
+VERSIONS = (1, 2)
 COMPRESSED = 1
 MAX_VERSION = 1 << 62
 MAX_ID_LEN = 255
 MAX_ELEMENTS = 65_536
 MAX_PACKED = 65_536
 MAX_CREDENTIAL = 32_768
+MAX_HELD = 16
 MAX_RATIO = 16
 MAX_DECOMPRESSED_LEN = 16 << 20
 KINDS = ["unsupported", "gossip", "rejected"]
@@ -274,6 +275,8 @@ def decode(message):
     if kind != 0:
         reader = Body(plain)
         body = reader.read(KINDS[kind])
+        if version >= 2 and KINDS[kind] == "gossip":
+            body["annex"] = annex(reader) if reader.left() else None
         if reader.left():
             raise malformed("extra bytes after the message")
     return {
@@ -589,6 +592,50 @@ def filled(elements):
     if not elements:
         raise malformed("an empty list")
     return elements
+
+
+# --- Annex ----------------------------------------------------------------------------------------
+
+
+def annex(reader: Reader) -> dict[str, object]:
+    kind = reader.byte()
+    if kind == 1:
+        return {"kind": "pull", "held": reader.list(3, lambda: held(reader))}
+    if kind == 2:
+        offset, total = byte_range(reader)
+        return {"kind": "piece", "offset": offset, "total": total}
+    if kind == 3:
+        return {"kind": "busy"}
+    raise malformed("an unknown annex")
+
+
+def held(reader: Reader) -> dict[str, object]:
+    return {
+        "credential_version": reader.version(),
+        "early": reader.items(range_count(reader), 2, lambda: version_range(reader)),
+        "pieces": reader.items(
+            range_count(reader), 2, lambda: {"version": reader.version(), "bytes": byte_range(reader)}
+        ),
+    }
+
+
+def range_count(reader: Reader) -> int:
+    count: int = reader.u64()
+    if count > MAX_HELD:
+        raise malformed("more than 16 ranges")
+    return count
+
+
+def version_range(reader: Reader) -> tuple[int, int]:
+    start = reader.version()
+    return start, above(start, reader.u64(), strictly=True)
+
+
+def byte_range(reader: Reader) -> tuple[int, int]:
+    start, end = reader.u32(), reader.u32()
+    if start >= end:
+        raise malformed("an empty range of bytes")
+    return start, end
 
 
 # --- Command --------------------------------------------------------------------------------------

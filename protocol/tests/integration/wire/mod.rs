@@ -11,6 +11,7 @@
 mod describe;
 mod rejected;
 mod samples;
+mod transfers;
 
 use std::path::PathBuf;
 use std::process::Command;

@@ -36,7 +36,8 @@ pub(super) fn all() -> Vec<(&'static str, Vec<u8>)> {
     let request = plain(&samples::request());
     let gossip = Gossip { give: vec![samples::delta()], ..Gossip::default() };
     let push = plain(&Message { content: Content::Gossip(gossip), ..samples::request() });
-    let unsupported = encode_unsupported(1, 2);
+    // Byte 6 is the newest version that the sender reads.
+    let unsupported = at(&encode_unsupported(1, 2), 6, 1);
     let too_high = [0x81, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x40];
     let sender = [&[6][..], b"node-1"].concat();
     let long_id = [&[0x80, 2][..], &[b'a'; 256]].concat();
