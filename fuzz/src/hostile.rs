@@ -9,13 +9,18 @@ use chitchat_protocol::{Event, Incarnation, Limits, LinkLimits};
 use crate::forge::{self, Facts};
 use crate::input::Input;
 use crate::sim::{HostId, Puppet, Replayed, Sim};
+use crate::transfers::{TransferPeer, long_value};
 
 /// The tested node, and its honest peer.
-const US: HostId = 0;
-const PEER: HostId = 1;
+pub(crate) const US: HostId = 0;
+pub(crate) const PEER: HostId = 1;
 const KEYS: [&str; 3] = ["a", "b", "c"];
 const MAX_STEPS: usize = 128;
 const MAX_TIME: Duration = Duration::from_secs(400);
+
+/// If an input starts with this byte or a higher one, values are long, and most messages belong
+/// to transfers.
+pub const WITH_TRANSFERS: u8 = 224;
 
 /// Sends forged, damaged and repeated messages of all kinds, including replies to the node's
 /// requests. Meanwhile, the node writes, pauses, restarts, leaves, and its clock jumps.
@@ -62,6 +67,8 @@ struct Play<'a> {
     sim: Sim,
     input: Input<'a>,
     puppets: [Puppet; 4],
+    /// `None` below [`WITH_TRANSFERS`].
+    transfer_peers: Option<[TransferPeer; 3]>,
     /// The node's own keys, without a time to live.
     own: BTreeMap<String, String>,
     /// The latest published incarnation and version of each member.
@@ -74,13 +81,18 @@ struct Play<'a> {
 impl<'a> Play<'a> {
     fn new(mut input: Input<'a>) -> Play<'a> {
         let setting = input.byte();
-        let mut sim =
-            Sim::cluster_with(u64::from(setting), 2, LinkLimits::new(1_400, 9_000), |config| {
-                config.marked_for_deletion_grace_period = Duration::from_secs(2);
-                config.dead_node_grace_period = Some(Duration::from_secs(60));
-                config.reject_future_generations = setting & 1 == 0;
-                small_limits(&mut config.limits);
-            });
+        let has_transfers = setting >= WITH_TRANSFERS;
+        let link = LinkLimits::new(1_400, if has_transfers { 65_507 } else { 9_000 });
+        let mut sim = Sim::cluster_with(u64::from(setting), 2, link, |config| {
+            config.marked_for_deletion_grace_period = Duration::from_secs(2);
+            config.dead_node_grace_period = Some(Duration::from_secs(60));
+            config.reject_future_generations = setting & 1 == 0;
+            small_limits(&mut config.limits);
+            if has_transfers {
+                config.limits.max_value_len = 6_000;
+                config.limits.max_bytes_per_node = 20_000;
+            }
+        });
         // The checker does not know the content of forged messages.
         sim.checker = None;
         sim.tap = Some(Vec::new());
@@ -93,11 +105,15 @@ impl<'a> Play<'a> {
         let mut seeds = vec![Sim::addr_of(PEER)];
         seeds.extend(puppets.iter().map(|puppet| puppet.addr));
         sim.set_seeds(US, seeds);
+        if has_transfers {
+            sim.set(PEER, "long", &long_value(6_000));
+        }
         sim.run_rounds(3);
         Play {
             sim,
             input,
             puppets,
+            transfer_peers: has_transfers.then(|| [0, 1, 2].map(TransferPeer::new)),
             own: BTreeMap::new(),
             shown: BTreeMap::new(),
             seen_events: 0,
@@ -106,6 +122,12 @@ impl<'a> Play<'a> {
     }
 
     fn step(&mut self, kind: u8) {
+        if let Some(peers) = &mut self.transfer_peers
+            && kind % 16 < 7
+            && kind < 192
+        {
+            return peers[self.input.below(peers.len())].step(&mut self.sim, &mut self.input);
+        }
         match kind % 16 {
             0..7 => self.say(),
             7 => self.damaged(),
@@ -182,7 +204,10 @@ impl<'a> Play<'a> {
     fn write(&mut self) {
         let (kind, key) = (self.input.byte(), KEYS[self.input.below(KEYS.len())]);
         self.writes += 1;
-        let value = self.writes.to_string();
+        let mut value = self.writes.to_string();
+        if self.transfer_peers.is_some() {
+            value += &long_value(self.input.below(24) * 250);
+        }
         let ttl = Duration::from_millis(1 + u64::from(self.input.byte()) * 16);
         let own = &mut self.own;
         self.sim.with(US, |node, now| match kind % 8 {
@@ -236,6 +261,11 @@ impl<'a> Play<'a> {
         assert!(foreign.is_empty(), "others wrote {foreign:?}");
         let limits = &host.running().config().limits;
         assert!(snapshot.nodes().count() <= limits.max_nodes, "too many nodes");
+        for transfer in host.running().transfers(self.sim.now()) {
+            // Entries and pieces may each hold two states, and the last message comes on top.
+            let most = 5 * limits.max_bytes_per_node + limits.max_early_bytes;
+            assert!(transfer.received_bytes <= most as u64, "too many bytes: {transfer:?}");
+        }
         let new = host.events.get(self.seen_events..).unwrap_or_default();
         for (_, event) in new {
             if let Event::Removed { id, .. } = event {

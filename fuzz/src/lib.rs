@@ -14,14 +14,16 @@ pub mod replay;
 mod san;
 mod sequence;
 mod tcp;
+mod transfers;
 mod wire;
 
 pub use chitchat_simulation as sim;
 pub use deltas::deltas;
-pub use hostile::{node_hostile, node_hostile_with};
+pub use hostile::{WITH_TRANSFERS, node_hostile, node_hostile_with};
 pub use san::{san, san_with};
 pub use sequence::{node_sequence, node_sequence_with};
 pub use tcp::{tcp_framing, tcp_framing_with};
+pub use transfers::AnnexKind;
 pub use wire::{wire_decode, wire_decode_with};
 
 /// Defines the program of a target. Under cargo-fuzz, it uses libFuzzer. Otherwise, it runs the

@@ -1,9 +1,11 @@
 //! Runs every target on every saved input, and checks that faults would be detected.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use chitchat_fuzz::replay::{Failure, failures, inputs, lock_heap};
 use chitchat_fuzz::sim::{Puppet, Sim};
+use chitchat_fuzz::{AnnexKind, WITH_TRANSFERS};
 use chitchat_protocol::message::{Content, Message};
 use chitchat_protocol::wire::DecodeLimits;
 
@@ -39,6 +41,26 @@ fn kept_inputs_of_node_sequence_end_in_agreement() {
 #[test]
 fn kept_inputs_of_node_hostile_do_no_harm() {
     replay("node_hostile", chitchat_fuzz::node_hostile);
+}
+
+#[test]
+fn kept_inputs_of_node_hostile_reach_both_ends_of_a_transfer() {
+    let _lock = lock_heap();
+    let (mut sent, mut has_joined_pieces) = (BTreeSet::new(), false);
+    for (_, data) in
+        kept("node_hostile").iter().filter(|(_, data)| data.first() >= Some(&WITH_TRANSFERS))
+    {
+        chitchat_fuzz::node_hostile_with(data, |sim| {
+            let real = [Sim::addr_of(0), Sim::addr_of(1)];
+            let to_puppets = sim.tap.iter().flatten().filter(|message| !real.contains(&message.to));
+            sent.extend(to_puppets.filter_map(|message| AnnexKind::of(&message.bytes)));
+            // No piece is that long.
+            has_joined_pieces |=
+                sim.host(0).get("q", "a").is_some_and(|value| value.len() == 5_000);
+        });
+    }
+    assert_eq!(sent, [AnnexKind::Pull, AnnexKind::Piece, AnnexKind::Busy].into());
+    assert!(has_joined_pieces);
 }
 
 #[test]
