@@ -40,7 +40,8 @@ fn link() -> LinkProfile {
     LinkProfile { rate: Some(RATE), delay: ONE_WAY, buffer: BUFFER, loss: 0.0 }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+/// In virtual time, which quinn follows and the kernel's TCP does not.
+#[tokio::test(start_paused = true)]
 async fn a_small_message_overtakes_the_bulk_before_it_over_quic() {
     let relay = async |target| UdpRelay::new(target, link(), 1).await.map(|r| (r.addr(), r));
     a_small_message_overtakes_the_bulk_before_it(Quic, relay).await;

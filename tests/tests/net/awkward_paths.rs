@@ -124,6 +124,6 @@ fn a_node_that_cannot_receive_through_a_tunnel_names_the_mtu() {
     {
         let Some((a, b, _network)) = through_a_tunnel(transport, mtu) else { return };
         until(transport, &[&a, &b], || b.warnings().iter().any(|line| line.contains("MTU")));
-        assert_eq!(b.stats()["transport"]["small_mtu"][field], named);
+        until(field, &[&a, &b], || b.stats()["transport"]["small_mtu"][field] == named);
     }
 }

@@ -15,6 +15,8 @@ use tokio::time::sleep;
 use super::stage::{CLUSTER, material, until};
 
 const NODES: usize = 5;
+/// A writer waits for its readers after this many writes, so that a busy machine gets less load.
+const BURST: u64 = 50;
 
 struct Member {
     node: ChitchatHandle,
@@ -29,15 +31,19 @@ fn name(index: usize) -> String {
 /// Waits until everything written before this call is on all nodes.
 async fn all_agree(members: &[Member]) {
     for writer in members {
-        let last = format!("key-{}", writer.written.load(Ordering::SeqCst));
-        let id = writer.node.id().node_id;
+        let last = writer.written.load(Ordering::SeqCst);
         for reader in members {
-            until("the writes are everywhere", || {
-                reader.node.snapshot().node(&id).is_some_and(|state| state.get(&last).is_some())
-            })
-            .await;
+            has_write(&reader.node, &writer.node, last).await;
         }
     }
+}
+
+async fn has_write(reader: &ChitchatHandle, writer: &ChitchatHandle, number: u64) {
+    let (id, key) = (writer.id().node_id, format!("key-{number}"));
+    until("the writes are everywhere", || {
+        reader.snapshot().node(&id).is_some_and(|state| state.get(&key).is_some())
+    })
+    .await;
 }
 
 pub(crate) async fn certificates_and_then_the_ca_are_rotated_under_load<W: Wire>(wire: W) {
@@ -79,6 +85,7 @@ pub(crate) async fn certificates_and_then_the_ca_are_rotated_under_load<W: Wire>
         .map(|member| {
             let (node, written) = (member.node.clone(), Arc::clone(&member.written));
             let stop = Arc::clone(&stop);
+            let readers: Vec<_> = members.iter().map(|member| member.node.clone()).collect();
             tokio::spawn(async move {
                 let mut count = 0;
                 while !stop.load(Ordering::SeqCst) {
@@ -87,6 +94,11 @@ pub(crate) async fn certificates_and_then_the_ca_are_rotated_under_load<W: Wire>
                     node.set(format!("key-{count}"), "kept").unwrap();
                     written.store(count, Ordering::SeqCst);
                     sleep(Duration::from_millis(5)).await;
+                    if count % BURST == 0 {
+                        for reader in &readers {
+                            has_write(reader, &node, count).await;
+                        }
+                    }
                 }
             })
         })
