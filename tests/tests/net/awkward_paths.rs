@@ -43,6 +43,12 @@ fn groups_behind_a_balancer_merge(transport: &'static str) {
     expect_cluster(&[&a, &c]);
     assert!(balance_to("10.77.0.2"));
     expect_cluster(&[&a, &b, &c]);
+    // Long enough for every peer to report where it sees the node.
+    let rounds = || c.stats()["protocol"]["rounds"].as_u64().expect("a number");
+    let merged = rounds();
+    until("more rounds", &[&c], || rounds() >= merged + 40);
+    let advertised = c.all("addrs c 10.");
+    assert!(advertised.iter().all(|addr| addr.ends_with(":7280")), "{advertised:?}");
     until("it is known at its listening port", &[&a, &b, &c], || {
         [&a, &b].iter().all(|node| node.addrs_of("c") == ["10.77.0.3:7280"])
     });

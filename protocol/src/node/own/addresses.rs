@@ -212,7 +212,7 @@ impl Node {
         let same_family = |bound: &&SocketAddr| bound.is_ipv4() == canonical(addr).is_ipv4();
         if let Some(bound) = self.own.addresses.bound.iter().find(same_family)
             && bound.port() != addr.port()
-            && self.met_by_fresh_dial(reporter)
+            && self.may_use_temporary_ports()
         {
             addr.set_port(bound.port());
         }

@@ -46,6 +46,8 @@ pub(crate) struct SeedSearch {
     looped: BTreeSet<SocketAddr>,
     /// The first node that each address led to, which may be this one.
     first: BTreeMap<SocketAddr, NodeId>,
+    /// Whether an address has led to another node since.
+    met_balancer: bool,
 }
 
 impl SeedSearch {
@@ -59,6 +61,12 @@ impl SeedSearch {
     /// Whether the node that replied at this address has never advertised it.
     pub(crate) fn is_alias(&self, addr: &SocketAddr) -> bool {
         !self.advertised.contains(addr)
+    }
+
+    /// Whether one address has ever led to two nodes. `replied` has the latest one for each.
+    fn has_met_balancer(&self, replied: &BTreeMap<SocketAddr, NodeId>) -> bool {
+        let has_changed = |(addr, last)| self.first.get(addr).is_some_and(|first| first != last);
+        self.met_balancer || replied.iter().any(has_changed)
     }
 
     /// The addresses that a node without peers asks next.
@@ -107,12 +115,10 @@ impl Node {
         (is_alias || may_be_mistaken) && self.seeds.is_live(addr, &self.members)
     }
 
-    /// Whether this node may have reached a peer by a fresh dial, and so from a temporary port.
-    pub(crate) fn met_by_fresh_dial(&self, peer: &str) -> bool {
-        let is_successor = |(addr, first): (&SocketAddr, &NodeId)| {
-            **first != *peer && self.seeds.replied.get(addr).is_some_and(|last| **last == *peer)
-        };
-        self.link.max_peers.is_some() && self.seeds.search.first.iter().any(is_successor)
+    /// Whether peers may see this node at the temporary port of a fresh dial.
+    pub(crate) fn may_use_temporary_ports(&self) -> bool {
+        let search = &self.seeds.search;
+        self.link.max_peers.is_some() && search.has_met_balancer(&self.seeds.replied)
     }
 
     /// Notes where each seed address has led.
@@ -121,6 +127,7 @@ impl Node {
         if self.members.live() > 0 {
             search.unanswered = 0;
         }
+        search.met_balancer = search.has_met_balancer(&self.seeds.replied);
         search.first.retain(|addr, _| self.seeds.addrs.binary_search(addr).is_ok());
         for addr in self.seeds.addrs.iter().filter(|addr| self.own.addresses.is_own(addr)) {
             search.looped.insert(*addr);
