@@ -47,8 +47,8 @@ pub(crate) struct Publication {
     pub(crate) before: Option<Arc<ClusterStateSnapshot>>,
 }
 
-/// The state behind the lock. No code of the application or of a transport runs while it is held,
-/// and nothing waits.
+/// The state behind the lock. Nothing waits while it is held, and of foreign code only the
+/// transport's notary runs.
 pub(crate) struct Core {
     pub(crate) node: Node,
     pub(crate) seeds: Seeds,

@@ -44,6 +44,9 @@ pub(crate) const FIRST_WINDOW: usize = 8 << 10;
 /// The smallest window, in bytes. Such a train measures little more than the round trip.
 pub(crate) const LEAST_WINDOW: usize = 2 << 10;
 
+/// A request with this window gets no deltas, only the word that there are some.
+pub(crate) const CLOSED_WINDOW: usize = 1;
+
 /// What gossip accepts in reply, in bytes.
 pub(crate) const GOSSIP_WINDOW: usize = 16 << 10;
 
@@ -98,6 +101,9 @@ pub(crate) const ORPHAN: Intervals = Intervals(4);
 /// Without progress for this long, a transfer has stalled. A joining node gives a silent seed the
 /// same time.
 pub(crate) const STALL: Intervals = Intervals(10);
+
+/// A source that is busy for longer than this may be so for ever.
+pub(crate) const LONGEST_BUSY: Intervals = Intervals(120);
 
 /// For this long after an owner has handed out its log, others get it from that reader.
 pub(crate) const REFERRAL: Intervals = Intervals(3);

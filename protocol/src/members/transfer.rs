@@ -20,7 +20,7 @@ use crate::id::NodeId;
 use crate::log::{Head, Pieces};
 use crate::path::Peer;
 use crate::time::Timestamp;
-use crate::tuning::{FIRST_TURN, ORPHAN, STALL};
+use crate::tuning::{FIRST_TURN, LONGEST_BUSY, ORPHAN, STALL};
 
 /// Maximum number of peers that wait for their turn.
 const MAX_SOURCES: usize = 8;
@@ -72,6 +72,8 @@ pub(crate) struct Transfer {
     most_bytes: usize,
     /// When that number last grew, or the log last had to wait behind others.
     progressed_at: Timestamp,
+    /// Since when sources have only been busy.
+    busy_since: Option<Timestamp>,
     /// A notice has reported the present stall.
     pub(crate) is_reported: bool,
 }
@@ -91,6 +93,7 @@ impl Transfer {
             bytes: 0,
             most_bytes: 0,
             progressed_at: now,
+            busy_since: None,
             is_reported: false,
         }
     }
@@ -182,11 +185,19 @@ impl Transfer {
         (self.bytes, self.active_at) = (bytes, now);
         // What arrives again after a restart is no progress: a liar can cause restarts for ever.
         if bytes > self.most_bytes {
-            (self.most_bytes, self.progressed_at) = (bytes, now);
+            (self.most_bytes, self.progressed_at, self.busy_since) = (bytes, now, None);
         }
     }
 
-    /// The source is there, but other logs or other readers come first.
+    /// The source says that it serves other readers first.
+    pub(crate) fn record_busy(&mut self, now: Timestamp) {
+        self.active_at = now;
+        if now.since(*self.busy_since.get_or_insert(now)) < LONGEST_BUSY.of(self.interval) {
+            self.record_wait(now);
+        }
+    }
+
+    /// The source is there, but other logs come first.
     pub(crate) fn record_wait(&mut self, now: Timestamp) {
         self.active_at = now;
         if self.bytes == self.most_bytes {
@@ -255,4 +266,23 @@ pub struct TransferStatus {
     pub idle: Duration,
     /// There has been no progress for ten gossip intervals.
     pub is_stalled: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_busy_source_counts_as_progress_only_for_a_while() {
+        let second = Duration::from_secs(1);
+        let at = |seconds: u32| Timestamp::ZERO + second * seconds;
+        let mut transfer = Transfer::new(second, at(0));
+        (0..=100).for_each(|seconds| transfer.record_busy(at(seconds)));
+        assert_eq!(transfer.idle_for(at(100)), Duration::ZERO);
+        (101..=200).for_each(|seconds| transfer.record_busy(at(seconds)));
+        assert!(transfer.idle_for(at(200)) > STALL.of(second));
+        transfer.record_part(&"source".into(), true, 1, at(200));
+        transfer.record_busy(at(201));
+        assert_eq!(transfer.idle_for(at(201)), Duration::ZERO);
+    }
 }

@@ -273,3 +273,23 @@ fn many_short_logs_cross_a_slow_link_about_once() {
         assert!(carried < 600_000, "{carried} bytes");
     }
 }
+
+#[test]
+fn a_cluster_forms_around_a_seed_behind_a_slow_link() {
+    let mut sim = Sim::new(1);
+    // Credentials of a realistic length.
+    sim.ca = Some(SimCa::new(&text_of(900, 1)));
+    sim.links.is_reliable = true;
+    sim.links.uplinks.insert(0, Bottleneck::new(256, QUEUE));
+    for host in 0..20 {
+        let mut config = Sim::config(&format!("node-{host}"));
+        config.initial_key_values = vec![("key".into(), text_of(800, host as u64))];
+        sim.add_host_with(config, Sim::CONNECTED, &[0]);
+        sim.start(host);
+        sim.run_for(Duration::from_millis(20));
+    }
+    sim.expect_within(16, "all see all", Sim::all_see_all);
+    sim.run_rounds(20);
+    let carried = sim.links.uplinks[&0].carried;
+    assert!(carried < 300_000 && sim.false_deaths() == 0, "{carried} bytes: {}", sim.describe());
+}

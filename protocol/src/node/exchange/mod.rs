@@ -18,7 +18,7 @@ use crate::digest::Layout;
 use crate::id::NodeId;
 use crate::limits::{Limits, LinkLimits};
 use crate::message::Part;
-use crate::path::Peer;
+use crate::path::{Peer, Target};
 use crate::time::Timestamp;
 use crate::tuning::{
     FIRST_ROUND_TRIP, GOSSIP_WINDOW, LEAST_PATIENCE, LEAST_REORDERING, LEAST_WINDOW,
@@ -91,6 +91,15 @@ impl Exchanges {
     pub(crate) fn gossip_window(&self) -> usize {
         let is_quiet = self.paces.is_empty() || self.continued().next().is_none();
         if is_quiet { GOSSIP_WINDOW } else { LEAST_WINDOW / 2 }.min(self.max_window)
+    }
+
+    /// Whether a request to this target has no reply yet.
+    pub(crate) fn awaits(&self, target: &Target) -> bool {
+        self.table.open().any(|(_, pending)| {
+            pending.is_left_alone()
+                && pending.target.node_id == target.node_id
+                && (target.node_id.is_some() || pending.target.addrs == target.addrs)
+        })
     }
 
     /// How many bytes of deltas to request as the next train of a peer. `round_trip` is the one to

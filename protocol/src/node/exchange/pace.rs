@@ -77,12 +77,13 @@ impl Pace {
             Ending::Full => self.safe_window.max((window as f64 * CAREFUL_GROWTH) as usize),
             Ending::Last => window.max(FIRST_WINDOW),
             Ending::Cut(arrived) => {
-                self.safe_window = arrived.min(window) * 7 / 8;
+                self.safe_window = arrived.min(window) / 8 * 7;
                 self.safe_window
             }
             // Some loss may be random, and says nothing against a window of moderate size.
             Ending::Incomplete(arrived) => {
-                self.safe_window = (window / 2).max((arrived * 3 / 2).min(LOSSY_WINDOW));
+                self.safe_window =
+                    (window / 2).max((arrived.saturating_mul(3) / 2).min(LOSSY_WINDOW));
                 self.safe_window
             }
         };

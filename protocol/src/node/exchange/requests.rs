@@ -13,6 +13,7 @@ use crate::node::exchange::{Next, Pending, Purpose, RequestOptions};
 use crate::node::timers::Timer;
 use crate::node::{Node, Target, View};
 use crate::path::Peer;
+use crate::tuning::{CLOSED_WINDOW, LEAST_WINDOW};
 use crate::wire::{EncodeOptions, size};
 
 /// An encoded request.
@@ -195,7 +196,16 @@ impl Node {
     pub(in crate::node) fn gossip_with(&mut self, target: Target, purpose: Purpose) {
         let options =
             self.request_options(target.node_id.as_deref(), self.view().token_of(&target));
-        self.open_exchange(target, purpose, ("", None), options);
+        let window = if self.exchanges.awaits(&target) {
+            // The logs may be on their way, with the reply to the last request.
+            CLOSED_WINDOW
+        } else if !self.has_caught_up() {
+            // Every peer has much to send, which it does in trains.
+            options.window.min(LEAST_WINDOW)
+        } else {
+            options.window
+        };
+        self.open_exchange(target, purpose, ("", None), RequestOptions { window, ..options });
     }
 
     /// Sends what this node holds of a range of members, in as many requests as needed. Each gets

@@ -10,6 +10,7 @@ use crate::node::exchange::{Purpose, RequestOptions};
 use crate::node::receive::Context;
 use crate::node::replication::ledger::Account;
 use crate::node::{Node, Origin, View};
+use crate::tuning::CLOSED_WINDOW;
 use crate::wire::{Annex, EncodeOptions, size};
 
 /// An unproved address receives at most this many times the bytes that it has sent.
@@ -103,8 +104,11 @@ impl Node {
         }
         let wants = self.exchanges.gossip_window() as u64;
         let version = self.view().version_towards(header.versions);
-        let push = Outgoing::push(reply_header, version, logs, self.granted(gossip.wants));
+        let mut push = Outgoing::push(reply_header, version, logs, self.granted(gossip.wants));
         let offers = push.offers && context.pulls();
+        if offers && push.budget <= CLOSED_WINDOW {
+            cut |= !std::mem::take(&mut push.logs).is_empty();
+        }
         let outgoing = Outgoing { is_reply: true, offers, have, wants, is_cut: cut, limit, ..push };
         let encoded = self.encode(peer, outgoing);
         self.send(&header.sender.node_id, &self.view().reply_to(origin), encoded);
@@ -203,9 +207,9 @@ impl Node {
         // A peer that rejects this node replies without a digest, which says nothing of what it
         // has.
         let has_digest = pending.layout.is_none();
-        // A peer's first token removes the limit on its replies, so continuing makes sense.
+        // A peer's first token removes the limit on its replies, and so does an open window.
         let validated = gossip.part.more
-            && pending.options.token == 0
+            && (pending.options.token == 0 || pending.options.window == CLOSED_WINDOW)
             && !matches!(pending.purpose, Purpose::More { .. } | Purpose::Pull | Purpose::Leave);
         let peer = context.peer();
         let differ = differ || progressed;

@@ -14,9 +14,9 @@ const BUSY: f64 = 8.0;
 /// Changes of one log that arrive together count as at most so many. They may be one batch.
 const MAX_TOGETHER: u64 = 3;
 
-/// A busy node collects for so many push delays, and for so many more whenever the load doubles.
+/// A busy node collects for so many push delays, and for so many more for each multiple of that load.
 const BUSY_DELAYS: f64 = 5.0;
-const DELAYS_PER_DOUBLING: f64 = 0.5;
+const DELAYS_PER_LOAD: f64 = 0.125;
 
 /// A busy node also collects for so many times as long as its timers are late.
 const LATENESS_FACTOR: u32 = 16;
@@ -72,7 +72,7 @@ impl Load {
         if load <= 1.0 {
             return Gear::Push(least);
         }
-        let paced = least.mul_f64(BUSY_DELAYS + DELAYS_PER_DOUBLING * load.log2());
+        let paced = least.mul_f64(BUSY_DELAYS + DELAYS_PER_LOAD * load);
         let delay = paced + self.lateness * LATENESS_FACTOR;
         match config.max_push_delay.map_or(delay, |most| most.min(delay)) {
             delay if delay <= least * 2 => Gear::Push(delay),

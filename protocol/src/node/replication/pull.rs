@@ -124,14 +124,14 @@ impl Node {
             has_progressed |= pull.progressed && transfer.idle_for(now) <= now.since(pull.started);
         });
         if has_progressed {
-            self.wait_for(peer);
+            self.for_transfers_from(peer, |transfer| transfer.record_wait(now));
         }
     }
 
-    /// A source serves other readers or other logs first.
+    /// A source serves other readers first.
     pub(in crate::node) fn wait_for(&mut self, source: &str) {
         let now = self.now;
-        self.for_transfers_from(source, |transfer| transfer.record_wait(now));
+        self.for_transfers_from(source, |transfer| transfer.record_busy(now));
     }
 
     fn for_transfers_from(&mut self, source: &str, mut visit: impl FnMut(&mut Transfer)) {
