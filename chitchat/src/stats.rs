@@ -211,7 +211,7 @@ mod tests {
         transport.failures.insert("ENOBUFS".into(), 3);
         let expires = SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
         transport.credentials_expire_at = Some(expires);
-        let stats = tallies.stats(Counters::default(), transport);
+        let stats = tallies.stats(Counters::default(), Vec::new(), transport);
         let json = serde_json::to_value(&stats).unwrap();
         assert_eq!(json["send_errors"]["queue_full"], 1);
         assert_eq!(json["transport"]["failures"]["ENOBUFS"], 3);
