@@ -87,8 +87,8 @@ async fn a_node_keeps_to_the_number_of_peers_that_its_transport_has_room_for() {
     let narrow = Narrow { inner: network.transport(), capacity: 8, sent: Arc::clone(&sent) };
     let narrow = chitchat::spawn(config.build().unwrap(), narrow).await.unwrap();
     until(&narrow, "it sees all", |snapshot| live(snapshot) == 13).await;
-    // The peers are selected in the next round.
-    sleep(Duration::from_millis(600)).await;
+    // For twelve rounds it also asks the peers that have told it of the others (rule P7).
+    sleep(Duration::from_secs(7)).await;
     sent.lock().unwrap().clear();
     sleep(Duration::from_secs(15)).await;
     let sent = std::mem::take(&mut *sent.lock().unwrap());

@@ -22,6 +22,8 @@ pub(crate) struct LogCopy {
     pub(super) head: Box<Head>,
     /// See [`LogCopy::take_old_entries`].
     old_entries: Cell<usize>,
+    /// The last change may have touched a reserved key.
+    pub(crate) has_new_reserved: bool,
 }
 
 /// How a delta was applied.
@@ -110,7 +112,7 @@ impl LogCopy {
     /// are more than `most`.
     pub(crate) fn rest(&self, from: u64, most: usize) -> Option<LogCopy> {
         let entries = Box::new(self.entries.rest(from, most)?);
-        Some(LogCopy { entries, head: self.head.clone(), old_entries: Cell::new(0) })
+        Some(LogCopy { entries, head: self.head.clone(), ..LogCopy::default() })
     }
 
     /// Hides entries that have expired. True if there were any.
@@ -197,6 +199,10 @@ impl LogCopy {
     fn finish(&mut self, fetch: &mut Fetch, limits: &Limits) -> Result<Taken, DropReason> {
         let Fetch { head, entries, is_whole, .. } = fetch;
         let fetched = entries.len();
+        // Reserved keys come first.
+        let first = entries.by_key().iter().next();
+        self.has_new_reserved = *is_whole
+            || first.is_some_and(|(key, _)| key.as_bytes().first().is_none_or(|byte| *byte == 0));
         let fits = |root, len: usize, bytes: usize| {
             (root, len as u64, bytes as u64) == (head.root, head.entries, head.bytes)
         };

@@ -236,6 +236,9 @@ impl Member {
         // a fetch were verified. This node would look like a liar when it passes the state on.
         let is_used = |version: u64| fetch.is_some_and(|fetch| fetch.uses_credential(version));
         self.credentials.retain(|it| it.version >= version || is_used(it.version));
+        if !self.copy.has_new_reserved {
+            return;
+        }
         let value = |key| self.copy.get(key).and_then(|entry| entry.value());
         self.left |= value(KEY_STATUS) == Some(STATUS_LEFT);
         self.asks_to_forget = ForgetRequest::entries(self.copy.map()).next().is_some();

@@ -119,7 +119,8 @@ fn a_seed_that_dies_while_a_node_joins_only_delays_it() {
         cluster.until_converged().await;
         let before = cluster.node(0).snapshot();
         let newcomer = cluster.add_node().await;
-        let has_heard = |cluster: &Cluster| cluster.node(newcomer).snapshot().len() > 1;
+        // Without the address of a second node, there would be nobody to go on with.
+        let has_heard = |cluster: &Cluster| cluster.node(newcomer).snapshot().len() > 2;
         cluster.until("the seed has replied", has_heard).await;
         cluster.crash(0);
         let now = joined(&cluster, newcomer).await;

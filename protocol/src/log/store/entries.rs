@@ -222,7 +222,7 @@ impl Entries {
         sum
     }
 
-    /// Adds an entry to the indexes, but not to the sum. The key must have none.
+    /// Adds an entry to the indexes, but not to the sum. An earlier one of its key must be forgotten.
     fn put(
         &mut self,
         key: Key,
@@ -243,7 +243,7 @@ impl Entries {
         self.by_key.insert(key, entry);
     }
 
-    /// Removes an entry that is no longer in `by_key` from the other indexes.
+    /// Removes an entry from all indexes but `by_key`.
     fn forget(&mut self, key: &Key, entry: &VersionedValue) {
         self.bytes -= size(key, entry);
         self.by_version.remove(entry.version());
@@ -301,8 +301,13 @@ impl Entries {
     pub(crate) fn merge(&mut self, newer: &Entries, preview: Preview) {
         // The preview has it already.
         self.sum = None;
-        let replaced = newer.by_key.iter().map(|(key, _)| key);
-        for key in preview.purged.iter().chain(replaced) {
+        // These stay in the map until they are replaced, which costs less than to remove them.
+        for (key, _) in newer.by_key.iter() {
+            if let Some(old) = self.by_key.find(key).cloned() {
+                self.forget(key, &old);
+            }
+        }
+        for key in &preview.purged {
             if let Some((key, old)) = self.by_key.remove(key.as_str()) {
                 self.forget(&key, &old);
             }

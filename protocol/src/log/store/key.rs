@@ -62,6 +62,7 @@ impl Key {
 
 // UTF-8 strings sort like their bytes.
 impl Ord for Key {
+    #[inline]
     fn cmp(&self, other: &Key) -> Ordering {
         match (self, other) {
             (Key::Inline { len, bytes }, Key::Inline { len: other_len, bytes: other }) => {
@@ -76,6 +77,7 @@ impl Ord for Key {
 
 /// Numbers that sort like the texts. Comparing them takes a few instructions, and the keys of a log
 /// often have a common prefix.
+#[inline]
 fn words(bytes: &[u8; INLINE]) -> [u64; 3] {
     let word = |at: usize| {
         let word = bytes.get(at..).and_then(|bytes| bytes.first_chunk());
@@ -105,6 +107,7 @@ impl<'a> Probe<'a> {
     }
 
     /// Compares a key with the text.
+    #[inline]
     pub(crate) fn order_of(&self, key: &Key) -> Ordering {
         match &self.key {
             Some(short) if matches!(key, Key::Inline { .. }) => key.cmp(short),

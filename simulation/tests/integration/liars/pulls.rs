@@ -20,7 +20,7 @@ const BUSY: u64 = 3;
 /// 60,000 bytes in characters of all lengths.
 fn value() -> String {
     let mut rng = StdRng::seed_from_u64(1);
-    let ranges = ['a'..'z', 'а'..'я', '一'..'龥', '😀'..'🙏'];
+    let ranges = ['!'..'~', 'а'..'я', '一'..'龥', '😀'..'🙏'];
     (0..24_000).map(|index| rng.random_range(ranges[index % 4].clone())).collect()
 }
 
