@@ -16,6 +16,7 @@ use crate::connections::config::ConnectionConfig;
 use crate::connections::dial;
 use crate::connections::link::{Link, LinkParts};
 use crate::connections::protocol::{End, Established, Protocol, Wire as _};
+use crate::connections::pulse::Pulse;
 use crate::connections::queue::{SendQueue, TotalBytes};
 use crate::connections::table::{Connections, HandOver, NextDial};
 use crate::connections::tasks::Tasks;
@@ -54,6 +55,7 @@ pub struct Hub<P: Protocol> {
     pub sink: EventSink,
     pub(crate) sockets: OpenSockets,
     pub(crate) admission: Admission,
+    pub(crate) pulse: Pulse,
     allowances: Allowances,
     phase: watch::Sender<Phase>,
     connections: Mutex<Connections<P::Wire>>,
@@ -95,6 +97,7 @@ impl<P: Protocol> Hub<P> {
             }),
             attempts: dial::Attempts::new(config.max_handshakes),
             config,
+            pulse: Pulse::new(),
             allowances: Allowances::default(),
             phase: watch::Sender::new(Phase::Open),
             connections: Mutex::new(connections),
@@ -139,6 +142,7 @@ impl<P: Protocol> Hub<P> {
         to: &Destination,
         message: Bytes,
     ) -> Result<(), SendError> {
+        self.pulse.beat();
         let result = self.try_send(to, message);
         if let Err(error) = &result {
             self.sink.counters.rejected(error);

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 
 use crate::connections::code::CloseCode;
 use crate::connections::hub::Hub;
 use crate::connections::link::Link;
 use crate::connections::protocol::{Links, Protocol, Wire};
 
-/// Short compared with the times that it watches.
-const EVERY: Duration = Duration::from_millis(500);
+/// The longest time between two checks. Short compared with the times that it watches.
+const EVERY: Duration = Duration::from_millis(700);
 /// If the last check is older than this, the process was paused, and replies may wait to be read.
 const STALLED: Duration = Duration::from_millis(1_500);
 /// After this time without a message, none is on its way any more.
@@ -20,10 +20,8 @@ const QUIET_FOR: Duration = Duration::from_secs(1);
 /// Checks the connections until the transport closes.
 pub(crate) async fn tend<P: Protocol>(hub: Arc<Hub<P>>) {
     let mut looked = Instant::now();
-    let mut ticks = interval(EVERY);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        ticks.tick().await;
+        hub.pulse.next(EVERY).await;
         let now = Instant::now();
         let stalled = now - std::mem::replace(&mut looked, now) >= STALLED;
         let links = hub.connections().open();

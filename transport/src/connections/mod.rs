@@ -32,6 +32,7 @@ mod hub;
 mod janitor;
 mod link;
 mod protocol;
+mod pulse;
 mod queue;
 mod race;
 mod registry;

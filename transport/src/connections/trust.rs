@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use chitchat_tls::{Credentials, CredentialsEvent, IdentityError, NodeTls, PeerIdentity, PeerRole};
 use rand::RngExt;
 use rustls::pki_types::CertificateDer;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, sleep};
 
 use crate::connections::code::CloseCode;
 use crate::connections::hub::Hub;
@@ -132,11 +132,9 @@ pub(crate) fn start<P: Protocol>(hub: &Arc<Hub<P>>, tls: &NodeTls) {
 async fn keep<P: Protocol>(hub: Arc<Hub<P>>, tls: NodeTls) {
     let mut epochs = tls.subscribe();
     let mut replacements = Replacements::default();
-    let mut ticks = interval(EVERY);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            _ = ticks.tick() => {}
+            () = hub.pulse.next(EVERY) => {}
             // Disconnect revoked peers at once.
             Ok(()) = epochs.changed() => {}
         }

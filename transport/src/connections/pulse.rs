@@ -1,0 +1,61 @@
+//! Lets periodic checks run while the process is awake anyway. To wake it costs more CPU time than
+//! the checks do.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
+
+/// A little less than the default gossip interval, so that each round gives a beat.
+const LEAST_PAUSE: Duration = Duration::from_millis(400);
+
+#[derive(Debug)]
+pub(crate) struct Pulse {
+    beaten_at: Mutex<Instant>,
+    beats: Notify,
+}
+
+impl Pulse {
+    pub(crate) fn new() -> Self {
+        Self { beaten_at: Mutex::new(Instant::now()), beats: Notify::new() }
+    }
+
+    /// The process is awake.
+    pub(crate) fn beat(&self) {
+        let now = Instant::now();
+        let mut beaten_at = self.beaten_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if now.duration_since(*beaten_at) >= LEAST_PAUSE {
+            *beaten_at = now;
+            self.beats.notify_waiters();
+        }
+    }
+
+    /// Waits for the next beat, but no longer than this.
+    pub(crate) async fn next(&self, within: Duration) {
+        let _ = timeout(within, self.beats.notified()).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_check_runs_with_the_first_beat_after_a_pause_or_at_its_limit() {
+        let (pulse, begin, limit) = (Pulse::new(), Instant::now(), Duration::from_secs(1));
+        let beats = async {
+            for _ in 0..2 {
+                tokio::time::sleep(limit / 4).await;
+                pulse.beat();
+            }
+        };
+        let checks = async {
+            pulse.next(limit).await;
+            assert_eq!(begin.elapsed(), limit / 2);
+            pulse.next(limit).await;
+            assert_eq!(begin.elapsed(), limit / 2 + limit);
+        };
+        tokio::join!(beats, checks);
+    }
+}
