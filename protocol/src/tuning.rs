@@ -50,6 +50,10 @@ pub(crate) const CLOSED_WINDOW: usize = 1;
 /// What gossip accepts in reply, in bytes.
 pub(crate) const GOSSIP_WINDOW: usize = 16 << 10;
 
+/// What a strained node accepts of further gossip. Few long replies cost less CPU time than many
+/// digests.
+pub(crate) const STRAINED_WINDOW: usize = 64 << 10;
+
 /// Scattered loss makes no window smaller than this, in bytes.
 pub(crate) const LOSSY_WINDOW: usize = 48 << 10;
 

@@ -2,7 +2,7 @@
 //!
 //! Each node decides for itself, from the heartbeats that it receives directly or through others.
 //! The detector is derived from phi-accrual (Hayashibara et al., 2004).
-//! docs/algorithm.md has the rules (D1 to D11).
+//! docs/algorithm.md has the rules (D1 to D12).
 
 mod health;
 mod report;

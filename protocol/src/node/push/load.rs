@@ -21,6 +21,9 @@ const DELAYS_PER_LOAD: f64 = 0.125;
 /// A busy node also collects for so many times as long as its timers are late.
 const LATENESS_FACTOR: u32 = 16;
 
+/// A node is strained if its timers are late by this fraction of an interval. One pause is not enough.
+const STRAINED: u32 = 7;
+
 /// Timers are this late on an idle machine.
 const PUNCTUAL: Duration = Duration::from_millis(2);
 
@@ -65,6 +68,11 @@ impl Load {
     pub(super) fn record_lateness(&mut self, late: Duration, config: &Config) {
         let late = late.saturating_sub(PUNCTUAL).min(config.gossip_interval / 2);
         self.lateness = (self.lateness * 3 + late) / 4;
+    }
+
+    /// Whether the machine lacks the CPU time for what this node already does.
+    pub(super) fn is_strained(&self, config: &Config) -> bool {
+        self.lateness > config.gossip_interval / STRAINED
     }
 
     pub(super) fn gear(&self, config: &Config, now: Timestamp) -> Gear {

@@ -179,6 +179,11 @@ impl Node {
         self.pushes.load.record_changes(versions, &self.config, self.now);
     }
 
+    /// Whether timers are so late that further requests would only delay the replies (rule D12).
+    pub(super) fn is_strained(&self) -> bool {
+        self.pushes.load.is_strained(&self.config)
+    }
+
     /// A timer was late by this much.
     pub(super) fn note_lateness(&mut self, late: Duration) {
         self.pushes.load.record_lateness(late, &self.config);

@@ -100,10 +100,12 @@ impl Node {
         self.detector.set_slowest(self.rounds.census.slowest);
         self.note_lateness(late);
         let mut rng = self.rng.fork();
-        let (at_once, purpose, silent) = self.in_a_hurry(&mut rng);
+        let is_strained = self.is_strained();
+        let (at_once, purpose, silent) =
+            if is_strained { (0, Purpose::Round, Vec::new()) } else { self.in_a_hurry(&mut rng) };
         let count = at_once + self.config.fanout;
         let (view, seeds, rounds) = self.split();
-        let (mut live, others) =
+        let (mut live, mut others) =
             view.choose_targets(count, seeds, (&mut rounds.active, rounds.census), &mut rng);
         // The peer that last knew of the silent members may be the only one that can.
         let is_many = silent.len() == MAX_SILENT || rounds.census.is_restricted;
@@ -120,6 +122,14 @@ impl Node {
             // First, because the queue ends with the first peer that has the same logs.
             live.retain(|it| it.node_id != seed.node_id);
             live.insert(0, seed);
+        }
+        if is_strained {
+            // A single exchange. A node that is catching up has put its seed first.
+            let skipped = usize::from(!self.has_caught_up() && rng.random_ratio(7, 8));
+            let partner = live.drain(..).take(1 + skipped).next_back();
+            let other = others.drain(..).choose(&mut rng);
+            live.extend(if rng.random_ratio(1, 8) { other.or(partner) } else { partner.or(other) });
+            self.rounds.last_calls = 1;
         }
         self.rounds.waiting = live.split_off(at_once.min(live.len())).into();
         self.rounds.awaited = None;

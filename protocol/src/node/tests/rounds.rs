@@ -155,3 +155,20 @@ fn when_half_of_all_messages_are_suddenly_lost_nearly_all_members_stay_alive() {
     }
     assert!(deaths <= 8, "{deaths} false deaths");
 }
+
+#[test]
+fn a_node_whose_rounds_are_always_late_asks_less_instead_of_more() {
+    let mut net = Net::with(6, &[range(1, 2); 20]);
+    let (node, mut now) = in_round(&mut net);
+    for round in 0..12 {
+        now = now + INTERVAL * 3 / 2;
+        node.handle_timeout(now);
+        let asked = requests(node, |_| true);
+        assert!(round < 3 || asked == 1, "{asked} requests in round {round}");
+    }
+    assert!(node.is_strained());
+    while node.poll_timeout() < now + INTERVAL * 8 {
+        node.handle_timeout(node.poll_timeout());
+    }
+    assert!(!node.is_strained());
+}
