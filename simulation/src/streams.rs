@@ -23,6 +23,9 @@ const BULK_FROM: usize = 16 << 10;
 /// A handshake or a retransmission takes at most this long. Transports give up on slower ones.
 const LONGEST_WAIT: Duration = Duration::from_secs(2);
 
+/// Transports close a connection whose peer is silent for longer.
+const LONGEST_ROUND_TRIP: Duration = Duration::from_secs(3);
+
 /// One direction of a connection.
 #[derive(Debug)]
 pub(crate) struct Stream {
@@ -53,11 +56,12 @@ impl Sim {
         }
     }
 
-    /// A connection needs both of its ends, and both directions.
+    /// A connection needs both of its ends, both directions, and a round trip that transports wait for.
     fn can_stream(&self, from: HostId, to: HostId) -> bool {
-        [(from, to), (to, from)]
-            .iter()
-            .all(|&(from, to)| self.hosts[from].node.is_some() && self.would_pass(from, to))
+        self.links.delay.end * 2 <= LONGEST_ROUND_TRIP
+            && [(from, to), (to, from)]
+                .iter()
+                .all(|&(from, to)| self.hosts[from].node.is_some() && self.would_pass(from, to))
     }
 
     /// Sends the packets of a stream for which the link has room.

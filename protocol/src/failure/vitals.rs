@@ -26,6 +26,9 @@ const OUTAGE: f32 = 6.0;
 /// What is left of the stretch by a slow relay after each heartbeat that took another way.
 const STRETCH_FADING: f32 = 0.9;
 
+/// A member that needs more than so many times the usual allowance says nothing about the others.
+const TYPICAL: f32 = 1.25;
+
 /// The scale of phi: it has this value when the tolerated silence is over.
 const SCALE: f32 = 8.0;
 
@@ -195,10 +198,14 @@ impl Vitals {
         if self.revives(now, detector) {
             let least = LEAST_DEVIATION * detector.interval.as_secs_f32();
             let most = self.window.mean() + OUTAGE * self.window.deviation().max(least);
+            let is_typical = self.allowance(detector) <= detector.usual_allowance() * TYPICAL;
             self.window.sample(elapsed.min(detector.max_interval), most);
             // A longer silence was an outage of this member, and says nothing about others. Its own
             // timeout may be higher, if it is often silent for that long.
-            if self.stretch <= 1.0 && elapsed <= detector.timeout(detector.usual_allowance()) {
+            if is_typical
+                && self.stretch <= 1.0
+                && elapsed <= detector.timeout(detector.usual_allowance())
+            {
                 detector.silences.record(elapsed);
             }
         }

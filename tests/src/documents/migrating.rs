@@ -257,5 +257,6 @@ fn what_was_on_the_wire_can_be_read_and_written() {
     let answer = one.poll_transmit().expect("an answer").bytes;
     let frame = Frame::parse(&answer, &DecodeLimits::default()).expect("a frame");
     let answer = frame.message().expect("a message");
-    assert!(matches!(answer.content, Content::Gossip(it) if it.is_reply && !it.give.is_empty()));
+    // The log follows when the address is proved.
+    assert!(matches!(answer.content, Content::Gossip(it) if it.is_reply && it.part.more));
 }

@@ -190,7 +190,10 @@ impl Node {
             let mut patience = self.config.gossip_interval / part;
             if !self.rounds.census.is_restricted {
                 let known = self.round_trip_to(target.node_id.as_deref());
-                patience = patience.max(self.exchanges.round_trip_to(known) * 3 / 2);
+                // One peer that keeps stalling must not cost whole rounds.
+                let round_trip =
+                    self.exchanges.round_trip_to(known).min(self.exchanges.round_trip_to(None) * 2);
+                patience = patience.max(round_trip * 3 / 2);
             }
             self.timers.set(Timer::Queue, self.now + patience);
         }

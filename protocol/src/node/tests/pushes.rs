@@ -11,6 +11,8 @@ const SOON: Duration = Duration::from_millis(150);
 fn settled(seed: u64, hosts: usize) -> Net {
     let mut net = Net::with(seed, &vec![range(1, 2); hosts]);
     net.settle();
+    // The start counts as load (rule N5).
+    net.run_for(INTERVAL * 8);
     net.sent.clear();
     net
 }

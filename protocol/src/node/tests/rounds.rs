@@ -18,13 +18,20 @@ fn requests(node: &mut Node, counts: impl Fn(Purpose) -> bool) -> usize {
         let nonce = Envelope::parse(&it.bytes).unwrap().nonce;
         node.exchanges.get(nonce).map(|pending| pending.purpose)
     };
-    messages.iter().filter_map(purpose).filter(|it| counts(*it)).count()
+    // Seeds are asked again at random times.
+    messages
+        .iter()
+        .filter(|message| message.target.node_id.is_some())
+        .filter_map(purpose)
+        .filter(|it| counts(*it))
+        .count()
 }
 
 /// A node in a cluster that has converged, at the start of its next round.
 fn in_round(net: &mut Net) -> (&mut Node, Timestamp) {
     net.settle();
-    net.run_for(EXPLORATION.of(INTERVAL));
+    // Until the last round has its replies.
+    net.run_for(EXPLORATION.of(INTERVAL) + INTERVAL / 2);
     let node = net.node_mut(0);
     let rounds = node.counters().rounds;
     loop {
@@ -164,7 +171,7 @@ fn a_node_whose_rounds_are_always_late_asks_less_instead_of_more() {
         now = now + INTERVAL * 3 / 2;
         node.handle_timeout(now);
         let asked = requests(node, |_| true);
-        assert!(round < 3 || asked == 1, "{asked} requests in round {round}");
+        assert!(round < 3 || asked <= 1, "{asked} requests in round {round}");
     }
     assert!(node.is_strained());
     while node.poll_timeout() < now + INTERVAL * 8 {

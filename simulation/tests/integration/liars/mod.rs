@@ -688,11 +688,11 @@ fn a_member_of_which_only_a_part_ever_arrives_is_soon_gone() {
 fn a_forgotten_node_of_which_only_a_part_arrives_is_soon_gone_again() {
     let mut sim = cluster(1, 8);
     let mut mallory = mallory(&mut sim);
-    let others = [0, 1, 3, 4, 5, 6, 7];
+    let others: Vec<HostId> = (0..sim.hosts().count()).filter(|host| *host != 2).collect();
     let whole = true_part(&mut sim, &mut mallory);
     sim.set(2, "name", "of 2, changed");
     sim.expect_within(8, "all have it", |sim| {
-        sim.all_have(others, "node-2", "name", Some("of 2, changed"))
+        sim.all_have(others.clone(), "node-2", "name", Some("of 2, changed"))
     });
     let mut part = true_part(&mut sim, &mut mallory);
     part.from = part.to - 1;
@@ -708,7 +708,7 @@ fn a_forgotten_node_of_which_only_a_part_arrives_is_soon_gone_again() {
     sim.expect_within(40, "it is forgotten", is_gone);
     for (lie, ahead) in [(part, 1_000), (whole, 2_000)] {
         let lie = LogDelta { heartbeat: lie.heartbeat + ahead, age: Some(Duration::ZERO), ..lie };
-        for host in others {
+        for &host in &others {
             mallory.beat(&mut sim, host);
             let follow_up = mallory.follow_up(vec![lie.clone()]);
             mallory.say(&mut sim, host, &follow_up);
