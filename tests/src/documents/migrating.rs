@@ -258,5 +258,7 @@ fn what_was_on_the_wire_can_be_read_and_written() {
     let frame = Frame::parse(&answer, &DecodeLimits::default()).expect("a frame");
     let answer = frame.message().expect("a message");
     // The log follows when the address is proved.
-    assert!(matches!(answer.content, Content::Gossip(it) if it.is_reply && it.part.more));
+    assert!(
+        matches!(answer.content, Content::Gossip(it) if it.is_reply && it.give.is_empty() && it.part.more)
+    );
 }
