@@ -52,7 +52,8 @@
 //!
 //! Version 2 has the messages of version 1, and an *annex* after those that transfer a long log.
 //! [`Message`](crate::message::Message) has no annex, and no incomplete values. A program that writes
-//! its requests in version 1, as `Message::encode` does, gets whole entries in reply.
+//! its requests in version 1, as `Message::encode` does, gets whole entries in reply, once it echoes
+//! a token. Its first request may draw offers, unless its header says that it reads only version 1.
 //!
 //! A new field is a new version. Bits and bytes that a version does not define are rejected.
 //!
