@@ -58,7 +58,8 @@ impl Network {
     /// `None`.
     pub(crate) fn new() -> Option<Network> {
         let number = NETWORKS.fetch_add(1, Ordering::Relaxed);
-        let prefix = format!("chitchat-{}-{number}", std::process::id());
+        // With the last dash, so that the prefix of network 1 is not one of network 10.
+        let prefix = format!("chitchat-{}-{number}-", std::process::id());
         let mut network = Network { prefix, namespaces: Vec::new() };
         match network.build() {
             Ok(()) => Some(network),
@@ -92,7 +93,7 @@ impl Network {
     }
 
     fn namespace(&mut self, name: &str) -> Result<String, String> {
-        let namespace = format!("{}-{name}", self.prefix);
+        let namespace = format!("{}{name}", self.prefix);
         ip(&format!("netns add {namespace}"))?;
         self.namespaces.push(namespace.clone());
         ip(&format!("-n {namespace} link set lo up"))?;
@@ -100,7 +101,7 @@ impl Network {
     }
 
     fn plug(&self, namespace: &str, name: &str) -> Result<(), String> {
-        let switch = format!("{}-switch", self.prefix);
+        let switch = format!("{}switch", self.prefix);
         // With a prefix, because `ip` would take some short names for keywords.
         let port = format!("port-{name}");
         ip(&format!("-n {switch} link add {port} type veth peer name eth0 netns {namespace}"))?;
@@ -125,7 +126,7 @@ impl Network {
     }
 
     fn tc(&self, args: &str) -> Result<String, String> {
-        ip(&format!("netns exec {}-switch tc {args}", self.prefix))
+        ip(&format!("netns exec {}switch tc {args}", self.prefix))
     }
 
     /// Adds a host with these addresses, such as `10.77.0.1` and `fd77::1`. Without an IPv6
