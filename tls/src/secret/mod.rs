@@ -6,7 +6,7 @@
 //! ```
 //!
 //! From there on, everything is ordinary mutual TLS. The derivation and the bytes of the
-//! certificates are a format (docs/certificates.md): nodes of all releases must arrive at the same.
+//! certificates are a format (docs/wire-format.md): nodes of all releases must arrive at the same.
 
 mod certificate;
 mod text;
