@@ -148,6 +148,11 @@ pub(crate) const BAN: Duration = Duration::from_secs(3_600);
 /// connections open.
 pub(crate) const SEAT_ROTATION: Duration = Duration::from_secs(60);
 
+/// A new node knows its cluster when no member has arrived for this long, or at the latest after the
+/// second time: in a large cluster, members may arrive all the time.
+pub(crate) const END_OF_START: Intervals = Intervals(2);
+pub(crate) const LONGEST_START: Intervals = Intervals(8);
+
 /// After this many intervals without any message, the fault is probably here.
 pub(crate) const DEAF_AFTER: Intervals = Intervals(3);
 

@@ -104,6 +104,21 @@ fn with_few_partners_nobody_dies_falsely_after_partitions_and_restarts() {
 }
 
 #[test]
+fn nodes_that_start_together_open_few_connections_beyond_their_sets() {
+    for seed in 0..3 {
+        let mut sim = cluster(seed, 100, 12);
+        sim.tap = Some(Vec::new());
+        sim.expect_within(8, "all see all", Sim::all_see_all);
+        sim.run_rounds(30);
+        let pair =
+            |message: &Captured| (message.from.min(message.to), message.from.max(message.to));
+        let connections = sim.tap.iter().flatten().map(pair).collect::<BTreeSet<_>>().len();
+        // Each node dials its six seats, and at first three peers.
+        assert!((500..=900).contains(&connections), "seed {seed}: {connections}");
+    }
+}
+
+#[test]
 fn below_the_capacity_everybody_is_asked() {
     let mut sim = cluster(2, 20, 32);
     sim.expect_within(8, "all see all", Sim::all_see_all);

@@ -259,6 +259,7 @@ impl Node {
             return false;
         }
         self.members.insert(delta.owner(), member);
+        self.rounds.active.record_newcomer(self.config.gossip_interval, self.now);
         self.note_newcomer();
         true
     }
@@ -294,7 +295,9 @@ impl Node {
             self.timers.lower(Timer::Liveness, now);
         }
         self.report_versions_of(node_id);
-        let node_id = NodeId::from(node_id);
+        let Some(node_id) = self.members.get_key_value(node_id).map(|(id, _)| id.clone()) else {
+            return;
+        };
         self.note_growth(&node_id, context.is_pulled);
         self.out.dirty.insert(node_id);
     }

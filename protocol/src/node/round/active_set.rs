@@ -12,6 +12,7 @@
 
 use std::collections::VecDeque;
 use std::hash::Hasher as _;
+use std::time::Duration;
 
 use rand::RngExt;
 use siphasher::sip::SipHasher13;
@@ -19,7 +20,7 @@ use siphasher::sip::SipHasher13;
 use crate::digest::mix;
 use crate::id::NodeId;
 use crate::time::Timestamp;
-use crate::tuning::SEAT_ROTATION;
+use crate::tuning::{END_OF_START, LONGEST_START, SEAT_ROTATION};
 
 /// A slowly changing set of live peers.
 #[derive(Clone, Debug, Default)]
@@ -30,12 +31,36 @@ pub(crate) struct ActiveSet {
     /// Who has the seats, and how many live peers there were when that was last determined.
     chosen: Vec<NodeId>,
     chosen_of: usize,
+    start: Option<Start>,
+}
+
+/// The time in which a new node learns of the others.
+#[derive(Clone, Copy, Debug)]
+struct Start {
+    end: Timestamp,
+    latest_end: Timestamp,
 }
 
 impl ActiveSet {
     /// Empties the set: there is room for connections with all peers.
     pub(crate) fn clear(&mut self) {
-        *self = ActiveSet::default();
+        *self = ActiveSet { start: self.start, ..ActiveSet::default() };
+    }
+
+    /// A new member has arrived.
+    pub(crate) fn record_newcomer(&mut self, interval: Duration, now: Timestamp) {
+        let start = self
+            .start
+            .get_or_insert(Start { end: now, latest_end: now + LONGEST_START.of(interval) });
+        if now <= start.end {
+            start.end = (now + END_OF_START.of(interval)).min(start.latest_end);
+        }
+    }
+
+    /// Whether members have kept arriving since the first. Most seats will then change hands again,
+    /// so their peers are not worth a handshake yet.
+    pub(crate) fn is_provisional(&self, now: Timestamp) -> bool {
+        self.start.is_some_and(|start| now < start.end)
     }
 
     /// The current members, unless they have to be chosen again: a seat is to be drawn, or the

@@ -35,6 +35,9 @@ const RESTRICTED: usize = 4;
 /// are drawn, so that no member can take all seats by being talkative.
 const RELAYS: usize = 2;
 
+/// While the active set is provisional, so many connections are enough, with that to the seed.
+const FIRST_PARTNERS: usize = 3;
+
 /// How many of the live members this node can reach. Counted in each round.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::node) struct Census {
@@ -58,10 +61,13 @@ impl<'a> View<'a> {
             last.grown_at
         };
         let (mut out_of_reach, mut asked, mut silent) = (0, 0, 0);
-        let mut slowest = Duration::ZERO;
-        for (_, member) in self.members.iter().filter(|(_, member)| member.is_live()) {
+        let members =
+            || self.members.iter().map(|(_, member)| member).filter(|member| member.is_live());
+        // In a short loop of its own, the processor loads many contacts at the same time.
+        let slowest =
+            members().filter_map(|member| member.contact.interval).max().unwrap_or_default();
+        for member in members() {
             let reach = &member.contact.reach;
-            slowest = slowest.max(member.contact.interval.unwrap_or_default());
             if !self.is_within_reach(member) {
                 out_of_reach += 1;
             } else if reach.misses(self.now) > 0
@@ -135,6 +141,16 @@ impl<'a> View<'a> {
             .iter()
             .filter(move |(_, member)| self.is_eligible(member))
             .map(|(node_id, _)| node_id)
+    }
+
+    /// The peers with which a connection is open, or is being opened.
+    fn connected(self) -> impl Iterator<Item = &'a NodeId> {
+        let is_connected = move |member: &Member| {
+            member.contact.bytes_sent > 0
+                && member.contact.reach.misses(self.now) == 0
+                && self.is_eligible(member)
+        };
+        self.members.iter().filter(move |(_, member)| is_connected(member)).map(|(id, _)| id)
     }
 
     /// The partners of a round. First about `fanout` live peers. Then the others: a live peer that may
@@ -211,7 +227,7 @@ impl<'a> View<'a> {
         active: &mut ActiveSet,
         rng: &mut impl RngExt,
     ) -> Vec<&'a NodeId> {
-        match self.active_peers(active, rng) {
+        let mut drawn = match self.active_peers(active, rng) {
             Some(mut set) => {
                 set.shuffle(rng);
                 set.truncate(count);
@@ -221,7 +237,16 @@ impl<'a> View<'a> {
                 active.clear();
                 self.draw_live(count, rng)
             }
+        };
+        if self.link.max_peers.is_some() && active.is_provisional(self.now) {
+            let mut connected: Vec<&NodeId> = self.connected().collect();
+            drawn.retain(|peer| !connected.contains(peer));
+            drawn.truncate(FIRST_PARTNERS.saturating_sub(connected.len()));
+            connected.shuffle(rng);
+            drawn.append(&mut connected);
+            drawn.truncate(count);
         }
+        drawn
     }
 
     /// With how many peers the transport can hold connections. `None` if with all.
