@@ -19,7 +19,9 @@ use crate::time::Timestamp;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogCopy {
     pub(super) entries: Box<Entries>,
-    pub(super) head: Box<Head>,
+    head: Box<Head>,
+    /// That of the head. Each digest reads it of every member, and the head is rarely in a cache.
+    version: u64,
     /// See [`LogCopy::take_old_entries`].
     old_entries: Cell<usize>,
     /// The last change may have touched a reserved key.
@@ -61,7 +63,12 @@ impl LogCopy {
 
     /// The version of this state.
     pub(crate) fn version(&self) -> u64 {
-        self.head.version
+        self.version
+    }
+
+    pub(super) fn set_head(&mut self, head: Head) {
+        self.version = head.version;
+        *self.head = head;
     }
 
     /// The entry of a key: a value, a tombstone, or `None`.
@@ -112,7 +119,12 @@ impl LogCopy {
     /// are more than `most`.
     pub(crate) fn rest(&self, from: u64, most: usize) -> Option<LogCopy> {
         let entries = Box::new(self.entries.rest(from, most)?);
-        Some(LogCopy { entries, head: self.head.clone(), ..LogCopy::default() })
+        Some(LogCopy {
+            entries,
+            head: self.head.clone(),
+            version: self.version,
+            ..LogCopy::default()
+        })
     }
 
     /// Hides entries that have expired. True if there were any.
@@ -226,7 +238,7 @@ impl LogCopy {
             self.check_entries(entries, limits)?;
             self.entries.merge(entries, preview);
         }
-        *self.head = std::mem::take(head);
+        self.set_head(std::mem::take(head));
         Ok(Taken::Advanced)
     }
 

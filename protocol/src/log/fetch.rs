@@ -203,7 +203,8 @@ impl Fetch {
         kept.for_each(|version| self.entries.insert_from(&copy.entries, version));
         let (mut added, before) = (0, self.entries.len());
         for entry in delta.entries.iter().filter(|entry| is_new(&entry.version)) {
-            let known = copy.entries.at(entry.version).filter(|(key, _)| key.as_str() == entry.key);
+            let known = (entry.version <= copy.version()).then(|| copy.entries.at(entry.version));
+            let known = known.flatten().filter(|(key, _)| key.as_str() == entry.key);
             self.entries.insert_delta(entry, known.map(|(_, known)| known), now);
             added += 1;
         }

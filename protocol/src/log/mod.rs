@@ -39,7 +39,7 @@ pub(crate) use pieces::{Cutter, Pieces, Room};
 pub(crate) use plan::{LogToSend, PeerView, Planned};
 pub(crate) use reserved::*;
 pub(crate) use store::entries::ENTRY_OVERHEAD;
-pub(crate) use store::key::Key;
+pub(crate) use store::key::{Key, Probe};
 pub(crate) use store::map::{Difference, SortedMap};
 pub use store::root::Root;
 pub use store::value::VersionedValue;

@@ -84,7 +84,7 @@ impl OwnLog {
     /// The log as peers receive it. Creates a head for the current state if there is none, and
     /// signs it with `sign`.
     pub(crate) fn seal(&mut self, sign: impl FnOnce(&Head) -> Option<Signature>) -> &LogCopy {
-        if self.copy.head.version != self.version {
+        if self.copy.version() != self.version {
             let mut head = Head {
                 version: self.version,
                 watermark: self.watermark,
@@ -95,7 +95,7 @@ impl OwnLog {
                 signature: None,
             };
             head.signature = sign(&head);
-            *self.copy.head = head;
+            self.copy.set_head(head);
         }
         &self.copy
     }

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::digest::{FullHash, MemberHash, MemberSet};
 use crate::id::{ChitchatId, Incarnation, NodeId};
-use crate::log::LogDelta;
+use crate::log::{Key, LogDelta, Probe};
 use crate::message::SenderEntry;
 use crate::snapshot::NodeStatus;
 use crate::time::Timestamp;
@@ -51,6 +51,8 @@ pub(crate) struct Members {
     hash: MemberHash,
     /// Sorted by id.
     nodes: Vec<(NodeId, Member)>,
+    /// Their ids again, side by side, so that a search touches little memory.
+    ids: Vec<Key>,
     last_found: LastFound,
     /// The current member set, until it changes.
     current_set: Option<CurrentSet>,
@@ -66,6 +68,7 @@ impl Members {
         Members {
             hash,
             nodes: Vec::new(),
+            ids: Vec::new(),
             last_found: LastFound::default(),
             current_set: None,
             sets_agree: false,
@@ -173,7 +176,8 @@ impl Members {
         if self.nodes.get(last).is_some_and(|(it, _)| **it == *node_id) {
             return Ok(last);
         }
-        let found = self.nodes.binary_search_by(|(it, _)| (**it).cmp(node_id));
+        let probe = Probe::new(node_id);
+        let found = self.ids.binary_search_by(|id| probe.order_of(id));
         if let Ok(index) = found {
             self.last_found.set(index);
         }
@@ -279,6 +283,7 @@ impl Members {
                     // Grow slowly, because most clusters stop growing.
                     self.nodes.reserve_exact(self.nodes.len() / 8 + 4);
                 }
+                self.ids.insert(index, Key::new(&node_id));
                 self.nodes.insert(index, (node_id, member));
             }
         }
@@ -296,6 +301,7 @@ impl Members {
             return;
         };
         let (node_id, member) = self.nodes.remove(index);
+        self.ids.remove(index);
         self.current_set = None;
         self.subtract_from_totals(&member);
         let version = member.copy.version();

@@ -111,16 +111,13 @@ impl Node {
         for node_id in nodes {
             let old = self.published.nodes.get(&node_id);
             let state = self.view().node_state(&node_id, self.leaving.is_some(), old);
-            let published = &mut self.published.nodes;
             match state {
+                Some(state) if old.is_some_and(|old| is_same(old, &state)) => {}
                 Some(state) => {
-                    let same = published.get(&node_id).is_some_and(|old| is_same(old, &state));
-                    if !same {
-                        published.insert(Key::new(&node_id), Arc::new(state));
-                        changed = true;
-                    }
+                    self.published.nodes.insert(Key::new(&node_id), Arc::new(state));
+                    changed = true;
                 }
-                None => changed |= published.remove(&node_id).is_some(),
+                None => changed |= self.published.nodes.remove(&node_id).is_some(),
             }
         }
         let id = self.id();

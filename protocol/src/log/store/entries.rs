@@ -41,7 +41,7 @@ pub(crate) struct Preview {
     pub(crate) root: Root,
     pub(crate) len: usize,
     pub(crate) bytes: usize,
-    sum: Option<Box<Sum>>,
+    sum: Option<Sum>,
     /// Keys whose tombstones would be dropped.
     purged: Vec<Key>,
 }
@@ -288,7 +288,7 @@ impl Entries {
             entries.sort_unstable_by_key(|entry| entry.version);
             return Preview { root: list_root(entries.into_iter()), len, bytes, sum: None, purged };
         }
-        let mut sum = self.sum.clone().unwrap_or_else(|| self.sum_up());
+        let mut sum = self.sum.as_deref().cloned().unwrap_or_else(|| *self.sum_up());
         gone.iter().for_each(|(key, entry)| sum.remove(self.signed(key, entry)));
         match &newer.sum {
             Some(more) => sum.add_all(more),
@@ -299,8 +299,6 @@ impl Entries {
 
     /// Applies a preview.
     pub(crate) fn merge(&mut self, newer: &Entries, preview: Preview) {
-        // The preview has it already.
-        self.sum = None;
         // These stay in the map until they are replaced, which costs less than to remove them.
         for (key, _) in newer.by_key.iter() {
             if let Some(old) = self.by_key.find(key).cloned() {
@@ -316,7 +314,10 @@ impl Entries {
             let hash = newer.value_hashes.get(&entry.version()).copied();
             self.put(key.clone(), entry.clone(), newer.ttl_ms(entry), hash);
         }
-        self.sum = preview.sum;
+        match (&mut self.sum, preview.sum) {
+            (Some(sum), Some(new)) => **sum = new,
+            (sum, new) => *sum = new.map(Box::new),
+        }
     }
 
     /// See [`LogCopy::limit_leases`](crate::log::LogCopy::limit_leases).

@@ -13,8 +13,8 @@ use crate::log::store::key::{Key, Probe};
 pub(crate) use diff::Difference;
 
 /// Maximum entries or children of a node. A write copies up to this many if a snapshot shares the
-/// node. A tree of a million entries has four levels.
-const FANOUT: usize = 32;
+/// node. A tree of a million entries has six levels.
+const FANOUT: usize = 16;
 
 /// A node with fewer entries is merged with a neighbour, if both fill at most half a node.
 const SPARSE: usize = FANOUT / 4;
@@ -136,7 +136,10 @@ impl<V> SortedMap<V> {
     }
 
     pub(crate) fn iter(&self) -> Iter<'_, V> {
-        self.iter_from("")
+        match &*self.root {
+            Node::Leaf(entries) => Iter { branches: Vec::new(), leaf: entries.iter() },
+            Node::Branch(children) => Iter { branches: vec![children.iter()], leaf: [].iter() },
+        }
     }
 
     /// The entries from `start` on.

@@ -39,8 +39,10 @@ impl VersionIndex {
 
     /// Keys with versions in `(from, to]`, ascending.
     pub(crate) fn range(&self, from: u64, to: u64) -> impl Iterator<Item = (u64, &Key)> {
-        let start = self.chunks.range(..=from).next_back().map_or(from, |(start, _)| *start);
-        let chunks = (from < to).then(|| self.chunks.range(start..));
+        let chunks = (from < to && !self.is_in_last(from)).then(|| {
+            let start = self.chunks.range(..=from).next_back().map_or(from, |(start, _)| *start);
+            self.chunks.range(start..)
+        });
         let last = (from < to).then_some(&self.last);
         chunks
             .into_iter()

@@ -214,7 +214,7 @@ impl Node {
         if member.incarnation != incarnation {
             return false;
         }
-        let heartbeat = credible(heartbeat, member, *reporter == **node_id);
+        let heartbeat = credible(heartbeat, member, node_id, reporter);
         if member.vitals.heartbeat() >= heartbeat {
             return true;
         }
@@ -264,7 +264,7 @@ impl Node {
         let Some(member) = self.members.get_mut(node_id) else {
             return Recognition::New;
         };
-        let heartbeat = credible(heartbeat, member, *reporter == *node_id);
+        let heartbeat = credible(heartbeat, member, node_id, reporter);
         if member.vitals.record(heartbeat, age, now, health, detector) {
             let is_live = member.is_live() || member.vitals.revives(now, detector);
             let status = match member.status {
@@ -307,10 +307,7 @@ impl Node {
 }
 
 /// Limits a heartbeat that another peer reports ([`MAX_LEAP`]).
-fn credible(heartbeat: u64, member: &Member, speaks_for_itself: bool) -> u64 {
-    if speaks_for_itself {
-        heartbeat
-    } else {
-        heartbeat.min(member.vitals.heartbeat().saturating_add(MAX_LEAP))
-    }
+fn credible(heartbeat: u64, member: &Member, node_id: &str, reporter: &str) -> u64 {
+    let most = member.vitals.heartbeat().saturating_add(MAX_LEAP);
+    if heartbeat <= most || node_id == reporter { heartbeat } else { most }
 }
