@@ -38,6 +38,7 @@ mod quinn_tasks;
 mod reset_key;
 mod setup;
 mod socket;
+mod timer;
 mod train;
 mod transport;
 

@@ -43,6 +43,8 @@ pub(crate) struct Quic {
     pub(crate) setup: Setup,
     pub(crate) quinn_tasks: Arc<QuinnTasks>,
     pub(crate) sockets: OpenSockets,
+    /// Has a clone for each long message that is being sent.
+    pub(crate) long_messages: Arc<()>,
     examines_mtu: AtomicBool,
     /// Empty when the transport has closed.
     listeners: Mutex<Vec<Listener>>,
@@ -64,6 +66,7 @@ impl Quic {
             setup,
             quinn_tasks: Arc::default(),
             sockets: OpenSockets::default(),
+            long_messages: Arc::default(),
             examines_mtu: AtomicBool::new(false),
             listeners: Mutex::default(),
             send_failures: watch::Sender::new(None),
@@ -127,6 +130,10 @@ impl SocketObserver for Observer {
             hub.sink.os_failure(&failure);
             hub.protocol.note_send_failure(to, failure.class);
         }
+    }
+
+    fn sends_trains(&self) -> bool {
+        self.0.upgrade().is_some_and(|hub| Arc::strong_count(&hub.protocol.long_messages) > 1)
     }
 
     fn recv_failed(&self, failure: Failure) {

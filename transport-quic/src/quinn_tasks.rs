@@ -19,6 +19,8 @@ use tokio::time::sleep;
 use tracing::instrument::WithSubscriber as _;
 use tracing::{Dispatch, Level};
 
+use crate::timer::Timer;
+
 /// How long quinn may keep a connection that has ended. Afterwards, a peer that has not heard of
 /// the end gets a stateless reset.
 const LINGER: Duration = Duration::from_secs(1);
@@ -60,7 +62,7 @@ impl QuinnTasks {
 
 impl Runtime for QuinnTasks {
     fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
-        TokioRuntime.new_timer(at)
+        Box::pin(Timer::new(at))
     }
 
     fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {

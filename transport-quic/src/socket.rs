@@ -33,6 +33,8 @@ pub(crate) trait SocketObserver: Send + Sync + 'static {
     fn send_failed(&self, to: SocketAddr, failure: Failure);
     /// Receiving failed, and will continue.
     fn recv_failed(&self, failure: Failure);
+    /// Whether so much is being sent that datagrams should go to the kernel in trains.
+    fn sends_trains(&self) -> bool;
 }
 
 /// A bound socket without a runtime.
@@ -173,7 +175,8 @@ impl AsyncUdpSocket for SteadySocket {
     }
 
     fn max_transmit_segments(&self) -> usize {
-        self.state.max_gso_segments()
+        // A connection keeps a buffer for so many datagrams, even if it only ever sends one.
+        if self.observer.sends_trains() { self.state.max_gso_segments() } else { 1 }
     }
 
     fn max_receive_segments(&self) -> usize {

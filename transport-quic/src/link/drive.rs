@@ -221,8 +221,10 @@ impl Driver {
         self.link.wire.in_flight.fetch_add(1, Ordering::Relaxed);
         self.hub.sink.counters.sent(len);
         let connection = self.connection.clone();
+        let long = (len > BULK_FROM).then(|| Arc::clone(&self.hub.protocol.long_messages));
         self.sending.spawn(async move {
             let acknowledged = send_message(connection, message, priority).await;
+            drop(long);
             Sent::Stream { len, acknowledged }
         });
     }
