@@ -2,18 +2,24 @@
 //!
 //! Dropping a runtime waits for its blocking tasks, and a DNS lookup can hang for minutes.
 
+use std::{io, thread};
+
 use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::sync::oneshot;
 
 use crate::exit::Failure;
 
-fn build(builder: &mut Builder) -> Result<Runtime, Failure> {
-    let runtime = builder.enable_all().build();
-    runtime.map_err(|error| Failure::failed(format!("cannot start threads: {error}")))
+fn no_threads(error: io::Error) -> Failure {
+    Failure::failed(format!("cannot start threads: {error}"))
+}
+
+fn build() -> Result<Runtime, Failure> {
+    Builder::new_current_thread().enable_all().build().map_err(no_threads)
 }
 
 /// Runs a command on this thread.
 pub(crate) fn block_on(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
-    let runtime = build(&mut Builder::new_current_thread())?;
+    let runtime = build()?;
     let ended = runtime.block_on(command);
     runtime.shutdown_background();
     ended
@@ -24,8 +30,13 @@ pub(crate) fn block_on(command: impl Future<Output = Result<(), Failure>>) -> Re
 pub(crate) fn block_on_with_node_thread(
     command: impl AsyncFnOnce(&Handle) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let runtime = build(Builder::new_multi_thread().worker_threads(1).thread_name("node"))?;
-    let ended = block_on(command(runtime.handle()));
-    runtime.shutdown_background();
-    ended
+    let runtime = build()?;
+    let handle = runtime.handle().clone();
+    let (_running, ended) = oneshot::channel::<()>();
+    let serve = move || {
+        let _ = runtime.block_on(ended);
+        runtime.shutdown_background();
+    };
+    thread::Builder::new().name("node".into()).spawn(serve).map_err(no_threads)?;
+    block_on(command(&handle))
 }
