@@ -9,6 +9,7 @@
 //! the API. See `docs/prometheus.md` in the repository for an example and alert rules.
 
 use std::borrow::Cow;
+use std::sync::{Arc, Weak};
 use std::time::SystemTime;
 
 use chitchat_protocol::{ClusterStateSnapshot, NodeStatus, Timestamp, TransferStatus};
@@ -197,6 +198,9 @@ pub(crate) struct Meter {
     /// In the order of the first report, which later ones usually keep.
     series: Vec<Series>,
     next: usize,
+    /// The last snapshot and the statuses of its nodes. It stays the same while the cluster is idle.
+    snapshot: Weak<ClusterStateSnapshot>,
+    statuses: Vec<NodeStatus>,
 }
 
 /// A metric with one value of its label.
@@ -211,7 +215,14 @@ impl Meter {
     pub(crate) fn new(snapshot: &ClusterStateSnapshot) -> Meter {
         let cluster_id = Label::new("cluster_id", snapshot.cluster_id().to_owned());
         let node_id = Label::new("node_id", snapshot.self_id().node_id.to_string());
-        Meter { labels: [cluster_id, node_id], due: Timestamp::MIN, series: Vec::new(), next: 0 }
+        Meter {
+            labels: [cluster_id, node_id],
+            due: Timestamp::MIN,
+            series: Vec::new(),
+            next: 0,
+            snapshot: Weak::new(),
+            statuses: Vec::new(),
+        }
     }
 
     pub(crate) fn is_due(&self, now: Timestamp) -> bool {
@@ -224,7 +235,12 @@ impl Meter {
         // Repeat this, because the recorder may be installed after the node has started.
         ALL.iter().for_each(Metric::describe);
         let stats = shared.stats();
-        for sample in samples(&shared.snapshot(), &stats) {
+        let snapshot = shared.snapshot();
+        if self.snapshot.as_ptr() != Arc::as_ptr(&snapshot) {
+            self.statuses = snapshot.nodes().map(|node| node.status()).collect();
+            self.snapshot = Arc::downgrade(&snapshot);
+        }
+        for sample in samples(&self.statuses, &stats) {
             self.report(sample);
         }
         for (error, times) in &stats.transport.failures {
@@ -266,9 +282,9 @@ impl Meter {
 }
 
 /// All metrics except those whose labels come from transports.
-fn samples(snapshot: &ClusterStateSnapshot, stats: &Stats) -> impl Iterator<Item = Sample> {
+fn samples(statuses: &[NodeStatus], stats: &Stats) -> impl Iterator<Item = Sample> + use<> {
     let Stats { protocol, transport, send_errors, reports, seeds, .. } = stats;
-    let nodes = |status| snapshot.with_status(status).count() as u64;
+    let nodes = |status| statuses.iter().filter(|other| **other == status).count() as u64;
     let transfers = |value: fn(&TransferStatus) -> u64| stats.transfers.iter().map(value).sum();
     let samples = [
         (NODES, "alive", nodes(NodeStatus::Alive)),
