@@ -38,6 +38,17 @@ pub(crate) fn train_time(interval: Duration) -> Duration {
     (interval * 2 / 5).clamp(Duration::from_millis(25), Duration::from_millis(200))
 }
 
+/// On a long path, a train lasts this many round trips, so that the link is idle for at most a
+/// quarter of the time.
+pub(crate) const TRAIN_ROUND_TRIPS: u32 = 3;
+
+/// Even there, it lasts at most this many times as long as usual.
+pub(crate) const LONGEST_TRAIN: u32 = 5;
+
+/// How long to wait for a peer before asking the next one, as a fraction of the interval, unless
+/// the round trip is longer. With a large fanout it is less.
+pub(crate) const QUEUE_PATIENCE: usize = 10;
+
 /// The first window, in bytes: about one train at 256 kbit/s.
 pub(crate) const FIRST_WINDOW: usize = 8 << 10;
 
@@ -89,6 +100,36 @@ pub(crate) const REPRIEVE: f32 = 0.6;
 
 /// A peer's gossip interval counts as at most so many of this node's.
 pub(crate) const SLOWEST_PEER: f32 = 10.0;
+
+// Pushes and load (rules N1 to N5 and D12).
+
+/// Changes are listed in pushes for this many push delays.
+pub(crate) const LISTED_DELAYS: u32 = 15;
+
+/// The list is sent once more after this many push delays.
+pub(crate) const LIST_DELAYS: u32 = 3;
+
+/// Minimum time between two requests for a log after a push, in halves of the push delay.
+pub(crate) const REQUEST_HALF_DELAYS: u32 = 5;
+
+/// Changes count for about so many push delays.
+pub(crate) const LOAD_MEMORY: u32 = 50;
+
+/// With more changes than this in that time, the cluster is busy.
+pub(crate) const BUSY: f64 = 8.0;
+
+/// A busy node collects for so many push delays, and for so many more for each multiple of that load.
+pub(crate) const BUSY_DELAYS: f64 = 5.0;
+pub(crate) const DELAYS_PER_LOAD: f64 = 0.125;
+
+/// A busy node also collects for so many times as long as its timers are late.
+pub(crate) const LATENESS_FACTOR: u32 = 16;
+
+/// A node is strained if its timers are late by this fraction of an interval. One pause is not enough.
+pub(crate) const STRAINED: u32 = 7;
+
+/// Timers are this late on an idle machine.
+pub(crate) const PUNCTUAL: Duration = Duration::from_millis(2);
 
 // Transfers (rules T1 to T6).
 

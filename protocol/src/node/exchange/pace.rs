@@ -6,20 +6,15 @@
 use std::time::Duration;
 
 use crate::time::Timestamp;
-use crate::tuning::{FIRST_BACK_OFF, FIRST_WINDOW, LEAST_WINDOW, LOSSY_WINDOW};
+use crate::tuning::{
+    FIRST_BACK_OFF, FIRST_WINDOW, LEAST_WINDOW, LONGEST_TRAIN, LOSSY_WINDOW, TRAIN_ROUND_TRIPS,
+};
 
 /// A window grows by at most this factor. Many links let a short burst pass at any speed.
 const GROWTH: f64 = 3.0;
 
 /// After a loss, a window grows by this factor, because it is near the size of a queue.
 const CAREFUL_GROWTH: f64 = 1.125;
-
-/// On a long path, a train lasts this many round trips, so that the link is idle for at most a
-/// quarter of the time.
-const ROUND_TRIPS: u32 = 3;
-
-/// Even there, it lasts at most this many times as long as usual.
-const LONGEST: u32 = 5;
 
 /// How a train has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,8 +65,8 @@ impl Pace {
         // If even the shortest train is slow, the path has become longer.
         self.round_trip = if window <= LEAST_WINDOW { took } else { self.round_trip.min(took) };
         self.took = took;
-        let wanted =
-            self.round_trip + (self.round_trip * ROUND_TRIPS).clamp(usual, usual * LONGEST);
+        let wanted = self.round_trip
+            + (self.round_trip * TRAIN_ROUND_TRIPS).clamp(usual, usual * LONGEST_TRAIN);
         let fitting = (window as f64 * wanted.div_duration_f64(took).min(GROWTH)) as usize;
         let most = match ending {
             Ending::Full => self.safe_window.max((window as f64 * CAREFUL_GROWTH) as usize),

@@ -4,28 +4,12 @@ use std::time::Duration;
 
 use crate::config::Config;
 use crate::time::Timestamp;
-
-/// Changes count for about so many push delays.
-const MEMORY: u32 = 50;
-
-/// With more changes than this in that time, the cluster is busy.
-const BUSY: f64 = 8.0;
+use crate::tuning::{
+    BUSY, BUSY_DELAYS, DELAYS_PER_LOAD, LATENESS_FACTOR, LOAD_MEMORY, PUNCTUAL, STRAINED,
+};
 
 /// Changes of one log that arrive together count as at most so many. They may be one batch.
 const MAX_TOGETHER: u64 = 3;
-
-/// A busy node collects for so many push delays, and for so many more for each multiple of that load.
-const BUSY_DELAYS: f64 = 5.0;
-const DELAYS_PER_LOAD: f64 = 0.125;
-
-/// A busy node also collects for so many times as long as its timers are late.
-const LATENESS_FACTOR: u32 = 16;
-
-/// A node is strained if its timers are late by this fraction of an interval. One pause is not enough.
-const STRAINED: u32 = 7;
-
-/// Timers are this late on an idle machine.
-const PUNCTUAL: Duration = Duration::from_millis(2);
 
 /// How changes are passed on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +40,7 @@ impl Load {
             return self.changes;
         }
         self.changes
-            * (-now.since(self.counted_at).div_duration_f64(config.push_delay * MEMORY)).exp()
+            * (-now.since(self.counted_at).div_duration_f64(config.push_delay * LOAD_MEMORY)).exp()
     }
 
     /// A log has grown by so many versions.

@@ -27,15 +27,12 @@ use crate::node::push::load::{Gear, Load};
 use crate::node::timers::Timer;
 use crate::node::{Node, Target};
 use crate::time::Timestamp;
+use crate::tuning::{LIST_DELAYS, LISTED_DELAYS};
 use crate::wire::{EncodeOptions, Version, size};
 
 use recent::RecentChanges;
 use token_bucket::TokenBucket;
 
-/// Changes are listed in pushes for this many push delays.
-const LISTED_DELAYS: u32 = 15;
-/// The list is sent once more after this many push delays.
-const LIST_DELAYS: u32 = 3;
 /// Number of peers that receive the list.
 const LIST_FANOUT: usize = 6;
 /// Finding one member costs about as much as visiting this many.

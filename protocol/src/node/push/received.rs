@@ -10,9 +10,7 @@ use crate::node::exchange::respond::REFLECTION_FACTOR;
 use crate::node::receive::Context;
 use crate::node::{Node, Target, View};
 use crate::path::Peer;
-
-/// Minimum time between two requests for a log after a push, in halves of the push delay.
-const REQUEST_HALF_DELAYS: u32 = 5;
+use crate::tuning::REQUEST_HALF_DELAYS;
 
 /// Logs of which the sender of a push has more than this node.
 struct MissingLogs {

@@ -15,6 +15,7 @@ use crate::node::round::partners::Census;
 use crate::node::timers::Timer;
 use crate::node::{Node, Target};
 use crate::time::Timestamp;
+use crate::tuning::QUEUE_PATIENCE;
 
 /// What this node remembers from one round of gossip to the next.
 #[derive(Clone, Debug)]
@@ -57,10 +58,6 @@ impl Rounds {
         self.due
     }
 }
-
-/// How long to wait for a peer before asking the next one, as a fraction of the interval, unless
-/// the round trip is longer. With a large fanout it is less.
-const QUEUE_PATIENCE: usize = 10;
 
 /// How many live peers to ask at once in the first round after an own pause.
 const AFTER_PAUSE: usize = 16;
