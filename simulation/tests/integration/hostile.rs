@@ -553,15 +553,17 @@ fn a_peer_that_states_more_writes_than_it_sends_is_not_asked_again_at_once() {
     puppet.version += 1;
     sim.tap = Some(Vec::new());
     sim.run_until(Duration::from_secs(10), |sim| requests_to(&puppet, sim).next().is_some());
-    let mut requests = sim.tap.take().expect("a tap");
-    // One for a round, and one for the log.
-    for _ in 0..3 {
-        requests.retain(|it| it.to == puppet.addr && it.is_request());
-        let Some(request) = requests.pop() else { return };
+    let first = requests_to(&puppet, &sim).next().expect("a request").clone();
+    let host = (0..4).find(|host| sim.host(*host).addr() == first.from).expect("one of them");
+    let mut answer = |request: &Captured| {
         let reply = empty_reply(&puppet, &request.message());
-        requests = puppet.say(&mut sim, 0, &reply);
-    }
-    panic!("each reply leads to another request");
+        let mut sent = puppet.say(&mut sim, host, &reply);
+        sent.retain(|message| message.to == puppet.addr && message.is_request());
+        sent
+    };
+    let for_the_log = answer(&first);
+    assert_eq!(for_the_log.len(), 1);
+    assert_eq!(answer(&for_the_log[0]).len(), 0);
 }
 
 #[test]
