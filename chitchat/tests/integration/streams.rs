@@ -130,6 +130,14 @@ async fn a_snapshot_and_its_events_give_the_later_snapshot_under_concurrent_writ
         let (mirror, events) = mirrors.last_mut().unwrap();
         mirror.apply_all(events);
     }
+    let found = async {
+        while a.snapshot().len() < 2 {
+            tokio::time::sleep(Duration::from_millis(7)).await;
+            mirrors.iter_mut().for_each(|(mirror, events)| mirror.apply_all(events));
+        }
+    };
+    // The writers must be stopped in any case. The result is checked below.
+    let _ = tokio::time::timeout(Duration::from_secs(60), found).await;
     stop.store(true, Ordering::Relaxed);
     for writer in writers {
         writer.await.unwrap();

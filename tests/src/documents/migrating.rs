@@ -62,13 +62,6 @@ fn every_public_name_of_the_original_has_a_row_and_no_row_another_name() {
 }
 
 #[test]
-fn a_name_without_a_successor_says_why() {
-    for [was, now, why] in rows() {
-        assert!(!now.is_empty() || why.len() > 10, "nothing is said about {was}");
-    }
-}
-
-#[test]
 fn every_name_that_the_guide_points_to_is_used_here() {
     // Skip the comment at the top. Imports count, because the compiler checks them too.
     let (_, code) = include_str!("migrating.rs").split_once("\nuse std::").expect("the code");

@@ -14,7 +14,7 @@ use chitchat_protocol::wire::DecodeLimits;
 use chitchat_simulation::Puppet;
 use tokio::time::timeout;
 
-/// Requests are repeated after this time, because messages can be lost.
+/// Requests are first repeated after this time, because messages can be lost.
 const PATIENCE: Duration = Duration::from_millis(200);
 
 /// The liar of the simulation, with a real transport.
@@ -63,13 +63,15 @@ impl<T: Transport> Liar<T> {
     ///
     /// If the transport has ended.
     pub async fn request_logs(&mut self, node: &ChitchatHandle) -> Vec<LogDelta<'static>> {
+        let mut patience = PATIENCE;
         loop {
             self.puppet.heartbeat += 1;
             let request = self.puppet.request(Vec::new());
             self.send(node, request);
-            if let Ok(logs) = timeout(PATIENCE, self.reply()).await {
+            if let Ok(logs) = timeout(patience, self.reply()).await {
                 return logs;
             }
+            patience += PATIENCE;
         }
     }
 

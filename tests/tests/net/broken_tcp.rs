@@ -156,12 +156,13 @@ fn connections_that_are_stalled_reset_or_half_closed_heal_and_leave_no_tasks() {
         assert_eq!(link.relay.addr(), gone);
         for _ in 0..2 {
             link.relay.set_stalled(true);
-            let stalled = Instant::now();
-            while stalled.elapsed() < Duration::from_secs(5) {
+            let noticed = || link.a.sender.stats().failures.get("unanswered").copied();
+            let (before, stalled) = (noticed(), Instant::now());
+            while noticed() == before {
+                assert!(stalled.elapsed() < GUARD, "nobody noticed");
                 let _ = link.a.sender.send(&link.to_b, Bytes::from_static(b"into a black hole"));
                 sleep(Duration::from_millis(20)).await;
             }
-            assert!(link.a.sender.stats().failures["unanswered"] > 0, "nobody noticed");
             link.relay.set_stalled(false);
             link.heals().await;
         }

@@ -98,6 +98,22 @@ async fn a_connection_on_which_nothing_waits_is_flushed() {
 }
 
 #[tokio::test]
+async fn datagrams_go_in_trains_only_while_a_long_message_is_sent() {
+    let (a, mut b) = pair().await;
+    let socket = Observer(Arc::downgrade(&a.hub));
+    a.send(&b.to("b"), &[0; 5_000]);
+    b.message().await;
+    assert!(!socket.sends_trains());
+    a.send(&b.to("b"), &[0; 1_000_000]);
+    while a.sender.stats().send_queue_bytes > 0 {
+        tokio::task::yield_now().await;
+    }
+    assert!(socket.sends_trains());
+    b.message().await;
+    until("it is acknowledged", || !socket.sends_trains()).await;
+}
+
+#[tokio::test]
 async fn an_address_that_could_not_be_sent_to_is_dialled_again() {
     let (a, mut b) = pair().await;
     let network_down = classify(&std::io::ErrorKind::NetworkUnreachable.into());
@@ -260,10 +276,11 @@ fn a_peer_is_not_given_up_because_we_were_stopped() {
             b
         });
         let b = hello.await.unwrap();
-        sleep(Duration::from_millis(600)).await;
+        let waits = || a.hub.connections().of_node("b").unwrap().unanswered.holds();
+        until("it is acknowledged", || !waits()).await;
         stands.shutdown_background();
         a.send(&b.to("b"), b"and silence");
-        sleep(Duration::from_millis(300)).await;
+        until("it is sent", waits).await;
         pause();
         advance(Duration::from_millis(3_500)).await;
         sleep(Duration::from_millis(500)).await;
@@ -427,6 +444,7 @@ fn a_peer_that_closes_gets_no_more_messages_through_than_its_rate_allows() {
     for _ in 0..3_500 {
         a.send(&b.to("b"), b"m");
     }
+    runs.block_on(until("quinn has them", || a.sender.stats().send_queue_bytes == 0));
     runs.block_on(a.sender.close());
     let begin = std::time::Instant::now();
     stands.block_on(until("the connection has ended", || b.hub.connections().is_empty()));

@@ -1,6 +1,5 @@
 //! Tests with two transports, or with one and a scripted peer.
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -327,6 +326,10 @@ async fn a_peer_that_only_says_that_it_is_there_is_kept() {
     let mut pong = BytesMut::new();
     put_pong(&mut pong);
     terse.stream.write_all(&pong).await.unwrap();
+    until("it has arrived", || {
+        a.hub.connections().iter().all(|(link, _)| !link.unanswered.holds())
+    })
+    .await;
     pass(Duration::from_secs(4)).await;
     assert_eq!((a.connections(), a.failures("unanswered")), (1, 0));
 }
@@ -543,38 +546,43 @@ async fn a_node_id_that_fits_nowhere_is_an_error_at_the_call() {
 }
 
 /// A peer that accepts every connection and closes it at once, with or without a message before.
-async fn dials_of_a_rude_peer(greeting: Option<&'static [u8]>) -> u64 {
+/// Returns how long it takes until it has been dialled five times.
+async fn five_dials_of_a_rude_peer(greeting: Option<&'static [u8]>) -> Duration {
     let (a, (listener, addr)) = (End::open("a").await, listener().await);
     // So long that the peer disconnects before it is sent.
     a.send(&Destination::node("rude", [addr]), &[0; 1 << 20]);
-    let dials = Arc::new(AtomicU64::new(0));
-    let counted = Arc::clone(&dials);
-    let rude = tokio::spawn(async move {
-        loop {
-            let mut puppet = Puppet::accept(&listener, "rude").await;
-            if let Some(greeting) = greeting {
-                puppet.say(greeting).await;
+    let begin = Instant::now();
+    for _ in 0..5 {
+        let accepting = Puppet::accept(&listener, "rude");
+        // A message that waits for too long is dropped.
+        let sending = async {
+            loop {
+                sleep(Duration::from_secs(1)).await;
+                let _ = a.sender.send(&Destination::node("rude", [addr]), vec![0; 1 << 20].into());
             }
-            drop(puppet);
-            counted.fetch_add(1, Ordering::Relaxed);
+        };
+        let mut puppet = tokio::select! {
+            puppet = accepting => puppet,
+            never = sending => never,
+        };
+        if let Some(greeting) = greeting {
+            puppet.say(greeting).await;
         }
-    });
-    sleep(Duration::from_secs(2)).await;
-    rude.abort();
-    dials.load(Ordering::Relaxed)
+    }
+    begin.elapsed()
 }
 
 #[tokio::test]
 async fn a_peer_that_takes_us_in_and_hangs_up_is_not_dialled_again_without_a_pause() {
-    let dials = dials_of_a_rude_peer(None).await;
-    assert!((2..15).contains(&dials), "{dials} dials");
+    let taken = five_dials_of_a_rude_peer(None).await;
+    assert!(taken >= Duration::from_millis(600), "{taken:?}");
 }
 
 #[tokio::test]
 async fn nor_is_a_peer_that_says_one_word_before_it_hangs_up() {
     // The pause does not grow: such a connection was good for something.
-    let dials = dials_of_a_rude_peer(Some(b"word")).await;
-    assert!((2..45).contains(&dials), "{dials} dials");
+    let taken = five_dials_of_a_rude_peer(Some(b"word")).await;
+    assert!(taken >= Duration::from_millis(180), "{taken:?}");
 }
 
 /// A peer that reads slowly, with or without TLS.
@@ -625,11 +633,14 @@ async fn what_was_begun_arrives(security: Security, a: End) {
     let to = Destination::node("slow", [addr]);
     a.send(&to, b"first");
     let mut slow = Slow::accept(&listener, &security).await;
-    let (mut sent, begin) = (1, Instant::now());
-    while begin.elapsed() < Duration::from_secs(1) {
+    let (mut sent, mut refused) = (1, 0);
+    while refused < 50 {
         match a.sender.send(&to, Bytes::from(vec![1; 10_000])) {
             Ok(()) => sent += 1,
-            Err(_) => sleep(Duration::from_millis(1)).await,
+            Err(_) => {
+                refused += 1;
+                sleep(Duration::from_millis(1)).await;
+            }
         }
     }
     let mut goodbye = BytesMut::new();

@@ -214,14 +214,20 @@ pub(crate) async fn of_two_revocation_lists_the_newer_counts_in_any_order<W: Wir
 pub(crate) async fn a_connection_ends_when_the_certificate_of_its_peer_expires<W: Wire>(wire: W) {
     let stage = Stage::new(wire).await;
     let seeds = [stage.addr()];
-    // Long enough to join on a slow machine.
-    let brief = super::stage::brief_identity(&stage.ca, "carol", Duration::from_secs(6));
-    let carol = start(&stage.wire, "carol", brief, &seeds).await;
     let live = || {
         let state = stage.alice.snapshot();
         state.node("carol").is_some_and(|state| state.status() == NodeStatus::Alive)
     };
-    until("carol is live", live).await;
+    // A slow machine needs a longer validity to join.
+    let mut validity = Duration::from_secs(6);
+    let carol = loop {
+        let brief = super::stage::brief_identity(&stage.ca, "carol", validity);
+        let carol = start(&stage.wire, "carol", brief, &seeds).await;
+        if timeout(validity, until("carol is live", live)).await.is_ok() {
+            break carol;
+        }
+        validity *= 2;
+    };
     stage.rejected("expired").await;
     until("carol is dead", || !live()).await;
     drop(carol);
