@@ -268,6 +268,8 @@ impl From<&LogState> for PeerView {
 #[derive(Clone, Debug)]
 pub(crate) struct Contact {
     addrs: Arc<[SocketAddr]>,
+    /// A copy, because each round asks of every member whether it has a usable address.
+    first_addr: Option<SocketAddr>,
     /// The path of its last message.
     pub(crate) path: Option<Path>,
     /// When that message came. Reset when the node announces new addresses.
@@ -295,6 +297,7 @@ impl Default for Contact {
     fn default() -> Contact {
         Contact {
             addrs: Arc::from([]),
+            first_addr: None,
             path: None,
             path_at: Timestamp::MIN,
             reach: Reach::UNKNOWN,
@@ -316,14 +319,20 @@ impl Contact {
         &self.addrs
     }
 
+    /// Whether it advertises an address of this kind.
+    pub(crate) fn advertises(&self, is_wanted: impl Fn(&SocketAddr) -> bool) -> bool {
+        self.first_addr.iter().chain(self.addrs.iter().skip(1)).any(is_wanted)
+    }
+
     /// Whether it advertises this address, or has sent its last message from there.
     pub(crate) fn is_at(&self, addr: &SocketAddr) -> bool {
-        self.addrs.contains(addr) || self.path.is_some_and(|path| path.remote == *addr)
+        self.advertises(|own| own == addr) || self.path.is_some_and(|path| path.remote == *addr)
     }
 
     /// Updates the addresses that it advertises.
     pub(super) fn set_addrs(&mut self, addrs: Vec<SocketAddr>) {
         if *addrs != *self.addrs {
+            self.first_addr = addrs.first().copied();
             self.addrs = addrs.into();
             // It may have moved, so its new addresses take precedence over the path.
             self.path_at = Timestamp::MIN;

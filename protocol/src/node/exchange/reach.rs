@@ -76,7 +76,7 @@ impl<'a> View<'a> {
 
     /// Whether [`View::target`] would return a target.
     pub(in crate::node) fn is_within_reach(self, member: &Member) -> bool {
-        let has_way = member.contact.addrs().iter().any(|addr| self.own.addresses.can_use(addr))
+        let has_way = member.contact.advertises(|addr| self.own.addresses.can_use(addr))
             || self.useful_path(member).is_some();
         has_way && self.may_share_version(member)
     }
