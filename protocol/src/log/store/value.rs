@@ -7,23 +7,12 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::time::Timestamp;
 
 /// The value of a key, as written in one version of its owner's log.
-#[derive(Clone, Debug, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VersionedValue {
     /// `None` is a tombstone.
     value: Option<Arc<str>>,
     version: u64,
     term: Term,
-}
-
-impl PartialEq for VersionedValue {
-    fn eq(&self, other: &VersionedValue) -> bool {
-        // Snapshots share most of their values, and `Arc<str>` would read the texts anyway.
-        (self.version, self.term) == (other.version, other.term)
-            && match (&self.value, &other.value) {
-                (Some(one), Some(other)) if Arc::ptr_eq(one, other) => true,
-                (one, other) => one == other,
-            }
-    }
 }
 
 /// A deadline in microseconds and a flag, in one word because there are millions of them. The bit
