@@ -89,7 +89,8 @@ impl Exchanges {
     /// How many bytes of deltas gossip accepts in reply. Few while a peer continues its gossip, so
     /// that the same logs do not arrive twice.
     pub(crate) fn gossip_window(&self) -> usize {
-        let is_quiet = self.paces.is_empty() || self.continued().next().is_none();
+        let is_quiet = self.paces.is_empty()
+            || !self.table.open().any(|(_, pending)| pending.is_continuation());
         if is_quiet { GOSSIP_WINDOW } else { LEAST_WINDOW / 2 }.min(self.max_window)
     }
 
@@ -115,18 +116,17 @@ impl Exchanges {
         pace.window.min(self.max_window)
     }
 
-    fn continued(&self) -> impl Iterator<Item = &Pending> {
-        let open = self.table.open().map(|(_, pending)| pending);
-        open.filter(|pending| matches!(pending.purpose, Purpose::More { .. }))
-    }
-
-    /// Whether to ask a peer for more of its gossip about the range of node ids with this start.
-    pub(crate) fn may_continue(&self, peer: &NodeId, start: &str) -> bool {
+    /// Whether to ask a peer now for more of its gossip about the range of node ids with this start.
+    /// If such a request is open, the next one follows its reply.
+    pub(crate) fn admit_continuation(&mut self, peer: &NodeId, start: &str) -> bool {
         let mut others = Vec::new();
-        for pending in self.continued() {
+        for pending in self.table.open_mut().filter(|pending| pending.is_continuation()) {
             match &pending.target.node_id {
                 Some(other) if other != peer && !others.contains(&other) => others.push(other),
-                Some(same) if same == peer && pending.start == start => return false,
+                Some(same) if same == peer && pending.start == start => {
+                    pending.is_overtaken = true;
+                    return false;
+                }
                 _ => {}
             }
         }
@@ -245,7 +245,9 @@ impl Exchanges {
                     Next::Nothing
                 }
             }
-            _ if pending.progressed && ending != Ending::Last => Next::Continue,
+            _ if (pending.progressed || pending.is_overtaken) && ending != Ending::Last => {
+                Next::Continue
+            }
             _ => Next::Nothing,
         }
     }

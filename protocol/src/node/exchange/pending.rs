@@ -73,6 +73,9 @@ pub(crate) struct Pending {
     pub(super) last_index: Option<u32>,
     pub(super) more: bool,
     pub(crate) progressed: bool,
+    /// Another message of the peer has brought logs since this was sent. So the reply may only repeat
+    /// them, although the peer has more.
+    pub(super) is_overtaken: bool,
 }
 
 impl Pending {
@@ -80,6 +83,11 @@ impl Pending {
     pub(crate) fn paced_peer(&self) -> Option<&NodeId> {
         let is_train = matches!(self.purpose, Purpose::Pull | Purpose::More { .. });
         self.target.node_id.as_ref().filter(|_| is_train)
+    }
+
+    /// Whether this asks for the gossip that an earlier message had no room for.
+    pub(super) fn is_continuation(&self) -> bool {
+        matches!(self.purpose, Purpose::More { .. })
     }
 
     /// Whether no part of the reply has arrived.
@@ -140,6 +148,7 @@ impl Pending {
             last_index: None,
             more: false,
             progressed: false,
+            is_overtaken: false,
         }
     }
 }
@@ -180,6 +189,10 @@ impl Table {
 
     pub(super) fn open(&self) -> impl Iterator<Item = (u64, &Pending)> {
         self.open.iter().map(|(nonce, pending)| (*nonce, pending))
+    }
+
+    pub(super) fn open_mut(&mut self) -> impl Iterator<Item = &mut Pending> {
+        self.open.values_mut()
     }
 
     /// Ends a request.

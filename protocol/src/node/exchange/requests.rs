@@ -294,7 +294,7 @@ impl Node {
 
     /// Asks a peer for the gossip that its last message had no room for.
     pub(in crate::node) fn request_more(&mut self, peer: &Peer, range: (&str, Option<&str>)) {
-        if self.exchanges.may_continue(&peer.node_id, range.0) {
+        if self.exchanges.admit_continuation(&peer.node_id, range.0) {
             self.out.counters.pulls += 1;
             let (target, options) = (self.view().target_of(peer), self.train_options(peer));
             let window = options.window.max(self.strained_window().unwrap_or_default());

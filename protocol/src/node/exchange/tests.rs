@@ -74,8 +74,8 @@ fn a_transport_that_retransmits_gets_the_time_for_it() {
 fn a_reply_without_end_is_ended_and_takes_nothing_from_other_peers() {
     let mut exchanges = exchanges(LinkLimits::default());
     request(&mut exchanges, 1, "endless", Purpose::More { attempt: 0 });
-    assert!(!exchanges.may_continue(&"endless".into(), ""));
-    assert!(exchanges.may_continue(&"other".into(), ""));
+    assert!(!exchanges.admit_continuation(&"endless".into(), ""));
+    assert!(exchanges.admit_continuation(&"other".into(), ""));
     let ended = (0..1_000).find(|&index| {
         let now = at(i64::from(index) * 15);
         exchanges.record(1, peer("endless"), Part { index, last: false, more: true }, true, now);

@@ -3,6 +3,7 @@
 
 mod busy;
 mod digests;
+mod join;
 mod negotiation;
 mod net;
 mod pushes;

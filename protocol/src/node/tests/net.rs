@@ -203,9 +203,9 @@ impl Net {
 
     /// Delivers a message to a node from any address, and returns its replies.
     pub(super) fn inject(&mut self, host: usize, from: SocketAddr, bytes: &[u8]) -> Vec<Vec<u8>> {
-        let now = self.now;
+        let (now, origin) = (self.now, self.origin(from));
         let node = self.hosts[host].node.as_mut().unwrap();
-        node.handle_message(&Origin::unverified(from, 0), bytes, now);
+        node.handle_message(&origin, bytes, now);
         let answers = std::iter::from_fn(|| node.poll_transmit()).map(|it| it.bytes).collect();
         self.drain(host);
         answers
@@ -246,14 +246,20 @@ impl Net {
         timeouts.map(Node::poll_timeout).chain(message).min()
     }
 
+    fn origin(&self, from: SocketAddr) -> Origin {
+        let sender = self.hosts.iter().find(|host| self.verified && host.addr == from);
+        Origin {
+            peer: sender.map(|host| host.node_id.as_str().into()),
+            ..Origin::unverified(from, 0)
+        }
+    }
+
     fn step(&mut self) {
         let now = self.now;
         while let Some(entry) = self.in_flight.first_entry().filter(|it| it.key().0 <= now) {
             let (to, from, bytes) = entry.remove();
-            let sender = self.hosts.iter().find(|host| self.verified && host.addr == from);
-            let peer = sender.map(|host| host.node_id.as_str().into());
+            let origin = self.origin(from);
             if let Some(node) = &mut self.hosts[to].node {
-                let origin = Origin { peer, ..Origin::unverified(from, 0) };
                 node.handle_message(&origin, &bytes, now);
                 self.drain(to);
             }

@@ -1,0 +1,42 @@
+//! A join goes on without waiting for a timer, in whatever order the replies arrive (rule P4).
+
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use super::net::{INTERVAL, Net, range};
+
+#[test]
+fn a_join_continues_when_replies_overtake_each_other() {
+    const NEW: usize = 8;
+    for seed in 0..30 {
+        let mut net = Net::new(seed, NEW + 1);
+        for host in 0..NEW {
+            net.start(host, range(1, 2));
+            net.write(host, "key", Some(&"x".repeat(600)));
+        }
+        net.settle();
+        net.verified = true;
+        net.start(NEW, range(1, 2));
+        let addrs = [net.hosts[0].addr, net.hosts[NEW].addr];
+        net.node_mut(NEW).set_seed_addrs(vec![addrs[0]]);
+
+        // Several requests wait for the same handshake.
+        let mut in_flight = Vec::new();
+        for _ in 0..2 {
+            net.now = net.now + INTERVAL / 4;
+            let now = net.now;
+            let node = net.node_mut(NEW);
+            node.handle_timeout(now);
+            in_flight
+                .extend(std::iter::from_fn(|| node.poll_transmit()).map(|sent| (0, sent.bytes)));
+        }
+        let mut rng = StdRng::seed_from_u64(seed);
+        while !in_flight.is_empty() {
+            let (to, bytes) = in_flight.swap_remove(rng.random_range(0..in_flight.len()));
+            let replies = net.inject(to, addrs[usize::from(to == 0)], &bytes);
+            in_flight.extend(replies.into_iter().map(|bytes| (NEW - to, bytes)));
+        }
+        let nodes = net.node(NEW).snapshot().live_nodes();
+        assert_eq!(nodes.filter(|node| node.get("key").is_some()).count(), NEW, "seed {seed}");
+    }
+}
