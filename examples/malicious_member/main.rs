@@ -77,12 +77,14 @@ async fn main() -> Result<()> {
         writeln!(out, "{name} joins through mallory, which says {next}.")?;
         let newcomer = start(&ca, &name, Some(&mallory)).await?;
         let mut notices = newcomer.notices();
-        until("the newcomer hears a lie", || {
-            let counters = newcomer.stats().protocol;
-            counters.deltas_mismatched + counters.forgeries > 0
-        })
-        .await?;
-        until("the newcomer reads the truth", || price(&newcomer).is_some()).await?;
+        until("the newcomer reads a price", || price(&newcomer).is_some()).await?;
+        if price(&newcomer) != price(&bob) {
+            return Err("the newcomer believes the lie".into());
+        }
+        let counters = newcomer.stats().protocol;
+        if counters.deltas_mismatched + counters.forgeries == 0 {
+            writeln!(out, "  An honest member has told it about bob before mallory could.")?;
+        }
         let snapshot = newcomer.snapshot();
         let live: Vec<_> = snapshot.live_nodes().map(|it| it.id().node_id.to_string()).collect();
         writeln!(out, "  It reads price = {}.", price(&newcomer).unwrap_or_default())?;
