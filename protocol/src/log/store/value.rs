@@ -1,5 +1,6 @@
 //! Versioned values, tombstones and their deadlines.
 
+use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -10,9 +11,28 @@ use crate::time::Timestamp;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VersionedValue {
     /// `None` is a tombstone.
-    value: Option<Arc<str>>,
+    value: Text,
     version: u64,
     term: Term,
+}
+
+/// Snapshots share most of their texts, which `Arc<str>` would still read to compare them.
+#[derive(Clone, Eq)]
+struct Text(Option<Arc<str>>);
+
+impl PartialEq for Text {
+    fn eq(&self, other: &Text) -> bool {
+        match (&self.0, &other.0) {
+            (Some(one), Some(other)) if Arc::ptr_eq(one, other) => true,
+            (one, other) => one == other,
+        }
+    }
+}
+
+impl fmt::Debug for Text {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
 }
 
 /// A deadline in microseconds and a flag, in one word because there are millions of them. The bit
@@ -45,17 +65,17 @@ impl Term {
 
 impl VersionedValue {
     pub(crate) fn new(value: Option<Arc<str>>, version: u64, deadline: Timestamp) -> Self {
-        VersionedValue { value, version, term: Term::new(deadline) }
+        VersionedValue { value: Text(value), version, term: Term::new(deadline) }
     }
 
     /// The value, unless the key is deleted or expired.
     pub fn value(&self) -> Option<&str> {
-        if self.is_expired() { None } else { self.value.as_deref() }
+        if self.is_expired() { None } else { self.value.0.as_deref() }
     }
 
     /// The value as a shared string, unless the key is deleted or expired.
     pub fn value_arc(&self) -> Option<&Arc<str>> {
-        if self.is_expired() { None } else { self.value.as_ref() }
+        if self.is_expired() { None } else { self.value.0.as_ref() }
     }
 
     /// Version of the write, which is its position in the owner's log, starting at 1.
@@ -71,7 +91,7 @@ impl VersionedValue {
 
     /// Whether readers see the value.
     pub fn is_readable(&self) -> bool {
-        self.value.is_some() && !self.is_expired()
+        self.value.0.is_some() && !self.is_expired()
     }
 
     /// Whether readers see the value at this time, even if the entry has not been marked expired
@@ -82,7 +102,7 @@ impl VersionedValue {
 
     /// Whether the key was deleted.
     pub fn is_tombstone(&self) -> bool {
-        self.value.is_none()
+        self.value.0.is_none()
     }
 
     fn is_expired(&self) -> bool {
@@ -91,7 +111,7 @@ impl VersionedValue {
 
     /// The stored value, even if it has expired.
     pub(crate) fn stored(&self) -> Option<&Arc<str>> {
-        self.value.as_ref()
+        self.value.0.as_ref()
     }
 
     pub(crate) fn raw_deadline(&self) -> Timestamp {
@@ -109,7 +129,7 @@ impl VersionedValue {
 
     /// Bytes of payload.
     pub(crate) fn payload_len(&self) -> usize {
-        self.value.as_ref().map_or(0, |value| value.len())
+        self.value.0.as_ref().map_or(0, |value| value.len())
     }
 }
 
