@@ -106,15 +106,21 @@ fn with_few_partners_nobody_dies_falsely_after_partitions_and_restarts() {
 #[test]
 fn nodes_that_start_together_open_few_connections_beyond_their_sets() {
     for seed in 0..3 {
-        let mut sim = cluster(seed, 100, 12);
-        sim.tap = Some(Vec::new());
+        let mut sim = Sim::new(seed);
+        (sim.checker, sim.tap) = (None, Some(Vec::new()));
+        // Within five rounds, in each of which many seats change hands.
+        for index in 0..100 {
+            let host = sim.add_host_with(Sim::config(&format!("node-{index}")), link(12), &[0]);
+            sim.start(host);
+            sim.run_for(sim.host(host).interval() / 20);
+        }
         sim.expect_within(8, "all see all", Sim::all_see_all);
         sim.run_rounds(30);
         let pair =
             |message: &Captured| (message.from.min(message.to), message.from.max(message.to));
         let connections = sim.tap.iter().flatten().map(pair).collect::<BTreeSet<_>>().len();
-        // Each node dials its six seats, and at first three peers.
-        assert!((500..=900).contains(&connections), "seed {seed}: {connections}");
+        // Each node dials its six seats, and at first three peers. Without the wait there are over 900.
+        assert!((500..=820).contains(&connections), "seed {seed}: {connections}");
     }
 }
 

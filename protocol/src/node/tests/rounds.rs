@@ -1,6 +1,6 @@
 //! Rounds start their exchanges in sequence (rule P2).
 
-use super::net::{INTERVAL, Net, range};
+use super::net::{INTERVAL, Net, Sort, range};
 use crate::node::exchange::Purpose;
 use crate::node::{Node, Transmit};
 use crate::time::Timestamp;
@@ -170,8 +170,10 @@ fn a_node_whose_rounds_are_always_late_asks_less_instead_of_more() {
     for round in 0..12 {
         now = now + INTERVAL * 3 / 2;
         node.handle_timeout(now);
-        let asked = requests(node, |_| true);
-        assert!(round < 3 || asked <= 1, "{asked} requests in round {round}");
+        let asked = std::iter::from_fn(|| node.poll_transmit())
+            .filter(|sent| Sort::of(&sent.bytes) == Sort::Request)
+            .count();
+        assert!(round < 3 || asked == 1, "{asked} requests in round {round}");
     }
     assert!(node.is_strained());
     while node.poll_timeout() < now + INTERVAL * 8 {
