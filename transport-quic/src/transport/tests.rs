@@ -416,19 +416,23 @@ async fn no_stranger_can_fill_the_log() {
 #[test]
 fn a_slow_peer_does_not_keep_a_closed_connection_in_memory() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let (runs, stands, ca) = (runtime(), runtime(), ClusterCa::generate("c").unwrap());
+    let (runs, stands, ca) = (runtime(), Arc::new(runtime()), ClusterCa::generate("c").unwrap());
     let (a, mut b) = (runs.block_on(End::open(&ca, "a")), stands.block_on(End::open(&ca, "b")));
-    a.send(&b.to("b"), b"hello");
     runs.block_on(async {
-        sleep(Duration::from_millis(1_900)).await;
-    });
-    std::thread::scope(|scope| {
-        let peer = scope.spawn(|| stands.block_on(b.message()));
-        runs.block_on(until("the message has arrived", || peer.is_finished()));
-    });
-    runs.block_on(async {
-        // In virtual time.
+        // In virtual time, which stands still while a blocking task runs.
         pause();
+        a.send(&b.to("b"), b"hello");
+        sleep(Duration::from_millis(1_900)).await;
+        let stands = Arc::clone(&stands);
+        let peer = tokio::task::spawn_blocking(move || {
+            stands.block_on(b.message());
+            b
+        });
+        let _b = peer.await.unwrap();
+        assert!(
+            a.hub.connections().of_node("b").unwrap().wire.connection().rtt()
+                > Duration::from_secs(1)
+        );
         a.hub.connections().of_node("b").unwrap().close(CloseCode::Normal, "");
         assert_eq!(held(&a), 1);
         sleep(Duration::from_secs(2)).await;

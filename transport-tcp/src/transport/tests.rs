@@ -749,8 +749,15 @@ async fn what_waits_for_a_dial_is_sent_before_closing() {
     let (a, mut b) = (End::open("a").await, End::open("b").await);
     a.send(&b.to("b"), &[1; 100_000]);
     a.send(&b.to("b"), b"farewell");
-    a.sender.close().await;
-    let mut got = [b.message().await.bytes.len(), b.message().await.bytes.len()];
+    // The time for closing cannot run out: virtual time stands still while a blocking task runs.
+    pause();
+    let (hold, held) = std::sync::mpsc::channel::<()>();
+    tokio::task::spawn_blocking(move || held.recv_timeout(GUARD));
+    let receive = async {
+        let _hold = hold;
+        [b.message().await.bytes.len(), b.message().await.bytes.len()]
+    };
+    let ((), mut got) = tokio::join!(a.sender.close(), receive);
     got.sort();
     assert_eq!(got, [8, 100_000]);
 }

@@ -180,14 +180,14 @@ pub(crate) async fn an_endless_message_is_cut_off<W: Wire>(wire: W) {
         stage.wire.dial(stage.addr(), Some(credentials(&stage.ca, "mallory"))).await.unwrap();
     let endless = tokio::spawn({
         let session = session.clone();
-        async move { session.endless(Duration::from_secs(2)).await }
+        async move { session.endless(GUARD).await }
     });
     for _ in 0..10 {
         stage.still_gossips().await;
     }
-    endless.await.unwrap();
     let alice = &stage.alice;
     until("it is counted", || alice.stats().transport.dropped_malformed > 0).await;
+    endless.abort();
     stage.still_gossips().await;
 }
 
