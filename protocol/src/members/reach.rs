@@ -15,8 +15,6 @@ pub(crate) struct Reach {
     /// Tries since it was last heard. Requests until `due_at` belong to the same try.
     tries: u8,
     due_at: Timestamp,
-    /// Whether any message was sent to it, for which a transport opens a connection.
-    was_addressed: bool,
     /// The last time that it was asked because it was about to be marked dead.
     pub(crate) called_at: Timestamp,
 }
@@ -26,7 +24,6 @@ impl Reach {
         heard_at: Timestamp::MIN,
         asked_at: Timestamp::MIN,
         tries: 0,
-        was_addressed: false,
         called_at: Timestamp::MIN,
         due_at: Timestamp::MIN,
     };
@@ -37,10 +34,6 @@ impl Reach {
             (self.tries, self.due_at) = (self.tries.saturating_add(1), now + patience);
         }
         self.asked_at = now;
-    }
-
-    pub(crate) fn record_sent(&mut self) {
-        self.was_addressed = true;
     }
 
     pub(crate) fn record_heard(&mut self, now: Timestamp) {
@@ -63,11 +56,6 @@ impl Reach {
     /// Whether a connection, or the mapping of a NAT, is probably still there.
     pub(crate) fn is_connected(&self, now: Timestamp) -> bool {
         self.heard_at > now - CONNECTION_LIFETIME
-    }
-
-    /// Whether a handshake with it has been paid for, even if it is not over yet.
-    pub(crate) fn is_dialled(&self, now: Timestamp) -> bool {
-        self.was_addressed && self.misses(now) == 0
     }
 
     /// The tries in a row whose replies are overdue.

@@ -300,7 +300,6 @@ impl Node {
     fn transmit(&mut self, peer: Option<&str>, target: Target, bytes: Vec<u8>) {
         if let Some(member) = peer.and_then(|peer| self.members.get_mut(peer)) {
             member.contact.bytes_sent += bytes.len() as u64;
-            member.contact.reach.record_sent();
         }
         self.out.transmit(target, bytes);
     }

@@ -146,7 +146,9 @@ impl<'a> View<'a> {
     /// The peers with which a connection is open, or is being opened.
     fn connected(self) -> impl Iterator<Item = &'a NodeId> {
         let is_connected = move |member: &Member| {
-            member.contact.reach.is_dialled(self.now) && self.is_eligible(member)
+            member.contact.bytes_sent > 0
+                && member.contact.reach.misses(self.now) == 0
+                && self.is_eligible(member)
         };
         self.members.iter().filter(move |(_, member)| is_connected(member)).map(|(id, _)| id)
     }
