@@ -71,6 +71,7 @@ async fn main() -> Result<()> {
     until("mallory joins", || price(&mallory).is_some()).await?;
     writeln!(out, "alice, bob and mallory are members. Bob has written price = 100.\n")?;
 
+    let mut untold = 0;
     for (number, next) in Lie::ALL.into_iter().enumerate() {
         lie.send_replace(next);
         let name = format!("newcomer-{}", number + 1);
@@ -83,6 +84,7 @@ async fn main() -> Result<()> {
         }
         let counters = newcomer.stats().protocol;
         if counters.deltas_mismatched + counters.forgeries == 0 {
+            untold += 1;
             writeln!(out, "  An honest member has told it about bob before mallory could.")?;
         }
         let snapshot = newcomer.snapshot();
@@ -95,6 +97,9 @@ async fn main() -> Result<()> {
             }
         }
         newcomer.leave().await?;
+    }
+    if untold == Lie::ALL.len() {
+        return Err("no newcomer has heard a lie".into());
     }
     writeln!(
         out,
