@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::{Duration, SystemTime};
 
+use serde::{Deserialize, Serialize};
+
 use crate::log::MAX_RESERVED_VALUE_LEN;
 
 /// Further trust anchors are neither sent nor read.
@@ -29,11 +31,12 @@ const MAX_TRUST_ANCHORS: usize = 16;
 /// }
 /// # let _ = without_ca;
 /// ```
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct CertificateInfo {
     /// When the node's certificate expires, or one above it in its chain. After that, peers reject
-    /// the node. In whole seconds.
+    /// the node. In whole seconds, and serialized as seconds since 1970.
+    #[serde(with = "unix_seconds")]
     pub not_after: SystemTime,
     /// Subjects of the CAs that the node trusts, by fingerprint: the first eight bytes of the
     /// output of `openssl x509 -noout -fingerprint -sha256`, in the same notation. Up to 16. With
@@ -100,6 +103,22 @@ impl CertificateInfo {
 /// The text, or as many of its characters as fit into `len` bytes.
 fn beginning(text: &str, len: usize) -> &str {
     (0..=len.min(text.len())).rev().find_map(|end| text.get(..end)).unwrap_or_default()
+}
+
+mod unix_seconds {
+    use serde::de::Error;
+    use serde::{Deserializer, Serializer};
+
+    use super::*;
+
+    pub(super) fn serialize<S: Serializer>(time: &SystemTime, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_u64(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs())
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<SystemTime, D::Error> {
+        let since = Duration::from_secs(u64::deserialize(from)?);
+        SystemTime::UNIX_EPOCH.checked_add(since).ok_or_else(|| Error::custom("time out of range"))
+    }
 }
 
 #[cfg(test)]

@@ -6,8 +6,8 @@ use std::time::Duration;
 use chitchat_protocol::message::Rejection;
 use chitchat_protocol::wire::VersionRange;
 use chitchat_protocol::{
-    ChitchatId, ClusterStateSnapshot, Config, Event, Incarnation, LinkLimits, Node, NodeId, Notice,
-    Origin, Timestamp, diff,
+    CertificateInfo, ChitchatId, ClusterStateSnapshot, Config, Event, Incarnation, LinkLimits,
+    Node, NodeId, Notice, Origin, Timestamp, diff,
 };
 use proptest::prelude::*;
 use serde::Serialize;
@@ -217,4 +217,25 @@ fn an_event_has_its_kind_as_the_name_of_its_only_field() {
         "key": "role",
     } });
     assert_eq!(serde_json::to_value(event).unwrap(), json);
+}
+
+#[test]
+fn certificates_and_leaves_survive_serialization() {
+    let not_after = std::time::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
+    let anchors = [("3F:2A".to_owned(), "CN=ca".to_owned())].into();
+    let certificate = CertificateInfo::new(not_after, anchors, None);
+    round_trip(&certificate);
+    let mut json = json!({
+        "not_after": 1_800_000_000, "trust_anchors": { "3F:2A": "CN=ca" }, "issuer": null,
+    });
+    assert_eq!(json!(certificate), json);
+    json["not_after"] = json!(u64::MAX);
+    assert!(serde_json::from_value::<CertificateInfo>(json).is_err());
+
+    let now = Timestamp::ZERO;
+    let mut node = Node::new(Config::new("c", "a"), LinkLimits::default(), 1, now).unwrap();
+    node.leave(now);
+    let outcome = node.leave_outcome().unwrap();
+    round_trip(&outcome);
+    assert_eq!(json!(outcome), json!({ "confirmed": 0, "needed": 0 }));
 }

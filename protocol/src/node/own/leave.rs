@@ -30,7 +30,7 @@ pub(in crate::node) struct Leaving {
 }
 
 /// The result of a leave.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub struct LeaveOutcome {
     /// Peers that have confirmed the leave.
