@@ -15,8 +15,8 @@ use crate::id::Incarnation;
 use crate::log::{Head, LogDelta};
 use crate::wire::VersionRange;
 
-/// A message.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Header and content of a message. A [`Packet`](crate::wire::Packet) has these and all the rest.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Message<'a> {
     /// Fields that every message has.
     pub header: Header<'a>,
@@ -26,7 +26,8 @@ pub struct Message<'a> {
 
 /// The content of a message.
 #[allow(clippy::large_enum_variant, reason = "nearly all messages are of the large one")]
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Content<'a> {
     /// Gossip between members.
     Gossip(Gossip<'a>),
@@ -38,7 +39,7 @@ pub enum Content<'a> {
 }
 
 /// A gossip message between members.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gossip<'a> {
     /// This is a reply to the message whose nonce it echoes.
     pub is_reply: bool,
@@ -53,7 +54,7 @@ pub struct Gossip<'a> {
 }
 
 /// Position among messages that belong together. Each can be applied alone, in any order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part {
     /// Starting at 0.
     pub index: u32,
@@ -71,7 +72,7 @@ impl Default for Part {
 }
 
 /// Fields that every message has.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header<'a> {
     /// Hash of the cluster id, see [`cluster_id_hash`](crate::wire::cluster_id_hash).
     pub cluster_id_hash: u64,
@@ -97,7 +98,7 @@ pub struct Header<'a> {
 }
 
 /// The sender of a message.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SenderEntry<'a> {
     /// Its node id. Empty if there is a `place`.
     pub node_id: Cow<'a, str>,
@@ -115,7 +116,7 @@ pub struct SenderEntry<'a> {
 }
 
 /// What a peer knows of the recipient's own node id.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SelfReport<'a> {
     /// The highest incarnation that the peer has seen.
     pub incarnation: Incarnation,
@@ -131,9 +132,10 @@ pub struct SelfReport<'a> {
 }
 
 /// Proves that an incarnation exists: its credential, and a head that it has signed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proof<'a> {
     /// The credential.
+    #[serde(with = "crate::wire::bytes_as_hex")]
     pub credential: Cow<'a, [u8]>,
     /// The head.
     pub head: Cow<'a, Head>,

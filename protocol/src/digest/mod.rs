@@ -8,6 +8,8 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use crate::id::Incarnation;
 use crate::log::Progress;
 
@@ -43,7 +45,7 @@ pub fn short_hash(
 }
 
 /// What a node holds of some or all members.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Digest<'a> {
     /// The members. Everything else refers to them by position, from 0.
     pub scope: Scope<'a>,
@@ -54,7 +56,8 @@ pub struct Digest<'a> {
 }
 
 /// The members that a digest is about.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Scope<'a> {
     /// Consecutive members of the member set with this fingerprint.
     Set {
@@ -118,7 +121,7 @@ impl Scope<'_> {
 }
 
 /// The heartbeats in a digest.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeats {
     /// One for each member, in a [`Scope::Set`] or [`Scope::Range`].
     pub cells: Vec<Cell>,
@@ -132,7 +135,8 @@ pub struct Heartbeats {
 }
 
 /// The heartbeat of a member, usually in seven bits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Cell {
     /// The sender considers the member alive.
     Live {
@@ -147,7 +151,7 @@ pub enum Cell {
 }
 
 /// A member's full heartbeat.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {
     /// Position of the member.
     pub position: u32,
@@ -158,7 +162,7 @@ pub struct Heartbeat {
 }
 
 /// The log versions in a digest.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Versions {
     /// One hash for each [`BUCKET`] of members, in a [`Scope::Set`] or [`Scope::Range`].
     pub hashes: Vec<u16>,
@@ -167,7 +171,7 @@ pub struct Versions {
 }
 
 /// What the sender holds of one log.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogState {
     /// Position of the member.
     pub position: u32,

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use chitchat_notary::{Notary, NotaryError};
+use serde::{Deserialize, Serialize};
 
 use crate::id::{Incarnation, NodeId};
 use crate::log::ENTRY_OVERHEAD;
@@ -13,7 +14,7 @@ use crate::log::head::{Head, Owner};
 ///
 /// Strings are borrowed from the message or from the state, so that decoding and encoding copy
 /// nothing.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogDelta<'a> {
     /// The owner.
     pub node_id: Cow<'a, str>,
@@ -24,6 +25,7 @@ pub struct LogDelta<'a> {
     /// Time since the owner emitted that heartbeat; `None` if unknown.
     pub age: Option<Duration>,
     /// The owner's credential, if the recipient lacks it.
+    #[serde(with = "crate::wire::bytes_as_hex::option")]
     pub credential: Option<Cow<'a, [u8]>>,
     /// The state that this is a part of.
     pub head: Head,
@@ -39,7 +41,7 @@ pub struct LogDelta<'a> {
 }
 
 /// One entry.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeltaEntry<'a> {
     /// The key.
     pub key: Cow<'a, str>,
@@ -50,7 +52,8 @@ pub struct DeltaEntry<'a> {
 }
 
 /// What a write did to a key.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum DeltaOp<'a> {
     /// It set a value.
     Set {
@@ -64,7 +67,7 @@ pub enum DeltaOp<'a> {
 }
 
 /// Time to live of an entry, in milliseconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
     /// Counted from the write, as signed by the owner.
     pub ttl_ms: u64,

@@ -51,7 +51,7 @@ const EARLY_OVERHEAD: usize = 64 << 10;
 pub(super) const MAX_NAMED: usize = 1_000;
 
 /// How far a fetch has progressed. Digests contain this, so that a peer can continue it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Progress {
     /// Complete up to here.
     pub to: u64,

@@ -1,6 +1,7 @@
 //! Heads: an owner's signed summary of its log.
 
 use chitchat_notary::Signature;
+use serde::{Deserialize, Serialize};
 
 use crate::id::Incarnation;
 use crate::log::delta::DeltaEntry;
@@ -14,7 +15,7 @@ const CONTEXT: &[u8] = b"chitchat log head v1\0";
 
 /// An owner's summary of its log at one version. A copy of the log is exactly the state that a head
 /// describes, or it does not exist (docs/algorithm.md, rule K1).
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
     /// Version of the log. Each write takes one, and each move of the watermark.
     pub version: u64,
@@ -27,8 +28,10 @@ pub struct Head {
     /// Size of the entries: keys, values, and 64 bytes for each.
     pub bytes: u64,
     /// Hash that identifies the state.
+    #[serde(with = "crate::wire::bytes_as_hex")]
     pub root: Root,
     /// Made with the key in the owner's credential; `None` without one.
+    #[serde(with = "crate::wire::bytes_as_hex::option")]
     pub signature: Option<Signature>,
 }
 

@@ -37,7 +37,7 @@ use crate::members::Members;
 use crate::path::{Origin, Path, Target};
 use crate::snapshot::ClusterStateSnapshot;
 use crate::time::Timestamp;
-use crate::wire::{self, Frame, Kind, Version};
+use crate::wire::{self, Body, Frame, Packet, Version};
 
 use exchange::Exchanges;
 use outputs::Outputs;
@@ -207,20 +207,19 @@ impl Node {
             self.out.counters.rejected_cluster += 1;
             return;
         }
-        if frame.kind() == Kind::Unsupported {
-            self.handle_unsupported(origin, &frame);
-            return;
-        }
-        match frame.annexed_message() {
-            Ok((mut message, annex)) => {
+        match frame.packet() {
+            Ok(Packet { body: Body::Message(mut message), version, annex, .. }) => {
                 if self.name_sender(origin, &mut message) {
-                    let version = Version::from_byte(frame.version()).unwrap_or(Version::OLDEST);
+                    let version = Version::from_byte(version).unwrap_or(Version::OLDEST);
                     self.receive(
                         origin,
                         &message,
                         Encoding { len: bytes.len(), version, annex: annex.as_ref() },
                     );
                 }
+            }
+            Ok(Packet { body: Body::Unsupported { .. }, .. }) => {
+                self.handle_unsupported(origin, &frame);
             }
             Err(_) => self.out.counters.rejected_malformed += 1,
         }

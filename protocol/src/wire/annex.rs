@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use serde::{Deserialize, Serialize};
+
 use crate::error::DecodeError;
 use crate::wire::codec::{Reader, Writer, bounded, strictly_above};
 use crate::wire::size::varint;
@@ -14,7 +16,8 @@ const PIECE: u8 = 2;
 const BUSY: u8 = 3;
 
 /// What a message means for a transfer.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub(crate) enum Annex {
     /// The request is a pull. There is one element for each log that its digest lists.
     Pull(Vec<Held>),
@@ -25,7 +28,7 @@ pub(crate) enum Annex {
 }
 
 /// The place of a piece in its value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Piece {
     pub(crate) offset: usize,
     /// The length of the whole value.
@@ -38,7 +41,7 @@ impl Piece {
 }
 
 /// What the sender of a pull has of a log, beyond what its digest says.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Held {
     /// The version of the owner's newest credential.
     pub(crate) credential_version: u64,

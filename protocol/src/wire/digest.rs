@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::digest::{BUCKET, Cell, Digest, Heartbeat, Heartbeats, LogState, Scope, Versions};
 use crate::error::DecodeError;
 use crate::id::NodeId;
+use crate::limits::MAX_PACKED_LEN;
 use crate::log::Progress;
 use crate::wire::bits;
 use crate::wire::codec::{AgeUnit, Reader, Writer, bounded, flags, known_flags, node_id};
@@ -61,6 +62,8 @@ fn is_sound(digest: &Digest<'_>) -> bool {
     heartbeats.cells.len() == count
         && versions.hashes.len() == count.div_ceil(BUCKET)
         && (!scope.is_complete() || heartbeats.newer.is_empty() && heartbeats.listed.is_empty())
+        // The count of a reply is only a number, and must not make the writer allocate without bound.
+        && (heartbeats.newer.is_empty() || scope.count().div_ceil(8) <= MAX_PACKED_LEN)
         && (heartbeats.not_alive == 0 || heartbeats.cells.contains(&Cell::NotAlive))
 }
 

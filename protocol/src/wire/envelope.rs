@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use crate::error::DecodeError;
 use crate::message::{Content, Header, Message};
-use crate::wire::{Annex, DecodeLimits, Version, VersionRange, compress, message};
+use crate::wire::{Annex, Body, DecodeLimits, Packet, Version, VersionRange, compress, message};
 
 /// First bytes of every message. In UTF-8, `C8` starts a character of two bytes, and `17` cannot
 /// continue one. So no text looks like a message.
@@ -171,8 +171,8 @@ impl Envelope {
 
 /// A message with its envelope read and its body decompressed.
 ///
-/// The message that [`Frame::message`] returns borrows its strings from the frame. So keep the
-/// frame as long as the message. In return, decoding allocates nothing per node id.
+/// What [`Frame::packet`] and [`Frame::message`] return borrows its strings from the frame. So keep
+/// the frame as long as that. In return, decoding allocates nothing per node id.
 ///
 /// ```
 /// # use chitchat_protocol::message::Message;
@@ -224,26 +224,41 @@ impl<'a> Frame<'a> {
         Ok(Frame { envelope, kind, codec, versions, body })
     }
 
-    /// Decodes the body.
+    /// Decodes the body, and omits nothing.
+    ///
+    /// # Errors
+    ///
+    /// [`DecodeError::Truncated`] and [`DecodeError::Malformed`].
+    pub fn packet(&self) -> Result<Packet<'_>, DecodeError> {
+        let Envelope { version, flags, cluster_id_hash, nonce, echo, .. } = self.envelope;
+        let (body, annex) = match self.codec {
+            Some(codec) => {
+                let (message, annex) =
+                    message::decode(&self.envelope, self.kind, codec, &self.body)?;
+                (Body::Message(message), annex)
+            }
+            None => {
+                (Body::Unsupported { cluster_id_hash, nonce, echo, versions: self.versions }, None)
+            }
+        };
+        Ok(Packet { version, compressed: flags & COMPRESSED != 0, body, annex })
+    }
+
+    /// Decodes the body without what belongs to a transfer, as [`Message::decode`] does.
     ///
     /// # Errors
     ///
     /// [`DecodeError::Truncated`] and [`DecodeError::Malformed`]; the latter also for
     /// [`Kind::Unsupported`], which carries no message.
     pub fn message(&self) -> Result<Message<'_>, DecodeError> {
-        let (mut message, annex) = self.annexed_message()?;
+        let Packet { body: Body::Message(mut message), annex, .. } = self.packet()? else {
+            return Err(DecodeError::Malformed("an unsupported response has no message"));
+        };
         if let (Some(Annex::Piece(_)), Content::Gossip(gossip)) = (annex, &mut message.content) {
             // Without its annex, a piece would pass for the whole value.
             gossip.give.pop();
         }
         Ok(message)
-    }
-
-    /// Decodes the body with its annex.
-    pub(crate) fn annexed_message(&self) -> Result<(Message<'_>, Option<Annex>), DecodeError> {
-        let codec =
-            self.codec.ok_or(DecodeError::Malformed("an unsupported response has no message"))?;
-        message::decode(&self.envelope, self.kind, codec, &self.body)
     }
 
     /// The kind of the message.
@@ -313,19 +328,8 @@ pub fn encode_unsupported(cluster_id_hash: u64, echo: u64) -> Vec<u8> {
 
 /// The same, from a node that reads these versions.
 pub(crate) fn unsupported(versions: VersionRange, cluster_id_hash: u64, echo: u64) -> Vec<u8> {
-    let mut out = Vec::with_capacity(ENVELOPE_LEN);
-    let envelope = Envelope {
-        version: versions.oldest(),
-        kind: Kind::Unsupported as u8,
-        flags: 0,
-        min_version: versions.oldest(),
-        max_version: versions.newest(),
-        cluster_id_hash,
-        nonce: 0,
-        echo,
-    };
-    envelope.write(&mut out);
-    out
+    let body = Body::Unsupported { cluster_id_hash, nonce: 0, echo, versions };
+    Packet { version: versions.oldest(), compressed: false, body, annex: None }.encode()
 }
 
 /// Takes the first `N` bytes.

@@ -95,7 +95,11 @@ impl Message<'_> {
         }
     }
 
-    /// Decodes a message and copies its strings. [`Frame`] avoids the copies.
+    /// Decodes a message without what belongs to a transfer: it omits the annex of wire version 2,
+    /// and a delta with a piece of a long value. To pass messages on, use [`Packet`](super::Packet),
+    /// or no long value arrives.
+    ///
+    /// This copies the strings. [`Frame`] avoids the copies.
     ///
     /// Ages are rounded to tenths of the sender's gossip interval, and times to live up to
     /// milliseconds. IPv6 addresses lose flow label and scope, which have no meaning on other

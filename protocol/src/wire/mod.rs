@@ -1,10 +1,10 @@
 //! The wire format: public, versioned, and the same for every transport.
 //!
 //! A message is an envelope, whose layout no wire version changes, and a body, which the wire
-//! version in the envelope describes. [`Message::encode`](crate::message::Message::encode) and
-//! [`Message::decode`](crate::message::Message::decode) are all that most users need. [`Frame`]
-//! decodes without copying strings, and [`Envelope`] reads the start of a message in an unknown
-//! version. For implementations in other languages, see `docs/wire-format.md` in the repository.
+//! version in the envelope describes. [`Packet::decode`] and [`Packet::encode`] are all that most
+//! users need, and a [`Packet`] also works with serde. [`Frame`] decodes without copying strings, and
+//! [`Envelope`] reads the start of a message in an unknown version. For implementations in other
+//! languages, see `docs/wire-format.md` in the repository.
 //!
 //! ```
 //! use chitchat_protocol::wire::{DecodeLimits, Envelope, Frame, Kind, VersionRange};
@@ -51,9 +51,10 @@
 //! `Unsupported`.
 //!
 //! Version 2 has the messages of version 1, and an *annex* after those that transfer a long log.
-//! [`Message`](crate::message::Message) has no annex, and no incomplete values. A program that writes
-//! its requests in version 1, as `Message::encode` does, gets whole entries in reply, once it echoes
-//! a token. Its first request may draw offers, unless its header says that it reads only version 1.
+//! A [`Packet`] keeps it. [`Message`](crate::message::Message) has no annex, and no incomplete
+//! values. A program that writes its requests in version 1, as `Message::encode` does, gets whole
+//! entries in reply, once it echoes a token. Its first request may draw offers, unless its header
+//! says that it reads only version 1.
 //!
 //! A new field is a new version. Bits and bytes that a version does not define are rejected.
 //!
@@ -81,6 +82,7 @@
 
 mod annex;
 mod bits;
+pub(crate) mod bytes_as_hex;
 mod codec;
 mod compress;
 mod digest;
@@ -89,6 +91,7 @@ mod log;
 mod message;
 mod options;
 mod owned;
+mod packet;
 pub(crate) mod size;
 mod version;
 
@@ -105,6 +108,8 @@ pub(crate) use envelope::unsupported;
 pub use envelope::{Envelope, Frame, Kind, encode_unsupported};
 pub(crate) use log::MAX_CREDENTIAL_LEN;
 pub use options::{DecodeLimits, EncodeOptions};
+pub(crate) use packet::Body;
+pub use packet::Packet;
 pub(crate) use size::single_entry_overhead;
 pub(crate) use version::Version;
 pub use version::VersionRange;

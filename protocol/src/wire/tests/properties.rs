@@ -16,7 +16,7 @@ use crate::log::{DeltaEntry, DeltaOp, Head, Lease, LogDelta, MAX_VERSION, Progre
 use crate::message::{
     Content, Gossip, Header, Message, Part, Proof, Rejection, SelfReport, SenderEntry,
 };
-use crate::wire::{DecodeLimits, EncodeOptions, VersionRange, size};
+use crate::wire::{DecodeLimits, EncodeOptions, Packet, VersionRange, size};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 
@@ -248,6 +248,16 @@ proptest! {
             let read = Message::decode(&bytes, &DecodeLimits::new(1 << 24));
             prop_assert_eq!(read.as_ref(), Ok(&message));
         }
+    }
+
+    #[test]
+    fn a_packet_keeps_its_bytes_through_serde(message in message(), version in 1_u8..=2) {
+        let bytes = message.encode_with(&EncodeOptions::default().with_version(version).unwrap());
+        let packet = Packet::decode(&bytes, &DecodeLimits::default()).unwrap();
+        let json = serde_json::to_string(&packet).unwrap();
+        prop_assert_eq!(&serde_json::from_str::<Packet<'_>>(&json).unwrap().encode(), &bytes);
+        let binary = postcard::to_stdvec(&packet).unwrap();
+        prop_assert_eq!(&postcard::from_bytes::<Packet<'_>>(&binary).unwrap().encode(), &bytes);
     }
 
     #[test]

@@ -9,6 +9,7 @@
 //! ```
 
 mod describe;
+mod packets;
 mod rejected;
 mod samples;
 mod transfers;
@@ -30,6 +31,18 @@ fn path(name: &str) -> PathBuf {
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// The vectors in a file, each with its bytes.
+fn read_vectors(name: &str) -> Vec<(Vec<u8>, Value)> {
+    let vectors: Vec<Value> = serde_json::from_slice(&std::fs::read(path(name)).unwrap()).unwrap();
+    let with_bytes = |vector: Value| {
+        let text = vector["bytes"].as_str().unwrap();
+        let bytes =
+            (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16).unwrap());
+        (bytes.collect(), vector)
+    };
+    vectors.into_iter().map(with_bytes).collect()
 }
 
 /// Compares vectors with those in the file, or rewrites the file.

@@ -13,7 +13,7 @@ use chitchat_protocol::wire::DecodeLimits;
 use chitchat_protocol::{Config, DecodeError, LinkLimits, Node, Origin, Timestamp};
 use serde_json::{Value, json};
 
-use super::{compare, decode_in_python, describe, hex, path};
+use super::{compare, decode_in_python, describe, hex, path, read_vectors};
 
 const FILE: &str = "transfers.json";
 const ROLES: [&str; 7] = [
@@ -108,15 +108,8 @@ fn assert_reads(bytes: &[u8], mut expected: Value) {
 }
 
 fn golden() -> Vec<(Vec<u8>, Value)> {
-    let vectors: Vec<Value> = serde_json::from_slice(&std::fs::read(path(FILE)).unwrap()).unwrap();
-    let mut golden = Vec::new();
-    for vector in vectors {
-        let text = vector["bytes"].as_str().unwrap();
-        let bytes =
-            (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16).unwrap());
-        golden.push((bytes.collect(), vector["message"].clone()));
-    }
-    golden
+    let with_message = |(bytes, vector): (_, Value)| (bytes, vector["message"].clone());
+    read_vectors(FILE).into_iter().map(with_message).collect()
 }
 
 #[test]

@@ -1,0 +1,200 @@
+//! Packets: all that the bytes of one message say.
+
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::error::DecodeError;
+use crate::message::Message;
+use crate::wire::{
+    Annex, DecodeLimits, EncodeOptions, Envelope, Frame, Kind, Version, VersionRange,
+};
+
+/// All that one message says, in any wire version that this build reads and of any [`Kind`].
+///
+/// Nodes read every message as a packet, so it omits nothing. Use it to inspect, record or change
+/// messages, or to carry them in a format of your own:
+///
+/// ```
+/// use chitchat_protocol::wire::{DecodeLimits, Packet};
+/// # use chitchat_protocol::{Config, LinkLimits, Node, Timestamp};
+/// # let mut node = Node::new(Config::new("c", "alice"), LinkLimits::default(), 1, Timestamp::ZERO)?;
+/// # node.set_seed_addrs(vec!["192.0.2.1:7280".parse()?]);
+/// # node.handle_timeout(Timestamp::from_millis(1_000));
+///
+/// let bytes = node.poll_transmit().ok_or("nothing to send")?.bytes;
+/// let packet = Packet::decode(&bytes, &DecodeLimits::default())?;
+/// let json = serde_json::to_string(&packet)?;
+/// assert_eq!(serde_json::from_str::<Packet<'_>>(&json)?.encode(), bytes);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
+/// # Serialization
+///
+/// Text formats such as JSON and binary ones such as postcard both work. In text, hashes of states,
+/// signatures and credentials are hexadecimal. Nonces use all 64 bits, so tools that read numbers as
+/// floating point damage them.
+///
+/// Deserialization accepts only what [`Packet::decode`] can return, and owns its data. It does not
+/// limit the length of its input.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Packet<'a> {
+    /// One that this build has a codec for, unless the body is [`Body::Unsupported`].
+    pub(crate) version: u8,
+    pub(crate) compressed: bool,
+    pub(crate) body: Body<'a>,
+    pub(crate) annex: Option<Annex>,
+}
+
+#[allow(clippy::large_enum_variant, reason = "nearly all packets are of the large one")]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Body<'a> {
+    Message(Message<'a>),
+    /// It has no header, so these are the fields of its envelope.
+    Unsupported {
+        cluster_id_hash: u64,
+        nonce: u64,
+        echo: u64,
+        versions: VersionRange,
+    },
+}
+
+impl<'a> Packet<'a> {
+    /// Decodes a message and copies its strings. [`Frame::packet`] avoids the copies.
+    ///
+    /// # Errors
+    ///
+    /// All except [`DecodeError::OtherCluster`], which the caller has to check. Never panics.
+    ///
+    /// A wrapper should pass on the bytes after [`DecodeError::UnsupportedVersion`]: the recipient
+    /// may read that version, and must answer if it does not.
+    pub fn decode(bytes: &[u8], limits: &DecodeLimits) -> Result<Packet<'static>, DecodeError> {
+        Ok(Frame::parse(bytes, limits)?.packet()?.into_owned())
+    }
+
+    /// Encodes the packet in its wire version. Never fails and never panics.
+    ///
+    /// The result is the bytes that a node has sent. Those of another writer may differ in their
+    /// compression, and where the format has a shorter way to say the same.
+    pub fn encode(&self) -> Vec<u8> {
+        self.encode_with(self.compressed)
+    }
+
+    fn encode_with(&self, compress: bool) -> Vec<u8> {
+        match &self.body {
+            Body::Message(message) => {
+                let version = Version::from_byte(self.version).unwrap_or(Version::OLDEST);
+                message.encode_annexed(self.annex.as_ref(), &EncodeOptions { compress, version })
+            }
+            Body::Unsupported { .. } => {
+                let mut out = Vec::new();
+                self.envelope().write(&mut out);
+                out
+            }
+        }
+    }
+
+    /// The kind of the message.
+    pub fn kind(&self) -> Kind {
+        match &self.body {
+            Body::Message(message) => Kind::of(&message.content),
+            Body::Unsupported { .. } => Kind::Unsupported,
+        }
+    }
+
+    /// The fields that all kinds have, such as the wire version.
+    pub fn envelope(&self) -> Envelope {
+        let (cluster_id_hash, nonce, echo, versions) = match &self.body {
+            Body::Message(Message { header, .. }) => {
+                (header.cluster_id_hash, header.nonce, header.echo, header.versions)
+            }
+            &Body::Unsupported { cluster_id_hash, nonce, echo, versions } => {
+                (cluster_id_hash, nonce, echo, versions)
+            }
+        };
+        Envelope {
+            version: self.version,
+            kind: self.kind() as u8,
+            flags: if self.compressed { super::envelope::COMPRESSED } else { 0 },
+            min_version: versions.oldest(),
+            max_version: versions.newest(),
+            cluster_id_hash,
+            nonce,
+            echo,
+        }
+    }
+
+    /// Header and content; `None` for [`Kind::Unsupported`]. The last delta may have only a
+    /// [piece](Packet::piece) of a value.
+    pub fn message(&self) -> Option<&Message<'a>> {
+        match &self.body {
+            Body::Message(message) => Some(message),
+            Body::Unsupported { .. } => None,
+        }
+    }
+
+    /// The same, to change them. If that breaks a rule of the format, readers reject the bytes.
+    pub fn message_mut(&mut self) -> Option<&mut Message<'a>> {
+        match &mut self.body {
+            Body::Message(message) => Some(message),
+            Body::Unsupported { .. } => None,
+        }
+    }
+
+    /// If the last delta has only a piece of a long value: the offset of the piece, and the length
+    /// of the whole value, in bytes.
+    pub fn piece(&self) -> Option<(usize, usize)> {
+        match self.annex {
+            Some(Annex::Piece(piece)) => Some((piece.offset, piece.total)),
+            _ => None,
+        }
+    }
+
+    /// Converts all borrowed data to owned data.
+    pub fn into_owned(self) -> Packet<'static> {
+        let body = match self.body {
+            Body::Message(message) => Body::Message(message.into_owned()),
+            Body::Unsupported { cluster_id_hash, nonce, echo, versions } => {
+                Body::Unsupported { cluster_id_hash, nonce, echo, versions }
+            }
+        };
+        Packet { version: self.version, compressed: self.compressed, body, annex: self.annex }
+    }
+
+    /// Checks the packet against the decoder, which knows all rules of the format.
+    fn check(&self) -> Result<(), String> {
+        let has_message = self.message().is_some();
+        if has_message && Version::from_byte(self.version).is_none() {
+            return Err(format!("this build does not write wire version {}", self.version));
+        }
+        let bytes = self.encode_with(false);
+        let frame = Frame::parse(&bytes, &DecodeLimits::new(usize::MAX));
+        let frame = frame.map_err(|error| error.to_string())?;
+        let read = frame.packet().map_err(|error| error.to_string())?;
+        if read.body == self.body && read.annex == self.annex && (has_message || !self.compressed) {
+            Ok(())
+        } else {
+            Err(format!("wire version {} cannot express all of it", self.version))
+        }
+    }
+}
+
+/// A [`Packet`] that has not been checked yet.
+#[derive(Deserialize)]
+#[serde(rename = "Packet")]
+struct Unchecked {
+    version: u8,
+    compressed: bool,
+    body: Body<'static>,
+    annex: Option<Annex>,
+}
+
+impl<'de> Deserialize<'de> for Packet<'_> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let Unchecked { version, compressed, body, annex } = Unchecked::deserialize(deserializer)?;
+        let packet = Packet { version, compressed, body, annex };
+        packet.check().map_err(|why| D::Error::custom(format!("invalid packet: {why}")))?;
+        Ok(packet)
+    }
+}
