@@ -5,11 +5,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use chitchat_protocol::{NodeId, NodeStatus};
+use chitchat_transport::Report;
 use tokio::time::sleep;
 
 use crate::builder::{check_seed, texts};
 use crate::error::Error;
 use crate::handle::ChitchatHandle;
+use crate::readers::stream::{NoticeStream, OperatorNotice};
 use crate::seeds;
 
 /// Together ten seconds, which is enough for a handshake on a slow link.
@@ -49,7 +51,8 @@ impl ChitchatHandle {
 
     /// Gossips with the node at `host:port` now, which merges the members that both know. Returns
     /// the id of that node, which is this node's own if the address leads only here. All addresses
-    /// of a name are tried, for up to ten seconds. Cancel-safe.
+    /// of a name are tried, for up to ten seconds. A node with another secret or an untrusted
+    /// certificate ends the wait early. Cancel-safe.
     ///
     /// The address does not become a seed: it is not tried again later, and
     /// [`joined`](Self::joined) does not wait for it.
@@ -62,39 +65,79 @@ impl ChitchatHandle {
         check(&address)?;
         let reason = match seeds::look_up(&address).await {
             Ok(addrs) => match self.request_until_reply(&addrs).await? {
-                Some(node_id) => return Ok(node_id),
-                None => "no node of this cluster has replied".to_owned(),
+                Ok(node_id) => return Ok(node_id),
+                Err(reason) => reason,
             },
             Err(reason) => reason,
         };
         Err(Error::Unreachable { address, reason })
     }
 
+    /// The node that has replied, or why none has.
     async fn request_until_reply(
         &self,
         addrs: &BTreeSet<SocketAddr>,
-    ) -> Result<Option<NodeId>, Error> {
+    ) -> Result<Result<NodeId, String>, Error> {
         let (shared, own_id) = (self.shared(), self.id().node_id);
         let begin = shared.clock.now();
         let mut peer = None;
+        let mut rejections = Rejections::new(self.notices(), addrs);
         for _ in 0..REQUESTS {
             shared.with_node(|node, now| addrs.iter().for_each(|addr| node.contact(*addr, now)))?;
             shared.wake.notify_one();
             for _ in 0..POLLS_PER_REQUEST {
                 sleep(REQUEST_INTERVAL / POLLS_PER_REQUEST).await;
+                if rejections.are_final() && peer.is_none() {
+                    return Ok(Err(rejections.reason));
+                }
                 let core = shared.core()?;
                 let responders = addrs.iter().map(|addr| core.node.responder_at(*addr, begin));
                 if responders.clone().all(|responder| responder == Some(&own_id)) {
-                    return Ok(Some(own_id));
+                    return Ok(Ok(own_id));
                 }
                 peer = responders.flatten().find(|node_id| **node_id != own_id).cloned().or(peer);
                 // The rest of the exchange may be lost. Rounds take over once the peer is a member.
                 let state = peer.as_ref().and_then(|peer| core.node.snapshot().node(peer));
                 if state.is_some_and(|state| state.status() == NodeStatus::Alive) {
-                    return Ok(peer);
+                    return Ok(peer.ok_or(rejections.reason));
                 }
             }
         }
-        Ok(peer)
+        Ok(peer.ok_or(rejections.reason))
+    }
+}
+
+/// What the transport reports about the addresses of a contact.
+struct Rejections {
+    notices: NoticeStream,
+    /// The addresses at which no untrusted node has been found.
+    open: BTreeSet<SocketAddr>,
+    /// Why no node has replied.
+    reason: String,
+}
+
+impl Rejections {
+    fn new(notices: NoticeStream, addrs: &BTreeSet<SocketAddr>) -> Rejections {
+        let reason = "no node of this cluster has replied".to_owned();
+        Rejections { notices, open: addrs.clone(), reason }
+    }
+
+    /// Reads the new reports. True if it is useless to wait.
+    fn are_final(&mut self) -> bool {
+        while let Some(notice) = self.notices.try_next() {
+            let Ok(OperatorNotice::Transport(report)) = notice else { continue };
+            match report {
+                Report::IdentityRejected { addr, reason, .. } if self.open.remove(&addr) => {
+                    self.reason = format!("the node there is not trusted: {reason}");
+                }
+                // It may only be busy.
+                Report::RejectedByPeer { addr, reason, .. } if self.open.contains(&addr) => {
+                    self.reason =
+                        format!("the node there rejected this one: {reason}; see its log");
+                }
+                _ => {}
+            }
+        }
+        self.open.is_empty()
     }
 }

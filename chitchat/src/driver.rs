@@ -228,7 +228,7 @@ impl Driver {
             notices.extend(std::iter::from_fn(|| core.node.poll_notice()));
             let publication = core.publish(&self.shared);
             core.publish_notices(notices.iter().cloned().map(OperatorNotice::Node).collect());
-            self.tell_progress(&core);
+            self.tell_progress(&core, now);
             rejected = core.node.counters().suspicious();
             claim = core.node.poll_claim();
             silences = silences_of_dead(&core.node, &publication.member_events, now);
@@ -301,11 +301,12 @@ impl Driver {
     }
 
     /// Notifies callers that wait for joining or leaving. Called with the lock held.
-    fn tell_progress(&self, core: &Core) {
+    fn tell_progress(&self, core: &Core, now: Timestamp) {
         let last = *self.shared.progress.borrow();
         let joined = last.joined || core.has_joined();
         let left = last.left.or_else(|| core.node.leave_outcome());
-        let progress = Progress { joined, left };
+        let synced = last.synced || core.is_synced(now);
+        let progress = Progress { joined, synced, left };
         if progress != last {
             self.shared.progress.send_replace(progress);
         }

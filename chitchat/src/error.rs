@@ -26,15 +26,22 @@ pub enum Error {
     #[error(transparent)]
     BadSeed(Box<ConfigError>),
     /// No node of this cluster was [reached](crate::ChitchatHandle::contact).
-    #[error(
-        "cannot reach {address}: {reason}; check the address, firewalls, and the logs of both nodes"
-    )]
+    #[error("cannot reach {address}: {reason}{}", advice(.reason))]
     Unreachable {
         /// The address, as it was given.
         address: String,
         /// What happened.
         reason: String,
     },
+}
+
+/// What to do about an unreachable address, unless the reason says it.
+fn advice(reason: &str) -> &'static str {
+    if reason.contains("; ") {
+        ""
+    } else {
+        "; check the address, firewalls, and the logs of both nodes"
+    }
 }
 
 impl fmt::Debug for Error {

@@ -426,7 +426,8 @@ impl ChitchatHandle {
     /// seed dies in the meantime, any other node takes its place after ten gossip intervals.
     ///
     /// On a slow link, it waits for as long as bytes keep arriving. A state that stops arriving is
-    /// named in [`JoinReport::incomplete`].
+    /// named in [`JoinReport::incomplete`], so the node may then see only itself. Before you act on
+    /// the snapshot, wait for [`synced`](Self::synced) instead.
     ///
     /// If a new cluster has several seeds, its first nodes have joined when all seeds are there, or
     /// after ten gossip intervals.
@@ -588,7 +589,10 @@ impl ChitchatHandle {
     }
 
     /// Waits until the driver has made this progress, or has ended.
-    async fn wait_for<T>(&self, step: impl Fn(&Progress) -> Option<T>) -> Result<T, Error> {
+    pub(crate) async fn wait_for<T>(
+        &self,
+        step: impl Fn(&Progress) -> Option<T>,
+    ) -> Result<T, Error> {
         let mut progress = self.shared().progress.subscribe();
         let reached = progress.wait_for(|progress| step(progress).is_some());
         tokio::select! {

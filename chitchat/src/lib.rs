@@ -169,6 +169,7 @@ mod seeds;
 mod shared;
 mod spawn;
 mod stats;
+mod synced;
 #[cfg(feature = "testing")]
 pub mod testing;
 

@@ -64,7 +64,10 @@ pub(crate) fn set(shared: &Shared, names: Vec<String>) -> Result<(), CloseReason
         core.node.set_seed_names(names);
         pass_addrs(core, shared);
         // A node that counted as joined only because it had no seeds now has some to wait for.
-        shared.progress.send_modify(|progress| progress.joined = core.has_joined());
+        shared.progress.send_modify(|progress| {
+            progress.joined = core.has_joined();
+            progress.synced &= progress.joined;
+        });
         shared.seeds_changed.notify_one();
         let snapshot = Arc::new(core.node.snapshot().clone());
         ((), core.replace(shared, snapshot))

@@ -34,6 +34,8 @@ const STOP_SHUTDOWN: u8 = 2;
 pub(crate) struct Progress {
     /// This node has received the state of its cluster, or is the only one.
     pub(crate) joined: bool,
+    /// It also has the states that stopped arriving while it joined.
+    pub(crate) synced: bool,
     pub(crate) left: Option<LeaveOutcome>,
 }
 

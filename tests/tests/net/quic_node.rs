@@ -147,3 +147,18 @@ async fn the_user_knows_when_the_certificate_expires_and_that_it_was_replaced() 
     timeout(GUARD, reloaded).await.unwrap_or_else(|_| panic!("only {reported:?} was reported"));
     until("it is counted", || node.stats().reports.credentials >= 1).await;
 }
+
+#[tokio::test]
+async fn a_contact_with_another_secret_says_so_instead_of_advising_on_firewalls() {
+    let start = async |node_id: &str, secret: &str| {
+        let tls = TlsConfig::from_secret(secret).unwrap();
+        let config = config(node_id, &["127.0.0.1:0"], &[]);
+        chitchat::spawn(config, QuicTransport::new(tls)).await.unwrap()
+    };
+    let ours = start("ours", "kVx0b1Yl3m8o2xq7QeJ5uTzR9cWn4HsAaD6fGp0LiEw=").await;
+    let theirs = start("theirs", "Zr4Nq8Tb2Kc6Vm0Xs9Hd3Jw7Fy1Lp5GaUe8Oi2Cn6Bk=").await;
+    let error = ours.contact(theirs.local_addrs()[0]).await.unwrap_err();
+    assert!(matches!(error, Error::Unreachable { .. }));
+    let text = error.to_string();
+    assert!(text.contains("wrong secret") && !text.contains("firewall"), "{text}");
+}

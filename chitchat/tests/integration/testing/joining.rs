@@ -182,3 +182,32 @@ fn a_node_that_takes_short_messages_only_has_all_of_a_hundred_when_it_has_joined
         join(&mut cluster).await;
     });
 }
+
+#[test]
+fn a_node_that_is_cut_off_in_its_first_transfer_has_joined_but_is_not_synced() {
+    for_each_seed(3, async |seed| {
+        let mut cluster = ClusterBuilder::new(seed, 1).start().await;
+        assert_eq!(cluster.node(0).synced().await, Ok(()));
+        let value = |key: u64| format!("{:x}", key.wrapping_mul(0x9e37_79b9_7f4a_7c15)).repeat(9);
+        cluster.node(0).set_many((0..5_000).map(|key| (key.to_string(), value(key)))).unwrap();
+        let latency = Duration::from_millis(50);
+        cluster.set_conditions(Conditions::default().with_latency(latency..=latency));
+        let newcomer = cluster.add_node().await;
+        let node = cluster.node(newcomer).clone();
+        while node.stats().transfers.iter().all(|transfer| transfer.received_bytes < 50_000) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        cluster.isolate(newcomer);
+        assert_eq!(joined(&cluster, newcomer).await.len(), 1);
+        let minute = Duration::from_secs(60);
+        assert!(tokio::time::timeout(minute, node.synced()).await.is_err());
+        assert!(!node.is_synced());
+
+        cluster.heal();
+        assert_eq!(tokio::time::timeout(minute, node.synced()).await, Ok(Ok(())));
+        assert_eq!(node.snapshot().num_key_values(), 5_000);
+        cluster.isolate(newcomer);
+        tokio::time::sleep(minute).await;
+        assert!(node.is_synced());
+    });
+}
