@@ -5,7 +5,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use chitchat_protocol::{ChitchatId, ClusterStateSnapshot, LeaveOutcome, NodeHealth, NodeId};
+use chitchat_protocol::{
+    Batch, ChitchatId, ClusterStateSnapshot, LeaveOutcome, NodeHealth, NodeId,
+};
 
 use crate::error::{CloseReason, Error};
 use crate::readers::stream::{EventStream, NoticeStream};
@@ -238,6 +240,33 @@ impl ChitchatHandle {
     ) -> Result<Option<u64>, Error> {
         let key = key.as_ref();
         Ok(self.shared().with_node(|node, now| node.delete_after_ttl(key, ttl, now))??)
+    }
+
+    /// Applies all writes of a batch, or none if one is rejected. All nodes see them together.
+    /// Returns how many keys changed.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let network = chitchat::transport::memory::MemoryNetwork::new(1);
+    /// # let config = chitchat::ChitchatConfig::builder("c", "n").listen(["0.0.0.0:0"]).build()?;
+    /// # let node = chitchat::spawn(config, network.transport()).await?;
+    /// node.set("loading", "42")?;
+    /// let mut batch = chitchat::Batch::new();
+    /// batch.delete("loading").set("shard/42", "ready");
+    /// batch.set_with_ttl("lease/42", "held", Duration::from_secs(30));
+    /// assert_eq!(node.apply_batch(&batch)?, 3);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As for [`set_with_ttl`](Self::set_with_ttl) and [`delete`](Self::delete), if one write or
+    /// all together are rejected.
+    pub fn apply_batch(&self, batch: &Batch) -> Result<u64, Error> {
+        Ok(self.shared().with_node(|node, now| node.apply_batch(batch, now))??)
     }
 
     /// Replaces all keys of this node that start with `prefix` with these. Other keys with the

@@ -94,6 +94,7 @@
 //! | supply addresses while it runs | [`set_seeds`](ChitchatHandle::set_seeds), [`contact`](ChitchatHandle::contact) |
 //! | wait until it has the state of its cluster | [`joined`](ChitchatHandle::joined) |
 //! | write keys | [`set`](ChitchatHandle::set), [`set_many`](ChitchatHandle::set_many), [`set_with_ttl`](ChitchatHandle::set_with_ttl), [`delete`](ChitchatHandle::delete), [`delete_after_ttl`](ChitchatHandle::delete_after_ttl), [`replace_prefix`](ChitchatHandle::replace_prefix) |
+//! | set and delete several keys at once | [`apply_batch`](ChitchatHandle::apply_batch) |
 //! | read the current state | [`snapshot`](ChitchatHandle::snapshot); own keys: [`get`](ChitchatHandle::get) |
 //! | react when a value changes, such as the addresses of ready nodes | [`watch`](ChitchatHandle::watch) |
 //! | assign keys or a leading role to nodes | [`rank`] |
@@ -189,9 +190,9 @@ pub use stats::{ReportCounts, SeedStats, SendErrors, Stats};
 pub use bytes;
 pub use chitchat_protocol as protocol;
 pub use chitchat_protocol::{
-    CertificateInfo, ChitchatId, ClusterStateSnapshot, Counters, Event, ForgetError, Incarnation,
-    LeaveOutcome, Limits, NodeHealth, NodeId, NodeState, NodeStatus, Notice, TransferStatus,
-    VersionedValue, WriteError,
+    Batch, CertificateInfo, ChitchatId, ClusterStateSnapshot, Counters, Event, ForgetError,
+    Incarnation, LeaveOutcome, Limits, NodeHealth, NodeId, NodeState, NodeStatus, Notice,
+    TransferStatus, VersionedValue, WriteError,
 };
 #[cfg(any(feature = "quic", feature = "tcp-tls"))]
 pub use chitchat_tls as tls;

@@ -95,7 +95,7 @@ pub use error::{ConfigError, DecodeError, ForgetError, WriteError};
 pub use event::{Event, Notice, diff, diff_members, diff_prefix};
 pub use id::{ChitchatId, Incarnation, NodeId};
 pub use limits::{Limits, LinkLimits};
-pub use log::{DeltaEntry, DeltaOp, Head, Lease, LogDelta, Progress, Root, VersionedValue};
+pub use log::{Batch, DeltaEntry, DeltaOp, Head, Lease, LogDelta, Progress, Root, VersionedValue};
 pub use members::TransferStatus;
 pub use node::{Counters, Footprint, LeaveOutcome, Node, NodeHealth, Transmit};
 pub use path::{Origin, Path, Target};

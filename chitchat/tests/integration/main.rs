@@ -1,6 +1,7 @@
 //! Tests of the public API.
 
 mod addresses;
+mod batch;
 mod common;
 mod config;
 mod discovery;

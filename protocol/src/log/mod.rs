@@ -9,6 +9,7 @@
 //!  set, delete        head, entries                  a part        (Fetch)
 //! ```
 
+mod batch;
 mod copy;
 mod delta;
 mod fetch;
@@ -27,6 +28,7 @@ mod train;
 #[cfg(test)]
 mod tests;
 
+pub use batch::Batch;
 pub(crate) use copy::{DropReason, LogCopy, Taken};
 pub use delta::{DeltaEntry, DeltaOp, Lease, LogDelta};
 pub(crate) use fetch::Fetch;

@@ -9,6 +9,7 @@ use chitchat_notary::Signature;
 use crate::error::WriteError;
 use crate::limits::Limits;
 use crate::log::KEY_INTERVAL;
+use crate::log::batch::Batch;
 use crate::log::copy::LogCopy;
 use crate::log::head::Head;
 use crate::log::reserved::RESERVED_PREFIX;
@@ -270,6 +271,27 @@ impl OwnLog {
             self.put(key, value, None, now);
         }
         Ok(self.version - before)
+    }
+
+    /// Applies a batch. Everything is checked before anything changes. Returns the number of keys
+    /// that changed.
+    pub(crate) fn apply(&mut self, batch: &Batch, now: Timestamp) -> Result<u64, WriteError> {
+        for (key, value, ttl) in batch.sets() {
+            Self::check_entry(&self.limits, self.max_entry_len, key, value)?;
+            if ttl == Some(Duration::ZERO) {
+                return Err(WriteError::ZeroTtl);
+            }
+        }
+        if batch.deletes().any(|key| key.starts_with(RESERVED_PREFIX)) {
+            return Err(WriteError::ReservedKey);
+        }
+        // A delete frees the value. The key stays, as a tombstone.
+        let deleted = batch.deletes().filter(|key| self.entries().get(*key).is_some());
+        let set = batch.sets().map(|(key, value, _)| (key, value.len()));
+        self.check_room(deleted.map(|key| (key, 0)).chain(set))?;
+        let deleted = batch.deletes().filter_map(|key| self.delete_entry(key, now)).count();
+        let set = batch.sets().filter_map(|(key, value, ttl)| self.put(key, value, ttl, now));
+        Ok((deleted + set.count()) as u64)
     }
 
     /// Checks whether all entries can be set together, after these others have been deleted.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::certificate::CertificateInfo;
 use crate::error::WriteError;
-use crate::log::{KEY_CERTIFICATE, OwnLog, VersionedValue};
+use crate::log::{Batch, KEY_CERTIFICATE, OwnLog, VersionedValue};
 use crate::node::Node;
 use crate::node::timers::Timer;
 use crate::time::Timestamp;
@@ -56,6 +56,12 @@ impl Node {
         now: Timestamp,
     ) -> Result<u64, WriteError> {
         self.write(now, |own, now| own.set_many(entries, now))
+    }
+
+    /// Applies all writes of a batch, or none if one is rejected. Returns the number of keys that
+    /// changed.
+    pub fn apply_batch(&mut self, batch: &Batch, now: Timestamp) -> Result<u64, WriteError> {
+        self.write(now, |own, now| own.apply(batch, now))
     }
 
     /// Replaces all keys that start with `prefix` with these. Other keys with the prefix are
