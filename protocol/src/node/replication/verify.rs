@@ -181,6 +181,7 @@ impl Node {
             if untrusted.is_none() && !credentials.is_empty() {
                 continue;
             }
+            self.keep_addresses(&node_id);
             // Not even a record may remain: a thief of the certificate can have claimed a
             // later incarnation than the real node has.
             let was_member = self.members.erase(&node_id, self.now);

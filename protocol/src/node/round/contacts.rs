@@ -1,17 +1,27 @@
-//! Addresses that the application supplies while the node runs.
+//! Addresses of neither members nor seeds: those that the application supplies while the node runs,
+//! and those of members that are no longer trusted.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
+
+use rand::RngExt;
+use rand::seq::IndexedRandom;
 
 use crate::id::NodeId;
+use crate::members::Member;
 use crate::node::exchange::Purpose;
 use crate::node::{Node, Target};
 use crate::time::Timestamp;
 use crate::tuning::CONTACT_LIFETIME;
 
-/// The addresses that were contacted recently.
 #[derive(Debug, Default)]
-pub(in crate::node) struct Contacts(BTreeMap<SocketAddr, Contact>);
+pub(in crate::node) struct Contacts {
+    /// The addresses that were contacted recently.
+    recent: BTreeMap<SocketAddr, Contact>,
+    /// Where the members were that a reload has removed, and when it did (rule A2).
+    untrusted: BTreeMap<NodeId, (Arc<[SocketAddr]>, Timestamp)>,
+}
 
 #[derive(Debug)]
 struct Contact {
@@ -22,7 +32,7 @@ struct Contact {
 impl Contacts {
     /// A peer has replied to a request that was sent to this address.
     pub(in crate::node) fn record_reply(&mut self, addr: SocketAddr, peer: &str, now: Timestamp) {
-        if let Some(contact) = self.0.get_mut(&addr) {
+        if let Some(contact) = self.recent.get_mut(&addr) {
             contact.last_reply = Some((peer.into(), now));
         }
     }
@@ -33,9 +43,9 @@ impl Node {
     pub fn contact(&mut self, addr: SocketAddr, now: Timestamp) {
         self.advance(now);
         let kept = CONTACT_LIFETIME.of(self.config.gossip_interval);
-        let last_reply = self.contacts.0.remove(&addr).and_then(|contact| contact.last_reply);
-        self.contacts.0.retain(|_, contact| now.since(contact.requested_at) <= kept);
-        self.contacts.0.insert(addr, Contact { requested_at: now, last_reply });
+        let last_reply = self.contacts.recent.remove(&addr).and_then(|contact| contact.last_reply);
+        self.contacts.recent.retain(|_, contact| now.since(contact.requested_at) <= kept);
+        self.contacts.recent.insert(addr, Contact { requested_at: now, last_reply });
         if self.own.addresses.can_use(&addr) {
             self.gossip_with(Target::addr(addr), Purpose::Round);
         }
@@ -47,8 +57,38 @@ impl Node {
         if self.own.addresses.is_own(&addr) {
             return Some(&self.config.node_id);
         }
-        let (node_id, replied_at) = self.contacts.0.get(&addr)?.last_reply.as_ref()?;
+        let (node_id, replied_at) = self.contacts.recent.get(&addr)?.last_reply.as_ref()?;
         (*replied_at >= since).then_some(node_id)
+    }
+
+    /// Keeps the addresses of a member that is about to be removed as untrusted. If all nodes get
+    /// new credentials at once, nothing else may be left by which they can find each other.
+    pub(in crate::node) fn keep_addresses(&mut self, node_id: &NodeId) {
+        if let Some(member) = self.members.get(node_id).filter(|it| it.is_shown() && !it.has_left())
+            && self.contacts.untrusted.len() < self.config.limits.max_nodes
+        {
+            let addrs = member.contact.addrs().clone();
+            self.contacts.untrusted.insert(node_id.clone(), (addrs, self.now));
+        }
+    }
+
+    /// Called in each round. Tries the kept addresses as often and as long as those of dead members.
+    pub(in crate::node) fn revisit_untrusted(&mut self) {
+        let grace = self.config.dead_node_grace_period();
+        let untrusted = &mut self.contacts.untrusted;
+        untrusted.retain(|node_id, (_, since)| {
+            self.now.since(*since) < grace
+                && !self.members.get(node_id).is_some_and(Member::is_shown)
+        });
+        if untrusted.is_empty() || self.rng.random_range(0..=self.members.live()) >= untrusted.len()
+        {
+            return;
+        }
+        let addrs = untrusted.values().flat_map(|(addrs, _)| addrs.iter().copied());
+        let usable: Vec<_> = addrs.filter(|addr| self.own.addresses.can_use(addr)).collect();
+        if let Some(addr) = usable.choose(&mut self.rng) {
+            self.gossip_with(Target::addr(*addr), Purpose::Round);
+        }
     }
 
     /// Replaces the names of the seeds in the configuration and in [`Node::snapshot`]. Pass their

@@ -147,6 +147,7 @@ impl Node {
             }
         }
         self.revisit_aliases();
+        self.revisit_untrusted();
         if self.members.live() == 0 && !self.seeds.addrs.is_empty() {
             let due = self.now + self.config.gossip_interval / 4;
             self.timers.set(Timer::Join, due);

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chitchat_protocol::{Incarnation, LogDelta, NodeId};
-use chitchat_simulation::{Puppet, Sim};
+use chitchat_protocol::{Incarnation, LogDelta, NodeId, Notary as _};
+use chitchat_simulation::{Puppet, Sim, SimCa};
 
 use super::{
     SEEDS, cluster, expect_the_truth, in_all_networks, mallory, overheard, reload, true_part,
@@ -94,3 +94,31 @@ in_all_networks!(
     nobody_can_withhold_the_credential_of_a_log,
     a_node_whose_certificate_was_stolen_returns_with_a_new_one,
 );
+
+#[test]
+fn a_cluster_without_its_seed_forms_again_after_all_got_another_ca_at_once() {
+    for seed in 0..SEEDS {
+        let mut sim = cluster(seed, 5);
+        sim.kill(0);
+        let ca = SimCa::new("another");
+        for host in 1..5 {
+            let notary = ca.notary(sim.host(host).node_id());
+            sim.with(host, |node, now| {
+                node.set_notary(notary.clone(), now);
+                let claim = node.poll_claim().expect("it needs a new credential");
+                node.set_credential(&claim, notary.issue(&claim), now);
+            });
+        }
+        sim.expect_within(20, "all have each other's keys again", |sim| {
+            (1..5).all(|host| {
+                sim.host(host).status_of("node-0").is_none()
+                    && sim.all_have(
+                        1..5,
+                        &format!("node-{host}"),
+                        "name",
+                        Some(&format!("of {host}")),
+                    )
+            })
+        });
+    }
+}
