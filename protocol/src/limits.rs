@@ -2,6 +2,24 @@
 
 use serde::{Deserialize, Serialize};
 
+/// The limit that another node's state exceeds.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Exceeded {
+    Keys,
+    Bytes,
+    EntryLen,
+}
+
+impl Exceeded {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Keys => "max_keys_per_node",
+            Self::Bytes => "max_bytes_per_node",
+            Self::EntryLen => "max_value_len or max_key_len",
+        }
+    }
+}
+
 /// Limits of a node. What exceeds them is rejected and counted, and affects nothing else.
 ///
 /// They also apply to the node's own writes: a write that peers would have to reject returns an

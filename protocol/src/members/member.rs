@@ -9,6 +9,7 @@ use chitchat_notary::PublicKey;
 use crate::digest::{FullHash, LogState};
 use crate::failure::Vitals;
 use crate::id::Incarnation;
+use crate::limits::Exceeded;
 use crate::log::{
     Fetch, ForgetRequest, KEY_ADDRS, KEY_INTERVAL, KEY_PROTOCOL, KEY_STATUS, LogCopy, LogDelta,
     PeerView, Progress, STATUS_LEFT, decode_addrs,
@@ -44,6 +45,8 @@ pub(crate) struct Member {
     /// Version of a state that exceeds the limits, or 0. Digests claim it as present, so that peers
     /// stop sending it.
     pub(crate) oversized: u64,
+    /// The limit that the last such state exceeded.
+    pub(crate) exceeded: Option<Exceeded>,
     /// The state that this node had before it removed the member, if members have credentials.
     /// Earlier ones are rejected: heartbeats are not signed, so a liar could otherwise bring a
     /// removed node back in an old state, for example from before it left.
@@ -88,6 +91,7 @@ impl Member {
             mismatches: None,
             credentials: Vec::new(),
             oversized: 0,
+            exceeded: None,
             least: LeastState::default(),
             contact: Box::default(),
             left: false,

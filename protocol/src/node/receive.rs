@@ -265,7 +265,14 @@ impl Node {
             self.seeds.record_reply(addr, &header.sender.node_id);
             self.contacts.record_reply(addr, &header.sender.node_id, self.now);
         }
-        if self.record_sender(header, true).is_rejected() {
+        let recognition = self.record_sender(header, true);
+        if recognition == Recognition::FromTheFuture {
+            // If this node's clock is behind, no peer ever learns of it and sends a request.
+            let node_id = NodeId::from(&*header.sender.node_id);
+            let reason = Rejection::GenerationFromTheFuture;
+            self.out.notify(Notice::NodeRejected { node_id, reason });
+        }
+        if recognition.is_rejected() {
             self.exchanges.finish(nonce, self.now);
             // A responder that sends no requests of its own, such as a seed, would otherwise never
             // learn why it is rejected (rule L4).

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::id::NodeId;
+use crate::limits::Exceeded;
 use crate::members::Member;
 use crate::node::Node;
 use crate::time::Timestamp;
@@ -192,6 +193,10 @@ pub struct NodeHealth {
     /// The node's gossip interval, in whole milliseconds. `None` until it has said so.
     #[serde(default)]
     pub gossip_interval: Option<Duration>,
+    /// While the node's state is too large to be accepted here: the name of the field in
+    /// [`Limits`](crate::Limits) that it exceeds, as text for people.
+    #[serde(skip)]
+    pub exceeded_limit: Option<&'static str>,
 }
 
 impl Node {
@@ -218,6 +223,7 @@ impl Node {
             bytes_sent: contact.bytes_sent,
             bytes_received: contact.bytes_received,
             gossip_interval: contact.interval,
+            exceeded_limit: member.exceeded.filter(|_| member.oversized > 0).map(Exceeded::name),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::event::Notice;
 use crate::id::NodeId;
-use crate::limits::Limits;
+use crate::limits::{Exceeded, Limits};
 use crate::log::{DropReason, Fetch, Head, LogDelta, RESERVED_BYTES, RESERVED_ENTRIES, Taken};
 use crate::node::Node;
 use crate::node::receive::Context;
@@ -20,8 +20,8 @@ impl Node {
     ) -> bool {
         let peer = &*context.header.sender.node_id;
         self.members.record_part(&delta.node_id, peer);
-        if is_over_limit(&self.config.limits, &delta.head) {
-            self.freeze(delta);
+        if let Some(limit) = exceeded_limit(&self.config.limits, &delta.head) {
+            self.freeze(delta, limit);
             return false;
         }
         let Some(member) = self.members.get_mut(&delta.node_id) else { return false };
@@ -128,7 +128,7 @@ impl Node {
                 if is_collected {
                     self.record_collected(owner, context);
                 }
-                self.freeze(delta);
+                self.freeze(delta, Exceeded::EntryLen);
             }
             Err(DropReason::Mismatch) => {
                 self.out.counters.deltas_mismatched += 1;
@@ -186,7 +186,7 @@ impl Node {
 
     /// Skips a state that exceeds the limits. Digests will claim it as present, so that peers stop
     /// sending it.
-    fn freeze(&mut self, delta: &LogDelta<'_>) {
+    fn freeze(&mut self, delta: &LogDelta<'_>, limit: Exceeded) {
         let Some(member) = self.members.get(&delta.node_id) else { return };
         if member.fetch.as_ref().is_some_and(|it| it.newest() > delta.head.version) {
             // The log has become smaller since. A liar can repeat the old state for ever.
@@ -200,7 +200,7 @@ impl Node {
         }
         let Some(member) = self.members.get_mut(&delta.node_id) else { return };
         let is_first = member.oversized == 0;
-        member.oversized = delta.head.version;
+        (member.oversized, member.exceeded) = (delta.head.version, Some(limit));
         if is_first {
             let id = self.members.public_id(&delta.node_id);
             self.out.notify(Notice::OwnerFrozen { id });
@@ -208,9 +208,10 @@ impl Node {
     }
 }
 
-/// Whether a state exceeds the limits.
-fn is_over_limit(limits: &Limits, head: &Head) -> bool {
+fn exceeded_limit(limits: &Limits, head: &Head) -> Option<Exceeded> {
     let over = |size: u64, limit: usize, reserved| size > limit.saturating_add(reserved) as u64;
-    over(head.entries, limits.max_keys_per_node, RESERVED_ENTRIES)
-        || over(head.bytes, limits.max_bytes_per_node, RESERVED_BYTES)
+    if over(head.entries, limits.max_keys_per_node, RESERVED_ENTRIES) {
+        return Some(Exceeded::Keys);
+    }
+    over(head.bytes, limits.max_bytes_per_node, RESERVED_BYTES).then_some(Exceeded::Bytes)
 }
