@@ -10,8 +10,6 @@ mod packages;
 mod side_by_side;
 #[cfg(test)]
 pub(crate) mod sources;
-#[cfg(test)]
-mod upgrade;
 
 #[cfg(doctest)]
 mod examples {

@@ -1,0 +1,244 @@
+//! A node of 0.13 beside the native one.
+//!
+//! The old node follows the native one: it gets each change of the own state, whichever handle made
+//! it. Its copies of other nodes join the native copies, and the view picks the best of each node.
+
+use std::collections::{BTreeMap, HashSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use chitchat_original as original;
+use futures_core::future::BoxFuture;
+use tokio::sync::{Mutex, Notify};
+
+use crate::config::{Addresses, Settings};
+use crate::copies::{Member, Standing, Status};
+use crate::state::Entries;
+use crate::transport::Transport;
+use crate::transport::start::{Nodes, Plan};
+use crate::{ChitchatId, DeletionStatus, Heartbeat, NodeState, ProtocolVersion, VersionedValue};
+
+/// The longest key and value, together, for the old cluster. An entry that does not fit into a
+/// datagram would block all later writes there. The rest is room for ids and headers.
+const MAX_OLD_ENTRY_LEN: usize = 65_000;
+
+/// Makes a process a node of two clusters, so that a cluster of 0.13 can move one node at a time.
+///
+/// A real node of 0.13 runs on UDP, with the addresses and seeds of the configuration. The native
+/// node runs on another port. Writes go to both, and the view shows a node as live if either
+/// cluster does. **So while a bridge runs, the view trusts plain UDP**: whoever reaches the old port
+/// can invent nodes and keys.
+///
+/// ```no_run
+/// # use chitchat_compat as chitchat;
+/// use chitchat::transport::{Bridge, UdpTransport};
+///
+/// # async fn example(config: chitchat::ChitchatConfig) -> anyhow::Result<()> {
+/// let handle = chitchat::spawn_chitchat(config, Vec::new(), &Bridge::new(UdpTransport, 7282)).await?;
+/// let waiting = handle.with_chitchat(|view| view.nodes_only_in_old_cluster().count()).await;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// Each start of a node needs a higher generation than the last, as in 0.13.
+pub struct Bridge {
+    transport: Box<dyn Transport>,
+    port: u16,
+    advertise_addr: Option<SocketAddr>,
+    seed_nodes: Option<Vec<String>>,
+}
+
+impl Bridge {
+    /// The new cluster runs on `transport`. It has the hosts of the configuration, with this port
+    /// in the listen address, the advertised address and all seeds.
+    pub fn new(transport: impl Transport, port: u16) -> Bridge {
+        Bridge { transport: Box::new(transport), port, advertise_addr: None, seed_nodes: None }
+    }
+
+    /// Where peers reach this node in the new cluster, if a gateway maps its port to another.
+    #[must_use]
+    pub fn with_advertise_addr(self, addr: SocketAddr) -> Bridge {
+        Bridge { advertise_addr: Some(addr), ..self }
+    }
+
+    /// The seeds of the new cluster, if its nodes have different ports.
+    #[must_use]
+    pub fn with_seed_nodes(self, seeds: Vec<String>) -> Bridge {
+        Bridge { seed_nodes: Some(seeds), ..self }
+    }
+
+    fn new_addresses(&self, old: &Addresses) -> Addresses {
+        let moved = |mut addr: SocketAddr| {
+            addr.set_port(self.port);
+            addr
+        };
+        let hosts = old.seeds.iter().filter_map(|seed| seed.rsplit_once(':'));
+        let seeds = hosts.map(|(host, _)| format!("{host}:{}", self.port));
+        Addresses {
+            listen: moved(old.listen),
+            advertise: self.advertise_addr.unwrap_or_else(|| moved(old.advertise)),
+            seeds: self.seed_nodes.clone().unwrap_or_else(|| seeds.collect()),
+        }
+    }
+}
+
+impl Transport for Bridge {
+    fn start(&self, mut plan: Plan) -> BoxFuture<'_, anyhow::Result<Nodes>> {
+        Box::pin(async move {
+            let settings = plan.settings.clone();
+            plan.settings.addresses = self.new_addresses(&settings.addresses);
+            let nodes = self.transport.start(plan).await?;
+            match start_old(settings).await {
+                Ok(old) => Ok(Nodes { old: Some(old), ..nodes }),
+                Err(error) => {
+                    nodes.stop().await;
+                    Err(error)
+                }
+            }
+        })
+    }
+}
+
+async fn start_old(mut settings: Settings) -> anyhow::Result<original::ChitchatHandle> {
+    let Settings { id, detector, addresses: Addresses { listen, seeds, .. }, .. } = settings;
+    let config = original::ChitchatConfig {
+        chitchat_id: original::ChitchatId::new(
+            id.node_id,
+            id.generation_id,
+            id.gossip_advertise_addr,
+        ),
+        cluster_id: settings.cluster_id,
+        gossip_interval: settings.gossip_interval,
+        listen_addr: listen,
+        seed_nodes: seeds,
+        failure_detector_config: original::FailureDetectorConfig::new(
+            detector.phi_threshold,
+            detector.sampling_window_size,
+            detector.max_interval,
+            detector.initial_interval,
+            detector.dead_node_grace_period,
+        ),
+        marked_for_deletion_grace_period: settings.grace_period,
+        catchup_callback: None,
+        extra_liveness_predicate: None,
+        protocol_version: match settings.protocol_version {
+            ProtocolVersion::V0 => original::ProtocolVersion::V0,
+            ProtocolVersion::V1 => original::ProtocolVersion::V1,
+        },
+    };
+    settings.key_values.retain(|(key, value)| fits(key, value));
+    let start =
+        original::spawn_chitchat(config, settings.key_values, &original::transport::UdpTransport);
+    start.await.with_context(|| {
+        format!(
+            "cannot start the old node on {listen}; use a free port, and another for the bridge"
+        )
+    })
+}
+
+fn fits(key: &str, value: &str) -> bool {
+    key.len() + value.len() <= MAX_OLD_ENTRY_LEN
+}
+
+/// Writes to the old node, and converts its states, each only when it has changed.
+pub(crate) struct OldCopies {
+    node: Arc<Mutex<original::Chitchat>>,
+    /// The own entries that the old node has.
+    written: Arc<Entries>,
+    states: BTreeMap<original::ChitchatId, NodeState>,
+}
+
+impl OldCopies {
+    pub(crate) fn new(node: &original::ChitchatHandle) -> OldCopies {
+        OldCopies { node: node.chitchat(), written: Arc::default(), states: BTreeMap::new() }
+    }
+
+    pub(crate) async fn notify_of_writes(&self, changed: Arc<Notify>) {
+        self.node.lock().await.subscribe_event("", move |_| changed.notify_one()).forever();
+    }
+
+    /// Passes the own state among the native members on, and adds the members of the old cluster.
+    pub(crate) async fn exchange(&mut self, mut members: Vec<Member>) -> Vec<Member> {
+        let node = Arc::clone(&self.node);
+        let mut node = node.lock().await;
+        let name = &node.self_chitchat_id().node_id;
+        if let Some(own) = members.iter().find(|it| it.state.chitchat_id.node_id == *name) {
+            self.write(&own.state, node.self_node_state());
+        }
+        self.read(&node, &mut members);
+        members
+    }
+
+    fn write(&mut self, own: &NodeState, old: &mut original::NodeState) {
+        if Arc::ptr_eq(&own.key_values, &self.written) {
+            return;
+        }
+        // Sets come first. If the changes need several datagrams, a renamed key is not missing.
+        let mut too_long = Vec::new();
+        for (key, entry) in own.entries_since(&self.written) {
+            match entry.readable() {
+                None => {}
+                Some(value) if !fits(key, value) => {
+                    let key_start: String = key.chars().take(100).collect();
+                    tracing::error!(key = ?key_start, "value too long for 0.13; only the new cluster has it");
+                    too_long.push(key);
+                }
+                Some(value) if !entry.expires() => old.set(key, value),
+                Some(value) if old.get(key) == Some(value) => old.delete_after_ttl(key),
+                Some(value) => old.set_with_ttl(key, value),
+            }
+        }
+        let gone = self.written.keys().map(|key| &**key).filter(|key| !own.contains_key(key));
+        for key in gone.chain(too_long) {
+            if old.contains_key(key) {
+                old.delete(key);
+            }
+        }
+        self.written = Arc::clone(&own.key_values);
+    }
+
+    fn read(&mut self, node: &original::Chitchat, members: &mut Vec<Member>) {
+        let live: HashSet<_> = node.live_nodes().collect();
+        let scheduled: HashSet<_> = node.scheduled_for_deletion_nodes().collect();
+        let mut earlier = std::mem::take(&mut self.states);
+        for (id, old) in node.node_states() {
+            if id.node_id == node.self_chitchat_id().node_id {
+                continue;
+            }
+            let same =
+                earlier.remove(id).filter(|it| it.monotonic_property() == old.monotonic_property());
+            let mut state = same.unwrap_or_else(|| convert(old));
+            state.heartbeat = Heartbeat(old.heartbeat().into());
+            let status = match (live.contains(id), scheduled.contains(id)) {
+                (true, _) => Status::Live,
+                (false, false) => Status::Dead,
+                (false, true) => Status::ScheduledForDeletion,
+            };
+            let timeout = node.failure_detection_timeout(id);
+            self.states.insert(id.clone(), state.clone());
+            members
+                .push(Member { state, standing: Standing { status, timeout, is_native: false } });
+        }
+    }
+}
+
+fn convert(old: &original::NodeState) -> NodeState {
+    let entries = old.key_values_including_deleted().map(|(key, entry)| {
+        let status = match entry.status {
+            original::DeletionStatus::Set => DeletionStatus::Set,
+            original::DeletionStatus::Deleted(at) => DeletionStatus::Deleted(at),
+            original::DeletionStatus::DeleteAfterTtl(at) => DeletionStatus::DeleteAfterTtl(at),
+        };
+        let entry = VersionedValue { value: entry.value.clone(), version: entry.version, status };
+        (key.into(), Arc::new(entry))
+    });
+    let id = old.chitchat_id();
+    let id = ChitchatId::new(Arc::clone(&id.node_id), id.generation_id, id.gossip_advertise_addr);
+    NodeState {
+        key_values: Arc::new(entries.collect()),
+        max_version: old.max_version(),
+        last_gc_version: old.last_gc_version(),
+        ..NodeState::empty(id)
+    }
+}

@@ -1,0 +1,108 @@
+//! The states of a native node, in the form of 0.13.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chitchat::{NodeId, NodeStatus};
+use tokio::time::Instant;
+
+use crate::id::ID_KEY;
+use crate::state::Entries;
+use crate::{ChitchatId, DeletionStatus, Heartbeat, NodeState, VersionedValue};
+
+/// The statuses of 0.13, from worst to best.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Status {
+    ScheduledForDeletion,
+    Dead,
+    Live,
+}
+
+/// What one cluster says about a node, apart from its state.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Standing {
+    pub(crate) status: Status,
+    pub(crate) timeout: Option<Duration>,
+    /// False for the old cluster of a bridge.
+    pub(crate) is_native: bool,
+}
+
+/// A node as one cluster has it.
+pub(crate) struct Member {
+    pub(crate) state: NodeState,
+    pub(crate) standing: Standing,
+}
+
+/// Converts the states of a native node, each only when it has changed.
+#[derive(Default)]
+pub(crate) struct NativeCopies(BTreeMap<NodeId, (Arc<chitchat::NodeState>, NodeState)>);
+
+impl NativeCopies {
+    /// All members, including the node itself.
+    pub(crate) fn read(&mut self, node: &chitchat::ChitchatHandle) -> Vec<Member> {
+        let (snapshot, health) = (node.snapshot(), node.health().unwrap_or_default());
+        let mut earlier = std::mem::take(&mut self.0);
+        let mut members = Vec::with_capacity(snapshot.len());
+        for native in snapshot.nodes() {
+            let node_id = &native.id().node_id;
+            let mut state = match earlier.remove(node_id) {
+                Some((seen, state)) if Arc::ptr_eq(&seen, native) => state,
+                Some((seen, state)) if seen.incarnation() == native.incarnation() => {
+                    convert(native, &state)
+                }
+                _ => convert(native, &NodeState::empty(ChitchatId::of(native))),
+            };
+            let status = match native.status() {
+                NodeStatus::Alive => Status::Live,
+                NodeStatus::ScheduledForDeletion => Status::ScheduledForDeletion,
+                _ => Status::Dead,
+            };
+            let health = health.get(node_id);
+            state.heartbeat = Heartbeat(health.map_or(0, |health| health.heartbeat));
+            let timeout = health.filter(|_| status == Status::Live).map(|it| it.tolerated_silence);
+            self.0.insert(node_id.clone(), (Arc::clone(native), state.clone()));
+            members.push(Member { state, standing: Standing { status, timeout, is_native: true } });
+        }
+        members
+    }
+}
+
+/// The state that follows `earlier`. Native states hide their tombstones, so a key that has gone
+/// gets one here, which lasts until the owner's watermark has passed it.
+fn convert(native: &chitchat::NodeState, earlier: &NodeState) -> NodeState {
+    let now = Instant::now();
+    let set =
+        native.iter_prefix("").filter(|(key, _)| *key != ID_KEY).map(|(key, entry)| match earlier
+            .key_values
+            .get_key_value(key)
+        {
+            Some((key, same)) if same.version == entry.version() && !same.is_deleted() => {
+                (Arc::clone(key), Arc::clone(same))
+            }
+            _ => {
+                let value = entry.value().unwrap_or_default().to_owned();
+                let expiring = entry.deadline().map(|_| DeletionStatus::DeleteAfterTtl(now));
+                let status = expiring.unwrap_or(DeletionStatus::Set);
+                (key.into(), Arc::new(VersionedValue { value, version: entry.version(), status }))
+            }
+        });
+    let mut entries: Entries = set.collect();
+    let tombstone = Arc::new(VersionedValue {
+        value: String::new(),
+        version: earlier.max_version + 1,
+        status: DeletionStatus::Deleted(now),
+    });
+    for (key, entry) in earlier.key_values.iter() {
+        let tombstone = if entry.is_deleted() { entry } else { &tombstone };
+        if tombstone.version > native.last_gc_version() && !entries.contains_key(key) {
+            entries.insert(Arc::clone(key), Arc::clone(tombstone));
+        }
+    }
+    NodeState {
+        key_values: Arc::new(entries),
+        max_version: native.max_version(),
+        last_gc_version: native.last_gc_version(),
+        ..NodeState::empty(earlier.chitchat_id.clone())
+    }
+}

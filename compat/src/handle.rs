@@ -1,0 +1,173 @@
+//! Starts and stops a node.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{anyhow, bail};
+use tokio::sync::{Mutex, mpsc, watch};
+use tokio::task::JoinSet;
+
+use crate::copies::NativeCopies;
+use crate::task::{Follower, Writer, keep_resolving, resolve};
+use crate::transport::Transport;
+use crate::transport::start::{Nodes, Plan};
+use crate::{Chitchat, ChitchatConfig, ChitchatId};
+
+/// Starts a node on this transport. It runs until its handle is shut down or dropped.
+///
+/// # Errors
+///
+/// If the transport cannot be opened, an id is invalid, or an initial key-value exceeds a
+/// [limit](crate#limits).
+pub async fn spawn_chitchat(
+    config: ChitchatConfig,
+    initial_key_values: Vec<(String, String)>,
+    transport: &dyn Transport,
+) -> anyhow::Result<ChitchatHandle> {
+    let (settings, predicate) = config.split(initial_key_values);
+    let seeds = settings.addresses.seeds.clone();
+    let seed_addrs = watch::Sender::new(resolve(&seeds).await);
+    let view = Arc::new(Mutex::new(Chitchat::new(&settings, predicate, seed_addrs.subscribe())));
+    let (id, ttl) = (settings.id.clone(), settings.grace_period.max(Duration::from_millis(1)));
+    let nodes = transport.start(Plan::new(settings)).await?;
+
+    let writer = Writer { node: nodes.native.clone(), ttl };
+    let mut follower = Follower {
+        view: Arc::clone(&view),
+        writer: writer.clone(),
+        copies: NativeCopies::default(),
+        #[cfg(feature = "bridge")]
+        old: nodes.old.as_ref().map(crate::bridge::OldCopies::new),
+    };
+    follower.update().await;
+    let mut tasks = JoinSet::new();
+    tasks.spawn(follower.run());
+    tasks.spawn(async move { keep_resolving(&seeds, seed_addrs).await });
+
+    let (commands, received) = mpsc::unbounded_channel();
+    let (end, ended) = watch::channel(None);
+    tokio::spawn(async move {
+        let outcome = supervise(&nodes, received, tasks).await;
+        nodes.stop().await;
+        end.send_replace(Some(outcome.map_err(|error| format!("{error:#}"))));
+    });
+    Ok(ChitchatHandle { id, view, writer, commands, ended })
+}
+
+enum Command {
+    Gossip(SocketAddr),
+    Shutdown,
+    Abort,
+}
+
+/// Returns when the node must stop. A panic in a callback of the program stops it too, because its
+/// view would stand still.
+async fn supervise(
+    nodes: &Nodes,
+    mut commands: mpsc::UnboundedReceiver<Command>,
+    mut tasks: JoinSet<Infallible>,
+) -> anyhow::Result<()> {
+    loop {
+        tokio::select! {
+            biased;
+            command = commands.recv() => match command {
+                Some(Command::Gossip(addr)) => nodes.gossip(addr),
+                Some(Command::Shutdown) | None => return Ok(()),
+                Some(Command::Abort) => bail!("the node was aborted"),
+            },
+            outcome = nodes.ended() => return outcome,
+            Some(Err(error)) = tasks.join_next() => return Err(error.into()),
+        }
+    }
+}
+
+/// A running node, which stops when this is dropped.
+pub struct ChitchatHandle {
+    id: ChitchatId,
+    view: Arc<Mutex<Chitchat>>,
+    writer: Writer,
+    commands: mpsc::UnboundedSender<Command>,
+    ended: watch::Receiver<Option<Result<(), String>>>,
+}
+
+impl ChitchatHandle {
+    /// This node's id, as configured.
+    pub fn chitchat_id(&self) -> &ChitchatId {
+        &self.id
+    }
+
+    /// The node's view of the cluster.
+    pub fn chitchat(&self) -> Arc<Mutex<Chitchat>> {
+        Arc::clone(&self.view)
+    }
+
+    /// Calls `action` under the lock. The [native node](Self::native) has its writes when this
+    /// returns.
+    pub async fn with_chitchat<F, T>(&self, mut action: F) -> T
+    where
+        F: FnMut(&mut Chitchat) -> T,
+    {
+        let mut view = self.view.lock().await;
+        let outcome = action(&mut view);
+        self.writer.flush(&mut view);
+        outcome
+    }
+
+    /// The node that runs behind this handle, to port a program step by step. Writes through either
+    /// handle show in both. On a bridge, its snapshots have only the new cluster.
+    pub fn native(&self) -> &chitchat::ChitchatHandle {
+        &self.writer.node
+    }
+
+    /// Starts to gossip with the node at this address, without waiting for it. On a bridge, it is
+    /// an address of the old cluster.
+    ///
+    /// # Errors
+    ///
+    /// If the node has stopped.
+    pub fn gossip(&self, addr: SocketAddr) -> anyhow::Result<()> {
+        self.send(Command::Gossip(addr))
+    }
+
+    /// Stops the node, and waits until its ports are free. Other nodes see a failure, unless it has
+    /// [left](chitchat::ChitchatHandle::leave) before.
+    ///
+    /// # Errors
+    ///
+    /// If the node had failed, or was aborted.
+    pub async fn shutdown(self) -> anyhow::Result<()> {
+        self.initiate_shutdown().ok();
+        self.termination_watcher().await
+    }
+
+    /// Stops the node, without waiting.
+    ///
+    /// # Errors
+    ///
+    /// If the node has stopped.
+    pub fn initiate_shutdown(&self) -> anyhow::Result<()> {
+        self.send(Command::Shutdown)
+    }
+
+    /// Stops the node without waiting, and makes its end count as a failure.
+    pub fn abort(&self) {
+        self.send(Command::Abort).ok();
+    }
+
+    /// Waits until the node has stopped. Gives an error if it failed, or was aborted.
+    pub fn termination_watcher(&self) -> impl Future<Output = anyhow::Result<()>> + use<> {
+        let mut ended = self.ended.clone();
+        async move {
+            let outcome = ended.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+            outcome
+                .ok_or_else(|| anyhow!("the node's runtime has stopped"))?
+                .map_err(|it| anyhow!(it))
+        }
+    }
+
+    fn send(&self, command: Command) -> anyhow::Result<()> {
+        self.commands.send(command).map_err(|_| anyhow!("the node has stopped; start a new one"))
+    }
+}

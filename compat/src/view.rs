@@ -1,0 +1,255 @@
+//! What a program finds behind the lock.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{Notify, watch};
+use tokio_stream::wrappers::WatchStream;
+
+use crate::config::{Predicate, Settings};
+use crate::copies::{Member, Standing, Status};
+use crate::listeners::Listeners;
+use crate::state::{Entries, Owner};
+use crate::{
+    ChitchatConfig, ChitchatId, ClusterStateSnapshot, KeyChangeEvent, ListenerHandle, NodeState,
+    Version, VersionedValue,
+};
+
+type States = BTreeMap<ChitchatId, NodeState>;
+
+/// The cluster as one node sees it. It does not change while you hold its lock, and gossip goes on
+/// meanwhile. Your writes are sent when you release the lock.
+pub struct Chitchat {
+    id: ChitchatId,
+    cluster_id: String,
+    /// One run of each node, including this one.
+    states: States,
+    peers: BTreeMap<ChitchatId, Standing>,
+    seed_addrs: watch::Receiver<HashSet<SocketAddr>>,
+    listeners: Arc<Listeners>,
+    predicate: Option<Predicate>,
+    live: watch::Sender<States>,
+    /// The live nodes when the watchers were last woken, before the predicate.
+    live_versions: Vec<(ChitchatId, Version)>,
+    pub(crate) on_write: Arc<Notify>,
+}
+
+impl Chitchat {
+    /// A view that belongs to no running node, for tests. It shows only its own state.
+    pub fn with_chitchat_id_and_seeds(
+        config: ChitchatConfig,
+        seed_addrs: watch::Receiver<HashSet<SocketAddr>>,
+        initial_key_values: Vec<(String, String)>,
+    ) -> Self {
+        let (settings, predicate) = config.split(initial_key_values);
+        let mut view = Chitchat::new(&settings, predicate, seed_addrs);
+        for (key, value) in settings.key_values {
+            view.self_node_state().set(key, value);
+        }
+        view
+    }
+
+    pub(crate) fn new(
+        settings: &Settings,
+        predicate: Option<Predicate>,
+        seed_addrs: watch::Receiver<HashSet<SocketAddr>>,
+    ) -> Chitchat {
+        let mut view = Chitchat {
+            id: settings.id.clone(),
+            cluster_id: settings.cluster_id.clone(),
+            states: States::new(),
+            peers: BTreeMap::new(),
+            seed_addrs,
+            listeners: Arc::default(),
+            predicate,
+            live: watch::Sender::default(),
+            live_versions: Vec::new(),
+            on_write: Arc::default(),
+        };
+        view.self_node_state();
+        view
+    }
+
+    /// The cluster id.
+    pub fn cluster_id(&self) -> &str {
+        &self.cluster_id
+    }
+
+    /// This node's id, as configured.
+    pub fn self_chitchat_id(&self) -> &ChitchatId {
+        &self.id
+    }
+
+    /// This node's state, to read and write.
+    pub fn self_node_state(&mut self) -> &mut NodeState {
+        let own = self.states.entry(self.id.clone());
+        let own = own.or_insert_with_key(|id| NodeState::empty(id.clone()));
+        own.owner.get_or_insert_with(|| Owner {
+            written: BTreeSet::new(),
+            on_write: Arc::clone(&self.on_write),
+            listeners: Arc::clone(&self.listeners),
+        });
+        own
+    }
+
+    /// The states of all nodes, live or dead. Of each node id, there is only the current run.
+    pub fn node_states(&self) -> &BTreeMap<ChitchatId, NodeState> {
+        &self.states
+    }
+
+    /// The state of a node; `None` if it is unknown, or has restarted since.
+    pub fn node_state(&self, chitchat_id: &ChitchatId) -> Option<&NodeState> {
+        self.states.get(chitchat_id)
+    }
+
+    /// This node, and then the other live ones.
+    pub fn live_nodes(&self) -> impl Iterator<Item = &ChitchatId> {
+        [&self.id].into_iter().chain(self.peers_with(|it| it.status == Status::Live))
+    }
+
+    /// All nodes that are dead or have left, including those scheduled for deletion.
+    pub fn dead_nodes(&self) -> impl Iterator<Item = &ChitchatId> {
+        self.peers_with(|it| it.status != Status::Live)
+    }
+
+    /// The nodes that have been dead for half of `dead_node_grace_period`.
+    pub fn scheduled_for_deletion_nodes(&self) -> impl Iterator<Item = &ChitchatId> {
+        self.peers_with(|it| it.status == Status::ScheduledForDeletion)
+    }
+
+    /// The live nodes that this node sees only through the old node of its
+    /// [bridge](crate::transport::Bridge): they still run 0.13, or the new cluster does not connect
+    /// them to this node. Remove the bridge only when this is empty on every node.
+    #[cfg(feature = "bridge")]
+    pub fn nodes_only_in_old_cluster(&self) -> impl Iterator<Item = &ChitchatId> {
+        self.peers_with(|it| it.status == Status::Live && !it.is_native)
+    }
+
+    fn peers_with(&self, wanted: fn(&Standing) -> bool) -> impl Iterator<Item = &ChitchatId> {
+        self.peers.iter().filter(move |(_, standing)| wanted(standing)).map(|(id, _)| id)
+    }
+
+    /// How long another live node may be silent before it is marked dead.
+    pub fn failure_detection_timeout(&self, chitchat_id: &ChitchatId) -> Option<Duration> {
+        self.peers.get(chitchat_id)?.timeout
+    }
+
+    /// The addresses of the seeds. Names are resolved for this once a minute.
+    pub fn seed_nodes(&self) -> HashSet<SocketAddr> {
+        self.seed_addrs.borrow().clone()
+    }
+
+    /// All states, to keep or serialize.
+    pub fn state_snapshot(&self) -> ClusterStateSnapshot {
+        let node_states = self.states.values().cloned().collect();
+        ClusterStateSnapshot { node_states, seed_addrs: self.seed_nodes() }
+    }
+
+    /// The live nodes for which `extra_liveness_predicate` is true. Wakes up when a node comes or
+    /// goes, and when a key of a live node changes.
+    pub fn live_nodes_watcher(&self) -> watch::Receiver<BTreeMap<ChitchatId, NodeState>> {
+        let mut watcher = self.live.subscribe();
+        // Programs that only loop over `changed` rely on this for the nodes that are there already.
+        watcher.mark_changed();
+        watcher
+    }
+
+    /// [`live_nodes_watcher`](Self::live_nodes_watcher) as a stream, from the current value on.
+    pub fn live_nodes_watch_stream(&self) -> WatchStream<BTreeMap<ChitchatId, NodeState>> {
+        WatchStream::new(self.live.subscribe())
+    }
+
+    /// Calls `callback` whenever a key that starts with `key_prefix` gets a new value, on any node
+    /// including this one. Deletes are not reported. It runs under the lock, so keep it short.
+    #[must_use = "the subscription ends when its handle is dropped"]
+    pub fn subscribe_event(
+        &self,
+        key_prefix: impl ToString,
+        callback: impl Fn(KeyChangeEvent<'_>) + Send + Sync + 'static,
+    ) -> ListenerHandle {
+        self.listeners.add(key_prefix.to_string(), Box::new(callback))
+    }
+
+    /// Logs a warning, and changes nothing.
+    #[deprecated(
+        note = "has no effect: only a node writes its state, and peers catch up by gossip"
+    )]
+    pub fn reset_node_state_if_update(
+        &mut self,
+        chitchat_id: &ChitchatId,
+        _key_values: impl Iterator<Item = (String, VersionedValue)>,
+        _max_version: Version,
+        _last_gc_version: Version,
+    ) {
+        tracing::warn!(node = ?chitchat_id, "reset_node_state_if_update has no effect");
+    }
+
+    /// Shows these members, and tells listeners and watchers. No write may be waiting for the
+    /// native node.
+    pub(crate) fn show(&mut self, members: Vec<Member>) {
+        let mut earlier = std::mem::take(&mut self.states);
+        let mut changed = Vec::new();
+        self.peers.clear();
+        for Member { mut state, standing } in best_of_each_node(members) {
+            let is_own = state.chitchat_id.node_id == self.id.node_id;
+            let id = if is_own { self.id.clone() } else { state.chitchat_id.clone() };
+            let before = earlier.remove(&id).unwrap_or_else(|| NodeState::empty(id.clone()));
+            let has_changed = !Arc::ptr_eq(&before.key_values, &state.key_values);
+            if is_own {
+                (state.chitchat_id, state.heartbeat) = (id.clone(), before.heartbeat);
+            } else {
+                // A state can change without a higher version: when a key expires, when it comes
+                // from the other cluster of a bridge, or after a restart with the same id.
+                let differs = has_changed && !state.key_values().eq(before.key_values());
+                let least = before.max_version.saturating_add(differs.into());
+                state.max_version = state.max_version.max(least);
+                self.peers.insert(id.clone(), standing);
+            }
+            if has_changed && !self.listeners.is_empty() {
+                changed.push((state.clone(), before.key_values));
+            }
+            self.states.insert(id, state);
+        }
+        self.wake_watchers();
+        for (state, before) in changed {
+            self.call_listeners(&state, &before);
+        }
+    }
+
+    /// Compares values and not versions, so that the node's own writes, which were reported when
+    /// they were made, are not reported again.
+    fn call_listeners(&self, state: &NodeState, before: &Entries) {
+        let mut new: Vec<_> = state.entries_since(before).collect();
+        new.sort_by_key(|(_, entry)| entry.version);
+        for (key, entry) in new {
+            let old = before.get(key).and_then(|entry| entry.readable());
+            if let Some(value) = entry.readable().filter(|value| Some(*value) != old) {
+                self.listeners.call(&state.chitchat_id, key, value);
+            }
+        }
+    }
+
+    fn wake_watchers(&mut self) {
+        let live = || self.live_nodes().filter_map(|id| self.states.get_key_value(id));
+        let versions: Vec<_> = live().map(|(id, state)| (id.clone(), state.max_version)).collect();
+        if versions != self.live_versions {
+            let shown =
+                live().filter(|(_, state)| self.predicate.as_ref().is_none_or(|p| p(state)));
+            self.live.send_replace(shown.map(|(id, state)| (id.clone(), state.clone())).collect());
+            self.live_versions = versions;
+        }
+    }
+}
+
+/// On a bridge, both clusters can have a node, and the old one several runs of it. A live copy is
+/// better than a dead one, then a later run, then the native copy.
+fn best_of_each_node(mut members: Vec<Member>) -> Vec<Member> {
+    members.sort_by_cached_key(|Member { state: NodeState { chitchat_id: id, .. }, standing }| {
+        let merit = (standing.status == Status::Live, id.generation_id, standing.is_native);
+        (Arc::clone(&id.node_id), std::cmp::Reverse(merit))
+    });
+    members.dedup_by(|a, b| a.state.chitchat_id.node_id == b.state.chitchat_id.node_id);
+    members
+}

@@ -1,0 +1,206 @@
+//! Moves a running cluster from 0.13 over the bridge to QUIC, on real sockets.
+
+use std::collections::BTreeMap;
+use std::net::{SocketAddr, UdpSocket};
+
+use chitchat_compat::native::{quic::QuicTransport, tls::TlsConfig};
+use chitchat_compat::transport::Bridge;
+use chitchat_compat::{ChitchatHandle, spawn_chitchat};
+use chitchat_original as original;
+
+use crate::bridge::reserve;
+use crate::common::{config_of, eventually, until};
+
+const HOSTS: usize = 5;
+const SECRET: &str = "q3Zt8Xk1vB7nR0sLw5YhC2mJd9FgP4aUe6TiO1xKzVo=";
+
+/// The live nodes, each with its key-values.
+type View = BTreeMap<String, BTreeMap<String, String>>;
+
+#[derive(Clone, Copy, Debug)]
+enum Release {
+    Original,
+    Bridge,
+    Quic,
+}
+
+enum Process {
+    Original(original::ChitchatHandle),
+    Compat(ChitchatHandle),
+}
+
+/// Runs the same code under the lock of either crate.
+macro_rules! locked {
+    ($process:expr, |$view:ident| $body:expr) => {
+        match $process {
+            Process::Original(node) => node.with_chitchat(|$view| $body).await,
+            Process::Compat(node) => node.with_chitchat(|$view| $body).await,
+        }
+    };
+}
+
+impl Process {
+    async fn view(&self) -> View {
+        locked!(self, |view| {
+            // 0.13 lists the last run of a node too, until it is dead. The later one counts.
+            let mut live: Vec<_> = view.live_nodes().collect();
+            live.sort();
+            let states = live.into_iter().map(|id| {
+                let keys = view.node_state(id).unwrap().key_values();
+                (id.node_id.to_string(), keys.map(|(k, v)| (k.to_owned(), v.to_owned())).collect())
+            });
+            states.collect()
+        })
+    }
+}
+
+struct Cluster {
+    /// Each host's address in the old cluster and in the new one.
+    addrs: Vec<[SocketAddr; 2]>,
+    /// Sockets that hold the ports which no node uses at the moment.
+    held: BTreeMap<SocketAddr, UdpSocket>,
+    running: BTreeMap<usize, Process>,
+    /// What every view should show.
+    expected: View,
+    starts: u64,
+}
+
+fn name(host: usize) -> String {
+    format!("node-{host}")
+}
+
+impl Cluster {
+    fn new() -> Cluster {
+        let mut held = BTreeMap::new();
+        let mut hold = |host: u8| {
+            let socket = reserve(host);
+            let addr = socket.local_addr().unwrap();
+            held.insert(addr, socket);
+            addr
+        };
+        let addrs = (1..).take(HOSTS).map(|host| [hold(host), hold(host)]).collect();
+        Cluster { addrs, held, running: BTreeMap::new(), expected: View::new(), starts: 0 }
+    }
+
+    async fn start(&mut self, host: usize, release: Release) {
+        self.starts += 1;
+        let ([old, new], run) = (self.addrs[host], self.starts);
+        let [old_seeds, new_seeds] = [0, 1]
+            .map(|cluster| self.addrs.iter().map(|it| it[cluster].to_string()).collect::<Vec<_>>());
+        let keys = [("role", "indexer".to_owned()), ("release", format!("{release:?} {run}"))];
+        let keys = Vec::from(keys.map(|(key, value)| (key.to_owned(), value)));
+        self.expected.insert(name(host), keys.iter().cloned().collect());
+        let quic = QuicTransport::new(TlsConfig::from_secret(SECRET).unwrap());
+        let process = match release {
+            Release::Original => {
+                self.held.remove(&old);
+                let config = config_of!(original, name(host), run, old, old_seeds);
+                let node =
+                    original::spawn_chitchat(config, keys, &original::transport::UdpTransport);
+                Process::Original(node.await.unwrap())
+            }
+            Release::Bridge => {
+                self.held.retain(|addr, _| ![old, new].contains(addr));
+                let config = config_of!(chitchat_compat, name(host), run, old, old_seeds);
+                let bridge = Bridge::new(quic, new.port()).with_seed_nodes(new_seeds);
+                Process::Compat(spawn_chitchat(config, keys, &bridge).await.unwrap())
+            }
+            Release::Quic => {
+                self.held.remove(&new);
+                let config = config_of!(chitchat_compat, name(host), run, new, new_seeds);
+                Process::Compat(spawn_chitchat(config, keys, &quic).await.unwrap())
+            }
+        };
+        self.running.insert(host, process);
+    }
+
+    async fn stop(&mut self, host: usize) {
+        match self.running.remove(&host).unwrap() {
+            Process::Original(node) => node.shutdown().await.unwrap(),
+            Process::Compat(node) => node.shutdown().await.unwrap(),
+        }
+        for addr in self.addrs[host] {
+            self.held.entry(addr).or_insert_with(|| UdpSocket::bind(addr).unwrap());
+        }
+    }
+
+    /// Each node replaces one key with another.
+    async fn write(&mut self) {
+        let (gone, new) = (format!("shard/{}", self.starts - 1), format!("shard/{}", self.starts));
+        for (host, process) in &self.running {
+            locked!(process, |view| {
+                view.self_node_state().delete(&gone);
+                view.self_node_state().set(&new, "ready");
+            });
+            let expected = self.expected.get_mut(&name(*host)).unwrap();
+            expected.remove(&gone);
+            expected.insert(new.clone(), "ready".to_owned());
+        }
+    }
+
+    /// Restarts a host while all others write, and waits until every view is right. Until then, the
+    /// other hosts must see each other all the time, as they were before or after their write.
+    async fn deploy(&mut self, host: usize, release: Release) {
+        let before = self.expected.clone();
+        self.stop(host).await;
+        self.start(host, release).await;
+        self.write().await;
+        eventually(&format!("all see {host} with {release:?}"), async || {
+            let mut all_are_right = true;
+            for (viewer, process) in &self.running {
+                let view = process.view().await;
+                for other in (0..HOSTS).filter(|other| *viewer != host && *other != host).map(name)
+                {
+                    let seen = view.get(&other);
+                    let is_whole = seen == before.get(&other) || seen == self.expected.get(&other);
+                    assert!(is_whole, "{viewer} sees {other} as {seen:?} while {host} restarts");
+                }
+                all_are_right &= view == self.expected;
+            }
+            all_are_right
+        })
+        .await;
+    }
+
+    /// Waits until the bridges name just these hosts as missing from the new cluster.
+    async fn only_in_old_cluster(&self, hosts: &[usize]) {
+        for process in self.running.values() {
+            let Process::Compat(node) = process else { continue };
+            until(node, "the bridge knows who is left", |view| {
+                let left = view.nodes_only_in_old_cluster().map(|id| id.node_id.to_string());
+                left.eq(hosts.iter().copied().map(name))
+            })
+            .await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn five_nodes_move_from_the_original_to_quic_and_no_view_misses_a_node_or_key() {
+    let mut cluster = Cluster::new();
+    for host in 0..HOSTS {
+        cluster.start(host, Release::Original).await;
+    }
+    for process in cluster.running.values() {
+        eventually("all see all", async || process.view().await == cluster.expected).await;
+    }
+
+    for host in 0..3 {
+        cluster.deploy(host, Release::Bridge).await;
+    }
+    cluster.only_in_old_cluster(&[3, 4]).await;
+    cluster.deploy(1, Release::Original).await;
+    cluster.only_in_old_cluster(&[1, 3, 4]).await;
+    for host in [1, 3, 4] {
+        cluster.deploy(host, Release::Bridge).await;
+    }
+    cluster.only_in_old_cluster(&[]).await;
+
+    for host in 0..3 {
+        cluster.deploy(host, Release::Quic).await;
+    }
+    cluster.deploy(1, Release::Bridge).await;
+    for host in [1, 3, 4] {
+        cluster.deploy(host, Release::Quic).await;
+    }
+}
