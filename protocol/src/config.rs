@@ -330,7 +330,7 @@ impl Config {
                 .map_err(|error| ConfigError::InitialKeyValue { key: key.clone(), error })?;
         }
         OwnLog::new(self.limits, max_entry_len, [], Timestamp::ZERO)
-            .check_all(&self.initial_key_values, &[])
+            .check_room_for_all(&self.initial_key_values)
             .map_err(|error| ConfigError::InitialKeyValues { error })
     }
 }

@@ -96,6 +96,8 @@ pub use event::{Event, Notice, diff, diff_members, diff_prefix};
 pub use id::{ChitchatId, Incarnation, NodeId};
 pub use limits::{Limits, LinkLimits};
 pub use log::{Batch, DeltaEntry, DeltaOp, Head, Lease, LogDelta, Progress, Root, VersionedValue};
+#[doc(hidden)]
+pub use log::{Draft, Writes};
 pub use members::TransferStatus;
 pub use node::{Counters, Footprint, LeaveOutcome, Node, NodeHealth, Transmit};
 pub use path::{Origin, Path, Target};

@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::certificate::CertificateInfo;
 use crate::id::{ChitchatId, Incarnation};
-use crate::log::{ForgetRequests, KEY_CERTIFICATE, RESERVED_PREFIX, SortedMap, VersionedValue};
+use crate::log::{
+    Bin, ForgetRequests, KEY_CERTIFICATE, RESERVED_PREFIX, SortedMap, VersionedValue,
+};
 
 mod serde_form;
 
@@ -74,6 +76,14 @@ pub struct NodeState {
     /// The number of readable keys, once it has been counted.
     #[serde(skip)]
     pub(crate) key_count: OnceLock<usize>,
+    #[serde(skip)]
+    pub(crate) bin: Bin,
+}
+
+impl Drop for NodeState {
+    fn drop(&mut self) {
+        self.bin.take(&mut self.entries);
+    }
 }
 
 impl PartialEq for NodeState {

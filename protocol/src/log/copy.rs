@@ -6,10 +6,9 @@ use crate::limits::Limits;
 use crate::log::delta::LogDelta;
 use crate::log::fetch::Fetch;
 use crate::log::head::Head;
-use crate::log::reserved::{MAX_RESERVED_KEY_LEN, MAX_RESERVED_VALUE_LEN};
 use crate::log::store::entries::Entries;
-use crate::log::store::key::Key;
 use crate::log::store::map::SortedMap;
+use crate::log::store::trash::Bin;
 use crate::log::store::value::VersionedValue;
 use crate::time::Timestamp;
 
@@ -56,6 +55,11 @@ impl LogCopy {
         LogCopy::default()
     }
 
+    /// Lets this bin free the large states that the copy and its fetches drop.
+    pub(crate) fn set_bin(&mut self, bin: Bin) {
+        self.entries.bin = bin;
+    }
+
     /// The head of this state. Its version is 0 if the copy is empty.
     pub(crate) fn head(&self) -> &Head {
         &self.head
@@ -77,11 +81,13 @@ impl LogCopy {
     }
 
     /// All entries in key order, including tombstones and expired ones.
+    #[cfg(any(test, feature = "__fuzzing"))]
     pub(crate) fn entries(&self) -> impl Iterator<Item = (&str, &VersionedValue)> {
-        self.entries.by_key().iter().map(|(key, entry)| (key.as_str(), entry))
+        let entries = self.entries.by_key().iter().filter(|(_, entry)| self.entries.counts(entry));
+        entries.map(|(key, entry)| (key.as_str(), entry))
     }
 
-    /// The same, as a map that can be shared.
+    /// The entries as a map that can be shared. It may still have tombstones that were dropped.
     pub(crate) fn map(&self) -> &SortedMap<VersionedValue> {
         self.entries.by_key()
     }
@@ -100,7 +106,7 @@ impl LogCopy {
     /// accordingly. Peers could otherwise renew the leases of a node that was removed.
     pub(crate) fn limit_leases(&mut self, version: u64, written_before: Timestamp, now: Timestamp) {
         self.entries.limit_leases(version, written_before);
-        self.expire(now);
+        self.expire(None, now);
     }
 
     /// How many entries have been processed since the last call that cost CPU time for hardly any
@@ -127,11 +133,19 @@ impl LogCopy {
         })
     }
 
-    /// Hides entries that have expired. True if there were any.
-    pub(crate) fn expire(&mut self, now: Timestamp) -> bool {
-        !self.entries.expire(now).is_empty()
+    /// Hides a slice of the expired entries, and frees one of the dropped tombstones. True if there
+    /// were any. The state that is being fetched follows, or it would bring them back.
+    pub(crate) fn expire(&mut self, fetch: Option<&mut Fetch>, now: Timestamp) -> bool {
+        let due = self.entries.due(now);
+        if let Some(fetch) = fetch {
+            fetch.next.expire(&due);
+            fetch.next.sweep();
+        }
+        self.entries.expire(&due);
+        self.entries.sweep() || !due.is_empty()
     }
 
+    /// When to call [`LogCopy::expire`].
     pub(crate) fn next_deadline(&self) -> Option<Timestamp> {
         self.entries.next_deadline()
     }
@@ -150,11 +164,11 @@ impl LogCopy {
             return Err(DropReason::Gap);
         }
         let mut fetch = Fetch::begin(self, &delta.head);
-        fetch.add(self, delta, now)?;
+        fetch.add(self, delta, limits, now)?;
         if !fetch.is_complete() {
             return Err(DropReason::Gap);
         }
-        let taken = self.finish(&mut fetch, limits)?;
+        let taken = self.finish(&mut fetch)?;
         // A liar can push old states one by one. They must not end the fetch of a later one.
         if under_way.as_ref().is_some_and(|it| it.starts_over() || it.newest() <= self.version()) {
             *under_way = None;
@@ -181,7 +195,7 @@ impl LogCopy {
         }
         let begin = || Box::new(Fetch::begin(self, &delta.head));
         let under_way = fetch.get_or_insert_with(begin);
-        match under_way.add(self, delta, now) {
+        match under_way.add(self, delta, limits, now) {
             Ok(()) if !under_way.is_complete() => Ok(Taken::Staged),
             Err(reason) => {
                 // A useless part does not spoil the others.
@@ -191,7 +205,7 @@ impl LogCopy {
                 Err(reason)
             }
             Ok(()) => {
-                let taken = self.finish(under_way, limits);
+                let taken = self.finish(under_way);
                 // If an entry is too large, the owner may replace it with its next writes. Then only
                 // these are missing.
                 if taken != Err(DropReason::TooLarge) {
@@ -208,55 +222,27 @@ impl LogCopy {
     }
 
     /// All parts are there: applies the state if it matches the head.
-    fn finish(&mut self, fetch: &mut Fetch, limits: &Limits) -> Result<Taken, DropReason> {
-        let Fetch { head, entries, is_whole, .. } = fetch;
-        let fetched = entries.len();
-        // Reserved keys come first.
-        let first = entries.by_key().iter().next();
-        self.has_new_reserved = *is_whole
-            || first.is_some_and(|(key, _)| key.as_bytes().first().is_none_or(|byte| *byte == 0));
-        let fits = |root, len: usize, bytes: usize| {
-            (root, len as u64, bytes as u64) == (head.root, head.entries, head.bytes)
-        };
-        if *is_whole {
-            // What this drops is not counted: it is not from the copy, but came with the state.
-            // Another peer can have added it, and the owner would have to wait.
-            entries.purge(head.watermark);
-            if !fits(entries.root(), entries.len(), entries.bytes()) {
-                self.count_old_entries(fetched);
-                return Err(DropReason::Mismatch);
-            }
-            self.check_entries(entries, limits)?;
-            *self.entries = std::mem::take(entries);
-        } else {
-            let preview = self.entries.preview(entries, head.watermark);
-            self.count_old_entries(preview.purged());
-            if !fits(preview.root, preview.len, preview.bytes) {
-                self.count_old_entries(fetched);
-                return Err(DropReason::Mismatch);
-            }
-            self.check_entries(entries, limits)?;
-            self.entries.merge(entries, preview);
+    fn finish(&mut self, fetch: &mut Fetch) -> Result<Taken, DropReason> {
+        let Fetch { head, next, is_whole, .. } = fetch;
+        let purged = next.purge(head.watermark);
+        // What a whole state drops is not from the copy, but came with it. Another peer can have
+        // added it, and the owner would have to wait.
+        self.count_old_entries(if *is_whole { 0 } else { purged });
+        let found = (next.root(), next.len() as u64, next.bytes() as u64);
+        if found != (head.root, head.entries, head.bytes) {
+            self.count_old_entries(fetch.len());
+            return Err(DropReason::Mismatch);
         }
-        self.set_head(std::mem::take(head));
+        // Only now that the owner has signed it. An entry that another peer has invented must not
+        // freeze the log.
+        if fetch.has_oversized() {
+            self.count_old_entries(fetch.len());
+            return Err(DropReason::TooLarge);
+        }
+        self.has_new_reserved = fetch.is_whole || fetch.has_reserved;
+        *self.entries = std::mem::take(&mut fetch.next);
+        self.set_head(std::mem::take(&mut fetch.head));
         Ok(Taken::Advanced)
-    }
-
-    /// Checks the entries of a state that its owner has signed, with some room for reserved keys.
-    /// Before that is known, an entry may be the invention of another peer, which must not freeze the
-    /// log.
-    fn check_entries(&self, entries: &Entries, limits: &Limits) -> Result<(), DropReason> {
-        let max_key = limits.max_key_len.max(MAX_RESERVED_KEY_LEN);
-        let max_value = limits.max_value_len.max(MAX_RESERVED_VALUE_LEN);
-        let fits = |(key, entry): (&Key, &VersionedValue)| {
-            key.len() <= max_key && entry.payload_len() <= max_value
-        };
-        if entries.by_key().iter().all(fits) {
-            return Ok(());
-        }
-        // They are checked again after each write.
-        self.count_old_entries(entries.len());
-        Err(DropReason::TooLarge)
     }
 
     /// Checks that the state matches the head, and the indexes each other; for tests.

@@ -1,13 +1,18 @@
 //! A state that arrives in several parts. It replaces the copy when it is complete and matches its
 //! head (rule K4).
+//!
+//! Each part is merged into the next state when it arrives, so the last one costs no more than the
+//! others.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use crate::limits::Limits;
 use crate::log::MAX_VERSION;
 use crate::log::copy::{DropReason, LogCopy};
 use crate::log::delta::LogDelta;
 use crate::log::head::Head;
-use crate::log::store::entries::Entries;
+use crate::log::reserved::{MAX_RESERVED_KEY_LEN, MAX_RESERVED_VALUE_LEN};
+use crate::log::store::entries::{Entries, NewEntry, size};
 use crate::time::Timestamp;
 
 /// The parts so far.
@@ -17,10 +22,19 @@ use crate::time::Timestamp;
 /// missing.
 #[derive(Clone, Debug)]
 pub(crate) struct Fetch {
-    /// The newest head of the parts in `entries`. Its version is 0 before the first part.
+    /// The newest head of the parts in `next`. Its version is 0 before the first part.
     pub(super) head: Head,
-    /// Entries that are newer than the copy, or all entries if `is_whole`.
-    pub(super) entries: Entries,
+    /// The next state so far: the copy as it was at the beginning, unless `is_whole`, and the parts.
+    pub(super) next: Entries,
+    /// Entries of `next` above this version come from parts.
+    base: u64,
+    /// Their number and size.
+    len: usize,
+    bytes: usize,
+    /// The versions of those that exceed the limits.
+    oversized: BTreeSet<u64>,
+    /// One has a reserved key.
+    pub(super) has_reserved: bool,
     /// The state replaces the copy instead of updating it: the copy is empty, or too old.
     pub(super) is_whole: bool,
     /// The copy may be from another history of the owner, so nothing of it is used.
@@ -75,13 +89,19 @@ impl Fetch {
     pub(super) fn begin(copy: &LogCopy, head: &Head) -> Fetch {
         let version = copy.version();
         let is_whole = version == 0 || head.watermark > version;
+        let base = if is_whole { 0 } else { version };
         Fetch {
             head: Head::default(),
-            entries: Entries::default(),
+            next: if is_whole { Entries::default() } else { Entries::clone(&copy.entries) },
+            base,
+            len: 0,
+            bytes: 0,
+            oversized: BTreeSet::new(),
+            has_reserved: false,
             is_whole,
             starts_over: false,
             max_watermark: if is_whole { head.version } else { version },
-            to: if is_whole { 0 } else { version },
+            to: base,
             early: BTreeMap::new(),
             early_bytes: 0,
             largest: 0,
@@ -132,6 +152,7 @@ impl Fetch {
         &mut self,
         copy: &LogCopy,
         delta: &LogDelta<'_>,
+        limits: &Limits,
         now: Timestamp,
     ) -> Result<(), DropReason> {
         if delta.to <= self.to || !self.fits(&delta.head) {
@@ -141,7 +162,7 @@ impl Fetch {
         // and the peer whose part comes before it must not pay for it.
         let kept = || delta.kept.iter().copied().filter(|version| *version > self.to);
         copy.count_old_entries(kept().count());
-        if kept().any(|version| copy.entries.at(version).is_none()) {
+        if kept().any(|version| !copy.entries.has(version)) {
             // The copy has changed since the sender learned of it.
             return Err(DropReason::Gap);
         }
@@ -171,12 +192,12 @@ impl Fetch {
             }
             return Ok(());
         }
-        self.append(copy, delta, now)?;
+        self.append(copy, delta, limits, now)?;
         while let Some(next) = self.early.first_entry().filter(|next| *next.key() <= self.to) {
             let next = next.remove();
             self.early_bytes -= next.payload_len();
             if next.to > self.to {
-                self.append(copy, &next, now)?;
+                self.append(copy, &next, limits, now)?;
             }
         }
         Ok(())
@@ -195,26 +216,61 @@ impl Fetch {
         &mut self,
         copy: &LogCopy,
         delta: &LogDelta<'_>,
+        limits: &Limits,
         now: Timestamp,
     ) -> Result<(), DropReason> {
         let is_new = |version: &u64| *version > self.to;
         self.max_watermark = self.max_watermark.min(delta.head.version);
         let kept = delta.kept.iter().copied().filter(is_new);
-        kept.for_each(|version| self.entries.insert_from(&copy.entries, version));
-        let (mut added, before) = (0, self.entries.len());
-        for entry in delta.entries.iter().filter(|entry| is_new(&entry.version)) {
+        let mut new: Vec<_> = kept.filter_map(|version| copy.entries.copy_at(version)).collect();
+        new.extend(delta.entries.iter().filter(|entry| is_new(&entry.version)).map(|entry| {
             let known = (entry.version <= copy.version()).then(|| copy.entries.at(entry.version));
             let known = known.flatten().filter(|(key, _)| key.as_str() == entry.key);
-            self.entries.insert_delta(entry, known.map(|(_, known)| known), now);
-            added += 1;
+            NewEntry::of_delta(entry, known.map(|(_, known)| known), now)
+        }));
+        if self.len == 0 {
+            self.next.bin = copy.entries.bin.clone();
         }
-        // The others have replaced entries. A key can occur thousands of times in a short message.
-        copy.count_old_entries(added - (self.entries.len() - before));
+        // A key can occur thousands of times in a short message.
+        copy.count_old_entries(self.merge(new, limits));
         self.to = delta.to;
         if delta.head.version > self.head.version {
             self.head = delta.head.clone();
         }
-        if self.is_too_large(self.entries.bytes()) { Err(DropReason::Mismatch) } else { Ok(()) }
+        if self.is_too_large(self.bytes) { Err(DropReason::Mismatch) } else { Ok(()) }
+    }
+
+    /// Adds entries to the next state. Returns how many entries of this fetch they have replaced.
+    fn merge(&mut self, new: Vec<NewEntry>, limits: &Limits) -> usize {
+        // Reserved keys get some more room.
+        let max_key = limits.max_key_len.max(MAX_RESERVED_KEY_LEN);
+        let max_value = limits.max_value_len.max(MAX_RESERVED_VALUE_LEN);
+        for NewEntry { key, entry, .. } in &new {
+            self.bytes += size(key, entry);
+            self.has_reserved |= key.as_bytes().first().is_none_or(|byte| *byte == 0);
+            if key.len() > max_key || entry.payload_len() > max_value {
+                self.oversized.insert(entry.version());
+            }
+        }
+        let (added, mut replaced) = (new.len(), 0);
+        self.next.merge(new, |key, entry| {
+            if entry.version() > self.base {
+                replaced += 1;
+                self.bytes -= size(key, entry);
+                self.oversized.remove(&entry.version());
+            }
+        });
+        self.len = self.len + added - replaced;
+        replaced
+    }
+
+    /// Whether the next state has an entry that exceeds the limits.
+    pub(super) fn has_oversized(&mut self) -> bool {
+        // It may have been a tombstone that is dropped by now.
+        while self.oversized.first().is_some_and(|version| !self.next.has(*version)) {
+            self.oversized.pop_first();
+        }
+        !self.oversized.is_empty()
     }
 
     /// Whether this is more than honest peers send. While the log grows, a fetch can contain
@@ -229,7 +285,7 @@ impl Fetch {
         let mut numbers = vec![self.to, self.max_watermark, self.head.version, self.largest];
         numbers.extend([self.newest, self.watermark]);
         numbers.extend([u64::from(self.is_whole), u64::from(self.starts_over)]);
-        numbers.extend(self.entries.range(0, u64::MAX).map(|(version, ..)| version));
+        numbers.extend(self.next.keys(self.base, u64::MAX).map(|(version, _)| version));
         for it in self.early.values() {
             numbers.extend([u64::MAX, it.from, it.to, it.head.version]);
             numbers.extend(&it.kept);
@@ -298,10 +354,10 @@ impl Fetch {
 
     /// Size of all parts so far, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        self.entries.bytes() + self.early_bytes
+        self.bytes + self.early_bytes
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.entries.len()
+        self.len
     }
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::Incarnation;
 use crate::log::delta::DeltaEntry;
-use crate::log::store::entries::Entries;
+use crate::log::store::entries::{Entries, NewEntry};
 use crate::log::store::root::Root;
 use crate::time::Timestamp;
 
@@ -71,7 +71,8 @@ impl Head {
     /// ```
     pub fn of_state(version: u64, entries: &[DeltaEntry<'_>]) -> Head {
         let mut state = Entries::default();
-        entries.iter().for_each(|entry| state.insert_delta(entry, None, Timestamp::ZERO));
+        let entries = entries.iter().map(|entry| NewEntry::of_delta(entry, None, Timestamp::ZERO));
+        state.merge(entries.collect(), |_, _| {});
         Head {
             version,
             entries: state.len() as u64,

@@ -36,6 +36,7 @@ pub use fetch::Progress;
 pub(crate) use forget::{ForgetRequest, ForgetRequests};
 pub use head::Head;
 pub(crate) use head::Owner;
+pub use own_log::{Draft, Writes};
 pub(crate) use own_log::{FirstEntry, OwnLog};
 pub(crate) use pieces::{Cutter, Pieces, Room};
 pub(crate) use plan::{LogToSend, PeerView, Planned};
@@ -44,6 +45,7 @@ pub(crate) use store::entries::ENTRY_OVERHEAD;
 pub(crate) use store::key::{Key, Probe};
 pub(crate) use store::map::{Difference, SortedMap};
 pub use store::root::Root;
+pub(crate) use store::trash::{Bin, Trash};
 pub use store::value::VersionedValue;
 pub(crate) use train::{Train, TrainBudget};
 

@@ -1,6 +1,9 @@
 //! This node's own log.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+mod bulk;
+mod draft;
+
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,14 +12,17 @@ use chitchat_notary::Signature;
 use crate::error::WriteError;
 use crate::limits::Limits;
 use crate::log::KEY_INTERVAL;
-use crate::log::batch::Batch;
 use crate::log::copy::LogCopy;
 use crate::log::head::Head;
 use crate::log::reserved::RESERVED_PREFIX;
-use crate::log::store::entries::{ENTRY_OVERHEAD, Entries};
+use crate::log::store::entries::{ENTRY_OVERHEAD, Entries, NewEntry};
 use crate::log::store::key::Key;
+use crate::log::store::trash::Bin;
 use crate::log::store::value::VersionedValue;
 use crate::time::Timestamp;
+
+pub use bulk::Writes;
+pub use draft::Draft;
 
 /// This node's own log. Every write that changes something takes the next version.
 #[derive(Clone, Debug)]
@@ -31,8 +37,10 @@ pub(crate) struct OwnLog {
     limits: Limits,
     /// The transport's limit for key and value together.
     max_entry_len: usize,
-    /// When each tombstone was written. Only the owner needs this.
-    tombstones: VecDeque<(u64, Timestamp)>,
+    /// The last tombstone of each write that has deleted keys, and the time of that write.
+    deletions: VecDeque<(u64, Timestamp)>,
+    /// How many incarnations this log has had before the present one.
+    restarts: u64,
     /// When the watermark may move again.
     next_gc: Timestamp,
 }
@@ -55,13 +63,38 @@ impl OwnLog {
             credential_version: 0,
             limits,
             max_entry_len,
-            tombstones: VecDeque::new(),
+            deletions: VecDeque::new(),
+            restarts: 0,
             next_gc: Timestamp::MIN,
         };
-        for (key, value, ttl) in first {
-            own.append(Key::new(&key), Some(value), ttl, now);
-        }
+        own.append_first(first, now);
         own
+    }
+
+    fn append_first(&mut self, first: impl IntoIterator<Item = FirstEntry>, now: Timestamp) {
+        let new = first.into_iter().map(|(key, value, ttl)| {
+            self.version += 1;
+            new_entry(Key::new(&key), Some(value), ttl, self.version, now)
+        });
+        let new = new.collect();
+        self.append_all(new, now);
+    }
+
+    /// Becomes the log of another incarnation, with other reserved keys. User keys keep their
+    /// versions, so that the cost does not depend on their number.
+    pub(crate) fn restart(&mut self, reserved: Vec<FirstEntry>, now: Timestamp) {
+        let keys = self.copy.map().iter_from(RESERVED_PREFIX).map(|(key, _)| key.clone());
+        let old: Vec<Key> =
+            keys.take_while(|key| key.as_str().starts_with(RESERVED_PREFIX)).collect();
+        old.iter().for_each(|key| self.copy.entries.remove(key));
+        self.copy.set_head(Head::default());
+        (self.credential_version, self.restarts) = (0, self.restarts + 1);
+        self.append_first(reserved, now);
+    }
+
+    /// See [`LogCopy::set_bin`].
+    pub(crate) fn set_bin(&mut self, bin: Bin) {
+        self.copy.set_bin(bin);
     }
 
     fn entries(&self) -> &Entries {
@@ -107,21 +140,6 @@ impl OwnLog {
         self.credential_version = self.version;
     }
 
-    /// All readable user keys, with the rest of their time to live, for a new log.
-    pub(crate) fn live_entries(&self, now: Timestamp) -> Vec<FirstEntry> {
-        let mut live = Vec::new();
-        for (key, entry) in self.copy.entries() {
-            let Some(value) = entry.value_arc().filter(|_| entry.is_readable_at(now)) else {
-                continue;
-            };
-            if !key.starts_with(RESERVED_PREFIX) {
-                let ttl = entry.deadline().map(|deadline| deadline.since(now));
-                live.push((key.into(), value.clone(), ttl));
-            }
-        }
-        live
-    }
-
     /// Checks a write against the limits that do not depend on the state.
     pub(crate) fn check_entry(
         limits: &Limits,
@@ -152,27 +170,39 @@ impl OwnLog {
         &self,
         entries: impl IntoIterator<Item = (&'k str, usize)>,
     ) -> Result<(), WriteError> {
-        let bytes = self.entries().bytes();
-        let (mut added, mut bytes_after, mut replaced_bytes) = (0, bytes, 0);
+        let mut growth = Growth::default();
         for (key, value_len) in entries {
-            bytes_after += value_len;
-            if let Some(old) = self.entries().get(key) {
-                replaced_bytes += old.payload_len();
-            } else {
-                added += 1;
-                bytes_after += ENTRY_OVERHEAD + key.len();
-            }
+            growth.add(key, self.entries().get(key), value_len);
         }
+        self.check_growth(growth)
+    }
+
+    fn check_growth(&self, growth: Growth) -> Result<(), WriteError> {
         let limit = self.limits.max_keys_per_node;
-        if added > 0 && self.entries().len() + added > limit {
+        if growth.keys > 0 && self.entries().len() + growth.keys > limit {
             return Err(WriteError::TooManyKeys { limit });
         }
         // The protocol's own keys may have exceeded the limit. Writes that add nothing go on.
-        let limit = self.limits.max_bytes_per_node;
-        if bytes_after > limit.max(bytes).saturating_add(replaced_bytes) {
+        let (limit, bytes) = (self.limits.max_bytes_per_node, self.entries().bytes());
+        if bytes + growth.added_bytes > limit.max(bytes).saturating_add(growth.freed_bytes) {
             return Err(WriteError::StateTooLarge { limit });
         }
         Ok(())
+    }
+
+    /// Checks that there is room for these entries together. If a key occurs twice, the last counts.
+    pub(crate) fn check_room_for_all(
+        &self,
+        entries: &[(String, String)],
+    ) -> Result<(), WriteError> {
+        let sizes = || entries.iter().map(|(key, value)| (&**key, value.len()));
+        // Repeated keys matter only close to a limit.
+        self.check_room(sizes()).or_else(|_| self.check_room(sizes().collect::<BTreeMap<_, _>>()))
+    }
+
+    fn check_set(&self, key: &str, value: &str, ttl: Option<Duration>) -> Result<(), WriteError> {
+        Self::check_entry(&self.limits, self.max_entry_len, key, value)?;
+        if ttl == Some(Duration::ZERO) { Err(WriteError::ZeroTtl) } else { Ok(()) }
     }
 
     /// Sets a user key. Returns the new version, or `None` if nothing changed.
@@ -183,10 +213,7 @@ impl OwnLog {
         ttl: Option<Duration>,
         now: Timestamp,
     ) -> Result<Option<u64>, WriteError> {
-        Self::check_entry(&self.limits, self.max_entry_len, key, value)?;
-        if ttl == Some(Duration::ZERO) {
-            return Err(WriteError::ZeroTtl);
-        }
+        self.check_set(key, value, ttl)?;
         self.check_room([(key, value.len())])?;
         Ok(self.put(key, value, ttl, now))
     }
@@ -216,7 +243,7 @@ impl OwnLog {
         ttl: Option<Duration>,
         now: Timestamp,
     ) -> Option<u64> {
-        let deadline = ttl.map_or(Timestamp::MAX, |ttl| now + whole_ms(ttl).0);
+        let deadline = deadline_of(ttl, now);
         if let Some(old) = self.entries().get(key) {
             if !old.is_tombstone() && !old.is_readable_at(now) {
                 // Delete an expired key before setting it again, so that watchers see both.
@@ -258,111 +285,11 @@ impl OwnLog {
         Ok(self.put(key, &value, Some(ttl), now))
     }
 
-    /// Sets several user keys. If a key occurs twice, the last one counts. All entries are checked
-    /// before anything changes. Returns the number of new versions.
-    pub(crate) fn set_many(
-        &mut self,
-        entries: &[(String, String)],
-        now: Timestamp,
-    ) -> Result<u64, WriteError> {
-        self.check_all(entries, &[])?;
-        let before = self.version;
-        for (key, value) in entries {
-            self.put(key, value, None, now);
-        }
-        Ok(self.version - before)
-    }
-
-    /// Applies a batch. Everything is checked before anything changes. Returns the number of keys
-    /// that changed.
-    pub(crate) fn apply(&mut self, batch: &Batch, now: Timestamp) -> Result<u64, WriteError> {
-        for (key, value, ttl) in batch.sets() {
-            Self::check_entry(&self.limits, self.max_entry_len, key, value)?;
-            if ttl == Some(Duration::ZERO) {
-                return Err(WriteError::ZeroTtl);
-            }
-        }
-        if batch.deletes().any(|key| key.starts_with(RESERVED_PREFIX)) {
-            return Err(WriteError::ReservedKey);
-        }
-        // A delete frees the value. The key stays, as a tombstone.
-        let deleted = batch.deletes().filter(|key| self.entries().get(*key).is_some());
-        let set = batch.sets().map(|(key, value, _)| (key, value.len()));
-        self.check_room(deleted.map(|key| (key, 0)).chain(set))?;
-        let deleted = batch.deletes().filter_map(|key| self.delete_entry(key, now)).count();
-        let set = batch.sets().filter_map(|(key, value, ttl)| self.put(key, value, ttl, now));
-        Ok((deleted + set.count()) as u64)
-    }
-
-    /// Checks whether all entries can be set together, after these others have been deleted.
-    pub(crate) fn check_all(
-        &self,
-        entries: &[(String, String)],
-        deleted: &[Key],
-    ) -> Result<(), WriteError> {
-        let mut bytes_after = self.entries().bytes();
-        for (key, value) in entries {
-            Self::check_entry(&self.limits, self.max_entry_len, key, value)?;
-            bytes_after += ENTRY_OVERHEAD + key.len() + value.len();
-        }
-        if self.entries().len() + entries.len() <= self.limits.max_keys_per_node
-            && bytes_after <= self.limits.max_bytes_per_node
-        {
-            return Ok(());
-        }
-        // Close to a limit, take into account which existing and repeated entries are replaced. The
-        // key of a deleted one stays.
-        let deleted = deleted.iter().map(|key| (key.as_str(), 0));
-        let set = entries.iter().map(|(key, value)| (&**key, value.len()));
-        let unique: BTreeMap<&str, usize> = deleted.chain(set).collect();
-        self.check_room(unique)
-    }
-
-    /// Replaces all user keys that start with `prefix` with `entries`. Everything is checked before
-    /// anything changes. Returns the number of new versions.
-    pub(crate) fn replace_prefix(
-        &mut self,
-        prefix: &str,
-        entries: &[(String, String)],
-        now: Timestamp,
-    ) -> Result<u64, WriteError> {
-        if prefix.starts_with(RESERVED_PREFIX) {
-            return Err(WriteError::ReservedKey);
-        }
-        if let Some((key, _)) = entries.iter().find(|(key, _)| !key.starts_with(prefix)) {
-            return Err(WriteError::OutsidePrefix { key: key.clone() });
-        }
-        let wanted: BTreeSet<&str> = entries.iter().map(|(key, _)| &**key).collect();
-        let stale: Vec<Key> = self
-            .entries()
-            .by_key()
-            .iter_from(prefix)
-            .take_while(|(key, _)| key.as_str().starts_with(prefix))
-            .filter(|(key, entry)| {
-                !entry.is_tombstone()
-                    && !wanted.contains(key.as_str())
-                    && !key.as_str().starts_with(RESERVED_PREFIX)
-            })
-            .map(|(key, _)| key.clone())
-            .collect();
-        self.check_all(entries, &stale)?;
-        let before = self.version;
-        for key in stale {
-            self.delete_entry(key.as_str(), now);
-        }
-        for (key, value) in entries {
-            self.put(key, value, None, now);
-        }
-        Ok(self.version - before)
-    }
-
     fn delete_entry(&mut self, key: &str, now: Timestamp) -> Option<u64> {
         if self.entries().get(key)?.is_tombstone() {
             return None;
         }
-        let version = self.append(Key::new(key), None, None, now);
-        self.tombstones.push_back((version, now));
-        Some(version)
+        Some(self.append(Key::new(key), None, None, now))
     }
 
     fn append(
@@ -373,20 +300,28 @@ impl OwnLog {
         now: Timestamp,
     ) -> u64 {
         self.version += 1;
-        let ttl = ttl.map(whole_ms);
-        let deadline = ttl.map_or(Timestamp::MAX, |(ttl, _)| now + ttl);
-        let entry = VersionedValue::new(value, self.version, deadline);
-        self.copy.entries.insert(key, entry, ttl.map(|(_, ttl_ms)| ttl_ms));
+        self.append_all(vec![new_entry(key, value, ttl, self.version, now)], now);
         self.version
     }
 
-    /// Deletes all expired keys. True if there were any.
+    /// Adds entries that have taken the latest versions.
+    fn append_all(&mut self, new: Vec<NewEntry>, now: Timestamp) {
+        let deletion = new.iter().rfind(|it| it.entry.is_tombstone());
+        self.deletions.extend(deletion.map(|it| (it.entry.version(), now)));
+        self.copy.entries.merge(new, |_, _| {});
+    }
+
+    /// Deletes a slice of the expired keys, and frees one of the dropped tombstones. True if there
+    /// were any.
     pub(crate) fn expire(&mut self, now: Timestamp) -> bool {
-        let expired = self.copy.entries.expire(now);
-        for key in &expired {
-            self.delete_entry(key.as_str(), now);
-        }
-        !expired.is_empty()
+        let due = self.entries().due(now).into_iter().map(|(_, key)| {
+            self.version += 1;
+            new_entry(key, None, None, self.version, now)
+        });
+        let new: Vec<_> = due.collect();
+        let has_expired = !new.is_empty();
+        self.append_all(new, now);
+        self.copy.entries.sweep() || has_expired
     }
 
     /// Moves the watermark to the newest tombstone that is older than the grace period (rule G1).
@@ -395,22 +330,20 @@ impl OwnLog {
         if now < self.next_gc {
             return false;
         }
-        let mut newest = None;
-        for _ in 0..MAX_PURGED {
-            match self.tombstones.front() {
-                Some((version, written)) if now.since(*written) >= grace => newest = Some(*version),
-                _ => break,
-            }
-            self.tombstones.pop_front();
+        let is_due = |(_, written): &(u64, Timestamp)| now.since(*written) >= grace;
+        let due = self.deletions.iter().take(MAX_PURGED).take_while(|it| is_due(it));
+        let Some(&(newest, _)) = due.last() else { return false };
+        let watermark =
+            self.entries().tombstones().nth(MAX_PURGED - 1).map_or(newest, |it| it.min(newest));
+        self.deletions
+            .drain(..self.deletions.partition_point(|(version, _)| *version <= watermark));
+        if self.deletions.capacity() > 4 * self.deletions.len() {
+            self.deletions.shrink_to_fit();
         }
-        let Some(watermark) = newest.filter(|version| *version > self.watermark) else {
-            return false;
-        };
         // The new watermark is a change like any other, so that peers receive it.
         self.version += 1;
         self.watermark = watermark;
-        let is_due = |(_, written): &(u64, Timestamp)| now.since(*written) >= grace;
-        let has_more = self.tombstones.front().is_some_and(is_due);
+        let has_more = self.deletions.front().is_some_and(is_due);
         self.next_gc = now + if has_more { gc_pace(grace) / 30 } else { gc_pace(grace) };
         self.copy.entries.purge(watermark);
         true
@@ -419,15 +352,56 @@ impl OwnLog {
     /// When to look again: at the next expiry, or when the oldest tombstone can be dropped.
     pub(crate) fn next_deadline(&self, grace: Duration) -> Timestamp {
         let expiry = self.entries().next_deadline().unwrap_or(Timestamp::MAX);
-        let garbage = self.tombstones.front();
+        let garbage = self.deletions.front();
         let garbage =
             garbage.map_or(Timestamp::MAX, |(_, written)| (*written + grace).max(self.next_gc));
         expiry.min(garbage)
     }
 }
 
-/// Maximum number of tombstones that one move of the watermark drops. For each, every node computes a
-/// hash. More are dropped in steps, up to a second apart.
+/// What writes add to a state.
+#[derive(Clone, Copy, Debug, Default)]
+struct Growth {
+    keys: usize,
+    added_bytes: usize,
+    freed_bytes: usize,
+}
+
+impl Growth {
+    fn between(before: &Entries, after: &Entries) -> Growth {
+        let keys = after.len().saturating_sub(before.len());
+        Growth { keys, added_bytes: after.bytes(), freed_bytes: before.bytes() }
+    }
+
+    /// The key of a deleted entry stays, so a deletion is like an empty value.
+    fn add(&mut self, key: &str, old: Option<&VersionedValue>, value_len: usize) {
+        self.added_bytes += value_len;
+        if let Some(old) = old {
+            self.freed_bytes += old.payload_len();
+        } else {
+            self.keys += 1;
+            self.added_bytes += ENTRY_OVERHEAD + key.len();
+        }
+    }
+}
+
+fn deadline_of(ttl: Option<Duration>, now: Timestamp) -> Timestamp {
+    ttl.map_or(Timestamp::MAX, |ttl| now + whole_ms(ttl).0)
+}
+
+fn new_entry(
+    key: Key,
+    value: Option<Arc<str>>,
+    ttl: Option<Duration>,
+    version: u64,
+    now: Timestamp,
+) -> NewEntry {
+    let entry = VersionedValue::new(value, version, deadline_of(ttl, now));
+    NewEntry::new(key, entry, ttl.map(|ttl| whole_ms(ttl).1))
+}
+
+/// Maximum number of tombstones that one move of the watermark drops. Peers charge the log for each
+/// (rule K7). More are dropped in steps, up to a second apart.
 const MAX_PURGED: usize = 16_384;
 
 /// Minimum time between two moves of the watermark, so that there are few different watermarks in

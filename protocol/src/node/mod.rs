@@ -32,7 +32,7 @@ use crate::event::Notice;
 use crate::failure::{Detector, SelfHealth};
 use crate::id::{ChitchatId, Incarnation, NodeId};
 use crate::limits::LinkLimits;
-use crate::log::SortedMap;
+use crate::log::{SortedMap, Trash};
 use crate::members::Members;
 use crate::path::{Origin, Path, Target};
 use crate::snapshot::ClusterStateSnapshot;
@@ -83,6 +83,7 @@ pub struct Node {
     timers: Timers,
     out: Outputs,
     published: ClusterStateSnapshot,
+    trash: Trash,
 }
 
 impl Node {
@@ -127,11 +128,13 @@ impl Node {
                 seeds: config.seeds.clone().into(),
                 nodes: SortedMap::default(),
             },
+            trash: Trash::default(),
             rng,
             now,
             link,
             config,
         };
+        node.own.log.set_bin(node.trash.bin());
         node.out.dirty.insert(node.config.node_id.clone());
         node.timers.set(Timer::Round, now);
         node.update_own_timer();
@@ -229,6 +232,7 @@ impl Node {
     /// any other time.
     pub fn handle_timeout(&mut self, now: Timestamp) {
         self.advance(now);
+        self.trash.free_slice();
         for timer in self.timers.take_due(self.now) {
             match timer {
                 Timer::Round => self.round(),
@@ -250,7 +254,8 @@ impl Node {
 
     /// When to call [`Node::handle_timeout`] next. Changes with every call.
     pub fn poll_timeout(&self) -> Timestamp {
-        self.timers.next().min(self.health.next_tick())
+        let due = self.timers.next().min(self.health.next_tick());
+        if self.trash.is_empty() { due.max(self.now) } else { self.now }
     }
 
     /// The next message to send. After every other call, call this until it returns `None`.

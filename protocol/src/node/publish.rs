@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use crate::certificate::CertificateInfo;
 use crate::config::Config;
 use crate::id::{ChitchatId, NodeId};
-use crate::log::{FirstEntry, KEY_ADDRS, KEY_CERTIFICATE, KEY_PROTOCOL, Key, encode_addrs};
+use crate::log::{Bin, FirstEntry, KEY_ADDRS, KEY_CERTIFICATE, KEY_PROTOCOL, Key, encode_addrs};
 use crate::node::own::addresses::OwnAddresses;
 use crate::node::{Node, View};
 use crate::snapshot::{ClusterStateSnapshot, NodeState, NodeStatus};
@@ -35,6 +35,7 @@ impl View<'_> {
         node_id: &NodeId,
         leaves: bool,
         old: Option<&Arc<NodeState>>,
+        bin: Bin,
     ) -> Option<NodeState> {
         let (own, now) = (self.own, self.now);
         let (mut state, appeared) = if *node_id == self.config.node_id {
@@ -56,6 +57,7 @@ impl View<'_> {
                 last_gc_version: own.log.watermark(),
                 entries: own.log.state().map().clone(),
                 key_count: OnceLock::new(),
+                bin,
             };
             (state, now)
         } else {
@@ -71,6 +73,7 @@ impl View<'_> {
                 last_gc_version: head.watermark,
                 entries: member.copy.map().clone(),
                 key_count: OnceLock::new(),
+                bin,
             };
             (state, if member.is_live() { now } else { member.vitals.last_heartbeat_at() })
         };
@@ -110,7 +113,8 @@ impl Node {
         let mut changed = false;
         for node_id in nodes {
             let old = self.published.nodes.get(&node_id);
-            let state = self.view().node_state(&node_id, self.leaving.is_some(), old);
+            let state =
+                self.view().node_state(&node_id, self.leaving.is_some(), old, self.trash.bin());
             match state {
                 Some(state) if old.is_some_and(|old| is_same(old, &state)) => {}
                 Some(state) => {

@@ -8,7 +8,7 @@ use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serializer};
 
 use crate::id::{ChitchatId, Incarnation};
-use crate::log::{Key, MAX_ADDRS, SortedMap, VersionedValue};
+use crate::log::{Bin, Key, MAX_ADDRS, SortedMap, VersionedValue};
 use crate::snapshot::{ClusterStateSnapshot, NodeState, NodeStatus};
 
 type EntryMap = SortedMap<VersionedValue>;
@@ -72,6 +72,7 @@ impl TryFrom<UncheckedNode> for NodeState {
             last_gc_version: node.last_gc_version,
             entries: node.key_values,
             key_count: OnceLock::new(),
+            bin: Bin::default(),
         })
     }
 }

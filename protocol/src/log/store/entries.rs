@@ -1,190 +1,64 @@
 //! The entries of one log, indexed by key and by version, and their root.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::log::delta::{DeltaEntry, DeltaOp};
-use crate::log::store::key::Key;
-use crate::log::store::map::SortedMap;
+use crate::log::store::SLICE;
+use crate::log::store::key::{Key, sorted_order};
+use crate::log::store::map::{PREFETCHED, SortedMap};
 use crate::log::store::root::{MAX_LISTED, Root, SignedEntry, Sum, list_root, value_hash};
+use crate::log::store::tombstones::Tombstones;
+use crate::log::store::trash::Bin;
 use crate::log::store::value::VersionedValue;
-use crate::log::store::version_index::VersionIndex;
 use crate::time::Timestamp;
 
 /// What an entry counts besides its key and value, for the limit on bytes per node.
 pub(crate) const ENTRY_OVERHEAD: usize = 64;
 
-/// Entries that expire in one step, which takes some milliseconds.
-const EXPIRED_AT_ONCE: usize = 10_000;
-
-/// The newest entry of each key, including tombstones.
+/// The newest entry of each key, including tombstones. A clone is cheap.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Entries {
-    /// Shared with the published snapshots.
+    /// Shared with the published snapshots. May have tombstones that wait to be swept.
     by_key: SortedMap<VersionedValue>,
-    by_version: VersionIndex,
-    /// Versions of the tombstones, so that a purge costs only what it removes.
-    tombstones: BTreeSet<u64>,
-    deadlines: BTreeSet<(Timestamp, Key)>,
+    /// The keys that have a value, by version.
+    values: SortedMap<Key, u64>,
+    /// Their payload and overhead, in bytes.
+    value_bytes: usize,
+    tombstones: Tombstones,
+    /// Deadline and version of each value that is going to expire.
+    deadlines: SortedMap<(), (Timestamp, u64)>,
     /// Times to live in milliseconds, as set by the owner, by version.
-    ttls_ms: BTreeMap<u64, u64>,
+    ttls_ms: SortedMap<u64, u64>,
     /// [Hashes](value_hash) of long values, by version.
-    value_hashes: BTreeMap<u64, Root>,
+    value_hashes: SortedMap<Root, u64>,
     /// Exists while there are more than [`MAX_LISTED`] entries.
     sum: Option<Box<Sum>>,
-    bytes: usize,
+    pub(in crate::log) bin: Bin,
 }
 
-/// The state that newer entries would lead to, computed without changing anything.
+/// An entry on its way into a state.
 #[derive(Debug)]
-pub(crate) struct Preview {
-    pub(crate) root: Root,
-    pub(crate) len: usize,
-    pub(crate) bytes: usize,
-    sum: Option<Sum>,
-    /// Keys whose tombstones would be dropped.
-    purged: Vec<Key>,
+pub(crate) struct NewEntry {
+    pub(in crate::log) key: Key,
+    pub(in crate::log) entry: VersionedValue,
+    ttl_ms: Option<u64>,
+    value_hash: Option<Box<Root>>,
 }
 
-impl Preview {
-    /// How many tombstones would be dropped.
-    pub(crate) fn purged(&self) -> usize {
-        self.purged.len()
-    }
-}
-
-fn size(key: &Key, entry: &VersionedValue) -> usize {
-    ENTRY_OVERHEAD + key.len() + entry.payload_len()
-}
-
-impl Entries {
-    pub(crate) fn by_key(&self) -> &SortedMap<VersionedValue> {
-        &self.by_key
+impl NewEntry {
+    pub(crate) fn new(key: Key, entry: VersionedValue, ttl_ms: Option<u64>) -> NewEntry {
+        let value_hash = value_hash(entry.stored().map(|value| &**value)).map(Box::new);
+        NewEntry { key, entry, ttl_ms, value_hash }
     }
 
-    pub(crate) fn get(&self, key: &str) -> Option<&VersionedValue> {
-        self.by_key.get(key)
-    }
-
-    /// The entry with this version, unless a later one has replaced it.
-    pub(crate) fn at(&self, version: u64) -> Option<(&Key, &VersionedValue)> {
-        let key = self.by_version.get(version)?;
-        Some((key, self.by_key.find(key)?))
-    }
-
-    /// Entries with a version in `(from, to]`, ascending.
-    pub(crate) fn range(
-        &self,
-        from: u64,
-        to: u64,
-    ) -> impl Iterator<Item = (u64, &Key, &VersionedValue)> {
-        let mut finder = self.by_key.finder();
-        self.by_version.range(from, to).filter_map(move |(version, key)| {
-            // Every version in the index has an entry; see `check`.
-            finder.find(key).map(|value| (version, key, value))
-        })
-    }
-
-    /// Number of entries, tombstones included.
-    pub(crate) fn len(&self) -> usize {
-        self.by_key.len()
-    }
-
-    /// Payload and overhead, in bytes.
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    /// The next deadline of a readable entry.
-    pub(crate) fn next_deadline(&self) -> Option<Timestamp> {
-        self.deadlines.first().map(|(deadline, _)| *deadline)
-    }
-
-    /// The time to live in milliseconds that the owner set.
-    pub(crate) fn ttl_ms(&self, entry: &VersionedValue) -> Option<u64> {
-        self.ttls_ms.get(&entry.version()).copied()
-    }
-
-    fn signed<'a>(&self, key: &'a Key, entry: &'a VersionedValue) -> SignedEntry<'a> {
-        SignedEntry {
-            version: entry.version(),
-            key: key.as_bytes(),
-            value: entry.stored().map(|value| &**value),
-            value_hash: self.value_hashes.get(&entry.version()).copied(),
-            ttl_ms: self.ttl_ms(entry),
-        }
-    }
-
-    fn iter_signed(&self) -> impl Iterator<Item = SignedEntry<'_>> {
-        self.range(0, u64::MAX).map(|(_, key, entry)| self.signed(key, entry))
-    }
-
-    /// The hash that identifies this state.
-    pub(crate) fn root(&self) -> Root {
-        match &self.sum {
-            Some(sum) => sum.root(),
-            None => list_root(self.iter_signed()),
-        }
-    }
-
-    /// Replaces the entry of a key.
-    pub(crate) fn insert(&mut self, key: Key, entry: VersionedValue, ttl_ms: Option<u64>) {
-        let hash = value_hash(entry.stored().map(|value| &**value));
-        self.insert_hashed(key, entry, ttl_ms, hash);
-    }
-
-    /// Inserts an entry of another state, if it is there.
-    pub(crate) fn insert_from(&mut self, other: &Entries, version: u64) {
-        if let Some((key, entry)) = other.at(version) {
-            let hash = other.value_hashes.get(&version).copied();
-            self.insert_hashed(key.clone(), entry.clone(), other.ttl_ms(entry), hash);
-        }
-    }
-
-    /// The entries above a version, unless they are more than `most`. They have no valid root.
-    pub(crate) fn rest(&self, from: u64, most: usize) -> Option<Entries> {
-        if self.by_version.range(from, u64::MAX).nth(most).is_some() {
-            return None;
-        }
-        let mut rest = Entries::default();
-        for (_, key, entry) in self.range(from, u64::MAX) {
-            rest.put(key.clone(), entry.clone(), self.ttl_ms(entry), None);
-        }
-        Some(rest)
-    }
-
-    fn insert_hashed(
-        &mut self,
-        key: Key,
-        entry: VersionedValue,
-        ttl_ms: Option<u64>,
-        value_hash: Option<Root>,
-    ) {
-        self.take(key.as_str());
-        if let Some(sum) = &mut self.sum {
-            sum.add(SignedEntry {
-                version: entry.version(),
-                key: key.as_bytes(),
-                value: entry.stored().map(|value| &**value),
-                value_hash,
-                ttl_ms,
-            });
-        }
-        self.put(key, entry, ttl_ms, value_hash);
-        if self.sum.is_none() && self.len() > MAX_LISTED {
-            self.sum = Some(self.sum_up());
-        }
-    }
-
-    /// Inserts an entry from a message. The sender says how much of its time to live is left. If
-    /// the entry is `known` already, the deadline that was heard first counts (rule E1): an expired
-    /// key does not return.
-    pub(crate) fn insert_delta(
-        &mut self,
+    /// An entry from a message. The sender says how much of its time to live is left. If the entry
+    /// is `known` already, the deadline that was heard first counts (rule E1): an expired key does
+    /// not return.
+    pub(crate) fn of_delta(
         entry: &DeltaEntry<'_>,
         known: Option<&VersionedValue>,
         now: Timestamp,
-    ) {
+    ) -> NewEntry {
         let (value, lease) = match &entry.op {
             DeltaOp::Set { value, lease } => (Some((&**value).into()), *lease),
             DeltaOp::Delete => (None, None),
@@ -196,24 +70,250 @@ impl Entries {
             Some(known) => known.clone(),
             None => VersionedValue::new(value, entry.version, deadline),
         };
-        self.insert(Key::new(&entry.key), value, lease.map(|lease| lease.ttl_ms));
+        NewEntry::new(Key::new(&entry.key), value, lease.map(|lease| lease.ttl_ms))
     }
 
-    pub(crate) fn remove(&mut self, key: &str) {
-        self.take(key);
+    fn signed(&self) -> SignedEntry<'_> {
+        SignedEntry {
+            version: self.entry.version(),
+            key: self.key.as_bytes(),
+            value: self.entry.stored().map(|value| &**value),
+            value_hash: self.value_hash.as_deref().copied(),
+            ttl_ms: self.ttl_ms,
+        }
+    }
+}
+
+/// Payload and overhead of an entry, in bytes.
+pub(in crate::log) fn size(key: &Key, entry: &VersionedValue) -> usize {
+    ENTRY_OVERHEAD + key.len() + entry.payload_len()
+}
+
+impl Entries {
+    /// For readers, to whom a tombstone that waits to be swept looks like any other.
+    pub(crate) fn by_key(&self) -> &SortedMap<VersionedValue> {
+        &self.by_key
+    }
+
+    /// Whether an entry of [`Entries::by_key`] is part of the state.
+    pub(crate) fn counts(&self, entry: &VersionedValue) -> bool {
+        !(entry.is_tombstone() && self.tombstones.is_dropped(entry.version()))
+    }
+
+    pub(crate) fn get(&self, key: &str) -> Option<&VersionedValue> {
+        self.by_key.get(key).filter(|entry| self.counts(entry))
+    }
+
+    fn key_at(&self, version: u64) -> Option<&Key> {
+        self.values.find(&version).or_else(|| self.tombstones.get(version))
+    }
+
+    pub(crate) fn has(&self, version: u64) -> bool {
+        self.key_at(version).is_some()
+    }
+
+    /// The entry with this version, unless a later one has replaced it.
+    pub(crate) fn at(&self, version: u64) -> Option<(&Key, &VersionedValue)> {
+        let key = self.key_at(version)?;
+        Some((key, self.by_key.find(key)?))
+    }
+
+    /// The same, for another state.
+    pub(crate) fn copy_at(&self, version: u64) -> Option<NewEntry> {
+        let (key, entry) = self.at(version)?;
+        let value_hash = self.value_hashes.find(&version).copied().map(Box::new);
+        let ttl_ms = self.ttl_ms(entry);
+        Some(NewEntry { key: key.clone(), entry: entry.clone(), ttl_ms, value_hash })
+    }
+
+    /// Versions in `(from, to]` and their keys, ascending.
+    pub(crate) fn keys(&self, from: u64, to: u64) -> impl Iterator<Item = (u64, &Key)> + Clone {
+        let mut values = self.values.iter_after(&from).peekable();
+        let mut tombstones = self.tombstones.after(from).peekable();
+        let both = std::iter::from_fn(move || {
+            let value = values.peek().map(|(version, _)| **version);
+            let is_first = |(version, _): &(&u64, &Key)| value.is_none_or(|it| **version < it);
+            tombstones.next_if(is_first).or_else(|| values.next())
+        });
+        both.map(|(version, key)| (*version, key)).take_while(move |(version, _)| *version <= to)
+    }
+
+    /// Entries with a version in `(from, to]`, ascending.
+    pub(crate) fn range(
+        &self,
+        from: u64,
+        to: u64,
+    ) -> impl Iterator<Item = (u64, &Key, &VersionedValue)> {
+        let (mut keys, mut read) = (self.keys(from, to), 0);
+        std::iter::from_fn(move || {
+            // Most ranges are short.
+            if read > 0 && read % PREFETCHED == 0 {
+                self.by_key.prefetch(keys.clone().map(|(_, key)| key));
+            }
+            read += 1;
+            // Every version in the indexes has an entry; see `check`.
+            let (version, key) = keys.next()?;
+            Some((version, key, self.by_key.find(key)?))
+        })
+    }
+
+    /// The versions of the tombstones, ascending.
+    pub(crate) fn tombstones(&self) -> impl Iterator<Item = u64> {
+        self.tombstones.after(0).map(|(version, _)| *version)
+    }
+
+    /// The highest version that a tombstone has had.
+    pub(crate) fn newest_tombstone(&self) -> u64 {
+        self.tombstones.newest()
+    }
+
+    /// Number of entries, tombstones included.
+    pub(crate) fn len(&self) -> usize {
+        self.by_key.len() - self.tombstones.unswept()
+    }
+
+    /// Payload and overhead, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.value_bytes + self.tombstones.bytes()
+    }
+
+    /// When there is something to [expire](Entries::due) or to [sweep](Entries::sweep).
+    pub(crate) fn next_deadline(&self) -> Option<Timestamp> {
+        if self.tombstones.unswept() > 0 {
+            return Some(Timestamp::MIN);
+        }
+        self.deadlines.first().map(|((deadline, _), ())| *deadline)
+    }
+
+    /// The time to live in milliseconds that the owner set.
+    pub(crate) fn ttl_ms(&self, entry: &VersionedValue) -> Option<u64> {
+        self.ttls_ms.find(&entry.version()).copied()
+    }
+
+    fn iter_signed(&self) -> impl Iterator<Item = SignedEntry<'_>> {
+        self.range(0, u64::MAX).map(|(version, key, entry)| SignedEntry {
+            version,
+            key: key.as_bytes(),
+            value: entry.stored().map(|value| &**value),
+            value_hash: self.value_hashes.find(&version).copied(),
+            ttl_ms: self.ttl_ms(entry),
+        })
+    }
+
+    /// The hash that identifies this state.
+    pub(crate) fn root(&self) -> Root {
+        match &self.sum {
+            Some(sum) => sum.root(),
+            None => list_root(self.iter_signed()),
+        }
+    }
+
+    /// The entries above a version, unless they are more than `most`. They have no valid root.
+    pub(crate) fn rest(&self, from: u64, most: usize) -> Option<Entries> {
+        let versions = self.keys(from, u64::MAX).map(|(version, _)| version);
+        if versions.clone().nth(most).is_some() {
+            return None;
+        }
+        let mut rest = Entries::default();
+        rest.index(versions.filter_map(|version| self.copy_at(version)).collect(), |_, _| {});
+        Some(rest)
+    }
+
+    /// Adds entries with new versions. Each replaces the entry that its key has here or earlier in
+    /// the list, which is passed to `replaced`.
+    pub(crate) fn merge(
+        &mut self,
+        new: Vec<NewEntry>,
+        replaced: impl FnMut(&Key, &VersionedValue),
+    ) {
+        if self.sum.is_none() && new.len() > MAX_LISTED {
+            self.sum = Some(self.sum_up());
+        }
+        self.index(new, replaced);
+        self.adjust_sum();
+    }
+
+    fn index(&mut self, new: Vec<NewEntry>, mut replaced: impl FnMut(&Key, &VersionedValue)) {
+        self.index_versions(&new);
+        let order = sorted_order(&new, |new| new.key.as_bytes());
+        let mut new: Vec<_> = new.into_iter().map(|new| Some((new.key, new.entry))).collect();
+        let mut sorted = order.into_iter().filter_map(|at| new.get_mut(at)?.take());
+        let (mut old, mut batch) = (Vec::new(), Vec::new());
+        // If most leaves get an entry, the walk is sequential anyway.
+        if (PREFETCHED..self.by_key.len() / 8).contains(&sorted.size_hint().1.unwrap_or(0)) {
+            while let Some(first) = sorted.next() {
+                batch.extend([first].into_iter().chain(sorted.by_ref().take(PREFETCHED - 1)));
+                self.by_key.prefetch(batch.iter().map(|(key, _)| key));
+                self.by_key.merge(batch.drain(..), |entry| old.push(entry));
+            }
+        }
+        self.by_key.merge(sorted, |entry| old.push(entry));
+        old.sort_unstable_by_key(|(_, entry)| entry.version());
+        for (key, entry) in &old {
+            self.forget(key, entry);
+            replaced(key, entry);
+        }
+    }
+
+    /// Adds entries to the sum, and to all indexes but `by_key`.
+    fn index_versions(&mut self, new: &[NewEntry]) {
+        let (mut values, mut tombstones, mut deadlines) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut ttls_ms, mut hashes) = (Vec::new(), Vec::new());
+        for it in new {
+            let version = it.entry.version();
+            if it.entry.is_tombstone() {
+                tombstones.push((version, it.key.clone()));
+                continue;
+            }
+            values.push((version, it.key.clone()));
+            self.value_bytes += size(&it.key, &it.entry);
+            let deadline = it.entry.deadline().filter(|_| it.entry.is_readable());
+            deadlines.extend(deadline.map(|deadline| ((deadline, version), ())));
+            ttls_ms.extend(it.ttl_ms.map(|ttl_ms| (version, ttl_ms)));
+            hashes.extend(it.value_hash.as_deref().map(|hash| (version, *hash)));
+            if let Some(sum) = &mut self.sum {
+                sum.add(it.signed());
+            }
+        }
+        self.values.insert_all(values);
+        self.tombstones.add(tombstones, self.sum.as_deref_mut());
+        self.deadlines.insert_all(deadlines);
+        self.ttls_ms.insert_all(ttls_ms);
+        self.value_hashes.insert_all(hashes);
+    }
+
+    /// Removes an entry from the sum, and from all indexes but `by_key`.
+    fn forget(&mut self, key: &Key, entry: &VersionedValue) {
+        let version = entry.version();
+        let Some(value) = entry.stored() else {
+            return self.tombstones.remove(version, key, self.sum.as_deref_mut());
+        };
+        self.value_bytes -= size(key, entry);
+        self.values.take(&version);
+        self.deadlines.take(&(entry.raw_deadline(), version));
+        let value_hash = self.value_hashes.take(&version).map(|(_, hash)| hash);
+        let ttl_ms = self.ttls_ms.take(&version).map(|(_, ttl_ms)| ttl_ms);
+        if let Some(sum) = &mut self.sum {
+            let (key, value) = (key.as_bytes(), Some(&**value));
+            sum.remove(SignedEntry { version, key, value, value_hash, ttl_ms });
+        }
+    }
+
+    /// Removes an entry without a trace.
+    pub(crate) fn remove(&mut self, key: &Key) {
+        if let Some((key, entry)) = self.by_key.take(key) {
+            self.forget(&key, &entry);
+            self.adjust_sum();
+        }
+    }
+
+    fn adjust_sum(&mut self) {
         if self.len() <= MAX_LISTED {
             self.sum = None;
+            self.tombstones.ungroup();
+        } else if self.sum.is_none() {
+            self.sum = Some(self.sum_up());
         }
-    }
-
-    /// Removes an entry from every index, and from the sum.
-    fn take(&mut self, key: &str) {
-        let Some((key, entry)) = self.by_key.remove(key) else { return };
-        if let Some(mut sum) = self.sum.take() {
-            sum.remove(self.signed(&key, &entry));
-            self.sum = Some(sum);
-        }
-        self.forget(&key, &entry);
     }
 
     fn sum_up(&self) -> Box<Sum> {
@@ -222,156 +322,94 @@ impl Entries {
         sum
     }
 
-    /// Adds an entry to the indexes, but not to the sum. An earlier one of its key must be forgotten.
-    fn put(
-        &mut self,
-        key: Key,
-        entry: VersionedValue,
-        ttl_ms: Option<u64>,
-        value_hash: Option<Root>,
-    ) {
-        let version = entry.version();
-        self.bytes += size(&key, &entry);
-        if entry.is_tombstone() {
-            self.tombstones.insert(version);
-        } else if let Some(deadline) = entry.deadline() {
-            self.deadlines.insert((deadline, key.clone()));
+    /// Drops tombstones with versions up to `watermark`, and returns their number.
+    pub(crate) fn purge(&mut self, watermark: u64) -> usize {
+        let dropped = self.tombstones.drop_until(watermark, self.sum.as_deref_mut());
+        if dropped > 0 {
+            self.adjust_sum();
+            self.sweep();
         }
-        self.ttls_ms.extend(ttl_ms.map(|ttl_ms| (version, ttl_ms)));
-        self.value_hashes.extend(value_hash.map(|hash| (version, hash)));
-        self.by_version.insert(version, key.clone());
-        self.by_key.insert(key, entry);
+        dropped
     }
 
-    /// Removes an entry from all indexes but `by_key`.
-    fn forget(&mut self, key: &Key, entry: &VersionedValue) {
-        self.bytes -= size(key, entry);
-        self.by_version.remove(entry.version());
-        self.tombstones.remove(&entry.version());
-        self.value_hashes.remove(&entry.version());
-        self.ttls_ms.remove(&entry.version());
-        if let Some(deadline) = entry.deadline() {
-            self.deadlines.remove(&(deadline, key.clone()));
-        }
-    }
-
-    /// Drops tombstones with versions up to `watermark`.
-    pub(crate) fn purge(&mut self, watermark: u64) {
-        let purged: Vec<Key> = self.tombstones_until(watermark).cloned().collect();
-        purged.iter().for_each(|key| self.remove(key.as_str()));
-    }
-
-    /// The keys of tombstones with versions up to this one.
-    fn tombstones_until(&self, version: u64) -> impl Iterator<Item = &Key> {
-        self.tombstones.range(..=version).filter_map(|it| self.by_version.get(*it))
-    }
-
-    /// The state after adding the `newer` entries and dropping tombstones up to `watermark`.
-    /// Costs only what changes.
-    pub(crate) fn preview(&self, newer: &Entries, watermark: u64) -> Preview {
-        let purged: Vec<Key> = self
-            .tombstones_until(watermark)
-            .filter(|key| newer.by_key.find(key).is_none())
-            .cloned()
-            .collect();
-        let replaced =
-            newer.by_key.iter().filter_map(|(key, _)| Some((key, self.by_key.find(key)?)));
-        let goes = purged.iter().filter_map(|key| Some((key, self.by_key.find(key)?)));
-        let gone: Vec<(&Key, &VersionedValue)> = replaced.chain(goes).collect();
-        let len = self.len() + newer.len() - gone.len();
-        let lost: usize = gone.iter().map(|(key, entry)| size(key, entry)).sum();
-        let bytes = self.bytes + newer.bytes - lost;
-        if len <= MAX_LISTED {
-            let gone: BTreeSet<u64> = gone.iter().map(|(_, entry)| entry.version()).collect();
-            let stays = self.iter_signed().filter(|entry| !gone.contains(&entry.version));
-            let mut entries: Vec<SignedEntry<'_>> = stays.chain(newer.iter_signed()).collect();
-            entries.sort_unstable_by_key(|entry| entry.version);
-            return Preview { root: list_root(entries.into_iter()), len, bytes, sum: None, purged };
-        }
-        let mut sum = self.sum.as_deref().cloned().unwrap_or_else(|| *self.sum_up());
-        gone.iter().for_each(|(key, entry)| sum.remove(self.signed(key, entry)));
-        match &newer.sum {
-            Some(more) => sum.add_all(more),
-            None => newer.iter_signed().for_each(|entry| sum.add(entry)),
-        }
-        Preview { root: sum.root(), len, bytes, sum: Some(sum), purged }
-    }
-
-    /// Applies a preview.
-    pub(crate) fn merge(&mut self, newer: &Entries, preview: Preview) {
-        // These stay in the map until they are replaced, which costs less than to remove them.
-        for (key, _) in newer.by_key.iter() {
-            if let Some(old) = self.by_key.find(key).cloned() {
-                self.forget(key, &old);
+    /// Frees a slice of the dropped tombstones. True if there were any.
+    pub(crate) fn sweep(&mut self) -> bool {
+        let keys: Vec<Key> = std::iter::from_fn(|| self.tombstones.sweep()).take(SLICE).collect();
+        for keys in keys.chunks(PREFETCHED) {
+            self.by_key.prefetch(keys.iter());
+            for key in keys {
+                self.by_key.take(key);
             }
         }
-        for key in &preview.purged {
-            if let Some((key, old)) = self.by_key.remove(key.as_str()) {
-                self.forget(&key, &old);
-            }
-        }
-        for (key, entry) in newer.by_key.iter() {
-            let hash = newer.value_hashes.get(&entry.version()).copied();
-            self.put(key.clone(), entry.clone(), newer.ttl_ms(entry), hash);
-        }
-        match (&mut self.sum, preview.sum) {
-            (Some(sum), Some(new)) => **sum = new,
-            (sum, new) => *sum = new.map(Box::new),
-        }
+        !keys.is_empty()
     }
 
     /// See [`LogCopy::limit_leases`](crate::log::LogCopy::limit_leases).
-    pub(in crate::log) fn limit_leases(&mut self, version: u64, written_before: Timestamp) {
-        for (version, ttl_ms) in self.ttls_ms.range(..=version) {
-            let Some(key) = self.by_version.get(*version) else { continue };
+    pub(in crate::log) fn limit_leases(&mut self, until: u64, written_before: Timestamp) {
+        for (version, ttl_ms) in self.ttls_ms.iter().take_while(|(version, _)| **version <= until) {
+            let Some(key) = self.values.find(version) else { continue };
             let Some(old) = self.by_key.find(key).map(VersionedValue::raw_deadline) else {
                 continue;
             };
             let latest = written_before + Duration::from_millis(*ttl_ms);
             if latest < old {
                 self.by_key.update(key, |entry| entry.set_deadline(latest));
-                self.deadlines.remove(&(old, key.clone()));
-                self.deadlines.insert((latest, key.clone()));
+                self.deadlines.take(&(old, *version));
+                self.deadlines.insert((latest, *version), ());
             }
         }
     }
 
-    /// Hides expired entries, and returns their keys: at most [`EXPIRED_AT_ONCE`].
-    pub(crate) fn expire(&mut self, now: Timestamp) -> Vec<Key> {
-        let mut expired = Vec::new();
-        while expired.len() < EXPIRED_AT_ONCE
-            && self.deadlines.first().is_some_and(|(deadline, _)| *deadline <= now)
-        {
-            let Some((_, key)) = self.deadlines.pop_first() else { break };
-            if self.by_key.update(&key, VersionedValue::set_expired) {
-                expired.push(key);
+    /// The versions and keys of a slice of the values whose time is over.
+    pub(crate) fn due(&self, now: Timestamp) -> Vec<(u64, Key)> {
+        let due = self.deadlines.iter().take_while(|((deadline, _), ())| *deadline <= now);
+        let versions = due.take(SLICE).map(|((_, version), ())| *version);
+        versions.filter_map(|it| Some((it, self.values.find(&it)?.clone()))).collect()
+    }
+
+    /// Hides these values from readers, as far as they are here.
+    pub(crate) fn expire(&mut self, due: &[(u64, Key)]) {
+        for due in due.chunks(PREFETCHED) {
+            self.by_key.prefetch(due.iter().map(|(_, key)| key));
+            for (version, key) in due {
+                let entry = self.by_key.find(key).filter(|entry| entry.version() == *version);
+                let deadline = entry.map(|entry| (entry.raw_deadline(), *version));
+                if deadline.and_then(|deadline| self.deadlines.take(&deadline)).is_some() {
+                    self.by_key.update(key, VersionedValue::set_expired);
+                }
             }
         }
-        expired
     }
 
     /// Checks that the indexes agree; for tests.
     #[cfg(any(test, feature = "__fuzzing"))]
     pub(crate) fn check(&self) -> Result<(), String> {
         self.by_key.check()?;
-        let mut bytes = 0;
-        for (key, entry) in self.by_key.iter() {
-            bytes += size(key, entry);
-            if self.by_version.get(entry.version()) != Some(key) {
-                return Err(format!("{key:?}@{} is not in the version index", entry.version()));
+        self.values.check()?;
+        self.tombstones.check()?;
+        let (mut len, mut bytes, mut deadlines) = (0, 0, 0);
+        for (key, entry) in self.by_key.iter().filter(|(_, entry)| self.counts(entry)) {
+            let version = entry.version();
+            (len, bytes) = (len + 1, bytes + size(key, entry));
+            deadlines += usize::from(entry.is_readable() && entry.deadline().is_some());
+            let indexed = if entry.is_tombstone() {
+                self.tombstones.get(version)
+            } else {
+                self.values.find(&version)
+            };
+            if indexed != Some(key) {
+                return Err(format!("{key:?}@{version} is not in its version index"));
             }
-            if entry.is_tombstone() != self.tombstones.contains(&entry.version()) {
-                return Err(format!("{key:?}: the index of tombstones disagrees"));
-            }
-        }
-        if self.by_version.len() != self.len() || bytes != self.bytes {
-            return Err("the version index or the size was not kept".into());
-        }
-        for (version, hash) in &self.value_hashes {
-            let entry = self.at(*version).and_then(|(_, entry)| entry.stored());
-            if value_hash(entry.map(|value| &**value)) != Some(*hash) {
+            let hash = value_hash(entry.stored().map(|value| &**value));
+            if hash.as_ref() != self.value_hashes.find(&version) {
                 return Err(format!("the hash of the value at {version} was not kept"));
             }
+        }
+        if [self.len(), self.keys(0, u64::MAX).count()] != [len; 2] || bytes != self.bytes() {
+            return Err("the version indexes or the size were not kept".into());
+        }
+        if deadlines != self.deadlines.len() {
+            return Err("the deadlines were not kept".into());
         }
         if self.sum.is_some() != (self.len() > MAX_LISTED) {
             return Err("the sum is kept for other sizes".into());
@@ -382,3 +420,17 @@ impl Entries {
         Ok(())
     }
 }
+
+impl Drop for Entries {
+    fn drop(&mut self) {
+        self.bin.take(&mut self.by_key);
+        self.bin.take(&mut self.values);
+        self.tombstones.drop_into(&self.bin);
+        self.bin.take(&mut self.deadlines);
+        self.bin.take(&mut self.ttls_ms);
+        self.bin.take(&mut self.value_hashes);
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -58,6 +58,40 @@ impl Key {
             Key::Shared(text) => text.len(),
         }
     }
+
+    /// A beginning of this key that is still above a lower one, and is stored inline if possible.
+    pub(crate) fn shortened_above(&self, lower: &Key) -> Key {
+        let Key::Shared(text) = self else { return self.clone() };
+        let common = common_len(text.as_bytes(), lower.as_bytes());
+        (common + 1..=INLINE).find_map(|len| text.get(..len)).map_or_else(|| self.clone(), Key::new)
+    }
+}
+
+fn common_len(one: &[u8], other: &[u8]) -> usize {
+    one.iter().zip(other).take_while(|(one, other)| one == other).count()
+}
+
+/// The positions of items, sorted by their texts, and by position among equals.
+///
+/// It sorts numbers made of the first bytes in which texts differ, and so reads most texts twice
+/// instead of once per comparison.
+pub(crate) fn sorted_order<T>(items: &[T], text_of: impl Fn(&T) -> &[u8]) -> Vec<usize> {
+    let mut common = items.first().map(&text_of).unwrap_or_default();
+    for text in items.iter().map(&text_of) {
+        common = common.get(..common_len(common, text)).unwrap_or_default();
+    }
+    let number_of = |item: &T| {
+        let mut word = [0; 8];
+        let rest = text_of(item).get(common.len()..).unwrap_or_default();
+        word.iter_mut().zip(rest).for_each(|(to, from)| *to = *from);
+        u64::from_be_bytes(word)
+    };
+    let mut order: Vec<(u64, usize)> = items.iter().map(number_of).zip(0..).collect();
+    order.sort_unstable();
+    for equals in order.chunk_by_mut(|one, other| one.0 == other.0) {
+        equals.sort_by_key(|(_, at)| items.get(*at).map(&text_of));
+    }
+    order.into_iter().map(|(_, at)| at).collect()
 }
 
 // UTF-8 strings sort like their bytes.
@@ -99,11 +133,6 @@ impl<'a> Probe<'a> {
     pub(crate) fn new(text: &'a str) -> Probe<'a> {
         let key = (text.len() <= INLINE).then(|| Key::new(text));
         Probe { bytes: text.as_bytes(), key }
-    }
-
-    pub(crate) fn of(key: &'a Key) -> Probe<'a> {
-        let short = matches!(key, Key::Inline { .. }).then(|| key.clone());
-        Probe { bytes: key.as_bytes(), key: short }
     }
 
     /// Compares a key with the text.
@@ -161,11 +190,20 @@ mod tests {
         for len in [6, 7, 8, 13, 14, 15, 16, 20, 21, 22, 23, 40] {
             texts.extend([long(len, ""), long(len, "\0"), long(len, "a"), long(len, "ö")]);
         }
+        texts.extend(texts.clone());
+        for texts in [&texts[..], &texts[9..texts.len() / 2]] {
+            let mut order: Vec<usize> = (0..texts.len()).collect();
+            order.sort_by_key(|at| &texts[*at]);
+            assert_eq!(sorted_order(texts, |text| text.as_bytes()), order);
+        }
         for (one, other) in texts.iter().flat_map(|one| texts.iter().map(move |it| (one, it))) {
             let order = one.cmp(other);
             assert_eq!(Key::new(one).cmp(&Key::new(other)), order, "{one:?} {other:?}");
             assert_eq!(Probe::new(other).order_of(&Key::new(one)), order, "{one:?} {other:?}");
-            assert_eq!(Probe::of(&Key::new(other)).order_of(&Key::new(one)), order);
+            if order.is_lt() {
+                let between = Key::new(other).shortened_above(&Key::new(one));
+                assert!(**one < *between.as_str() && *between.as_str() <= **other);
+            }
         }
     }
 }

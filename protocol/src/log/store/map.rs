@@ -1,48 +1,73 @@
-//! A persistent sorted map, for the entries of a log and the members in a snapshot.
+//! A persistent sorted map, for the entries of a log, their indexes, and the members in a snapshot.
 //!
 //! It is a B-tree, and here "node" means a node of this tree. Clones share nodes, and a write
 //! copies those on its path. The tree is optimised for a million small entries: nodes take only the
 //! memory that they need, in whatever order keys are inserted.
 
 mod diff;
+mod write;
 
+use std::cmp::Ordering;
+use std::hint::black_box;
 use std::sync::Arc;
 
 use crate::log::store::key::{Key, Probe};
+use crate::time::Timestamp;
 
 pub(crate) use diff::Difference;
 
-/// Maximum entries or children of a node. A write copies up to this many if a snapshot shares the
-/// node. A tree of a million entries has six levels.
-const FANOUT: usize = 16;
+/// How many keys [`SortedMap::prefetch`] takes.
+pub(super) const PREFETCHED: usize = 32;
 
-/// A node with fewer entries is merged with a neighbour, if both fill at most half a node.
-const SPARSE: usize = FANOUT / 4;
+/// A smaller map is likely to be in the processor's cache.
+const CACHED: usize = 16_384;
 
-/// Additional capacity when a node is full. It is small, because most nodes are not written again.
-const GROWTH: usize = 4;
+/// What a map can be sorted by.
+pub(crate) trait MapKey: Ord + Clone {
+    /// Maximum entries or children of a node. A write copies up to this many if a clone shares the
+    /// node.
+    const FANOUT: usize = 32;
 
-type Entry<V> = (Key, V);
+    /// A key above `before`, and at most this one, that is cheap to compare.
+    fn separator(&self, _before: &Self) -> Self {
+        self.clone()
+    }
+}
+
+impl MapKey for u64 {}
+
+impl MapKey for (Timestamp, u64) {}
+
+impl MapKey for Key {
+    /// Every snapshot shares these maps. A tree of a million entries has six levels.
+    const FANOUT: usize = 16;
+
+    fn separator(&self, before: &Key) -> Key {
+        self.shortened_above(before)
+    }
+}
+
+type Entry<K, V> = (K, V);
 /// A child, and a lower bound for its keys that is above all earlier keys. The bound of the first
 /// child is not used.
-type Child<V> = (Key, Arc<Node<V>>);
+type Child<K, V> = (K, Arc<Node<K, V>>);
 
 #[derive(Clone, Debug)]
-enum Node<V> {
-    Leaf(Vec<Entry<V>>),
-    Branch(Vec<Child<V>>),
+enum Node<K, V> {
+    Leaf(Vec<Entry<K, V>>),
+    Branch(Vec<Child<K, V>>),
 }
 
 /// Entries in key order. A clone costs nothing and shares unchanged parts.
 #[derive(Clone, Debug)]
-pub(crate) struct SortedMap<V> {
-    root: Arc<Node<V>>,
+pub(crate) struct SortedMap<V, K = Key> {
+    root: Option<Arc<Node<K, V>>>,
     len: usize,
 }
 
-impl<V> Default for SortedMap<V> {
-    fn default() -> SortedMap<V> {
-        SortedMap { root: Arc::new(Node::Leaf(Vec::new())), len: 0 }
+impl<K, V> Default for SortedMap<V, K> {
+    fn default() -> Self {
+        SortedMap { root: None, len: 0 }
     }
 }
 
@@ -55,147 +80,136 @@ impl<V: PartialEq> PartialEq for SortedMap<V> {
 impl<V: Eq> Eq for SortedMap<V> {}
 
 impl<V> SortedMap<V> {
+    pub(crate) fn get(&self, key: &str) -> Option<&V> {
+        let probe = Probe::new(key);
+        self.root.as_ref()?.find(|it| probe.order_of(it))
+    }
+
+    /// The entries from `start` on.
+    pub(crate) fn iter_from(&self, start: &str) -> Iter<'_, Key, V> {
+        let probe = Probe::new(start);
+        self.seek(|it| probe.order_of(it))
+    }
+
+    pub(crate) fn remove(&mut self, key: &str) -> Option<Entry<Key, V>>
+    where
+        V: Clone,
+    {
+        self.take(&Key::new(key))
+    }
+
+    /// Loads what a search for the first [`PREFETCHED`] keys will read into the processor's cache.
+    ///
+    /// One search waits for memory a dozen times in a row. Here all go down the tree together, so
+    /// that the waits overlap.
+    pub(super) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k Key>) {
+        let Some(root) = self.root.as_deref().filter(|_| self.len > CACHED) else { return };
+        let mut searches: Vec<_> = keys.take(PREFETCHED).map(|key| (key, root)).collect();
+        let mut sum = 0;
+        while let Some((_, Node::Branch(_))) = searches.first() {
+            for (key, node) in &mut searches {
+                if let Node::Branch(children) = node
+                    && let Some((_, child)) = children.get(child_of(children, |it| it.cmp(key)))
+                {
+                    *node = child;
+                }
+            }
+            sum += searches.iter().map(|(_, node)| node.len()).sum::<usize>();
+            for (_, node) in &searches {
+                sum += match node {
+                    Node::Leaf(entries) => entries.iter().map(|(key, _)| key.len()).sum::<usize>(),
+                    Node::Branch(children) => children.iter().map(|(key, _)| key.len()).sum(),
+                };
+            }
+        }
+        for (_, node) in &searches {
+            if let Node::Leaf(entries) = node {
+                let first_bytes = entries.iter().filter_map(|(key, _)| key.as_bytes().first());
+                sum += first_bytes.map(|byte| usize::from(*byte)).sum::<usize>();
+            }
+        }
+        black_box(sum);
+    }
+}
+
+impl<K: MapKey, V> SortedMap<V, K> {
     pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    pub(crate) fn get(&self, key: &str) -> Option<&V> {
-        Some(&self.root.find(&Probe::new(key))?.1)
-    }
-
-    pub(crate) fn find(&self, key: &Key) -> Option<&V> {
-        Some(&self.root.find(&Probe::of(key))?.1)
-    }
-
-    /// For looking up many keys that are close to each other.
-    pub(crate) fn finder(&self) -> Finder<'_, V> {
-        Finder { map: self, leaf: &[] }
+    pub(crate) fn find(&self, key: &K) -> Option<&V> {
+        self.root.as_ref()?.find(|it| it.cmp(key))
     }
 
     /// Whether both are the same map.
-    pub(crate) fn ptr_eq(&self, other: &SortedMap<V>) -> bool {
-        Arc::ptr_eq(&self.root, &other.root)
+    pub(crate) fn ptr_eq(&self, other: &Self) -> bool {
+        self.root.as_ref().map(Arc::as_ptr) == other.root.as_ref().map(Arc::as_ptr)
     }
 
-    /// Inserts an entry, and returns the previous value of the key.
-    pub(crate) fn insert(&mut self, key: Key, value: V) -> Option<V>
-    where
-        V: Clone,
-    {
-        let (old, split) = insert(&mut self.root, key, value);
-        if let Some(right) = split {
-            // The key of the first child is not used.
-            let left = (Key::new(""), std::mem::take(&mut self.root));
-            self.root = Arc::new(Node::Branch(vec![left, right]));
-        }
-        self.len += usize::from(old.is_none());
-        old
+    pub(crate) fn first(&self) -> Option<&Entry<K, V>> {
+        self.root.as_ref()?.first()
     }
 
-    /// Changes the value of a key in place. False if the key does not exist.
-    pub(crate) fn update(&mut self, key: &Key, change: impl FnOnce(&mut V)) -> bool
-    where
-        V: Clone,
-    {
-        // A lookup first: a miss must not copy shared nodes.
-        let probe = Probe::of(key);
-        if self.root.find(&probe).is_none() {
-            return false;
-        }
-        let mut node = &mut self.root;
-        loop {
-            match Arc::make_mut(node) {
-                Node::Leaf(entries) => {
-                    let found = search(entries, &probe).ok();
-                    let entry = found.and_then(|at| entries.get_mut(at));
-                    return entry.map(|(_, value)| change(value)).is_some();
-                }
-                Node::Branch(children) => {
-                    let at = child_of(children, &probe);
-                    let Some((_, child)) = children.get_mut(at) else { return false };
-                    node = child;
-                }
-            }
-        }
+    pub(crate) fn iter(&self) -> Iter<'_, K, V> {
+        self.seek(|_| Ordering::Greater)
     }
 
-    pub(crate) fn remove(&mut self, key: &str) -> Option<Entry<V>>
-    where
-        V: Clone,
-    {
-        let key = Probe::new(key);
-        self.root.find(&key)?;
-        let removed = remove(&mut self.root, &key)?;
-        self.len -= 1;
-        while let Node::Branch(children) = &*self.root
-            && let [(_, only)] = &children[..]
-        {
-            self.root = only.clone();
-        }
-        Some(removed)
+    /// The entries with keys above this one.
+    pub(crate) fn iter_after(&self, key: &K) -> Iter<'_, K, V> {
+        self.seek(|it| it.cmp(key).then(Ordering::Less))
     }
 
-    pub(crate) fn iter(&self) -> Iter<'_, V> {
-        match &*self.root {
-            Node::Leaf(entries) => Iter { branches: Vec::new(), leaf: entries.iter() },
-            Node::Branch(children) => Iter { branches: vec![children.iter()], leaf: [].iter() },
+    /// The entries from the first one whose key is not less than what `order_of` looks for.
+    fn seek(&self, order_of: impl Fn(&K) -> Ordering) -> Iter<'_, K, V> {
+        let mut iter = Iter { branches: Vec::new(), leaf: &[] };
+        let mut node = self.root.as_deref();
+        while let Some(Node::Branch(children)) = node {
+            let rest = children.get(child_of(children, &order_of)..).unwrap_or_default();
+            node = rest.first().map(|(_, child)| &**child);
+            iter.branches.push(rest.get(1..).unwrap_or_default());
         }
-    }
-
-    /// The entries from `start` on.
-    pub(crate) fn iter_from(&self, start: &str) -> Iter<'_, V> {
-        let start = &Probe::new(start);
-        let mut iter = Iter { branches: Vec::new(), leaf: [].iter() };
-        let mut node = &*self.root;
-        while let Node::Branch(children) = node {
-            let mut rest = children.get(child_of(children, start)..).unwrap_or_default().iter();
-            let Some((_, child)) = rest.next() else { return iter };
-            iter.branches.push(rest);
-            node = child;
-        }
-        if let Node::Leaf(entries) = node {
-            let at = search(entries, start).unwrap_or_else(|at| at);
-            iter.leaf = entries.get(at..).unwrap_or_default().iter();
+        if let Some(Node::Leaf(entries)) = node {
+            let at = entries.partition_point(|(key, _)| order_of(key).is_lt());
+            iter.leaf = entries.get(at..).unwrap_or_default();
         }
         iter
+    }
+
+    /// Turns the map into something that can be freed bit by bit.
+    pub(super) fn into_remains(self) -> Remains<K, V> {
+        Remains(self.root.into_iter().collect())
     }
 
     /// Checks the structure; for tests.
     #[cfg(any(test, feature = "__fuzzing"))]
     pub(crate) fn check(&self) -> Result<(), String> {
-        let mut keys = self.iter().map(|(key, _)| key);
         let counted = self.iter().count();
-        if counted != self.len || !keys.by_ref().is_sorted_by(|a, b| a < b) {
+        if counted != self.len || !self.iter().map(|(key, _)| key).is_sorted_by(|a, b| a < b) {
             return Err(format!("{} entries, {counted} counted, or out of order", self.len));
         }
-        let lost = self.iter().find(|(key, _)| self.get(key.as_str()).is_none());
-        lost.map_or(Ok(()), |(key, _)| Err(format!("{key:?} cannot be found")))
+        let lost = self.iter().position(|(key, _)| self.find(key).is_none());
+        lost.map_or(Ok(()), |at| Err(format!("entry {at} cannot be found")))
     }
 }
 
-impl<V> Default for Node<V> {
-    fn default() -> Node<V> {
-        Node::Leaf(Vec::new())
-    }
-}
-
-impl<V> Node<V> {
-    fn find(&self, key: &Probe<'_>) -> Option<&Entry<V>> {
-        let leaf = self.leaf_of(key);
-        leaf.get(search(leaf, key).ok()?)
-    }
-
-    /// The leaf that contains the key, if any does.
-    fn leaf_of(&self, key: &Probe<'_>) -> &[Entry<V>] {
+impl<K, V> Node<K, V> {
+    fn find(&self, order_of: impl Fn(&K) -> Ordering) -> Option<&V> {
         let mut node = self;
         loop {
             match node {
-                Node::Leaf(entries) => return entries,
-                Node::Branch(children) => match children.get(child_of(children, key)) {
-                    Some((_, child)) => node = child,
-                    None => return &[],
-                },
+                Node::Leaf(entries) => {
+                    let at = entries.binary_search_by(|(key, _)| order_of(key)).ok()?;
+                    return entries.get(at).map(|(_, value)| value);
+                }
+                Node::Branch(children) => node = &children.get(child_of(children, &order_of))?.1,
             }
+        }
+    }
+
+    fn first(&self) -> Option<&Entry<K, V>> {
+        match self {
+            Node::Leaf(entries) => entries.first(),
+            Node::Branch(children) => children.first()?.1.first(),
         }
     }
 
@@ -207,178 +221,80 @@ impl<V> Node<V> {
     }
 }
 
-fn search<V>(entries: &[Entry<V>], key: &Probe<'_>) -> Result<usize, usize> {
-    entries.binary_search_by(|(at, _)| key.order_of(at))
-}
-
 /// The child that contains the key, if any does.
-fn child_of<V>(children: &[Child<V>], key: &Probe<'_>) -> usize {
+fn child_of<K, V>(children: &[Child<K, V>], order_of: impl Fn(&K) -> Ordering) -> usize {
     let others = children.get(1..).unwrap_or_default();
-    others.partition_point(|(low, _)| key.order_of(low).is_le())
+    others.partition_point(|(low, _)| order_of(low).is_le())
 }
 
-/// Inserts below a node. Returns the previous value, and a node that was split off.
-fn insert<V: Clone>(node: &mut Arc<Node<V>>, key: Key, value: V) -> (Option<V>, Option<Child<V>>) {
-    match Arc::make_mut(node) {
-        Node::Leaf(entries) => match search(entries, &Probe::of(&key)) {
-            Ok(at) => {
-                let slot = entries.get_mut(at);
-                let old = slot.map(|slot| std::mem::replace(slot, (key, value)).1);
-                (old, None)
+/// The nodes of a dropped map that have not been freed yet.
+pub(super) struct Remains<K, V>(Vec<Arc<Node<K, V>>>);
+
+impl<K, V> Remains<K, V> {
+    /// Frees about `budget` entries that no other map shares. True if nothing is left.
+    pub(super) fn free(&mut self, budget: usize) -> bool {
+        let mut freed = 0;
+        while freed < budget
+            && let Some(node) = self.0.pop()
+        {
+            freed += 1;
+            match Arc::into_inner(node) {
+                Some(Node::Leaf(entries)) => freed += entries.len(),
+                Some(Node::Branch(children)) => self.0.extend(children.into_iter().map(|it| it.1)),
+                None => {}
             }
-            Err(at) => {
-                let right = insert_at(entries, at, (key, value));
-                let low = |right: &Vec<Entry<V>>| right.first().map(|(key, _)| key.clone());
-                let split = right.and_then(|it| Some((low(&it)?, Arc::new(Node::Leaf(it)))));
-                (None, split)
-            }
-        },
-        Node::Branch(children) => {
-            let at = child_of(children, &Probe::of(&key));
-            let Some((_, child)) = children.get_mut(at) else { return (None, None) };
-            let (old, split) = insert(child, key, value);
-            let right = split.and_then(|split| insert_at(children, at + 1, split));
-            let low = |right: &Vec<Child<V>>| right.first().map(|(low, _)| low.clone());
-            (old, right.and_then(|it| Some((low(&it)?, Arc::new(Node::Branch(it))))))
         }
-    }
-}
-
-/// Inserts an item, and splits the node if it is full.
-fn insert_at<T>(items: &mut Vec<T>, at: usize, item: T) -> Option<Vec<T>> {
-    let mut right = None;
-    if items.len() >= FANOUT {
-        // If keys arrive in ascending order, the left node will not change again: leave it fuller.
-        let middle = if at == items.len() { FANOUT - SPARSE / 2 } else { FANOUT / 2 };
-        let mut tail = Vec::with_capacity(FANOUT - middle + GROWTH);
-        tail.extend(items.drain(middle..));
-        items.shrink_to(middle + if at <= middle { GROWTH } else { 0 });
-        right = Some((middle, tail));
-    }
-    match &mut right {
-        Some((middle, tail)) if at > *middle => push_at(tail, at - *middle, item),
-        _ => push_at(items, at, item),
-    }
-    right.map(|(_, tail)| tail)
-}
-
-fn push_at<T>(items: &mut Vec<T>, at: usize, item: T) {
-    if items.len() == items.capacity() {
-        items.reserve_exact(GROWTH);
-    }
-    items.insert(at.min(items.len()), item);
-}
-
-fn remove<V: Clone>(node: &mut Arc<Node<V>>, key: &Probe<'_>) -> Option<Entry<V>> {
-    match Arc::make_mut(node) {
-        Node::Leaf(entries) => {
-            let at = search(entries, key).ok()?;
-            let removed = entries.remove(at);
-            if entries.capacity() > entries.len() + 2 * GROWTH {
-                entries.shrink_to(entries.len() + GROWTH);
-            }
-            Some(removed)
-        }
-        Node::Branch(children) => {
-            let at = child_of(children, key);
-            let removed = remove(&mut children.get_mut(at)?.1, key);
-            join_sparse(children, at);
-            removed
-        }
-    }
-}
-
-/// Removes an empty child, and merges a sparse one with a neighbour.
-fn join_sparse<V: Clone>(children: &mut Vec<Child<V>>, at: usize) {
-    let len = |at: usize| children.get(at).map(|(_, child)| child.len());
-    match len(at) {
-        Some(0) => {
-            children.remove(at);
-            return;
-        }
-        Some(1..SPARSE) => {}
-        _ => return,
-    }
-    let fits = |left: usize| match (len(left), len(left + 1)) {
-        (Some(one), Some(other)) => one + other <= FANOUT / 2,
-        _ => false,
-    };
-    let left = match at.checked_sub(1) {
-        Some(before) if fits(before) => before,
-        _ if fits(at) => at,
-        _ => return,
-    };
-    let (low, right) = children.remove(left + 1);
-    let Some((_, child)) = children.get_mut(left) else { return };
-    match (Arc::make_mut(child), Arc::unwrap_or_clone(right)) {
-        (Node::Leaf(entries), Node::Leaf(more)) => entries.extend(more),
-        (Node::Branch(children), Node::Branch(mut more)) => {
-            // The key of a first child is not used, so it has to be set now.
-            if let Some((first, _)) = more.first_mut() {
-                *first = low;
-            }
-            children.extend(more);
-        }
-        // All leaves are equally deep.
-        _ => {}
-    }
-}
-
-/// Looks up keys, and first tries the place of the last one: entries that were written in key order
-/// are also read in that order.
-#[derive(Clone, Debug)]
-pub(crate) struct Finder<'a, V> {
-    map: &'a SortedMap<V>,
-    leaf: &'a [Entry<V>],
-}
-
-impl<'a, V> Finder<'a, V> {
-    pub(crate) fn find(&mut self, key: &Key) -> Option<&'a V> {
-        let probe = Probe::of(key);
-        let is_within = match self.leaf {
-            [(first, _), .., (last, _)] => first <= key && key <= last,
-            _ => false,
-        };
-        if !is_within {
-            self.leaf = self.map.root.leaf_of(&probe);
-        }
-        let at = search(self.leaf, &probe).ok()?;
-        self.leaf.get(at).map(|(_, value)| value)
+        self.0.is_empty()
     }
 }
 
 /// Entries in ascending order.
-#[derive(Clone, Debug)]
-pub(crate) struct Iter<'a, V> {
+#[derive(Debug)]
+pub(crate) struct Iter<'a, K, V> {
     /// The remaining children of each branch above the leaf, starting at the root.
-    branches: Vec<std::slice::Iter<'a, Child<V>>>,
-    leaf: std::slice::Iter<'a, Entry<V>>,
+    branches: Vec<&'a [Child<K, V>]>,
+    leaf: &'a [Entry<K, V>],
 }
 
-impl<'a, V> Iterator for Iter<'a, V> {
-    type Item = (&'a Key, &'a V);
+impl<K, V> Clone for Iter<'_, K, V> {
+    fn clone(&self) -> Self {
+        Iter { branches: self.branches.clone(), leaf: self.leaf }
+    }
+}
+
+impl<'a, K, V> Iter<'a, K, V> {
+    /// The largest subtree that follows the leaf.
+    fn peek_subtree(&mut self) -> Option<&'a Arc<Node<K, V>>> {
+        while self.branches.last()?.is_empty() {
+            self.branches.pop();
+        }
+        self.branches.last()?.first().map(|(_, child)| child)
+    }
+
+    fn skip_subtree(&mut self) -> Option<&'a Node<K, V>> {
+        self.peek_subtree()?;
+        self.branches.last_mut()?.split_off_first().map(|(_, child)| &**child)
+    }
+
+    /// Goes down one level. `None` at the end.
+    fn open_subtree(&mut self) -> Option<()> {
+        match self.skip_subtree()? {
+            Node::Leaf(entries) => self.leaf = entries,
+            Node::Branch(children) => self.branches.push(children),
+        }
+        Some(())
+    }
+}
+
+impl<'a, K, V> Iterator for Iter<'a, K, V> {
+    type Item = (&'a K, &'a V);
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            if let Some((key, value)) = self.leaf.next() {
+            if let Some((key, value)) = self.leaf.split_off_first() {
                 return Some((key, value));
             }
-            let (_, child) = loop {
-                match self.branches.last_mut()?.next() {
-                    Some(child) => break child,
-                    None => self.branches.pop(),
-                };
-            };
-            let mut node = &**child;
-            while let Node::Branch(children) = node {
-                let mut rest = children.iter();
-                let (_, child) = rest.next()?;
-                self.branches.push(rest);
-                node = child;
-            }
-            if let Node::Leaf(entries) = node {
-                self.leaf = entries.iter();
-            }
+            self.open_subtree()?;
         }
     }
 }

@@ -3,8 +3,7 @@
 //! For a small state, it is the hash of the list of entries. For a large one, it is computed from a
 //! sum of hashes (LtHash: Bellare and Micciancio, "A new paradigm for collision-free hashing",
 //! 1997; Lewi and others, "Securing update propagation with homomorphic hashing", 2019). A write
-//! then costs only what it changes, and the root of a new state can be computed before it is
-//! applied.
+//! then costs only what it changes.
 
 use std::fmt;
 
@@ -93,22 +92,33 @@ impl fmt::Debug for Sum {
 }
 
 impl Sum {
-    pub(crate) fn add(&mut self, entry: SignedEntry<'_>) {
-        self.change(entry, u16::wrapping_add);
-    }
-
-    pub(crate) fn remove(&mut self, entry: SignedEntry<'_>) {
-        self.change(entry, u16::wrapping_sub);
-    }
-
-    fn change(&mut self, entry: SignedEntry<'_>, change: impl Fn(u16, u16) -> u16) {
-        let mut bytes = Vec::with_capacity(256);
+    /// The sum of one entry.
+    pub(crate) fn of(entry: SignedEntry<'_>) -> Sum {
+        let mut bytes = Vec::with_capacity(
+            64 + entry.key.len() + MAX_INLINE.min(entry.value.map_or(0, str::len)),
+        );
         entry.write_to(&mut bytes);
         let mut numbers = [0; 2 * LANES];
         Hasher::new_keyed(ENTRY_KEY).update(&bytes).finalize_xof().fill(&mut numbers);
-        let (numbers, _) = numbers.as_chunks();
-        for (lane, number) in self.0.iter_mut().zip(numbers) {
-            *lane = change(*lane, u16::from_le_bytes(*number));
+        let mut sum = Sum::default();
+        for (lane, number) in sum.0.iter_mut().zip(numbers.as_chunks().0) {
+            *lane = u16::from_le_bytes(*number);
+        }
+        sum
+    }
+
+    pub(crate) fn add(&mut self, entry: SignedEntry<'_>) {
+        self.add_all(&Sum::of(entry));
+    }
+
+    pub(crate) fn remove(&mut self, entry: SignedEntry<'_>) {
+        self.remove_all(&Sum::of(entry));
+    }
+
+    /// Removes all entries of another sum.
+    pub(crate) fn remove_all(&mut self, other: &Sum) {
+        for (lane, number) in self.0.iter_mut().zip(&other.0) {
+            *lane = lane.wrapping_sub(*number);
         }
     }
 

@@ -123,6 +123,10 @@ impl VersionedValue {
         self.term = Term::new(deadline);
     }
 
+    pub(crate) fn set_version(&mut self, version: u64) {
+        self.version = version;
+    }
+
     pub(crate) fn set_expired(&mut self) {
         self.term.0 |= Term::EXPIRED;
     }

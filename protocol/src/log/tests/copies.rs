@@ -128,7 +128,7 @@ fn an_expired_key_does_not_return_with_a_whole_state() {
     let first = whole(1, 0, vec![set("k", 1, Some(1_000))]);
     assert_eq!(copy.take(&mut None, &first, &Limits::default(), begin), Ok(Taken::Advanced));
     let later = Timestamp::from_millis(1_500);
-    assert!(copy.expire(later));
+    assert!(copy.expire(None, later));
     // The copy has missed a deletion at version 2, so it is replaced.
     let second = whole(3, 2, vec![set("k", 1, Some(8_000)), set("other", 3, None)]);
     assert_eq!(copy.take(&mut None, &second, &Limits::default(), later), Ok(Taken::Advanced));
@@ -249,4 +249,20 @@ fn a_digest_looks_at_a_limited_number_of_early_parts() {
     }
     let progress = fetch.expect("parts").progress();
     assert_eq!(progress.early, Some((1, 1 + MAX_NAMED as u64)));
+}
+
+#[test]
+fn a_key_that_expires_during_a_fetch_does_not_return_with_it() {
+    let (mut copy, mut fetch, limits) = (LogCopy::new(), None, Limits::default());
+    let state = [set("k", 1, Some(1_000)), set("a", 2, None), set("b", 3, None)];
+    copy.take(&mut fetch, &whole(1, 0, state[..1].to_vec()), &limits, Timestamp::ZERO).unwrap();
+    let part = |to: u64| {
+        let entries = vec![state[to as usize - 1].clone()];
+        LogDelta { from: to - 1, to, entries, ..whole(3, 0, state.to_vec()) }
+    };
+    assert_eq!(copy.take(&mut fetch, &part(2), &limits, Timestamp::ZERO), Ok(Taken::Staged));
+    let later = Timestamp::from_millis(1_500);
+    assert!(copy.expire(fetch.as_deref_mut(), later));
+    assert_eq!(copy.take(&mut fetch, &part(3), &limits, later), Ok(Taken::Advanced));
+    assert_eq!(copy.get("k").map(|entry| entry.value()), Some(None));
 }

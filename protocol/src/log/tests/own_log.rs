@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::error::WriteError;
 use crate::limits::Limits;
-use crate::log::{OwnLog, VersionedValue};
+use crate::log::{FirstEntry, OwnLog, VersionedValue, Writes};
 use crate::time::Timestamp;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -41,6 +41,14 @@ fn value<'a>(own: &'a OwnLog, key: &str) -> Option<&'a str> {
     own.state().get(key).and_then(VersionedValue::value)
 }
 
+/// All readable user keys, with the rest of their time to live.
+fn live_entries(own: &OwnLog, now: Timestamp) -> Vec<FirstEntry> {
+    let entries =
+        own.state().entries().filter(|(key, it)| !key.starts_with('\0') && it.is_readable_at(now));
+    let ttl = |entry: &VersionedValue| entry.deadline().map(|deadline| deadline.since(now));
+    entries.map(|(key, it)| (key.into(), it.value_arc().unwrap().clone(), ttl(it))).collect()
+}
+
 fn tombstones(own: &OwnLog) -> usize {
     own.state().entries().filter(|(_, entry)| entry.is_tombstone()).count()
 }
@@ -50,7 +58,7 @@ fn a_log_begins_with_its_first_entries() {
     let entry = |key: &str| (Arc::from(key), Arc::from("v"), None);
     let own = OwnLog::new(Limits::default(), 100, ["\0x", "a", "b"].map(entry), at(0));
     assert_eq!(version(&own), 3);
-    assert_eq!(own.live_entries(at(0)), ["a", "b"].map(entry));
+    assert_eq!(live_entries(&own, at(0)), ["a", "b"].map(entry));
 }
 
 #[test]
@@ -144,18 +152,21 @@ fn key_that_is_over_is_not_given_a_new_time_to_live() {
     own.delete("k", at(0)).unwrap();
     assert_eq!(own.delete_after_ttl("k", millisecond, at(0)), rejected);
     assert_eq!(version(&own), 3);
-    assert!(own.live_entries(at(0)).is_empty());
+    assert!(live_entries(&own, at(0)).is_empty());
 }
 
 #[test]
-fn live_entries_carry_what_is_left_of_their_time() {
+fn a_new_incarnation_has_the_user_keys_with_what_is_left_of_their_time() {
     let mut own = own();
     own.set("a", "1", ttl(100), at(0)).unwrap();
     own.set("b", "2", ttl(30), at(0)).unwrap();
     own.set("c", "3", None, at(0)).unwrap();
     own.set("d", "4", None, at(0)).unwrap();
     own.delete("d", at(0)).unwrap();
-    let live = own.live_entries(at(40));
+    own.restart(vec![("\0new".into(), "1".into(), None)], at(40));
+    assert_eq!((own.state().get(FIRST), value(&own, "\0new")), (None, Some("1")));
+    own.seal(|_| None).check_state().unwrap();
+    let live = live_entries(&own, at(40));
     assert_eq!(live, [("a".into(), "1".into(), ttl(60)), ("c".into(), "3".into(), None)]);
 }
 
@@ -218,7 +229,7 @@ fn watermark_moves_at_most_every_30_seconds_with_a_long_grace_period() {
     assert_eq!(own.next_deadline(hour), Timestamp::MAX);
 }
 
-/// Every node computes a hash for each.
+/// Peers charge the log for each.
 #[test]
 fn many_tombstones_are_dropped_in_steps() {
     let mut own = own();
@@ -231,6 +242,8 @@ fn many_tombstones_are_dropped_in_steps() {
         assert!(own.collect_garbage(now, MINUTE));
         assert_eq!(tombstones(&own), left);
         assert!(!own.collect_garbage(now, MINUTE), "the next step comes later");
+        while own.expire(now) {}
+        assert_eq!(own.state().map().len(), 1 + left, "they have been swept");
         now = own.next_deadline(MINUTE);
         assert!(left == 0 || now <= at(0) + MINUTE + Duration::from_secs(2));
     }
@@ -246,15 +259,15 @@ fn replaced_prefix_holds_exactly_the_new_entries() {
         pairs.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect()
     };
     let wanted = entries(&[("p/b", "1"), ("p/c", "2"), ("p/d", "1")]);
-    assert_eq!(own.replace_prefix("p/", &wanted, at(1)), Ok(3));
+    assert_eq!(own.write_all(Writes::Prefix("p/", &wanted), at(1)), Ok(3));
     let live: Vec<_> =
-        own.live_entries(at(1)).into_iter().map(|(key, value, _)| (key, value)).collect();
+        live_entries(&own, at(1)).into_iter().map(|(key, value, _)| (key, value)).collect();
     let expected = [("p/b", "1"), ("p/c", "2"), ("p/d", "1"), ("q", "1")];
     assert_eq!(live, expected.map(|(key, value)| (key.into(), value.into())));
-    assert_eq!(own.replace_prefix("p/", &wanted, at(2)), Ok(0), "nothing changed");
-    assert_eq!(own.replace_prefix("p/", &[], at(3)), Ok(3));
-    assert_eq!(own.replace_prefix("", &[], at(4)), Ok(1));
-    assert!(own.live_entries(at(4)).is_empty());
+    assert_eq!(own.write_all(Writes::Prefix("p/", &wanted), at(2)), Ok(0), "nothing changed");
+    assert_eq!(own.write_all(Writes::Prefix("p/", &[]), at(3)), Ok(3));
+    assert_eq!(own.write_all(Writes::Prefix("", &[]), at(4)), Ok(1));
+    assert!(live_entries(&own, at(4)).is_empty());
     assert_eq!(value(&own, FIRST), Some("1"), "the protocol's keys stay");
     own.state().entries.check().unwrap();
 }
@@ -267,7 +280,7 @@ fn replacing_a_prefix_is_all_or_nothing() {
     let (before, hash) = (version(&own), own.state().entries.root());
     let entry = |key: &str, value: &str| (key.to_string(), value.to_string());
     let mut rejected = |entries: &[(String, String)]| {
-        let error = own.replace_prefix("p/", entries, at(1)).unwrap_err();
+        let error = own.write_all(Writes::Prefix("p/", entries), at(1)).unwrap_err();
         assert_eq!((version(&own), own.state().entries.root()), (before, hash));
         error
     };
@@ -277,9 +290,12 @@ fn replacing_a_prefix_is_all_or_nothing() {
     assert!(matches!(long, WriteError::ValueTooLong { .. }));
     let many = rejected(&[entry("p/b", "1"), entry("p/c", "1"), entry("p/d", "1")]);
     assert_eq!(many, WriteError::TooManyKeys { limit: 4 });
-    let reserved = own.replace_prefix("\0", &[], at(1));
+    let reserved = own.write_all(Writes::Prefix("\0", &[]), at(1));
     assert_eq!(reserved, Err(WriteError::ReservedKey));
-    assert_eq!(own.replace_prefix("p/", &[entry("p/b", "1"), entry("p/c", "1")], at(1)), Ok(3));
+    assert_eq!(
+        own.write_all(Writes::Prefix("p/", &[entry("p/b", "1"), entry("p/c", "1")]), at(1)),
+        Ok(3)
+    );
 }
 
 #[test]
@@ -287,11 +303,11 @@ fn a_prefix_can_be_replaced_whenever_the_new_state_fits() {
     let limits = Limits { max_bytes_per_node: 10_000, ..Limits::default() };
     let mut own = own_with(limits);
     let entry = |key: &str, len| [(key.to_owned(), "v".repeat(len))];
-    assert_eq!(own.replace_prefix("p/", &entry("p/a", 6_000), at(0)), Ok(1));
-    assert_eq!(own.replace_prefix("p/", &entry("p/b", 6_000), at(0)), Ok(2));
+    assert_eq!(own.write_all(Writes::Prefix("p/", &entry("p/a", 6_000)), at(0)), Ok(1));
+    assert_eq!(own.write_all(Writes::Prefix("p/", &entry("p/b", 6_000)), at(0)), Ok(2));
     // The tombstone of the first still takes room.
     let full = Err(WriteError::StateTooLarge { limit: 10_000 });
-    assert_eq!(own.replace_prefix("p/", &entry("p/c", 9_800), at(0)), full);
+    assert_eq!(own.write_all(Writes::Prefix("p/", &entry("p/c", 9_800)), at(0)), full);
     assert_eq!((value(&own, "p/b").map(str::len), own.state().len()), (Some(6_000), 3));
 }
 
@@ -341,10 +357,10 @@ fn state_never_exceeds_its_limit_on_bytes() {
     assert!(own.state().bytes() <= 4_096, "{} bytes", own.state().bytes());
     // Existing keys can be written again, even all at once.
     assert_eq!(own.set("7", "VALUE", None, at(1)).map(|version| version.is_some()), Ok(true));
-    let same: Vec<_> = own.live_entries(at(1));
+    let same: Vec<_> = live_entries(&own, at(1));
     let same: Vec<_> =
         same.iter().map(|(key, value, _)| (key.to_string(), value.to_string())).collect();
-    assert_eq!(own.replace_prefix("", &same, at(1)), Ok(0));
+    assert_eq!(own.write_all(Writes::Prefix("", &same), at(1)), Ok(0));
     // Even if the protocol's own keys have taken more room since.
     own.set_reserved(FIRST, &"v".repeat(100), at(1));
     assert!(own.state().bytes() > 4_096);
@@ -367,8 +383,11 @@ fn many_are_set_together_or_not_at_all() {
     let limits = Limits { max_keys_per_node: 8, max_value_len: 1_100, ..Limits::default() };
     let mut own = own_with(limits);
     let before = own.state().len();
-    assert_eq!(own.set_many(&entries(&[("a", "1"), ("b", "1"), ("a", "2")]), at(1)), Ok(3));
-    assert_eq!(own.set_many(&entries(&[("a", "2"), ("b", "2")]), at(2)), Ok(1));
+    assert_eq!(
+        own.write_all(Writes::Many(&entries(&[("a", "1"), ("b", "1"), ("a", "2")])), at(1)),
+        Ok(3)
+    );
+    assert_eq!(own.write_all(Writes::Many(&entries(&[("a", "2"), ("b", "2")])), at(2)), Ok(1));
     assert_eq!(own.state().get("a").and_then(|entry| entry.value()), Some("2"));
     let room = 8 - before - 2;
     let names: Vec<String> = (0..=room).map(|number| format!("n{number}")).collect();
@@ -379,13 +398,13 @@ fn many_are_set_together_or_not_at_all() {
         (entries(&many), WriteError::TooManyKeys { limit: 8 }),
     ];
     for (entries, error) in rejections {
-        assert_eq!(own.set_many(&entries, at(3)), Err(error));
+        assert_eq!(own.write_all(Writes::Many(&entries), at(3)), Err(error));
         assert_eq!(own.version(), unchanged);
     }
     // Keys that already exist, or are repeated in the list, need no space.
     let mut fitting = entries(&many[1..]);
     fitting.extend(entries(&[("a", "3"), ("n1", "w")]));
-    assert_eq!(own.set_many(&fitting, at(4)), Ok(room as u64 + 2));
+    assert_eq!(own.write_all(Writes::Many(&fitting), at(4)), Ok(room as u64 + 2));
     assert_eq!(own.state().len(), 8);
     own.state().entries.check().expect("the indexes agree");
 }

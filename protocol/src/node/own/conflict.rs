@@ -98,7 +98,7 @@ impl Node {
     pub(in crate::node) fn take_generation(&mut self, generation_id: u64) {
         let from = self.own.identity.incarnation;
         let boot = self.rng.random();
-        self.own.bump(generation_id, boot, &self.config, self.link, self.now);
+        self.own.bump(generation_id, boot, &self.config, self.now);
         self.update_own_timer();
         self.timers.stop(Timer::Yield);
         self.out.dirty.insert(self.config.node_id.clone());

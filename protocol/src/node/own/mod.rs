@@ -64,19 +64,10 @@ impl OwnNode {
     }
 
     /// Takes another incarnation, with all current keys.
-    pub(super) fn bump(
-        &mut self,
-        generation_id: u64,
-        boot: u64,
-        config: &Config,
-        link: LinkLimits,
-        now: Timestamp,
-    ) {
+    pub(super) fn bump(&mut self, generation_id: u64, boot: u64, config: &Config, now: Timestamp) {
         self.identity.bump(generation_id, boot, now);
         self.credentials.drop_own();
-        let reserved = publish::reserved_entries(&self.addresses, config);
-        let entries = reserved.into_iter().chain(self.log.live_entries(now));
-        self.log = OwnLog::new(config.limits, max_entry_len(link, &config.node_id), entries, now);
+        self.log.restart(publish::reserved_entries(&self.addresses, config), now);
     }
 
     /// Creates a signed head for the current state. Called before anything of it is sent.

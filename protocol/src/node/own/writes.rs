@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::certificate::CertificateInfo;
 use crate::error::WriteError;
-use crate::log::{Batch, KEY_CERTIFICATE, OwnLog, VersionedValue};
+use crate::log::{Batch, Draft, KEY_CERTIFICATE, OwnLog, VersionedValue, Writes};
 use crate::node::Node;
 use crate::node::timers::Timer;
 use crate::time::Timestamp;
@@ -55,13 +55,13 @@ impl Node {
         entries: &[(String, String)],
         now: Timestamp,
     ) -> Result<u64, WriteError> {
-        self.write(now, |own, now| own.set_many(entries, now))
+        self.write(now, |own, now| own.write_all(Writes::Many(entries), now))
     }
 
     /// Applies all writes of a batch, or none if one is rejected. Returns the number of keys that
     /// changed.
     pub fn apply_batch(&mut self, batch: &Batch, now: Timestamp) -> Result<u64, WriteError> {
-        self.write(now, |own, now| own.apply(batch, now))
+        self.write(now, |own, now| own.write_all(Writes::Batch(batch), now))
     }
 
     /// Replaces all keys that start with `prefix` with these. Other keys with the prefix are
@@ -73,7 +73,18 @@ impl Node {
         entries: &[(String, String)],
         now: Timestamp,
     ) -> Result<u64, WriteError> {
-        self.write(now, |own, now| own.replace_prefix(prefix, entries, now))
+        self.write(now, |own, now| own.write_all(Writes::Prefix(prefix, entries), now))
+    }
+
+    /// Applies a draft if that is quick, and returns the number of changes. After `None`, call
+    /// [`Draft::prepare`] while the node runs on, and try again. Not part of the API.
+    #[doc(hidden)]
+    pub fn commit(
+        &mut self,
+        draft: &mut Draft<'_>,
+        now: Timestamp,
+    ) -> Result<Option<u64>, WriteError> {
+        self.write(now, |own, now| own.commit(draft, now))
     }
 
     /// Announces when this node's certificate expires and which CAs it trusts, after its
@@ -135,7 +146,7 @@ impl Node {
         let mut next = Timestamp::MAX;
         for (node_id, member) in self.members.iter_mut() {
             if member.copy.next_deadline().is_some_and(|due| due <= self.now) {
-                member.copy.expire(self.now);
+                member.copy.expire(member.fetch.as_deref_mut(), self.now);
                 self.out.dirty.insert(node_id.clone());
             }
             next = next.min(member.copy.next_deadline().unwrap_or(Timestamp::MAX));

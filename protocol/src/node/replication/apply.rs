@@ -242,7 +242,8 @@ impl Node {
     /// Adds a new member or a later incarnation, if there is room.
     fn admit(&mut self, delta: &LogDelta<'_>, age: Duration, reporter: &str) -> bool {
         let is_hearsay = *delta.node_id != *reporter;
-        let member = self.new_member(delta.incarnation, delta.heartbeat, age);
+        let mut member = self.new_member(delta.incarnation, delta.heartbeat, age);
+        member.copy.set_bin(self.trash.bin());
         if !member.is_live() && self.view().is_forgotten(delta) {
             return false;
         }

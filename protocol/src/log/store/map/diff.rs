@@ -1,12 +1,12 @@
-//! The difference of two maps, at a cost that depends only on the difference.
+//! The difference of two maps, at a cost that depends only on how much of it is read.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use super::{Entry, Node, SortedMap};
+use super::{Iter, SortedMap};
 use crate::log::store::key::Key;
 
-/// A key whose value differs between two maps.
+/// The values of a key in two maps.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Difference<'a, V> {
     pub(crate) key: &'a Key,
@@ -20,116 +20,80 @@ impl<V: PartialEq> SortedMap<V> {
         &'a self,
         after: &'a SortedMap<V>,
     ) -> impl Iterator<Item = Difference<'a, V>> + use<'a, V> {
-        let (before, after) = unshared(&self.root, &after.root);
-        let mut before = before.into_iter().flatten().peekable();
-        let mut after = after.into_iter().flatten().peekable();
-        let pairs = std::iter::from_fn(move || {
-            let order = match (before.peek(), after.peek()) {
-                (Some((one, _)), Some((other, _))) => one.cmp(other),
-                (Some(_), None) => Ordering::Less,
-                (None, Some(_)) => Ordering::Greater,
-                (None, None) => return None,
-            };
-            let old = if order.is_le() { before.next() } else { None };
-            let new = if order.is_ge() { after.next() } else { None };
-            let (key, _) = old.or(new)?;
-            let value = |entry: &'a Entry<V>| &entry.1;
-            Some(Difference { key, before: old.map(value), after: new.map(value) })
+        self.unshared(after, "").filter(|pair| pair.before != pair.after)
+    }
+
+    /// The keys from `start` on whose values may differ, in order. Each costs little to find.
+    pub(crate) fn unshared<'a>(
+        &'a self,
+        after: &'a SortedMap<V>,
+        start: &str,
+    ) -> impl Iterator<Item = Difference<'a, V>> + use<'a, V> {
+        let unshared = (!self.ptr_eq(after)).then(|| {
+            let (before, after) = (self.iter_from(start), after.iter_from(start));
+            Unshared { heights: (before.branches.len(), after.branches.len()), before, after }
         });
-        pairs.filter(|pair| pair.before != pair.after)
+        unshared.into_iter().flatten()
     }
 }
 
-/// Entries of leaves, in order.
-type Leaves<'a, V> = Vec<&'a [Entry<V>]>;
+/// Walks two trees side by side.
+struct Unshared<'a, V> {
+    before: Iter<'a, Key, V>,
+    after: Iter<'a, Key, V>,
+    /// Levels of branches in each.
+    heights: (usize, usize),
+}
 
-/// The leaves of each tree that the other one does not share.
-fn unshared<'a, V>(
-    before: &'a Arc<Node<V>>,
-    after: &'a Arc<Node<V>>,
-) -> (Leaves<'a, V>, Leaves<'a, V>) {
-    let mut before = vec![before];
-    let mut after = vec![after];
-    // Compares the trees level by level. A shared node can be anywhere in the other tree, but
-    // always at the same height.
-    let (mut before_height, mut after_height) = (height(&before), height(&after));
-    loop {
-        if before_height == after_height {
-            remove_common(&mut before, &mut after);
-            if before_height == 0 {
-                break;
+impl<V> Unshared<'_, V> {
+    /// Between leaves: skips a subtree that both have next, or opens the taller. `None` at the end.
+    fn skip_or_open(&mut self) -> Option<()> {
+        match (self.before.peek_subtree(), self.after.peek_subtree()) {
+            (Some(one), Some(other)) if Arc::ptr_eq(one, other) => {
+                self.before.skip_subtree();
+                self.after.skip_subtree().map(drop)
             }
-        }
-        let deepest = before_height.max(after_height);
-        if before_height == deepest {
-            before = children_of(&before);
-            before_height -= 1;
-        }
-        if after_height == deepest {
-            after = children_of(&after);
-            after_height -= 1;
-        }
-    }
-    (entries_of(&before), entries_of(&after))
-}
-
-/// Removes nodes that are in both ordered lists.
-fn remove_common<'a, V>(before: &mut Vec<&'a Arc<Node<V>>>, after: &mut Vec<&'a Arc<Node<V>>>) {
-    let (mut left, mut right) = (Vec::new(), Vec::new());
-    let (mut old, mut new) = (before.iter().peekable(), after.iter().peekable());
-    while let (Some(one), Some(other)) = (old.peek(), new.peek()) {
-        if Arc::ptr_eq(one, other) {
-            old.next();
-            new.next();
-            continue;
-        }
-        // A shared node has the same first key in both, and within one tree, first keys are unique.
-        let order = first_key(one).cmp(&first_key(other));
-        if order.is_le() {
-            left.extend(old.next().copied());
-        }
-        if order.is_ge() {
-            right.extend(new.next().copied());
-        }
-    }
-    left.extend(old.copied());
-    right.extend(new.copied());
-    (*before, *after) = (left, right);
-}
-
-fn first_key<V>(node: &Node<V>) -> Option<&Key> {
-    let mut node = node;
-    loop {
-        match node {
-            Node::Leaf(entries) => return entries.first().map(|(key, _)| key),
-            Node::Branch(children) => node = &children.first()?.1,
+            (Some(_), Some(_)) => {
+                let before = self.heights.0 + self.after.branches.len();
+                let after = self.heights.1 + self.before.branches.len();
+                if before >= after {
+                    self.before.open_subtree();
+                }
+                if after >= before {
+                    self.after.open_subtree();
+                }
+                Some(())
+            }
+            (Some(_), None) => self.before.open_subtree(),
+            (None, _) => self.after.open_subtree(),
         }
     }
 }
 
-/// Levels below these nodes.
-fn height<V>(nodes: &[&Arc<Node<V>>]) -> usize {
-    let mut height = 0;
-    let mut node = nodes.first().copied();
-    while let Some(Node::Branch(children)) = node.map(|node| &**node) {
-        height += 1;
-        node = children.first().map(|(_, child)| child);
+/// Whether the next subtree begins at or before this key. If not, it stays closed: it may be shared.
+fn reaches<V>(iter: &mut Iter<'_, Key, V>, key: &Key) -> bool {
+    iter.peek_subtree().and_then(|node| node.first()).is_some_and(|(first, _)| first <= key)
+}
+
+impl<'a, V> Iterator for Unshared<'a, V> {
+    type Item = Difference<'a, V>;
+
+    fn next(&mut self) -> Option<Difference<'a, V>> {
+        let order = loop {
+            match (self.before.leaf.first(), self.after.leaf.first()) {
+                (Some((one, _)), Some((other, _))) => break one.cmp(other),
+                (None, None) => self.skip_or_open()?,
+                (Some((key, _)), None) if !reaches(&mut self.after, key) => break Ordering::Less,
+                (None, Some((key, _))) if !reaches(&mut self.before, key) => {
+                    break Ordering::Greater;
+                }
+                (Some(_), None) => self.after.open_subtree()?,
+                (None, Some(_)) => self.before.open_subtree()?,
+            }
+        };
+        let old = if order.is_le() { self.before.next() } else { None };
+        let new = if order.is_ge() { self.after.next() } else { None };
+        let (key, _) = old.or(new)?;
+        Some(Difference { key, before: old.map(|it| it.1), after: new.map(|it| it.1) })
     }
-    height
-}
-
-fn children_of<'a, V>(nodes: &[&'a Arc<Node<V>>]) -> Vec<&'a Arc<Node<V>>> {
-    let children = |node: &&'a Arc<Node<V>>| match &***node {
-        Node::Branch(children) => children.iter(),
-        Node::Leaf(_) => [].iter(),
-    };
-    nodes.iter().flat_map(children).map(|(_, child)| child).collect()
-}
-
-fn entries_of<'a, V>(nodes: &[&'a Arc<Node<V>>]) -> Vec<&'a [Entry<V>]> {
-    let entries = |node: &&'a Arc<Node<V>>| match &***node {
-        Node::Leaf(entries) => Some(&entries[..]),
-        Node::Branch(_) => None,
-    };
-    nodes.iter().filter_map(entries).collect()
 }

@@ -77,13 +77,13 @@ fn keys_in_order_fill_the_nodes() {
         map.insert(Key::new(&format!("{number:06}")), value(number));
     }
     map.check().unwrap();
-    fn leaves(node: &Node<VersionedValue>) -> usize {
+    fn leaves(node: &Node<Key, VersionedValue>) -> usize {
         match node {
             Node::Leaf(_) => 1,
             Node::Branch(children) => children.iter().map(|(_, child)| leaves(child)).sum(),
         }
     }
-    assert!(leaves(&map.root) <= 20_000 / (FANOUT - SPARSE / 2) + 1);
+    assert!(leaves(map.root.as_ref().unwrap()) <= 20_000 / Key::FANOUT + 1);
 }
 
 #[test]
@@ -96,4 +96,17 @@ fn an_update_and_a_miss_leave_what_is_shared_alone() {
     assert!(map.update(&Key::new("a"), VersionedValue::set_expired));
     assert!(map.get("a").is_some_and(|value| !value.is_readable()) && map != kept);
     assert!(kept.get("a").is_some_and(|value| value.is_readable()));
+}
+
+#[test]
+fn a_difference_looks_only_at_the_leaves_that_have_changed() {
+    let key = |number: u64| Key::new(&format!("{number:06}"));
+    let mut before = EntryMap::default();
+    before.merge((0..20_000).map(|number| (key(2 * number), value(number))), drop);
+    let mut after = before.clone();
+    after.merge([1, 7_001, 39_999].map(|number| (key(number), value(0))), drop);
+    (10_000..10_100).for_each(|number| drop(after.take(&key(number))));
+    after.check().unwrap();
+    assert_eq!(before.diff(&after).count(), 53);
+    assert!(before.unshared(&after, "").count() < 53 + 12 * Key::FANOUT);
 }
