@@ -46,7 +46,7 @@ fn of_node(notice: &Notice) -> Option<Entry> {
     Some(match notice {
         Notice::Deaf => this(
             Warning,
-            "this node receives nothing; it may be disconnected itself, so it marks no others dead"
+            "this node receives nothing; it may be disconnected itself"
                 .into(),
         ),
         Notice::HearingAgain { silence } => {

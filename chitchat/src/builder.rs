@@ -173,6 +173,16 @@ impl ChitchatConfigBuilder {
         self
     }
 
+    /// The most extra time that a silent node gets because others are silent too: then the network
+    /// has probably failed. A lone crash gets none, and a quarter of the cluster all of it.
+    /// Default: 14 gossip intervals; at most half of the
+    /// [`dead_node_grace_period`](Self::dead_node_grace_period). With zero, the loss of many nodes
+    /// is noticed as fast as that of one, and so is a short outage of a link.
+    pub fn shared_silence_grace_period(mut self, period: Duration) -> Self {
+        self.protocol.shared_silence_grace_period = Some(period);
+        self
+    }
+
     /// How long tombstones of deleted keys are kept. Default: 2 h; at least one gossip interval. To
     /// bring a node up to date that was cut off for longer costs more traffic, but loses nothing.
     pub fn marked_for_deletion_grace_period(mut self, period: Duration) -> Self {

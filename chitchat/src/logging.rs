@@ -212,10 +212,9 @@ pub(crate) fn write_notice(notice: &Notice, suppressed: u64) {
         Notice::IdentityConflictOver => {
             tracing::info!(suppressed, "duplicate node id resolved: this process gossips again")
         }
-        Notice::Deaf => tracing::warn!(
-            suppressed,
-            "no message from any peer: the fault may be on this host, so no peer is marked dead"
-        ),
+        Notice::Deaf => {
+            tracing::warn!(suppressed, "no message from any peer: the fault may be on this host")
+        }
         Notice::HearingAgain { silence } => {
             tracing::info!(
                 suppressed,

@@ -11,6 +11,7 @@ use crate::id::{NodeId, is_from_the_future};
 use crate::limits::{Limits, LinkLimits, MAX_KEY_LEN, MAX_PACKED_LEN};
 use crate::log::{MAX_ADDRS, MAX_VERSION, OwnLog};
 use crate::time::Timestamp;
+use crate::tuning::SHARED_SILENCE;
 use crate::wire::{MAX_CREDENTIAL_LEN, VersionRange, single_entry_overhead};
 
 /// How a node takes part in its cluster. Create one with [`Config::new`] or a preset, and change
@@ -69,6 +70,12 @@ pub struct Config {
     /// as this. `None`, the default: 10 s, or 10 gossip intervals if that is longer. At least two
     /// gossip intervals.
     pub max_interval: Option<Duration>,
+    /// The most extra time that a silent member gets because others are silent too: then the
+    /// network has probably failed. A lone crash gets none, and a quarter of the cluster all of it.
+    /// `None`, the default: 14 gossip intervals. At most half of
+    /// [`dead_node_grace_period`](Config#structfield.dead_node_grace_period). With zero, the loss of
+    /// many nodes is noticed as fast as that of one, and so is a short outage of a link.
+    pub shared_silence_grace_period: Option<Duration>,
     /// How long tombstones are kept. Default: 2 h. To bring a node up to date that was cut off for
     /// longer costs more traffic, but loses nothing.
     pub marked_for_deletion_grace_period: Duration,
@@ -114,6 +121,7 @@ impl Config {
             push_bytes_per_second: 65_536,
             phi_threshold: 8.0,
             max_interval: None,
+            shared_silence_grace_period: None,
             marked_for_deletion_grace_period: Duration::from_secs(2 * 3600),
             dead_node_grace_period: None,
             initial_key_values: Vec::new(),
@@ -141,7 +149,7 @@ impl Config {
         Config { gossip_interval, ..Config::new(cluster_id, node_id) }
     }
 
-    /// How long it takes to detect a death on a steady network.
+    /// How long it takes to detect a lone death on a steady network.
     pub fn expected_detection_time(&self) -> Duration {
         failure::calm_timeout(self.gossip_interval, self.phi_threshold)
     }
@@ -150,6 +158,11 @@ impl Config {
     pub fn max_interval(&self) -> Duration {
         let default = || Duration::from_secs(10).max(self.gossip_interval * 10);
         self.max_interval.unwrap_or_else(default)
+    }
+
+    /// The configured [extra time](Config#structfield.shared_silence_grace_period), or its default.
+    pub fn shared_silence_grace_period(&self) -> Duration {
+        self.shared_silence_grace_period.unwrap_or(SHARED_SILENCE.of(self.gossip_interval))
     }
 
     /// The configured [grace period](Config#structfield.dead_node_grace_period), or its default.
@@ -282,6 +295,10 @@ impl Config {
                 let beside = beside.clone();
                 return Err(ConfigError::TooShort { field, value, needed, beside });
             }
+        }
+        if let Some(grace) = self.shared_silence_grace_period.filter(|it| *it > self.acceptance()) {
+            let expected = "at most half of dead_node_grace_period";
+            return out_of_range("shared_silence_grace_period", format!("{grace:?}"), expected);
         }
         Ok(())
     }

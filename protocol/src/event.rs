@@ -120,12 +120,12 @@ pub enum Notice {
     },
     /// The other process has stopped. This node announces itself again.
     IdentityConflictOver,
-    /// No message from any peer for three intervals. The fault may be on this host, so no peer is
-    /// marked dead for now.
+    /// No message from any peer for three intervals. The fault may be on this host. As in any
+    /// [shared silence](crate::Config#structfield.shared_silence_grace_period), peers get extra time.
     Deaf,
     /// After [`Notice::Deaf`]: a message has arrived.
     HearingAgain {
-        /// How long none arrived. The failure detector does not hold this time against any peer.
+        /// How long none arrived.
         silence: Duration,
     },
     /// At least half of the live nodes died while others were still heard.

@@ -98,6 +98,10 @@ pub(crate) const EXPLORATION: Intervals = Intervals(12);
 /// four heartbeats that a liar can hide, and a crash still takes less than twice the usual time.
 pub(crate) const REPRIEVE: f32 = 0.6;
 
+/// The default of the most extra time in a shared silence. It covers an outage of ten intervals, and
+/// the time that connections take to recover from it.
+pub(crate) const SHARED_SILENCE: Intervals = Intervals(14);
+
 /// A peer's gossip interval counts as at most so many of this node's.
 pub(crate) const SLOWEST_PEER: f32 = 10.0;
 
@@ -196,9 +200,6 @@ pub(crate) const LONGEST_START: Intervals = Intervals(8);
 
 /// After this many intervals without any message, the fault is probably here.
 pub(crate) const DEAF_AFTER: Intervals = Intervals(3);
-
-/// After this many intervals without any message, peers are marked dead after all.
-pub(crate) const DEAF_UNTIL: Intervals = Intervals(13);
 
 /// For this many intervals after a pause, messages may have been queued during it.
 pub(crate) const QUEUED_AFTER_PAUSE: Intervals = Intervals(3);

@@ -25,6 +25,7 @@ pub(super) fn node(values: &Values, mut builder: Builder) -> Result<Builder, Con
         dead_node_grace_period: duration,
         phi_threshold: number,
         max_interval: duration,
+        shared_silence_grace_period: duration,
         fanout: count,
         push_fanout: count,
         push_delay: duration,

@@ -104,6 +104,7 @@ fn an_error_in_the_file_is_one_line_with_its_place_and_a_remedy() {
         ("gossip_interval = 5", 2, "500ms"),
         ("dead_node_grace_period = '3s'", 2, "gossip_interval"),
         ("max_push_delay = '1ms'", 2, " push_delay"),
+        ("shared_silence_grace_period = '13h'", 2, "dead_node_grace_period"),
         ("phi_threshold = 0.5", 2, "1000"),
         ("[limits]\nmax_nodes = 1", 3, "limits.max_nodes"),
         ("transport = 'tcp'\nkeep_alive = '1h'", 3, "keep_alive"),

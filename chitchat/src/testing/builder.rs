@@ -110,6 +110,10 @@ impl ClusterBuilder {
     }
 
     /// The maximum time for each `until…`, in virtual time. Default: 120 s.
+    ///
+    /// The waits add the
+    /// [`shared_silence_grace_period`](ChitchatConfigBuilder::shared_silence_grace_period) of node 0,
+    /// by which a partition is noticed later than a crash. [`Cluster::until_within`] does not.
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.deadline = deadline;
         self
@@ -145,12 +149,14 @@ impl ClusterBuilder {
     /// invalid, or if its transport does not start.
     #[track_caller]
     pub fn start_with<A>(
-        self,
+        mut self,
         application: impl Fn(&TestNode) -> A + 'static,
     ) -> impl Future<Output = Cluster<A>> {
         require_virtual_time();
         let nodes = self.nodes;
-        let interval = self.config(0, 0, 1, Duration::ZERO).protocol.gossip_interval;
+        let first = self.config(0, 0, 1, Duration::ZERO).protocol;
+        let interval = first.gossip_interval;
+        self.deadline = self.deadline.saturating_add(first.shared_silence_grace_period());
         let offset = |index: usize| {
             let nanos = mix(self.seed, index as u64, u64::MAX) % interval.as_nanos().max(1) as u64;
             (Duration::from_nanos(nanos), index)

@@ -4,23 +4,14 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::time::Timestamp;
-use crate::tuning::{DEAF_AFTER, DEAF_UNTIL, HURRY_PAUSE, QUEUED_AFTER_PAUSE};
+use crate::tuning::{DEAF_AFTER, HURRY_PAUSE, QUEUED_AFTER_PAUSE};
 
 /// Number of own pauses that are remembered.
 const REMEMBERED: usize = 8;
 /// Fewer deaths are not a mass failure.
 const LEAST_MASS: usize = 3;
 
-/// Whether this node hears its peers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Hearing {
-    Normal,
-    JustLost,
-    Lost,
-}
-
-/// Times when this process did not run or received nothing, so that silence said nothing about its
-/// peers.
+/// Times when this process did not run, so that silence said nothing about its peers.
 #[derive(Clone, Debug)]
 pub(crate) struct SelfHealth {
     interval: Duration,
@@ -110,19 +101,14 @@ impl SelfHealth {
         std::mem::take(&mut self.hurries)
     }
 
-    /// Remembers a pause. Overlapping ones are merged, so that no time is subtracted twice.
+    /// Remembers a pause. One that begins where the last has ended prolongs that one.
     fn record(&mut self, from: Timestamp, to: Timestamp) {
-        let mut from = from;
-        let mut to = to;
-        while let Some((last_from, last_to)) = self.absences.back().copied() {
-            if last_to < from {
-                break;
-            }
-            from = from.min(last_from);
-            to = to.max(last_to);
-            self.absences.pop_back();
+        let last = self.absences.back_mut();
+        debug_assert!(last.as_ref().is_none_or(|(_, end)| *end <= from), "pauses overlap");
+        match last {
+            Some((_, end)) if *end == from => *end = to,
+            _ => self.absences.push_back((from, to)),
         }
-        self.absences.push_back((from, to));
         if self.absences.len() > REMEMBERED {
             self.absences.pop_front();
         }
@@ -137,15 +123,7 @@ impl SelfHealth {
 
     /// A message has arrived. Returns how long this node was deaf, if it was.
     pub(crate) fn heard(&mut self, now: Timestamp) -> Option<Duration> {
-        let ended = self.deaf.then(|| now.since(self.last_heard));
-        if ended.is_some() {
-            self.deaf = false;
-            // After that, peers were marked dead. To subtract the time now would make the next
-            // outdated heartbeat of a dead one look recent.
-            if self.silence(now) < DEAF_UNTIL.of(self.interval) {
-                self.record(self.last_heard, now);
-            }
-        }
+        let ended = std::mem::take(&mut self.deaf).then(|| now.since(self.last_heard));
         self.last_heard = now;
         ended
     }
@@ -170,22 +148,12 @@ impl SelfHealth {
         now.since(self.last_heard).saturating_sub(self.forgiven(self.last_heard, now))
     }
 
-    /// Whether this node is deaf, so that no peer must be marked dead: it has at least two live
-    /// peers and has received nothing for three intervals. After ten more intervals this no longer
-    /// counts.
-    pub(crate) fn update_hearing(&mut self, now: Timestamp, live_peers: usize) -> Hearing {
-        let silence = self.silence(now);
-        let within =
-            silence > DEAF_AFTER.of(self.interval) && silence < DEAF_UNTIL.of(self.interval);
-        if !within || !self.deaf && live_peers < 2 {
-            return Hearing::Normal;
-        }
-        if std::mem::replace(&mut self.deaf, true) { Hearing::Lost } else { Hearing::JustLost }
-    }
-
-    /// Until when this node counts as deaf if no message arrives.
-    pub(crate) fn deafness_ends(&self, now: Timestamp) -> Timestamp {
-        let forgiven = self.forgiven(self.last_heard, now);
-        self.last_heard + forgiven + DEAF_UNTIL.of(self.interval)
+    /// Whether this node has just turned deaf: it has at least two live peers, and has received
+    /// nothing for three intervals.
+    pub(crate) fn turns_deaf(&mut self, now: Timestamp, live_peers: usize) -> bool {
+        let turns =
+            !self.deaf && live_peers >= 2 && self.silence(now) > DEAF_AFTER.of(self.interval);
+        self.deaf |= turns;
+        turns
     }
 }

@@ -6,13 +6,15 @@
 
 mod health;
 mod report;
+mod shared;
 mod silences;
 mod vitals;
 mod window;
 
-pub(crate) use health::{Hearing, SelfHealth};
+pub(crate) use health::SelfHealth;
 pub(crate) use report::HeartbeatReport;
-pub(crate) use vitals::{Detector, Vitals, calm_timeout};
+pub(crate) use shared::extra_time;
+pub(crate) use vitals::{Detector, Standing, Vitals, calm_timeout};
 
 #[cfg(test)]
 mod tests;

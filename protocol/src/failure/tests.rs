@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use super::health::SelfHealth;
-use super::vitals::{Detector, Vitals, calm_timeout};
-use crate::failure::Hearing;
+use super::vitals::{Detector, Standing, Vitals, calm_timeout};
 use crate::time::Timestamp;
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -64,7 +63,8 @@ fn a_calm_peer_is_dead_after_about_five_intervals() {
 fn a_peer_is_in_doubt_before_it_is_dead_but_not_while_its_silence_is_usual() {
     let health = SelfHealth::new(INTERVAL, at(0));
     let (vitals, last) = calm_peer(&health);
-    let is_in_doubt = |silence| vitals.is_in_doubt(last + silence, &health, &detector());
+    let is_in_doubt =
+        |silence| vitals.standing(last + silence, &health, &detector()) == Standing::Suspect;
     let timeout = vitals.timeout(&detector());
     assert!(!is_in_doubt(INTERVAL * 2));
     assert!(!is_in_doubt(timeout - INTERVAL * 2));
@@ -188,9 +188,6 @@ fn own_pauses_are_forgiven_once() {
     assert_eq!(health.forgiven(at(0), at(6_000)), millis(5_000));
     assert_eq!(health.forgiven(at(3_050), at(4_050)), millis(1_000));
     assert_eq!(health.forgiven(at(5_050), at(6_000)), Duration::ZERO);
-    // The silence caused by the pause must not count twice.
-    health.heard(at(5_100));
-    assert_eq!(health.forgiven(at(0), at(6_000)), millis(5_000));
 }
 
 #[test]
@@ -219,40 +216,30 @@ fn only_the_last_pauses_are_remembered() {
 }
 
 #[test]
-fn a_deaf_node_declares_nobody_dead_for_ten_intervals() {
+fn deafness_is_reported_once_and_so_is_its_end() {
     let mut health = SelfHealth::new(INTERVAL, at(0));
-    let mut now = 0;
-    let mut tick_to = |health: &mut SelfHealth, until: i64| {
-        while now < until {
-            now += 50;
-            health.tick(Timestamp::MAX, at(now));
-        }
-        at(now)
-    };
-    let heard = tick_to(&mut health, 1_000);
-    health.heard(heard);
-    let later = tick_to(&mut health, 2_400);
-    assert_eq!(health.update_hearing(later, 5), Hearing::Normal);
-    let later = tick_to(&mut health, 2_600);
-    assert_eq!(health.update_hearing(later, 1), Hearing::Normal, "one silent peer is no deafness");
-    assert_eq!(health.update_hearing(later, 2), Hearing::JustLost);
-    assert_eq!(health.update_hearing(later, 2), Hearing::Lost, "told once");
-    assert_eq!(health.deafness_ends(later), at(1_000) + INTERVAL * 13);
-    let later = tick_to(&mut health, 7_600);
-    assert_eq!(health.update_hearing(later, 2), Hearing::Normal, "the doubt ends");
-    assert_eq!(health.heard(later), Some(millis(6_600)));
-    assert_eq!(health.forgiven(at(0), later), Duration::ZERO, "what came of it stands");
+    assert_eq!(health.heard(at(1_000)), None);
+    assert!(!health.turns_deaf(at(2_400), 5));
+    assert!(!health.turns_deaf(at(2_600), 1), "one silent peer is no deafness");
+    assert!(health.turns_deaf(at(2_600), 2));
+    assert!(!health.turns_deaf(at(2_700), 2));
+    assert_eq!(health.heard(at(7_600)), Some(millis(6_600)));
+    assert_eq!(health.heard(at(7_700)), None);
 }
 
 #[test]
-fn a_short_deafness_is_forgiven() {
-    let mut health = SelfHealth::new(INTERVAL, at(0));
-    for tick in 1..=80 {
-        health.tick(Timestamp::MAX, at(50 * tick));
+fn when_the_share_falls_a_member_keeps_as_much_time_again_as_it_has_been_overdue() {
+    let health = SelfHealth::new(INTERVAL, at(0));
+    for (overdue, kept) in [(0, 0), (250, 500), (2_000, 4_000), (5_000, 7_000)] {
+        let (mut vitals, last) = calm_peer(&health);
+        let due = last + vitals.timeout(&detector());
+        vitals.extend(millis(7_000), due, &health, &detector());
+        let now = due + millis(overdue);
+        for later in [0, 100] {
+            vitals.extend(Duration::ZERO, now + millis(later), &health, &detector());
+            assert!(vitals.extra().abs_diff(millis(kept)) < millis(1), "{vitals:?}");
+        }
     }
-    assert_eq!(health.update_hearing(at(4_000), 2), Hearing::JustLost);
-    assert_eq!(health.heard(at(4_000)), Some(millis(4_000)));
-    assert_eq!(health.forgiven(at(0), at(5_000)), millis(4_000));
 }
 
 #[test]

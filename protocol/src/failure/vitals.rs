@@ -94,6 +94,11 @@ impl Detector {
         Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)
     }
 
+    /// The threshold as a multiple of its default, to which all timeouts are proportional.
+    pub(crate) fn patience(&self) -> f32 {
+        self.phi_threshold as f32 / SCALE
+    }
+
     /// Once in each round.
     pub(crate) fn update(&mut self) {
         self.silences.update();
@@ -107,6 +112,17 @@ pub(crate) fn calm_timeout(interval: Duration, phi_threshold: f64) -> Duration {
     interval.mul_f64(factor.clamp(0.0, 1e6))
 }
 
+/// How long a live member has been silent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Standing {
+    /// No longer than usual.
+    Heard,
+    /// Longer than usual. It counts towards a shared silence (rule D7).
+    Late,
+    /// Its timeout is nearly over (rule D9).
+    Suspect,
+}
+
 /// What the failure detector knows about one peer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Vitals {
@@ -117,6 +133,8 @@ pub(crate) struct Vitals {
     own_stretch: f32,
     /// The same for the slowest of the peer and its recent relays.
     stretch: f32,
+    /// Seconds beyond its timeout, because others share its present silence (rule D7).
+    extra: f32,
 }
 
 impl Vitals {
@@ -128,6 +146,7 @@ impl Vitals {
             window: Window::prior(detector.interval),
             own_stretch: 1.0,
             stretch: detector.sender_stretch.max(detector.slowest),
+            extra: 0.0,
         }
     }
 
@@ -196,6 +215,7 @@ impl Vitals {
         // heartbeats arrive. As a sample, it would increase the timeout until dead peers look
         // alive.
         if self.revives(now, detector) {
+            self.extra = 0.0;
             let least = LEAST_DEVIATION * detector.interval.as_secs_f32();
             let most = self.window.mean() + OUTAGE * self.window.deviation().max(least);
             let is_typical = self.allowance(detector) <= detector.usual_allowance() * TYPICAL;
@@ -227,10 +247,38 @@ impl Vitals {
     /// The current phi (rule D4).
     pub(crate) fn phi(&self, now: Timestamp, health: &SelfHealth, detector: &Detector) -> f64 {
         let elapsed = self.elapsed(now, health).as_secs_f64();
-        f64::from(SCALE) * elapsed / f64::from(self.allowance(detector))
+        detector.phi_threshold * elapsed / self.tolerated(detector).as_secs_f64()
     }
 
-    /// How much silence is tolerated.
+    /// How much silence is tolerated now: the timeout, and the extra time of a shared silence.
+    pub(crate) fn tolerated(&self, detector: &Detector) -> Duration {
+        self.timeout(detector).saturating_add(self.extra())
+    }
+
+    pub(crate) fn extra(&self) -> Duration {
+        Duration::try_from_secs_f32(self.extra).unwrap_or(Duration::MAX)
+    }
+
+    /// Sets the extra time to what the present share of late members gives (rule D7).
+    ///
+    /// After an outage, members return one by one. So when the share falls, this one keeps as much
+    /// time again as it has been overdue.
+    pub(crate) fn extend(
+        &mut self,
+        extra: Duration,
+        now: Timestamp,
+        health: &SelfHealth,
+        detector: &Detector,
+    ) {
+        let overdue = self.elapsed(now, health).saturating_sub(self.timeout(detector));
+        if overdue > self.extra().saturating_add(detector.interval / 2) {
+            // Its silence was its own. Those that are late now have another reason.
+            return;
+        }
+        self.extra = self.extra.min(2.0 * overdue.as_secs_f32()).max(extra.as_secs_f32());
+    }
+
+    /// How much silence is tolerated if no other member is late.
     pub(crate) fn timeout(&self, detector: &Detector) -> Duration {
         detector.timeout(self.allowance(detector))
     }
@@ -240,16 +288,21 @@ impl Vitals {
         detector.timeout(detector.usual_allowance() * (detector.slowest - self.stretch).max(0.0))
     }
 
-    /// Whether the peer has been silent for unusually long, and will soon be marked dead (rule D9).
-    pub(crate) fn is_in_doubt(
+    pub(crate) fn standing(
         &self,
         now: Timestamp,
         health: &SelfHealth,
         detector: &Detector,
-    ) -> bool {
-        let tolerated =
-            self.allowance(detector) - IN_DOUBT * self.stretch * detector.interval.as_secs_f32();
-        self.elapsed(now, health).as_secs_f32() > tolerated
+    ) -> Standing {
+        let elapsed = self.elapsed(now, health).as_secs_f32() / detector.patience();
+        let interval = self.stretch * detector.interval.as_secs_f32();
+        // Beyond a gateway or a slow link, a member is regularly later than most.
+        let own_usual = self.window.mean() + DEVIATIONS / 2.0 * self.window.deviation();
+        match (self.allowance(detector) - elapsed) / interval {
+            left if left < IN_DOUBT => Standing::Suspect,
+            left if left < MARGIN && elapsed > own_usual => Standing::Late,
+            _ => Standing::Heard,
+        }
     }
 
     /// When the peer will be marked dead if no heartbeat arrives.
@@ -260,7 +313,7 @@ impl Vitals {
         detector: &Detector,
     ) -> Timestamp {
         let forgiven = health.forgiven(self.last_heartbeat_at, now);
-        self.last_heartbeat_at + self.timeout(detector) + forgiven
+        self.last_heartbeat_at + self.tolerated(detector) + forgiven
     }
 
     /// A lower bound for [`Vitals::deadline`] that is cheap to compute.

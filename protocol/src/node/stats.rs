@@ -178,7 +178,8 @@ pub struct NodeHealth {
     pub phi: f64,
     /// Time since the node's last heartbeat.
     pub silence: Duration,
-    /// How long a silence the failure detector currently tolerates.
+    /// How long a silence the failure detector currently tolerates, including the extra time while
+    /// other nodes are silent too.
     pub tolerated_silence: Duration,
     /// The latest heartbeat.
     pub heartbeat: u64,
@@ -217,7 +218,7 @@ impl Node {
         NodeHealth {
             phi: vitals.phi(now, &self.health, &self.detector),
             silence: now.since(vitals.last_heartbeat_at()),
-            tolerated_silence: vitals.timeout(&self.detector),
+            tolerated_silence: vitals.tolerated(&self.detector),
             heartbeat: vitals.heartbeat(),
             round_trip: contact.round_trip,
             bytes_sent: contact.bytes_sent,

@@ -89,7 +89,7 @@ fn addresses_that_name_no_host_are_not_advertised() {
 #[test]
 fn numbers_out_of_their_range_are_named() {
     type Change = fn(&mut Config);
-    let cases: [(&str, Change); 9] = [
+    let cases: [(&str, Change); 10] = [
         ("gossip_interval", |config| config.gossip_interval = Duration::from_millis(1)),
         ("fanout", |config| config.fanout = 0),
         ("push_fanout", |config| config.push_fanout = 17),
@@ -97,6 +97,9 @@ fn numbers_out_of_their_range_are_named() {
         ("push_delay", |config| config.push_delay = Duration::from_secs(2)),
         ("push_bytes_per_second", |config| config.push_bytes_per_second = 0),
         ("phi_threshold", |config| config.phi_threshold = f64::NAN),
+        ("shared_silence_grace_period", |config| {
+            config.shared_silence_grace_period = Some(Duration::MAX);
+        }),
         ("limits.max_nodes", |config| config.limits.max_nodes = 1),
         ("generation_id", |config| config.generation_id = Some(u64::MAX)),
     ];

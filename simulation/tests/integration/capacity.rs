@@ -169,7 +169,7 @@ fn with_little_room_the_dead_and_the_left_make_place_at_once_and_nobody_dies_fal
         for host in 50..60 {
             sim.kill(host);
         }
-        sim.expect_within(16, "all know who is dead and who has left", |sim| {
+        sim.expect_within(30, "all know who is dead and who has left", |sim| {
             (40..50).all(|dead| sim.all_give(&format!("node-{dead}"), Some(NodeStatus::Dead)))
                 && (50..60)
                     .all(|left| sim.all_give(&format!("node-{left}"), Some(NodeStatus::Left)))

@@ -214,7 +214,7 @@ fn a_node_asks_to_forget_a_bounded_number_of_others() {
     for number in 0..=1_024 {
         Puppet::member(&mut sim, &passer_by(number), &[]);
     }
-    sim.run_rounds(20);
+    sim.run_rounds(34);
     for number in 0..1_024 {
         forget(&mut sim, 0, &passer_by(number)).expect("it is dead");
     }

@@ -471,7 +471,7 @@ fn nodes_that_only_others_have_named_keep_no_new_node_out() {
     full(&mut config);
     let real = sim.add_host(config, &[0]);
     sim.start(real);
-    sim.expect_within(15, "it is listed", |sim| sim.host(0).lists_live("real"));
+    sim.expect_within(29, "it is listed", |sim| sim.host(0).lists_live("real"));
     sim.run_rounds(20);
     unharmed(&mut sim);
 }

@@ -23,6 +23,7 @@ mod network;
 mod outages;
 mod scale;
 mod serving;
+mod shared_silence;
 mod slow_links;
 mod storm;
 mod topologies;

@@ -101,7 +101,7 @@ fn reports_of_the_dead_do_not_hold_a_node_at_its_old_address() {
         }
         sim.set_addrs(11, vec![elsewhere(1)]);
         // Their reports count until they are marked dead.
-        sim.run_rounds(10);
+        sim.run_rounds(24);
         sim.expect_within(5, "the living have the new address", |sim| {
             all_know(sim, 11, elsewhere(1))
         });

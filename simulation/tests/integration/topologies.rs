@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 /// A network without hosts, of connections with certificates or of plain datagrams.
-fn network(seed: u64, is_reliable: bool) -> Sim {
+pub(crate) fn network(seed: u64, is_reliable: bool) -> Sim {
     let mut sim = Sim::new(seed);
     sim.checker = None;
     sim.links.is_reliable = is_reliable;
@@ -18,7 +18,7 @@ fn network(seed: u64, is_reliable: bool) -> Sim {
 }
 
 /// Starts one node after the other, each with its seeds.
-fn start(sim: &mut Sim, count: usize, seeds_of: impl Fn(HostId) -> Vec<HostId>) {
+pub(crate) fn start(sim: &mut Sim, count: usize, seeds_of: impl Fn(HostId) -> Vec<HostId>) {
     let link = if sim.links.is_reliable { Sim::CONNECTED } else { LinkLimits::default() };
     for host in 0..count {
         sim.add_host_with(Sim::config(&format!("node-{host}")), link, &seeds_of(host));
@@ -29,7 +29,7 @@ fn start(sim: &mut Sim, count: usize, seeds_of: impl Fn(HostId) -> Vec<HostId>) 
 }
 
 #[track_caller]
-fn expect_no_false_death(sim: &Sim, what: impl std::fmt::Debug) {
+pub(crate) fn expect_no_false_death(sim: &Sim, what: impl std::fmt::Debug) {
     let deaths = sim.false_deaths_since(Timestamp::MIN);
     assert!(
         deaths.is_empty(),
@@ -41,7 +41,7 @@ fn expect_no_false_death(sim: &Sim, what: impl std::fmt::Debug) {
 }
 
 /// Kills a node, and returns after how long all have noticed.
-fn crash(sim: &mut Sim, host: HostId, within_rounds: u32) -> Duration {
+pub(crate) fn crash(sim: &mut Sim, host: HostId, within_rounds: u32) -> Duration {
     sim.kill(host);
     let name = format!("node-{host}");
     sim.expect_within(within_rounds, "the crash is noticed", |sim| !sim.anybody_lists_live(&name))
@@ -76,7 +76,7 @@ fn the_survivors_of_a_mass_failure_do_not_mark_each_other_dead() {
         sim.run_rounds(24);
         // The seed is among the lost ones.
         (0..count - left).for_each(|host| sim.kill(host));
-        sim.expect_within(24, "the lost ones are dead", Sim::all_see_all);
+        sim.expect_within(24 + 14, "the lost ones are dead", Sim::all_see_all);
         sim.run_rounds(20);
         expect_no_false_death(&sim, (count, left));
     });

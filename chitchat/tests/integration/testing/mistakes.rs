@@ -114,7 +114,7 @@ fn a_failed_wait_prints_what_each_node_sees() {
     });
     let message = failure.expect("nobody does").message;
     for words in [
-        "not within 30s of virtual time: until somebody sings, awaited at chitchat/tests/integration/testing/",
+        "not within 37s of virtual time: until somebody sings, awaited at chitchat/tests/integration/testing/",
         &format!("mistakes.rs:{}:", line.get()),
         "because: nobody sings",
         "seed 4711, ",

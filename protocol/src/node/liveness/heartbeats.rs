@@ -127,7 +127,6 @@ impl Node {
         self.detector.set_sender_interval(header.gossip_interval);
         if let Some(silence) = self.health.heard(self.now) {
             self.out.notify(Notice::HearingAgain { silence });
-            self.timers.lower(Timer::Liveness, self.now);
         }
         let sender = &header.sender;
         if *sender.node_id == *self.config.node_id {

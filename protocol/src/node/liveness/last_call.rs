@@ -9,7 +9,7 @@ use rand::seq::SliceRandom;
 
 use crate::digest::mix;
 use crate::event::Notice;
-use crate::failure::Hearing;
+use crate::failure::{Standing, extra_time};
 use crate::id::NodeId;
 use crate::members::Member;
 use crate::node::Node;
@@ -34,11 +34,7 @@ enum Verdict {
 impl Node {
     /// Handles the members that have been silent for too long.
     pub(in crate::node) fn declare_dead(&mut self) {
-        let hearing = self.health.update_hearing(self.now, self.members.live());
-        if hearing == Hearing::JustLost {
-            self.out.notify(Notice::Deaf);
-        }
-        let mut next = Timestamp::MAX;
+        let mut next = self.share_silence();
         let mut overdue = Vec::new();
         let lead = self.last_call_lead();
         for (node_id, member) in self.members.iter().filter(|(_, member)| member.is_live()) {
@@ -63,10 +59,6 @@ impl Node {
                     next = self.now;
                 }
                 Verdict::DeadAfter(end) if end >= self.now => next = next.min(end),
-                // All peers are silent, so this says nothing about any one of them.
-                Verdict::DeadAfter(_) if hearing != Hearing::Normal => {
-                    next = next.min(self.health.deafness_ends(self.now));
-                }
                 Verdict::DeadAfter(_) => {
                     self.members.set_status(node_id, NodeStatus::Dead);
                     self.out.dirty.insert(node_id.clone());
@@ -86,6 +78,30 @@ impl Node {
         if live == 0 {
             self.timers.lower(Timer::Join, self.now);
         }
+    }
+
+    /// Gives each suspect its extra time (rule D7). Returns when to count the late members again.
+    fn share_silence(&mut self) -> Timestamp {
+        let (now, health, detector) = (self.now, &self.health, &self.detector);
+        let standing = |member: &Member| member.vitals.standing(now, health, detector);
+        let is_late = |(_, it): &(_, &Member)| it.is_live() && standing(it) >= Standing::Late;
+        let (late, live) = (self.members.iter().filter(is_late).count(), self.members.live());
+        let extra = extra_time(self.config.shared_silence_grace_period(), late, live);
+        let (mut next, mut is_near) = (Timestamp::MAX, false);
+        for (_, member) in self.members.iter_mut().filter(|(_, member)| member.is_live()) {
+            let is_suspect = standing(member) == Standing::Suspect;
+            let extra = if is_suspect { extra } else { Duration::ZERO };
+            member.vitals.extend(extra, now, health, detector);
+            is_near |= member.vitals.deadline(now, health, detector) - member.vitals.extra()
+                < now + self.config.gossip_interval / 4;
+            if !extra.is_zero() {
+                next = now + self.config.gossip_interval / 4;
+            }
+        }
+        if is_near && self.health.turns_deaf(now, live) {
+            self.out.notify(Notice::Deaf);
+        }
+        next
     }
 
     /// What to do about a member whose heartbeat was `due`, as one of so many `overdue` ones.
@@ -116,7 +132,8 @@ impl Node {
         if !reach.is_connected(self.now)
             && (self.rounds.census.is_restricted || !detour.is_zero() && !reach.was_heard())
         {
-            return Verdict::DeadAfter(reprieved + detour.saturating_mul(2));
+            let end = reprieved + detour.saturating_mul(2) - member.vitals.extra();
+            return Verdict::DeadAfter(end.max(due));
         }
         if was_asked && reach.misses(self.now) > 0 && reach.called_at < due - lead {
             return Verdict::DeadAfter(due);
@@ -130,6 +147,9 @@ impl Node {
     }
 
     fn last_call_lead(&self) -> Duration {
-        last_call_lead(self.config.gossip_interval, self.exchanges.round_trip_to(None))
+        last_call_lead(
+            self.config.gossip_interval.mul_f32(self.detector.patience().min(1.0)),
+            self.exchanges.round_trip_to(None),
+        )
     }
 }

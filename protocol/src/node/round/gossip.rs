@@ -6,6 +6,7 @@ use std::time::Duration;
 use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
 
+use crate::failure::Standing;
 use crate::id::NodeId;
 use crate::members::Member;
 use crate::node::exchange::Purpose;
@@ -163,7 +164,8 @@ impl Node {
             return (AFTER_PAUSE, Purpose::Round, Vec::new());
         }
         let is_in_doubt = |(_, it): &(&NodeId, &Member)| {
-            it.is_live() && it.vitals.is_in_doubt(self.now, &self.health, &self.detector)
+            it.is_live()
+                && it.vitals.standing(self.now, &self.health, &self.detector) == Standing::Suspect
         };
         let in_doubt = self.members.iter().filter(is_in_doubt).map(|(node_id, _)| node_id);
         let silent: Vec<NodeId> = in_doubt.sample(rng, MAX_SILENT).into_iter().cloned().collect();
@@ -173,6 +175,7 @@ impl Node {
         // Others may have heard of a silent member. But if a liar has claimed a later heartbeat, only
         // the member itself can tell (rule D9).
         self.out.counters.rounds_in_doubt += 1;
+        self.timers.lower(Timer::Liveness, self.now);
         (IN_DOUBT, Purpose::Urgent { attempt: 0 }, silent)
     }
 

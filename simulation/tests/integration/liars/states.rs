@@ -440,7 +440,8 @@ fn a_removed_node_with_a_lower_generation_returns_whatever_a_liar_has_said() {
         last.entries.retain(|entry| entry.version == last.to);
         let before = sim.host(2).running().incarnation();
         sim.kill(2);
-        sim.expect_within(20, "it is dead", |sim| {
+        // Mallory is silent too.
+        sim.expect_within(34, "it is dead", |sim| {
             others.iter().all(|host| !sim.host(*host).lists_live("node-2"))
         });
         sim.with(0, |node, now| node.forget("node-2", now)).expect("it is dead");
