@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use chitchat::protocol::message::{Content, Header, Message};
 use chitchat::protocol::wire::{
-    DecodeLimits, Envelope, Frame, WIRE_VERSION_MAX, WIRE_VERSION_MIN, cluster_id_hash,
+    DecodeLimits, Envelope, Frame, Packet, WIRE_VERSION_MAX, WIRE_VERSION_MIN, cluster_id_hash,
 };
 use chitchat::protocol::{Config, LinkLimits, Node, Origin, Timestamp};
 use chitchat::transport::memory::{
@@ -243,8 +243,8 @@ fn what_was_on_the_wire_can_be_read_and_written() {
     let Header { cluster_id_hash: hash, .. } = &message.header;
     assert_eq!(*hash, cluster_id_hash("c"));
     assert!(matches!(&message.content, Content::Gossip(it) if it.wants > 0 && it.have.is_some()));
-    let again = Message::decode(&message.encode(), &DecodeLimits::default());
-    assert_eq!(again.expect("a message"), message);
+    let packet = Packet::decode(&request, &DecodeLimits::default()).expect("a packet");
+    assert_eq!(packet.encode(), request);
 
     one.handle_message(&Origin::unverified(from, 0), &request, now);
     let answer = one.poll_transmit().expect("an answer").bytes;
