@@ -2,7 +2,8 @@
 
 After each step, every node writes and deletes, and all must hold exactly the same keys. So large
 values cross in both directions, in joins and as writes, and each build relays what the other one
-has signed. The commands of each build talk to the agents of the other.
+has signed. The commands of each build talk to the agents of the other. If the release has a state
+folder, each build must find the keys that the other one has stored.
 """
 
 import argparse
@@ -39,14 +40,19 @@ def write_and_compare(cluster: Cluster, clients: dict[str, Path], step: int) -> 
 def upgrade_and_back(released: Path, current: Path, transport: str) -> None:
     with temporary_cluster(transport) as cluster:
         cluster.issue(released, *NAMES)
+        has_state = "--state-dir" in cluster.output(released, "agent", "--help")
+        flags = {name: ["--state-dir", f"{name}.state"] if has_state else [] for name in NAMES}
         for name in NAMES:
-            cluster.start(released, name)
+            cluster.start(released, name, *flags[name])
         clients = dict.fromkeys(NAMES, current)
         write_and_compare(cluster, clients, 0)
         steps = [(name, build) for build in (current, released) for name in NAMES]
         for step, (name, build) in enumerate(steps, 1):
+            keys = cluster.live_keys(name)[name]
             cluster.stop(name)
-            cluster.start(build, name)
+            cluster.start(build, name, *flags[name])
+            if has_state and cluster.live_keys(name)[name] != keys:
+                raise RuntimeError(f"{name} has lost stored keys in step {step} over {transport}")
             clients[name] = released if build == current else current
             write_and_compare(cluster, clients, step)
     print(f"{transport}: {len(NAMES)} nodes upgraded and downgraded", flush=True)
