@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{ChitchatId, Incarnation, NodeId};
 use crate::log::Difference;
-use crate::members::TransferStatus;
 use crate::message::Rejection;
 use crate::snapshot::{ClusterStateSnapshot, NodeState, NodeStatus};
+use crate::transfers::TransferStatus;
 use crate::wire::VersionRange;
 
 /// A change of the published state.

@@ -85,6 +85,7 @@ mod node;
 mod path;
 mod snapshot;
 mod time;
+mod transfers;
 mod tuning;
 pub mod wire;
 
@@ -98,8 +99,8 @@ pub use limits::{Limits, LinkLimits};
 pub use log::{Batch, DeltaEntry, DeltaOp, Head, Lease, LogDelta, Progress, Root, VersionedValue};
 #[doc(hidden)]
 pub use log::{Draft, Writes};
-pub use members::TransferStatus;
 pub use node::{Counters, Footprint, LeaveOutcome, Node, NodeHealth, Transmit};
 pub use path::{Origin, Path, Target};
 pub use snapshot::{ClusterStateSnapshot, NodeState, NodeStatus};
 pub use time::Timestamp;
+pub use transfers::TransferStatus;

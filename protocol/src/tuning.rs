@@ -135,7 +135,39 @@ pub(crate) const STRAINED: u32 = 7;
 /// Timers are this late on an idle machine.
 pub(crate) const PUNCTUAL: Duration = Duration::from_millis(2);
 
-// Transfers (rules T1 to T6).
+// Transfers (rules T1 to T7).
+
+/// Bytes of deltas that are planned and encoded at a time, which takes a fraction of a millisecond.
+pub(crate) const SLICE: usize = 64 << 10;
+
+/// A stream's credit is what has arrived in so many round trips. A transport's window doubles in
+/// each at first, and later also fills the queue of the link.
+pub(crate) const CREDIT_ROUND_TRIPS: u32 = 3;
+
+/// A longer round trip counts as this, so that a late first part does not fill the source's queue.
+pub(crate) const LONGEST_CREDITED_TRIP: Duration = Duration::from_secs(1);
+
+/// The least credit, in bytes: a little more than the first window of TCP and QUIC.
+pub(crate) const LEAST_CREDIT: usize = 16 << 10;
+
+/// The credit of all readers of a source together, in bytes: half of what the transports queue.
+pub(crate) const TOTAL_CREDIT: usize = 32 << 20;
+
+/// A stream has stalled after this long without progress. Its transport may have to send all that
+/// is on its way again.
+pub(crate) fn stream_patience(round_trip: Duration) -> Duration {
+    RETRANSMISSION + round_trip * CREDIT_ROUND_TRIPS * 2
+}
+
+/// A trial has this fraction of the bytes of the source's turn, and is won with so many times its
+/// rate. Two peers that share a link are about equally fast.
+pub(crate) const TRIAL_SHARE: u64 = 16;
+pub(crate) const TRIAL_LEAD: f64 = 2.0;
+
+/// How long a leave waits for confirmations, and at most while its last writes are being fetched.
+/// The systemd unit and the Kubernetes manifests allow 20 s.
+pub(crate) const LEAVE: Intervals = Intervals(2);
+pub(crate) const LONGEST_LEAVE: Duration = Duration::from_secs(15);
 
 /// Gossip carries this many bytes of a log. More is only offered, because several peers would send
 /// it at the same time.

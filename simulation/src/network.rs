@@ -70,6 +70,9 @@ pub struct Links {
     pub delay: Range<Duration>,
     /// Additional delay of some messages.
     pub tail: Option<Tail>,
+    /// Each packet is delayed by up to this much more, so that later ones overtake it. Messages over
+    /// connections then overtake each other too, as over QUIC.
+    pub jitter: Duration,
     /// Probability that a message is lost.
     pub loss: f64,
     /// Probability that a message is duplicated.
@@ -95,6 +98,7 @@ impl Default for Links {
         Links {
             delay: Duration::from_micros(200)..Duration::from_micros(800),
             tail: None,
+            jitter: Duration::ZERO,
             loss: 0.0,
             duplication: 0.0,
             is_reliable: false,
@@ -117,6 +121,8 @@ pub struct Traffic {
     pub bytes: u64,
     /// The length of the longest.
     pub longest: usize,
+    /// Messages for which the send queue of a connection had no room.
+    pub overflowed: u64,
 }
 
 /// A message sent by a node.
@@ -242,7 +248,9 @@ impl Links {
         to: HostId,
         rng: &mut impl RngExt,
     ) -> Duration {
-        self.draw_delay(rng) + self.distances.get(&(from, to)).copied().unwrap_or_default()
+        let distance = self.distances.get(&(from, to)).copied().unwrap_or_default();
+        let jitter = (!self.jitter.is_zero()).then(|| self.jitter.mul_f64(rng.random()));
+        self.draw_delay(rng) + distance + jitter.unwrap_or_default()
     }
 
     pub(crate) fn draw_delay(&self, rng: &mut impl RngExt) -> Duration {

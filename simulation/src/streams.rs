@@ -1,4 +1,4 @@
-//! Reliable, ordered delivery, as over QUIC and TCP.
+//! Reliable delivery, as over QUIC and TCP.
 //!
 //! Messages wait in a bounded send queue, short ones before long ones. They leave packet by packet
 //! while the link's queue has room. A lost packet is sent again after a round trip, and holds up
@@ -53,7 +53,15 @@ impl Sim {
         let lane = &mut stream.lanes[usize::from(len > BULK_FROM)];
         if lane.iter().map(|(_, unsent)| unsent).sum::<usize>() < LANE_BYTES {
             lane.push_back((message, len));
+        } else {
+            self.traffic.overflowed += 1;
         }
+    }
+
+    /// The bytes in all send queues of a host.
+    pub fn queued_by(&self, host: HostId) -> usize {
+        let streams = self.streams.iter().filter(|((from, _), _)| *from == host);
+        streams.flat_map(|(_, stream)| stream.lanes.iter().flatten()).map(|(_, len)| len).sum()
     }
 
     /// A connection needs both of its ends, both directions, and a round trip that transports wait for.
@@ -94,6 +102,9 @@ impl Sim {
                     && let Some((message, _)) = lane.pop_front()
                 {
                     queue.push(stream.arrives_at, Scheduled::Deliver(message));
+                    if !links.jitter.is_zero() {
+                        stream.arrives_at = *now;
+                    }
                 }
             }
         }

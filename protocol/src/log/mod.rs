@@ -19,7 +19,6 @@ mod head;
 #[allow(clippy::indexing_slicing)]
 pub(crate) mod model;
 mod own_log;
-mod pieces;
 mod plan;
 mod reserved;
 mod store;
@@ -38,8 +37,7 @@ pub use head::Head;
 pub(crate) use head::Owner;
 pub use own_log::{Draft, Writes};
 pub(crate) use own_log::{FirstEntry, OwnLog};
-pub(crate) use pieces::{Cutter, Pieces, Room};
-pub(crate) use plan::{LogToSend, PeerView, Planned};
+pub(crate) use plan::{LogToSend, PeerView, PendingLog, Planned};
 pub(crate) use reserved::*;
 pub(crate) use store::entries::ENTRY_OVERHEAD;
 pub(crate) use store::key::{Key, Probe};

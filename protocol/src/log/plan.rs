@@ -61,6 +61,21 @@ pub(crate) struct LogToSend<'a> {
     pub(crate) urgent: bool,
 }
 
+/// A log of which the peer lacks something, between two messages of a reply.
+#[derive(Clone, Debug)]
+pub(crate) struct PendingLog {
+    pub(crate) node_id: NodeId,
+    pub(crate) incarnation: Incarnation,
+    pub(crate) peer: PeerView,
+}
+
+impl From<LogToSend<'_>> for PendingLog {
+    fn from(log: LogToSend<'_>) -> PendingLog {
+        let LogToSend { node_id, incarnation, peer, .. } = log;
+        PendingLog { node_id: node_id.clone(), incarnation, peer }
+    }
+}
+
 /// A planned part.
 #[allow(clippy::large_enum_variant, reason = "it lives for a moment")]
 #[derive(Debug)]

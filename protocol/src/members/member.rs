@@ -14,12 +14,13 @@ use crate::log::{
     Fetch, ForgetRequest, KEY_ADDRS, KEY_INTERVAL, KEY_PROTOCOL, KEY_STATUS, LogCopy, LogDelta,
     PeerView, Progress, STATUS_LEFT, decode_addrs,
 };
+use crate::members::LeastState;
 use crate::members::reach::Reach;
-use crate::members::{LeastState, Transfer};
 use crate::path::Path;
 use crate::snapshot::NodeStatus;
 use crate::time::Timestamp;
-use crate::wire::{Held, MAX_HELD, VersionRange};
+use crate::transfers::Transfer;
+use crate::wire::VersionRange;
 
 /// The latest incarnation of another node.
 ///
@@ -167,43 +168,9 @@ impl Member {
         LogState { position, version: self.version(), progress: progress.map(Box::new) }
     }
 
-    /// What a pull says about this log.
-    pub(crate) fn pulled_state(&self) -> (LogState, Held) {
-        let progress = self.fetch.as_ref().map(|fetch| Box::new(fetch.progress()));
-        let credentials = self.credentials.iter().map(|credential| credential.version);
-        let held = Held {
-            credential_version: credentials.max().unwrap_or_default(),
-            early: self
-                .fetch
-                .iter()
-                .flat_map(|fetch| fetch.early_ranges())
-                .take(MAX_HELD)
-                .collect(),
-            pieces: self
-                .transfer
-                .as_ref()
-                .map(|transfer| transfer.pieces.held())
-                .unwrap_or_default(),
-        };
-        (LogState { position: 0, version: self.version(), progress }, held)
-    }
-
     /// Whether a peer is sending this log.
     pub(crate) fn has_source(&self) -> bool {
         self.transfer.as_ref().is_some_and(|transfer| transfer.source().is_some())
-    }
-
-    /// The transfer, without the sources that have no more than this node. It ends if neither a
-    /// source nor a part is left.
-    pub(crate) fn unfinished_transfer(&mut self, now: Timestamp) -> Option<&mut Transfer> {
-        let version = self.version();
-        let transfer = self.transfer.as_mut()?;
-        transfer.remove_sources(|source| source.version <= version, now);
-        transfer.pieces.remove(0..version + 1);
-        if transfer.source().is_none() && transfer.pieces.bytes() == 0 && self.fetch.is_none() {
-            self.transfer = None;
-        }
-        self.transfer.as_deref_mut()
     }
 
     /// Whether the copy or the fetch has the entries of a delta.
@@ -213,17 +180,8 @@ impl Member {
 
     /// The bytes of a later state that have arrived.
     pub(crate) fn received_bytes(&self) -> usize {
-        let pieces = self.transfer.as_ref().map_or(0, |transfer| transfer.pieces.bytes());
+        let pieces = self.transfer.as_ref().map_or(0, |transfer| transfer.piece_bytes());
         pieces + self.fetch.as_ref().map_or(0, |fetch| fetch.bytes())
-    }
-
-    /// How many bytes the transfer takes at least.
-    pub(crate) fn expected_bytes(&self) -> u64 {
-        let Some(transfer) = &self.transfer else { return 0 };
-        let is_whole = self.fetch.as_ref().is_some_and(|fetch| fetch.is_whole());
-        let present = if is_whole { 0 } else { self.copy.head().bytes };
-        let known = self.received_bytes() as u64 + transfer.pieces.missing();
-        transfer.head.bytes.saturating_sub(present).max(known)
     }
 
     /// Whether [`Member::copy_changed`] has ever been called.

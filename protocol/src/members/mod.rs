@@ -4,7 +4,6 @@ mod current_set;
 mod member;
 mod reach;
 mod removed;
-mod transfer;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -21,8 +20,6 @@ use current_set::CurrentSet;
 pub(crate) use member::{Credential, Member};
 pub(crate) use removed::LeastState;
 use removed::{Removed, RemovedNodes};
-pub use transfer::TransferStatus;
-pub(crate) use transfer::{Source, Transfer};
 
 /// Where the last lookup found its node. While a message is handled, its sender is looked up
 /// several times. Only a hint.

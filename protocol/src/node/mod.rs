@@ -13,13 +13,13 @@ mod replication;
 mod round;
 mod stats;
 mod timers;
+mod transfers;
 mod view;
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 mod tests;
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use rand::rngs::StdRng;
@@ -30,13 +30,14 @@ use crate::digest::MemberHash;
 use crate::error::{ConfigError, DecodeError};
 use crate::event::Notice;
 use crate::failure::{Detector, SelfHealth};
-use crate::id::{ChitchatId, Incarnation, NodeId};
+use crate::id::{ChitchatId, Incarnation};
 use crate::limits::LinkLimits;
 use crate::log::{SortedMap, Trash};
 use crate::members::Members;
 use crate::path::{Origin, Path, Target};
 use crate::snapshot::ClusterStateSnapshot;
 use crate::time::Timestamp;
+use crate::transfers::{Reader, Settings, Source};
 use crate::wire::{self, Body, Frame, Packet, Version};
 
 use exchange::Exchanges;
@@ -46,7 +47,6 @@ use own::leave::Leaving;
 use push::Pushes;
 use receive::Encoding;
 use replication::ledger::Ledger;
-use replication::serve::Readers;
 use round::contacts::Contacts;
 use round::gossip::Rounds;
 use round::seeds::Seeds;
@@ -76,9 +76,8 @@ pub struct Node {
     contacts: Contacts,
     leaving: Option<Leaving>,
     pushes: Pushes,
-    /// The owners of logs that have a transfer, or had one until recently.
-    transferred: BTreeSet<NodeId>,
-    readers: Readers,
+    reader: Reader,
+    source: Source,
     ledger: Ledger,
     timers: Timers,
     out: Outputs,
@@ -106,18 +105,19 @@ impl Node {
         let generation_id = own.identity.incarnation.generation_id;
         let self_id = ChitchatId::new(config.node_id.clone(), generation_id);
         let member_hash = MemberHash::new(own.cluster_id_hash, config.digest_hash_mask);
+        let settings = Settings::new(&config.limits, link, config.gossip_interval);
         let mut node = Node {
             own,
             members: Members::new(member_hash),
             detector,
             health: SelfHealth::new(config.gossip_interval, now),
-            exchanges: Exchanges::new(&config.limits, link, config.gossip_interval),
+            exchanges: Exchanges::new(&config.limits, settings),
             seeds: Seeds::new(config.gossip_interval, now),
             contacts: Contacts::default(),
             leaving: None,
             pushes: Pushes::new(&config, now),
-            transferred: BTreeSet::new(),
-            readers: Readers::new(config.gossip_interval),
+            reader: Reader::new(settings),
+            source: Source::new(settings, config.node_id.clone()),
             ledger: Ledger::default(),
             timers: Timers::new(),
             rounds: Rounds::new(rng.random_range(0..1024), now),
@@ -279,7 +279,7 @@ impl Node {
 
     /// Whether there are long replies of which more pieces have to be created.
     pub fn is_replying(&self) -> bool {
-        !self.out.replies.is_empty() || self.readers.unsent() > 0
+        !self.out.replies.is_empty() || self.source.unsent() > 0
     }
 
     /// The next notice. At most 1,024 are kept; later ones are counted and dropped.

@@ -11,13 +11,11 @@ use crate::event::Notice;
 use crate::id::NodeId;
 use crate::members::Member;
 use crate::message::{Content, Gossip, Header, Message, Rejection};
-use crate::node::exchange::{Purpose, smoothed};
+use crate::node::exchange::smoothed;
 use crate::node::liveness::heartbeats::Recognition;
-use crate::node::timers::Timer;
 use crate::node::{Node, Origin};
 use crate::path::Peer;
 use crate::snapshot::NodeStatus;
-use crate::time::Timestamp;
 use crate::wire::{Annex, Version};
 
 /// What the bytes of a message say besides the [`Message`].
@@ -38,8 +36,6 @@ pub(super) struct Context<'m> {
     pub(super) version: Version,
     pub(super) annex: Option<&'m Annex>,
     pub(super) kind: GossipKind,
-    /// The message is a reply to a pull.
-    pub(super) is_pulled: bool,
     /// The message is a reply, or echoes a token, or the transport has verified the sender.
     pub(super) proven: bool,
     /// The message is a reply, or echoes a token. Only then may it contain a part of a state (rule
@@ -59,6 +55,11 @@ impl Context<'_> {
         }
     }
 
+    /// Whether the message is a reply to a pull.
+    pub(super) fn is_pulled(&self) -> bool {
+        matches!(self.kind, GossipKind::Pulled { .. })
+    }
+
     /// Whether the sender pulls long logs. A first request is always in the oldest wire version.
     pub(super) fn pulls(&self) -> bool {
         self.version >= Version::V2 || self.header.echo == 0
@@ -71,6 +72,8 @@ pub(super) enum GossipKind {
     Request,
     /// A reply to the request whose nonce the header echoes.
     Reply,
+    /// A reply to a pull. That to a trial is only measured.
+    Pulled { is_trial: bool },
     /// Neither: it contains what the recipient lacks.
     Push,
 }
@@ -101,7 +104,8 @@ impl Node {
             heartbeats = ours;
             conflict |= more;
         }
-        let progressed = self.apply_all(&gossip.give, &context);
+        let is_trial = context.kind == GossipKind::Pulled { is_trial: true };
+        let progressed = !is_trial && self.apply_all(&gossip.give, &context);
         if context.proven {
             self.announce_interval(header.gossip_interval);
         }
@@ -109,23 +113,24 @@ impl Node {
         match context.kind {
             GossipKind::Request => match (context.annex, &layout) {
                 (Some(Annex::Pull(held)), Some(layout)) => {
-                    self.serve(&context, layout, held, conflict)
+                    self.serve(&context, (layout, held), conflict)
                 }
                 _ => self.reply(&context, layout, heartbeats, conflict),
             },
+            GossipKind::Pulled { .. } => {
+                self.remember_path(origin, header, Some(header.nonce));
+                self.find_sources(None, &context);
+                self.record_pulled(&context, progressed);
+            }
             GossipKind::Reply => {
+                self.remember_path(origin, header, Some(header.nonce));
                 self.find_sources(layout.as_ref(), &context);
                 let differ = self.follow_up(&context, layout, conflict, progressed);
                 self.record_reply(&context, progressed, differ);
             }
             GossipKind::Push => self.after_push(&context, layout.as_ref(), progressed),
         }
-        if gossip.part.last
-            && context.kind != GossipKind::Request
-            && self.timers.due(Timer::Pull) < Timestamp::MAX
-        {
-            self.pull_logs();
-        }
+        self.continue_pulling(gossip.part.last && context.kind != GossipKind::Request);
     }
 
     /// Whether the sender is the node that it claims to be, and not this one.
@@ -172,32 +177,20 @@ impl Node {
         Encoding { len, version, annex }: Encoding<'m>,
     ) -> Option<Context<'m>> {
         let has_token = self.own.tokens.is_valid(origin, header.echo, self.now);
-        let kind = match (gossip.is_reply, gossip.wants) {
-            (true, _) => GossipKind::Reply,
-            (false, 0) => GossipKind::Push,
+        let pull = self.reader.expects(&header.sender.node_id, header.echo);
+        let kind = match (gossip.is_reply, pull) {
+            (true, Some(pull)) => GossipKind::Pulled { is_trial: pull.is_trial },
+            (true, None) => GossipKind::Reply,
+            (false, _) if gossip.wants == 0 => GossipKind::Push,
             (false, _) => GossipKind::Request,
         };
         let in_exchange = gossip.is_reply || has_token;
         let proven = in_exchange || origin.peer.is_some();
-        let is_pulled = gossip.is_reply
-            && self
-                .exchanges
-                .get(header.echo)
-                .is_some_and(|request| request.purpose == Purpose::Pull);
-        let context = Context {
-            origin,
-            header,
-            gossip,
-            len,
-            version,
-            annex,
-            kind,
-            is_pulled,
-            proven,
-            in_exchange,
-        };
+        let context =
+            Context { origin, header, gossip, len, version, annex, kind, proven, in_exchange };
         let admitted = match kind {
             GossipKind::Reply => self.admit_reply(&context),
+            GossipKind::Pulled { .. } => !self.record_sender(header, true).is_rejected(),
             GossipKind::Request => self.admit_request(&context),
             GossipKind::Push => self.admit_push(&context),
         };
@@ -253,7 +246,7 @@ impl Node {
         }
         let is_first_part = responder.is_none();
         // The first part of a train takes longer than a round trip.
-        let (started, is_train) = (pending.started, pending.paced_peer().is_some());
+        let (started, is_train) = (pending.reply.started, pending.paced_peer().is_some());
         // A request to a node, instead of an address, may have gone elsewhere.
         let sent_to = match (&pending.target.node_id, &*pending.target.addrs) {
             (None, [addr]) => Some(*addr),
@@ -330,7 +323,10 @@ impl Node {
         let report = header.about_you.as_ref().filter(|_| proven);
         let peer = &*header.sender.node_id;
         let conflict = report.is_some_and(|report| self.handle_self_report(report, Some(peer)));
-        let Some(have) = &gossip.have else { return Some((None, conflict)) };
+        // Only a source with wire version 1 replies to a pull with a digest, which is of no use.
+        let Some(have) = gossip.have.as_ref().filter(|_| !context.is_pulled()) else {
+            return Some((None, conflict));
+        };
         if context.kind == GossipKind::Reply {
             let Scope::AsRequested { count, same_set } = have.scope else {
                 self.out.counters.rejected_malformed += 1;

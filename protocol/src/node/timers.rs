@@ -19,7 +19,7 @@ pub(crate) enum Timer {
     Expiry,
     /// A reply has stalled.
     Exchange,
-    /// A source may get its next pull.
+    /// A source may get its next pull, or its reply has stalled.
     Pull,
     /// Repeats the announcement of a leave, or ends it.
     Leave,

@@ -17,6 +17,7 @@ mod leave;
 mod liars;
 mod liveness;
 mod liveness_checker;
+mod long_links;
 mod membership;
 mod moving;
 mod network;

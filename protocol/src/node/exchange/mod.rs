@@ -3,7 +3,6 @@
 pub(super) mod draft;
 pub(super) mod incompatible;
 pub(super) mod negotiation;
-mod pace;
 mod pending;
 pub(super) mod reach;
 pub(super) mod requests;
@@ -16,24 +15,20 @@ use std::time::Duration;
 
 use crate::digest::Layout;
 use crate::id::NodeId;
-use crate::limits::{Limits, LinkLimits};
+use crate::limits::Limits;
 use crate::message::Part;
 use crate::path::{Peer, Target};
 use crate::time::Timestamp;
+use crate::transfers::{Pace, Settings};
 use crate::tuning::{
-    FIRST_ROUND_TRIP, GOSSIP_WINDOW, LEAST_PATIENCE, LEAST_REORDERING, LEAST_WINDOW,
-    LONGEST_BACK_OFF, MAX_ROUND_TRIP, REQUEST_LIFETIME, RETRANSMISSION, train_time,
+    FIRST_ROUND_TRIP, GOSSIP_WINDOW, LEAST_PATIENCE, LEAST_WINDOW, MAX_ROUND_TRIP, REQUEST_LIFETIME,
 };
 
-use pace::{Ending, Pace};
 use pending::Table;
 pub(crate) use pending::{Pending, Purpose, RequestOptions};
 
 /// How often an unanswered request is repeated, if it is repeated at all.
 const MAX_ATTEMPTS: u8 = 3;
-
-/// A train of datagrams is over if none arrives in the time that so many would take.
-const MISSED_DATAGRAMS: usize = 8;
 
 /// So many peers continue their gossip at the same time. More would send the same logs, and a single
 /// one could go on for ever.
@@ -54,8 +49,6 @@ pub(crate) enum Next {
     Repeat,
     /// The reply was of use, and the peer has more.
     Continue,
-    /// A pull has ended, in whatever way.
-    Pulled,
 }
 
 /// Open requests, and ended ones whose late replies are still accepted.
@@ -64,9 +57,7 @@ pub(crate) struct Exchanges {
     table: Table,
     /// Maximum number of requests that are remembered.
     max_pending: usize,
-    max_window: usize,
-    link: LinkLimits,
-    interval: Duration,
+    settings: Settings,
     /// Smoothed round-trip time to all peers, after the first reply. For those of which none is known.
     round_trip: Option<Duration>,
     /// Of the peers that have recently been asked for a train.
@@ -74,13 +65,11 @@ pub(crate) struct Exchanges {
 }
 
 impl Exchanges {
-    pub(crate) fn new(limits: &Limits, link: LinkLimits, interval: Duration) -> Exchanges {
+    pub(crate) fn new(limits: &Limits, settings: Settings) -> Exchanges {
         Exchanges {
             table: Table::default(),
             max_pending: limits.max_pending_exchanges.max(1),
-            max_window: limits.max_train_bytes,
-            link,
-            interval,
+            settings,
             round_trip: None,
             paces: BTreeMap::new(),
         }
@@ -91,7 +80,7 @@ impl Exchanges {
     pub(crate) fn gossip_window(&self) -> usize {
         let is_quiet = self.paces.is_empty()
             || !self.table.open().any(|(_, pending)| pending.is_continuation());
-        if is_quiet { GOSSIP_WINDOW } else { LEAST_WINDOW / 2 }.min(self.max_window)
+        if is_quiet { GOSSIP_WINDOW } else { LEAST_WINDOW / 2 }.min(self.settings.max_train)
     }
 
     /// Whether a request to this target has no reply yet.
@@ -113,7 +102,7 @@ impl Exchanges {
     ) -> usize {
         let pace = self.paces.entry(peer.clone()).or_insert_with(|| Pace::new(round_trip, now));
         pace.used_at = now;
-        pace.window.min(self.max_window)
+        pace.window.min(self.settings.max_train)
     }
 
     /// Whether to ask a peer now for more of its gossip about the range of node ids with this start.
@@ -133,22 +122,6 @@ impl Exchanges {
         others.len() < MAX_CONTINUED
     }
 
-    /// The peers that have an open pull.
-    pub(crate) fn pulled(&self) -> Vec<NodeId> {
-        let pulls = self.table.open().filter(|(_, pending)| pending.purpose == Purpose::Pull);
-        pulls.filter_map(|(_, pending)| pending.target.node_id.clone()).collect()
-    }
-
-    /// How many pulls in a row have brought nothing from a peer.
-    pub(crate) fn failures(&self, peer: &str) -> u32 {
-        self.paces.get(peer).map_or(0, |pace| pace.failures)
-    }
-
-    /// From when a peer may get the next pull.
-    pub(crate) fn ready_at(&self, peer: &str) -> Timestamp {
-        self.paces.get(peer).map_or(Timestamp::MIN, |pace| pace.ready_at)
-    }
-
     /// Number of requests that are remembered.
     pub(crate) fn pending_len(&self) -> usize {
         self.table.len()
@@ -157,11 +130,6 @@ impl Exchanges {
     pub(crate) fn open(&mut self, nonce: u64, pending: Pending) {
         while self.table.len() >= self.max_pending {
             self.table.forget_one();
-        }
-        if pending.purpose == Purpose::Pull
-            && let Some(pace) = pending.paced_peer().and_then(|peer| self.paces.get_mut(peer))
-        {
-            pace.record_pull(nonce, LONGEST_BACK_OFF.of(self.interval), pending.started);
         }
         self.table.insert(nonce, pending);
     }
@@ -198,46 +166,32 @@ impl Exchanges {
             if let Some(late) = self.table.get(nonce).filter(|_| progressed)
                 && let Some(pace) = late.paced_peer().and_then(|peer| self.paces.get_mut(peer))
             {
-                pace.took = pace.took.max(now.since(late.started));
+                pace.record_late(now.since(late.reply.started));
             }
             return Next::Nothing;
         };
         if pending.has_no_reply() {
-            let sample = now.since(pending.started);
+            let sample = now.since(pending.reply.started);
             match pending.paced_peer().and_then(|peer| self.paces.get_mut(peer)) {
                 Some(pace) => pace.record_round_trip(sample),
                 None => self.round_trip = Some(smoothed(self.round_trip, sample)),
             }
         }
-        pending.record(peer, part, progressed, now);
+        pending.responder = Some(peer);
+        pending.reply.record(part, 0, progressed, now);
         // If parts are missing, they may only be late: see `due`.
-        if pending.is_complete() { self.conclude(nonce, now) } else { Next::Nothing }
+        if pending.reply.is_complete() { self.conclude(nonce, now) } else { Next::Nothing }
     }
 
     /// The train has ended or stalled: adapts the pace, and decides what to do next.
     fn conclude(&mut self, nonce: u64, now: Timestamp) -> Next {
         let Some(pending) = self.table.end(nonce, now) else { return Next::Nothing };
-        let arrived = pending.parts.len().saturating_mul(self.link.preferred_message_len);
-        let ending = match (pending.is_complete(), pending.more) {
-            (true, true) => Ending::Full,
-            (true, false) => Ending::Last,
-            (false, _) if pending.last_index.is_none() => Ending::Cut(arrived),
-            (false, _) => Ending::Incomplete(arrived),
-        };
+        let reply = &pending.reply;
         if let Some(pace) = pending.paced_peer().and_then(|peer| self.paces.get_mut(peer)) {
             pace.used_at = now;
-            if pending.progressed {
-                let took = pending.last_activity.since(pending.started);
-                pace.adapt(pending.options.window, took, ending, train_time(self.interval));
-                (pace.failures, pace.ready_at) = (0, now);
-            }
-            if !pending.is_complete() && (self.link.retransmits() || pace.failures > 2) {
-                // The train may still be in a queue, so the next request only looks for it.
-                pace.window = LEAST_WINDOW;
-            }
+            pace.record_train(reply, pending.options.window, &self.settings);
         }
         match pending.purpose {
-            Purpose::Pull => Next::Pulled,
             Purpose::More { attempt } | Purpose::Urgent { attempt } if pending.has_no_reply() => {
                 if attempt < MAX_ATTEMPTS {
                     Next::Repeat
@@ -245,7 +199,7 @@ impl Exchanges {
                     Next::Nothing
                 }
             }
-            _ if (pending.progressed || pending.is_overtaken) && ending != Ending::Last => {
+            _ if (reply.progressed || pending.is_overtaken) && !reply.is_exhaustive() => {
                 Next::Continue
             }
             _ => Next::Nothing,
@@ -263,25 +217,15 @@ impl Exchanges {
             return Timestamp::MAX;
         }
         let round_trip = self.round_trip_to(pending.round_trip);
-        let short = (round_trip * 2).max(LEAST_PATIENCE);
+        if let Purpose::Urgent { attempt } = pending.purpose
+            && pending.has_no_reply()
+        {
+            let patience = (round_trip * 2).max(LEAST_PATIENCE) * (2 << attempt.saturating_sub(1));
+            return pending.reply.started + patience;
+        }
         let pace = pending.paced_peer().and_then(|peer| self.paces.get(peer));
-        let took = pace.map_or(Duration::ZERO, |pace| pace.took.min(MAX_ROUND_TRIP));
-        let long = RETRANSMISSION + (round_trip + took) * 2;
-        let patience = match pending.purpose {
-            Purpose::Urgent { attempt } if pending.has_no_reply() => {
-                short * (2 << attempt.saturating_sub(1))
-            }
-            _ if self.link.retransmits() => long,
-            _ if pending.has_no_reply() => short + took.max(train_time(self.interval)),
-            _ if pending.last_index.is_some() => round_trip.clamp(LEAST_REORDERING, short / 2),
-            _ => {
-                let missed = MISSED_DATAGRAMS * self.link.preferred_message_len;
-                let share = (missed as f64 / pending.options.window.max(1) as f64).min(2.0);
-                short.max(train_time(self.interval).mul_f64(share))
-            }
-        };
-        // No peer keeps a request open by trickling.
-        (pending.last_activity + patience).min(pending.started + patience + long * 2)
+        let times = (round_trip, pace.map_or(Duration::ZERO, |pace| pace.took));
+        self.settings.end_of_train(&pending.reply, pending.options.window, times)
     }
 
     /// When to check this request next.
@@ -304,7 +248,7 @@ impl Exchanges {
 
     /// Forgets old requests and paces. Called in each round.
     pub(crate) fn forget_old(&mut self, now: Timestamp) {
-        let then = now - REQUEST_LIFETIME.of(self.interval);
+        let then = now - REQUEST_LIFETIME.of(self.settings.interval);
         self.table.forget_until(then);
         self.paces.retain(|peer, pace| {
             pace.used_at > then

@@ -1,17 +1,14 @@
 //! Open requests and their replies.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use crate::digest::Layout;
 use crate::id::NodeId;
-use crate::message::Part;
 use crate::path::{Peer, Target};
 use crate::time::Timestamp;
+use crate::transfers::Arrivals;
 use crate::wire::Version;
-
-/// Maximum number of parts of a train that are distinguished.
-const MAX_PARTS: u32 = 1 << 16;
 
 /// Why an exchange was opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,8 +27,6 @@ pub(crate) enum Purpose {
         /// Number of repetitions so far.
         attempt: u8,
     },
-    /// Requests the next train of the logs that are transferred from this peer.
-    Pull,
     /// Announces that this node leaves.
     Leave,
 }
@@ -57,7 +52,6 @@ pub(crate) struct RequestOptions {
 pub(crate) struct Pending {
     pub(crate) target: Target,
     pub(crate) purpose: Purpose,
-    pub(crate) started: Timestamp,
     pub(crate) options: RequestOptions,
     /// The range of node ids in the request.
     pub(crate) start: String,
@@ -68,11 +62,7 @@ pub(crate) struct Pending {
     pub(crate) round_trip: Option<Duration>,
     /// The responder, its path, and its token.
     pub(crate) responder: Option<Peer>,
-    pub(super) last_activity: Timestamp,
-    pub(super) parts: BTreeSet<u32>,
-    pub(super) last_index: Option<u32>,
-    pub(super) more: bool,
-    pub(crate) progressed: bool,
+    pub(crate) reply: Arrivals,
     /// Another message of the peer has brought logs since this was sent. So the reply may only repeat
     /// them, although the peer has more.
     pub(super) is_overtaken: bool,
@@ -81,8 +71,7 @@ pub(crate) struct Pending {
 impl Pending {
     /// The peer whose pace has set the window, if this requests a train.
     pub(crate) fn paced_peer(&self) -> Option<&NodeId> {
-        let is_train = matches!(self.purpose, Purpose::Pull | Purpose::More { .. });
-        self.target.node_id.as_ref().filter(|_| is_train)
+        self.target.node_id.as_ref().filter(|_| self.is_continuation())
     }
 
     /// Whether this asks for the gossip that an earlier message had no room for.
@@ -101,30 +90,6 @@ impl Pending {
             && matches!(self.purpose, Purpose::Round | Purpose::Logs | Purpose::Leave)
     }
 
-    /// Records a part of the reply.
-    pub(super) fn record(&mut self, peer: Peer, part: Part, progressed: bool, now: Timestamp) {
-        self.last_activity = now;
-        self.progressed |= progressed;
-        self.more |= part.more;
-        if part.index < MAX_PARTS {
-            self.parts.insert(part.index);
-        }
-        if part.last {
-            self.last_index = Some(part.index);
-        }
-        self.responder = Some(peer);
-    }
-
-    /// Whether all parts of the train have arrived.
-    pub(crate) fn is_complete(&self) -> bool {
-        self.last_index.is_some_and(|last| u64::from(last) + 1 == self.parts.len() as u64)
-    }
-
-    /// Whether all parts have arrived, and the peer has no more to send.
-    pub(crate) fn is_exhaustive(&self) -> bool {
-        self.is_complete() && !self.more
-    }
-
     pub(crate) fn new(
         target: Target,
         purpose: Purpose,
@@ -136,18 +101,13 @@ impl Pending {
         Pending {
             target,
             purpose,
-            started: now,
             options,
             start,
             end,
             layout: Some(layout),
             round_trip: None,
             responder: None,
-            last_activity: now,
-            parts: BTreeSet::new(),
-            last_index: None,
-            more: false,
-            progressed: false,
+            reply: Arrivals::new(now),
             is_overtaken: false,
         }
     }
@@ -208,7 +168,7 @@ impl Table {
 
     /// Forgets requests that ended until then, and those that nothing waits for.
     pub(super) fn forget_until(&mut self, then: Timestamp) {
-        self.open.retain(|_, pending| !pending.is_left_alone() || pending.started > then);
+        self.open.retain(|_, pending| !pending.is_left_alone() || pending.reply.started > then);
         while self.order.front().is_some_and(|(at, _)| *at <= then) {
             self.forget_first();
         }
@@ -218,7 +178,7 @@ impl Table {
     /// longest.
     pub(super) fn forget_one(&mut self) {
         if self.order.is_empty() {
-            let longest = self.open.iter().min_by_key(|(_, pending)| pending.last_activity);
+            let longest = self.open.iter().min_by_key(|(_, pending)| pending.reply.active_at());
             if let Some(nonce) = longest.map(|(nonce, _)| *nonce) {
                 self.open.remove(&nonce);
             }

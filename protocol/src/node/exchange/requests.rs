@@ -17,14 +17,14 @@ use crate::tuning::{CLOSED_WINDOW, LEAST_WINDOW, STRAINED_WINDOW};
 use crate::wire::{EncodeOptions, size};
 
 /// An encoded request.
-pub(in crate::node) struct Request {
+struct Request {
     /// The reply echoes it.
-    pub(in crate::node) nonce: u64,
+    nonce: u64,
     /// The range of node ids that the request covers.
-    pub(in crate::node) range: (String, Option<String>),
+    range: (String, Option<String>),
     /// The members that the request is about.
-    pub(in crate::node) layout: Layout,
-    pub(in crate::node) bytes: Vec<u8>,
+    layout: Layout,
+    bytes: Vec<u8>,
 }
 
 /// A log to request. Its owner may be unknown.
@@ -54,7 +54,7 @@ impl View<'_> {
 
     /// Creates requests about consecutive members, each within the preferred length. The version of
     /// the `peer`'s own log is listed, so that it can reply with what it has written since.
-    pub(in crate::node) fn encode_range_requests(
+    fn encode_range_requests(
         self,
         set: &Arc<MemberSet>,
         (start, end): (&str, Option<&str>),
@@ -185,7 +185,7 @@ impl Node {
     }
 
     /// The options of a request for the next train of a peer.
-    pub(in crate::node) fn train_options(&mut self, peer: &Peer) -> RequestOptions {
+    fn train_options(&mut self, peer: &Peer) -> RequestOptions {
         let round_trip = self.round_trip_to(Some(&peer.node_id));
         let window = self.exchanges.train_window(&peer.node_id, round_trip, self.now);
         let version = self.view().version_towards(peer.versions);
@@ -232,9 +232,7 @@ impl Node {
     /// no range, and become requests about all.
     pub(in crate::node) fn repeat(&mut self, request: Pending, options: RequestOptions) {
         let range = (&*request.start, request.end.as_deref());
-        let purpose =
-            if request.purpose == Purpose::Pull { Purpose::Round } else { request.purpose };
-        self.open_exchange(request.target, purpose, range, options);
+        self.open_exchange(request.target, request.purpose, range, options);
     }
 
     /// Requests logs from a peer, using at most `limit` bytes. The hashes are mixed with `nonce`.
@@ -257,7 +255,7 @@ impl Node {
     }
 
     /// Sends requests and remembers them. They share the window.
-    pub(in crate::node) fn request(
+    fn request(
         &mut self,
         target: &Target,
         purpose: Purpose,
@@ -267,11 +265,8 @@ impl Node {
         let options =
             RequestOptions { window: options.window.div_ceil(requests.len().max(1)), ..options };
         let round_trip = self.round_trip_to(target.node_id.as_deref());
-        if let Some(member) = target.node_id.as_deref().and_then(|peer| self.members.get_mut(peer))
-        {
-            let patience =
-                self.config.gossip_interval / 2 + self.exchanges.round_trip_to(round_trip) * 4;
-            member.contact.reach.record_request(patience, self.now);
+        if let Some(peer) = &target.node_id {
+            self.record_request(peer);
         }
         for Request { nonce, range, layout, bytes } in requests {
             let mut pending =
@@ -281,6 +276,14 @@ impl Node {
             self.watch_exchange(nonce);
             self.transmit(target.node_id.as_deref(), target.clone(), bytes);
         }
+    }
+
+    /// A member has been sent a request, and should reply.
+    pub(in crate::node) fn record_request(&mut self, peer: &str) {
+        let Some(member) = self.members.get_mut(peer) else { return };
+        let round_trip = self.exchanges.round_trip_to(member.contact.round_trip);
+        let patience = self.config.gossip_interval / 2 + round_trip * 4;
+        member.contact.reach.record_request(patience, self.now);
     }
 
     pub(in crate::node) fn round_trip_to(&self, peer: Option<&str>) -> Option<Duration> {
@@ -324,10 +327,6 @@ impl Node {
         let ended = self.exchanges.get(nonce).filter(|_| next != Next::Nothing);
         let Some(mut request) = ended.cloned() else { return };
         match (next, &request.responder, &mut request.purpose) {
-            (Next::Pulled, ..) => {
-                self.after_pull(&request);
-                self.pull_logs();
-            }
             (Next::Continue, Some(peer), _) => {
                 self.request_more(peer, (&request.start, request.end.as_deref()));
             }

@@ -11,7 +11,7 @@ use crate::node::receive::Context;
 use crate::node::replication::ledger::Account;
 use crate::node::{Node, Origin, View};
 use crate::tuning::CLOSED_WINDOW;
-use crate::wire::{Annex, EncodeOptions, size};
+use crate::wire::{EncodeOptions, size};
 
 /// An unproved address receives at most this many times the bytes that it has sent.
 pub(in crate::node) const REFLECTION_FACTOR: usize = 3;
@@ -124,7 +124,6 @@ impl Node {
         progressed: bool,
     ) -> bool {
         let Context { origin, header, gossip, .. } = *context;
-        self.remember_path(origin, header, Some(header.nonce));
         let (Some(layout), Some(theirs)) = (layout, &gossip.have) else { return false };
         self.confirm_leave(header, theirs);
         if let Some(catch_up) = &mut self.seeds.catch_up {
@@ -210,13 +209,10 @@ impl Node {
         // A peer's first token removes the limit on its replies, and so does an open window.
         let validated = gossip.part.more
             && (pending.options.token == 0 || pending.options.window == CLOSED_WINDOW)
-            && !matches!(pending.purpose, Purpose::More { .. } | Purpose::Pull | Purpose::Leave);
+            && !matches!(pending.purpose, Purpose::More { .. } | Purpose::Leave);
         let peer = context.peer();
         let differ = differ || progressed;
         let progressed = progressed || validated;
-        if context.is_pulled && context.annex == Some(&Annex::Busy) {
-            self.wait_for(sender);
-        }
         let next = self.exchanges.record(nonce, peer, gossip.part, progressed, self.now);
         self.continue_exchange(nonce, next);
         self.watch_exchange(nonce);
@@ -226,8 +222,10 @@ impl Node {
         {
             catch_up.record_range(request, sender, &self.members, self.now);
         }
-        if gossip.part.last && !context.is_pulled {
-            self.continue_round(sender, differ);
+        if gossip.part.last {
+            // A joining node asks its seed first, and has to meet other sources too (rule T2).
+            let seeks_sources = !self.has_caught_up() && !self.reader.owners().is_empty();
+            self.continue_round(sender, differ || seeks_sources);
         }
     }
 

@@ -8,14 +8,12 @@ use std::net::SocketAddr;
 
 use crate::digest::Digest;
 use crate::event::Notice;
-use crate::id::{Incarnation, NodeId};
-use crate::log::{LogToSend, PeerView, Train, TrainBudget};
+use crate::id::NodeId;
+use crate::log::{LogToSend, PendingLog, Train, TrainBudget};
 use crate::message::{Content, Gossip, Header, Message, Part, SenderEntry};
 use crate::node::{Node, Target};
+use crate::tuning::SLICE;
 use crate::wire::{EncodeOptions, Version, size};
-
-/// Bytes of deltas that are planned and encoded at a time, which takes a fraction of a millisecond.
-pub(in crate::node) const SLICE: usize = 64 << 10;
 
 /// Maximum number of unfinished replies, of which a peer gets one at a time. Further ones end after
 /// their first piece, and the peers ask again.
@@ -90,21 +88,6 @@ pub(in crate::node) struct PendingTrain {
     left: usize,
     /// Index of the next part.
     next_part: usize,
-}
-
-/// A log of which the peer lacks something, between two pieces of a reply.
-#[derive(Clone, Debug)]
-pub(in crate::node) struct PendingLog {
-    pub(in crate::node) node_id: NodeId,
-    pub(in crate::node) incarnation: Incarnation,
-    pub(in crate::node) peer: PeerView,
-}
-
-impl From<LogToSend<'_>> for PendingLog {
-    fn from(log: LogToSend<'_>) -> PendingLog {
-        let LogToSend { node_id, incarnation, peer, .. } = log;
-        PendingLog { node_id: node_id.clone(), incarnation, peer }
-    }
 }
 
 impl Node {

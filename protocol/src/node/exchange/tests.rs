@@ -2,6 +2,7 @@ use std::net::SocketAddr;
 
 use super::*;
 use crate::digest::{Layout, MemberHash, MemberSet};
+use crate::limits::LinkLimits;
 use crate::path::{Path, Target};
 use crate::tuning::FIRST_WINDOW;
 use crate::wire::{Version, VersionRange};
@@ -13,7 +14,7 @@ fn at(millis: i64) -> Timestamp {
 }
 
 fn exchanges(link: LinkLimits) -> Exchanges {
-    Exchanges::new(&Limits::default(), link, INTERVAL)
+    Exchanges::new(&Limits::default(), Settings::new(&Limits::default(), link, INTERVAL))
 }
 
 fn peer(name: &str) -> Peer {
@@ -62,11 +63,11 @@ fn an_urgent_request_is_repeated_later_each_time_and_a_late_reply_is_still_used(
 #[test]
 fn a_transport_that_retransmits_gets_the_time_for_it() {
     let mut exchanges = exchanges(LinkLimits::new(64 << 10, 1 << 20));
-    request(&mut exchanges, 1, "peer", Purpose::Pull);
+    request(&mut exchanges, 1, "peer", Purpose::More { attempt: 0 });
     // A short last part has overtaken a long one.
     exchanges.record(1, peer("peer"), Part { index: 1, last: true, more: true }, true, at(1));
     assert_eq!(exchanges.take_due(at(1_000)), []);
-    assert_eq!(exchanges.take_due(at(2_000)), [(1, Next::Pulled)]);
+    assert_eq!(exchanges.take_due(at(2_000)), [(1, Next::Continue)]);
     assert_eq!(window(&mut exchanges, "peer"), LEAST_WINDOW);
 }
 
@@ -84,21 +85,4 @@ fn a_reply_without_end_is_ended_and_takes_nothing_from_other_peers() {
     assert!(ended.is_some_and(|index| index > 100), "{ended:?}");
     assert_eq!(window(&mut exchanges, "endless"), LEAST_WINDOW);
     assert_eq!(window(&mut exchanges, "other"), FIRST_WINDOW);
-}
-
-#[test]
-fn the_window_is_what_the_link_carries_in_the_time_of_a_train() {
-    for bytes_per_ms in [32, 125, 1_250] {
-        let mut exchanges = exchanges(LinkLimits::default());
-        for nonce in 0..8 {
-            let took = 1 + window(&mut exchanges, "peer") / bytes_per_ms;
-            request(&mut exchanges, nonce, "peer", Purpose::Pull);
-            let part = Part { more: true, ..Part::default() };
-            assert_eq!(
-                exchanges.record(nonce, peer("peer"), part, true, at(took as i64)),
-                Next::Pulled
-            );
-        }
-        assert!((195..205).contains(&(window(&mut exchanges, "peer") / bytes_per_ms)));
-    }
 }

@@ -1,6 +1,7 @@
 //! Leaving: announced to a few peers, which confirm it.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use rand::seq::IteratorRandom;
 
@@ -13,6 +14,7 @@ use crate::node::exchange::{Pending, Purpose, RequestOptions};
 use crate::node::timers::Timer;
 use crate::node::{Node, Target};
 use crate::time::Timestamp;
+use crate::tuning::{LEAVE, LONGEST_LEAVE, stream_patience};
 
 use rand::{RngExt, SeedableRng};
 
@@ -26,7 +28,10 @@ const NOTIFIED_AT_ONCE: usize = 6;
 pub(in crate::node) struct Leaving {
     confirmed: BTreeSet<NodeId>,
     needed: usize,
+    began_at: Timestamp,
     ends: Timestamp,
+    /// A peer has fetched parts of the log since.
+    is_fetched: bool,
 }
 
 /// The result of a leave.
@@ -42,16 +47,18 @@ pub struct LeaveOutcome {
 
 impl Node {
     /// Announces that this node leaves. Keep driving it until [`Node::leave_outcome`] returns a
-    /// result, which takes at most two intervals. For as long as you do, it still sees the others.
-    /// Final for this incarnation.
+    /// result. That takes at most two intervals, or up to 15 s while peers are still fetching this
+    /// node's last writes. For as long as you drive it, it still sees the others. Final for this
+    /// incarnation.
     pub fn leave(&mut self, now: Timestamp) {
         self.advance(now);
         if self.leaving.is_some() {
             return;
         }
         let needed = self.witnesses().take(ENOUGH).count();
-        let ends = self.now + self.config.gossip_interval * 2;
-        self.leaving = Some(Leaving { confirmed: BTreeSet::new(), needed, ends });
+        let (began_at, ends) = (self.now, self.now + LEAVE.of(self.config.gossip_interval));
+        let confirmed = BTreeSet::new();
+        self.leaving = Some(Leaving { confirmed, needed, began_at, ends, is_fetched: false });
         self.announce_leave();
     }
 
@@ -70,6 +77,20 @@ impl Node {
         let confirmed = leaving.confirmed.len();
         let over = confirmed >= leaving.needed || self.now >= leaving.ends;
         over.then_some(LeaveOutcome { confirmed, needed: leaving.needed })
+    }
+
+    /// A peer is fetching this node's log. Nobody can confirm a leave before it has all of it.
+    pub(in crate::node) fn prolong_leave(&mut self, round_trip: Duration) {
+        let patience = stream_patience(round_trip) + LEAVE.of(self.config.gossip_interval);
+        if let Some(leaving) = self.leaving.as_mut().filter(|leaving| self.now < leaving.ends) {
+            let ends = (self.now + patience).min(leaving.began_at + LONGEST_LEAVE);
+            (leaving.ends, leaving.is_fetched) = (leaving.ends.max(ends), true);
+        }
+    }
+
+    /// A node that leaves must not be marked dead while its last writes are on their way.
+    pub(in crate::node) fn emits_heartbeats(&self) -> bool {
+        self.leaving.as_ref().is_none_or(|it| it.is_fetched && self.leave_outcome().is_none())
     }
 
     /// Writes the status under the current incarnation, and notifies the first peers.

@@ -299,7 +299,7 @@ impl Node {
         let Some(node_id) = self.members.get_key_value(node_id).map(|(id, _)| id.clone()) else {
             return;
         };
-        self.note_growth(&node_id, context.is_pulled);
+        self.note_growth(&node_id, context.is_pulled());
         self.out.dirty.insert(node_id);
     }
 }

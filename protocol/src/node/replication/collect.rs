@@ -1,7 +1,6 @@
 //! Takes a delta whose head is verified: into the copy, into the transfer, or as an offer.
 
 use crate::event::Notice;
-use crate::id::NodeId;
 use crate::limits::{Exceeded, Limits};
 use crate::log::{DropReason, Fetch, Head, LogDelta, RESERVED_BYTES, RESERVED_ENTRIES, Taken};
 use crate::node::Node;
@@ -35,11 +34,12 @@ impl Node {
             None if delta.is_offer() => context.in_exchange && !had_source,
             None => self.take_part(delta, is_collected, context),
             Some(piece) => {
-                is_collected && context.is_pulled && self.take_piece(delta, piece, context)
+                is_collected && context.is_pulled() && self.take_piece(delta, piece, context)
             }
         };
         if context.in_exchange {
-            self.record_offer(delta, context);
+            let offer = (&*delta.node_id, &delta.head);
+            self.reader.record_offer(&mut self.members, offer, || context.peer(), self.now);
         }
         progressed
     }
@@ -49,7 +49,7 @@ impl Node {
         let is_stale = member.has_entries_of(delta);
         let Some(transfer) = &mut member.transfer else { return false };
         let added =
-            if is_stale { Err(DropReason::Stale) } else { transfer.pieces.add(delta, piece) };
+            if is_stale { Err(DropReason::Stale) } else { transfer.add_piece(delta, piece) };
         match added {
             Ok(Some(whole)) => self.take_part(&whole, true, context),
             Ok(None) => self.account_for(Ok(Taken::Staged), delta, true, context),
@@ -74,7 +74,7 @@ impl Node {
             member.copy.take_pushed(&mut member.fetch, delta, &limits, now)
         };
         if let Some(transfer) = member.transfer.as_mut().filter(|_| taken.is_ok()) {
-            transfer.pieces.remove(delta.from + 1..delta.to + 1);
+            transfer.drop_pieces_of(delta);
         }
         let after = member.early_bytes();
         self.members.adjust_early(before, after);
@@ -132,7 +132,7 @@ impl Node {
             }
             Err(DropReason::Mismatch) => {
                 self.out.counters.deltas_mismatched += 1;
-                let is_blameless = is_collected && self.drop_wrong_parts(owner, &peer.into());
+                let is_blameless = is_collected && self.drop_wrong_parts(owner, peer);
                 self.distrust_copy(owner);
                 if is_blameless {
                     return true;
@@ -147,17 +147,16 @@ impl Node {
     fn record_collected(&mut self, owner: &str, context: &Context<'_>) {
         let now = self.now;
         let bytes = self.members.get(owner).map_or(0, |member| member.received_bytes());
-        if let Some(transfer) = self.begin_transfer(owner) {
-            transfer.record_part(&context.peer().node_id, context.is_pulled, bytes, now);
+        if let Some(transfer) = self.reader.begin(&mut self.members, owner, now) {
+            transfer.record_part(&context.peer().node_id, context.is_pulled(), bytes, now);
         }
     }
 
     /// Drops the parts after a mismatch. True if the source has not sent all of them.
-    fn drop_wrong_parts(&mut self, owner: &str, source: &NodeId) -> bool {
+    fn drop_wrong_parts(&mut self, owner: &str, source: &str) -> bool {
         let now = self.now;
-        let Some(transfer) = self.begin_transfer(owner) else { return false };
-        let is_blameless = transfer.has_parts_of_others(source);
-        transfer.record_mismatch(source, now);
+        let Some(transfer) = self.reader.begin(&mut self.members, owner, now) else { return false };
+        let is_blameless = transfer.record_mismatch(&source.into(), now);
         self.members.drop_fetch(owner);
         is_blameless
     }
@@ -179,7 +178,7 @@ impl Node {
         if let Some(member) = self.members.get_mut(owner) {
             member.fetch = Some(Box::new(Fetch::start_over()));
         }
-        if let Some(transfer) = self.begin_transfer(owner) {
+        if let Some(transfer) = self.reader.begin(&mut self.members, owner, now) {
             transfer.record_wait(now);
         }
     }

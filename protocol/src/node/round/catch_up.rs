@@ -129,10 +129,11 @@ impl CatchUp {
         members: &Members,
         now: Timestamp,
     ) {
-        let has_range = !matches!(request.purpose, Purpose::Logs | Purpose::Pull | Purpose::Leave);
+        let has_range = !matches!(request.purpose, Purpose::Logs | Purpose::Leave);
         // A seed may have logs that this node refuses, for example because they are revoked here.
-        let is_refused = request.is_complete() && now.since(self.progressed_at) > self.patience;
-        let is_over = request.is_exhaustive() || is_refused;
+        let is_refused =
+            request.reply.is_complete() && now.since(self.progressed_at) > self.patience;
+        let is_over = request.reply.is_exhaustive() || is_refused;
         if self.covers_all() || !self.counts(peer, now) || !has_range || !is_over {
             return;
         }
@@ -143,7 +144,7 @@ impl CatchUp {
         self.progressed_at = now;
         // A seed with wire version 1 says nothing of logs that other peers are sending.
         for (owner, member) in members.iter() {
-            let version = member.transfer.as_ref().map_or(1, |transfer| transfer.head.version);
+            let version = member.transfer.as_ref().map_or(1, |transfer| transfer.version());
             let awaited = Awaited { incarnation: member.incarnation, version, at_seed: 0 };
             self.awaited.entry(owner.clone()).or_insert(awaited);
         }

@@ -83,13 +83,12 @@ impl Node {
         self.detector.update();
         self.ledger.settle(self.now);
         self.exchanges.forget_old(self.now);
-        self.readers.expire(self.now);
         self.tend_transfers();
         self.advance_members();
         self.own.addresses.forget_loops(self.config.gossip_interval, self.now);
         self.own.credentials.retry();
         self.out.counters.rounds += 1;
-        if self.leaving.is_none() {
+        if self.emits_heartbeats() {
             self.own.identity.beat(self.now);
         }
         self.rounds.rotation = self.rounds.rotation.wrapping_add(1);

@@ -2,29 +2,29 @@
 //!
 //! Only a complete copy can be passed on. So a source with a slow link should finish one reader,
 //! which then serves the others, and a source with a fast link should serve all at once. It finds
-//! out which it is: it adds seats for as long as that does not slow down its first reader.
+//! out which it is: it adds slots for as long as that does not slow down its first reader.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::id::NodeId;
 use crate::time::Timestamp;
-use crate::tuning::{LONGEST_BACK_OFF, REFERRAL, train_time};
+use crate::tuning::{LONGEST_BACK_OFF, REFERRAL, stream_patience, train_time};
 
-const FIRST_SEATS: usize = 2;
-const MAX_SEATS: usize = 64;
+const FIRST_SLOTS: usize = 2;
+const MAX_SLOTS: usize = 64;
 
 /// Below this share of its best rate, the first reader has been slowed down.
 const SLOWED: f64 = 0.75;
 
-/// After that, so many measurements pass before the next try with more seats.
+/// After that, so many measurements pass before the next try with more slots.
 const REST: u8 = 4;
 
 /// Maximum number of hand-outs that are remembered.
 const MAX_HAND_OUTS: usize = 256;
 
 #[derive(Debug)]
-struct Seat {
+struct Slot {
     reader: NodeId,
     pulled_at: Timestamp,
     /// Without a pull until then, the reader has gone elsewhere.
@@ -41,10 +41,10 @@ struct Gauge {
 }
 
 #[derive(Debug)]
-pub(super) struct Seats {
+pub(super) struct Slots {
     interval: Duration,
     /// In the order of arrival.
-    taken: Vec<Seat>,
+    taken: Vec<Slot>,
     count: usize,
     gauge: Gauge,
     /// A first reader has had the link to itself, so there is a rate to compare with.
@@ -53,12 +53,12 @@ pub(super) struct Seats {
     used_at: Timestamp,
 }
 
-impl Seats {
-    pub(super) fn new(interval: Duration) -> Seats {
-        Seats {
+impl Slots {
+    pub(super) fn new(interval: Duration) -> Slots {
+        Slots {
             interval,
             taken: Vec::new(),
-            count: FIRST_SEATS,
+            count: FIRST_SLOTS,
             gauge: Gauge::default(),
             is_calibrated: false,
             rest: 0,
@@ -66,38 +66,45 @@ impl Seats {
         }
     }
 
-    pub(super) fn is_seated(&self, reader: &str) -> bool {
-        self.taken.iter().any(|seat| *seat.reader == *reader)
+    pub(super) fn is_held_by(&self, reader: &str) -> bool {
+        self.taken.iter().any(|slot| *slot.reader == *reader)
     }
 
     fn is_first(&self, reader: &str) -> bool {
-        self.taken.first().is_some_and(|seat| *seat.reader == *reader)
+        self.taken.first().is_some_and(|slot| *slot.reader == *reader)
     }
 
-    /// Frees the seats of readers that no longer pull.
+    /// Frees the slots of readers that no longer pull.
     pub(super) fn expire(&mut self, now: Timestamp) {
-        while let Some(seat) = self.taken.iter().find(|seat| seat.expires_at < now) {
-            self.release(&seat.reader.clone());
+        while let Some(slot) = self.taken.iter().find(|slot| slot.expires_at < now) {
+            self.release(&slot.reader.clone());
         }
         if self.taken.is_empty() && now.since(self.used_at) > LONGEST_BACK_OFF.of(self.interval) {
-            *self = Seats::new(self.interval);
+            *self = Slots::new(self.interval);
         }
     }
 
-    /// Whether to serve a pull of this reader.
-    pub(super) fn admit(&mut self, reader: &NodeId, round_trip: Duration, now: Timestamp) -> bool {
+    /// Whether to serve a pull or a credit of this reader. The reader of a stream says when it goes
+    /// elsewhere, so it keeps its slot until the stream has stalled.
+    pub(super) fn admit(
+        &mut self,
+        reader: &NodeId,
+        (round_trip, is_stream): (Duration, bool),
+        now: Timestamp,
+    ) -> bool {
         self.used_at = now;
         if self.is_first(reader) {
             self.measure(now);
-        } else if !self.is_seated(reader) && self.taken.len() < self.count {
-            self.taken.push(Seat { reader: reader.clone(), pulled_at: now, expires_at: now });
+        } else if !self.is_held_by(reader) && self.taken.len() < self.count {
+            self.taken.push(Slot { reader: reader.clone(), pulled_at: now, expires_at: now });
         }
-        let Some(seat) = self.taken.iter_mut().find(|seat| seat.reader == *reader) else {
+        let Some(slot) = self.taken.iter_mut().find(|slot| slot.reader == *reader) else {
             return false;
         };
-        let pause = now.since(seat.pulled_at).min(LONGEST_BACK_OFF.of(self.interval));
-        seat.expires_at = now + (pause.max(round_trip) + train_time(self.interval)) * 3;
-        seat.pulled_at = now;
+        let pause = now.since(slot.pulled_at).min(LONGEST_BACK_OFF.of(self.interval));
+        let next = pause.max(round_trip) + train_time(self.interval);
+        slot.expires_at = now + if is_stream { stream_patience(next) } else { next * 3 };
+        slot.pulled_at = now;
         true
     }
 
@@ -107,7 +114,7 @@ impl Seats {
         }
     }
 
-    /// A pull of the first reader shows that its earlier trains have arrived.
+    /// A pull or a credit of the first reader shows that what was counted has arrived.
     fn measure(&mut self, now: Timestamp) {
         let Some(elapsed) = self.gauge.since.map(|since| now.since(since)) else {
             self.gauge = Gauge { since: Some(now), ..Gauge::default() };
@@ -131,7 +138,7 @@ impl Seats {
         } else if self.rest > 0 {
             self.rest -= 1;
         } else {
-            self.count = (readers * 2).min(MAX_SEATS);
+            self.count = (readers * 2).min(MAX_SLOTS);
         }
         self.taken.truncate(self.count);
     }
@@ -141,11 +148,11 @@ impl Seats {
         if self.is_first(reader) {
             // Readers that are done before a measurement are no burden.
             if std::mem::take(&mut self.gauge).best == 0.0 {
-                self.count = (self.count + 1).min(MAX_SEATS);
+                self.count = (self.count + 1).min(MAX_SLOTS);
             }
-            self.is_calibrated &= self.taken.len() > FIRST_SEATS;
+            self.is_calibrated &= self.taken.len() > FIRST_SLOTS;
         }
-        self.taken.retain(|seat| *seat.reader != *reader);
+        self.taken.retain(|slot| *slot.reader != *reader);
     }
 }
 

@@ -7,9 +7,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::log::copy::DropReason;
-use crate::log::delta::{DeltaEntry, DeltaOp, LogDelta};
-use crate::log::plan::{LogToSend, Planned};
+use crate::log::{DeltaEntry, DeltaOp, DropReason, LogDelta, LogToSend, Planned};
 use crate::time::Timestamp;
 use crate::wire::{Held, MAX_HELD, Piece};
 
@@ -21,30 +19,30 @@ const MAX_CHAR_LEN: usize = 4;
 
 /// Room for the next part of a log, in bytes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Room {
+pub(super) struct Room {
     /// What is left in this message.
-    pub(crate) left: usize,
+    pub(super) left: usize,
     /// What an empty message has. Longer entries are cut.
-    pub(crate) usual: usize,
+    pub(super) usual: usize,
     /// What the longest message has.
-    pub(crate) most: usize,
+    pub(super) most: usize,
 }
 
 /// How far the reply to a pull has come with one log.
 #[derive(Clone, Debug)]
-pub(crate) struct Cutter {
+pub(super) struct Cutter {
     held: Held,
     /// The version of the entry that is being cut, and where its next piece begins.
     next: (u64, usize),
 }
 
 impl Cutter {
-    pub(crate) fn new(held: Held) -> Cutter {
+    pub(super) fn new(held: Held) -> Cutter {
         Cutter { held, next: (0, 0) }
     }
 
     /// Like [`LogToSend::plan`], but the part may be a piece of one value.
-    pub(crate) fn plan<'a>(
+    pub(super) fn plan<'a>(
         &mut self,
         log: &mut LogToSend<'a>,
         room: Room,
@@ -127,7 +125,7 @@ fn only_value<'d, 'a>(delta: &'d mut LogDelta<'a>) -> Option<(u64, &'d mut Cow<'
 
 /// The incomplete values of one log, by the versions of their entries.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Pieces {
+pub(super) struct Pieces {
     values: BTreeMap<u64, PartialValue>,
     /// Bytes and number of all pieces.
     bytes: usize,
@@ -144,7 +142,7 @@ struct PartialValue {
 
 impl Pieces {
     /// Adds the piece in a delta. After the last one, returns the delta with its whole value.
-    pub(crate) fn add<'a>(
+    pub(super) fn add<'a>(
         &mut self,
         delta: &LogDelta<'a>,
         Piece { offset, total }: Piece,
@@ -195,7 +193,7 @@ impl Pieces {
     }
 
     /// Drops the pieces of these versions.
-    pub(crate) fn remove(&mut self, versions: Range<u64>) {
+    pub(super) fn remove(&mut self, versions: Range<u64>) {
         while let Some((&version, value)) = self.values.range(versions.clone()).next() {
             self.bytes -= value.bytes;
             self.count -= value.pieces.len();
@@ -204,17 +202,17 @@ impl Pieces {
     }
 
     /// The bytes that have arrived.
-    pub(crate) fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// The bytes that the incomplete values lack.
-    pub(crate) fn missing(&self) -> u64 {
+    pub(super) fn missing(&self) -> u64 {
         self.values.values().map(|value| (value.total - value.bytes) as u64).sum()
     }
 
     /// The first ranges of bytes that have arrived, for a pull.
-    pub(crate) fn held(&self) -> Vec<(u64, Range<usize>)> {
+    pub(super) fn held(&self) -> Vec<(u64, Range<usize>)> {
         let mut held: Vec<(u64, Range<usize>)> = Vec::new();
         for (version, value) in &self.values {
             for (offset, piece) in &value.pieces {

@@ -1,0 +1,179 @@
+//! Routes between messages and the [transfers](crate::transfers).
+
+use crate::digest::Layout;
+use crate::event::Notice;
+use crate::id::NodeId;
+use crate::log::{LogDelta, LogToSend, PeerView, PendingLog};
+use crate::members::Member;
+use crate::message::Header;
+use crate::node::receive::Context;
+use crate::node::timers::Timer;
+use crate::node::{Node, View};
+use crate::time::Timestamp;
+use crate::transfers::{Logs, Order, PulledPart, Request, Transfer, TransferStatus};
+use crate::tuning::STALL;
+use crate::wire::{Annex, Held, Version};
+
+impl<'a> Logs<'a> for View<'a> {
+    fn header(self, nonce: u64, echo: u64) -> Header<'a> {
+        View::header(self, nonce, echo)
+    }
+
+    fn still_to_send(self, log: &PendingLog) -> Option<LogToSend<'a>> {
+        View::still_to_send(self, log)
+    }
+}
+
+impl Node {
+    /// The states of other nodes that are on their way, in order of their owners.
+    pub fn transfers(&self, now: Timestamp) -> Vec<TransferStatus> {
+        self.reader.statuses(&self.members, |transfer| self.has_stalled(transfer, now), now)
+    }
+
+    /// Whether a transfer makes no progress. Pauses of this process are not held against it.
+    pub(super) fn has_stalled(&self, transfer: &Transfer, now: Timestamp) -> bool {
+        let idle = transfer.idle_for(now);
+        idle > STALL.of(self.config.gossip_interval) + self.health.forgiven(now - idle, now)
+    }
+
+    /// Finds further sources for the transfers in a reply.
+    pub(super) fn find_sources(&mut self, layout: Option<&Layout>, context: &Context<'_>) {
+        let Node { reader, members, now, .. } = self;
+        if reader.owners().is_empty() {
+            return;
+        }
+        let (sender, peer) = (&context.header.sender, context.peer());
+        let is_known = |member: &Member| member.incarnation == sender.incarnation;
+        if !context.header.observer && members.get(&sender.node_id).is_some_and(is_known) {
+            reader.add_source(members, (&sender.node_id, sender.version), &peer, *now);
+        }
+        let (Some(layout), Some(have)) = (layout, &context.gossip.have) else { return };
+        for state in &have.versions.listed {
+            if let Some(owner) = layout.member(state.position) {
+                reader.add_source(members, (&owner.node_id, state.version), &peer, *now);
+            }
+        }
+        if context.version == Version::V1 {
+            // Such a peer does not list a log that it is told not to send.
+            for owner in reader.owners().clone() {
+                let member = members.get(&owner).filter(|member| member.has_source());
+                if let Some(version) = member.and_then(|it| Some(it.transfer.as_ref()?.version())) {
+                    reader.add_source(members, (&owner, version), &peer, *now);
+                }
+            }
+        }
+    }
+
+    /// Records a part of the reply to a pull, after its deltas have been applied.
+    pub(super) fn record_pulled(&mut self, context: &Context<'_>, progressed: bool) {
+        let Context { header, gossip, .. } = *context;
+        let part = PulledPart {
+            nonce: header.echo,
+            part: gossip.part,
+            bytes: gossip.give.iter().map(LogDelta::wire_len).sum(),
+            // A reply in version 1 is ordinary gossip, which may want deltas in return.
+            most_credit: if context.version >= Version::V2 { gossip.wants } else { 0 },
+            progressed,
+            is_busy: context.annex == Some(&Annex::Busy),
+        };
+        self.reader.record_part(&mut self.members, &context.peer(), &part, self.now);
+    }
+
+    /// Sends the pulls and the credits that are due after a message.
+    pub(super) fn continue_pulling(&mut self, ends_reply: bool) {
+        if self.reader.due() <= self.now || ends_reply && self.reader.has_news() {
+            self.pull_logs();
+        }
+        self.timers.set(Timer::Pull, self.reader.due());
+    }
+
+    pub(super) fn pull_logs(&mut self) {
+        let Node { reader, members, ledger, exchanges, rng, now, .. } = self;
+        let accepts_at = |owner: &str, peer: &str| ledger.accepts_log_at(owner, peer);
+        for order in reader.poll(members, accepts_at, (exchanges.round_trip_to(None), rng), *now) {
+            self.send_order(&order);
+        }
+        self.timers.set(Timer::Pull, self.reader.due());
+    }
+
+    fn send_order(&mut self, order: &Order) {
+        let (view, peer) = (self.view(), &order.peer);
+        let format = (view.version_towards(peer.versions), self.link.preferred_message_len);
+        let bytes = order.encode(view.header(order.terms.nonce, peer.token), view.members, format);
+        let target = view.target_of(peer);
+        if order.is_pull() {
+            self.out.counters.pulls += 1;
+            self.record_request(&peer.node_id);
+        }
+        self.transmit(Some(&peer.node_id), target, bytes);
+    }
+
+    /// In each round: gives up lost sources and readers, and reports stalls.
+    pub(super) fn tend_transfers(&mut self) {
+        self.source.expire(self.now);
+        let statuses = self.transfers(self.now);
+        for transfer in self.reader.tend(&mut self.members, statuses, self.now) {
+            self.out.notify(Notice::TransferStalled { transfer });
+        }
+        self.pull_logs();
+    }
+
+    /// Handles a pull or a credit. If there is a `conflict` about this node's id, nothing of its own
+    /// log is sent (rule C4).
+    pub(super) fn serve(
+        &mut self,
+        context: &Context<'_>,
+        (layout, held): (&Layout, &[Held]),
+        conflict: bool,
+    ) {
+        let Context { origin, header, gossip, .. } = *context;
+        let reader = NodeId::from(&*header.sender.node_id);
+        let (mut logs, mut wants_more) = (Vec::new(), false);
+        for (state, held) in gossip.have.iter().flat_map(|have| &have.versions.listed).zip(held) {
+            let Some(owner) = layout.member(state.position) else { continue };
+            let (node_id, incarnation) = (owner.node_id.clone(), owner.incarnation);
+            if conflict && node_id == self.config.node_id {
+                wants_more = true;
+            } else {
+                let log = PendingLog { node_id, incarnation, peer: PeerView::from(state) };
+                logs.push((log, held.clone()));
+            }
+        }
+        let request = Request {
+            reader: reader.clone(),
+            target: self.view().reply_to(origin),
+            nonces: (self.own.tokens.issue(origin, self.now), header.nonce),
+            part: gossip.part,
+            wants: gossip.wants,
+            logs,
+            wants_more,
+            is_proven: context.proven,
+            round_trip: self.exchanges.round_trip_to(self.round_trip_to(Some(&reader))),
+        };
+        let Node { config, link, now, own, members, source, .. } = self;
+        let view = View { config, link: *link, now: *now, own, members };
+        if let Some((target, bytes)) = source.handle(view, request, view.now) {
+            self.transmit(Some(&reader), target, bytes);
+        }
+    }
+
+    /// Creates some messages for the reader whose turn it is.
+    pub(super) fn continue_serving(&mut self) {
+        if self.source.unsent() == 0 {
+            return;
+        }
+        self.own.seal(&self.config);
+        let Node { config, link, now, own, members, source, .. } = self;
+        let view = View { config, link: *link, now: *now, own, members };
+        let Some(slice) = source.poll(view, view.now) else { return };
+        for bytes in slice.messages {
+            self.transmit(Some(&slice.reader), slice.target.clone(), bytes);
+        }
+        if slice.has_own {
+            self.prolong_leave(
+                self.exchanges.round_trip_to(self.round_trip_to(Some(&slice.reader))),
+            );
+        }
+        self.report_too_large(slice.too_large);
+    }
+}

@@ -1,0 +1,78 @@
+//! How much a source may have on its way (rule T7).
+//!
+//! The transport sets the speed of a stream, so the credit only has to stay ahead of it. It is a
+//! multiple of what has arrived in the last round trip. More would only wait in the source's queue,
+//! and be lost if another source takes over.
+
+use std::time::Duration;
+
+use crate::time::Timestamp;
+use crate::tuning::{CREDIT_ROUND_TRIPS, LEAST_CREDIT, LONGEST_CREDITED_TRIP, train_time};
+
+#[derive(Clone, Debug)]
+pub(super) struct Credit {
+    /// The bytes that have arrived. They fade within about a round trip.
+    recent: f64,
+    recorded_at: Timestamp,
+    round_trip: Duration,
+    ceiling: usize,
+}
+
+impl Credit {
+    pub(super) fn new(ceiling: usize, now: Timestamp) -> Credit {
+        Credit { recent: 0.0, recorded_at: now, round_trip: LONGEST_CREDITED_TRIP, ceiling }
+    }
+
+    /// The first part of a stream has arrived after this time. On a short path, the credit has to
+    /// bridge the pauses of both processes instead.
+    pub(super) fn set_round_trip(&mut self, sample: Duration, interval: Duration) {
+        self.round_trip = sample.max(train_time(interval) / 2).min(LONGEST_CREDITED_TRIP);
+    }
+
+    pub(super) fn round_trip(&self) -> Duration {
+        self.round_trip
+    }
+
+    pub(super) fn record(&mut self, bytes: usize, now: Timestamp) {
+        (self.recent, self.recorded_at) = (self.recent(now) + bytes as f64, now);
+    }
+
+    /// A part never arrived: a queue on its way may be smaller than the credit.
+    pub(super) fn record_loss(&mut self) {
+        self.ceiling = (self.bytes(self.recorded_at) / 2).max(LEAST_CREDIT).min(self.ceiling);
+    }
+
+    /// Bytes of deltas.
+    pub(super) fn bytes(&self, now: Timestamp) -> usize {
+        let wanted = self.recent(now) * f64::from(CREDIT_ROUND_TRIPS);
+        (wanted as usize).max(LEAST_CREDIT).min(self.ceiling)
+    }
+
+    fn recent(&self, now: Timestamp) -> f64 {
+        self.recent * (-now.since(self.recorded_at).div_duration_f64(self.round_trip)).exp()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_credit_follows_the_rate_and_halves_after_a_loss() {
+        let mut credit = Credit::new(3 << 20, Timestamp::ZERO);
+        credit.set_round_trip(Duration::from_millis(300), Duration::from_millis(500));
+        let mut now = Timestamp::ZERO;
+        let mut after_ten_seconds = |credit: &mut Credit, bytes_per_ms: usize| {
+            for _ in 0..10_000 {
+                now = now + Duration::from_millis(1);
+                credit.record(bytes_per_ms, now);
+            }
+            credit.bytes(now)
+        };
+        assert_eq!(after_ten_seconds(&mut credit, 100_000), 3 << 20);
+        assert_eq!(after_ten_seconds(&mut credit, 1), LEAST_CREDIT);
+        assert_eq!(after_ten_seconds(&mut credit, 1_000) / 10_000, 90);
+        credit.record_loss();
+        assert_eq!(after_ten_seconds(&mut credit, 100_000) / 10_000, 45);
+    }
+}

@@ -1,0 +1,392 @@
+//! The reading side of transfers: which log to pull from whom, and when (rules T1 to T3, T6 and T7).
+//!
+//! Each member's [`Transfer`] knows the peers that have its log. The logs of one source share its
+//! [`Pulls`].
+
+mod credit;
+mod order;
+mod pulls;
+mod status;
+mod transfer;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use rand::RngExt;
+
+use crate::id::NodeId;
+use crate::log::Head;
+use crate::members::{Member, Members};
+use crate::path::Peer;
+use crate::time::Timestamp;
+use crate::transfers::Settings;
+use crate::tuning::{FIRST_WINDOW, LOSSY_WINDOW, STALL, TRIAL_LEAD, TRIAL_SHARE, train_time};
+
+pub(crate) use order::Order;
+pub(crate) use pulls::PulledPart;
+use pulls::{Expected, Pulls};
+pub use status::TransferStatus;
+use transfer::Candidate;
+pub(crate) use transfer::Transfer;
+
+/// Maximum number of open pulls, besides a trial. Their least windows together must not fill a slow
+/// link's queue, and their largest not the node's inbox.
+const MAX_PULLS: usize = 4;
+
+/// A source that is not alive is given up after so many pulls in vain.
+const LAST_TRIES: u32 = 3;
+
+/// The transfers to this node.
+#[derive(Debug)]
+pub(crate) struct Reader {
+    settings: Settings,
+    /// The owners of logs that have a transfer, or had one until recently.
+    owners: BTreeSet<NodeId>,
+    /// By the peers that have recently been pulled from.
+    pulls: BTreeMap<NodeId, Pulls>,
+    /// A log has a new source since the last [`Reader::poll`].
+    has_news: bool,
+    due: Timestamp,
+}
+
+/// The logs that are wanted from each peer.
+type Wanted = BTreeMap<NodeId, (Peer, Vec<NodeId>)>;
+
+/// A peer to try beside the source of a log.
+struct Trial {
+    peer: Peer,
+    /// What the source has delivered in its turn.
+    bytes: u64,
+}
+
+impl Reader {
+    pub(crate) fn new(settings: Settings) -> Reader {
+        let (owners, pulls) = (BTreeSet::new(), BTreeMap::new());
+        Reader { settings, owners, pulls, has_news: false, due: Timestamp::MAX }
+    }
+
+    /// When to call [`Reader::poll`] next.
+    pub(crate) fn due(&self) -> Timestamp {
+        self.due
+    }
+
+    /// Whether a log has a new source, which can be pulled from before it is due.
+    pub(crate) fn has_news(&self) -> bool {
+        self.has_news
+    }
+
+    /// The owners of the logs that may be on their way, in order.
+    pub(crate) fn owners(&self) -> &BTreeSet<NodeId> {
+        &self.owners
+    }
+
+    pub(crate) fn statuses(
+        &self,
+        members: &Members,
+        has_stalled: impl Fn(&Transfer) -> bool,
+        now: Timestamp,
+    ) -> Vec<TransferStatus> {
+        let members = self.owners.iter().filter_map(|owner| members.get_key_value(owner));
+        members.filter_map(|member| TransferStatus::of(member, &has_stalled, now)).collect()
+    }
+
+    /// The transfer of a member's log, which begins now if there is none.
+    pub(crate) fn begin<'m>(
+        &mut self,
+        members: &'m mut Members,
+        owner: &str,
+        now: Timestamp,
+    ) -> Option<&'m mut Transfer> {
+        let (owner, member) = members.nth_mut(members.index(owner)?)?;
+        Some(member.transfer.get_or_insert_with(|| {
+            self.owners.insert(owner.clone());
+            Box::new(Transfer::new(self.settings.interval, now))
+        }))
+    }
+
+    /// A peer has sent this verified head. If the copy is behind it, that is an offer of the rest.
+    pub(crate) fn record_offer(
+        &mut self,
+        members: &mut Members,
+        (owner, head): (&str, &Head),
+        peer: impl FnOnce() -> Peer,
+        now: Timestamp,
+    ) {
+        if members.get(owner).is_some_and(|member| member.version() < head.version)
+            && let Some(transfer) = self.begin(members, owner, now)
+        {
+            if head.version > transfer.head.version {
+                transfer.head = head.clone();
+            }
+            self.add_source(members, (owner, head.version), &peer(), now);
+        }
+    }
+
+    /// A peer says that it has this version of a log, which may be on its way.
+    pub(crate) fn add_source(
+        &mut self,
+        members: &mut Members,
+        (owner, version): (&str, u64),
+        peer: &Peer,
+        now: Timestamp,
+    ) {
+        let round_trip = round_trip_to(members, peer);
+        let member = members.get_mut(owner).filter(|member| member.version() < version);
+        if let Some(transfer) = member.and_then(|member| member.transfer.as_mut())
+            && transfer.add_source(Candidate::new(peer.clone(), version, round_trip), now)
+        {
+            // The first pull follows the last part of this message, which may be lost.
+            self.due = self.due.min(now + train_time(self.settings.interval));
+            self.has_news = true;
+        }
+    }
+
+    /// The pull to this peer that has this nonce, if replies to it are accepted.
+    pub(crate) fn expects(&self, peer: &str, nonce: u64) -> Option<Expected> {
+        self.pulls.get(peer)?.expects(nonce)
+    }
+
+    /// Records a part of a reply, after its deltas have been applied.
+    pub(crate) fn record_part(
+        &mut self,
+        members: &mut Members,
+        peer: &Peer,
+        part: &PulledPart,
+        now: Timestamp,
+    ) {
+        let Some(pulls) = self.pulls.get_mut(&peer.node_id) else { return };
+        let acts = pulls.record(peer, part, &self.settings, now);
+        self.due = self.due.min(if acts { now } else { pulls.due(&self.settings) });
+        if part.is_busy {
+            for_each_transfer(&self.owners, members, |transfer| {
+                // The pull may only have lacked a token.
+                transfer.refresh(peer);
+                if transfer.is_from(&peer.node_id) {
+                    transfer.record_busy(now);
+                }
+            });
+        }
+    }
+
+    /// Does what is due, and returns what to send. `accepts_at` says from when this node accepts the
+    /// log of an owner from a peer. `usual` is the round trip to peers of which none is known.
+    pub(crate) fn poll(
+        &mut self,
+        members: &mut Members,
+        accepts_at: impl Fn(&str, &str) -> Timestamp,
+        (usual, rng): (Duration, &mut impl RngExt),
+        now: Timestamp,
+    ) -> Vec<Order> {
+        (self.due, self.has_news) = (Timestamp::MAX, false);
+        self.end_pulls(members, now);
+        let (mut wanted, trial) = self.choose_sources(members, accepts_at, now);
+        let mut orders = Vec::new();
+        let settings = self.settings;
+        let mut begin = |all: &mut BTreeMap<NodeId, Pulls>, peer: Peer, owners, trial| {
+            let known = round_trip_to(members, &peer);
+            let pulls = all.entry(peer.node_id.clone());
+            let pulls = pulls.or_insert_with(|| Pulls::new(known, &settings, now));
+            let to = (peer.clone(), known.unwrap_or(usual));
+            Order { terms: pulls.begin(to, (rng.random(), trial), &settings, now), peer, owners }
+        };
+        if let Some((owner, Trial { peer, bytes })) = trial {
+            // A longer burst of datagrams would overflow a queue.
+            let most = if settings.link.retransmits() { usize::MAX } else { LOSSY_WINDOW };
+            let share = usize::try_from(bytes / TRIAL_SHARE).unwrap_or(usize::MAX);
+            let window = share.clamp(FIRST_WINDOW, most).min(settings.max_train);
+            orders.push(begin(&mut self.pulls, peer, vec![owner], Some(window)));
+        }
+        let is_free = |peer: &NodeId| self.pulls.get(peer).is_none_or(|it| it.open().is_none());
+        let mut ready: Vec<NodeId> = wanted.keys().filter(|peer| is_free(peer)).cloned().collect();
+        // The source that has waited longest comes first.
+        ready.sort_by_key(|peer| self.ready_at(peer));
+        let open = self.pulls.values().filter_map(Pulls::open).filter(|pull| !pull.is_trial);
+        let room = MAX_PULLS.saturating_sub(open.count());
+        for (peer, owners) in ready.iter().take(room).filter_map(|peer| wanted.remove(peer)) {
+            orders.push(begin(&mut self.pulls, peer, owners, None));
+        }
+        let is_crowded = ready.len() > room;
+        for (source, pulls) in &mut self.pulls {
+            let owners = wanted.remove(source).map(|(_, owners)| owners).unwrap_or_default();
+            let has_had_its_time =
+                pulls.open().is_some_and(|it| now.since(it.started) > STALL.of(settings.interval));
+            let closes = owners.is_empty() || is_crowded && has_had_its_time;
+            orders.extend(pulls.renew(closes, now).map(|(peer, terms)| Order {
+                peer,
+                terms,
+                owners,
+            }));
+            self.due = self.due.min(pulls.due(&settings));
+        }
+        orders
+    }
+
+    fn ready_at(&self, peer: &str) -> Timestamp {
+        self.pulls.get(peer).map_or(Timestamp::MIN, |pulls| pulls.ready_at)
+    }
+
+    /// Credits the transfers with what their sources have delivered, and ends the pulls that are
+    /// complete or overdue.
+    fn end_pulls(&mut self, members: &mut Members, now: Timestamp) {
+        for (source, pulls) in &mut self.pulls {
+            let delivered = std::mem::take(&mut pulls.delivered);
+            let is_due = pulls.due(&self.settings) <= now;
+            let ended = if is_due { pulls.end(&self.settings, now) } else { None };
+            let has_nothing = ended.is_some_and(|reply| reply.is_exhaustive() && !reply.progressed);
+            if delivered == 0 && !has_nothing {
+                continue;
+            }
+            let mut has_grown = false;
+            for_each_transfer(&self.owners, members, |transfer| {
+                if transfer.is_from(source) {
+                    transfer.record_delivery(delivered);
+                    has_grown |= transfer.take_growth();
+                    transfer.remove_sources(|it| has_nothing && it.peer.node_id == *source, now);
+                }
+            });
+            for_each_transfer(&self.owners, members, |transfer| {
+                if has_grown && transfer.is_from(source) {
+                    transfer.record_wait(now);
+                }
+            });
+        }
+    }
+
+    /// Ends the transfers that are complete, and reviews the sources of the others. Returns what can
+    /// be pulled now, and a trial with the owner of its log.
+    fn choose_sources(
+        &mut self,
+        members: &mut Members,
+        accepts_at: impl Fn(&str, &str) -> Timestamp,
+        now: Timestamp,
+    ) -> (Wanted, Option<(NodeId, Trial)>) {
+        let (mut wanted, mut trial, count) = (Wanted::new(), None, members.len());
+        let mut owners = std::mem::take(&mut self.owners);
+        owners.retain(|owner| {
+            let transfer = members.get_mut(owner).and_then(|member| unfinished(member, now));
+            let Some(transfer) = transfer else { return false };
+            let ready_at =
+                |peer: &Peer| self.ready_at(&peer.node_id).max(accepts_at(owner, &peer.node_id));
+            let wish = self.review(transfer, |peer| ready_at(peer) <= now, count, now);
+            trial = trial.take().or(wish.map(|wish| (owner.clone(), wish)));
+            let Some(source) = transfer.source() else { return true };
+            if ready_at(source) <= now {
+                let logs = wanted.entry(source.node_id.clone());
+                logs.or_insert_with(|| (source.clone(), Vec::new())).1.push(owner.clone());
+                return true;
+            }
+            let is_postponed = accepts_at(owner, &source.node_id) > now;
+            let later = transfer.sources().map(ready_at).filter(|at| *at > now).min();
+            self.due = self.due.min(later.unwrap_or(Timestamp::MAX));
+            if is_postponed {
+                transfer.record_wait(now);
+            }
+            true
+        });
+        self.owners = owners;
+        let is_trying = self.pulls.values().filter_map(Pulls::open).any(|pull| pull.is_trial);
+        (wanted, trial.filter(|_| !is_trying))
+    }
+
+    /// Passes a log to the next peer if its source has failed, or has lost a trial. A slow link and
+    /// a trickling liar look alike, so each turn ends with a trial, which this returns.
+    fn review(
+        &self,
+        transfer: &mut Transfer,
+        is_ready: impl Fn(&Peer) -> bool,
+        members: usize,
+        now: Timestamp,
+    ) -> Option<Trial> {
+        let pulls = self.pulls.get(&transfer.source()?.node_id);
+        if pulls.is_some_and(Pulls::is_undecided) {
+            return None;
+        }
+        let has_failed = pulls.is_some_and(|it| it.failures > 0 && it.open().is_none());
+        let result = transfer.result_of_turn(members, now);
+        if has_failed && transfer.is_idle(now) || result == Some(0) {
+            let next = transfer.next_source(is_ready)?.node_id.clone();
+            tracing::debug!(%next, "the source of a log delivers nothing; the next one follows");
+            transfer.pass_to(&next, now);
+            return None;
+        }
+        let (bytes, began_at) = (result?, transfer.turn_began_at());
+        let rate_of = |peer: &Peer| {
+            let (ended_at, rate) = self.pulls.get(&peer.node_id)?.trial?;
+            (ended_at > began_at).then_some(rate)
+        };
+        let Some(next) = transfer.next_source(|peer| rate_of(peer).is_some()).cloned() else {
+            let is_free =
+                |peer: &Peer| self.pulls.get(&peer.node_id).is_none_or(|it| it.open().is_none());
+            let peer = transfer.next_source(|peer| is_ready(peer) && is_free(peer))?.clone();
+            return Some(Trial { peer, bytes });
+        };
+        let rate = bytes as f64 / now.since(began_at).as_secs_f64();
+        if is_ready(&next) && rate_of(&next) > Some(rate * TRIAL_LEAD) {
+            tracing::debug!(next = %next.node_id, rate, "a faster peer takes over a log");
+            transfer.pass_to(&next.node_id, now);
+        } else {
+            transfer.keep_source(&next.node_id, now);
+        }
+        None
+    }
+
+    /// In each round: gives up lost sources and abandoned parts. Returns those of the `statuses` that
+    /// have stalled since the last call.
+    pub(crate) fn tend(
+        &mut self,
+        members: &mut Members,
+        statuses: Vec<TransferStatus>,
+        now: Timestamp,
+    ) -> Vec<TransferStatus> {
+        let lost: Vec<&NodeId> = (self.pulls.iter())
+            .filter(|(_, pulls)| pulls.failures > LAST_TRIES)
+            .map(|(peer, _)| peer)
+            .filter(|peer| !members.get(peer).is_some_and(Member::is_live))
+            .collect();
+        let mut statuses = statuses.into_iter().filter(|status| status.is_stalled).peekable();
+        let mut stalled = Vec::new();
+        for owner in &self.owners {
+            let Some(transfer) = members.get_mut(owner).and_then(|it| it.transfer.as_mut()) else {
+                continue;
+            };
+            transfer.remove_sources(|source| lost.contains(&&source.peer.node_id), now);
+            let status = statuses.next_if(|status| status.owner == *owner);
+            let was_reported = std::mem::replace(&mut transfer.is_reported, status.is_some());
+            stalled.extend(status.filter(|_| !was_reported));
+            if transfer.is_abandoned(now) {
+                members.drop_fetch(owner);
+            }
+        }
+        self.pulls.retain(|_, pulls| !pulls.is_old(&self.settings, now));
+        stalled
+    }
+}
+
+fn round_trip_to(members: &Members, peer: &Peer) -> Option<Duration> {
+    members.get(&peer.node_id)?.contact.round_trip
+}
+
+fn for_each_transfer(
+    owners: &BTreeSet<NodeId>,
+    members: &mut Members,
+    mut visit: impl FnMut(&mut Transfer),
+) {
+    for owner in owners {
+        if let Some(transfer) = members.get_mut(owner).and_then(|it| it.transfer.as_mut()) {
+            visit(transfer);
+        }
+    }
+}
+
+/// A member's transfer, without the sources that have no more than this node. It ends if neither a
+/// source nor a part is left.
+fn unfinished(member: &mut Member, now: Timestamp) -> Option<&mut Transfer> {
+    let version = member.version();
+    let transfer = member.transfer.as_mut()?;
+    transfer.remove_sources(|source| source.version <= version, now);
+    transfer.pieces.remove(0..version + 1);
+    if transfer.source().is_none() && transfer.pieces.bytes() == 0 && member.fetch.is_none() {
+        member.transfer = None;
+    }
+    member.transfer.as_deref_mut()
+}

@@ -1,0 +1,57 @@
+//! How far a transfer has come, for the application (rule T6).
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::id::NodeId;
+use crate::members::Member;
+use crate::time::Timestamp;
+use crate::transfers::Transfer;
+
+/// The state of another node that is on its way to this one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TransferStatus {
+    /// Whose state it is. Snapshots lack a new node until its first state is complete.
+    pub owner: NodeId,
+    /// The peer that sends it; `None` while this node looks for another one.
+    pub source: Option<NodeId>,
+    /// The bytes so far: keys, values, and 64 for each entry.
+    pub received_bytes: u64,
+    /// The bytes in all, as far as they are known: a value that replaces another counts when it
+    /// begins to arrive.
+    pub total_bytes: u64,
+    /// The time since the last progress. To wait behind other transfers counts as progress.
+    pub idle: Duration,
+    /// There has been no progress for ten gossip intervals.
+    pub is_stalled: bool,
+}
+
+impl TransferStatus {
+    /// `None` if this node has all that has been offered of the log.
+    pub(super) fn of(
+        (owner, member): (&NodeId, &Member),
+        has_stalled: impl Fn(&Transfer) -> bool,
+        now: Timestamp,
+    ) -> Option<TransferStatus> {
+        let transfer = member.transfer.as_ref()?;
+        (transfer.version() > member.version()).then(|| TransferStatus {
+            owner: owner.clone(),
+            source: transfer.source().map(|source| source.node_id.clone()),
+            received_bytes: member.received_bytes() as u64,
+            total_bytes: member.received_bytes() as u64 + missing_bytes(member),
+            idle: transfer.idle_for(now),
+            is_stalled: has_stalled(transfer),
+        })
+    }
+}
+
+/// How many more bytes the transfer of a member's log takes at least.
+pub(super) fn missing_bytes(member: &Member) -> u64 {
+    let Some(transfer) = &member.transfer else { return 0 };
+    let is_whole = member.fetch.as_ref().is_some_and(|fetch| fetch.is_whole());
+    let present = if is_whole { 0 } else { member.copy.head().bytes };
+    let growth = transfer.head.bytes.saturating_sub(present);
+    growth.saturating_sub(member.received_bytes() as u64).max(transfer.pieces.missing())
+}

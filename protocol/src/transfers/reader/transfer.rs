@@ -1,0 +1,392 @@
+//! The transfer of one member's log: who sends it, who is next, and how far it has come (rules T2,
+//! T3 and T6).
+//!
+//! ```text
+//!                                  ┌── the source fails, or loses a trial: the next one continues
+//!         offer, or first part     ▼                            │
+//! (none) ─────────────────────► Offered ──────────────────► Delivering ──────────────────► (none)
+//!    ▲                             ▲    a pull brings a part    │        the root matches
+//!    │                       offer │                            │
+//!    └───────────────────────── Orphaned ◄──────────────────────┘
+//!        nobody continues                   no source is left
+//! ```
+
+use std::time::Duration;
+
+use crate::id::NodeId;
+use crate::log::{DropReason, Head, LogDelta};
+use crate::path::Peer;
+use crate::time::Timestamp;
+use crate::transfers::pieces::Pieces;
+use crate::tuning::{FIRST_TURN, LONGEST_BUSY, ORPHAN, STALL};
+use crate::wire::Piece;
+
+/// Maximum number of peers that wait for their turn.
+const MAX_WAITING: usize = 8;
+
+/// A peer that has a later state of the log.
+#[derive(Clone, Debug)]
+pub(super) struct Candidate {
+    pub(super) peer: Peer,
+    /// The version that it claims to have.
+    pub(super) version: u64,
+    round_trip: Option<Duration>,
+    /// When it last had a turn or a trial.
+    tried_at: Timestamp,
+}
+
+impl Candidate {
+    pub(super) fn new(peer: Peer, version: u64, round_trip: Option<Duration>) -> Candidate {
+        Candidate { peer, version, round_trip, tried_at: Timestamp::MIN }
+    }
+
+    /// The lowest is next: the nearest of those that have not been tried, or else the one that was
+    /// tried longest ago.
+    fn rank(&self) -> (Timestamp, Duration) {
+        (self.tried_at, self.round_trip.unwrap_or(Duration::MAX))
+    }
+}
+
+/// The time of the source since it took over, or since its last trial.
+#[derive(Clone, Copy, Debug)]
+struct Turn {
+    began_at: Timestamp,
+    /// When the source last sent a part of this log.
+    delivered_at: Timestamp,
+    /// By how many bytes this log has grown, and how many the source has sent of all logs.
+    grown: u64,
+    of_all_logs: u64,
+}
+
+impl Turn {
+    fn new(now: Timestamp) -> Turn {
+        Turn { began_at: now, delivered_at: Timestamp::MIN, grown: 0, of_all_logs: 0 }
+    }
+}
+
+/// Who has sent the parts so far.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Senders {
+    None,
+    One(NodeId),
+    Several,
+}
+
+/// A later state of a log that is on its way.
+#[derive(Clone, Debug)]
+pub(crate) struct Transfer {
+    /// Without one, digests ask every peer for the rest.
+    source: Option<Candidate>,
+    waiting: Vec<Candidate>,
+    turn: Turn,
+    senders: Senders,
+    pub(super) pieces: Pieces,
+    /// The newest signed head of the log.
+    pub(super) head: Head,
+    interval: Duration,
+    begun_at: Timestamp,
+    /// When a part last arrived, or the log last had to wait behind others.
+    active_at: Timestamp,
+    /// The bytes that have arrived, and the most that there were at any time.
+    bytes: usize,
+    most_bytes: usize,
+    /// When that number last grew, or the log last had to wait behind others.
+    progressed_at: Timestamp,
+    /// See [`Transfer::take_growth`].
+    has_grown: bool,
+    /// Since when sources have only been busy.
+    busy_since: Option<Timestamp>,
+    /// A notice has reported the present stall.
+    pub(super) is_reported: bool,
+}
+
+impl Transfer {
+    pub(super) fn new(interval: Duration, now: Timestamp) -> Transfer {
+        Transfer {
+            source: None,
+            waiting: Vec::new(),
+            turn: Turn::new(now),
+            senders: Senders::None,
+            pieces: Pieces::default(),
+            head: Head::default(),
+            interval,
+            begun_at: now,
+            active_at: now,
+            bytes: 0,
+            most_bytes: 0,
+            progressed_at: now,
+            has_grown: false,
+            busy_since: None,
+            is_reported: false,
+        }
+    }
+
+    /// The newest version that has been offered.
+    pub(crate) fn version(&self) -> u64 {
+        self.head.version
+    }
+
+    pub(crate) fn source(&self) -> Option<&Peer> {
+        self.source.as_ref().map(|source| &source.peer)
+    }
+
+    /// The source, and the peers that wait for their turn.
+    pub(crate) fn sources(&self) -> impl Iterator<Item = &Peer> {
+        self.source.iter().chain(&self.waiting).map(|candidate| &candidate.peer)
+    }
+
+    pub(super) fn is_from(&self, peer: &str) -> bool {
+        self.source().is_some_and(|source| *source.node_id == *peer)
+    }
+
+    /// Whether to collect a part from this peer.
+    pub(crate) fn accepts(&self, peer: &str) -> bool {
+        self.source.is_none() || self.is_from(peer)
+    }
+
+    fn candidate_mut(&mut self, peer: &str) -> Option<&mut Candidate> {
+        self.source.iter_mut().chain(&mut self.waiting).find(|it| *it.peer.node_id == *peer)
+    }
+
+    /// Adds a peer that has a later state, or updates what is known of it. True if that is news.
+    pub(super) fn add_source(&mut self, new: Candidate, now: Timestamp) -> bool {
+        if let Some(known) = self.candidate_mut(&new.peer.node_id) {
+            let (is_later, version) = (new.version > known.version, known.version.max(new.version));
+            *known = Candidate { version, tried_at: known.tried_at, ..new };
+            return is_later;
+        }
+        if self.waiting.len() >= MAX_WAITING {
+            self.waiting.sort_by_key(Candidate::rank);
+            self.waiting.pop();
+        }
+        self.waiting.push(new);
+        if self.source.is_none() {
+            self.pass_on(now);
+        }
+        true
+    }
+
+    /// Takes the path and the token of a peer's latest message.
+    pub(super) fn refresh(&mut self, peer: &Peer) {
+        if let Some(known) = self.candidate_mut(&peer.node_id) {
+            known.peer = peer.clone();
+        }
+    }
+
+    /// Removes the peers that have nothing to send.
+    pub(super) fn remove_sources(
+        &mut self,
+        is_useless: impl Fn(&Candidate) -> bool,
+        now: Timestamp,
+    ) {
+        self.waiting.retain(|candidate| !is_useless(candidate));
+        if self.source.take_if(|source| is_useless(source)).is_some() {
+            self.pass_on(now);
+        }
+    }
+
+    /// The peer whose turn is next, among those that are eligible.
+    pub(super) fn next_source(&self, is_eligible: impl Fn(&Peer) -> bool) -> Option<&Peer> {
+        let eligible = self.waiting.iter().filter(|candidate| is_eligible(&candidate.peer));
+        eligible.min_by_key(|candidate| candidate.rank()).map(|candidate| &candidate.peer)
+    }
+
+    fn pass_on(&mut self, now: Timestamp) {
+        self.turn = Turn::new(now);
+        if let Some(next) = self.next_source(|_| true).map(|peer| peer.node_id.clone()) {
+            self.pass_to(&next, now);
+        }
+    }
+
+    /// Makes a peer that waits the source.
+    pub(super) fn pass_to(&mut self, peer: &str, now: Timestamp) {
+        let Some(index) = self.waiting.iter().position(|it| *it.peer.node_id == *peer) else {
+            return;
+        };
+        let former = self.source.replace(self.waiting.remove(index));
+        self.waiting.extend(former.map(|former| Candidate { tried_at: now, ..former }));
+        self.turn = Turn::new(now);
+    }
+
+    /// The source has won the trial against this peer, and gets another turn.
+    pub(super) fn keep_source(&mut self, loser: &str, now: Timestamp) {
+        if let Some(loser) = self.candidate_mut(loser) {
+            loser.tried_at = now;
+        }
+        self.turn = Turn { delivered_at: self.turn.delivered_at, ..Turn::new(now) };
+    }
+
+    pub(super) fn turn_began_at(&self) -> Timestamp {
+        self.turn.began_at
+    }
+
+    /// A turn lasts as long as all before it. So one of them is long enough for an honest peer to
+    /// send the whole log, even if a liar wins every trial.
+    fn turn_length(&self) -> Duration {
+        self.turn.began_at.since(self.begun_at).max(FIRST_TURN.of(self.interval))
+    }
+
+    /// Whether the source has not sent a part of this log lately.
+    pub(super) fn is_idle(&self, now: Timestamp) -> bool {
+        let grace = (self.turn_length() / 4).min(ORPHAN.of(self.interval));
+        self.turn.delivered_at <= now - grace
+    }
+
+    /// The source has sent so many bytes, of any log.
+    pub(super) fn record_delivery(&mut self, bytes: u64) {
+        self.turn.of_all_logs = self.turn.of_all_logs.saturating_add(bytes);
+    }
+
+    /// The bytes that count for the source, once its turn is over. Shorter logs come first, so
+    /// theirs count too, as long as the `members` can have so many.
+    pub(super) fn result_of_turn(&self, members: usize, now: Timestamp) -> Option<u64> {
+        let Turn { began_at, grown, of_all_logs, .. } = self.turn;
+        let is_plausible = of_all_logs <= self.head.bytes.saturating_mul(members as u64);
+        (now.since(began_at) >= self.turn_length()).then_some(if is_plausible {
+            of_all_logs.max(grown)
+        } else {
+            grown
+        })
+    }
+
+    /// Adds the piece in a delta. After the last one, returns the delta with its whole value.
+    pub(crate) fn add_piece<'a>(
+        &mut self,
+        delta: &LogDelta<'a>,
+        piece: Piece,
+    ) -> Result<Option<LogDelta<'a>>, DropReason> {
+        self.pieces.add(delta, piece)
+    }
+
+    /// Drops the pieces of the values that a delta has brought whole.
+    pub(crate) fn drop_pieces_of(&mut self, delta: &LogDelta<'_>) {
+        self.pieces.remove(delta.from + 1..delta.to + 1);
+    }
+
+    /// The bytes of incomplete values.
+    pub(crate) fn piece_bytes(&self) -> usize {
+        self.pieces.bytes()
+    }
+
+    /// A part or piece has been collected, and now so many bytes are there.
+    pub(crate) fn record_part(
+        &mut self,
+        peer: &NodeId,
+        is_pulled: bool,
+        bytes: usize,
+        now: Timestamp,
+    ) {
+        if self.has_parts_of_others(peer) {
+            self.senders = Senders::Several;
+        } else {
+            self.senders = Senders::One(peer.clone());
+        }
+        if is_pulled && self.is_from(peer) {
+            self.turn.delivered_at = now;
+            self.turn.grown += bytes.saturating_sub(self.bytes.max(self.most_bytes)) as u64;
+        }
+        (self.bytes, self.active_at) = (bytes, now);
+        // What arrives again after a restart is no progress: a liar can cause restarts for ever.
+        if bytes > self.most_bytes {
+            (self.most_bytes, self.progressed_at, self.busy_since) = (bytes, now, None);
+            self.has_grown = true;
+        }
+    }
+
+    /// Whether parts have brought this log further since the last call.
+    pub(super) fn take_growth(&mut self) -> bool {
+        std::mem::take(&mut self.has_grown)
+    }
+
+    /// The source says that it serves other readers first.
+    pub(super) fn record_busy(&mut self, now: Timestamp) {
+        self.active_at = now;
+        if now.since(*self.busy_since.get_or_insert(now)) < LONGEST_BUSY.of(self.interval) {
+            self.record_wait(now);
+        }
+    }
+
+    /// The source is there, but other logs come first.
+    pub(crate) fn record_wait(&mut self, now: Timestamp) {
+        self.active_at = now;
+        if self.bytes == self.most_bytes {
+            self.progressed_at = now;
+        }
+    }
+
+    /// Whether a peer other than this one has sent any of the parts.
+    fn has_parts_of_others(&self, peer: &NodeId) -> bool {
+        match &self.senders {
+            Senders::None => false,
+            Senders::One(sender) => sender != peer,
+            Senders::Several => true,
+        }
+    }
+
+    /// The parts do not match their head. If the source has sent them all, the next peer follows.
+    /// Otherwise the source begins again, on its own, and the result is true.
+    pub(crate) fn record_mismatch(&mut self, sender: &NodeId, now: Timestamp) -> bool {
+        let is_blameless = self.has_parts_of_others(sender);
+        if !is_blameless && self.is_from(sender) {
+            self.pass_on(now);
+        }
+        self.turn = Turn::new(now);
+        is_blameless
+    }
+
+    /// The fetch has been dropped.
+    pub(crate) fn drop_parts(&mut self) {
+        (self.senders, self.pieces) = (Senders::None, Pieces::default());
+    }
+
+    /// The parts have become the copy. What follows belongs to a later state.
+    pub(crate) fn record_state(&mut self, now: Timestamp) {
+        if self.pieces.bytes() == 0 {
+            self.senders = Senders::None;
+        }
+        (self.begun_at, self.bytes, self.most_bytes) = (now, 0, 0);
+        self.has_grown = true;
+        self.record_wait(now);
+    }
+
+    /// Whether nobody continues. Parts are kept for as long as they took to arrive.
+    pub(crate) fn is_abandoned(&self, now: Timestamp) -> bool {
+        let least = if self.source.is_none() { ORPHAN } else { STALL };
+        now.since(self.active_at) > self.active_at.since(self.begun_at).max(least.of(self.interval))
+    }
+
+    /// The time since the last progress.
+    pub(crate) fn idle_for(&self, now: Timestamp) -> Duration {
+        now.since(self.progressed_at)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_busy_source_counts_as_progress_only_for_a_while() {
+        let second = Duration::from_secs(1);
+        let at = |seconds: u32| Timestamp::ZERO + second * seconds;
+        let mut transfer = Transfer::new(second, at(0));
+        (0..=100).for_each(|seconds| transfer.record_busy(at(seconds)));
+        assert_eq!(transfer.idle_for(at(100)), Duration::ZERO);
+        (101..=200).for_each(|seconds| transfer.record_busy(at(seconds)));
+        assert!(transfer.idle_for(at(200)) > STALL.of(second));
+        transfer.record_part(&"source".into(), true, 1, at(200));
+        transfer.record_busy(at(201));
+        assert_eq!(transfer.idle_for(at(201)), Duration::ZERO);
+    }
+
+    #[test]
+    fn other_logs_count_for_a_source_only_if_the_members_can_have_so_many() {
+        let (second, now) = (Duration::from_secs(1), Timestamp::from_millis(2_000));
+        let mut transfer = Transfer::new(second, Timestamp::ZERO);
+        transfer.head.bytes = 1_000;
+        transfer.record_delivery(10_000);
+        assert_eq!(transfer.result_of_turn(10, now - second), None);
+        assert_eq!(transfer.result_of_turn(10, now), Some(10_000));
+        assert_eq!(transfer.result_of_turn(9, now), Some(0));
+    }
+}

@@ -1,0 +1,191 @@
+//! The sending side of transfers: whom to serve, and how much (rules T4, T5 and T7).
+
+mod reply;
+mod slots;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use crate::id::NodeId;
+use crate::log::{LogToSend, PendingLog};
+use crate::message::{Header, Part};
+use crate::path::Target;
+use crate::time::Timestamp;
+use crate::transfers::Settings;
+use crate::tuning::{LEAST_CREDIT, LONGEST_CREDITED_TRIP, SLICE, TOTAL_CREDIT, stream_patience};
+use crate::wire::Held;
+
+use reply::{Cursor, Pin, Reply};
+use slots::{HandOuts, Slots};
+
+/// What a source reads of its node.
+pub(crate) trait Logs<'a>: Copy {
+    /// The header of a message from this node.
+    fn header(self, nonce: u64, echo: u64) -> Header<'a>;
+
+    /// What a peer lacks of a log; `None` if that is nothing.
+    fn still_to_send(self, log: &PendingLog) -> Option<LogToSend<'a>>;
+}
+
+/// A pull, or a credit for one.
+#[derive(Debug)]
+pub(crate) struct Request {
+    pub(crate) reader: NodeId,
+    pub(crate) target: Target,
+    /// The token for the reader, and the nonce of its pull.
+    pub(crate) nonces: (u64, u64),
+    /// Its index is the number of parts that have arrived. Unless it is the last, credit follows.
+    pub(crate) part: Part,
+    /// Bytes of deltas that the reader accepts.
+    pub(crate) wants: u64,
+    /// What the reader has of the logs that it wants.
+    pub(crate) logs: Vec<(PendingLog, Held)>,
+    /// It also wants a log that this node cannot send yet.
+    pub(crate) wants_more: bool,
+    /// The reader has proved its address.
+    pub(crate) is_proven: bool,
+    pub(crate) round_trip: Duration,
+}
+
+/// Some messages for one reader.
+#[derive(Debug)]
+pub(crate) struct Slice {
+    pub(crate) reader: NodeId,
+    pub(crate) target: Target,
+    pub(crate) messages: Vec<Vec<u8>>,
+    /// They have a part of this node's own log.
+    pub(crate) has_own: bool,
+    /// Entries that fit into no message: owner and version.
+    pub(crate) too_large: Vec<(NodeId, u64)>,
+}
+
+/// The transfers from this node.
+#[derive(Debug)]
+pub(crate) struct Source {
+    settings: Settings,
+    own_id: NodeId,
+    slots: Slots,
+    hand_outs: HandOuts,
+    /// By reader, while it has a slot.
+    pins: BTreeMap<NodeId, Pin>,
+    /// Replies of which not all messages have been created; one per reader.
+    replies: VecDeque<Reply>,
+}
+
+impl Source {
+    pub(crate) fn new(settings: Settings, own_id: NodeId) -> Source {
+        Source {
+            settings,
+            own_id,
+            slots: Slots::new(settings.interval),
+            hand_outs: HandOuts::default(),
+            pins: BTreeMap::new(),
+            replies: VecDeque::new(),
+        }
+    }
+
+    /// Number of replies of which more messages can be created now.
+    pub(crate) fn unsent(&self) -> usize {
+        self.replies.iter().filter(|reply| reply.is_ready(self.settings.link)).count()
+    }
+
+    /// Forgets the readers that no longer pull.
+    pub(crate) fn expire(&mut self, now: Timestamp) {
+        self.slots.expire(now);
+        self.pins.retain(|reader, _| self.slots.is_held_by(reader));
+        let since = now - stream_patience(LONGEST_CREDITED_TRIP);
+        self.replies.retain(|reply| reply.heard_at > since);
+    }
+
+    /// Begins or continues a reply. Returns its last message if this node has nothing to send, or is
+    /// busy.
+    pub(crate) fn handle<'a>(
+        &mut self,
+        logs: impl Logs<'a>,
+        request: Request,
+        now: Timestamp,
+    ) -> Option<(Target, Vec<u8>)> {
+        self.expire(now);
+        let mut reply = self.take_reply(&request)?;
+        let (reader, part) = (&request.reader, request.part);
+        let had_slot = self.slots.is_held_by(reader);
+        let count = request.logs.len();
+        let cursors = request.logs.into_iter().filter(|(log, _)| {
+            let is_own = log.node_id == self.own_id;
+            had_slot || !is_own || !self.hand_outs.refers(reader, log.peer.version, now)
+        });
+        reply.set_logs(cursors.map(|(log, held)| Cursor::new(log, held)).collect());
+        reply.has_more = request.wants_more || reply.logs.len() < count;
+        let first = reply.logs.iter().find_map(|cursor| logs.still_to_send(&cursor.log));
+        let is_stream = !part.last && self.settings.link.retransmits();
+        let is_closed = part.index > 0 && (part.last || first.is_none());
+        if is_closed {
+            self.slots.release(reader);
+        }
+        let Some(first) = first else { return Some(reply.end(logs)) };
+        let kind = (request.round_trip, is_stream);
+        if is_closed || !request.is_proven || !self.slots.admit(reader, kind, now) {
+            reply.has_more = true;
+            return Some(reply.end(logs));
+        }
+        if had_slot {
+            let pin = self.pins.remove(reader).filter(|pin| pin.fits(&first));
+            self.pins.extend(pin.or_else(|| Pin::new(&first)).map(|pin| (reader.clone(), pin)));
+        }
+        reply.is_stream = is_stream;
+        let most = if is_stream { self.most_credit() } else { self.settings.max_train };
+        reply.window = usize::try_from(request.wants).unwrap_or(usize::MAX).min(most);
+        (reply.target, reply.token, reply.heard_at) = (request.target, request.nonces.0, now);
+        self.replies.push_back(reply);
+        None
+    }
+
+    /// The stream that a credit continues, or the reply to a new pull, which replaces the last one.
+    fn take_reply(&mut self, request: &Request) -> Option<Reply> {
+        let Request { reader, target, nonces, part, is_proven, .. } = request;
+        let known = self.replies.iter().position(|reply| *is_proven && reply.reader == *reader);
+        if part.index == 0 {
+            known.map(|index| self.replies.remove(index));
+            return Some(Reply::new(reader.clone(), target.clone(), *nonces));
+        }
+        let reply =
+            self.replies.get_mut(known?).filter(|it| it.is_stream && it.echo == nonces.1)?;
+        self.slots.record_sent(reader, reply.confirm(part.index)?);
+        self.replies.remove(known?)
+    }
+
+    /// A part of what the other streams leave free, so that all together stay within the
+    /// transport's queues.
+    fn most_credit(&self) -> usize {
+        let others: usize = self.replies.iter().map(|it| it.window.max(it.unconfirmed())).sum();
+        (TOTAL_CREDIT.saturating_sub(others) / 4).max(LEAST_CREDIT).min(self.settings.max_credit())
+    }
+
+    /// Creates some messages of the reply whose turn it is.
+    pub(crate) fn poll<'a>(&'a mut self, logs: impl Logs<'a>, now: Timestamp) -> Option<Slice> {
+        let Source { settings, slots, hand_outs, pins, replies, .. } = self;
+        let (link, pins) = (settings.link, &*pins);
+        let mut reply = replies.remove(replies.iter().position(|reply| reply.is_ready(link))?)?;
+        let (reader, target) = (reply.reader.clone(), reply.target.clone());
+        let (mut messages, mut too_large) = (Vec::new(), Vec::new());
+        let (mut len, mut is_over, mut has_own) = (0, false, false);
+        while !is_over && len < SLICE / 2 && reply.is_ready(link) {
+            let sent = reply.next_message((logs, link), pins.get(&reader), &mut too_large, now);
+            if let Some(own) = sent.own {
+                hand_outs.record(&reader, own, settings.interval, now);
+                has_own = true;
+            }
+            (len, is_over) = (len + sent.len, sent.is_last);
+            messages.push(sent.bytes);
+        }
+        if !reply.is_stream {
+            slots.record_sent(&reader, len);
+        }
+        if !is_over {
+            replies.push_back(reply);
+        } else if !reply.has_more {
+            slots.release(&reader);
+        }
+        Some(Slice { reader, target, messages, has_own, too_large })
+    }
+}

@@ -1,0 +1,258 @@
+//! The reply to one pull: a train that ends with its window, or a stream that waits for credit
+//! (rules T4 and T7).
+
+use std::collections::VecDeque;
+
+use crate::id::{Incarnation, NodeId};
+use crate::limits::LinkLimits;
+use crate::log::{LogCopy, LogToSend, PendingLog, Planned};
+use crate::message::{Content, Gossip, Header, Message, Part};
+use crate::path::Target;
+use crate::time::Timestamp;
+use crate::transfers::Logs;
+use crate::transfers::pieces::{Cutter, Room};
+use crate::wire::{Annex, EncodeOptions, Held, Piece, Version, size};
+
+/// The rest of a state is pinned when it has at most so many entries.
+const MAX_PINNED: usize = 1_024;
+
+/// A stream's credit suffices for at least so many parts, so that it never waits for a single one.
+const PARTS_PER_CREDIT: usize = 4;
+
+/// The rest of a state, kept for one reader. Without it, a value that is replaced faster than the
+/// link carries it would never arrive.
+#[derive(Debug)]
+pub(super) struct Pin {
+    owner: (NodeId, Incarnation),
+    /// Only entries above this version are in `rest`.
+    from: u64,
+    rest: LogCopy,
+    credential: Option<Vec<u8>>,
+}
+
+impl Pin {
+    pub(super) fn new(log: &LogToSend<'_>) -> Option<Pin> {
+        let from = log.peer.start(log.copy).to;
+        Some(Pin {
+            rest: log.copy.rest(from, MAX_PINNED)?,
+            owner: (log.node_id.clone(), log.incarnation),
+            from,
+            credential: log.credential.map(<[u8]>::to_vec),
+        })
+    }
+
+    /// Whether it completes what the reader has of this log.
+    pub(super) fn fits(&self, log: &LogToSend<'_>) -> bool {
+        let start = log.peer.start(&self.rest);
+        (&self.owner.0, self.owner.1) == (log.node_id, log.incarnation)
+            && log.peer.is_behind(&self.rest)
+            && start.to >= self.from
+            && start.head <= self.rest.version()
+    }
+}
+
+/// How far a reply has come with one log.
+#[derive(Clone, Debug)]
+pub(super) struct Cursor {
+    pub(super) log: PendingLog,
+    cutter: Cutter,
+    /// The number of parts up to the last one that has contained anything of it.
+    parts: u32,
+}
+
+impl Cursor {
+    pub(super) fn new(log: PendingLog, held: Held) -> Cursor {
+        Cursor { log, cutter: Cutter::new(held), parts: 0 }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Reply {
+    pub(super) reader: NodeId,
+    pub(super) target: Target,
+    pub(super) token: u64,
+    /// The nonce of the pull.
+    pub(super) echo: u64,
+    /// When the pull, or its last credit, arrived.
+    pub(super) heard_at: Timestamp,
+    /// Bytes of deltas that may be on their way.
+    pub(super) window: usize,
+    /// The reader renews the window.
+    pub(super) is_stream: bool,
+    /// This node has more than the logs of this reply.
+    pub(super) has_more: bool,
+    pub(super) logs: Vec<Cursor>,
+    /// The number of logs at the front that have been sent completely.
+    done: usize,
+    /// Bytes of deltas of each part that the reader has not confirmed, and their sum.
+    on_their_way: VecDeque<usize>,
+    unconfirmed: usize,
+    next_part: u32,
+}
+
+/// A message of a reply.
+pub(super) struct Sent {
+    pub(super) bytes: Vec<u8>,
+    /// Bytes of its deltas.
+    pub(super) len: usize,
+    pub(super) is_last: bool,
+    /// The version of this node's own log of which it has a part, and whether that is the last.
+    pub(super) own: Option<(u64, bool)>,
+}
+
+impl Reply {
+    /// A train without logs.
+    pub(super) fn new(reader: NodeId, target: Target, (token, echo): (u64, u64)) -> Reply {
+        Reply {
+            reader,
+            target,
+            token,
+            echo,
+            heard_at: Timestamp::MIN,
+            window: 0,
+            is_stream: false,
+            has_more: false,
+            logs: Vec::new(),
+            done: 0,
+            on_their_way: VecDeque::new(),
+            unconfirmed: 0,
+            next_part: 0,
+        }
+    }
+
+    /// Bytes of deltas that may still be in a queue.
+    pub(super) fn unconfirmed(&self) -> usize {
+        self.unconfirmed
+    }
+
+    /// The number of parts that the reader has confirmed.
+    fn confirmed(&self) -> u32 {
+        self.next_part.wrapping_sub(self.on_their_way.len() as u32)
+    }
+
+    /// The reader has so many parts. Returns the bytes that it has not confirmed before, or `None`
+    /// if a later credit has overtaken this one.
+    pub(super) fn confirm(&mut self, parts: u32) -> Option<usize> {
+        let count = (parts.checked_sub(self.confirmed())? as usize).min(self.on_their_way.len());
+        let bytes = self.on_their_way.drain(..count).sum();
+        debug_assert!(bytes <= self.unconfirmed, "bytes confirmed twice");
+        self.unconfirmed -= bytes;
+        Some(bytes)
+    }
+
+    /// Continues with these logs. What the reader says of one is out of date while parts of it are
+    /// on their way.
+    pub(super) fn set_logs(&mut self, mut logs: Vec<Cursor>) {
+        let confirmed = self.confirmed();
+        for cursor in self.logs.drain(..).filter(|cursor| cursor.parts > confirmed) {
+            let is_same = |new: &&mut Cursor| {
+                new.log.node_id == cursor.log.node_id
+                    && new.log.incarnation == cursor.log.incarnation
+            };
+            if let Some(new) = logs.iter_mut().find(is_same) {
+                *new = cursor;
+            }
+        }
+        (self.logs, self.done) = (logs, 0);
+    }
+
+    /// Bytes of deltas in a message, unless the transport has less room.
+    fn part_len(&self) -> usize {
+        if self.is_stream { self.window / PARTS_PER_CREDIT } else { self.window }
+    }
+
+    /// Whether the window has room for another message.
+    pub(super) fn is_ready(&self, link: LinkLimits) -> bool {
+        let next = self.part_len().min(link.preferred_message_len);
+        !self.is_stream || self.unconfirmed == 0 || self.unconfirmed + next <= self.window
+    }
+
+    /// Creates the next message. Entries that fit into none are added to `too_large`.
+    pub(super) fn next_message<'a>(
+        &mut self,
+        (logs, link): (impl Logs<'a>, LinkLimits),
+        pin: Option<&'a Pin>,
+        too_large: &mut Vec<(NodeId, u64)>,
+        now: Timestamp,
+    ) -> Sent {
+        let header = logs.header(self.token, self.echo);
+        let overhead = size::message_overhead(&header);
+        let usual = link.preferred_message_len.saturating_sub(overhead).min(self.part_len());
+        let most = link.max_message_len.saturating_sub(overhead);
+        let left = usual.min(self.window.saturating_sub(self.unconfirmed));
+        let mut room = Room { left, usual, most };
+        let (mut give, mut piece, mut is_last) = (Vec::new(), None::<Piece>, true);
+        let (mut len, mut own) = (0, None);
+        while let Some(cursor) = self.logs.get_mut(self.done) {
+            let Some(mut log) = logs.still_to_send(&cursor.log) else {
+                self.done += 1;
+                continue;
+            };
+            let latest = log.copy.version();
+            if let Some(pin) = pin.filter(|pin| pin.fits(&log)) {
+                (log.copy, log.credential) = (&pin.rest, pin.credential.as_deref());
+            }
+            match cursor.cutter.plan(&mut log, room, now) {
+                (Planned::Part { delta, len: more }, cut) => {
+                    give.push(delta);
+                    (piece, len) = (cut, len + more);
+                    // A piece ends its message.
+                    room.left = if cut.is_some() { 0 } else { room.left - more };
+                    (cursor.log.peer, cursor.parts) = (log.peer, self.next_part.wrapping_add(1));
+                    let is_complete = !log.peer.is_behind(log.copy);
+                    if **log.node_id == *header.sender.node_id {
+                        own = Some((log.copy.version(), is_complete));
+                    }
+                    self.has_more |= log.copy.version() < latest;
+                    if !is_complete {
+                        continue;
+                    }
+                }
+                (Planned::TooSmall { needed, version }, _) if needed > most => {
+                    too_large.push((cursor.log.node_id.clone(), version));
+                }
+                (Planned::TooSmall { needed, .. }, _) if give.is_empty() => {
+                    room.left = needed;
+                    continue;
+                }
+                (Planned::TooSmall { needed, .. }, _) => {
+                    let wanted = self.unconfirmed + len + needed.max(usual / 4);
+                    is_last = !self.is_stream && wanted > self.window;
+                    break;
+                }
+                (Planned::Nothing, _) => {}
+            }
+            self.done += 1;
+        }
+        self.has_more |= is_last && self.done < self.logs.len();
+        self.on_their_way.push_back(len);
+        self.unconfirmed += len;
+        let gossip = Gossip { give, ..Gossip::default() };
+        let bytes = self.encode(header, gossip, is_last, piece.map(Annex::Piece));
+        Sent { bytes, len, is_last, own }
+    }
+
+    /// The last message, without deltas. If this node has more, it says that it is busy.
+    pub(super) fn end<'a>(mut self, logs: impl Logs<'a>) -> (Target, Vec<u8>) {
+        let (header, annex) = (logs.header(self.token, self.echo), Annex::Busy);
+        let bytes = self.encode(header, Gossip::default(), true, self.has_more.then_some(annex));
+        (self.target, bytes)
+    }
+
+    fn encode(
+        &mut self,
+        header: Header<'_>,
+        gossip: Gossip<'_>,
+        last: bool,
+        annex: Option<Annex>,
+    ) -> Vec<u8> {
+        let part = Part { index: self.next_part, last, more: last && self.has_more };
+        self.next_part = self.next_part.wrapping_add(1);
+        let wants = if self.is_stream { self.window as u64 } else { 0 };
+        Message {
+            header,
+            content: Content::Gossip(Gossip { is_reply: true, part, wants, ..gossip }),
+        }
+        .encode_annexed(annex.as_ref(), &EncodeOptions::in_version(Version::V2))
+    }
+}
