@@ -37,7 +37,7 @@ async fn open<W: Wire>(wire: &W, node_id: &str, ca: &ClusterCa) -> (SenderOf<W>,
 }
 
 fn link() -> LinkProfile {
-    LinkProfile { rate: Some(RATE), delay: ONE_WAY, buffer: BUFFER, loss: 0.0 }
+    LinkProfile { rate: Some(RATE), delay: ONE_WAY, buffer: BUFFER, ..LinkProfile::default() }
 }
 
 /// In virtual time, which quinn follows and the kernel's TCP does not.

@@ -29,6 +29,10 @@ const DATAGRAM_RECEIVE_BUFFER: usize = 128 << 10;
 /// Round-trip time before the first measurement. With quinn's default, the first retransmission
 /// would take a second, which is longer than a gossip interval.
 const INITIAL_RTT: Duration = Duration::from_millis(100);
+/// An overtaken packet counts as lost so many round trips after it was sent, and not already when
+/// three later ones are acknowledged. Some paths reorder packets, and each false loss would cut the
+/// congestion window. With 1.25, a jitter of 10 ms still does that.
+const LOST_AFTER_ROUND_TRIPS: f32 = 2.0;
 /// Number of connections that wait to be accepted. They are accepted immediately, so more than this
 /// is an attack.
 const MAX_INCOMING: usize = 512;
@@ -124,6 +128,8 @@ fn transport(config: &QuicConfig, keep_alive: Option<Duration>) -> TransportConf
         .keep_alive_interval(keep_alive)
         // An idle connection must cost nothing, and probing costs 11 KB for each new one.
         .mtu_discovery_config(None)
+        .packet_threshold(u32::MAX)
+        .time_threshold(LOST_AFTER_ROUND_TRIPS)
         .initial_rtt(INITIAL_RTT);
     transport
 }

@@ -1,6 +1,7 @@
-//! A UDP relay that simulates a link's bandwidth, delay, buffer and loss.
+//! A UDP relay that simulates a link's bandwidth, delay, buffer, reordering and loss.
 
-use std::collections::HashMap;
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, HashMap};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -23,6 +24,8 @@ pub struct LinkProfile {
     pub rate: Option<u64>,
     /// One-way delay.
     pub delay: Duration,
+    /// Each datagram is delayed by up to this much more, so that later ones overtake it.
+    pub jitter: Duration,
     /// Bytes that can wait for the link. More are dropped.
     pub buffer: usize,
     /// Fraction of datagrams that are lost, from 0 to 1.
@@ -31,7 +34,8 @@ pub struct LinkProfile {
 
 impl Default for LinkProfile {
     fn default() -> Self {
-        Self { rate: None, delay: Duration::ZERO, buffer: 1 << 20, loss: 0.0 }
+        let (delay, jitter) = (Duration::ZERO, Duration::ZERO);
+        Self { rate: None, delay, jitter, buffer: 1 << 20, loss: 0.0 }
     }
 }
 
@@ -107,21 +111,32 @@ impl Lane {
         self.free_at = start + takes;
         self.counts.passed.fetch_add(1, Ordering::Relaxed);
         self.counts.bytes.fetch_add(datagram.len() as u64, Ordering::Relaxed);
+        let delay = profile.delay + profile.jitter.mul_f64(self.rng.random());
         // Fails only after the relay has stopped.
-        let _ = self.departures.send((self.free_at + profile.delay, datagram.to_vec()));
+        let _ = self.departures.send((self.free_at + delay, datagram.to_vec()));
     }
 }
 
-/// Sends datagrams in order when they are due.
+/// Sends datagrams when they are due.
 async fn deliver(
     mut waiting: mpsc::UnboundedReceiver<(Instant, Vec<u8>)>,
     socket: Arc<UdpSocket>,
     to: impl Fn() -> SocketAddr,
 ) {
-    while let Some((at, datagram)) = waiting.recv().await {
-        sleep_until(at).await;
-        // Errors count as loss.
-        let _ = socket.send_to(&datagram, to()).await;
+    let mut due = BinaryHeap::<Reverse<(Instant, u64, Vec<u8>)>>::new();
+    // The number keeps the order of datagrams that are due at the same time.
+    for number in 0_u64.. {
+        let next = due.peek().map(|Reverse((at, _, _))| *at);
+        tokio::select! {
+            biased;
+            () = sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {
+                let Some(Reverse((_, _, datagram))) = due.pop() else { continue };
+                // Errors count as loss.
+                let _ = socket.send_to(&datagram, to()).await;
+            }
+            Some((at, datagram)) = waiting.recv() => due.push(Reverse((at, number, datagram))),
+            else => return,
+        }
     }
 }
 

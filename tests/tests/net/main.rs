@@ -8,6 +8,7 @@ mod awkward_paths;
 mod broken_tcp;
 mod certificate_rotation;
 mod joining;
+mod long_link;
 mod memory;
 mod mixed_limits;
 mod namespaces;

@@ -20,8 +20,9 @@ use crate::setup::MAX_STREAMS;
 /// Maximum bytes of unacknowledged bulk. All streams share one send window. Without this limit, a
 /// short message would wait for all earlier bulk, whatever its priority.
 const BULK_IN_FLIGHT: usize = 4 << 20;
-/// Half of the peer's streams stay free for other messages.
-const BULK_STREAMS: usize = MAX_STREAMS as usize / 2;
+/// A quarter of the peer's streams stay free for other messages. The rest hold the 3 MiB that a
+/// node has on their way on a long link.
+const BULK_STREAMS: usize = MAX_STREAMS as usize / 4 * 3;
 const SHORT_PRIORITY: i32 = i32::MAX;
 const BULK_PRIORITY: i32 = -1;
 
