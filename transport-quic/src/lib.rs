@@ -31,6 +31,7 @@ compile_error!("QUIC needs cryptography: turn on the feature `aws-lc-rs` of chit
 mod accept;
 mod code;
 mod config;
+mod congestion;
 mod ending;
 mod link;
 mod protocol;

@@ -11,6 +11,7 @@ use quinn::{ClientConfig, EndpointConfig, IdleTimeout, ServerConfig, TransportCo
 use quinn_proto::RandomConnectionIdGenerator;
 
 use crate::config::QuicConfig;
+use crate::congestion::Congestion;
 use crate::reset_key::ResetKey;
 
 /// The ALPN protocol. Clients with another protocol or version are rejected.
@@ -128,6 +129,7 @@ fn transport(config: &QuicConfig, keep_alive: Option<Duration>) -> TransportConf
         .keep_alive_interval(keep_alive)
         // An idle connection must cost nothing, and probing costs 11 KB for each new one.
         .mtu_discovery_config(None)
+        .congestion_controller_factory(Arc::new(Congestion::default()))
         .packet_threshold(u32::MAX)
         .time_threshold(LOST_AFTER_ROUND_TRIPS)
         .initial_rtt(INITIAL_RTT);

@@ -37,13 +37,13 @@ async fn node(ca: &ClusterCa, name: &str, seeds: &[String]) -> ChitchatHandle {
 }
 
 /// The time until a new node has so many values.
-async fn join(link: LinkProfile, values: usize) -> Duration {
+async fn join(link: LinkProfile, values: usize, seed: u64) -> Duration {
     let ca = ClusterCa::generate("far").unwrap();
     let owner = node(&ca, "owner", &[]).await;
     owner
         .set_many((0..values).map(|key| (key.to_string(), text_of(VALUE_LEN, key as u64))))
         .unwrap();
-    let relay = UdpRelay::new(owner.local_addrs()[0], link, 1).await.unwrap();
+    let relay = UdpRelay::new(owner.local_addrs()[0], link, seed).await.unwrap();
     let begin = Instant::now();
     let joiner = node(&ca, "joiner", &[relay.addr().to_string()]).await;
     while joiner.snapshot().node("owner").is_none_or(|state| state.num_key_values() < values) {
@@ -77,9 +77,9 @@ async fn download(link: LinkProfile, values: usize) -> Duration {
     begin.elapsed()
 }
 
-async fn check(mbit: u64, round_trip_ms: u32, jitter_ms: u32, values: usize) {
+async fn check(mbit: u64, round_trip_ms: u32, jitter_ms: u32, values: usize, seed: u64) {
     let link = link(mbit, round_trip_ms, jitter_ms);
-    let (plain, joined) = (download(link, values).await, join(link, values).await);
+    let (plain, joined) = (download(link, values).await, join(link, values, seed).await);
     println!(
         "{values} MB, {mbit} Mbit/s, round trip {round_trip_ms} ms, jitter {jitter_ms} ms: \
          join {joined:.1?}, the transport alone {plain:.1?}"
@@ -89,12 +89,15 @@ async fn check(mbit: u64, round_trip_ms: u32, jitter_ms: u32, values: usize) {
 
 #[tokio::test(start_paused = true)]
 async fn a_join_keeps_a_long_link_full() {
-    check(50, 300, 0, 10).await;
-    check(50, 600, 0, 10).await;
-    check(1, 600, 0, 1).await;
+    check(50, 300, 0, 10, 1).await;
+    check(50, 600, 0, 10, 1).await;
+    check(1, 600, 0, 1, 1).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn reordering_is_not_taken_for_loss() {
-    check(50, 150, 10, 5).await;
+    // Only some seeds reorder the handshake.
+    for (seed, jitter_ms) in (1..).zip([10, 10, 2, 2]) {
+        check(50, 150, jitter_ms, 5, seed).await;
+    }
 }
