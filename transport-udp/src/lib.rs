@@ -43,6 +43,7 @@
 
 mod config;
 mod endpoint;
+mod failover;
 mod mtu;
 mod paths;
 mod queue;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use chitchat_transport::{
     Destination, FailureLog, InboxGauge, SendError, TransportCounters, TransportStats,
 };
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use crate::config::PlainUdpConfig;
@@ -37,6 +37,8 @@ pub(crate) struct Shared {
     /// Number of tasks with a socket.
     pub(crate) running: watch::Sender<usize>,
     pub(crate) mtu: MtuWatch,
+    /// The path table awaits another answer, or one less.
+    pub(crate) watches_changed: Notify,
     paths: Mutex<PathTable>,
     log: Mutex<FailureLog>,
     inbox: InboxGauge,
@@ -53,6 +55,7 @@ impl Shared {
             phase: watch::Sender::new(Phase::Open),
             running: watch::Sender::new(0),
             mtu: MtuWatch::new(),
+            watches_changed: Notify::new(),
             log: Mutex::default(),
             inbox,
         }
@@ -79,7 +82,12 @@ impl Shared {
             return Err(SendError::TooLarge { len, limit });
         }
         let now = Instant::now();
-        let path = self.paths().choose(to, now).ok_or(SendError::NoUsableAddress)?;
+        let mut paths = self.paths();
+        let path = paths.choose(to, now).ok_or(SendError::NoUsableAddress)?;
+        if paths.expect_answer(path, to, &bytes, now) {
+            self.watches_changed.notify_one();
+        }
+        drop(paths);
         self.mtu.note_sent(path, len, now);
         self.enqueue(path, to.clone(), bytes)
     }

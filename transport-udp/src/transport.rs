@@ -14,9 +14,9 @@ use tracing::Instrument as _;
 
 use crate::config::PlainUdpConfig;
 use crate::endpoint::Endpoint;
-use crate::mtu;
 use crate::shared::{Phase, Shared};
 use crate::socket::{OpenSocket, RealSockets};
+use crate::{failover, mtu};
 
 /// How long to send queued messages when the transport closes.
 const FLUSH_FOR: Duration = Duration::from_secs(1);
@@ -78,6 +78,7 @@ impl PlainUdpTransport {
             Endpoint::spawn(index, socket, local, shared, inbox, opener);
         }
         tokio::spawn(mtu::run(Arc::clone(&shared)).in_current_span());
+        tokio::spawn(failover::run(Arc::clone(&shared)).in_current_span());
         tracing::debug!(node_id = %options.node_id, listening = ?shared.locals, "udp: open");
         Ok((PlainUdpSender { shared }, inbox))
     }
@@ -113,6 +114,10 @@ impl TransportSender for PlainUdpSender {
 
     fn local_addrs(&self) -> Vec<SocketAddr> {
         self.shared.locals.clone()
+    }
+
+    fn uses_host_network(&self) -> bool {
+        true
     }
 
     fn stats(&self) -> TransportStats {

@@ -125,6 +125,13 @@ pub trait TransportSender: Send + Sync + 'static {
     /// serves both families once for each. An empty list stands for all families.
     fn local_addrs(&self) -> Vec<SocketAddr>;
 
+    /// Whether the [bound addresses](Self::local_addrs) are sockets of this host's own network
+    /// stack. The node then looks at the host's routes, to find its address in a family over which
+    /// no peer has reached it yet. Default: false. Constant.
+    fn uses_host_network(&self) -> bool {
+        false
+    }
+
     /// Signs for this node and verifies others, with the transport's certificates if it has any.
     /// The node then accepts from each member only what that member has signed. `None`, the
     /// default: nothing is signed. Must always return the same notary. After

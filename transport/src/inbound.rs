@@ -98,6 +98,30 @@ pub enum Report {
     Credentials(CredentialsReport),
 }
 
+/// The start of the reason in a report about [another node](Report::is_another_node).
+const ANOTHER_NODE: &str = "another node is there";
+
+impl Report {
+    #[cfg(feature = "connections")]
+    pub(crate) fn another_node(
+        addr: SocketAddr,
+        expected: Option<Arc<str>>,
+        presented: Option<Arc<str>>,
+        detail: &dyn fmt::Display,
+    ) -> Self {
+        let reason = format!("{ANOTHER_NODE}; {detail}").into();
+        Self::IdentityRejected { addr, expected, presented, reason }
+    }
+
+    /// Whether this is an [`IdentityRejected`](Self::IdentityRejected) that is no fault of a
+    /// certificate: the peer is a node of this cluster, but not the one that was dialled. That is
+    /// normal when the address of an ended node is given to a new one.
+    #[must_use]
+    pub fn is_another_node(&self) -> bool {
+        matches!(self, Self::IdentityRejected { reason, .. } if reason.starts_with(ANOTHER_NODE))
+    }
+}
+
 /// Information about the credentials with which a transport proves this node's identity and
 /// verifies others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

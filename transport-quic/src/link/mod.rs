@@ -69,6 +69,8 @@ impl Wire for QuicWire {
 
 /// A message is being sent.
 fn note_sent(link: &QuicLink) {
+    // Otherwise the answer to an earlier message would count for this one.
+    note_answers(link);
     if !link.unanswered.holds() {
         link.wire.received_before.store(link.wire.received(), Ordering::Relaxed);
     }

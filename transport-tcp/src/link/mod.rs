@@ -86,7 +86,7 @@ impl Wire for TcpWire {
 /// Pings the peer if it has not answered for a while.
 pub(crate) fn ping_if_silent(link: &TcpLink, now: Instant) {
     let is_silent = link.unanswered.elapsed(now).is_some_and(|silent| silent >= PING_AFTER);
-    if is_silent && link.wire.swap_ping(PING_NONE, PING_DUE) {
+    if (is_silent || link.is_overdue()) && link.wire.swap_ping(PING_NONE, PING_DUE) {
         link.queue.filled.notify_one();
     }
 }

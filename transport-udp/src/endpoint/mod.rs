@@ -237,11 +237,17 @@ impl<O: OpenSocket> Endpoint<O> {
         };
         if let Some(probe) = Probe::decode(datagram) {
             let path = Path { socket: self.index, addr: canonical(from), source: at };
+            if probe == Probe::PATH_ECHO {
+                return crate::failover::receive_echo(&self.shared, path);
+            }
             return mtu::receive(&self.shared, probe, path);
         }
         let path = {
             let mut paths = self.shared.paths();
-            paths.heard(canonical(from), now);
+            if paths.heard(canonical(from), now) {
+                // Otherwise its timer would wake an idle process once more in each round.
+                self.shared.watches_changed.notify_one();
+            }
             ReplyPath::new(from, paths.arrivals.token(self.index, at))
         };
         let message = InboundMessage::new(Bytes::copy_from_slice(datagram), path);

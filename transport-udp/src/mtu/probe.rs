@@ -24,13 +24,17 @@ pub(crate) struct Probe {
 }
 
 impl Probe {
+    /// Asks whether a path works at all.
+    pub(crate) const PATH_REQUEST: Self = Self { kind: Kind::Request, nonce: 0 };
+    pub(crate) const PATH_ECHO: Self = Self { kind: Kind::Echo, nonce: 0 };
+
     pub(crate) fn decode(datagram: &[u8]) -> Option<Self> {
         let (kind, rest) = datagram.strip_prefix(MAGIC)?.split_first()?;
         let kind = *[Kind::Request, Kind::Echo, Kind::Suspicion].get(usize::from(*kind))?;
         Some(Self { kind, nonce: u64::from_le_bytes(*rest.first_chunk()?) })
     }
 
-    pub(super) fn encode(self, len: usize) -> Bytes {
+    pub(crate) fn encode(self, len: usize) -> Bytes {
         let mut datagram = MAGIC.to_vec();
         datagram.put_u8(self.kind as u8);
         datagram.put_u64_le(self.nonce);

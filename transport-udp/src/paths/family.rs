@@ -17,9 +17,12 @@ struct Family {
     rejected: Vec<SocketAddr>,
     /// The family does not work. One datagram may be tried after this time.
     blocked_until: Option<Instant>,
+    heard: Option<Instant>,
+    /// Nothing has arrived since a message that had to be repeated at another address.
+    is_silent: bool,
 }
 
-/// Ignores loopback, which works without a network.
+/// Loopback is never blocked, because it works without a network.
 #[derive(Debug, Default)]
 pub(super) struct Families {
     v4: Family,
@@ -34,9 +37,34 @@ impl Families {
         }
     }
 
+    fn get(&self, addr: SocketAddr) -> &Family {
+        if addr.is_ipv4() { &self.v4 } else { &self.v6 }
+    }
+
     pub(super) fn may_try(&self, addr: SocketAddr, now: Instant) -> bool {
-        let family = if addr.is_ipv4() { &self.v4 } else { &self.v6 };
-        addr.ip().is_loopback() || family.blocked_until.is_none_or(|until| now >= until)
+        addr.ip().is_loopback() || self.get(addr).blocked_until.is_none_or(|until| now >= until)
+    }
+
+    /// Something has arrived from `addr`.
+    pub(super) fn heard(&mut self, addr: SocketAddr, now: Instant) {
+        self.works(addr);
+        let family = self.of(addr);
+        (family.heard, family.is_silent) = (Some(now), false);
+    }
+
+    /// When something last arrived over the family of `addr`.
+    pub(super) fn heard_at(&self, addr: SocketAddr) -> Option<Instant> {
+        self.get(addr).heard
+    }
+
+    /// `addr` has not answered `since` then, although another address of its node has.
+    pub(super) fn fell_silent(&mut self, addr: SocketAddr, since: Instant) {
+        let family = self.of(addr);
+        family.is_silent = family.heard < Some(since);
+    }
+
+    pub(super) fn is_silent(&self, addr: SocketAddr) -> bool {
+        self.get(addr).is_silent
     }
 
     /// Call this before sending to `addr`. If the family is suspended, this is the datagram that

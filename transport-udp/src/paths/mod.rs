@@ -6,16 +6,19 @@
 //! something, so that strangers cannot push peers out.
 
 mod arrivals;
+mod failover;
 mod family;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use arrivals::Arrivals;
 use chitchat_transport::Destination;
+use failover::Watch;
 use family::Families;
 use lru::LruCache;
 use tokio::time::Instant;
@@ -24,7 +27,7 @@ use tokio::time::Instant;
 const REMEMBERED_ADDRS: usize = 16_384;
 const REMEMBERED_PEERS: usize = 8_192;
 
-/// An address counts as silent after this many messages without a reply ...
+/// For peers that answer no probes, an address counts as silent after this many messages without a reply ...
 const QUIET_AFTER_SENDS: u32 = 3;
 /// ... if the first of them was sent this long ago. Gossip is answered within a round trip, and a
 /// restart takes about this long.
@@ -62,6 +65,12 @@ struct AddrState {
     failed: bool,
     rejected_until: Option<Instant>,
     reported: Option<Instant>,
+    /// Watched messages since it was last heard from.
+    unanswered: u8,
+    /// When the probe was sent whose echo is awaited.
+    probed: Option<Instant>,
+    /// Of the last probe.
+    round_trip: Duration,
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -83,6 +92,7 @@ pub(crate) struct PathTable {
     addrs: LruCache<SocketAddr, AddrState>,
     peers: LruCache<PeerKey, PeerState>,
     families: Families,
+    watches: BTreeMap<SocketAddr, Watch>,
     pub(crate) arrivals: Arrivals,
 }
 
@@ -95,6 +105,7 @@ impl PathTable {
             addrs: LruCache::unbounded(),
             peers: LruCache::unbounded(),
             families: Families::default(),
+            watches: BTreeMap::new(),
             arrivals: Arrivals::default(),
         }
     }
@@ -118,6 +129,10 @@ impl PathTable {
         if usable.iter().any(|addr| !self.is_rejected(*addr, now)) {
             usable.retain(|addr| !self.is_rejected(*addr, now));
         }
+        // What has broken the path to one peer has probably broken others of its family.
+        if usable.iter().any(|addr| !self.families.is_silent(*addr) && !self.has_failed(*addr)) {
+            usable.retain(|addr| !self.families.is_silent(*addr));
+        }
         let addr = match usable[..] {
             [] => return None,
             // There is nothing to choose or to remember.
@@ -129,15 +144,17 @@ impl PathTable {
         Some(Path { socket: self.local_for(addr)?, addr, source: None })
     }
 
-    /// A message has arrived from `addr`.
-    pub(crate) fn heard(&mut self, addr: SocketAddr, now: Instant) {
-        self.families.works(addr);
+    /// A message has arrived from `addr`. True if an answer was awaited from there.
+    pub(crate) fn heard(&mut self, addr: SocketAddr, now: Instant) -> bool {
+        self.families.heard(addr, now);
         if let Some(state) = self.addrs.get_mut(&addr) {
             state.heard = Some(now);
             state.failed = false;
             state.rejected_until = None;
             state.reported = None;
+            state.unanswered = 0;
         }
+        self.watches.remove(&addr).is_some()
     }
 
     /// The operating system has accepted a datagram for `addr`.
@@ -253,13 +270,17 @@ impl PathTable {
         usable.contains(&current).then_some(current)
     }
 
-    /// The address last heard from, otherwise the first that has not failed, otherwise the first.
+    /// The address last heard from. Otherwise the first that has not failed, if possible of the
+    /// family last heard from. Otherwise the first.
     fn first_choice(&self, usable: &[SocketAddr], now: Instant) -> Option<SocketAddr> {
         let heard = usable
             .iter()
             .filter(|addr| self.heard_lately(**addr, now) && !self.has_failed(**addr))
             .max_by_key(|addr| self.heard_at(**addr));
-        let intact = || usable.iter().find(|addr| !self.has_failed(**addr));
+        let intact = || {
+            let intact = usable.iter().rev().filter(|addr| !self.has_failed(**addr));
+            intact.max_by_key(|addr| self.families.heard_at(**addr))
+        };
         heard.or_else(intact).or(usable.first()).copied()
     }
 

@@ -221,3 +221,67 @@ fn what_is_remembered_is_bounded() {
     }
     assert_eq!((table.addrs.len(), table.peers.len()), (REMEMBERED_ADDRS, REMEMBERED_PEERS));
 }
+
+const MILLI: Duration = Duration::from_millis(1);
+
+impl PathTable {
+    fn ask(&mut self, to: &Destination, now: Instant) -> SocketAddr {
+        let path = self.choose(to, now).unwrap();
+        self.expect_answer(path, to, &bytes::Bytes::from_static(b"request"), now);
+        path.addr
+    }
+
+    /// Waits until something is due. Returns that time, and the probed addresses.
+    fn next_probes(&mut self) -> (Instant, Vec<SocketAddr>) {
+        let due = self.next_due().unwrap();
+        (due, self.take_probes(due).iter().map(|path| path.addr).collect())
+    }
+}
+
+#[test]
+fn an_unanswered_message_is_repeated_at_the_address_that_answers_a_probe() {
+    let (mut table, start) = (dual_stack(), Instant::now());
+    let other = Destination::node("other", ["192.0.2.2:1", "[2001:db8::2]:1"].map(addr));
+    assert!(table.pick(&other, start).unwrap().is_ipv4());
+    assert_eq!(table.ask(&peer(), start), addr(V4));
+    assert_eq!(table.next_probes().1, [addr(V4)]);
+    let (now, probed) = table.next_probes();
+    assert_eq!(probed, [addr(V6)]);
+    assert!(now - start < secs(1) / 2);
+    assert_eq!(table.echoed(addr(V6), now), [(peer(), "request".into())]);
+    assert_eq!(table.pick(&peer(), now), Some(addr(V6)));
+    assert!(table.pick(&other, now).unwrap().is_ipv6(), "its family is silent");
+}
+
+#[test]
+fn a_slow_address_is_kept_and_soon_needs_no_probes() {
+    let (mut table, start) = (dual_stack(), Instant::now());
+    table.ask(&peer(), start);
+    let [(first, _), (second, _)] = [table.next_probes(), table.next_probes()];
+    table.heard(addr(V4), start + MILLI * 600);
+    assert_eq!(table.echoed(addr(V4), first + MILLI * 600), []);
+    assert_eq!(table.echoed(addr(V6), second + MILLI * 600), []);
+    let later = start + secs(2);
+    assert_eq!(table.ask(&peer(), later), addr(V4));
+    assert!(table.next_due() > Some(later + MILLI * 600));
+}
+
+#[test]
+fn a_single_push_is_not_followed_by_a_probe_while_its_family_works() {
+    let (mut table, start) = (dual_stack(), Instant::now());
+    table.ask(&peer(), start);
+    table.heard(addr(V4), start);
+    for (second, probed) in [(1, Vec::new()), (2, vec![addr(V4)])] {
+        table.ask(&peer(), start + secs(second));
+        table.heard(addr("192.0.2.2:1"), start + secs(second) + MILLI);
+        assert_eq!(table.next_probes().1, probed);
+    }
+}
+
+#[test]
+fn replies_and_peers_with_one_address_are_not_watched() {
+    let (mut table, now) = (dual_stack(), Instant::now());
+    table.ask(&peer().with_reply(ReplyPath::new(addr(V4), 0)), now);
+    table.ask(&Destination::node("peer", [addr(V4)]), now);
+    assert_eq!(table.next_due(), None);
+}

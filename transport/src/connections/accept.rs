@@ -41,14 +41,15 @@ impl<P: Protocol> Hub<P> {
     ) {
         let hub = Arc::clone(self);
         self.spawn(async move {
-            let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
+            let begun = Instant::now();
+            let deadline = begun + HANDSHAKE_TIMEOUT;
             let ended = tokio::select! {
                 ended = timeout_at(deadline, handshake) => ended,
                 () = place.lost() => return hub.sink.failure("too many handshakes"),
             };
             match ended {
                 Ok(Ok(established)) => {
-                    if hub.admit(established, None) {
+                    if hub.add_link(established, None, begun.elapsed()).is_some() {
                         return;
                     }
                 }

@@ -13,13 +13,17 @@ const FIRST: Duration = Duration::from_millis(100);
 /// A node that starts is found within this time and one gossip interval.
 const LONGEST: Duration = Duration::from_secs(1);
 /// After a rejection, someone must change something first.
-const LONGEST_REJECTED: Duration = Duration::from_secs(5);
+pub(crate) const LONGEST_REJECTED: Duration = Duration::from_secs(5);
+/// Where another node has proved itself, the missing one seldom returns. If it does, it dials.
+const FIRST_TAKEN: Duration = Duration::from_secs(1);
+const LONGEST_TAKEN: Duration = Duration::from_secs(120);
 const MAX_ADDRS: NonZeroUsize = NonZeroUsize::new(4_096).expect("it is not zero");
 
 #[derive(Debug, Clone, Copy)]
 struct Failing {
     in_a_row: u32,
     not_before: Instant,
+    is_taken: bool,
 }
 
 /// An address, with a node id if only that node was not found there.
@@ -52,13 +56,30 @@ impl Backoffs {
         rejected: bool,
         now: Instant,
     ) {
-        let subject = (addr, absent.cloned());
-        let in_a_row = self.failing.peek(&subject).map_or(0, |failing| failing.in_a_row);
         let longest = if rejected { LONGEST_REJECTED } else { LONGEST };
-        let wait = FIRST.saturating_mul(1 << in_a_row.min(10)).min(longest);
+        self.put_off((addr, absent.cloned()), (FIRST, longest), now);
+    }
+
+    /// Another node of the cluster has answered where `absent` was expected.
+    pub(crate) fn taken(&mut self, addr: SocketAddr, absent: Option<&Arc<str>>, now: Instant) {
+        self.put_off((addr, absent.cloned()), (FIRST_TAKEN, LONGEST_TAKEN), now);
+    }
+
+    /// A node has connected from this address, so the address is no longer taken by another one.
+    pub(crate) fn found(&mut self, addr: SocketAddr, node: &Arc<str>) {
+        let subject = (addr, Some(Arc::clone(node)));
+        if self.failing.peek(&subject).is_some_and(|failing| failing.is_taken) {
+            self.failing.pop(&subject);
+        }
+    }
+
+    fn put_off(&mut self, subject: Subject, (first, longest): (Duration, Duration), now: Instant) {
+        let in_a_row = self.failing.peek(&subject).map_or(0, |failing| failing.in_a_row);
+        let wait = first.saturating_mul(1 << in_a_row.min(10)).min(longest);
         // One half is fixed and the other random, so that nodes do not dial at the same time.
         let wait = wait / 2 + wait.mul_f64(rand::rng().random_range(0.0..0.5));
-        let failing = Failing { in_a_row: in_a_row.saturating_add(1), not_before: now + wait };
+        let (in_a_row, is_taken) = (in_a_row.saturating_add(1), longest == LONGEST_TAKEN);
+        let failing = Failing { in_a_row, not_before: now + wait, is_taken };
         self.failing.put(subject, failing);
     }
 

@@ -4,6 +4,7 @@ mod attempts;
 #[cfg(test)]
 mod tests;
 
+use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,9 +34,7 @@ pub(crate) async fn reach<P: Protocol>(hub: Arc<Hub<P>>, peer: Peer) {
     let Some(established) = connect(&hub, addrs, peer.node_id()).await else {
         return hub.give_up(&peer);
     };
-    if let Some(link) = hub.add_link(established, Some(&peer)) {
-        link.round_trip.took(begun.elapsed());
-    }
+    hub.add_link(established, Some(&peer), begun.elapsed());
 }
 
 /// Dials an address again, to see whether another node answers this time.
@@ -44,6 +43,7 @@ pub(crate) async fn explore<P: Protocol>(hub: Arc<Hub<P>>, addr: SocketAddr) {
     if hub.addrs_to_dial(&peer).await.is_none() {
         return;
     }
+    let begun = Instant::now();
     let dial = P::dial_afresh(Arc::clone(&hub), addr);
     let established = match attempt(Arc::clone(&hub), addr, dial).await {
         Ok(established) => established,
@@ -56,7 +56,7 @@ pub(crate) async fn explore<P: Protocol>(hub: Arc<Hub<P>>, addr: SocketAddr) {
     if let Some(dropped) = redirected {
         // The new connection is dropped, so that it does not replace one that works.
         hub.sink.counters.dropped_sending.add(dropped as u64);
-    } else if let Some(link) = hub.add_link(established, Some(&peer)) {
+    } else if let Some(link) = hub.add_link(established, Some(&peer), begun.elapsed()) {
         let deadline = Instant::now() + EXPLORE_FOR;
         link.end_with(Ending { code: CloseCode::Normal, by_us: false, deadline });
     }
@@ -68,12 +68,18 @@ pub async fn connect<P: Protocol>(
     addrs: Vec<SocketAddr>,
     expected: Option<&Arc<str>>,
 ) -> Option<Established<P>> {
-    race(
+    let addrs = hub.connections().order.sort(addrs, expected);
+    let had_choice = addrs.len() > 1;
+    let established = race(
         addrs,
         |addr| attempt(Arc::clone(hub), addr, P::dial(Arc::clone(hub), addr, expected.cloned())),
         |addr, error| note(hub, addr, expected, error),
     )
-    .await
+    .await?;
+    if let Some(addr) = established.dialled {
+        hub.connections().order.reached(addr, expected, had_choice);
+    }
+    Some(established)
 }
 
 /// Runs the dial of one address, within the limits of [`Attempts`].
@@ -107,6 +113,11 @@ fn note<P: Protocol>(
         sink.counters.failure("unreachable");
         sink.unreachable(addr, expected.cloned(), reason);
     };
+    let another_node = |presented, detail: &dyn Display| {
+        hub.connections().backoffs.taken(addr, expected, Instant::now());
+        sink.counters.identity_rejected("wrong_node");
+        sink.tell(Report::another_node(addr, expected.cloned(), presented, detail));
+    };
     match error {
         ConnectError::Unreachable(reason) => {
             put_off(None, false);
@@ -122,17 +133,16 @@ fn note<P: Protocol>(
         }
         ConnectError::RejectedByPeer(reason) => hub.rejected(addr, true, expected, reason),
         #[cfg(feature = "tls")]
+        ConnectError::Identity(error @ chitchat_tls::IdentityError::WrongNode { .. }) => {
+            another_node(error.presented().map(Arc::from), &error);
+        }
+        #[cfg(feature = "tls")]
         ConnectError::Identity(error) => {
-            let is_other = matches!(error, chitchat_tls::IdentityError::WrongNode { .. });
-            put_off(expected.filter(|_| is_other), true);
+            put_off(None, true);
             crate::connections::trust::report_rejected(sink, addr, expected.cloned(), &error);
         }
         ConnectError::AnotherNode(node_id) => {
-            put_off(expected, true);
-            sink.counters.identity_rejected("wrong_node");
-            let reason = "another node is there; nothing proves that it is, without TLS".into();
-            let (expected, presented) = (expected.cloned(), Some(node_id));
-            sink.tell(Report::IdentityRejected { addr, expected, presented, reason });
+            another_node(Some(node_id), &"nothing proves that it is, without TLS");
         }
     }
 }

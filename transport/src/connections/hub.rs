@@ -13,7 +13,6 @@ use crate::connections::admission::{Admission, AdmissionLimits};
 use crate::connections::allowance::Allowances;
 use crate::connections::code::CloseCode;
 use crate::connections::config::ConnectionConfig;
-use crate::connections::dial;
 use crate::connections::link::{Link, LinkParts};
 use crate::connections::protocol::{End, Established, Protocol, Wire as _};
 use crate::connections::pulse::Pulse;
@@ -21,6 +20,7 @@ use crate::connections::queue::{SendQueue, TotalBytes};
 use crate::connections::table::{Connections, HandOver, NextDial};
 use crate::connections::tasks::Tasks;
 use crate::connections::waiting::Peer;
+use crate::connections::{dial, failover};
 use crate::{
     AddressFamily, Destination, EventSink, InboundMessage, Inbox, InboxLimits, SendError,
     TransportStats, UnreachableReason, inbox,
@@ -164,6 +164,7 @@ impl<P: Protocol> Hub<P> {
                 self.spawn(dial::explore(Arc::clone(self), addr));
             }
             HandOver::Dial(peer) => self.spawn(dial::reach(Arc::clone(self), peer)),
+            HandOver::Watch(link) => self.spawn(failover::watch(Arc::clone(self), link)),
             HandOver::Queued => {}
         }
         Ok(())
@@ -178,6 +179,10 @@ impl<P: Protocol> Hub<P> {
             match next? {
                 NextDial::At(at) => sleep_until(at).await,
                 NextDial::Now(addrs) => return Some(addrs),
+                NextDial::GiveUp => {
+                    self.give_up(peer);
+                    return None;
+                }
             }
         }
     }
@@ -211,14 +216,15 @@ impl<P: Protocol> Hub<P> {
     /// Adds a connection, and starts its task. `reached` is the peer that was dialled. False if the
     /// connection was closed instead.
     pub fn admit(self: &Arc<Self>, established: Established<P>, reached: Option<&Peer>) -> bool {
-        self.add_link(established, reached).is_some()
+        self.add_link(established, reached, Duration::ZERO).is_some()
     }
 
-    /// The same. Returns the connection.
+    /// The same, after a handshake that took this long. Returns the connection.
     pub(crate) fn add_link(
         self: &Arc<Self>,
         established: Established<P>,
         reached: Option<&Peer>,
+        handshake: Duration,
     ) -> Option<Arc<Link<P::Wire>>> {
         let Established { node, dialled, wire, stream } = established;
         let allowance = self.allowances.of(node.node_id());
@@ -239,6 +245,10 @@ impl<P: Protocol> Hub<P> {
             bucket: allowance.bucket,
         };
         let link = Arc::new(Link::new(parts, node, dialled, wire));
+        link.failover.set_handshake(handshake);
+        if dialled.is_some() {
+            link.round_trip.took(handshake);
+        }
         if !self.take_in(&link, reached) {
             return None;
         }

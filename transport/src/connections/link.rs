@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use crate::connections::allowance::SharedBucket;
 use crate::connections::code::CloseCode;
+use crate::connections::failover::Failover;
 use crate::connections::protocol::Wire;
 use crate::connections::queue::SendQueue;
 use crate::connections::round_trip::RoundTrip;
@@ -77,6 +78,7 @@ pub struct Link<W> {
     pub stuck: Since,
     pub(crate) inbox: Option<InboxShare>,
     pub(crate) round_trip: RoundTrip,
+    pub(crate) failover: Failover,
     established: Instant,
     last_message: Mutex<Instant>,
     confirmed: AtomicBool,
@@ -124,6 +126,7 @@ impl<W: Wire> Link<W> {
             stuck: Since::default(),
             inbox,
             round_trip: RoundTrip::default(),
+            failover: Failover::default(),
             established: now,
             last_message: Mutex::new(now),
             confirmed: AtomicBool::new(false),
@@ -165,6 +168,8 @@ impl<W: Wire> Link<W> {
     /// Notes that a message has arrived.
     pub(crate) fn note_received(&self) {
         self.confirm();
+        self.unanswered.end();
+        self.failover.note_received();
         *lock(&self.last_message) = Instant::now();
     }
 
@@ -189,6 +194,13 @@ impl<W: Wire> Link<W> {
     /// Time since the last message in either direction.
     pub(crate) fn quiet(&self, now: Instant) -> Duration {
         now.saturating_duration_since(*lock(&self.last_message))
+    }
+
+    /// Whether other addresses of the peer will be dialled unless it answers soon. A protocol that
+    /// sees no acknowledgements should send a ping then.
+    #[must_use]
+    pub fn is_overdue(&self) -> bool {
+        self.failover.is_overdue() && self.unanswered.holds()
     }
 
     /// Whether the peer is unreachable.
@@ -266,6 +278,11 @@ impl Since {
     #[must_use]
     pub fn holds(&self) -> bool {
         lock(&self.0).is_some()
+    }
+
+    /// Since when it holds.
+    pub(crate) fn start(&self) -> Option<Instant> {
+        *lock(&self.0)
     }
 
     /// For how long it has held; `None` if it does not.

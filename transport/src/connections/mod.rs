@@ -14,6 +14,7 @@
 //! - One connection serves for each node, whichever end has dialled it; a second one drains.
 //! - Addresses are tried one after the other (Happy Eyeballs, RFC 8305), and less and less often
 //!   after failures.
+//! - If a request stays unanswered, the peer's other addresses are dialled beside its connection.
 //! - Gossip overtakes bulk in the queue of each peer, and all queues are bounded.
 //! - Connections that are broken, idle or one too many are closed; with feature `tls` also those
 //!   whose certificates are no longer trusted, and those that know a former certificate of this
@@ -28,9 +29,11 @@ mod backoff;
 mod code;
 mod config;
 mod dial;
+mod failover;
 mod hub;
 mod janitor;
 mod link;
+mod order;
 mod protocol;
 mod pulse;
 mod queue;

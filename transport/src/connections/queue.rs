@@ -133,6 +133,11 @@ impl SendQueue {
         lanes.small.waiting.is_empty() && lanes.bulk.waiting.is_empty()
     }
 
+    /// Whether its connection has ended.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.lock().closed
+    }
+
     /// Closes the queue, and returns what was in it.
     pub fn close(&self) -> Vec<Bytes> {
         self.lock().closed = true;

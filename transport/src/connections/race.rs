@@ -5,14 +5,13 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::AddressFamily;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 /// The delay between two addresses, as recommended in RFC 8305, section 8.
 const NEXT_AFTER: Duration = Duration::from_millis(250);
 
-/// Tries addresses until one succeeds. The other attempts are dropped. Calls `failed` for each
+/// Tries addresses in this order until one succeeds. The other attempts are dropped. Calls `failed` for each
 /// address that fails.
 pub(crate) async fn race<T, E, F>(
     addrs: Vec<SocketAddr>,
@@ -24,7 +23,7 @@ where
     E: Send + 'static,
     F: Future<Output = Result<T, E>> + Send + 'static,
 {
-    let mut left = interleaved(addrs);
+    let mut left = VecDeque::from(addrs);
     let mut attempts = JoinSet::new();
     loop {
         if let Some(addr) = left.pop_front() {
@@ -47,22 +46,6 @@ where
     }
 }
 
-/// Alternates between the families, IPv6 first (RFC 8305, section 4).
-fn interleaved(addrs: Vec<SocketAddr>) -> VecDeque<SocketAddr> {
-    let is_v6 = |addr: &SocketAddr| AddressFamily::of(*addr) == AddressFamily::V6;
-    let (v6, v4): (VecDeque<_>, VecDeque<_>) = addrs.into_iter().partition(is_v6);
-    let (mut v6, mut v4) = (v6.into_iter(), v4.into_iter());
-    let mut order = VecDeque::new();
-    loop {
-        let before = order.len();
-        order.extend(v6.next());
-        order.extend(v4.next());
-        if order.len() == before {
-            return order;
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::future::pending;
@@ -78,20 +61,13 @@ mod tests {
         texts.iter().map(|text| text.parse().unwrap()).collect()
     }
 
-    #[test]
-    fn families_take_turns_and_ipv6_begins() {
-        let order = interleaved(addrs(&[V4, "192.0.2.2:1", V6, "192.0.2.3:1"]));
-        let order: Vec<String> = order.iter().map(ToString::to_string).collect();
-        assert_eq!(order, [V6, V4, "192.0.2.2:1", "192.0.2.3:1"]);
-    }
-
     #[tokio::test(start_paused = true)]
     async fn an_address_that_does_not_answer_holds_the_next_one_up_for_a_quarter_of_a_second() {
         let start = Instant::now();
         let attempt = |addr: SocketAddr| async move {
             if addr.is_ipv6() { pending::<Result<SocketAddr, ()>>().await } else { Ok(addr) }
         };
-        let reached = race(addrs(&[V4, V6]), attempt, |addr, ()| panic!("{addr}")).await;
+        let reached = race(addrs(&[V6, V4]), attempt, |addr, ()| panic!("{addr}")).await;
         assert_eq!(reached, Some(V4.parse().unwrap()));
         assert_eq!(start.elapsed(), NEXT_AFTER);
     }
@@ -101,7 +77,7 @@ mod tests {
         let start = Instant::now();
         let mut told = Vec::new();
         let attempt = |_| async { Err::<(), ()>(()) };
-        let reached = race(addrs(&[V4, V6]), attempt, |addr, ()| told.push(addr)).await;
+        let reached = race(addrs(&[V6, V4]), attempt, |addr, ()| told.push(addr)).await;
         assert_eq!(reached, None);
         assert_eq!(told, addrs(&[V6, V4]));
         assert_eq!(start.elapsed(), Duration::ZERO);
@@ -114,7 +90,7 @@ mod tests {
             sleep(Duration::from_millis(takes)).await;
             Ok::<_, ()>(addr)
         };
-        let reached = race(addrs(&[V4, V6]), attempt, |addr, ()| panic!("{addr}")).await;
+        let reached = race(addrs(&[V6, V4]), attempt, |addr, ()| panic!("{addr}")).await;
         assert_eq!(reached, Some(V6.parse().unwrap()));
     }
 }

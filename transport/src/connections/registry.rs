@@ -102,6 +102,13 @@ impl<W: Wire> Registry<W> {
         surplus
     }
 
+    /// Stops sending on a connection, unless the next one to its node ends before it.
+    pub(crate) fn supersede(&mut self, token: u64) {
+        if let Some(entry) = self.links.get_mut(&token).filter(|entry| !entry.drains()) {
+            entry.state = State::Superseded;
+        }
+    }
+
     /// Stops sending on a connection, even if it is the only one.
     pub(crate) fn drain(&mut self, token: u64) {
         if let Some(entry) = self.links.get_mut(&token) {

@@ -68,6 +68,10 @@ impl TransportSender for ConnectionSender {
         self.hub.locals().to_vec()
     }
 
+    fn uses_host_network(&self) -> bool {
+        true
+    }
+
     fn peer_capacity(&self) -> Option<usize> {
         Some(self.hub.config().gossip_connections)
     }

@@ -8,9 +8,11 @@ use crate::{AddressFamily, Destination, SendError};
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::connections::backoff::Backoffs;
+use crate::connections::backoff::{Backoffs, LONGEST_REJECTED};
 use crate::connections::code::CloseCode;
+use crate::connections::failover::alternatives;
 use crate::connections::link::{Ending, Link};
+use crate::connections::order::DialOrder;
 use crate::connections::protocol::Wire;
 use crate::connections::queue::TotalBytes;
 use crate::connections::registry::{Registry, Surplus};
@@ -27,12 +29,14 @@ const PEER_DRAINS_FOR: Duration = Duration::from_secs(15);
 const RETIRE_WITHIN: Duration = Duration::from_secs(5);
 
 /// What happened to a message.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum HandOver {
+#[derive(Debug)]
+pub(crate) enum HandOver<W> {
     /// It is queued, and will be sent.
     Queued,
     /// It is queued for this peer, which the caller has to dial.
     Dial(Peer),
+    /// It is queued on this connection, which the caller has to watch for an answer.
+    Watch(Arc<Link<W>>),
 }
 
 /// What to do to reach a peer.
@@ -42,6 +46,8 @@ pub(crate) enum NextDial {
     Now(Vec<SocketAddr>),
     /// All addresses have just failed: try again at this time.
     At(Instant),
+    /// All addresses rest for longer than a message is of use.
+    GiveUp,
 }
 
 /// All connections, and the peers that are being dialled.
@@ -51,6 +57,7 @@ pub struct Connections<W> {
     waiting: WaitingRoom,
     /// When to dial failed addresses again.
     pub backoffs: Backoffs,
+    pub(crate) order: DialOrder,
 }
 
 impl<W: Wire> Connections<W> {
@@ -61,6 +68,7 @@ impl<W: Wire> Connections<W> {
             registry: Registry::new(own_id),
             waiting: WaitingRoom::new(queue_bytes, total),
             backoffs: Backoffs::default(),
+            order: DialOrder::default(),
         }
     }
 
@@ -110,11 +118,16 @@ impl<W: Wire> Connections<W> {
         to: &Destination,
         message: Bytes,
         locals: &[SocketAddr],
-    ) -> Result<HandOver, SendError> {
+    ) -> Result<HandOver<W>, SendError> {
         let mut message = message;
         while let Some(link) = self.serving(to).map(Arc::clone) {
+            let others = alternatives(to, &message, link.remote(), locals);
+            let copy = (!others.is_empty()).then(|| message.clone());
             match link.queue.push(message) {
-                Ok(()) => return Ok(HandOver::Queued),
+                Ok(()) => {
+                    let is_first = copy.is_some_and(|it| link.failover.expect_answer(it, others));
+                    return Ok(if is_first { HandOver::Watch(link) } else { HandOver::Queued });
+                }
                 Err((SendError::Closed, back)) => {
                     // It has just ended, and its task has not reported that yet.
                     self.remove(link.token);
@@ -150,6 +163,7 @@ impl<W: Wire> Connections<W> {
         let resumes = addrs.iter().filter_map(not_before).min();
         let ready: Vec<_> = addrs.into_iter().filter(|addr| not_before(addr).is_none()).collect();
         Some(match resumes {
+            Some(at) if ready.is_empty() && at > now + LONGEST_REJECTED => NextDial::GiveUp,
             Some(at) if ready.is_empty() => NextDial::At(at),
             _ => NextDial::Now(ready),
         })
@@ -186,7 +200,13 @@ impl<W: Wire> Connections<W> {
                 }
             }
         }
-        let serving = Arc::clone(self.registry.of_token(link.token).unwrap_or(link));
+        self.backoffs.found(link.remote(), link.node_id());
+        // Messages for an address go to that address, even if this connection drains. That is how
+        // a node tests an address family.
+        let serving = match reached {
+            Some(Peer::Addr(_)) => Arc::clone(link),
+            _ => Arc::clone(self.registry.of_token(link.token).unwrap_or(link)),
+        };
         let mut messages = self.waiting.take_messages(&Peer::Node(Arc::clone(link.node_id())));
         if let Some(peer) = reached {
             messages.extend(self.waiting.remove(peer));
@@ -200,6 +220,16 @@ impl<W: Wire> Connections<W> {
         let link = self.registry.of_node(node_id)?;
         let messages = self.waiting.remove(reached).into_iter();
         Some(messages.filter_map(|message| link.queue.push(message).err()).count())
+    }
+
+    /// The next connection to the same node is used instead of this one, whoever has dialled them.
+    pub(crate) fn supersede(&mut self, link: &Link<W>, now: Instant) {
+        self.registry.supersede(link.token);
+        link.end_with(Ending {
+            code: CloseCode::Duplicate,
+            by_us: false,
+            deadline: now + DRAIN_FOR,
+        });
     }
 
     /// A connection is to end when everything is sent. The next message dials another one.

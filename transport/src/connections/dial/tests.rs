@@ -21,11 +21,11 @@ const SECOND: Duration = Duration::from_secs(1);
 struct Scripted(Mutex<HashMap<u16, (&'static str, Duration)>>);
 
 #[derive(Debug)]
-struct NoWire;
+struct NoWire(SocketAddr);
 
 impl Wire for NoWire {
     fn remote(&self) -> SocketAddr {
-        addr(0)
+        self.0
     }
 
     fn is_flushed(&self) -> bool {
@@ -44,25 +44,32 @@ impl Protocol for Scripted {
     async fn dial(
         hub: Arc<Hub<Self>>,
         addr: SocketAddr,
-        _: Option<Arc<str>>,
+        expected: Option<Arc<str>>,
     ) -> Result<Established<Self>, ConnectError> {
         let found = hub.protocol.0.lock().unwrap().get(&addr.port()).copied();
         let Some((node_id, round_trip)) = found else { return pending().await };
         sleep(round_trip).await;
         hub.dial_answered(addr);
         sleep(round_trip * 3).await;
+        if expected.is_some_and(|expected| *expected != *node_id) {
+            return Err(ConnectError::AnotherNode(node_id.into()));
+        }
         Ok(established(node_id, Some(addr)))
     }
 
-    async fn carry(_: Arc<Hub<Self>>, _: Arc<Link<NoWire>>, (): ()) -> (End, Vec<Bytes>) {
-        pending().await
+    async fn carry(_: Arc<Hub<Self>>, link: Arc<Link<NoWire>>, (): ()) -> (End, Vec<Bytes>) {
+        while !link.is_closing() {
+            sleep(MOMENT * 10).await;
+        }
+        (End::Orderly, Vec::new())
     }
 
     fn look_after(_: &Hub<Self>, _: &Links<NoWire>, _: Instant) {}
 }
 
 fn established(node_id: &str, dialled: Option<SocketAddr>) -> Established<Scripted> {
-    Established { node: RemoteNode::Claimed(node_id.into()), dialled, wire: NoWire, stream: () }
+    let wire = NoWire(dialled.unwrap_or(addr(0)));
+    Established { node: RemoteNode::Claimed(node_id.into()), dialled, wire, stream: () }
 }
 
 fn addr(port: u16) -> SocketAddr {
@@ -101,6 +108,15 @@ impl Stage {
 
     fn link(&self, node_id: &str) -> Option<Arc<Link<NoWire>>> {
         self.hub.connections().of_node(node_id).filter(|link| !link.is_closing()).cloned()
+    }
+
+    /// Sends a request to a node that is connected at port 0 or 7, and also listens at port 8.
+    async fn ask(&self, node_id: &str) -> Arc<Link<NoWire>> {
+        let link = self.link(node_id).unwrap();
+        self.send([Destination::node(node_id, [link.remote(), addr(8)])]).await;
+        link.queue.pop_small().unwrap();
+        link.note_sent();
+        link
     }
 
     fn given_up(&self) -> u64 {
@@ -191,4 +207,80 @@ async fn a_fresh_dial_finds_another_node_and_replaces_no_connection() {
     assert!(stage.link("second").unwrap().queue.pop_small().is_some());
     sleep(EXPLORE_FOR + SECOND).await;
     assert!(stage.link("second").is_none() && !first.is_closing());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unanswered_request_is_repeated_at_another_address_whoever_has_dialled() {
+    // Of two connections in opposite directions, that of the smaller id would usually serve.
+    for (node_id, dialled) in [("a", None), ("a", Some(addr(7))), ("z", None)] {
+        let stage = Stage::new();
+        stage.place(8, node_id, MOMENT);
+        stage.hub.admit(established(node_id, dialled), None);
+        let old = stage.ask(node_id).await;
+        sleep(SECOND / 2).await;
+        let new = stage.link(node_id).unwrap();
+        assert_eq!(new.remote(), addr(8));
+        assert_eq!(new.queue.pop_small().unwrap(), "message");
+        assert!(!old.is_closing(), "it may only be slow");
+        sleep(SECOND * 20).await;
+        assert!(old.is_closing() && !new.is_closing());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_connection_outlives_its_replacement_and_gets_more_time() {
+    let stage = Stage::new();
+    stage.place(8, "slow", MOMENT);
+    stage.hub.admit(established("slow", Some(addr(7))), None);
+    for _ in 0..20 {
+        let old = stage.ask("slow").await;
+        sleep(SECOND).await;
+        stage.hub.deliver(&old, Bytes::from_static(b"reply"));
+        sleep(SECOND).await;
+        assert_eq!(stage.link("slow").unwrap().token, old.token);
+    }
+    assert_eq!(stage.hub.stats().connections_opened, 3, "two false alarms");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_round_trip_is_not_taken_for_a_broken_path() {
+    let (stage, round_trip) = (Stage::new(), Duration::from_millis(600));
+    stage.place(7, "far", round_trip);
+    stage.place(8, "far", Duration::ZERO);
+    stage.dial([7]).await;
+    sleep(round_trip * 4).await;
+    for _ in 0..20 {
+        let link = stage.ask("far").await;
+        sleep(round_trip * 2).await;
+        stage.hub.deliver(&link, Bytes::from_static(b"reply"));
+    }
+    assert_eq!(stage.hub.stats().connections_opened, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_for_an_address_goes_there_although_its_node_has_another_connection() {
+    let stage = Stage::new();
+    stage.place(8, "a", Duration::ZERO);
+    stage.hub.admit(established("a", None), None);
+    stage.dial([8]).await;
+    let links = stage.hub.connections().open();
+    let used = links.iter().filter(|(link, _)| !link.queue.is_empty());
+    assert_eq!(used.map(|(link, _)| link.remote()).collect::<Vec<_>>(), [addr(8)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_address_that_another_node_has_taken_rests_until_the_missing_one_is_back() {
+    let stage = Stage::new();
+    let missing = Destination::node("missing", [addr(0)]);
+    stage.place(0, "successor", Duration::ZERO);
+    for _ in 0..300 {
+        stage.send([missing.clone()]).await;
+        sleep(SECOND).await;
+    }
+    let dials = stage.hub.stats().identities_rejected["wrong_node"];
+    assert!(dials <= 12, "{dials} dials in five minutes");
+    stage.hub.admit(established("missing", None), None);
+    let rests =
+        stage.hub.connections().backoffs.not_before(addr(0), missing.node_id(), Instant::now());
+    assert_eq!(rests, None);
 }

@@ -1,0 +1,38 @@
+//! Sends the probes and the repeated messages with which the path table moves to another address.
+
+use std::sync::Arc;
+
+use chitchat_transport::{Destination, ReplyPath};
+use tokio::time::{Instant, sleep_until};
+
+use crate::mtu::Probe;
+use crate::paths::Path;
+use crate::shared::{Phase, Shared};
+
+/// Runs until the transport closes.
+pub(crate) async fn run(shared: Arc<Shared>) {
+    let mut phase = shared.phase.subscribe();
+    loop {
+        let due = shared.paths().next_due();
+        tokio::select! {
+            _ = phase.wait_for(|phase| *phase != Phase::Open) => return,
+            () = shared.watches_changed.notified() => continue,
+            () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
+        }
+        let probes = shared.paths().take_probes(Instant::now());
+        for path in probes {
+            let to = Destination::reply(ReplyPath::new(path.addr, path.socket as u64));
+            // A full queue is a loss like any other.
+            let _ = shared.enqueue(path, to, Probe::PATH_REQUEST.encode(0));
+        }
+    }
+}
+
+/// Handles the echo of a probe.
+pub(crate) fn receive_echo(shared: &Shared, path: Path) {
+    let repeated = shared.paths().echoed(path.addr, Instant::now());
+    for (to, message) in repeated {
+        // A rejection is counted.
+        let _ = shared.send(&to, message);
+    }
+}

@@ -1,0 +1,220 @@
+//! Replaces a connection whose path has broken by one to another address of its peer.
+//!
+//! ```text
+//! request ── step ──► ping ── step ──► dial the other addresses ──► send the request again
+//! ```
+//!
+//! Silence does not tell a broken path from a slow one. So the old connection stays open, and any
+//! sign of life on it wins: it ends the dial, or closes the replacement, and doubles the step. A
+//! transfer that fills a slow link thus keeps its connection.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
+
+use crate::Destination;
+use crate::connections::code::CloseCode;
+use crate::connections::dial::connect;
+use crate::connections::hub::Hub;
+use crate::connections::link::Link;
+use crate::connections::protocol::{Protocol, Wire};
+use crate::connections::queue::BULK_FROM;
+
+/// A step takes this long, plus the time of the connection's handshake. QUIC may delay an
+/// acknowledgement by 25 ms.
+const LEAST_STEP: Duration = Duration::from_millis(150);
+/// After two such steps, a silent connection is closed anyway.
+const LONGEST_STEP: Duration = Duration::from_millis(1_500);
+/// The step returns to its first length after this time without a dial.
+const ALARMS_COUNT_FOR: Duration = Duration::from_secs(60);
+/// How often a silent connection is checked for a sign of life.
+const CHECK_EVERY: Duration = Duration::from_millis(50);
+/// How many of the latest unanswered messages are sent again.
+const REPEATED: usize = 4;
+
+/// What a connection remembers while it waits for an answer.
+#[derive(Debug, Default)]
+pub(crate) struct Failover {
+    state: Mutex<State>,
+    received: Notify,
+    is_overdue: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// Whether a task runs [`watch`].
+    is_watched: bool,
+    unanswered: VecDeque<Bytes>,
+    /// The peer's other addresses.
+    alternatives: Vec<SocketAddr>,
+    handshake: Duration,
+    /// Recent dials, and the time of the last one.
+    alarms: Option<(u32, Instant)>,
+}
+
+/// The addresses to try if a message on a connection to `remote` stays unanswered. There are none
+/// for a reply from an advertised address, because the peer watches its own request.
+pub(crate) fn alternatives(
+    to: &Destination,
+    message: &Bytes,
+    remote: SocketAddr,
+    locals: &[SocketAddr],
+) -> Vec<SocketAddr> {
+    let is_reply = to.reply_path().is_some_and(|path| to.addrs().contains(&path.remote()));
+    if is_reply || to.node_id().is_none() || message.len() > BULK_FROM {
+        return Vec::new();
+    }
+    let has_socket = |addr: &SocketAddr| locals.iter().any(|it| it.is_ipv4() == addr.is_ipv4());
+    to.addrs().iter().copied().filter(|addr| *addr != remote && has_socket(addr)).collect()
+}
+
+impl Failover {
+    /// A message has been queued. True if the caller has to start [`watch`].
+    pub(crate) fn expect_answer(&self, message: Bytes, alternatives: Vec<SocketAddr>) -> bool {
+        let mut state = self.lock();
+        if state.unanswered.len() == REPEATED {
+            state.unanswered.pop_front();
+        }
+        state.unanswered.push_back(message);
+        state.alternatives = alternatives;
+        !std::mem::replace(&mut state.is_watched, true)
+    }
+
+    /// A message has arrived.
+    pub(crate) fn note_received(&self) {
+        self.take_unanswered();
+        self.received.notify_waiters();
+    }
+
+    pub(crate) fn set_handshake(&self, took: Duration) {
+        self.lock().handshake = took;
+    }
+
+    pub(crate) fn is_overdue(&self) -> bool {
+        self.is_overdue.load(Ordering::Relaxed)
+    }
+
+    fn take_unanswered(&self) -> VecDeque<Bytes> {
+        std::mem::take(&mut self.lock().unanswered)
+    }
+
+    /// Whether the task has anything left to watch. If not, it must end.
+    fn keep_watching(&self) -> bool {
+        let mut state = self.lock();
+        state.is_watched = !state.unanswered.is_empty();
+        state.is_watched
+    }
+
+    fn step(&self) -> Duration {
+        let state = self.lock();
+        (LEAST_STEP + state.handshake).saturating_mul(1 << state.alarms()).min(LONGEST_STEP)
+    }
+
+    /// Counts a dial, and returns its addresses.
+    fn raise_alarm(&self) -> Vec<SocketAddr> {
+        let mut state = self.lock();
+        state.alarms = Some(((state.alarms() + 1).min(4), Instant::now()));
+        state.alternatives.clone()
+    }
+
+    /// Nothing that happens under this lock can panic half-way.
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn alarms(&self) -> u32 {
+        self.alarms.filter(|(_, at)| at.elapsed() < ALARMS_COUNT_FOR).map_or(0, |(count, _)| count)
+    }
+}
+
+/// Runs while a connection has unanswered messages.
+pub(crate) async fn watch<P: Protocol>(hub: Arc<Hub<P>>, link: Arc<Link<P::Wire>>) {
+    while link.failover.keep_watching() {
+        let silence = tokio::select! {
+            // Ends the sleep, which would wake an idle process once more in each round.
+            () = link.failover.received.notified() => continue,
+            silence = long_silence(&hub, &link) => silence,
+        };
+        if let Some(since) = silence {
+            replace(&hub, &link, since).await;
+        }
+        if !link.unanswered.holds() || !is_open(&link) {
+            link.failover.take_unanswered();
+        }
+    }
+}
+
+/// Waits for two steps. Returns when the connection fell silent, if it has stayed so.
+async fn long_silence<P: Protocol>(hub: &Hub<P>, link: &Link<P::Wire>) -> Option<Instant> {
+    let step = link.failover.step();
+    sleep(step).await;
+    let since = silent_since(hub, link)?;
+    sleep(step).await;
+    silent_since(hub, link).filter(|start| *start == since && is_open(link))
+}
+
+/// Lets the protocol look for acknowledgements, or send a ping.
+fn silent_since<P: Protocol>(hub: &Hub<P>, link: &Link<P::Wire>) -> Option<Instant> {
+    link.unanswered.start()?;
+    let links = hub.connections().open();
+    link.failover.is_overdue.store(true, Ordering::Relaxed);
+    P::look_after(hub, &links, Instant::now());
+    link.failover.is_overdue.store(false, Ordering::Relaxed);
+    link.unanswered.start()
+}
+
+/// Moves the traffic of a connection that is silent `since` then to another one. Returns when the
+/// old connection has ended or answered.
+async fn replace<P: Protocol>(hub: &Arc<Hub<P>>, old: &Link<P::Wire>, since: Instant) {
+    let node_id = old.node_id();
+    let is_silent = || old.unanswered.start() == Some(since);
+    let mut dialled = None;
+    // The peer may have been faster.
+    if hub.connections().of_node(node_id).is_none_or(|link| link.token == old.token) {
+        let begun = Instant::now();
+        let established = tokio::select! {
+            established = connect(hub, old.failover.raise_alarm(), Some(node_id)) => established,
+            () = wait_while(is_silent) => return,
+        };
+        if silent_since(hub, old) != Some(since) {
+            return;
+        }
+        if let Some(established) = established {
+            hub.connections().supersede(old, Instant::now());
+            dialled = hub.add_link(established, None, begun.elapsed());
+        }
+    }
+    let serving = hub.connections().of_node(node_id).filter(|it| it.token != old.token).cloned();
+    if let Some(new) = serving {
+        let (from, to) = (old.remote(), new.remote());
+        tracing::debug!(peer = %node_id, %from, %to, "{}: another path to a peer", P::NAME);
+        for message in old.failover.take_unanswered() {
+            // A full queue is a loss like any other.
+            let _ = new.queue.push(message);
+        }
+    }
+    wait_while(|| is_silent() && is_open(old)).await;
+    if let Some(new) = dialled.filter(|_| is_open(old)) {
+        // Both ends return to the old connection. Otherwise it would be closed within seconds,
+        // whatever it still carries.
+        new.close(CloseCode::Duplicate, "");
+    }
+}
+
+fn is_open<W: Wire>(link: &Link<W>) -> bool {
+    !link.is_closing() && !link.queue.is_closed()
+}
+
+async fn wait_while(holds: impl Fn() -> bool) {
+    while holds() {
+        sleep(CHECK_EVERY).await;
+    }
+}

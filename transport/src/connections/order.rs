@@ -1,0 +1,77 @@
+//! The order in which the addresses of a peer are dialled: what has worked comes first.
+
+use std::net::SocketAddr;
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+
+use lru::LruCache;
+
+const REMEMBERED: NonZeroUsize = NonZeroUsize::new(1_024).expect("it is not zero");
+
+/// Where the latest dials have succeeded.
+#[derive(Debug)]
+pub(crate) struct DialOrder {
+    latest: Option<SocketAddr>,
+    /// Only for nodes with several addresses.
+    by_node: LruCache<Arc<str>, SocketAddr>,
+}
+
+impl Default for DialOrder {
+    fn default() -> Self {
+        // Created with this capacity, it would allocate all of it.
+        let mut by_node = LruCache::unbounded();
+        by_node.resize(REMEMBERED);
+        Self { latest: None, by_node }
+    }
+}
+
+impl DialOrder {
+    /// First the address at which this node was last reached. The others alternate between the
+    /// families (RFC 8305, section 4), beginning with the one that last worked, or with IPv6.
+    pub(crate) fn sort(&self, addrs: Vec<SocketAddr>, node: Option<&Arc<str>>) -> Vec<SocketAddr> {
+        let (count, ipv4_first) = (addrs.len(), self.latest.is_some_and(|addr| addr.is_ipv4()));
+        let (first, second): (Vec<_>, Vec<_>) =
+            addrs.into_iter().partition(|addr| addr.is_ipv4() == ipv4_first);
+        let turns = (0..count).flat_map(|turn| [first.get(turn), second.get(turn)]);
+        let mut order: Vec<SocketAddr> = turns.flatten().copied().collect();
+        let known = node.and_then(|node| self.by_node.peek(node));
+        order.sort_by_key(|addr| Some(addr) != known);
+        order
+    }
+
+    /// A dial has succeeded at `addr`. `node` is the one that was looked for.
+    pub(crate) fn reached(&mut self, addr: SocketAddr, node: Option<&Arc<str>>, had_choice: bool) {
+        // After the first seed, a bare address may be the test of a family that few peers have.
+        if node.is_some() || self.latest.is_none() {
+            self.latest = Some(addr);
+        }
+        if let Some(node) = node.filter(|node| had_choice || self.by_node.contains(*node)) {
+            self.by_node.put(Arc::clone(node), addr);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn addrs() -> [SocketAddr; 4] {
+        ["192.0.2.1:1", "192.0.2.2:1", "[2001:db8::1]:1", "192.0.2.3:1"].map(|a| a.parse().unwrap())
+    }
+
+    #[test]
+    fn families_take_turns_and_ipv6_begins() {
+        let [a, b, six, c] = addrs();
+        assert_eq!(DialOrder::default().sort(addrs().into(), None), [six, a, b, c]);
+    }
+
+    #[test]
+    fn the_address_and_the_family_that_have_worked_come_first() {
+        let [a, b, six, c] = addrs();
+        let (mut order, node) = (DialOrder::default(), Arc::from("node"));
+        order.reached(b, Some(&node), true);
+        order.reached(six, None, false);
+        assert_eq!(order.sort(addrs().into(), Some(&node)), [b, a, six, c]);
+        assert_eq!(order.sort(addrs().into(), Some(&"other".into())), [a, six, b, c]);
+    }
+}
