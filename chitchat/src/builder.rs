@@ -7,6 +7,7 @@ use chitchat_protocol::{Config, Limits, NodeId};
 
 use crate::config::{ChitchatConfig, FailureDetectorConfig};
 use crate::error::ConfigError;
+use crate::host::NamedZone;
 
 /// Builds the configuration of a node. Create one with [`ChitchatConfig::builder`], and finish it
 /// with [`build`](Self::build), which is the only method that can fail.
@@ -299,9 +300,10 @@ impl ChitchatConfigBuilder {
 }
 
 fn parse_addrs(option: &'static str, texts: Vec<String>) -> Result<Vec<SocketAddr>, ConfigError> {
-    let parse = |text: String| match text.parse() {
-        Ok(addr) => Ok(addr),
-        Err(_) => Err(ConfigError::BadAddress { option, text }),
+    let parse = |text: String| match (text.parse(), NamedZone::parse(&text)) {
+        (Ok(addr), _) => Ok(addr),
+        (_, Some(zone)) => zone.resolve().ok_or(ConfigError::UnknownZone { option, text }),
+        _ => Err(ConfigError::BadAddress { option, text }),
     };
     texts.into_iter().map(parse).collect()
 }
@@ -316,6 +318,15 @@ pub(crate) fn check_seed(seed: &str) -> Result<(), ConfigError> {
         } else {
             Ok(())
         };
+    }
+    // The interface is looked up like a name, because it may appear later.
+    if let Some(zone) = NamedZone::parse(seed) {
+        return if zone.port == 0 { bad("port 0 cannot be dialled") } else { Ok(()) };
+    }
+    if seed.contains('%') && seed.contains("::") {
+        return bad(
+            "only a link-local address in brackets has a zone, such as [fe80::1%eth0]:7280",
+        );
     }
     let Some((host, port)) = seed.rsplit_once(':').filter(|_| !seed.ends_with(']')) else {
         return Err(ConfigError::SeedWithoutPort { seed: seed.to_owned() });

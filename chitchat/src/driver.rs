@@ -75,6 +75,9 @@ impl Driver {
         let resolver = Resolver::new(Arc::clone(&shared), seeds, seeds_interval);
         let mut tasks = JoinSet::new();
         tasks.spawn(resolver.run().instrument(shared.span.clone()));
+        if sender.uses_host_network() {
+            tasks.spawn(crate::host::follow(Arc::clone(&shared)));
+        }
         Self {
             #[cfg(feature = "metrics")]
             meter: crate::metrics::Meter::new(&shared.snapshot()),
@@ -178,6 +181,7 @@ impl Driver {
     }
 
     fn take_report(&mut self, report: Report) -> Result<(), CloseReason> {
+        let report = crate::taken_address::reclassify(report, &self.shared, &mut self.limiter);
         self.shared.tallies.report(&report);
         tracing::debug!(?report, "report of the transport");
         let joined = self.shared.progress.borrow().joined;

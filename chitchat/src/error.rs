@@ -115,6 +115,17 @@ pub enum ConfigError {
         /// The text.
         text: String,
     },
+    /// The zone of a link-local address is no interface of this host.
+    #[error(
+        "{option}: the zone of {text:?} is no interface of this host; write the name or the number \
+         of one, such as [fe80::1%eth0]:7280"
+    )]
+    UnknownZone {
+        /// The option: `listen` or `advertise`.
+        option: &'static str,
+        /// The text.
+        text: String,
+    },
     /// The seed has no port.
     #[error("seed {seed:?} has no port; write host:port, for example seed.example.org:7280")]
     SeedWithoutPort {

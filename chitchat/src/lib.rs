@@ -159,6 +159,7 @@ mod discovery;
 mod driver;
 mod error;
 mod handle;
+mod host;
 mod link;
 mod log_limit;
 mod logging;
@@ -171,6 +172,7 @@ mod shared;
 mod spawn;
 mod stats;
 mod synced;
+mod taken_address;
 #[cfg(feature = "testing")]
 pub mod testing;
 
@@ -190,9 +192,9 @@ pub use stats::{ReportCounts, SeedStats, SendErrors, Stats};
 pub use bytes;
 pub use chitchat_protocol as protocol;
 pub use chitchat_protocol::{
-    Batch, CertificateInfo, ChitchatId, ClusterStateSnapshot, Counters, Event, ForgetError,
-    Incarnation, LeaveOutcome, Limits, NodeHealth, NodeId, NodeState, NodeStatus, Notice,
-    TransferStatus, VersionedValue, WriteError,
+    Batch, CertificateInfo, ChitchatId, ClusterStateSnapshot, Counters, Event, FamilyStatus,
+    ForgetError, Incarnation, LeaveOutcome, Limits, NodeHealth, NodeId, NodeState, NodeStatus,
+    Notice, TransferStatus, VersionedValue, WriteError,
 };
 #[cfg(any(feature = "quic", feature = "tcp-tls"))]
 pub use chitchat_tls as tls;

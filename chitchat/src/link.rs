@@ -18,6 +18,7 @@ pub(crate) trait Sender: Send + Sync {
     fn send(&self, to: &Destination, message: Bytes) -> Result<(), SendError>;
     fn limits(&self) -> LinkLimits;
     fn local_addrs(&self) -> Vec<SocketAddr>;
+    fn uses_host_network(&self) -> bool;
     fn notary(&self) -> Option<Arc<dyn Notary>>;
     fn stats(&self) -> TransportStats;
     fn close(&self) -> BoxFuture<'_, ()>;
@@ -42,6 +43,10 @@ impl<S: TransportSender> Sender for S {
 
     fn local_addrs(&self) -> Vec<SocketAddr> {
         TransportSender::local_addrs(self)
+    }
+
+    fn uses_host_network(&self) -> bool {
+        TransportSender::uses_host_network(self)
     }
 
     fn notary(&self) -> Option<Arc<dyn Notary>> {

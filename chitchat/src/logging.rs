@@ -37,7 +37,7 @@ impl Line {
     }
 
     /// Peers can cause these, so their number is limited too.
-    fn state(kind: &'static str, state: impl fmt::Debug) -> Line {
+    pub(crate) fn state(kind: &'static str, state: impl fmt::Debug) -> Line {
         Line { kind, member: None, cause: None, burst: 8, state: Some(format!("{state:?}")) }
     }
 

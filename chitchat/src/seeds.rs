@@ -5,11 +5,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chitchat_transport::AddressFamily;
 use tokio::net::lookup_host;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::error::CloseReason;
+use crate::host::NamedZone;
 use crate::readers::stream::OperatorNotice;
 use crate::shared::{Core, Publication, Shared};
 
@@ -47,6 +49,15 @@ impl Seeds {
 
     pub(crate) fn are_resolved(&self) -> bool {
         self.0.values().all(|seed| !seed.addrs.is_empty())
+    }
+
+    /// The family of all seeds, if there are some and none of these sockets has it.
+    fn missing_family(&self, locals: &[SocketAddr]) -> Option<AddressFamily> {
+        let mut families =
+            self.0.values().flat_map(|seed| &seed.addrs).map(|it| AddressFamily::of(*it));
+        let has_socket =
+            |family| locals.is_empty() || locals.iter().any(|it| AddressFamily::of(*it) == family);
+        families.clone().next().filter(|_| !families.any(has_socket))
     }
 
     fn dns_names(&self) -> Vec<Arc<str>> {
@@ -100,11 +111,23 @@ impl Resolver {
 
     pub(crate) async fn run(self) {
         let mut pause = FIRST_PAUSE;
+        let mut reported = None;
         loop {
             let names = self.shared.core_even_if_closed().seeds.dns_names();
             let has_names = !names.is_empty();
             // New seeds do not cancel lookups: the threads of those would go on, without a bound.
             let all_resolved = self.look_up_all(names).await;
+            let missing =
+                self.shared.core_even_if_closed().seeds.missing_family(&self.shared.local_addrs);
+            if let Some(family) = missing.filter(|_| missing != reported) {
+                let any = if family == AddressFamily::V4 { "0.0.0.0" } else { "[::]" };
+                tracing::warn!(
+                    listening = ?self.shared.local_addrs,
+                    "all seeds have only {family} addresses, but this node has no {family} socket; \
+                     add {any} to `listen`"
+                );
+            }
+            reported = missing;
             // Whether no other node is alive. This node itself is, too.
             let is_alone = self.shared.snapshot().live_nodes().nth(1).is_none();
             let (wait, next_pause) = if all_resolved && !is_alone {
@@ -172,6 +195,10 @@ impl Resolver {
 
 /// All addresses of `host:port`.
 pub(crate) async fn look_up(name: &str) -> Result<BTreeSet<SocketAddr>, String> {
+    if let (Err(_), Some(zone)) = (name.parse::<SocketAddr>(), NamedZone::parse(name)) {
+        let addr = zone.resolve().ok_or("its zone is no interface of this host")?;
+        return Ok(BTreeSet::from([addr]));
+    }
     match timeout(LOOKUP_TIMEOUT, lookup_host(name)).await {
         Ok(Ok(addrs)) => {
             let addrs: BTreeSet<SocketAddr> =

@@ -171,11 +171,11 @@ impl Shared {
     }
 
     pub(crate) fn stats(&self) -> Stats {
-        let (counters, transfers) = {
+        let (counters, transfers, [ipv4, ipv6]) = {
             let node = &self.core_even_if_closed().node;
-            (node.counters(), node.transfers(self.clock.now()))
+            (node.counters(), node.transfers(self.clock.now()), node.families(self.clock.now()))
         };
-        self.tallies.stats(counters, transfers, self.transport_stats())
+        Stats { ipv4, ipv6, ..self.tallies.stats(counters, transfers, self.transport_stats()) }
     }
 
     fn transport_stats(&self) -> TransportStats {

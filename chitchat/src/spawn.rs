@@ -23,7 +23,8 @@ use crate::shared::Shared;
 /// [`shutdown`](ChitchatHandle::shutdown) or until the last handle is dropped.
 ///
 /// Returns as soon as the node listens, without waiting for other nodes: see
-/// [`joined`](ChitchatHandle::joined).
+/// [`joined`](ChitchatHandle::joined). On Linux it first waits, for up to 30 s, for IPv6 listen
+/// addresses that are still tentative.
 ///
 /// ```
 /// use chitchat::ChitchatConfig;
@@ -69,6 +70,7 @@ pub(crate) async fn prepare<T: Transport>(
     let span = tracing::error_span!("chitchat", node_id = %protocol.node_id);
     let node_id = Arc::clone(protocol.node_id.as_arc());
     let options = OpenOptions::new(Arc::clone(&protocol.cluster_id), node_id, listen.clone());
+    crate::host::wait_until_usable(&options.listen).instrument(span.clone()).await;
     let (sender, receiver) = transport.open(options).instrument(span.clone()).await?;
     create(config, Arc::new(sender), Box::new(receiver), span).await
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use chitchat_protocol::{Counters, TransferStatus};
+use chitchat_protocol::{Counters, FamilyStatus, TransferStatus};
 use chitchat_transport::{Report, SendError, TransportStats};
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +32,10 @@ pub struct Stats {
     pub missed_by_readers: u64,
     /// The states of other nodes that are on their way to this one now.
     pub transfers: Vec<TransferStatus>,
+    /// Whether peers reach this node over IPv4; `None` if it has no such socket.
+    pub ipv4: Option<FamilyStatus>,
+    /// The same for IPv6.
+    pub ipv6: Option<FamilyStatus>,
 }
 
 /// Messages that the transport did not accept, by reason. They are lost, but gossip repeats their
@@ -163,6 +167,8 @@ impl Tallies {
             protocol,
             transfers,
             transport,
+            ipv4: None,
+            ipv6: None,
             send_errors: SendErrors {
                 queue_full: self.send_queue_full.get(),
                 too_large: self.send_too_large.get(),

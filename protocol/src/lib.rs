@@ -99,7 +99,9 @@ pub use limits::{Limits, LinkLimits};
 pub use log::{Batch, DeltaEntry, DeltaOp, Head, Lease, LogDelta, Progress, Root, VersionedValue};
 #[doc(hidden)]
 pub use log::{Draft, Writes};
-pub use node::{Counters, Footprint, LeaveOutcome, Node, NodeHealth, Transmit};
+pub use node::{
+    Counters, FamilyStatus, Footprint, HostAddr, LeaveOutcome, Node, NodeHealth, Transmit,
+};
 pub use path::{Origin, Path, Target};
 pub use snapshot::{ClusterStateSnapshot, NodeState, NodeStatus};
 pub use time::Timestamp;

@@ -9,7 +9,7 @@ use crate::log::store::entries::ENTRY_OVERHEAD;
 /// Keys that begin with this belong to the protocol.
 pub(crate) const RESERVED_PREFIX: &str = "\0";
 
-/// The advertised addresses, separated by commas.
+/// The advertised addresses, and then the candidates, separated by commas.
 pub(crate) const KEY_ADDRS: &str = "\0addrs";
 /// The wire versions that the node reads, as `oldest-newest`.
 pub(crate) const KEY_PROTOCOL: &str = "\0wire";
@@ -45,6 +45,22 @@ pub(crate) fn encode_addrs(addrs: &[SocketAddr]) -> String {
     texts.join(",")
 }
 
+/// Marks a candidate (rule P15). Nodes that do not know it skip the entry.
+const CANDIDATE: char = '?';
+
+/// Appends candidates to encoded addresses.
+pub(crate) fn encode_candidates(text: &mut String, candidates: &[SocketAddr]) {
+    for addr in candidates {
+        let comma = if text.is_empty() { "" } else { "," };
+        text.push_str(&format!("{comma}{CANDIDATE}{addr}"));
+    }
+}
+
+/// Whether the address needs a zone.
+pub(crate) fn is_link_local(addr: &SocketAddr) -> bool {
+    matches!(addr, SocketAddr::V6(addr) if addr.ip().is_unicast_link_local())
+}
+
 /// The address without IPv6 flow label and scope, and as IPv4 if it is a mapped one.
 pub(crate) fn canonical(addr: SocketAddr) -> SocketAddr {
     SocketAddr::new(addr.ip().to_canonical(), addr.port())
@@ -52,11 +68,20 @@ pub(crate) fn canonical(addr: SocketAddr) -> SocketAddr {
 
 /// Parses addresses, and skips those that identify no host.
 pub(crate) fn decode_addrs(text: &str) -> Vec<SocketAddr> {
+    decode(text, |entry| entry.parse().ok())
+}
+
+/// The same for the candidates.
+pub(crate) fn decode_candidates(text: &str) -> Vec<SocketAddr> {
+    decode(text, |entry| entry.strip_prefix(CANDIDATE)?.parse().ok())
+}
+
+fn decode(text: &str, parse: impl Fn(&str) -> Option<SocketAddr>) -> Vec<SocketAddr> {
     let usable = |addr: &SocketAddr| !addr.ip().is_unspecified() && addr.port() != 0;
     text.split(',')
         // Invalid ones count too, so that a long text costs no more than a valid one.
         .take(MAX_ADDRS)
-        .filter_map(|text| text.parse().ok())
+        .filter_map(parse)
         .map(canonical)
         .filter(usable)
         .collect()

@@ -12,7 +12,7 @@ use crate::id::Incarnation;
 use crate::limits::Exceeded;
 use crate::log::{
     Fetch, ForgetRequest, KEY_ADDRS, KEY_INTERVAL, KEY_PROTOCOL, KEY_STATUS, LogCopy, LogDelta,
-    PeerView, Progress, STATUS_LEFT, decode_addrs,
+    PeerView, Progress, STATUS_LEFT, decode_addrs, decode_candidates,
 };
 use crate::members::LeastState;
 use crate::members::reach::Reach;
@@ -212,6 +212,7 @@ impl Member {
         contact.interval = contact.interval.or(interval);
         contact.versions = contact.versions.or(versions);
         contact.set_addrs(addrs);
+        contact.candidates = value(KEY_ADDRS).map(decode_candidates).unwrap_or_default().into();
     }
 
     /// Bytes of parts that arrived before their predecessors.
@@ -232,6 +233,10 @@ pub(crate) struct Contact {
     addrs: Arc<[SocketAddr]>,
     /// A copy, because each round asks of every member whether it has a usable address.
     first_addr: Option<SocketAddr>,
+    /// Addresses that it offers for tests (rule P15).
+    pub(crate) candidates: Box<[SocketAddr]>,
+    /// The zone of its link-local addresses, or 0 (rule P16).
+    zone: u32,
     /// The path of its last message.
     pub(crate) path: Option<Path>,
     /// When that message came. Reset when the node announces new addresses.
@@ -260,6 +265,8 @@ impl Default for Contact {
         Contact {
             addrs: Arc::from([]),
             first_addr: None,
+            candidates: Box::default(),
+            zone: 0,
             path: None,
             path_at: Timestamp::MIN,
             reach: Reach::UNKNOWN,
@@ -292,13 +299,29 @@ impl Contact {
     }
 
     /// Updates the addresses that it advertises.
-    pub(super) fn set_addrs(&mut self, addrs: Vec<SocketAddr>) {
+    pub(super) fn set_addrs(&mut self, mut addrs: Vec<SocketAddr>) {
+        for addr in &mut addrs {
+            if let SocketAddr::V6(addr) = addr
+                && addr.ip().is_unicast_link_local()
+            {
+                addr.set_scope_id(self.zone);
+            }
+        }
         if *addrs != *self.addrs {
             self.first_addr = addrs.first().copied();
             self.addrs = addrs.into();
             // It may have moved, so its new addresses take precedence over the path.
             self.path_at = Timestamp::MIN;
         }
+    }
+
+    pub(crate) fn zone(&self) -> u32 {
+        self.zone
+    }
+
+    pub(crate) fn set_zone(&mut self, zone: u32) {
+        self.zone = zone;
+        self.set_addrs(self.addrs.to_vec());
     }
 
     /// Remembers the path of a message from a proved address.

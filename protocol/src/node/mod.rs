@@ -54,6 +54,7 @@ use timers::{Timer, Timers};
 use view::View;
 
 pub use outputs::Transmit;
+pub use own::families::{FamilyStatus, HostAddr};
 pub use own::leave::LeaveOutcome;
 pub use stats::{Counters, Footprint, NodeHealth};
 

@@ -108,6 +108,7 @@ impl Node {
         let progressed = !is_trial && self.apply_all(&gossip.give, &context);
         if context.proven {
             self.announce_interval(header.gossip_interval);
+            self.record_zone(&header.sender.node_id, origin.path.remote);
         }
         self.own.seal(&self.config);
         match context.kind {
@@ -285,7 +286,7 @@ impl Node {
                 member.contact.round_trip = Some(smoothed(member.contact.round_trip, elapsed));
             }
             if let Some(addr) = header.your_addr {
-                self.record_own_address(&header.sender.node_id, addr);
+                self.record_own_address(&header.sender.node_id, origin.path.remote, addr);
             }
         }
         if gossip.have.as_ref().is_some_and(|have| have.scope == Scope::UnknownSet) {

@@ -1,9 +1,9 @@
 //! Nodes with one address family together with nodes that have both.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
-use chitchat_protocol::{Event, LinkLimits, NodeStatus};
-use chitchat_simulation::{HostId, Sim};
+use chitchat_protocol::{Event, HostAddr, LinkLimits, NodeState, NodeStatus};
+use chitchat_simulation::{HostId, Sim, for_seeds};
 
 /// Has both families in clusters of three.
 const A: HostId = 0;
@@ -183,5 +183,83 @@ fn a_peer_whose_addresses_are_of_no_use_is_reached_the_way_that_it_came() {
         let requests = tap.iter().filter(|it| it.to == Sim::v6_addr_of(1) && it.is_request());
         assert!(requests.count() >= 39, "seed {seed}");
         assert_eq!(wasted(&sim), [0, 0], "seed {seed}");
+    }
+}
+
+/// Adds a dual-stack host whose routes name this IPv6 address. Its seed has only IPv4.
+fn add_with_routes(sim: &mut Sim, ipv6: HostAddr, configured: bool) -> HostId {
+    let host = sim.hosts().count();
+    let mut config = Sim::config(&format!("node-{host}"));
+    config.bound_addrs = wildcards(Stack::Dual);
+    if configured {
+        config.advertise_addrs = addrs(host, Stack::V4);
+    }
+    sim.add_host_at(config, LinkLimits::default(), addrs(host, Stack::Dual), addrs(0, Stack::V4));
+    sim.start(host);
+    let routes = [HostAddr::new(Sim::addr_of(host).ip(), false), ipv6];
+    sim.with(host, |node, _| node.set_host_addrs(&routes));
+    host
+}
+
+fn true_ipv6(host: HostId) -> HostAddr {
+    HostAddr::new(Sim::v6_addr_of(host).ip(), false)
+}
+
+fn all_list(sim: &Sim, host: HostId, addrs: &[SocketAddr]) -> bool {
+    let listed = |state: &std::sync::Arc<NodeState>| **state.advertise_addrs() == *addrs;
+    sim.hosts().all(|it| it.state_of(&format!("node-{host}")).is_some_and(listed))
+}
+
+#[test]
+fn hosts_with_both_families_advertise_both_although_their_seed_has_one() {
+    for_seeds(10, |seed| {
+        let mut sim = Sim::new(seed);
+        // The first is alone with its family for so long that it withdraws its candidate.
+        add_with_routes(&mut sim, true_ipv6(0), false);
+        let mut config = Sim::config("node-1");
+        config.bound_addrs = wildcards(Stack::V4);
+        sim.add_host_at(config, LinkLimits::default(), addrs(1, Stack::V4), addrs(0, Stack::V4));
+        sim.start(1);
+        sim.run_rounds(100);
+        assert!(all_list(&sim, 0, &addrs(0, Stack::V4)));
+        for host in 2..6 {
+            add_with_routes(&mut sim, true_ipv6(host), host == 5);
+        }
+        sim.expect_within(60, "all advertise both", |sim| {
+            [0, 2, 3, 4].iter().all(|host| all_list(sim, *host, &addrs(*host, Stack::Dual)))
+        });
+        sim.run_rounds(20);
+        assert!(all_list(&sim, 5, &addrs(5, Stack::V4)), "`advertise` is never added to");
+    });
+}
+
+#[test]
+fn a_candidate_that_nobody_reaches_gets_a_few_tests_and_is_withdrawn() {
+    for_seeds(10, |seed| {
+        let mut sim = Sim::new(seed);
+        for host in 0..4 {
+            let private = format!("fd99::{}", host + 1).parse().expect("an address");
+            add_with_routes(&mut sim, HostAddr::new(private, false), false);
+        }
+        sim.run_rounds(90);
+        let tests = wasted(&sim);
+        assert!(tests.iter().all(|count| (1..=8).contains(count)), "{tests:?}");
+        sim.run_rounds(200);
+        assert_eq!(wasted(&sim), tests);
+        assert!((0..4).all(|host| all_list(&sim, host, &addrs(host, Stack::V4))));
+    });
+}
+
+#[test]
+fn peers_correct_a_candidate_unless_they_see_a_temporary_address_of_its_subnet() {
+    for has_temporaries in [false, true] {
+        let mut sim = Sim::new(1);
+        let seen = Sim::v6_addr_of(1);
+        let IpAddr::V6(ip) = seen.ip() else { unreachable!() };
+        let stable = SocketAddr::from((Ipv6Addr::from(ip.to_bits() ^ 1 << 40), seen.port()));
+        add_with_routes(&mut sim, true_ipv6(0), false);
+        add_with_routes(&mut sim, HostAddr::new(stable.ip(), has_temporaries), false);
+        let expected = [Sim::addr_of(1), if has_temporaries { stable } else { seen }];
+        sim.expect_within(60, "it advertises both", |sim| all_list(sim, 1, &expected));
     }
 }

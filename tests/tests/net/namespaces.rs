@@ -37,16 +37,16 @@ over_each_transport! {
     a_peer_whose_ipv4_address_is_dead_is_reached_over_ipv6
 }
 
-const BOTH: [&str; 4] = ["--listen", "0.0.0.0:7280", "--listen", "[::]:7280"];
-const V4: [&str; 2] = ["--listen", "0.0.0.0:7280"];
-const V6: [&str; 2] = ["--listen", "[::]:7280"];
+pub(crate) const BOTH: [&str; 4] = ["--listen", "0.0.0.0:7280", "--listen", "[::]:7280"];
+pub(crate) const V4: [&str; 2] = ["--listen", "0.0.0.0:7280"];
+pub(crate) const V6: [&str; 2] = ["--listen", "[::]:7280"];
 /// With this interval, nodes are marked dead after about six seconds.
 const SLOW: [&str; 2] = ["--interval", "1000"];
 const FREE_PORT: [&str; 2] = ["--listen", "0.0.0.0:0"];
 
 /// Checks that all nodes see each other, and that writes reach all of them.
 #[track_caller]
-fn expect_agreement(nodes: &[&Process], value: &str) {
+pub(crate) fn expect_agreement(nodes: &[&Process], value: &str) {
     let ids: Vec<&str> = nodes.iter().map(|node| &*node.node_id).collect();
     let all = ids.join(" ");
     until("all see all", nodes, || nodes.iter().all(|node| node.sees(&all)));
@@ -59,7 +59,7 @@ fn expect_agreement(nodes: &[&Process], value: &str) {
 
 /// Waits until each node has completed this number of gossip rounds.
 #[track_caller]
-fn pass_rounds(nodes: &[&Process], count: u64) {
+pub(crate) fn pass_rounds(nodes: &[&Process], count: u64) {
     let rounds = |node: &Process| node.stats()["protocol"]["rounds"].as_u64().expect("a number");
     let before: Vec<u64> = nodes.iter().map(|node| rounds(node)).collect();
     until("rounds", nodes, || {
@@ -68,7 +68,7 @@ fn pass_rounds(nodes: &[&Process], count: u64) {
 }
 
 #[track_caller]
-fn expect_at(nodes: &[&Process], node_id: &str, addrs: &[&str]) {
+pub(crate) fn expect_at(nodes: &[&Process], node_id: &str, addrs: &[&str]) {
     let what = format!("{node_id} is at {addrs:?} for all");
     until(&what, nodes, || nodes.iter().all(|node| node.addrs_of(node_id) == addrs));
 }

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use crate::config::Config;
 use crate::id::NodeId;
-use crate::log::{KEY_ADDRS, MAX_ADDRS, canonical, encode_addrs};
+use crate::log::{KEY_ADDRS, MAX_ADDRS, canonical, encode_addrs, encode_candidates, is_link_local};
 use crate::members::Member;
 use crate::node::Node;
+use crate::node::own::families::Family;
 use crate::time::Timestamp;
 use crate::tuning::{LOOP_LIFETIME, VOTE_LIFETIME};
 
@@ -29,6 +30,10 @@ pub(crate) struct OwnAddresses {
     /// Addresses at which our own messages came back, and when.
     loops: VecDeque<(SocketAddr, Timestamp)>,
     advertised: Vec<SocketAddr>,
+    ipv4: Family,
+    ipv6: Family,
+    /// A peer has replied from another address than loopback.
+    pub(super) has_remote_peers: bool,
 }
 
 /// A vote: a peer has seen us at an address.
@@ -53,6 +58,9 @@ impl OwnAddresses {
             reports: VecDeque::new(),
             loops: VecDeque::new(),
             advertised: Vec::new(),
+            ipv4: Family::default(),
+            ipv6: Family::default(),
+            has_remote_peers: false,
         };
         addresses.advertised = addresses.derive();
         addresses
@@ -61,6 +69,37 @@ impl OwnAddresses {
     /// The addresses to advertise.
     pub(crate) fn advertised(&self) -> &[SocketAddr] {
         &self.advertised
+    }
+
+    pub(super) fn family(&self, ipv4: bool) -> &Family {
+        if ipv4 { &self.ipv4 } else { &self.ipv6 }
+    }
+
+    pub(super) fn family_mut(&mut self, ipv4: bool) -> &mut Family {
+        if ipv4 { &mut self.ipv4 } else { &mut self.ipv6 }
+    }
+
+    /// The socket on the unspecified address of a family, if its address is left to peers.
+    fn wildcard(&self, ipv4: bool) -> Option<&SocketAddr> {
+        let is_wildcard = |it: &&SocketAddr| it.ip().is_unspecified() && it.is_ipv4() == ipv4;
+        self.bound.iter().find(is_wildcard).filter(|_| self.configured.is_empty())
+    }
+
+    /// The addresses that peers should test (rule P15).
+    fn candidates(&self, interval: Duration, now: Timestamp) -> Vec<SocketAddr> {
+        let candidate = |ipv4| {
+            let ip = self.family(ipv4).candidate(interval, now)?;
+            Some(SocketAddr::new(ip, self.wildcard(ipv4)?.port()))
+        };
+        let candidates = [true, false].into_iter().filter_map(candidate);
+        candidates.filter(|addr| !self.advertised.contains(addr)).collect()
+    }
+
+    /// The host no longer sends from this address, so the next vote for another one wins.
+    pub(super) fn outdate_votes(&mut self, former: Option<IpAddr>) {
+        for report in self.reports.iter_mut().filter(|report| Some(report.addr.ip()) == former) {
+            report.at = Timestamp::MIN;
+        }
     }
 
     /// Whether a message to this address would come back to this node.
@@ -92,8 +131,11 @@ impl OwnAddresses {
     /// Whether there is a socket for this address family. If the bound addresses are unknown, every
     /// family counts as reachable.
     pub(crate) fn can_reach(&self, addr: &SocketAddr) -> bool {
-        let addr = canonical(*addr);
-        self.bound.is_empty() || self.bound.iter().any(|bound| bound.is_ipv4() == addr.is_ipv4())
+        self.has_socket(canonical(*addr).is_ipv4())
+    }
+
+    pub(super) fn has_socket(&self, ipv4: bool) -> bool {
+        self.bound.is_empty() || self.bound.iter().any(|bound| bound.is_ipv4() == ipv4)
     }
 
     /// Whether a message to this address can reach another node.
@@ -139,14 +181,11 @@ impl OwnAddresses {
         max_age: Duration,
         is_live: impl Fn(&str) -> bool,
     ) -> bool {
-        let addr = canonical(addr);
-        let wildcard = self
-            .bound
-            .iter()
-            .any(|bound| bound.ip().is_unspecified() && bound.is_ipv4() == addr.is_ipv4());
-        if !self.configured.is_empty() || !wildcard || addr.ip().is_unspecified() {
+        let mut addr = canonical(addr);
+        if self.wildcard(addr.is_ipv4()).is_none() || addr.ip().is_unspecified() {
             return false;
         }
+        addr.set_ip(self.family(addr.is_ipv4()).stable(addr.ip()));
         self.reports.retain(|report| {
             let counts = now.since(report.at) <= max_age && is_live(&report.reporter);
             let stays = *report.reporter != *reporter && (report.addr == addr || counts);
@@ -179,9 +218,7 @@ impl OwnAddresses {
         let mut addrs: Vec<SocketAddr> =
             self.bound.iter().filter(|addr| !addr.ip().is_unspecified()).copied().collect();
         for ipv4 in [true, false] {
-            let wildcard =
-                |addr: &&SocketAddr| addr.ip().is_unspecified() && addr.is_ipv4() == ipv4;
-            if self.bound.iter().any(|addr| wildcard(&addr)) {
+            if self.wildcard(ipv4).is_some() {
                 addrs.extend(self.most_reported(ipv4));
             }
         }
@@ -194,21 +231,30 @@ impl OwnAddresses {
         addrs
     }
 
-    /// The address that most peers report. Others are preferred to loopback, and the current one
-    /// wins a tie.
+    /// The address that most peers report. Others are preferred to link-local and loopback ones, and
+    /// the current one wins a tie.
     fn most_reported(&self, ipv4: bool) -> Option<SocketAddr> {
         let reports = || self.reports.iter().map(|report| report.addr);
         let votes = |addr: SocketAddr| reports().filter(|seen| *seen == addr).count();
         reports().filter(|addr| addr.is_ipv4() == ipv4).max_by_key(|addr| {
-            (!addr.ip().is_loopback(), votes(*addr), self.advertised.contains(addr), *addr)
+            let scope = (!addr.ip().is_loopback(), !is_link_local(addr));
+            (scope, votes(*addr), self.advertised.contains(addr), *addr)
         })
     }
 }
 
 impl Node {
-    /// A peer has reported this node's address. If others are advertised now, announces them. The
-    /// identity stays the same.
-    pub(in crate::node) fn record_own_address(&mut self, reporter: &str, mut addr: SocketAddr) {
+    /// A reply `from` a peer has reported this node's address. If others are advertised now,
+    /// announces them. The identity stays the same.
+    pub(in crate::node) fn record_own_address(
+        &mut self,
+        reporter: &str,
+        from: SocketAddr,
+        mut addr: SocketAddr,
+    ) {
+        let from = canonical(from);
+        self.own.addresses.family_mut(from.is_ipv4()).record_reply(from, self.now);
+        self.own.addresses.has_remote_peers |= !from.ip().is_loopback();
         let same_family = |bound: &&SocketAddr| bound.is_ipv4() == canonical(addr).is_ipv4();
         if let Some(bound) = self.own.addresses.bound.iter().find(same_family)
             && bound.port() != addr.port()
@@ -218,10 +264,19 @@ impl Node {
         }
         let max_age = VOTE_LIFETIME.of(self.config.gossip_interval);
         let is_live = |peer: &str| self.members.get(peer).is_some_and(Member::is_live);
-        if !self.own.addresses.record_vote(reporter, addr, self.now, max_age, is_live) {
+        if self.own.addresses.record_vote(reporter, addr, self.now, max_age, is_live) {
+            self.announce_addrs();
+        }
+    }
+
+    /// Writes the advertised addresses and the candidates to the log, if they have changed.
+    pub(super) fn announce_addrs(&mut self) {
+        let candidates = self.own.addresses.candidates(self.config.gossip_interval, self.now);
+        let mut text = encode_addrs(self.own.addresses.advertised());
+        encode_candidates(&mut text, &candidates);
+        if self.own.log.state().get(KEY_ADDRS).and_then(|entry| entry.value()) == Some(&text) {
             return;
         }
-        let text = encode_addrs(self.own.addresses.advertised());
         let before = self.own.log.version();
         self.own.log.set_reserved(KEY_ADDRS, &text, self.now);
         self.out.dirty.insert(self.config.node_id.clone());

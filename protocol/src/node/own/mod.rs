@@ -3,10 +3,12 @@
 pub(super) mod addresses;
 pub(super) mod conflict;
 pub(super) mod credential;
+pub(super) mod families;
 pub(super) mod identity;
 pub(super) mod leave;
 pub(super) mod wall_clock;
 pub(super) mod writes;
+mod zones;
 
 use rand::RngExt;
 

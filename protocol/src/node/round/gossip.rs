@@ -148,6 +148,7 @@ impl Node {
         }
         self.revisit_aliases();
         self.revisit_untrusted();
+        self.tend_families();
         if self.members.live() == 0 && !self.seeds.addrs.is_empty() {
             let due = self.now + self.config.gossip_interval / 4;
             self.timers.set(Timer::Join, due);

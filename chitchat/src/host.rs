@@ -1,0 +1,222 @@
+//! What the operating system knows about this host's addresses. Nothing here sends a packet.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
+use std::sync::Arc;
+use std::time::Duration;
+
+use chitchat_protocol::HostAddr;
+use futures_core::future::BoxFuture;
+use tokio::time::{Instant, sleep};
+
+use crate::shared::Shared;
+
+/// How often the host's addresses are read again.
+const LOOK_EVERY: Duration = Duration::from_secs(10);
+/// Duplicate address detection takes a second or two, once the link is up.
+const TENTATIVE_FOR: Duration = Duration::from_secs(30);
+const TENTATIVE_POLL: Duration = Duration::from_millis(100);
+
+/// Flags of an IPv6 address, from `linux/if_addr.h`.
+const TEMPORARY: u32 = 0x01;
+const DUPLICATE: u32 = 0x08;
+const DEPRECATED: u32 = 0x20;
+const TENTATIVE: u32 = 0x40;
+
+/// The host's IPv6 addresses with their flags. Empty on other systems than Linux.
+struct Ipv6Table(Vec<(Ipv6Addr, u32)>);
+
+impl Ipv6Table {
+    fn read() -> Ipv6Table {
+        // `/proc/net` is hidden from services with systemd's `ProcSubset=pid`.
+        Ipv6Table::parse(&std::fs::read_to_string("/proc/self/net/if_inet6").unwrap_or_default())
+    }
+
+    fn parse(text: &str) -> Ipv6Table {
+        let entry = |line: &str| {
+            let mut fields = line.split_whitespace();
+            let ip = u128::from_str_radix(fields.next()?, 16).ok()?;
+            Some((ip.into(), u32::from_str_radix(fields.nth(3)?, 16).ok()?))
+        };
+        Ipv6Table(text.lines().filter_map(entry).collect())
+    }
+
+    fn has(&self, ip: Ipv6Addr, flag: u32) -> bool {
+        self.0.iter().any(|(other, flags)| *other == ip && flags & flag != 0)
+    }
+
+    /// What to advertise if connections leave from `source`.
+    fn host_addr(&self, source: Ipv6Addr) -> HostAddr {
+        let subnet =
+            || self.0.iter().filter(|(ip, _)| ip.to_bits() >> 64 == source.to_bits() >> 64);
+        let stable = if self.has(source, TEMPORARY) {
+            let unfit = TEMPORARY | DEPRECATED | TENTATIVE;
+            subnet().find(|(_, flags)| flags & unfit == 0).map(|(ip, _)| *ip)
+        } else {
+            Some(source)
+        };
+        let has_temporaries = subnet().any(|(_, flags)| flags & TEMPORARY != 0);
+        HostAddr::new(stable.unwrap_or(source).into(), has_temporaries && stable.is_some())
+    }
+
+    fn is_tentative(&self, addr: &SocketAddr) -> bool {
+        let IpAddr::V6(ip) = addr.ip() else { return false };
+        self.has(ip, TENTATIVE) && !self.has(ip, DUPLICATE)
+    }
+}
+
+/// Whether hosts on other links could reach this address.
+fn is_routable(ip: &IpAddr) -> bool {
+    let is_link_local = match ip {
+        IpAddr::V4(ip) => ip.is_link_local(),
+        IpAddr::V6(ip) => ip.is_unicast_link_local(),
+    };
+    !is_link_local && !ip.is_loopback() && !ip.is_unspecified()
+}
+
+/// The source address of the default route. To connect a UDP socket only looks up the route.
+fn route_source(any: IpAddr) -> Option<IpAddr> {
+    let elsewhere: IpAddr = match any {
+        IpAddr::V4(_) => Ipv4Addr::new(198, 51, 100, 1).into(),
+        IpAddr::V6(_) => Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into(),
+    };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect((elsewhere, 9)).ok()?;
+    Some(socket.local_addr().ok()?.ip()).filter(is_routable)
+}
+
+/// For a network without a default route: the first address of an interface that is up.
+#[cfg(target_os = "linux")]
+fn interface_addr(any: IpAddr) -> Option<IpAddr> {
+    use nix::net::if_::InterfaceFlags;
+
+    let interfaces = nix::ifaddrs::getifaddrs().ok()?;
+    let running = interfaces.filter(|it| it.flags.contains(InterfaceFlags::IFF_RUNNING));
+    let mut ips = running.filter_map(|it| match any {
+        IpAddr::V4(_) => Some(IpAddr::from(it.address?.as_sockaddr_in()?.ip())),
+        IpAddr::V6(_) => Some(IpAddr::from(it.address?.as_sockaddr_in6()?.ip())),
+    });
+    ips.find(is_routable)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn interface_addr(_: IpAddr) -> Option<IpAddr> {
+    None
+}
+
+/// The host's address for each family of these sockets.
+fn host_addrs(locals: &[SocketAddr]) -> Vec<HostAddr> {
+    let of_family = |ipv4: bool| {
+        let ips = || locals.iter().map(SocketAddr::ip).filter(|ip| ip.is_ipv4() == ipv4);
+        let Some(any) = ips().find(IpAddr::is_unspecified) else {
+            return ips().find(is_routable).map(|ip| HostAddr::new(ip, false));
+        };
+        Some(match route_source(any).or_else(|| interface_addr(any))? {
+            IpAddr::V6(source) => Ipv6Table::read().host_addr(source),
+            source @ IpAddr::V4(_) => HostAddr::new(source, false),
+        })
+    };
+    [true, false].into_iter().filter_map(of_family).collect()
+}
+
+/// Keeps the node informed of its host's addresses, until it ends.
+pub(crate) async fn follow(shared: Arc<Shared>) {
+    loop {
+        let addrs = host_addrs(&shared.local_addrs);
+        match shared.core() {
+            Ok(mut core) => core.node.set_host_addrs(&addrs),
+            Err(_) => return,
+        }
+        if !shared.local_addrs.iter().any(|addr| addr.ip().is_unspecified()) {
+            return;
+        }
+        sleep(LOOK_EVERY).await;
+    }
+}
+
+/// Waits while the kernel checks that no other host has one of these addresses, as it does at boot.
+/// Until then, they cannot be bound.
+pub(crate) fn wait_until_usable(listen: &[SocketAddr]) -> BoxFuture<'_, ()> {
+    Box::pin(async move {
+        let deadline = Instant::now() + TENTATIVE_FOR;
+        let is_specific = |addr: &&SocketAddr| addr.is_ipv6() && !addr.ip().is_unspecified();
+        for addr in listen.iter().filter(is_specific) {
+            let is_tentative = || Ipv6Table::read().is_tentative(addr);
+            if is_tentative() {
+                tracing::info!(%addr, "listen address is tentative: waiting for up to {TENTATIVE_FOR:?}");
+            }
+            while is_tentative() && Instant::now() < deadline {
+                sleep(TENTATIVE_POLL).await;
+            }
+        }
+    })
+}
+
+/// A link-local address whose zone is the name of an interface: `[fe80::1%eth0]:7280`.
+pub(crate) struct NamedZone<'a> {
+    host: &'a str,
+    pub(crate) port: u16,
+}
+
+impl<'a> NamedZone<'a> {
+    pub(crate) fn parse(text: &'a str) -> Option<NamedZone<'a>> {
+        let (host, port) = text.strip_prefix('[')?.rsplit_once("]:")?;
+        let (ip, zone) = host.split_once('%')?;
+        let is_valid = ip.parse::<Ipv6Addr>().ok()?.is_unicast_link_local() && !zone.is_empty();
+        Some(NamedZone { host, port: port.parse().ok()? }).filter(|_| is_valid)
+    }
+
+    /// The address with the interface's number. The system's resolver asks no server for this.
+    pub(crate) fn resolve(&self) -> Option<SocketAddr> {
+        (self.host, self.port).to_socket_addrs().ok()?.next()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TABLE: &str = "\
+        fd000001000000001111222233334444 02 40 00 01     eth0
+        fd000001000000000000000000000009 02 40 00 a0     eth0
+        fd000001000000000000000000000002 02 40 00 80     eth0
+        fd000002000000000000000000000002 03 40 00 c0     eth1
+        fd000003000000000000000000000002 03 40 00 c8     eth1
+        fd000004000000001111222233334444 04 40 00 01     eth2";
+
+    #[test]
+    fn a_temporary_address_gives_way_to_the_stable_one_of_its_subnet() {
+        for (source, advertised, has_temporaries) in [
+            ("fd00:1::1111:2222:3333:4444", "fd00:1::2", true),
+            ("fd00:1::2", "fd00:1::2", true),
+            ("fd00:4::1111:2222:3333:4444", "fd00:4::1111:2222:3333:4444", false),
+            ("fd00:5::2", "fd00:5::2", false),
+        ] {
+            let found = Ipv6Table::parse(TABLE).host_addr(source.parse().unwrap());
+            assert_eq!(found, HostAddr::new(advertised.parse().unwrap(), has_temporaries));
+        }
+    }
+
+    #[test]
+    fn an_address_that_another_host_has_is_not_waited_for() {
+        let is_tentative =
+            |text: &str| Ipv6Table::parse(TABLE).is_tentative(&text.parse().unwrap());
+        assert!(is_tentative("[fd00:2::2]:1"));
+        assert!(!is_tentative("[fd00:3::2]:1") && !is_tentative("[fd00:1::2]:1"));
+    }
+
+    #[test]
+    fn sockets_on_loopback_have_no_host_address() {
+        assert_eq!(host_addrs(&["127.0.0.1:1", "[::1]:1"].map(|a| a.parse().unwrap())), []);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_zone_is_the_name_of_an_interface() {
+        let resolve = |text| NamedZone::parse(text).map(|zone| zone.resolve());
+        assert_eq!(resolve("[fe80::1%lo]:7280"), Some("[fe80::1%1]:7280".parse().ok()));
+        assert_eq!(resolve("[fe80::1%missing0]:7280"), Some(None));
+        for other in ["[fe80::1%]:1", "[fe80::1%lo]", "[fd00::1%lo]:1", "[name%lo]:1"] {
+            assert_eq!(resolve(other), None, "{other}");
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! A member's address at which another node of the cluster answers.
+//!
+//! That is routine where addresses are reused, as those of pods are. The transport has rejected an
+//! identity, but no certificate is at fault, and no alert about certificates should fire.
+
+use chitchat_protocol::NodeStatus;
+use chitchat_transport::{Report, UnreachableReason};
+
+use crate::log_limit::LogLimiter;
+use crate::logging::Line;
+use crate::shared::Shared;
+
+/// Logs such a report, and turns it into one that the member is unreachable there. Returns others
+/// as they are.
+pub(crate) fn reclassify(report: Report, shared: &Shared, limiter: &mut LogLimiter) -> Report {
+    let is_taken = report.is_another_node();
+    match report {
+        Report::IdentityRejected { addr, expected: Some(member), presented, reason }
+            if is_taken =>
+        {
+            let status = shared.snapshot().node(&member).map(|state| state.status());
+            let is_alive = status == Some(NodeStatus::Alive);
+            let line = Line::state("address taken", (addr, &member, is_alive));
+            let found = presented.as_deref();
+            match limiter.allow(line, shared.clock.now()) {
+                Some(suppressed) if is_alive => tracing::warn!(
+                    %member, %addr, found, suppressed,
+                    "another node answers at a member's address; unless the member has just ended \
+                     or moved, correct its `advertise`"
+                ),
+                Some(suppressed) => tracing::info!(
+                    %member, %addr, found, suppressed,
+                    "another node has the address of a dead member"
+                ),
+                None => {}
+            }
+            let reason = UnreachableReason::Other(reason);
+            Report::Unreachable { node_id: Some(member), addr, reason }
+        }
+        other => other,
+    }
+}
