@@ -11,6 +11,7 @@ mod config;
 mod demo;
 mod doctor;
 mod exit;
+mod families;
 mod output;
 mod runtime;
 mod secret;

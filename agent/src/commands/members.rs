@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
 use std::time::{Duration, SystemTime};
 
+use chitchat::Stats;
 use chitchat_admin::api::{Health, Node, Nodes, Status};
 use clap::Args;
 use tokio::time::{sleep, timeout};
@@ -11,6 +12,7 @@ use tokio::time::{sleep, timeout};
 use super::node_in_path;
 use crate::client::{Client, Target, encoded};
 use crate::exit::Failure;
+use crate::families::reached_over;
 use crate::output::{self, Style, Table};
 
 /// Clears the terminal, and moves the cursor to the top.
@@ -67,7 +69,16 @@ pub(crate) async fn members(args: &MembersArgs) -> Result<(), Failure> {
         return follow(&client, &path).await;
     }
     let nodes: Nodes = client.get(&path).await?;
-    if args.json { output::json(&nodes) } else { output::lines(&list(nodes)) }
+    if args.json {
+        return output::json(&nodes);
+    }
+    output::lines(&list(nodes, families(&client).await))
+}
+
+/// Over which families the node is reached, if it listens on both.
+async fn families(client: &Client) -> Option<String> {
+    let stats: Stats = client.get("/v1/stats").await.ok()?;
+    reached_over(&stats).filter(|_| stats.ipv4.is_some() && stats.ipv6.is_some())
 }
 
 /// Prints the list on every change, and every second to update the times.
@@ -78,7 +89,7 @@ async fn follow(client: &Client, path: &str) -> Result<(), Failure> {
     let mut changes = client.stream("/v1/watch").await?;
     loop {
         let nodes: Nodes = client.get(path).await?;
-        let text = list(nodes).join("\n");
+        let text = list(nodes, families(client).await).join("\n");
         output::line(&format!("{CLEAR}{text}"))?;
         sleep(PAUSE).await;
         // Update on a timeout too: the times have changed.
@@ -129,7 +140,7 @@ fn addrs(node: &Node) -> String {
     node.addrs.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
 }
 
-fn list(mut response: Nodes) -> Vec<String> {
+fn list(mut response: Nodes, families: Option<String>) -> Vec<String> {
     response.nodes.sort_by_key(urgency);
     let mut counts: BTreeMap<(u8, &str), usize> = BTreeMap::new();
     for node in &response.nodes {
@@ -139,7 +150,8 @@ fn list(mut response: Nodes) -> Vec<String> {
         counts.iter().map(|((_, status), count)| format!("{count} {status}")).collect();
     let title = format!("{} as {} sees it: ", response.cluster_id, response.self_node_id);
     let counts = if counts.is_empty() { "no matching nodes".to_owned() } else { counts.join(", ") };
-    let title = format!("{}{counts}", output::printable(&title));
+    let families = families.map(|text| format!("; {text}")).unwrap_or_default();
+    let title = format!("{}{counts}{families}", output::printable(&title));
     if response.nodes.is_empty() {
         return vec![title];
     }

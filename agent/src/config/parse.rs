@@ -21,9 +21,13 @@ pub(crate) fn with_port(address: &str) -> String {
     let is_ambiguous = address
         .rsplit_once(':')
         .is_some_and(|(host, port)| host.parse::<IpAddr>().is_ok() && port.parse::<u16>().is_ok());
+    let has_zone = address.split_once('%').is_some_and(|(ip, zone)| {
+        ip.contains(':') && ip.parse::<IpAddr>().is_ok() && !zone.contains(':')
+    });
     let is_name = !address.contains(':') && address.parse::<u64>().is_err();
     match address.parse() {
         Ok(ip) if !is_ambiguous => SocketAddr::new(ip, DEFAULT_PORT).to_string(),
+        _ if has_zone => format!("[{address}]:{DEFAULT_PORT}"),
         _ if is_name || address.ends_with(']') => format!("{address}:{DEFAULT_PORT}"),
         _ => address.to_owned(),
     }

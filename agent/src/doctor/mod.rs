@@ -1,6 +1,7 @@
 //! `chitchat doctor`: finds problems with a node and its cluster, and suggests fixes.
 
 mod agent;
+mod families;
 mod files;
 mod network;
 mod node;
@@ -120,6 +121,9 @@ async fn examine(args: &DoctorArgs, findings: &mut Findings) {
         let text = format!("{DEFAULT_FILE} does not exist; name the agent's file with --config");
         findings.add(Level::Skipped, "configuration", text);
     }
+    if nodes.is_ok() {
+        families::examine(&client, findings).await;
+    }
     match nodes {
         Ok(nodes) => node::examine(&client, config, nodes, findings).await,
         Err(error) => {
@@ -156,6 +160,7 @@ async fn examine_configuration(
     }
     files::examine(config, findings);
     network::examine_seeds(config, findings).await;
+    families::examine_seeds(config, findings).await;
 }
 
 /// The configuration of this host's agent. `None` if there is none; another process may still run a

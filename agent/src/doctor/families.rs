@@ -1,0 +1,90 @@
+//! Checks over which address families the node is reached, and whether it can dial its seeds.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use chitchat::Stats;
+use chitchat::transport::AddressFamily;
+use tokio::net::lookup_host;
+use tokio::time::timeout;
+
+use super::{Findings, Level};
+use crate::client::Client;
+use crate::config::Config;
+use crate::families::{reached_over, with_names};
+
+/// One or two tests may have gone to peers that cannot be dialled.
+const CONCLUSIVE_TESTS: u32 = 3;
+/// Seeds that take longer to resolve are reported elsewhere.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) async fn examine(client: &Client, findings: &mut Findings) {
+    if let Ok(stats) = client.get("/v1/stats").await {
+        examine_stats(&stats, findings);
+    }
+}
+
+fn examine_stats(stats: &Stats, findings: &mut Findings) {
+    if let Some(text) = reached_over(stats) {
+        findings.add(Level::Good, "families", text);
+    }
+    for (family, status) in with_names(stats) {
+        if let Some(ip) = status.host_ip.filter(|_| status.unanswered_tests >= CONCLUSIVE_TESTS) {
+            let text = format!(
+                "this host has {ip}, but no peer replies over {family}; check its routes and \
+                 firewalls, or remove the {family} address from `listen`"
+            );
+            findings.add(Level::Warning, "families", text);
+        }
+    }
+}
+
+pub(super) async fn examine_seeds(config: &Config, findings: &mut Findings) {
+    let listen = config.node.listen_addrs();
+    let has_socket = |family| listen.iter().any(|addr| AddressFamily::of(*addr) == family);
+    let (missing, any) = match (has_socket(AddressFamily::V4), has_socket(AddressFamily::V6)) {
+        (false, _) => (AddressFamily::V4, "0.0.0.0"),
+        (_, false) => (AddressFamily::V6, "[::]"),
+        _ => return,
+    };
+    let Ok(Some(seeds)) = timeout(LOOKUP_TIMEOUT, resolve(config.node.seeds())).await else {
+        return;
+    };
+    if !seeds.is_empty() && seeds.iter().all(|seed| AddressFamily::of(*seed) == missing) {
+        let text = format!(
+            "all have only {missing} addresses, but this node has no {missing} socket; add {any} \
+             to `listen`"
+        );
+        findings.add(Level::Fault, "seeds", text);
+    }
+}
+
+/// All addresses of the seeds; `None` if one does not resolve.
+async fn resolve(seeds: &[String]) -> Option<Vec<SocketAddr>> {
+    let mut addrs = Vec::new();
+    for seed in seeds {
+        addrs.extend(lookup_host(seed).await.ok()?);
+    }
+    Some(addrs)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_family_is_a_problem_only_if_its_tests_fail() {
+        for (tests, levels) in [(0, &[Level::Good][..]), (3, &[Level::Good, Level::Warning])] {
+            let stats = serde_json::from_value(json!({
+                "ipv4": { "since_reply": { "secs": 0, "nanos": 0 } },
+                "ipv6": { "host_ip": "2001:db8::7", "unanswered_tests": tests },
+            }));
+            let mut findings = Findings::default();
+            examine_stats(&stats.unwrap(), &mut findings);
+            assert_eq!(findings.0.iter().map(|it| it.level).collect::<Vec<_>>(), levels);
+            assert_eq!(findings.0[0].text, "reached over IPv4");
+        }
+    }
+}

@@ -1,0 +1,29 @@
+//! Says over which address families a node is reached.
+
+use std::time::Duration;
+
+use chitchat::transport::AddressFamily;
+use chitchat::{FamilyStatus, Stats};
+
+use crate::output::brief;
+
+/// The age of a reply is shown from here on. A family that carries no traffic has old ones.
+const OLD_REPLY: Duration = Duration::from_secs(10);
+
+/// The families for which the node has a socket.
+pub(crate) fn with_names(stats: &Stats) -> impl Iterator<Item = (AddressFamily, FamilyStatus)> {
+    let all = [(AddressFamily::V4, stats.ipv4), (AddressFamily::V6, stats.ipv6)];
+    all.into_iter().filter_map(|(family, status)| Some((family, status?)))
+}
+
+/// Such as `reached over IPv4 and IPv6 (4 min ago)`; `None` before the first reply of a peer.
+pub(crate) fn reached_over(stats: &Stats) -> Option<String> {
+    let describe = |(family, status): (AddressFamily, FamilyStatus)| {
+        Some(match status.since_reply? {
+            age if age < OLD_REPLY => family.to_string(),
+            age => format!("{family} ({} ago)", brief(age)),
+        })
+    };
+    let families: Vec<String> = with_names(stats).filter_map(describe).collect();
+    (!families.is_empty()).then(|| format!("reached over {}", families.join(" and ")))
+}
