@@ -1,5 +1,6 @@
 //! foca 2.0 as it is published. It has neither a runtime nor a transport: this gives it a UDP
-//! socket and timers on tokio, as its examples do.
+//! socket and timers on tokio, as its examples do. It carries any broadcast of an application; the
+//! one value per node is this adapter's.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
@@ -164,6 +165,21 @@ async fn drive(members: Arc<Mutex<Members>>, mut runtime: Runtime, seed: Option<
     }
 }
 
+/// foca's settings for a LAN, with this time between two probes.
+fn config(cluster_size: usize, interval: Option<Duration>) -> anyhow::Result<Config> {
+    let mut config = Config::new_lan(u32::try_from(cluster_size)?.try_into()?);
+    if let Some(interval) = interval {
+        let factor = interval.div_duration_f64(config.probe_period);
+        config.probe_period = interval;
+        config.probe_rtt = config.probe_rtt.mul_f64(factor);
+        config.suspect_to_down_after = config.suspect_to_down_after.mul_f64(factor);
+    }
+    // When all start at once, a node can miss every transmission of a join, and learns of that
+    // member only from its probe, or from an announce after 30 s. More cost nothing when idle.
+    config.max_transmissions = config.max_transmissions.saturating_mul(2.try_into()?);
+    Ok(config)
+}
+
 impl Subject for Foca {
     const NAME: &'static str = "foca 2.0.0";
     type Network = ();
@@ -176,10 +192,11 @@ impl Subject for Foca {
 
     async fn spawn(_network: &(), spec: NodeSpec) -> anyhow::Result<Node> {
         let Peer { addr, generation, .. } = spec.peer;
-        let config = Config::new_lan(u32::try_from(spec.cluster_size)?.try_into()?);
+        let config = config(spec.cluster_size, spec.interval)?;
         let on_change = Arc::default();
         let values = Values { newest: HashMap::new(), on_change: Arc::clone(&on_change) };
-        let member = Member { addr, run: generation };
+        // A generation would add five bytes to each id, and fewer members would fit into a message.
+        let member = Member { addr, run: 0 };
         let rng = StdRng::seed_from_u64(generation);
         let members = foca::Foca::with_custom_broadcast(member, config, rng, PostcardCodec, values);
         let members = Arc::new(Mutex::new(members));

@@ -77,9 +77,11 @@ impl Subject for Memberlist {
         let delegate = CompositeDelegate::new()
             .with_event_delegate(Changes(Arc::clone(&on_change)))
             .with_node_delegate(Arc::clone(&value));
-        let members =
-            TokioTcpMemberlist::with_delegate(delegate, transport, memberlist::Options::lan())
-                .await?;
+        let mut options = memberlist::Options::lan();
+        if let Some(interval) = spec.interval {
+            options = options.with_probe_interval(interval);
+        }
+        let members = TokioTcpMemberlist::with_delegate(delegate, transport, options).await?;
         if let Some(seed) = spec.seeds.into_iter().find(|seed| *seed != addr) {
             let joined = async {
                 while members.join(MaybeResolvedAddress::Resolved(seed)).await.is_err() {

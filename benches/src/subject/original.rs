@@ -31,7 +31,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const DEAD_GRACE: Duration = Duration::from_secs(24 * 3_600);
 const TOMBSTONE_GRACE: Duration = Duration::from_secs(2 * 3_600);
 
-/// With the wire format that it has by default, or with its compressed one.
+/// With its plain wire format, or with its compressed one.
 pub(crate) struct Original<const COMPRESSED: bool>;
 
 #[derive(Default)]
