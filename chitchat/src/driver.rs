@@ -19,15 +19,15 @@ use crate::error::CloseReason;
 use crate::link::{Receiver, Receiving, Sender};
 use crate::log_limit::LogLimiter;
 use crate::logging;
-use crate::readers::old_snapshots::OldSnapshots;
 use crate::readers::stream::OperatorNotice;
 use crate::seeds::Resolver;
 use crate::shared::{Core, Progress, Publication, Shared};
 
 /// Waiting messages are handled in batches, and their effects are published once per batch. A batch
 /// ends after this many messages or this time, so that a busy node still runs its rounds in time.
+/// After working for this time, the driver also lets other tasks run.
 const BATCH: usize = 64;
-const BATCH_TIME: Duration = Duration::from_millis(5);
+const BATCH_TIME: Duration = Duration::from_millis(2);
 /// How often to read the wall clock, which may have been corrected.
 const WALL_CLOCK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a transport may take to close. Transports have their own limits; this is for those that
@@ -42,8 +42,6 @@ pub(crate) struct Driver {
     /// Dropped with the driver.
     _resolver: JoinSet<()>,
     limiter: LogLimiter,
-    /// Old snapshots that readers still use.
-    old_snapshots: OldSnapshots,
     /// The node has to create more pieces of long replies.
     is_replying: bool,
     send_failures: FailureLog,
@@ -86,7 +84,6 @@ impl Driver {
             receiving: receiver.recv(),
             _resolver: tasks,
             limiter: LogLimiter::default(),
-            old_snapshots: OldSnapshots::default(),
             is_replying: false,
             send_failures: FailureLog::default(),
             rejections: FailureLog::default(),
@@ -108,12 +105,21 @@ impl Driver {
     }
 
     async fn drive(&mut self) -> Result<CloseReason, CloseReason> {
+        let (mut woken_at, mut worked) = (self.shared.clock.now(), Duration::ZERO);
         loop {
             self.settle()?;
             if let Some(reason) = self.shared.stop_requested() {
                 return Ok(reason);
             }
-            match self.wait().await? {
+            // If the transport always has something ready, nothing else would stop this loop.
+            worked += self.shared.clock.now().since(woken_at);
+            if worked >= BATCH_TIME {
+                worked = Duration::ZERO;
+                tokio::task::yield_now().await;
+            }
+            let woken = self.wait().await?;
+            woken_at = self.shared.clock.now();
+            match woken {
                 Woken::Inbound(_, None) => {
                     // The transport may be closed because the node was stopped.
                     let stopped = self.shared.stop_requested();
@@ -122,7 +128,7 @@ impl Driver {
                 Woken::Inbound(receiver, Some(inbound)) => self.take_batch(receiver, inbound)?,
                 Woken::TimerOrWake => {}
             }
-            // If the transport always has something ready, let other tasks run now and then.
+            // With paused time, no time passes.
             tokio::task::consume_budget().await;
         }
     }
@@ -243,7 +249,7 @@ impl Driver {
         {
             self.issue(claim, notary);
         }
-        self.old_snapshots.add(before);
+        drop(before);
         let former = std::mem::replace(&mut self.rejected, rejected);
         for ((kind, count), (_, before)) in rejected.into_iter().zip(former) {
             self.rejections.record_many(kind, count - before);

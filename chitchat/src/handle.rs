@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use chitchat_protocol::{
-    Batch, ChitchatId, ClusterStateSnapshot, LeaveOutcome, NodeHealth, NodeId,
+    Batch, ChitchatId, ClusterStateSnapshot, LeaveOutcome, NodeHealth, NodeId, Writes,
 };
 
 use crate::error::{CloseReason, Error};
@@ -171,8 +171,9 @@ impl ChitchatHandle {
     /// Sets several keys of this node, or none if one is rejected. All nodes see them together. If
     /// a key occurs twice, the last entry counts. Returns how many keys changed.
     ///
-    /// This is much faster than calling [`set`](Self::set) for each key. Other writes have to wait
-    /// for it, up to a microsecond per key, so split a million keys into lists of a thousand.
+    /// This is much faster than calling [`set`](Self::set) for each key. It takes some microseconds
+    /// per key on the calling thread, while gossip and other writes go on. So call it with
+    /// [`spawn_blocking`](tokio::task::spawn_blocking) for more than a few thousand keys.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -197,7 +198,7 @@ impl ChitchatHandle {
         // Run the caller's code here, before taking the lock.
         let entries: Vec<(String, String)> =
             key_values.into_iter().map(|(key, value)| (key.into(), value.into())).collect();
-        Ok(self.shared().with_node(|node, now| node.set_many(&entries, now))??)
+        self.shared().write_all(Writes::Many(&entries))
     }
 
     /// Sets a key of this node that expires on all nodes after `ttl`, even if this node crashes.
@@ -266,7 +267,7 @@ impl ChitchatHandle {
     /// As for [`set_with_ttl`](Self::set_with_ttl) and [`delete`](Self::delete), if one write or
     /// all together are rejected.
     pub fn apply_batch(&self, batch: &Batch) -> Result<u64, Error> {
-        Ok(self.shared().with_node(|node, now| node.apply_batch(batch, now))??)
+        self.shared().write_all(Writes::Batch(batch))
     }
 
     /// Replaces all keys of this node that start with `prefix` with these. Other keys with the
@@ -299,7 +300,7 @@ impl ChitchatHandle {
         // Run the caller's code here, before taking the lock.
         let entries: Vec<(String, String)> =
             key_values.into_iter().map(|(key, value)| (key.into(), value.into())).collect();
-        Ok(self.shared().with_node(|node, now| node.replace_prefix(prefix, &entries, now))??)
+        self.shared().write_all(Writes::Prefix(prefix, &entries))
     }
 
     /// The value of a key of this node; `None` if it is not set or has expired. For other nodes'

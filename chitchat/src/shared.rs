@@ -3,26 +3,34 @@
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::Poll;
 
 use chitchat_protocol::{
-    ClusterStateSnapshot, Event, LeaveOutcome, Node, Timestamp, diff, diff_members,
+    Changes, ClusterStateSnapshot, Draft, Event, LeaveOutcome, Node, Timestamp, Writes,
+    diff_members,
 };
 use chitchat_transport::TransportStats;
 use tokio::sync::{Notify, watch};
 
 use crate::clock::Clock;
-use crate::error::CloseReason;
+use crate::error::{CloseReason, Error};
 use crate::link::Sender;
 use crate::logging;
 use crate::readers::published::Published;
 use crate::readers::ring::RingWriter;
-use crate::readers::stream::OperatorNotice;
+use crate::readers::stream::{Events, OperatorNotice};
 use crate::readers::watch::is_about_members;
 use crate::seeds::Seeds;
 use crate::stats::{Stats, Tallies};
 
 /// Maximum number of notices kept for slow readers.
 const NOTICE_CAPACITY: usize = 1_024;
+
+/// How many slices of events are computed under the lock. They take about a millisecond.
+const EVENT_SLICES: usize = 4;
+
+/// After so many attempts of a large write, other writes wait for it.
+const ATTEMPTS_BESIDE_WRITES: usize = 2;
 
 /// Requests to the driver, in ascending order of urgency.
 const RUN: u8 = 0;
@@ -44,8 +52,7 @@ pub(crate) struct Progress {
 pub(crate) struct Publication {
     /// Changes to members, for the log.
     pub(crate) member_events: Vec<Event>,
-    /// The previous snapshot. The last one to drop it frees everything that has changed since,
-    /// which can take a while.
+    /// The previous snapshot. The last one to drop it frees what has changed since.
     pub(crate) before: Option<Arc<ClusterStateSnapshot>>,
 }
 
@@ -56,7 +63,7 @@ pub(crate) struct Core {
     pub(crate) seeds: Seeds,
     /// When the driver will wake up by itself.
     pub(crate) wakes_at: Timestamp,
-    events: RingWriter<Event>,
+    events: RingWriter<Events>,
     notices: RingWriter<OperatorNotice>,
 }
 
@@ -65,6 +72,8 @@ pub(crate) struct Shared {
     /// Held by the next thread that wants the core. The driver takes the core again immediately
     /// after releasing it. Without this mutex it would always be faster than a waiting thread.
     next: Mutex<()>,
+    /// Held by a large write that smaller ones keep overtaking.
+    writes: Mutex<()>,
     pub(crate) published: Arc<Published>,
     pub(crate) clock: Clock,
     pub(crate) wake: Notify,
@@ -103,6 +112,7 @@ impl Shared {
         Shared {
             core: Mutex::new(core),
             next: Mutex::new(()),
+            writes: Mutex::new(()),
             published: Arc::new(Published::new(snapshot)),
             clock,
             wake: Notify::new(),
@@ -148,7 +158,32 @@ impl Shared {
         &self,
         action: impl FnOnce(&mut Node, Timestamp) -> T,
     ) -> Result<T, CloseReason> {
+        drop(self.writes.lock());
         self.with_core(|core, now| (action(&mut core.node, now), core.publish_own(self)))
+    }
+
+    /// Applies writes together. Many are prepared without the lock, so the node goes on gossiping.
+    pub(crate) fn write_all(&self, writes: Writes<'_>) -> Result<u64, Error> {
+        let (mut draft, mut attempts, mut turn) = (Draft::new(writes), 0, None);
+        drop(self.writes.lock());
+        loop {
+            let committed = self.with_core(|core, now| {
+                let committed = core.node.commit(&mut draft, now);
+                if committed != Ok(None) {
+                    // The log is written next, by code that may write.
+                    turn = None;
+                }
+                (committed, core.publish_own(self))
+            });
+            if let Some(changed) = committed?? {
+                return Ok(changed);
+            }
+            draft.prepare()?;
+            attempts += 1;
+            if attempts == ATTEMPTS_BESIDE_WRITES {
+                turn = Some(self.writes.lock());
+            }
+        }
     }
 
     /// Calls `action`, which publishes the changes. Then releases the lock, wakes the driver if it
@@ -263,21 +298,18 @@ impl Core {
         after: Arc<ClusterStateSnapshot>,
     ) -> Publication {
         let before = shared.snapshot();
+        let member_events = diff_members(&before, &after);
         // Without readers, do not compute changes of keys, because there can be many.
-        let has_readers = self.events.has_readers();
-        let events =
-            if has_readers { diff(&before, &after) } else { diff_members(&before, &after) };
+        let events = self.events.has_readers().then(|| events_between(&before, &after));
         shared.tallies.publications.add(1);
-        shared.tallies.events.add(events.len() as u64);
-        let members_changed = events.iter().any(is_about_members);
-        let member_events = if members_changed {
-            events.iter().filter(|event| is_about_members(event)).cloned().collect()
-        } else {
-            Vec::new()
-        };
-        shared.published.replace(after, members_changed);
-        if has_readers {
-            self.events.push(events);
+        shared
+            .tallies
+            .events
+            .add(events.as_ref().map_or(member_events.len(), |(len, _)| *len) as u64);
+        let member_events: Vec<_> = member_events.into_iter().filter(is_about_members).collect();
+        shared.published.replace(after, !member_events.is_empty());
+        if let Some((len, events)) = events {
+            self.events.push_as(len, events);
         }
         Publication { member_events, before: Some(before) }
     }
@@ -286,13 +318,30 @@ impl Core {
         self.notices.push(notices);
     }
 
-    pub(crate) fn events(&self) -> crate::readers::ring::RingReader<Event> {
+    pub(crate) fn events(&self) -> crate::readers::ring::RingReader<Events> {
         self.events.subscribe()
     }
 
     pub(crate) fn notices(&self) -> crate::readers::ring::RingReader<OperatorNotice> {
         self.notices.subscribe()
     }
+}
+
+/// The events of a publication, and their number. If they take long, readers compute them.
+fn events_between(
+    before: &ClusterStateSnapshot,
+    after: &ClusterStateSnapshot,
+) -> (usize, Vec<Events>) {
+    let (mut changes, mut events, mut slices) = (Changes::new(before, after), Vec::new(), 0);
+    while slices < EVENT_SLICES {
+        match changes.poll() {
+            Poll::Ready(Some(event)) => events.push(Events::One(event)),
+            Poll::Ready(None) => return (events.len(), events),
+            Poll::Pending => slices += 1,
+        }
+    }
+    let changes = Changes::new(before, after);
+    (usize::try_from(changes.estimated_len()).unwrap_or(1), vec![Events::Many(changes)])
 }
 
 #[cfg(test)]
@@ -303,7 +352,6 @@ mod tests {
     use chitchat_transport::memory::MemorySender;
 
     use super::*;
-    use crate::error::Error;
     use crate::handle::ChitchatHandle;
 
     /// A node without a driver.

@@ -26,7 +26,7 @@ pub struct Stats {
     /// Number of snapshots published.
     pub publications: u64,
     /// Number of events published. Events of keys count only while there are event streams, because
-    /// otherwise they are not computed.
+    /// otherwise they are not computed. For thousands of keys at once, the number is an estimate.
     pub events: u64,
     /// Events and notices missed by slow readers, counted for each reader.
     pub missed_by_readers: u64,

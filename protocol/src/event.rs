@@ -7,9 +7,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::id::{ChitchatId, Incarnation, NodeId};
-use crate::log::Difference;
 use crate::message::Rejection;
-use crate::snapshot::{ClusterStateSnapshot, NodeState, NodeStatus};
+use crate::snapshot::NodeState;
 use crate::transfers::TransferStatus;
 use crate::wire::VersionRange;
 
@@ -263,126 +262,4 @@ impl Notice {
                 | Notice::TransferStalled { .. }
         )
     }
-}
-
-/// The changes between two snapshots.
-///
-/// The cost depends on the changes: parts that both snapshots share are skipped.
-pub fn diff(before: &ClusterStateSnapshot, after: &ClusterStateSnapshot) -> Vec<Event> {
-    diff_with(before, after, Some(""))
-}
-
-/// Like [`diff`], but only with changes of keys that start with `prefix`.
-pub fn diff_prefix(
-    before: &ClusterStateSnapshot,
-    after: &ClusterStateSnapshot,
-    prefix: &str,
-) -> Vec<Event> {
-    diff_with(before, after, Some(prefix))
-}
-
-/// Like [`diff`], but without changes of keys. With large states this is cheaper.
-pub fn diff_members(before: &ClusterStateSnapshot, after: &ClusterStateSnapshot) -> Vec<Event> {
-    diff_with(before, after, None)
-}
-
-fn diff_with(
-    before: &ClusterStateSnapshot,
-    after: &ClusterStateSnapshot,
-    prefix: Option<&str>,
-) -> Vec<Event> {
-    let mut events = Vec::new();
-    let mut requests = None;
-    for Difference { before: old, after: new, .. } in before.nodes_map().diff(after.nodes_map()) {
-        match (old, new) {
-            (Some(old), Some(new)) => diff_node(&mut events, old, new, prefix),
-            (Some(old), None) => {
-                let requests = requests.get_or_insert_with(|| after.forget_requests());
-                let forgotten_by =
-                    requests.requested_by(&old.id().node_id, old.incarnation(), 0).cloned();
-                events.push(Event::Removed { id: old.id().clone(), forgotten_by });
-            }
-            (None, Some(new)) => {
-                events.push(Event::Joined { state: new.clone() });
-                push_status(&mut events, NodeStatus::Alive, new);
-            }
-            (None, None) => {}
-        }
-    }
-    events
-}
-
-fn diff_node(
-    events: &mut Vec<Event>,
-    old: &Arc<NodeState>,
-    new: &Arc<NodeState>,
-    prefix: Option<&str>,
-) {
-    if Arc::ptr_eq(old, new) {
-        return;
-    }
-    if old.incarnation() != new.incarnation() {
-        events.push(Event::Removed { id: old.id().clone(), forgotten_by: None });
-        events.push(Event::Joined { state: new.clone() });
-        push_status(events, NodeStatus::Alive, new);
-        return;
-    }
-    if let Some(prefix) = prefix {
-        diff_keys(events, old, new, prefix);
-    }
-    let id = new.id();
-    if old.advertise_addrs() != new.advertise_addrs() {
-        let addrs = new.advertise_addrs().clone();
-        events.push(Event::AddressesChanged { id: id.clone(), addrs });
-    }
-    if !old.has_certificate_of(new) {
-        events.push(Event::CertificateChanged { id: id.clone() });
-    }
-    push_status(events, old.status(), new);
-}
-
-/// The changes of keys, in the order of their versions.
-fn diff_keys(events: &mut Vec<Event>, old: &NodeState, new: &NodeState, prefix: &str) {
-    let id = new.id();
-    let mut changes = Vec::new();
-    for Difference { key, before, after } in old.entries_map().diff(new.entries_map()) {
-        if !key.as_str().starts_with(prefix) || NodeState::is_reserved(key.as_str()) {
-            continue;
-        }
-        let was_readable = before.is_some_and(|entry| entry.is_readable());
-        let before_version = before.map(|entry| entry.version());
-        match after.and_then(|entry| entry.value_arc().map(|value| (value, entry.version()))) {
-            Some((value, version)) if !was_readable || before_version != Some(version) => {
-                let (id, key, value) = (id.clone(), key.to_arc(), value.clone());
-                changes.push((version, Event::KeySet { id, key, value, version }));
-            }
-            None if was_readable => {
-                let version = match after {
-                    Some(entry) if entry.is_tombstone() => entry.version(),
-                    // The key has expired. The owner's deletion will follow.
-                    Some(_) => u64::MAX,
-                    // The tombstone has been dropped, so it was at or below the watermark.
-                    None => new.last_gc_version(),
-                };
-                changes.push((version, Event::KeyDeleted { id: id.clone(), key: key.to_arc() }));
-            }
-            _ => {}
-        }
-    }
-    changes.sort_by_key(|(version, _)| *version);
-    events.extend(changes.into_iter().map(|(_, event)| event));
-}
-
-fn push_status(events: &mut Vec<Event>, old: NodeStatus, new: &NodeState) {
-    if old == new.status() {
-        return;
-    }
-    let id = new.id().clone();
-    events.push(match new.status() {
-        NodeStatus::Alive => Event::Recovered { id },
-        NodeStatus::Dead => Event::Failed { id },
-        NodeStatus::Left => Event::Left { id },
-        NodeStatus::ScheduledForDeletion => Event::ScheduledForDeletion { id },
-        NodeStatus::Duplicate => Event::Duplicate { id },
-    });
 }

@@ -68,6 +68,7 @@
 //! numbers, such as K1, which the code cites.
 
 mod certificate;
+mod changes;
 mod config;
 pub mod digest;
 mod error;
@@ -90,10 +91,13 @@ mod tuning;
 pub mod wire;
 
 pub use certificate::CertificateInfo;
+#[doc(hidden)]
+pub use changes::Changes;
+pub use changes::{diff, diff_members, diff_prefix};
 pub use chitchat_notary::{Notary, NotaryError, PublicKey, Signature};
 pub use config::Config;
 pub use error::{ConfigError, DecodeError, ForgetError, WriteError};
-pub use event::{Event, Notice, diff, diff_members, diff_prefix};
+pub use event::{Event, Notice};
 pub use id::{ChitchatId, Incarnation, NodeId};
 pub use limits::{Limits, LinkLimits};
 pub use log::{Batch, DeltaEntry, DeltaOp, Head, Lease, LogDelta, Progress, Root, VersionedValue};

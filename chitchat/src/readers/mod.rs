@@ -3,7 +3,6 @@
 //! Watchers and subscriptions compare snapshots, so they never lag. Streams share a ring of
 //! events, and report what a slow reader has missed. No reader can delay the node.
 
-pub(crate) mod old_snapshots;
 pub(crate) mod published;
 pub(crate) mod ring;
 pub(crate) mod stream;

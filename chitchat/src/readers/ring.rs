@@ -22,7 +22,7 @@ use crate::readers::waiter::Waiter;
 #[error("the reader was too slow and missed {missed} items; continue from a new snapshot")]
 #[non_exhaustive]
 pub struct Lagged {
-    /// Number of missed items.
+    /// Number of missed items. For a change of thousands of keys at once, it is an estimate.
     pub missed: u64,
 }
 
@@ -47,6 +47,8 @@ struct Batch<T> {
     /// The number of its first item.
     start: u64,
     items: Arc<[T]>,
+    /// How many items they stand for.
+    len: usize,
     /// How many readers have not taken it yet: of a later batch at least as many.
     awaited_by: usize,
 }
@@ -55,7 +57,7 @@ impl<T> Ring<T> {
     /// Removes the oldest batches. To drop many can take a while, so do it without the lock.
     fn remove(&mut self, count: usize) -> Vec<Batch<T>> {
         let removed: Vec<Batch<T>> = self.batches.drain(..count).collect();
-        self.len -= removed.iter().map(|batch| batch.items.len()).sum::<usize>();
+        self.len -= removed.iter().map(|batch| batch.len).sum::<usize>();
         removed
     }
 }
@@ -97,18 +99,23 @@ impl<T> RingWriter<T> {
 
     /// Sends a batch to all current readers.
     pub(crate) fn push(&mut self, batch: Vec<T>) {
-        if batch.is_empty() {
+        self.push_as(batch.len(), batch);
+    }
+
+    /// The same for a batch that counts as `len` items.
+    pub(crate) fn push_as(&mut self, len: usize, batch: Vec<T>) {
+        if len == 0 {
             return;
         }
         let start = self.next;
-        self.next += batch.len() as u64;
+        self.next += len as u64;
         let mut ring = self.log.ring();
         if ring.readers == 0 {
             return;
         }
-        ring.len += batch.len();
+        ring.len += len;
         let awaited_by = ring.readers;
-        ring.batches.push_back(Batch { start, items: batch.into(), awaited_by });
+        ring.batches.push_back(Batch { start, items: batch.into(), len, awaited_by });
         while ring.len > self.capacity && ring.batches.len() > 1 {
             ring.remove(1);
         }
@@ -147,9 +154,10 @@ pub(crate) struct RingReader<T> {
 #[derive(Debug)]
 struct Position<T> {
     log: Arc<Log<T>>,
+    /// The number of the first item of the next batch.
     next: u64,
-    /// The batch that it has taken, and the number of its first item.
-    batch: Option<(u64, Arc<[T]>)>,
+    /// The batch that it has taken, and how many of its items have been read.
+    batch: Option<(usize, Arc<[T]>)>,
 }
 
 impl<T> Drop for Position<T> {
@@ -208,7 +216,8 @@ impl<T: Clone> Position<T> {
             let next = ring.batches.partition_point(|batch| batch.start < self.next);
             let batch = ring.batches.get_mut(next)?;
             batch.awaited_by -= 1;
-            self.batch = Some((batch.start, Arc::clone(&batch.items)));
+            self.batch = Some((0, Arc::clone(&batch.items)));
+            self.next = batch.start + batch.len as u64;
             if batch.awaited_by == 0 {
                 // Then it is the oldest. An event can be the last owner of a long value.
                 ring.remove(1);
@@ -219,10 +228,9 @@ impl<T: Clone> Position<T> {
 
     /// The next item of the current batch.
     fn batch_item(&mut self) -> Option<T> {
-        let (start, batch) = self.batch.as_ref()?;
-        let index = usize::try_from(self.next.checked_sub(*start)?).ok()?;
-        let item = batch.get(index)?.clone();
-        self.next += 1;
+        let (read, batch) = self.batch.as_mut()?;
+        let item = batch.get(*read)?.clone();
+        *read += 1;
         Some(item)
     }
 }

@@ -1,10 +1,11 @@
 //! Streams of events and notices.
 
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
-use chitchat_protocol::{Event, Notice};
+use chitchat_protocol::{Changes, Event, Notice};
 use chitchat_transport::Report;
 use futures_core::Stream;
 use serde::{Deserialize, Serialize};
@@ -19,12 +20,31 @@ use crate::readers::ring::{Lagged, RingReader};
 /// running.
 #[derive(Debug)]
 pub struct EventStream {
-    reader: RingReader<Event>,
+    reader: RingReader<Events>,
+    /// The rest of a large change.
+    changes: Changes,
+}
+
+/// What the node passes to event streams.
+#[derive(Clone, Debug)]
+pub(crate) enum Events {
+    One(Event),
+    /// Too many to compute under the lock. Each stream computes them as it is read.
+    Many(Changes),
+}
+
+/// Polls a change, and lets other tasks run after each slice of work.
+pub(super) fn poll_changes(changes: &mut Changes, cx: &Context<'_>) -> Poll<Option<Event>> {
+    let poll = changes.poll();
+    if poll.is_pending() {
+        cx.waker().wake_by_ref();
+    }
+    poll
 }
 
 impl EventStream {
-    pub(crate) fn new(reader: RingReader<Event>) -> Self {
-        Self { reader }
+    pub(crate) fn new(reader: RingReader<Events>) -> Self {
+        Self { reader, changes: Changes::default() }
     }
 
     /// Waits for the next event. `None` if the node has ended and everything has been read.
@@ -36,7 +56,7 @@ impl EventStream {
     /// [`Lagged`] instead of missed events. A state that you have built from events is then
     /// outdated: call [`events`](crate::ChitchatHandle::events) again.
     pub async fn next(&mut self) -> Option<Result<Event, Lagged>> {
-        self.reader.next().await
+        poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
     /// The next event, if there is one now. `None` does not mean that the node has ended.
@@ -45,7 +65,26 @@ impl EventStream {
     ///
     /// As for [`next`](Self::next).
     pub fn try_next(&mut self) -> Option<Result<Event, Lagged>> {
-        self.reader.try_next()
+        loop {
+            if let Some(event) = self.changes.next() {
+                return Some(Ok(event));
+            }
+            let item = self.reader.try_next()?;
+            if let Some(item) = self.unpack(item) {
+                return Some(item);
+            }
+        }
+    }
+
+    fn unpack(&mut self, item: Result<Events, Lagged>) -> Option<Result<Event, Lagged>> {
+        match item {
+            Ok(Events::One(event)) => Some(Ok(event)),
+            Ok(Events::Many(changes)) => {
+                self.changes = changes;
+                None
+            }
+            Err(lagged) => Some(Err(lagged)),
+        }
     }
 }
 
@@ -53,7 +92,15 @@ impl Stream for EventStream {
     type Item = Result<Event, Lagged>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.reader.poll_next(cx)
+        loop {
+            if let Some(event) = ready!(poll_changes(&mut self.changes, cx)) {
+                return Poll::Ready(Some(Ok(event)));
+            }
+            let Some(item) = ready!(self.reader.poll_next(cx)) else { return Poll::Ready(None) };
+            if let Some(item) = self.unpack(item) {
+                return Poll::Ready(Some(item));
+            }
+        }
     }
 }
 

@@ -1,16 +1,16 @@
 //! Subscriptions to keys with a common prefix.
 
-use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
-use chitchat_protocol::{ChitchatId, ClusterStateSnapshot, Event, NodeState, diff_prefix};
+use chitchat_protocol::{Changes, ChitchatId, ClusterStateSnapshot, Event};
 use futures_core::Stream;
 use serde::{Deserialize, Serialize};
 
 use crate::readers::published::Published;
+use crate::readers::stream::poll_changes;
 use crate::readers::waiter::Waiter;
 
 /// A change of a key with the prefix of a [`PrefixSubscription`].
@@ -60,32 +60,33 @@ pub enum KeyEvent {
 pub struct PrefixSubscription {
     prefix: Arc<str>,
     waiter: Waiter,
-    changes: Changes,
+    position: Position,
 }
 
 /// The state of a subscription.
 #[derive(Debug)]
-struct Changes {
+struct Position {
     published: Arc<Published>,
     /// The snapshot that the changes so far lead to; `None` before the first read.
     seen: Option<Arc<ClusterStateSnapshot>>,
-    ready: VecDeque<KeyEvent>,
+    /// What has not been read of the changes up to it.
+    changes: Changes,
 }
 
 impl PrefixSubscription {
     pub(crate) fn new(prefix: Arc<str>, published: &Arc<Published>) -> Self {
-        let changes = Changes {
+        let position = Position {
             published: Arc::clone(published),
             seen: Some(Arc::clone(&published.newest().snapshot)),
-            ready: VecDeque::new(),
+            changes: Changes::default(),
         };
-        Self { prefix, waiter: Waiter::new(&published.changed), changes }
+        Self { prefix, waiter: Waiter::new(&published.changed), position }
     }
 
     /// Starts with a [`KeyEvent::Set`] for each key that exists at the first read.
     #[must_use]
     pub fn with_existing(mut self) -> Self {
-        self.changes.seen = None;
+        self.position.seen = None;
         self
     }
 
@@ -104,12 +105,25 @@ impl PrefixSubscription {
 
     /// The next change, if there is one now. `None` does not mean that the node has ended.
     pub fn try_next(&mut self) -> Option<KeyEvent> {
-        self.changes.next(&self.prefix).flatten()
+        loop {
+            if let Some(event) = self.position.changes.find_map(key_event) {
+                return Some(event);
+            }
+            self.position.advance(&self.prefix).filter(|has_more| *has_more)?;
+        }
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<KeyEvent>> {
-        let Self { prefix, waiter, changes } = self;
-        waiter.poll(cx, || changes.next(prefix))
+        let Self { prefix, waiter, position } = self;
+        loop {
+            if let Some(event) = ready!(poll_changes(&mut position.changes, cx)) {
+                let Some(event) = key_event(event) else { continue };
+                return Poll::Ready(Some(event));
+            }
+            if !ready!(waiter.poll(cx, || position.advance(prefix))) {
+                return Poll::Ready(None);
+            }
+        }
     }
 }
 
@@ -121,57 +135,26 @@ impl Stream for PrefixSubscription {
     }
 }
 
-impl Changes {
-    /// The next change, if there is one now, or `Some(None)` if there will be no more.
-    fn next(&mut self, prefix: &str) -> Option<Option<KeyEvent>> {
-        while self.ready.is_empty() {
-            let newest = self.published.newest();
-            let after = &newest.snapshot;
-            match self.seen.replace(Arc::clone(after)) {
-                Some(before) if Arc::ptr_eq(&before, after) => {
-                    return newest.ended.is_some().then_some(None);
-                }
-                Some(before) => {
-                    for event in diff_prefix(&before, after, prefix) {
-                        self.take_in(event, &before, prefix);
-                    }
-                }
-                None => after.nodes().for_each(|state| self.bring(state, prefix)),
-            }
+impl Position {
+    /// Moves on to the latest snapshot: `Some(true)` if that is a new one, and `Some(false)` if there
+    /// will be no more.
+    fn advance(&mut self, prefix: &Arc<str>) -> Option<bool> {
+        let newest = self.published.newest();
+        let before = self.seen.replace(Arc::clone(&newest.snapshot));
+        if before.as_ref().is_some_and(|before| Arc::ptr_eq(before, &newest.snapshot)) {
+            return newest.ended.is_some().then_some(false);
         }
-        self.ready.pop_front().map(Some)
+        self.changes = Changes::of_keys(before.as_deref(), &newest.snapshot, prefix);
+        Some(true)
     }
+}
 
-    fn take_in(&mut self, event: Event, before: &ClusterStateSnapshot, prefix: &str) {
-        match event {
-            Event::KeySet { id, key, value, version } => {
-                self.ready.push_back(KeyEvent::Set { owner: id, key, value, version });
-            }
-            Event::KeyDeleted { id, key } => {
-                self.ready.push_back(KeyEvent::Deleted { owner: id, key });
-            }
-            Event::Joined { state } => self.bring(&state, prefix),
-            Event::Removed { id, .. } => {
-                for (key, _) in
-                    before.node(&id.node_id).iter().flat_map(|it| it.iter_prefix(prefix))
-                {
-                    let (owner, key) = (id.clone(), key.into());
-                    self.ready.push_back(KeyEvent::Deleted { owner, key });
-                }
-            }
-            _ => {}
+fn key_event(event: Event) -> Option<KeyEvent> {
+    match event {
+        Event::KeySet { id, key, value, version } => {
+            Some(KeyEvent::Set { owner: id, key, value, version })
         }
-    }
-
-    fn bring(&mut self, state: &NodeState, prefix: &str) {
-        for (key, entry) in state.iter_prefix(prefix) {
-            let Some(value) = entry.value_arc() else { continue };
-            self.ready.push_back(KeyEvent::Set {
-                owner: state.id().clone(),
-                key: key.into(),
-                value: Arc::clone(value),
-                version: entry.version(),
-            });
-        }
+        Event::KeyDeleted { id, key } => Some(KeyEvent::Deleted { owner: id, key }),
+        _ => None,
     }
 }

@@ -6,6 +6,7 @@ mod common;
 mod config;
 mod discovery;
 mod former_names;
+mod large_changes;
 mod lifecycle;
 mod log;
 mod membership;

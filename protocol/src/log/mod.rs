@@ -39,6 +39,7 @@ pub use own_log::{Draft, Writes};
 pub(crate) use own_log::{FirstEntry, OwnLog};
 pub(crate) use plan::{LogToSend, PeerView, PendingLog, Planned};
 pub(crate) use reserved::*;
+pub(crate) use store::SLICE;
 pub(crate) use store::entries::ENTRY_OVERHEAD;
 pub(crate) use store::key::{Key, Probe};
 pub(crate) use store::map::{Difference, SortedMap};

@@ -1,0 +1,260 @@
+//! The events between two snapshots, all at once or in slices.
+//!
+//! Changes of members are found first, which is quick. Changes of one node's keys are found in key
+//! order and reported in the order of their versions, so they wait in a heap in between.
+
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, VecDeque};
+use std::sync::Arc;
+use std::task::Poll;
+
+use crate::event::Event;
+use crate::log::{Difference, Key, SLICE, VersionedValue};
+use crate::snapshot::{ClusterStateSnapshot, NodeState, NodeStatus};
+
+/// The changes between two snapshots.
+///
+/// The cost depends on the changes: parts that both snapshots share are skipped.
+pub fn diff(before: &ClusterStateSnapshot, after: &ClusterStateSnapshot) -> Vec<Event> {
+    Changes::new(before, after).collect()
+}
+
+/// Like [`diff`], but only with changes of keys that start with `prefix`.
+pub fn diff_prefix(
+    before: &ClusterStateSnapshot,
+    after: &ClusterStateSnapshot,
+    prefix: &str,
+) -> Vec<Event> {
+    Changes::with(before, after, Some(prefix.into())).collect()
+}
+
+/// Like [`diff`], but without changes of keys. With large states this is cheaper.
+pub fn diff_members(before: &ClusterStateSnapshot, after: &ClusterStateSnapshot) -> Vec<Event> {
+    Changes::with(before, after, None).collect()
+}
+
+/// The events between two snapshots, computed as they are read. Not part of the API.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct Changes {
+    items: VecDeque<Item>,
+    /// Of the keys that count; `None` if none does.
+    prefix: Option<Arc<str>>,
+    /// Keys compared or reported since the last pause.
+    work: usize,
+}
+
+#[derive(Clone, Debug)]
+enum Item {
+    Event(Event),
+    Keys(Keys),
+}
+
+/// The changes of one node's keys. Without one of the states they come in key order.
+#[derive(Clone, Debug)]
+struct Keys {
+    old: Option<Arc<NodeState>>,
+    new: Option<Arc<NodeState>>,
+    /// Where to go on comparing; `None` at the end.
+    next: Option<Key>,
+    found: BinaryHeap<Reverse<Found>>,
+}
+
+/// The place among the events, the key, and its new value and version.
+type Found = (u64, Key, Option<(Arc<str>, u64)>);
+
+impl Changes {
+    /// What [`diff`] returns.
+    pub fn new(before: &ClusterStateSnapshot, after: &ClusterStateSnapshot) -> Changes {
+        Changes::with(before, after, Some(Arc::default()))
+    }
+
+    /// Only [`Event::KeySet`] and [`Event::KeyDeleted`], also for the keys of nodes that join or are
+    /// removed. Without `before`, all nodes join.
+    pub fn of_keys(
+        before: Option<&ClusterStateSnapshot>,
+        after: &ClusterStateSnapshot,
+        prefix: &Arc<str>,
+    ) -> Changes {
+        let mut changes = Changes { prefix: Some(prefix.clone()), ..Changes::default() };
+        let nobody = Default::default();
+        let before = before.map_or(&nobody, ClusterStateSnapshot::nodes_map);
+        for Difference { before: old, after: new, .. } in before.diff(after.nodes_map()) {
+            if old.map(|it| it.incarnation()) == new.map(|it| it.incarnation()) {
+                changes.push_keys(old, new);
+            } else {
+                changes.push_keys(old, None);
+                changes.push_keys(None, new);
+            }
+        }
+        changes
+    }
+
+    fn with(
+        before: &ClusterStateSnapshot,
+        after: &ClusterStateSnapshot,
+        prefix: Option<Arc<str>>,
+    ) -> Changes {
+        let mut changes = Changes { prefix, ..Changes::default() };
+        let mut requests = None;
+        for Difference { before: old, after: new, .. } in before.nodes_map().diff(after.nodes_map())
+        {
+            match (old, new) {
+                (Some(old), Some(new)) if old.incarnation() == new.incarnation() => {
+                    changes.push_update(old, new);
+                }
+                (Some(old), None) => {
+                    let requests = requests.get_or_insert_with(|| after.forget_requests());
+                    let forgotten_by =
+                        requests.requested_by(&old.id().node_id, old.incarnation(), 0).cloned();
+                    changes.push(Event::Removed { id: old.id().clone(), forgotten_by });
+                }
+                (old, Some(new)) => {
+                    if let Some(old) = old {
+                        changes.push(Event::Removed { id: old.id().clone(), forgotten_by: None });
+                    }
+                    changes.push(Event::Joined { state: new.clone() });
+                    changes.push_status(NodeStatus::Alive, new);
+                }
+                (None, None) => {}
+            }
+        }
+        changes
+    }
+
+    fn push(&mut self, event: Event) {
+        self.items.push_back(Item::Event(event));
+    }
+
+    fn push_keys(&mut self, old: Option<&Arc<NodeState>>, new: Option<&Arc<NodeState>>) {
+        if let Some(prefix) = &self.prefix {
+            let (old, new, next) = (old.cloned(), new.cloned(), Some(Key::new(prefix)));
+            self.items.push_back(Item::Keys(Keys { old, new, next, found: BinaryHeap::new() }));
+        }
+    }
+
+    fn push_update(&mut self, old: &Arc<NodeState>, new: &Arc<NodeState>) {
+        self.push_keys(Some(old), Some(new));
+        if old.advertise_addrs() != new.advertise_addrs() {
+            let addrs = new.advertise_addrs().clone();
+            self.push(Event::AddressesChanged { id: new.id().clone(), addrs });
+        }
+        if !old.has_certificate_of(new) {
+            self.push(Event::CertificateChanged { id: new.id().clone() });
+        }
+        self.push_status(old.status(), new);
+    }
+
+    fn push_status(&mut self, old: NodeStatus, new: &NodeState) {
+        if old == new.status() {
+            return;
+        }
+        let id = new.id().clone();
+        self.push(match new.status() {
+            NodeStatus::Alive => Event::Recovered { id },
+            NodeStatus::Dead => Event::Failed { id },
+            NodeStatus::Left => Event::Left { id },
+            NodeStatus::ScheduledForDeletion => Event::ScheduledForDeletion { id },
+            NodeStatus::Duplicate => Event::Duplicate { id },
+        });
+    }
+
+    /// An estimate of the number of events, before any is read: each new version counts as one.
+    pub fn estimated_len(&self) -> u64 {
+        let version =
+            |state: &Option<Arc<NodeState>>| state.as_ref().map_or(0, |it| it.max_version());
+        let len = |item: &Item| match item {
+            Item::Event(_) => 1,
+            Item::Keys(Keys { old, new, .. }) => {
+                let most = [old, new].into_iter().flatten().map(|it| it.entries_map().len() as u64);
+                version(new).saturating_sub(version(old)).clamp(1, most.sum::<u64>().max(1))
+            }
+        };
+        self.items.iter().map(len).sum()
+    }
+
+    /// The next event, or `None` at the end. `Pending` after each slice of work: let other tasks
+    /// run, and call it again.
+    pub fn poll(&mut self) -> Poll<Option<Event>> {
+        while self.work < SLICE {
+            let Some(Item::Keys(keys)) = self.items.front_mut() else {
+                let Some(Item::Event(event)) = self.items.pop_front() else {
+                    return Poll::Ready(None);
+                };
+                return Poll::Ready(Some(event));
+            };
+            if let Some(event) = keys.pop() {
+                self.work += 1;
+                return Poll::Ready(Some(event));
+            }
+            match keys.next.take() {
+                Some(start) => {
+                    self.work += keys.compare(&start, self.prefix.as_deref().unwrap_or(""))
+                }
+                None => drop(self.items.pop_front()),
+            }
+        }
+        self.work = 0;
+        Poll::Pending
+    }
+}
+
+impl Iterator for Changes {
+    type Item = Event;
+
+    /// Works without a pause.
+    fn next(&mut self) -> Option<Event> {
+        loop {
+            if let Poll::Ready(event) = self.poll() {
+                return event;
+            }
+        }
+    }
+}
+
+impl Keys {
+    /// Compares a slice of the keys, and returns their number.
+    fn compare(&mut self, start: &Key, prefix: &str) -> usize {
+        let empty = Default::default();
+        let [old, new] =
+            [&self.old, &self.new].map(|it| it.as_ref().map_or(&empty, |it| it.entries_map()));
+        let watermark = self.old.as_ref().and(self.new.as_ref()).map(|new| new.last_gc_version());
+        let pairs = old.unshared(new, start.as_str());
+        let mut pairs = pairs.take_while(|it| it.key.as_bytes().starts_with(prefix.as_bytes()));
+        let mut compared = 0;
+        for Difference { key, before, after } in pairs.by_ref().take(SLICE) {
+            compared += 1;
+            let was = before.filter(|entry| entry.is_readable()).map(VersionedValue::version);
+            let is = after.filter(|entry| entry.is_readable()).map(VersionedValue::version);
+            if was == is || NodeState::is_reserved(key.as_str()) {
+                continue;
+            }
+            let place = watermark.map_or(0, |watermark| match after {
+                Some(entry) if is.is_some() || entry.is_tombstone() => entry.version(),
+                // The key has expired. The owner's deletion will follow.
+                Some(_) => u64::MAX,
+                // The tombstone has been dropped, so it was at or below the watermark.
+                None => watermark,
+            });
+            let value = after.and_then(VersionedValue::value_arc).cloned();
+            self.found.push(Reverse((place, key.clone(), value.zip(is))));
+        }
+        if compared == SLICE {
+            self.next = pairs.next().map(|it| it.key.clone());
+        }
+        compared
+    }
+
+    /// The next event, once no earlier one can be found.
+    fn pop(&mut self) -> Option<Event> {
+        if self.next.is_some() && self.old.is_some() && self.new.is_some() {
+            return None;
+        }
+        let Reverse((_, key, value)) = self.found.pop()?;
+        let (id, key) = (self.new.as_ref().or(self.old.as_ref())?.id().clone(), key.to_arc());
+        Some(match value {
+            Some((value, version)) => Event::KeySet { id, key, value, version },
+            None => Event::KeyDeleted { id, key },
+        })
+    }
+}
