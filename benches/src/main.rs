@@ -14,6 +14,7 @@ mod heap;
 mod machine;
 mod plot;
 mod report;
+mod states;
 mod steps;
 mod subject;
 mod workloads;
@@ -25,7 +26,7 @@ use std::time::Duration;
 
 use clap::Parser;
 
-use args::{Bench, Cli, Command, Steps, Which};
+use args::{Bench, Cli, Command, States, Steps, Which};
 use report::Line;
 #[cfg(feature = "memberlist")]
 use subject::memberlist::Memberlist;
@@ -53,16 +54,33 @@ fn run(command: Command) -> anyhow::Result<()> {
         }
         Command::Plot(args) => plot::plot(&args),
         Command::Steps(args) => time_steps(&args),
+        Command::States(args) => measure_states(&args),
+        Command::Turnover(args) => print_each([states::turnover::turnover(&args)], args.json),
     }
 }
 
 fn time_steps(args: &Steps) -> anyhow::Result<()> {
-    let mut out = std::io::stdout().lock();
     let time = Duration::from_millis(args.time);
     let lines = args.keys.iter().map(|keys| steps::measure(*keys, time));
-    for line in lines.chain([steps::measure_placement(time)]) {
+    print_each(lines.chain([steps::measure_placement(time)]), args.json)
+}
+
+fn measure_states(args: &States) -> anyhow::Result<()> {
+    let changes =
+        args.entries.iter().filter(|count| **count > 0).map(|count| states::changes(*count));
+    let sizes = args.entry_bytes.iter().filter(|_| args.megabytes > 0);
+    let joins = sizes.map(|size| states::join(args.megabytes, *size, args.repeats));
+    print_each(joins.chain(changes), args.json)
+}
+
+fn print_each(
+    lines: impl IntoIterator<Item = anyhow::Result<Line>>,
+    json: bool,
+) -> anyhow::Result<()> {
+    let mut out = std::io::stdout().lock();
+    for line in lines {
         let line = line?;
-        if args.json { line.print(&mut out)? } else { report::table(&[line], &mut out)? }
+        if json { line.print(&mut out)? } else { report::table(&[line], &mut out)? }
     }
     Ok(())
 }

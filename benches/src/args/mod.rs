@@ -6,7 +6,7 @@ mod each;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use crate::subject::{MAX_DATAGRAM, TransportKind};
-pub(crate) use alone::{Plot, Steps};
+pub(crate) use alone::{Plot, States, Steps, Turnover};
 pub(crate) use each::{
     Churn, Condition, Converge, Detect, FalseDeaths, Join, Limit, Memory, MemoryOf, Pause, Peers,
     QuicOverhead, ScaleKeys, SlowLink, Steady,
@@ -37,6 +37,11 @@ pub(crate) enum Command {
     Plot(Plot),
     /// Single steps between two nodes, such as encoding a message: the median time of each.
     Steps(Steps),
+    /// Large states over QUIC, with keys in random order: for how long a change holds a node's
+    /// thread, and a join beside a plain QUIC stream.
+    States(States),
+    /// Nodes come and go for days: the heap after the grace periods.
+    Turnover(Turnover),
 }
 
 #[derive(Clone, Debug, Subcommand)]
