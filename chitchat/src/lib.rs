@@ -92,7 +92,7 @@
 //! | configure a node | [`ChitchatConfig::builder`] |
 //! | start it | [`spawn`], with a transport |
 //! | supply addresses while it runs | [`set_seeds`](ChitchatHandle::set_seeds), [`contact`](ChitchatHandle::contact) |
-//! | wait until it has the state of its cluster | [`joined`](ChitchatHandle::joined) |
+//! | wait until it has the state of its cluster | [`synced`](ChitchatHandle::synced), [`joined`](ChitchatHandle::joined) |
 //! | write keys | [`set`](ChitchatHandle::set), [`set_many`](ChitchatHandle::set_many), [`set_with_ttl`](ChitchatHandle::set_with_ttl), [`delete`](ChitchatHandle::delete), [`delete_after_ttl`](ChitchatHandle::delete_after_ttl), [`replace_prefix`](ChitchatHandle::replace_prefix) |
 //! | set and delete several keys at once | [`apply_batch`](ChitchatHandle::apply_batch) |
 //! | read the current state | [`snapshot`](ChitchatHandle::snapshot); own keys: [`get`](ChitchatHandle::get) |

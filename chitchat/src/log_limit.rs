@@ -25,6 +25,8 @@ pub(crate) struct LogLimiter {
     kinds: BTreeMap<(&'static str, Option<NodeId>), Kind>,
     /// When each state was last reported.
     states: HashMap<String, Timestamp>,
+    /// When to forget members and states that no longer matter.
+    tidy_at: Timestamp,
 }
 
 #[derive(Debug)]
@@ -39,6 +41,9 @@ impl LogLimiter {
     /// Whether to write this line now. `Some` has the number of lines of its kind that were
     /// suppressed since the last one.
     pub(crate) fn allow(&mut self, line: Line, now: Timestamp) -> Option<u64> {
+        if now >= self.tidy_at {
+            self.tidy(now);
+        }
         if let Some(last) = line.state.as_ref().and_then(|state| self.states.get_mut(state))
             && now.since(std::mem::replace(last, now)) < OVER_AFTER
         {
@@ -70,10 +75,16 @@ impl LogLimiter {
         Some(suppressed)
     }
 
+    fn tidy(&mut self, now: Timestamp) {
+        self.tidy_at = now + INTERVAL;
+        self.kinds.retain(|(_, member), kind| {
+            let kept_for = if kind.suppressed > 0 { OVER_AFTER } else { INTERVAL };
+            member.is_none() || now.since(kind.since) < kept_for
+        });
+        self.states.retain(|_, last| now.since(*last) < OVER_AFTER);
+    }
+
     fn remember(&mut self, state: String, now: Timestamp) {
-        if self.states.len() >= MAX_STATES {
-            self.states.retain(|_, last| now.since(*last) < OVER_AFTER);
-        }
         if self.states.len() < MAX_STATES {
             self.states.insert(state, now);
         }
