@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use crate::certificate::CertificateInfo;
 use crate::error::ConfigError;
-use crate::failure;
 use crate::id::{NodeId, is_from_the_future};
 use crate::limits::{Limits, LinkLimits, MAX_KEY_LEN, MAX_PACKED_LEN};
+use crate::liveness;
 use crate::log::{MAX_ADDRS, MAX_VERSION, OwnLog};
 use crate::time::Timestamp;
 use crate::tuning::SHARED_SILENCE;
@@ -151,7 +151,7 @@ impl Config {
 
     /// How long it takes to detect a lone death on a steady network.
     pub fn expected_detection_time(&self) -> Duration {
-        failure::calm_timeout(self.gossip_interval, self.phi_threshold)
+        liveness::calm_timeout(self.gossip_interval, self.phi_threshold)
     }
 
     /// The configured [maximum interval](Config#structfield.max_interval), or its default.

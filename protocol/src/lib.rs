@@ -73,12 +73,12 @@ mod config;
 pub mod digest;
 mod error;
 mod event;
-mod failure;
 #[cfg(feature = "__fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
 mod id;
 mod limits;
+mod liveness;
 mod log;
 mod members;
 pub mod message;

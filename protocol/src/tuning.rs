@@ -81,13 +81,19 @@ pub(crate) const LONGEST_REST: Intervals = Intervals(1_200);
 /// Most gateways keep an unused mapping for at least this long, and transports a connection.
 pub(crate) const CONNECTION_LIFETIME: Duration = Duration::from_secs(30);
 
-/// How long before its deadline a member gets the last call, which may need a handshake.
-pub(crate) fn last_call_lead(interval: Duration, round_trip: Duration) -> Duration {
+/// Probes per round. Each may need a handshake.
+pub(crate) const PROBES_PER_ROUND: usize = 16;
+
+/// In a larger cluster, about so many nodes probe a suspect, and the others hear the result.
+pub(crate) const PROBERS: usize = 128;
+
+/// How long before its deadline a suspect gets the probe, which may need a handshake.
+pub(crate) fn probe_lead(interval: Duration, round_trip: Duration) -> Duration {
     (round_trip * 4).min(interval)
 }
 
 /// How much longer it has for its reply, in case its machine is busy.
-pub(crate) fn last_call_grace(interval: Duration) -> Duration {
+pub(crate) fn probe_grace(interval: Duration) -> Duration {
     interval / 4
 }
 

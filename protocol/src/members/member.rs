@@ -7,9 +7,9 @@ use std::time::Duration;
 use chitchat_notary::PublicKey;
 
 use crate::digest::{FullHash, LogState};
-use crate::failure::Vitals;
 use crate::id::Incarnation;
 use crate::limits::Exceeded;
+use crate::liveness::Vitals;
 use crate::log::{
     Fetch, ForgetRequest, KEY_ADDRS, KEY_INTERVAL, KEY_PROTOCOL, KEY_STATUS, LogCopy, LogDelta,
     PeerView, Progress, STATUS_LEFT, decode_addrs, decode_candidates,

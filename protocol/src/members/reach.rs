@@ -15,8 +15,6 @@ pub(crate) struct Reach {
     /// Tries since it was last heard. Requests until `due_at` belong to the same try.
     tries: u8,
     due_at: Timestamp,
-    /// The last time that it was asked because it was about to be marked dead.
-    pub(crate) called_at: Timestamp,
 }
 
 impl Reach {
@@ -24,7 +22,6 @@ impl Reach {
         heard_at: Timestamp::MIN,
         asked_at: Timestamp::MIN,
         tries: 0,
-        called_at: Timestamp::MIN,
         due_at: Timestamp::MIN,
     };
 

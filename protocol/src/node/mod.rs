@@ -3,7 +3,7 @@
 //! This file dispatches inputs to the modules beside it.
 
 mod exchange;
-mod liveness;
+mod membership;
 mod outputs;
 mod own;
 mod publish;
@@ -29,9 +29,9 @@ use crate::config::Config;
 use crate::digest::MemberHash;
 use crate::error::{ConfigError, DecodeError};
 use crate::event::Notice;
-use crate::failure::{Detector, SelfHealth};
 use crate::id::{ChitchatId, Incarnation};
 use crate::limits::LinkLimits;
+use crate::liveness::Liveness;
 use crate::log::{SortedMap, Trash};
 use crate::members::Members;
 use crate::path::{Origin, Path, Target};
@@ -69,8 +69,7 @@ pub struct Node {
     now: Timestamp,
     own: OwnNode,
     members: Members,
-    detector: Detector,
-    health: SelfHealth,
+    liveness: Liveness,
     exchanges: Exchanges,
     rounds: Rounds,
     seeds: Seeds,
@@ -101,8 +100,6 @@ impl Node {
         let link = config.limits.usable(link);
         let mut rng = StdRng::seed_from_u64(seed);
         let own = OwnNode::new(&config, link, &mut rng, now);
-        let detector =
-            Detector::new(config.gossip_interval, config.phi_threshold, config.max_interval());
         let generation_id = own.identity.incarnation.generation_id;
         let self_id = ChitchatId::new(config.node_id.clone(), generation_id);
         let member_hash = MemberHash::new(own.cluster_id_hash, config.digest_hash_mask);
@@ -110,8 +107,7 @@ impl Node {
         let mut node = Node {
             own,
             members: Members::new(member_hash),
-            detector,
-            health: SelfHealth::new(config.gossip_interval, now),
+            liveness: Liveness::new(&config, now),
             exchanges: Exchanges::new(&config.limits, settings),
             seeds: Seeds::new(config.gossip_interval, now),
             contacts: Contacts::default(),
@@ -239,7 +235,7 @@ impl Node {
                 Timer::Round => self.round(),
                 Timer::Queue => self.open_next(),
                 Timer::Join => self.join(),
-                Timer::Liveness => self.declare_dead(),
+                Timer::Liveness => self.check_liveness(),
                 Timer::Own => self.update_own_log(),
                 Timer::Expiry => self.expire_entries(),
                 Timer::Exchange => self.continue_exchanges(),
@@ -255,7 +251,7 @@ impl Node {
 
     /// When to call [`Node::handle_timeout`] next. Changes with every call.
     pub fn poll_timeout(&self) -> Timestamp {
-        let due = self.timers.next().min(self.health.next_tick());
+        let due = self.timers.next().min(self.liveness.health.next_tick());
         if self.trash.is_empty() { due.max(self.now) } else { self.now }
     }
 
@@ -292,7 +288,9 @@ impl Node {
     fn advance(&mut self, now: Timestamp) {
         // Only a faulty driver's clock goes backwards. Standing still does no harm.
         self.now = self.now.max(now);
-        let Some(pause) = self.health.tick(self.timers.due(Timer::Round), self.now) else { return };
+        let Some(pause) = self.liveness.health.tick(self.timers.due(Timer::Round), self.now) else {
+            return;
+        };
         if let Some(catch_up) = &mut self.seeds.catch_up {
             catch_up.forgive(pause);
         }

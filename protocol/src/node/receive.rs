@@ -12,7 +12,7 @@ use crate::id::NodeId;
 use crate::members::Member;
 use crate::message::{Content, Gossip, Header, Message, Rejection};
 use crate::node::exchange::smoothed;
-use crate::node::liveness::heartbeats::Recognition;
+use crate::node::membership::heartbeats::Recognition;
 use crate::node::{Node, Origin};
 use crate::path::Peer;
 use crate::snapshot::NodeStatus;
@@ -253,7 +253,7 @@ impl Node {
             (None, [addr]) => Some(*addr),
             _ => None,
         };
-        self.health.replied(started);
+        self.liveness.health.replied(started);
         // Where the reply seems to come from does not count: a peer can choose that.
         if let Some(addr) = sent_to {
             self.seeds.record_reply(addr, &header.sender.node_id);
@@ -368,7 +368,7 @@ impl Node {
         if member.incarnation == header.sender.incarnation {
             member.contact.versions = Some(header.versions);
             member.contact.interval = Some(header.gossip_interval);
-            member.vitals.set_interval(member.contact.interval, &mut self.detector);
+            self.liveness.update_interval(member);
             member.contact.reach.record_heard(self.now);
             member.contact.set_path(origin.path, self.now);
             member.contact.token = token.unwrap_or(member.contact.token);

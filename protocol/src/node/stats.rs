@@ -203,22 +203,24 @@ pub struct NodeHealth {
 impl Node {
     /// What this node knows about another one; `None` if that is unknown.
     pub fn node_health(&self, node_id: &str, now: Timestamp) -> Option<NodeHealth> {
-        Some(self.health_of(self.members.get(node_id)?, now))
+        Some(self.health_of(node_id, self.members.get(node_id)?, now))
     }
 
     /// What this node knows about all others.
     pub fn health(&self, now: Timestamp) -> BTreeMap<NodeId, NodeHealth> {
-        let health =
-            |(node_id, member): (&NodeId, _)| (node_id.clone(), self.health_of(member, now));
+        let health = |(node_id, member): (&NodeId, _)| {
+            (node_id.clone(), self.health_of(node_id, member, now))
+        };
         self.members.iter().map(health).collect()
     }
 
-    fn health_of(&self, member: &Member, now: Timestamp) -> NodeHealth {
+    fn health_of(&self, node_id: &str, member: &Member, now: Timestamp) -> NodeHealth {
         let (vitals, contact) = (&member.vitals, &member.contact);
+        let (phi, tolerated_silence) = self.liveness.suspicion(node_id, member, now);
         NodeHealth {
-            phi: vitals.phi(now, &self.health, &self.detector),
+            phi,
             silence: now.since(vitals.last_heartbeat_at()),
-            tolerated_silence: vitals.tolerated(&self.detector),
+            tolerated_silence,
             heartbeat: vitals.heartbeat(),
             round_trip: contact.round_trip,
             bytes_sent: contact.bytes_sent,

@@ -33,7 +33,8 @@ impl Node {
     /// Whether a transfer makes no progress. Pauses of this process are not held against it.
     pub(super) fn has_stalled(&self, transfer: &Transfer, now: Timestamp) -> bool {
         let idle = transfer.idle_for(now);
-        idle > STALL.of(self.config.gossip_interval) + self.health.forgiven(now - idle, now)
+        idle > STALL.of(self.config.gossip_interval)
+            + self.liveness.health.forgiven(now - idle, now)
     }
 
     /// Finds further sources for the transfers in a reply.

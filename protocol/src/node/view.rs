@@ -3,10 +3,13 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use rand::rngs::StdRng;
+
 use crate::config::Config;
 use crate::digest::{Cell, Heartbeat, cell_of};
 use crate::id::{Incarnation, NodeId};
 use crate::limits::LinkLimits;
+use crate::liveness::Liveness;
 use crate::log::{LogToSend, PeerView, PendingLog};
 use crate::members::{LeastState, Member, Members};
 use crate::message::{Header, SelfReport, SenderEntry};
@@ -194,6 +197,12 @@ impl Node {
     pub(super) fn split(&mut self) -> (View<'_>, &Seeds, &mut Rounds) {
         let Node { config, link, now, own, members, seeds, rounds, .. } = self;
         (View { config, link: *link, now: *now, own, members }, seeds, rounds)
+    }
+
+    /// The view, and what else is needed to judge suspects.
+    pub(super) fn split_liveness(&mut self) -> (View<'_>, &mut Liveness, &mut StdRng) {
+        let Node { config, link, now, own, members, liveness, rng, .. } = self;
+        (View { config, link: *link, now: *now, own, members }, liveness, rng)
     }
 
     /// Everything that digests, deltas and replies are made from.

@@ -4,9 +4,9 @@ use rand::RngExt;
 
 use crate::event::Notice;
 use crate::id::{Incarnation, NodeId};
+use crate::liveness::MAX_LEAP;
 use crate::message::{Header, Rejection, SelfReport};
 use crate::node::Node;
-use crate::node::liveness::heartbeats::MAX_LEAP;
 use crate::node::own::identity::Verdict;
 use crate::node::replication::ledger::Account;
 use crate::node::timers::Timer;

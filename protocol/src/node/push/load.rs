@@ -1,12 +1,10 @@
-//! How busy the cluster and this machine are, and how long pushes therefore collect (rule N5).
+//! How busy the cluster is, and how long pushes therefore collect (rule N5).
 
 use std::time::Duration;
 
 use crate::config::Config;
 use crate::time::Timestamp;
-use crate::tuning::{
-    BUSY, BUSY_DELAYS, DELAYS_PER_LOAD, LATENESS_FACTOR, LOAD_MEMORY, PUNCTUAL, STRAINED,
-};
+use crate::tuning::{BUSY, BUSY_DELAYS, DELAYS_PER_LOAD, LATENESS_FACTOR, LOAD_MEMORY};
 
 /// Changes of one log that arrive together count as at most so many. They may be one batch.
 const MAX_TOGETHER: u64 = 3;
@@ -26,13 +24,11 @@ pub(super) struct Load {
     /// The recent changes at `counted_at`. Older ones count less.
     changes: f64,
     counted_at: Timestamp,
-    /// Smoothed.
-    lateness: Duration,
 }
 
 impl Load {
     pub(super) fn new(now: Timestamp) -> Load {
-        Load { changes: 0.0, counted_at: now, lateness: Duration::ZERO }
+        Load { changes: 0.0, counted_at: now }
     }
 
     fn changes(&self, config: &Config, now: Timestamp) -> f64 {
@@ -49,23 +45,14 @@ impl Load {
         self.counted_at = now;
     }
 
-    pub(super) fn record_lateness(&mut self, late: Duration, config: &Config) {
-        let late = late.saturating_sub(PUNCTUAL).min(config.gossip_interval / 2);
-        self.lateness = (self.lateness * 3 + late) / 4;
-    }
-
-    /// Whether the machine lacks the CPU time for what this node already does.
-    pub(super) fn is_strained(&self, config: &Config) -> bool {
-        self.lateness > config.gossip_interval / STRAINED
-    }
-
-    pub(super) fn gear(&self, config: &Config, now: Timestamp) -> Gear {
+    /// `lateness` is that of this node's timers.
+    pub(super) fn gear(&self, config: &Config, lateness: Duration, now: Timestamp) -> Gear {
         let (least, load) = (config.push_delay, self.changes(config, now) / BUSY);
         if load <= 1.0 {
             return Gear::Push(least);
         }
         let paced = least.mul_f64(BUSY_DELAYS + DELAYS_PER_LOAD * load);
-        let delay = paced + self.lateness * LATENESS_FACTOR;
+        let delay = paced + lateness * LATENESS_FACTOR;
         match config.max_push_delay.map_or(delay, |most| most.min(delay)) {
             delay if delay <= least * 2 => Gear::Push(delay),
             delay if delay < config.gossip_interval => Gear::Exchange(delay),
@@ -83,13 +70,13 @@ mod tests {
         let (mut config, now) = (Config::lan("cluster", "node"), Timestamp::ZERO);
         let (mut load, fastest) = (Load::new(now), Gear::Push(config.push_delay));
         load.record_changes(10_000, &config, now);
-        assert_eq!(load.gear(&config, now), fastest, "one batch");
+        assert_eq!(load.gear(&config, Duration::ZERO, now), fastest, "one batch");
         (0..50).for_each(|_| load.record_changes(1, &config, now));
-        assert!(matches!(load.gear(&config, now), Gear::Exchange(_)));
-        (0..9).for_each(|_| load.record_lateness(Duration::from_millis(50), &config));
-        assert_eq!(load.gear(&config, now), Gear::Rounds);
-        assert_eq!(load.gear(&config, now + Duration::from_secs(3)), fastest, "quiet again");
+        assert!(matches!(load.gear(&config, Duration::ZERO, now), Gear::Exchange(_)));
+        let late = Duration::from_millis(45);
+        assert_eq!(load.gear(&config, late, now), Gear::Rounds);
+        assert_eq!(load.gear(&config, late, now + Duration::from_secs(3)), fastest, "quiet again");
         config.max_push_delay = Some(config.push_delay);
-        assert_eq!(load.gear(&config, now), fastest);
+        assert_eq!(load.gear(&config, late, now), fastest);
     }
 }

@@ -9,7 +9,6 @@ mod recent;
 mod token_bucket;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
@@ -158,7 +157,7 @@ impl Node {
     }
 
     fn gear(&self) -> Gear {
-        self.pushes.load.gear(&self.config, self.now)
+        self.pushes.load.gear(&self.config, self.liveness.health.lateness(), self.now)
     }
 
     fn schedule_push(&mut self) {
@@ -177,12 +176,7 @@ impl Node {
 
     /// Whether timers are so late that further requests would only delay the replies (rule D12).
     pub(super) fn is_strained(&self) -> bool {
-        self.pushes.load.is_strained(&self.config)
-    }
-
-    /// A timer was late by this much.
-    pub(super) fn note_lateness(&mut self, late: Duration) {
-        self.pushes.load.record_lateness(late, &self.config);
+        self.liveness.health.is_strained()
     }
 
     /// Rule N3: schedules the list.
@@ -195,7 +189,7 @@ impl Node {
     /// Passes on what has changed since the last time.
     pub(super) fn push(&mut self) {
         let changes = std::mem::take(&mut self.pushes.waiting);
-        self.note_lateness(self.now.since(self.pushes.due));
+        self.liveness.health.record_lateness(self.now.since(self.pushes.due));
         match self.gear() {
             _ if !self.pushes() => {}
             Gear::Push(_) => self.push_changes(&changes),

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::event::Notice;
-use crate::failure::HeartbeatReport;
 use crate::id::NodeId;
+use crate::liveness::HeartbeatReport;
 use crate::log::{Head, LogDelta};
 use crate::members::Credential;
 use crate::message::Rejection;
 use crate::node::Node;
-use crate::node::liveness::heartbeats::Recognition;
+use crate::node::membership::heartbeats::Recognition;
 use crate::node::receive::Context;
 use crate::node::replication::ledger::Account;
 use crate::node::replication::verify::ProofError;
@@ -206,7 +206,7 @@ impl Node {
         match self.record_heartbeat(&delta.node_id, HeartbeatReport::from(delta), reporter) {
             Recognition::Member => Ok(false),
             Recognition::New => {
-                let age = delta.age.map(|age| self.health.aged(age, self.now));
+                let age = delta.age.map(|age| self.liveness.health.aged(age, self.now));
                 let is_admitted = age.is_some_and(|age| self.admit(delta, age, reporter));
                 if is_admitted { Ok(true) } else { Err(Rejected::NotAdmitted) }
             }
@@ -242,7 +242,8 @@ impl Node {
     /// Adds a new member or a later incarnation, if there is room.
     fn admit(&mut self, delta: &LogDelta<'_>, age: Duration, reporter: &str) -> bool {
         let is_hearsay = *delta.node_id != *reporter;
-        let mut member = self.new_member(delta.incarnation, delta.heartbeat, age);
+        let mut member =
+            self.liveness.new_member(delta.incarnation, delta.heartbeat, age, self.now);
         member.copy.set_bin(self.trash.bin());
         if !member.is_live() && self.view().is_forgotten(delta) {
             return false;
@@ -280,11 +281,10 @@ impl Node {
         let Some(member) = self.members.get_mut(node_id) else { return };
         let is_first = !member.has_changed();
         member.copy_changed(now);
-        member.vitals.set_interval(member.contact.interval, &mut self.detector);
+        self.liveness.update_interval(member);
         // Only its log shows that a new member has a longer interval.
-        let is_alive = is_first
-            && member.vitals.revives(now, &self.detector)
-            && member.status == NodeStatus::Dead;
+        let is_alive =
+            is_first && self.liveness.is_recent(member, now) && member.status == NodeStatus::Dead;
         let left = member.has_left();
         if let Some(due) = member.copy.next_deadline() {
             self.timers.lower(Timer::Expiry, due);
@@ -293,7 +293,6 @@ impl Node {
             self.members.set_status(node_id, NodeStatus::Left);
         } else if is_alive {
             self.members.set_status(node_id, NodeStatus::Alive);
-            self.timers.lower(Timer::Liveness, now);
         }
         self.report_versions_of(node_id);
         let Some(node_id) = self.members.get_key_value(node_id).map(|(id, _)| id.clone()) else {

@@ -6,11 +6,10 @@ use std::time::Duration;
 use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
 
-use crate::failure::Standing;
 use crate::id::NodeId;
+use crate::liveness::Mode;
 use crate::members::Member;
 use crate::node::exchange::Purpose;
-use crate::node::liveness::last_call::MAX_LAST_CALLS;
 use crate::node::round::active_set::ActiveSet;
 use crate::node::round::partners::Census;
 use crate::node::timers::Timer;
@@ -33,8 +32,6 @@ pub(in crate::node) struct Rounds {
     pub(in crate::node) rotation: usize,
     pub(in crate::node) active: ActiveSet,
     pub(in crate::node) census: Census,
-    /// How many more last calls this round allows (rule D10).
-    pub(in crate::node) last_calls: usize,
 }
 
 impl Rounds {
@@ -46,7 +43,6 @@ impl Rounds {
             rotation,
             active: ActiveSet::default(),
             census: Census::default(),
-            last_calls: MAX_LAST_CALLS,
         }
     }
 
@@ -63,10 +59,10 @@ impl Rounds {
 /// How many live peers to ask at once in the first round after an own pause.
 const AFTER_PAUSE: usize = 16;
 
-/// How many live peers to ask at once while a member is about to be marked dead.
-const IN_DOUBT: usize = 2;
+/// How many live peers to ask at once while there is a suspect.
+const SEARCHED: usize = 2;
 
-/// How many of the members that are about to be marked dead are asked themselves.
+/// How many suspects are asked themselves in a round.
 const MAX_SILENT: usize = 8;
 
 /// If one in so many live members is out of reach, all peers of a round are asked. If fewer are,
@@ -80,7 +76,6 @@ impl Node {
         let late = self.now.since(self.rounds.due);
         let next = self.rounds.schedule_next(self.config.gossip_interval, self.now);
         self.timers.set(Timer::Round, next);
-        self.detector.update();
         self.ledger.settle(self.now);
         self.exchanges.forget_old(self.now);
         self.tend_transfers();
@@ -92,14 +87,21 @@ impl Node {
             self.own.identity.beat(self.now);
         }
         self.rounds.rotation = self.rounds.rotation.wrapping_add(1);
-        (self.rounds.census, self.rounds.last_calls) =
-            (self.view().census(self.rounds.census), MAX_LAST_CALLS);
-        self.detector.set_slowest(self.rounds.census.slowest);
-        self.note_lateness(late);
+        self.rounds.census = self.view().census(self.rounds.census);
+        self.liveness.start_round(late, self.rounds.census.slowest);
+        self.liveness.find_suspects(&mut self.members, self.now);
         let mut rng = self.rng.fork();
-        let is_strained = self.is_strained();
-        let (at_once, purpose, silent) =
-            if is_strained { (0, Purpose::Round, Vec::new()) } else { self.in_a_hurry(&mut rng) };
+        let mode = self.liveness.take_mode(MAX_SILENT, &mut rng);
+        let is_strained = mode == Mode::Strained;
+        let (at_once, purpose, silent) = match mode {
+            Mode::Normal | Mode::Strained => (0, Purpose::Round, Vec::new()),
+            // To repeat these requests would add to the load that may have caused the pause.
+            Mode::Resumed => (AFTER_PAUSE, Purpose::Round, Vec::new()),
+            Mode::Searching(suspects) => {
+                self.out.counters.rounds_in_doubt += 1;
+                (SEARCHED, Purpose::Urgent { attempt: 0 }, suspects)
+            }
+        };
         let count = at_once + self.config.fanout;
         let (view, seeds, rounds) = self.split();
         let (mut live, mut others) =
@@ -126,7 +128,6 @@ impl Node {
             let partner = live.drain(..).take(1 + skipped).next_back();
             let other = others.drain(..).choose(&mut rng);
             live.extend(if rng.random_ratio(1, 8) { other.or(partner) } else { partner.or(other) });
-            self.rounds.last_calls = 1;
         }
         self.rounds.waiting = live.split_off(at_once.min(live.len())).into();
         self.rounds.awaited = None;
@@ -138,7 +139,8 @@ impl Node {
             self.gossip_with(target, Purpose::Round);
         }
         for peer in silent {
-            // A handshake is left to the last call.
+            // If a liar has claimed a later heartbeat, only the suspect itself can tell (rule D9). A
+            // handshake is left to the probe.
             let is_connected = |member: &Member| member.contact.reach.is_connected(self.now);
             let is_cheap = self.view().capacity().is_none()
                 || self.members.get(&peer).is_some_and(is_connected);
@@ -146,6 +148,7 @@ impl Node {
                 self.gossip_with(target, Purpose::Round);
             }
         }
+        self.judge_suspects();
         self.revisit_aliases();
         self.revisit_untrusted();
         self.tend_families();
@@ -153,30 +156,6 @@ impl Node {
             let due = self.now + self.config.gossip_interval / 4;
             self.timers.set(Timer::Join, due);
         }
-    }
-
-    /// How many live peers to ask at once in this round, and with which requests. Then the members
-    /// that are about to be marked dead.
-    fn in_a_hurry(&mut self, rng: &mut impl RngExt) -> (usize, Purpose, Vec<NodeId>) {
-        if self.health.take_hurry() {
-            // Peers are about to mark this node dead, because it has paused (rule D6). To repeat
-            // these requests would add to the load that may have been the reason.
-            return (AFTER_PAUSE, Purpose::Round, Vec::new());
-        }
-        let is_in_doubt = |(_, it): &(&NodeId, &Member)| {
-            it.is_live()
-                && it.vitals.standing(self.now, &self.health, &self.detector) == Standing::Suspect
-        };
-        let in_doubt = self.members.iter().filter(is_in_doubt).map(|(node_id, _)| node_id);
-        let silent: Vec<NodeId> = in_doubt.sample(rng, MAX_SILENT).into_iter().cloned().collect();
-        if silent.is_empty() {
-            return (0, Purpose::Round, silent);
-        }
-        // Others may have heard of a silent member. But if a liar has claimed a later heartbeat, only
-        // the member itself can tell (rule D9).
-        self.out.counters.rounds_in_doubt += 1;
-        self.timers.lower(Timer::Liveness, self.now);
-        (IN_DOUBT, Purpose::Urgent { attempt: 0 }, silent)
     }
 
     /// Starts the next exchange of the round. The one after it follows when this one is answered,

@@ -231,7 +231,7 @@ fn member_sets_with_the_same_fingerprint_separate_nobody() {
     let mut with = |host, name: &str, boot| {
         let node = net.node_mut(host);
         let run = Incarnation { generation_id: 1, boot };
-        let member = node.new_member(run, 1, Duration::ZERO);
+        let member = node.liveness.new_member(run, 1, Duration::ZERO, node.now);
         node.members.insert(name.into(), member);
         let hash = node.members.hash();
         hash.fingerprint(node.member_set().hash(), NONCE)

@@ -9,8 +9,8 @@ use rand::{RngExt, SeedableRng};
 
 use crate::config::Config;
 use crate::event::Notice;
-use crate::failure::HeartbeatReport;
 use crate::limits::LinkLimits;
+use crate::liveness::HeartbeatReport;
 use crate::message::Content;
 use crate::node::{Node, Origin};
 use crate::time::Timestamp;

@@ -36,8 +36,8 @@ impl Node {
             let is_requested = || {
                 // A liar can make a live member look dead for a moment.
                 let is_certain = || {
-                    let due = member.vitals.deadline(self.now, &self.health, &self.detector);
-                    member.has_left() || self.now.since(due) > CERTAINLY_DEAD.of(interval)
+                    let overdue = self.liveness.overdue(member, self.now);
+                    member.has_left() || overdue > CERTAINLY_DEAD.of(interval)
                 };
                 let by = requests.requested_by(node_id, incarnation, heartbeat);
                 by.is_some_and(|by| *by == self.config.node_id || is_certain())

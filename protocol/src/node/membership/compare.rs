@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::digest::{
     Cell, Digest, Heartbeat, HeartbeatHash, Heartbeats, Layout, Reading, cell_age, read,
 };
-use crate::failure::{Detector, HeartbeatReport};
+use crate::liveness::{HeartbeatReport, Liveness};
 use crate::members::Member;
 use crate::message::Header;
 use crate::node::View;
@@ -13,7 +13,7 @@ use crate::node::View;
 /// Compares the heartbeats that a peer knows with those that this node knows.
 pub(in crate::node) struct HeartbeatComparison<'a> {
     view: View<'a>,
-    detector: &'a Detector,
+    liveness: &'a Liveness,
     header: &'a Header<'a>,
     /// The members of the peer's digest.
     layout: &'a Layout,
@@ -45,7 +45,7 @@ impl<'a> View<'a> {
         digest: &Digest<'_>,
         header: &'a Header<'a>,
         delay: Duration,
-        detector: &'a Detector,
+        liveness: &'a Liveness,
     ) -> HeartbeatComparison<'a> {
         let sender = self.members.get(&header.sender.node_id);
         let sender = sender.filter(|it| it.incarnation == header.sender.incarnation);
@@ -57,7 +57,7 @@ impl<'a> View<'a> {
         };
         let mut found = HeartbeatComparison {
             view: self,
-            detector,
+            liveness,
             header,
             layout,
             me: layout.set().place_of(&self.config.node_id),
@@ -124,7 +124,7 @@ impl HeartbeatComparison<'_> {
         let age = cell_age(age, self.header.gossip_interval);
         let age = age.start.saturating_add(self.delay)..age.end.saturating_add(self.delay);
         let known = (member.vitals.heartbeat(), view.age_of(member));
-        match read(heartbeat, &age, known, member.vitals.interval(self.detector)) {
+        match read(heartbeat, &age, known, self.liveness.interval_of(member)) {
             Reading::Same => {}
             Reading::Older => match view.cell_of(member) {
                 cell @ Cell::Live { .. } => self.ours.newer.push((position, cell)),

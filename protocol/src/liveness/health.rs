@@ -1,10 +1,11 @@
-//! Detects when this node itself is the problem: own pauses and deafness (rules D6 and D7).
+//! Detects when this node itself is the problem: pauses, deafness and strain (rules D6, D7 and
+//! D12).
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::time::Timestamp;
-use crate::tuning::{DEAF_AFTER, HURRY_PAUSE, QUEUED_AFTER_PAUSE};
+use crate::tuning::{DEAF_AFTER, HURRY_PAUSE, PUNCTUAL, QUEUED_AFTER_PAUSE, STRAINED};
 
 /// Number of own pauses that are remembered.
 const REMEMBERED: usize = 8;
@@ -27,6 +28,8 @@ pub(crate) struct SelfHealth {
     /// Whether the next round is hurried.
     hurries: bool,
     may_hurry_at: Timestamp,
+    /// How late timers are, smoothed.
+    lateness: Duration,
 }
 
 /// Messages that were queued during a pause of this process. They look younger than they are.
@@ -51,6 +54,7 @@ impl SelfHealth {
             queue: None,
             hurries: false,
             may_hurry_at: now,
+            lateness: Duration::ZERO,
         }
     }
 
@@ -99,6 +103,21 @@ impl SelfHealth {
     /// this node dead.
     pub(crate) fn take_hurry(&mut self) -> bool {
         std::mem::take(&mut self.hurries)
+    }
+
+    /// A timer was late by this much.
+    pub(crate) fn record_lateness(&mut self, late: Duration) {
+        let late = late.saturating_sub(PUNCTUAL).min(self.interval / 2);
+        self.lateness = (self.lateness * 3 + late) / 4;
+    }
+
+    pub(crate) fn lateness(&self) -> Duration {
+        self.lateness
+    }
+
+    /// Whether the machine lacks the CPU time for what this node already does.
+    pub(crate) fn is_strained(&self) -> bool {
+        self.lateness > self.interval / STRAINED
     }
 
     /// Remembers a pause. One that begins where the last has ended prolongs that one.

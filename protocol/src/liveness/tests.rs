@@ -43,7 +43,7 @@ fn calm_peer(health: &SelfHealth) -> (Vitals, Timestamp) {
 
 /// Whether the peer is still live.
 fn is_live(vitals: &Vitals, now: Timestamp, health: &SelfHealth) -> bool {
-    now <= vitals.deadline(now, health, &detector())
+    vitals.silence(now, health) <= vitals.tolerated(&detector())
 }
 
 #[test]
@@ -54,21 +54,20 @@ fn a_calm_peer_is_dead_after_about_five_intervals() {
     assert!((INTERVAL * 4..INTERVAL * 6).contains(&timeout), "{timeout:?}");
     assert!(is_live(&vitals, last + timeout - millis(1), &health));
     assert!(!is_live(&vitals, last + timeout + millis(1), &health));
-    assert!((vitals.phi(last + timeout, &health, &detector()) - 8.0).abs() < 0.01);
     let expected = calm_timeout(INTERVAL, 8.0);
     assert!(expected >= timeout && expected < timeout * 2, "{expected:?}");
 }
 
 #[test]
-fn a_peer_is_in_doubt_before_it_is_dead_but_not_while_its_silence_is_usual() {
+fn a_peer_is_a_suspect_before_it_is_dead_but_not_while_its_silence_is_usual() {
     let health = SelfHealth::new(INTERVAL, at(0));
     let (vitals, last) = calm_peer(&health);
-    let is_in_doubt =
-        |silence| vitals.standing(last + silence, &health, &detector()) == Standing::Suspect;
+    let is_suspect =
+        |silence| vitals.standing(last + silence, &health, &detector()).0 == Standing::Suspect;
     let timeout = vitals.timeout(&detector());
-    assert!(!is_in_doubt(INTERVAL * 2));
-    assert!(!is_in_doubt(timeout - INTERVAL * 2));
-    assert!(is_in_doubt(timeout - INTERVAL));
+    assert!(!is_suspect(INTERVAL * 2));
+    assert!(!is_suspect(timeout - INTERVAL * 2));
+    assert!(is_suspect(timeout - INTERVAL));
 }
 
 #[test]

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crate::digest::{is_later, looks_ahead};
-use crate::failure::health::SelfHealth;
-use crate::failure::silences::{CALM_SILENCE, Silences};
-use crate::failure::window::Window;
+use crate::liveness::health::SelfHealth;
+use crate::liveness::silences::{CALM_SILENCE, Silences};
+use crate::liveness::window::Window;
 use crate::log::MAX_VERSION;
 use crate::time::Timestamp;
 use crate::tuning::SLOWEST_PEER;
@@ -15,9 +15,9 @@ const MARGIN: f32 = 3.0;
 /// How many deviations above its own mean are tolerated of a member that is heard less often than
 /// the others (rule D4).
 const DEVIATIONS: f32 = 4.0;
-/// Other peers are asked about a silent member for this long before phi reaches 8, in intervals
-/// (rule D9). With more, these requests would be a considerable part of the traffic.
-const IN_DOUBT: f32 = 1.75;
+/// A member is a suspect for this long before phi reaches 8, in intervals (rule D9). With more, the
+/// search for it would be a considerable part of the traffic.
+const SUSPECT: f32 = 1.75;
 /// Minimum deviation by which an outage is recognised, in intervals.
 const LEAST_DEVIATION: f32 = 0.42;
 
@@ -38,8 +38,6 @@ pub(crate) struct Detector {
     pub(crate) interval: Duration,
     pub(crate) phi_threshold: f64,
     pub(crate) max_interval: Duration,
-    /// No timeout is shorter than this.
-    least_timeout: Duration,
     silences: Silences,
     /// The stretch of the peer whose message is being handled.
     sender_stretch: f32,
@@ -49,16 +47,11 @@ pub(crate) struct Detector {
 
 impl Detector {
     pub(crate) fn new(interval: Duration, phi_threshold: f64, max_interval: Duration) -> Detector {
-        let least = f64::from(MARGIN) * interval.as_secs_f64();
-        // Slightly less, to allow for rounding.
-        let seconds = 0.99 * phi_threshold / f64::from(SCALE) * least;
-        let least_timeout = Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
         let silences = Silences::new(interval);
         Detector {
             interval,
             phi_threshold,
             max_interval,
-            least_timeout,
             silences,
             sender_stretch: 1.0,
             slowest: 1.0,
@@ -206,7 +199,7 @@ impl Vitals {
             }
             return false;
         }
-        let elapsed = self.elapsed(now, health);
+        let elapsed = self.silence(now, health);
         self.stretch =
             (self.stretch * STRETCH_FADING).max(self.own_stretch).max(detector.sender_stretch);
         self.heartbeat = heartbeat;
@@ -233,7 +226,7 @@ impl Vitals {
     }
 
     /// Time since the latest heartbeat, without own pauses.
-    fn elapsed(&self, now: Timestamp, health: &SelfHealth) -> Duration {
+    pub(crate) fn silence(&self, now: Timestamp, health: &SelfHealth) -> Duration {
         let forgiven = health.forgiven(self.last_heartbeat_at, now);
         now.since(self.last_heartbeat_at).saturating_sub(forgiven)
     }
@@ -244,12 +237,6 @@ impl Vitals {
         own.max(detector.usual_allowance() * self.stretch)
     }
 
-    /// The current phi (rule D4).
-    pub(crate) fn phi(&self, now: Timestamp, health: &SelfHealth, detector: &Detector) -> f64 {
-        let elapsed = self.elapsed(now, health).as_secs_f64();
-        detector.phi_threshold * elapsed / self.tolerated(detector).as_secs_f64()
-    }
-
     /// How much silence is tolerated now: the timeout, and the extra time of a shared silence.
     pub(crate) fn tolerated(&self, detector: &Detector) -> Duration {
         self.timeout(detector).saturating_add(self.extra())
@@ -257,6 +244,11 @@ impl Vitals {
 
     pub(crate) fn extra(&self) -> Duration {
         Duration::try_from_secs_f32(self.extra).unwrap_or(Duration::MAX)
+    }
+
+    /// It is no suspect any more.
+    pub(crate) fn end_extra(&mut self) {
+        self.extra = 0.0;
     }
 
     /// Sets the extra time to what the present share of late members gives (rule D7).
@@ -270,7 +262,7 @@ impl Vitals {
         health: &SelfHealth,
         detector: &Detector,
     ) {
-        let overdue = self.elapsed(now, health).saturating_sub(self.timeout(detector));
+        let overdue = self.silence(now, health).saturating_sub(self.timeout(detector));
         if overdue > self.extra().saturating_add(detector.interval / 2) {
             // Its silence was its own. Those that are late now have another reason.
             return;
@@ -288,43 +280,30 @@ impl Vitals {
         detector.timeout(detector.usual_allowance() * (detector.slowest - self.stretch).max(0.0))
     }
 
+    /// Also returns the seconds that are left of its timeout.
     pub(crate) fn standing(
         &self,
         now: Timestamp,
         health: &SelfHealth,
         detector: &Detector,
-    ) -> Standing {
-        let elapsed = self.elapsed(now, health).as_secs_f32() / detector.patience();
+    ) -> (Standing, f32) {
+        let elapsed = self.silence(now, health).as_secs_f32() / detector.patience();
         let interval = self.stretch * detector.interval.as_secs_f32();
         // Beyond a gateway or a slow link, a member is regularly later than most.
         let own_usual = self.window.mean() + DEVIATIONS / 2.0 * self.window.deviation();
-        match (self.allowance(detector) - elapsed) / interval {
-            left if left < IN_DOUBT => Standing::Suspect,
+        let left = self.allowance(detector) - elapsed;
+        let standing = match left / interval {
+            left if left < SUSPECT => Standing::Suspect,
             left if left < MARGIN && elapsed > own_usual => Standing::Late,
             _ => Standing::Heard,
-        }
-    }
-
-    /// When the peer will be marked dead if no heartbeat arrives.
-    pub(crate) fn deadline(
-        &self,
-        now: Timestamp,
-        health: &SelfHealth,
-        detector: &Detector,
-    ) -> Timestamp {
-        let forgiven = health.forgiven(self.last_heartbeat_at, now);
-        self.last_heartbeat_at + self.tolerated(detector) + forgiven
-    }
-
-    /// A lower bound for [`Vitals::deadline`] that is cheap to compute.
-    pub(crate) fn deadline_is_after(&self, detector: &Detector) -> Timestamp {
-        self.last_heartbeat_at + detector.least_timeout
+        };
+        (standing, left * detector.patience())
     }
 
     /// Whether the latest heartbeat is recent enough to make a dead or new peer alive. Own pauses
     /// are not subtracted, because other nodes have measured the age.
     pub(crate) fn revives(&self, now: Timestamp, detector: &Detector) -> bool {
-        let silence = now.since(self.last_heartbeat_at);
-        silence <= detector.least_timeout || silence <= self.timeout(detector)
+        now.since(self.last_heartbeat_at).as_secs_f32()
+            <= detector.patience() * self.allowance(detector)
     }
 }

@@ -1,24 +1,16 @@
-//! Records heartbeats: who is alive, and as which incarnation.
+//! Takes the heartbeats from messages, and recognises the incarnations that they belong to.
 
 use std::time::Duration;
 
 use crate::digest::{Digest, Heartbeat, Heartbeats, Layout};
 use crate::event::Notice;
-use crate::failure::{HeartbeatReport, Vitals};
-use crate::id::{Incarnation, NodeId};
-use crate::log::{KEY_INTERVAL, MAX_VERSION};
-use crate::members::Member;
+use crate::id::NodeId;
+use crate::liveness::{HeartbeatReport, credible};
+use crate::log::KEY_INTERVAL;
 use crate::message::{Header, SelfReport};
-use crate::node::liveness::compare::HeartbeatComparison;
-use crate::node::timers::Timer;
+use crate::node::membership::compare::HeartbeatComparison;
 use crate::node::{Node, View};
-use crate::snapshot::NodeStatus;
-use crate::tuning::{CERTAINLY_LATER, OVERSTATED_AFTER};
-
-/// A heartbeat that others report counts as at most this far ahead of the known one. The owner
-/// raises its own heartbeat above what it hears (rule C2), so a liar could otherwise use up all
-/// numbers with one message.
-pub(in crate::node) const MAX_LEAP: u64 = 1 << 20;
+use crate::tuning::CERTAINLY_LATER;
 
 /// A late message may have a heartbeat that is up to this far below the recorded one of a removed
 /// node. If a lower one was certainly emitted later, the record is false.
@@ -83,9 +75,9 @@ impl Node {
         let round_trip = sender.and_then(|member| member.contact.round_trip).unwrap_or_default();
         // The message has probably been on its way for this long, including the time in this node's
         // own queue.
-        let delay = self.health.aged(round_trip / 2, self.now);
+        let delay = self.liveness.health.aged(round_trip / 2, self.now);
         let HeartbeatComparison { ours, newer, own, .. } =
-            self.view().compare_heartbeats(layout, digest, header, delay, &self.detector);
+            self.view().compare_heartbeats(layout, digest, header, delay, &self.liveness);
         if let Some(sender) = self.members.get_mut(reporter)
             && sender.incarnation == header.sender.incarnation
         {
@@ -124,8 +116,7 @@ impl Node {
         header: &Header<'_>,
         proven: bool,
     ) -> Recognition {
-        self.detector.set_sender_interval(header.gossip_interval);
-        if let Some(silence) = self.health.heard(self.now) {
+        if let Some(silence) = self.liveness.record_message(header, self.now) {
             self.out.notify(Notice::HearingAgain { silence });
         }
         let sender = &header.sender;
@@ -148,8 +139,11 @@ impl Node {
             heartbeat: if header.observer { 0 } else { sender.heartbeat },
             age: Some(sender.age),
         };
-        if self.own.credentials.is_on() {
-            self.correct_heartbeat(header);
+        if self.own.credentials.is_on()
+            && let Some(member) = self.members.get_mut(&sender.node_id)
+            && member.incarnation == sender.incarnation
+        {
+            self.liveness.correct_heartbeat(member, header, self.now);
         }
         // The node itself confirms that it exists.
         self.record_heartbeat(&sender.node_id, report, &sender.node_id)
@@ -167,24 +161,6 @@ impl Node {
         }
     }
 
-    /// Corrects the sender's heartbeat if others have overstated it.
-    fn correct_heartbeat(&mut self, header: &Header<'_>) {
-        let sender = &header.sender;
-        let emitted = self.now - self.health.aged(sender.age, self.now);
-        let Some(member) = self.members.get_mut(&sender.node_id) else { return };
-        if member.incarnation != sender.incarnation {
-            return;
-        }
-        let known = member.vitals.heartbeat();
-        let since_known = emitted.since(member.vitals.last_heartbeat_at());
-        let longest = OVERSTATED_AFTER.of(self.config.gossip_interval.max(header.gossip_interval));
-        if known > sender.heartbeat.saturating_add(MAX_LEAP) {
-            member.vitals = Vitals::new(sender.heartbeat, emitted, &self.detector);
-        } else if known >= sender.heartbeat && since_known > longest {
-            member.vitals.lower(sender.heartbeat.saturating_sub(1));
-        }
-    }
-
     /// Records a heartbeat, from the node itself or through others (rules D2, L2, L7).
     pub(in crate::node) fn record_heartbeat(
         &mut self,
@@ -193,7 +169,7 @@ impl Node {
         reporter: &str,
     ) -> Recognition {
         let report = HeartbeatReport {
-            age: report.age.map(|age| self.health.aged(age, self.now)),
+            age: report.age.map(|age| self.liveness.health.aged(age, self.now)),
             ..report
         };
         let index = self.members.index(node_id);
@@ -208,7 +184,6 @@ impl Node {
     fn record_fast(&mut self, index: usize, report: HeartbeatReport, reporter: &str) -> bool {
         let HeartbeatReport { incarnation, heartbeat, age } = report;
         let acceptance = self.config.acceptance();
-        let (now, health, detector) = (self.now, &self.health, &mut self.detector);
         let Some((node_id, member)) = self.members.nth_mut(index) else { return false };
         if member.incarnation != incarnation {
             return false;
@@ -220,12 +195,7 @@ impl Node {
         let Some(age) = age.filter(|age| *age <= acceptance && member.is_live()) else {
             return false;
         };
-        if member.vitals.record(heartbeat, age, now, health, detector)
-            && member.vitals.deadline_is_after(detector) < self.timers.due(Timer::Liveness)
-        {
-            let due = member.vitals.deadline(now, health, detector);
-            self.timers.lower(Timer::Liveness, due);
-        }
+        self.liveness.record_heartbeat(member, heartbeat, age, self.now);
         true
     }
 
@@ -259,54 +229,14 @@ impl Node {
         if incarnation > member.incarnation {
             return Recognition::New;
         }
-        let (now, health, detector) = (self.now, &self.health, &mut self.detector);
         let Some(member) = self.members.get_mut(node_id) else {
             return Recognition::New;
         };
         let heartbeat = credible(heartbeat, member, node_id, reporter);
-        if member.vitals.record(heartbeat, age, now, health, detector) {
-            let is_live = member.is_live() || member.vitals.revives(now, detector);
-            let status = match member.status {
-                // Alive again after a newer heartbeat, if that is recent enough (rule D5).
-                _ if is_live && !member.has_left() => NodeStatus::Alive,
-                // Recent enough to be gossiped again (rule L6).
-                NodeStatus::ScheduledForDeletion if member.has_left() => NodeStatus::Left,
-                NodeStatus::ScheduledForDeletion => NodeStatus::Dead,
-                status => status,
-            };
-            if status == NodeStatus::Alive {
-                let due = member.vitals.deadline(now, health, detector);
-                self.timers.lower(Timer::Liveness, due);
-            }
-            if self.members.set_status(node_id, status) {
-                self.out.dirty.insert(NodeId::from(node_id));
-            }
+        let status = self.liveness.record_heartbeat(member, heartbeat, age, self.now);
+        if self.members.set_status(node_id, status) {
+            self.out.dirty.insert(NodeId::from(node_id));
         }
         Recognition::Member
     }
-
-    /// A new member, starting with this heartbeat.
-    pub(in crate::node) fn new_member(
-        &mut self,
-        incarnation: Incarnation,
-        heartbeat: u64,
-        age: Duration,
-    ) -> Member {
-        // Leaves enough numbers for the real heartbeats, which the owner raises above false ones.
-        let heartbeat = heartbeat.min(MAX_VERSION / 2);
-        let vitals = Vitals::new(heartbeat, self.now - age, &self.detector);
-        let live = vitals.revives(self.now, &self.detector);
-        if live {
-            let due = vitals.deadline(self.now, &self.health, &self.detector);
-            self.timers.lower(Timer::Liveness, due);
-        }
-        let status = if live { NodeStatus::Alive } else { NodeStatus::Dead };
-        Member::new(incarnation, vitals, status)
-    }
-}
-
-/// Limits a heartbeat that another peer reports ([`MAX_LEAP`]).
-fn credible(heartbeat: u64, member: &Member, node_id: &str, reporter: &str) -> u64 {
-    let most = member.vitals.heartbeat().saturating_add(MAX_LEAP);
-    if heartbeat <= most || node_id == reporter { heartbeat } else { most }
 }

@@ -1,0 +1,104 @@
+//! What a heartbeat does to a member (rules D2, D5 and D11).
+
+use std::time::Duration;
+
+use crate::id::Incarnation;
+use crate::liveness::{Liveness, Vitals};
+use crate::log::MAX_VERSION;
+use crate::members::Member;
+use crate::message::Header;
+use crate::snapshot::NodeStatus;
+use crate::time::Timestamp;
+use crate::tuning::OVERSTATED_AFTER;
+
+/// A heartbeat that others report counts as at most this far ahead of the known one. The owner
+/// raises its own heartbeat above what it hears (rule C2), so a liar could otherwise use up all
+/// numbers with one message.
+pub(crate) const MAX_LEAP: u64 = 1 << 20;
+
+/// Limits a heartbeat that another peer reports ([`MAX_LEAP`]).
+pub(crate) fn credible(heartbeat: u64, member: &Member, node_id: &str, reporter: &str) -> u64 {
+    let most = member.vitals.heartbeat().saturating_add(MAX_LEAP);
+    if heartbeat <= most || node_id == reporter { heartbeat } else { most }
+}
+
+impl Liveness {
+    /// A message has arrived, and the heartbeats that follow are from it. Returns how long this
+    /// node was deaf, if it was.
+    pub(crate) fn record_message(
+        &mut self,
+        header: &Header<'_>,
+        now: Timestamp,
+    ) -> Option<Duration> {
+        self.detector.set_sender_interval(header.gossip_interval);
+        self.health.heard(now)
+    }
+
+    /// A new member, starting with this heartbeat.
+    pub(crate) fn new_member(
+        &self,
+        incarnation: Incarnation,
+        heartbeat: u64,
+        age: Duration,
+        now: Timestamp,
+    ) -> Member {
+        // Leaves enough numbers for the real heartbeats, which the owner raises above false ones.
+        let vitals = Vitals::new(heartbeat.min(MAX_VERSION / 2), now - age, &self.detector);
+        let is_live = vitals.revives(now, &self.detector);
+        Member::new(incarnation, vitals, if is_live { NodeStatus::Alive } else { NodeStatus::Dead })
+    }
+
+    /// Records a heartbeat of this age. Returns the status that the member must have now.
+    pub(crate) fn record_heartbeat(
+        &mut self,
+        member: &mut Member,
+        heartbeat: u64,
+        age: Duration,
+        now: Timestamp,
+    ) -> NodeStatus {
+        let is_newer = member.vitals.record(heartbeat, age, now, &self.health, &mut self.detector);
+        match member.status {
+            status if !is_newer || member.is_live() => status,
+            _ if !member.has_left() && self.is_recent(member, now) => NodeStatus::Alive,
+            // Recent enough to be gossiped again (rule L6).
+            NodeStatus::ScheduledForDeletion if member.has_left() => NodeStatus::Left,
+            NodeStatus::ScheduledForDeletion => NodeStatus::Dead,
+            status => status,
+        }
+    }
+
+    /// Corrects the heartbeat of a message's verified sender, if others have overstated it.
+    pub(crate) fn correct_heartbeat(
+        &self,
+        member: &mut Member,
+        header: &Header<'_>,
+        now: Timestamp,
+    ) {
+        let sender = &header.sender;
+        debug_assert_eq!(member.incarnation, sender.incarnation, "the heartbeat of another run");
+        let emitted = now - self.health.aged(sender.age, now);
+        let known = member.vitals.heartbeat();
+        let since_known = emitted.since(member.vitals.last_heartbeat_at());
+        let longest = OVERSTATED_AFTER.of(self.detector.interval.max(header.gossip_interval));
+        if known > sender.heartbeat.saturating_add(MAX_LEAP) {
+            member.vitals = Vitals::new(sender.heartbeat, emitted, &self.detector);
+        } else if known >= sender.heartbeat && since_known > longest {
+            member.vitals.lower(sender.heartbeat.saturating_sub(1));
+        }
+    }
+
+    /// Whether a member's latest heartbeat is recent enough to make it alive.
+    pub(crate) fn is_recent(&self, member: &Member, now: Timestamp) -> bool {
+        member.vitals.revives(now, &self.detector)
+    }
+
+    /// A member may have named its gossip interval.
+    pub(crate) fn update_interval(&mut self, member: &mut Member) {
+        member.vitals.set_interval(member.contact.interval, &mut self.detector);
+    }
+
+    /// The interval by which a member's heartbeats in the present message are compared.
+    pub(crate) fn interval_of(&self, member: &Member) -> Duration {
+        member.vitals.interval(&self.detector)
+    }
+}

@@ -1,0 +1,168 @@
+//! Finds the suspects, and decides whom to probe and who is dead (rules D5, D7 and D10).
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use rand::RngExt;
+use rand::seq::SliceRandom;
+
+use crate::digest::mix;
+use crate::event::Notice;
+use crate::id::NodeId;
+use crate::liveness::Liveness;
+use crate::liveness::probe::{Probe, Suspect};
+use crate::liveness::shared::extra_time;
+use crate::liveness::vitals::Standing;
+use crate::members::{Member, Members};
+use crate::time::Timestamp;
+use crate::tuning::{PROBERS, REPRIEVE, probe_grace, probe_lead};
+
+/// What the rest of the node knows about the ways to its members.
+pub(crate) struct Network<'a> {
+    /// Whether this node has an address or a path for a member.
+    pub(crate) is_within_reach: &'a dyn Fn(&Member) -> bool,
+    /// Many members do not answer (rule P7).
+    pub(crate) is_restricted: bool,
+    /// Smoothed, to all peers.
+    pub(crate) round_trip: Duration,
+    /// A number that differs from node to node. It draws those that probe a suspect.
+    pub(crate) lot: u64,
+}
+
+/// What the node has to do now.
+#[derive(Debug)]
+pub(crate) struct Verdict {
+    /// Send these members a request.
+    pub(crate) probes: Vec<NodeId>,
+    /// Mark these members dead.
+    pub(crate) dead: Vec<NodeId>,
+    pub(crate) notices: Vec<Notice>,
+    /// When to judge again, if no round comes before.
+    pub(crate) next: Timestamp,
+}
+
+impl Liveness {
+    /// Visits all members, and gives each suspect its extra time. Called in each round, and before
+    /// each [`Liveness::judge`].
+    pub(crate) fn find_suspects(&mut self, members: &mut Members, now: Timestamp) {
+        let (health, detector) = (&self.health, &self.detector);
+        let (mut late, mut least_left) = (0, f32::INFINITY);
+        let mut suspects = BTreeMap::new();
+        for (node_id, member) in members.iter_mut().filter(|(_, member)| member.is_live()) {
+            let (standing, left) = member.vitals.standing(now, health, detector);
+            late += usize::from(standing >= Standing::Late);
+            if standing == Standing::Suspect {
+                let probe = self.suspects.get(node_id).copied().unwrap_or(Probe::Waiting);
+                suspects.insert(node_id.clone(), probe);
+            } else {
+                member.vitals.end_extra();
+                least_left = least_left.min(left);
+            }
+        }
+        self.next_timeout = now + Duration::try_from_secs_f32(least_left).unwrap_or(Duration::MAX);
+        self.suspects = suspects;
+        let extra = extra_time(self.most_extra, late, members.live());
+        for node_id in self.suspects.keys() {
+            let Some(member) = members.get_mut(node_id) else { continue };
+            member.vitals.extend(extra, now, health, detector);
+        }
+    }
+
+    /// Advances the probe of each suspect.
+    pub(crate) fn judge(
+        &mut self,
+        members: &Members,
+        network: &Network<'_>,
+        rng: &mut impl RngExt,
+        now: Timestamp,
+    ) -> Verdict {
+        let mut verdict = Verdict {
+            probes: Vec::new(),
+            dead: Vec::new(),
+            notices: Vec::new(),
+            next: self.next_timeout - self.lead(network),
+        };
+        let mut suspects: Vec<_> = self.suspects.iter().map(|(id, it)| (id.clone(), *it)).collect();
+        // If the budget is too small for all, each node probes other ones.
+        suspects.shuffle(rng);
+        let grace = probe_grace(self.detector.interval);
+        for (node_id, before) in suspects {
+            let Some(member) = members.get(&node_id) else { continue };
+            debug_assert!(member.is_live(), "the suspect {node_id} is {:?}", member.status);
+            let suspect = self.describe(member, members.live(), network, now);
+            let (node, silence, extra) = (node_id.as_str(), suspect.silence, member.vitals.extra());
+            let timeout = member.vitals.timeout(&self.detector);
+            if silence + grace > timeout && self.health.turns_deaf(now, members.live()) {
+                verdict.notices.push(Notice::Deaf);
+            }
+            let mut probe = before.next(&suspect);
+            if matches!(probe, Probe::Queued { .. })
+                && self.budget > 0
+                && !probe.has_failed(&suspect)
+            {
+                self.budget -= 1;
+                probe = Probe::sent(Duration::ZERO, &suspect);
+                verdict.probes.push(node_id.clone());
+            }
+            if probe.has_failed(&suspect) {
+                tracing::debug!(?node, ?silence, ?timeout, ?extra, ?probe, "suspect is dead");
+                self.suspects.remove(&node_id);
+                verdict.dead.push(node_id);
+                continue;
+            }
+            if std::mem::discriminant(&probe) != std::mem::discriminant(&before) {
+                tracing::debug!(?node, ?silence, ?timeout, ?extra, ?probe, "probe of a suspect");
+            }
+            // The extra time shrinks as soon as the others are heard again.
+            let longest = if extra.is_zero() { Duration::MAX } else { grace };
+            verdict.next = verdict.next.min(now + probe.time_left(&suspect).min(longest));
+            self.suspects.insert(node_id, probe);
+        }
+        // A limit counts only when it has passed.
+        verdict.next = verdict.next.max(now) + Duration::from_micros(1);
+        debug_assert!(verdict.dead.len() + self.suspects.len() <= members.live(), "stale suspects");
+        let live = members.live().saturating_sub(verdict.dead.len());
+        if !verdict.dead.is_empty()
+            && let Some(failed) = self.health.died(verdict.dead.len(), live, now)
+        {
+            verdict.notices.push(Notice::MassFailure { failed, live });
+        }
+        verdict
+    }
+
+    /// What the probe of one of so many `live` members depends on.
+    fn describe(
+        &self,
+        member: &Member,
+        live: usize,
+        network: &Network<'_>,
+        now: Timestamp,
+    ) -> Suspect {
+        let (vitals, reach, detector) = (&member.vitals, &member.contact.reach, &self.detector);
+        let (timeout, detour) = (vitals.timeout(detector), vitals.detour(detector));
+        let reprieve = timeout.mul_f32(REPRIEVE);
+        let lot = mix(network.lot ^ member.incarnation.boot) % live.max(1) as u64;
+        let is_drawn = lot <= (PROBERS * self.suspects.len()) as u64;
+        // Where many members cannot be reached, the silence of one proves nothing. Nor does that of
+        // a stranger whose heartbeats may now come through a slower member (rule D11).
+        let is_unreachable = !reach.is_connected(now)
+            && (network.is_restricted || !detour.is_zero() && !reach.was_heard());
+        Suspect {
+            silence: vitals.silence(now, &self.health),
+            tolerated: vitals.tolerated(detector),
+            lead: self.lead(network),
+            grace: probe_grace(detector.interval),
+            reprieve,
+            asked: Some(now.since(reach.asked_at())).filter(|ago| *ago < detector.interval),
+            is_ours: is_drawn && (network.is_within_reach)(member),
+            by_hearsay: is_unreachable.then(|| timeout + reprieve + detour * 2),
+        }
+    }
+
+    /// How long before its time is over a suspect is probed. With a low threshold it is less, so
+    /// that only suspects are.
+    fn lead(&self, network: &Network<'_>) -> Duration {
+        let most = self.detector.interval.mul_f32(self.detector.patience().min(1.0));
+        probe_lead(most, network.round_trip)
+    }
+}

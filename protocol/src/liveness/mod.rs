@@ -1,0 +1,128 @@
+//! Liveness: when does silence mean death? (Rules D1 to D12 in docs/algorithm.md.)
+//!
+//! Each node decides for itself, from the heartbeats that it receives directly or through others.
+//! The timeout is derived from phi-accrual (Hayashibara et al., 2004). Three ideas surround it:
+//!
+//! - **Hearsay only prolongs life** (`heartbeats.rs`). No message makes a member look older.
+//! - **Ask before you judge** (`probe.rs`). Hearsay may dry up because its relays have died, or lie.
+//! - **A shared silence is the network** (`shared.rs`), and an own pause is no silence (`health.rs`).
+//!
+//! [`Liveness`] owns the [`Vitals`] in each member. It takes heartbeats and the time, and returns
+//! whom to probe and who is dead. It sends nothing, and changes no status.
+
+mod health;
+mod heartbeats;
+mod judge;
+mod probe;
+mod report;
+mod shared;
+mod silences;
+mod vitals;
+mod window;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use rand::RngExt;
+use rand::seq::IteratorRandom;
+
+use crate::config::Config;
+use crate::id::NodeId;
+use crate::members::Member;
+use crate::time::Timestamp;
+use crate::tuning::PROBES_PER_ROUND;
+
+pub(crate) use health::SelfHealth;
+pub(crate) use heartbeats::{MAX_LEAP, credible};
+pub(crate) use judge::Network;
+use probe::Probe;
+pub(crate) use report::HeartbeatReport;
+use vitals::Detector;
+pub(crate) use vitals::{Vitals, calm_timeout};
+
+/// What the next round of gossip has to do for liveness.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    Normal,
+    /// The machine is overloaded, and more requests would only delay the replies (rule D12).
+    Strained,
+    /// This process was paused, so its peers are about to mark it dead (rule D6).
+    Resumed,
+    /// Other peers may have heard of these suspects (rule D9).
+    Searching(Vec<NodeId>),
+}
+
+/// The failure detector of one node.
+#[derive(Clone, Debug)]
+pub(crate) struct Liveness {
+    detector: Detector,
+    /// This node's own pauses, strain and deafness.
+    pub(crate) health: SelfHealth,
+    /// The most extra time in a shared silence.
+    most_extra: Duration,
+    /// The live members whose timeout is nearly over. Almost always none.
+    suspects: BTreeMap<NodeId, Probe>,
+    /// The earliest end of another member's timeout.
+    next_timeout: Timestamp,
+    /// How many more probes this round allows.
+    budget: usize,
+}
+
+impl Liveness {
+    pub(crate) fn new(config: &Config, now: Timestamp) -> Liveness {
+        let interval = config.gossip_interval;
+        Liveness {
+            detector: Detector::new(interval, config.phi_threshold, config.max_interval()),
+            health: SelfHealth::new(interval, now),
+            most_extra: config.shared_silence_grace_period(),
+            suspects: BTreeMap::new(),
+            next_timeout: Timestamp::MAX,
+            budget: PROBES_PER_ROUND,
+        }
+    }
+
+    /// A round begins `late`. `slowest` is the longest gossip interval of any live member.
+    pub(crate) fn start_round(&mut self, late: Duration, slowest: Duration) {
+        self.detector.update();
+        self.detector.set_slowest(slowest);
+        self.health.record_lateness(late);
+        self.budget = if self.health.is_strained() { 1 } else { PROBES_PER_ROUND };
+    }
+
+    /// The mode of this round, with at most `count` suspects.
+    pub(crate) fn take_mode(&mut self, count: usize, rng: &mut impl RngExt) -> Mode {
+        if self.health.is_strained() {
+            Mode::Strained
+        } else if self.health.take_hurry() {
+            Mode::Resumed
+        } else if self.suspects.is_empty() {
+            Mode::Normal
+        } else {
+            Mode::Searching(self.suspects.keys().sample(rng, count).into_iter().cloned().collect())
+        }
+    }
+
+    /// A member's phi (rule D4), and the silence at which that reaches the threshold.
+    pub(crate) fn suspicion(
+        &self,
+        node_id: &str,
+        member: &Member,
+        now: Timestamp,
+    ) -> (f64, Duration) {
+        let silence = member.vitals.silence(now, &self.health);
+        let mut tolerated = member.vitals.tolerated(&self.detector);
+        if let Some(probe) = self.suspects.get(node_id).filter(|_| silence > tolerated) {
+            tolerated = tolerated.max(probe.limit().unwrap_or_default());
+        }
+        (self.detector.phi_threshold * silence.div_duration_f64(tolerated), tolerated)
+    }
+
+    /// For how long a member has been silent beyond what is tolerated.
+    pub(crate) fn overdue(&self, member: &Member, now: Timestamp) -> Duration {
+        let silence = member.vitals.silence(now, &self.health);
+        silence.saturating_sub(member.vitals.tolerated(&self.detector))
+    }
+}
+
+#[cfg(test)]
+mod tests;

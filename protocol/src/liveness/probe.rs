@@ -1,0 +1,155 @@
+//! The probe: before a suspect is marked dead, this node asks the suspect itself (rule D10).
+//!
+//! ```text
+//! Waiting ──┬──► Queued ──► Sent ─────┬──► Unreachable ──► dead
+//!           └─────────────► Skipped ──┴──────────────────► dead
+//! ```
+//!
+//! A newer heartbeat or more extra time leads back to `Waiting` from any state. All times here are
+//! lengths of the suspect's silence, so they stand still while this process is paused.
+
+use std::time::Duration;
+
+/// How far this node is with asking a suspect. The suspect is dead when its silence exceeds `limit`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Probe {
+    /// It is too early for the probe.
+    Waiting,
+    /// The probe is due, and is sent as soon as a round's budget allows.
+    Queued { limit: Duration },
+    /// The suspect has been asked, and has time to reply.
+    Sent { limit: Duration },
+    /// The probe is left to other nodes: this one has no address, or is not in the sample.
+    Skipped { limit: Duration },
+    /// There was no reply, but none was to be expected. Only hearsay can save the suspect.
+    Unreachable { limit: Duration },
+}
+
+/// What decides the next state of a probe.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Suspect {
+    pub(super) silence: Duration,
+    /// Its timeout, and the extra time of a shared silence.
+    pub(super) tolerated: Duration,
+    /// The probe is due this long before that.
+    pub(super) lead: Duration,
+    /// The reply may come this long after that.
+    pub(super) grace: Duration,
+    /// How much longer it can wait for its probe.
+    pub(super) reprieve: Duration,
+    /// How long ago it got a request, if that is recent enough to count as the probe.
+    pub(super) asked: Option<Duration>,
+    /// Whether this node is one of those that probe it.
+    pub(super) is_ours: bool,
+    /// The time that hearsay needs, if it is no surprise that the suspect does not reply.
+    pub(super) by_hearsay: Option<Duration>,
+}
+
+impl Probe {
+    pub(super) fn limit(self) -> Option<Duration> {
+        match self {
+            Probe::Waiting => None,
+            Probe::Queued { limit }
+            | Probe::Sent { limit }
+            | Probe::Skipped { limit }
+            | Probe::Unreachable { limit } => Some(limit),
+        }
+    }
+
+    pub(super) fn has_failed(self, suspect: &Suspect) -> bool {
+        self.limit().is_some_and(|limit| suspect.silence > limit.max(suspect.tolerated))
+    }
+
+    /// The state after time has passed.
+    pub(super) fn next(self, suspect: &Suspect) -> Probe {
+        let Suspect { silence, tolerated, lead, grace, reprieve, .. } = *suspect;
+        let probe = match (self, suspect.asked) {
+            _ if silence.saturating_add(lead) < tolerated => Probe::Waiting,
+            (Probe::Waiting | Probe::Queued { .. }, Some(ago)) => Probe::sent(ago, suspect),
+            (Probe::Waiting, None) if suspect.is_ours => {
+                Probe::Queued { limit: tolerated.saturating_add(reprieve) }
+            }
+            (Probe::Waiting, None) => Probe::Skipped { limit: tolerated.saturating_add(grace) },
+            _ => self,
+        };
+        match suspect.by_hearsay {
+            Some(limit) if probe.has_failed(suspect) => Probe::Unreachable { limit },
+            _ => probe,
+        }
+    }
+
+    /// The state after a request that was sent so long `ago`.
+    pub(super) fn sent(ago: Duration, suspect: &Suspect) -> Probe {
+        let Suspect { silence, tolerated, lead, grace, reprieve, .. } = *suspect;
+        let reply_by = silence.saturating_sub(ago).saturating_add(lead + grace);
+        Probe::Sent { limit: reply_by.min(tolerated.saturating_add(reprieve)) }
+    }
+
+    /// How long until the state changes, unless something happens before.
+    pub(super) fn time_left(self, suspect: &Suspect) -> Duration {
+        let end = match self.limit() {
+            Some(limit) => limit.max(suspect.tolerated),
+            None => suspect.tolerated.saturating_sub(suspect.lead),
+        };
+        end.saturating_sub(suspect.silence)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn ms(millis: u64) -> Duration {
+        Duration::from_millis(millis)
+    }
+
+    fn after(silence: u64) -> Suspect {
+        Suspect {
+            silence: ms(silence),
+            tolerated: ms(3_000),
+            lead: ms(200),
+            grace: ms(100),
+            reprieve: ms(1_800),
+            asked: None,
+            is_ours: true,
+            by_hearsay: None,
+        }
+    }
+
+    #[test]
+    fn a_probe_is_due_before_the_timeout_and_fails_after_it() {
+        assert_eq!(Probe::Waiting.next(&after(2_700)), Probe::Waiting);
+        assert_eq!(Probe::Waiting.time_left(&after(2_700)), ms(100));
+        assert_eq!(Probe::Waiting.next(&after(2_800)), Probe::Queued { limit: ms(4_800) });
+        let sent = Probe::sent(Duration::ZERO, &after(2_800));
+        assert_eq!(sent.next(&after(3_101)), sent);
+        assert!(!sent.has_failed(&after(3_100)) && sent.has_failed(&after(3_101)));
+    }
+
+    #[test]
+    fn a_recent_request_counts_as_the_probe_but_shortens_no_timeout() {
+        let probe = Probe::Waiting.next(&Suspect { asked: Some(ms(400)), ..after(2_800) });
+        assert!(matches!(probe, Probe::Sent { .. }), "{probe:?}");
+        assert!(!probe.has_failed(&after(3_000)) && probe.has_failed(&after(3_001)));
+    }
+
+    #[test]
+    fn the_probe_moves_with_the_deadline() {
+        let sent = Probe::sent(Duration::ZERO, &after(2_800));
+        let extended = |silence| Suspect { tolerated: ms(10_000), ..after(silence) };
+        assert_eq!(sent.next(&extended(3_101)), Probe::Waiting);
+        assert!(matches!(Probe::Waiting.next(&extended(9_800)), Probe::Queued { .. }));
+    }
+
+    #[test]
+    fn a_suspect_that_cannot_be_asked_has_the_time_that_hearsay_needs() {
+        let behind_nat = |silence| Suspect { by_hearsay: Some(ms(4_800)), ..after(silence) };
+        let skipped = Probe::Waiting.next(&Suspect { is_ours: false, ..behind_nat(2_800) });
+        assert_eq!(skipped, Probe::Skipped { limit: ms(3_100) });
+        for probe in [skipped, Probe::sent(Duration::ZERO, &after(2_800))] {
+            let probe = probe.next(&behind_nat(3_101));
+            assert_eq!(probe, Probe::Unreachable { limit: ms(4_800) });
+            assert!(probe.next(&behind_nat(4_801)).has_failed(&after(4_801)));
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! Carries out what [`Liveness`](crate::liveness::Liveness) decides: probes and deaths.
+
+use crate::liveness::Network;
+use crate::node::Node;
+use crate::node::exchange::Purpose;
+use crate::node::timers::Timer;
+use crate::snapshot::NodeStatus;
+
+impl Node {
+    /// Between two rounds, a probe is due or has failed.
+    pub(in crate::node) fn check_liveness(&mut self) {
+        self.liveness.find_suspects(&mut self.members, self.now);
+        self.judge_suspects();
+    }
+
+    pub(in crate::node) fn judge_suspects(&mut self) {
+        let round_trip = self.exchanges.round_trip_to(None);
+        let is_restricted = self.rounds.census.is_restricted;
+        let (view, liveness, rng) = self.split_liveness();
+        let network = Network {
+            is_within_reach: &|member| view.is_within_reach(member),
+            is_restricted,
+            round_trip,
+            lot: view.own.identity.incarnation.boot,
+        };
+        let verdict = liveness.judge(view.members, &network, rng, view.now);
+        self.timers.set(Timer::Liveness, verdict.next);
+        for node_id in verdict.probes {
+            let Some(target) = self.view().target(&node_id) else { continue };
+            self.gossip_with(target, Purpose::Round);
+        }
+        for node_id in verdict.dead {
+            self.members.set_status(&node_id, NodeStatus::Dead);
+            self.out.dirty.insert(node_id);
+            if self.members.live() == 0 {
+                self.timers.lower(Timer::Join, self.now);
+            }
+        }
+        for notice in verdict.notices {
+            self.out.notify(notice);
+        }
+    }
+}
