@@ -247,20 +247,28 @@ impl<S: Subject> World<S> {
         true
     }
 
-    /// The time from `died` until each node stops listing a peer as live; `None`: longer than
-    /// `limit`. Leaves out nodes that did not list it as live any more.
+    /// The time from `died` until each node lists none of these peers as live; `None`: longer than
+    /// `limit`. Leaves out nodes that already listed none.
     pub(crate) fn notice_death(
         &self,
-        peer: &Peer,
+        peers: &[Peer],
         died: Instant,
         limit: Duration,
     ) -> Vec<Option<Duration>> {
-        let lists = |node: &&S::Node| self.run(S::is_live(node, peer));
+        let lists_any = async |node: &S::Node| {
+            for peer in peers {
+                if S::is_live(node, peer).await {
+                    return true;
+                }
+            }
+            false
+        };
+        let lists = |node: &&S::Node| self.run(lists_any(node));
         let mut watched: Vec<_> =
             self.nodes.iter().filter(lists).map(|node| (node, None)).collect();
         let _ = self.until(POLL, limit, async |world| {
             for (node, noticed) in &mut watched {
-                if noticed.is_none() && !S::is_live(node, peer).await {
+                if noticed.is_none() && !lists_any(node).await {
                     *noticed = Some(world.now() - died);
                 }
             }

@@ -158,9 +158,13 @@ pub(crate) struct Detect {
     #[arg(long, value_delimiter = ',', default_value = "10,40,100", value_parser = nodes())]
     pub(crate) nodes: Vec<u32>,
 
-    /// Number of nodes that die, each in its own cluster.
+    /// Number of clusters in which nodes die.
     #[arg(long, default_value_t = 5, value_parser = some())]
     pub(crate) repeats: u32,
+
+    /// Nodes that die at once. The times are until a node has noticed all of them.
+    #[arg(long, default_value_t = 1, value_parser = some())]
+    pub(crate) crashes: u32,
 
     /// Message loss after the cluster has converged, from 0 to 0.9.
     #[arg(long, default_value_t = 0.0, value_parser = share)]

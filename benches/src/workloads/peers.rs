@@ -175,7 +175,7 @@ fn deaths<S: Subject>(
     for _ in 0..count {
         let died = world.now();
         if let Some(peer) = die(world)? {
-            let noticed = world.notice_death(&peer, died, DEATH_LIMIT).into_iter();
+            let noticed = world.notice_death(&[peer], died, DEATH_LIMIT).into_iter();
             let seconds = noticed.map(|it| it.map_or(f64::INFINITY, |it| it.as_secs_f64()));
             last.push(seconds.fold(0.0, f64::max));
         }
