@@ -24,7 +24,7 @@ pub use san::{san, san_with};
 pub use sequence::{node_sequence, node_sequence_with};
 pub use tcp::{tcp_framing, tcp_framing_with};
 pub use transfers::AnnexKind;
-pub use wire::{wire_decode, wire_decode_with};
+pub use wire::{wire_decode, wire_decode_with, wire_packet_with};
 
 /// Defines the program of a target. Under cargo-fuzz, it uses libFuzzer. Otherwise, it runs the
 /// files given as arguments.

@@ -2,7 +2,7 @@
 
 use chitchat_protocol::DecodeError;
 use chitchat_protocol::message::Message;
-use chitchat_protocol::wire::{DecodeLimits, EncodeOptions, Envelope, Frame, Kind};
+use chitchat_protocol::wire::{DecodeLimits, EncodeOptions, Envelope, Frame, Kind, Packet};
 
 use crate::memory;
 
@@ -10,12 +10,47 @@ use crate::memory;
 const SLACK: usize = 1_024;
 
 /// Decoding any bytes must return and use limited memory. Accepted messages must survive encoding
-/// and decoding.
+/// and decoding, and as packets also serde.
 pub fn wire_decode(data: &[u8]) {
     wire_decode_with(data, |bytes| Message::decode(bytes, &DecodeLimits::default()));
+    wire_packet_with(data, |packet| packet.encode());
 }
 
-/// Like [`wire_decode`], with another decoder for the encoded messages.
+/// The part of [`wire_decode`] about packets, with another encoder.
+pub fn wire_packet_with(data: &[u8], encode: impl Fn(&Packet<'_>) -> Vec<u8>) {
+    let decode = |bytes: &[u8]| Packet::decode(bytes, &DecodeLimits::default());
+    deserialize_packet(data);
+    let Ok(packet) = decode(data) else { return };
+    let bytes = encode(&packet);
+    let json = serde_json::to_vec(&packet).expect("a packet can be serialized");
+    let binary = postcard::to_stdvec(&packet).expect("a packet can be serialized");
+    let from_json: Packet<'_> = serde_json::from_slice(&json).expect("its JSON can be read");
+    let from_binary: Packet<'_> = postcard::from_bytes(&binary).expect("so can its postcard");
+    assert!(from_json == packet && from_binary == packet, "serde has changed {packet:?}");
+
+    // The input may say the same in more bytes, or with another compression. Then only the second
+    // round must give the same bytes.
+    let again = decode(&bytes).expect("what was encoded can be decoded");
+    assert_eq!((again.message(), again.piece()), (packet.message(), packet.piece()));
+    assert_eq!(encode(&again), bytes);
+    if packet.envelope().flags == 0 {
+        assert_eq!(again, packet);
+        // An annex ends the body. If decoding ignored it, a shorter input would say the same.
+        for len in data.len().saturating_sub(16)..data.len() {
+            assert_ne!(decode(&data[..len]).as_ref(), Ok(&packet), "the end is ignored");
+        }
+    }
+}
+
+/// Takes the input for a serialized packet. If it is one, its bytes must be a message.
+fn deserialize_packet(data: &[u8]) {
+    let packets = [serde_json::from_slice(data).ok(), postcard::from_bytes(data).ok()];
+    for packet in packets.iter().flatten().map(Packet::encode) {
+        Packet::decode(&packet, &DecodeLimits::new(usize::MAX)).expect("it was checked");
+    }
+}
+
+/// The part of [`wire_decode`] about messages, with another decoder for the encoded ones.
 pub fn wire_decode_with(
     data: &[u8],
     decode: impl Fn(&[u8]) -> Result<Message<'static>, DecodeError>,
@@ -29,9 +64,9 @@ pub fn wire_decode_with(
     assert_eq!(envelope.kind, frame.kind() as u8);
     assert!(frame.plain_body_len() <= 16 * data.len());
     let bound = 24 * frame.plain_body_len() + SLACK;
-    let (message, growth) = memory::growth_of(bound, || frame.message());
+    let (_, growth) = memory::growth_of(bound, || frame.packet());
     assert!(growth <= bound, "a body of {} took {growth}", frame.plain_body_len());
-    let Ok(message) = message else { return };
+    let Ok(message) = frame.message() else { return };
     assert_ne!(frame.kind(), Kind::Unsupported, "it carries no message");
     assert_eq!(message.header.nonce, envelope.nonce);
     // Later versions have kinds that earlier ones lack.

@@ -7,7 +7,7 @@ use chitchat_fuzz::replay::{Failure, failures, inputs, lock_heap};
 use chitchat_fuzz::sim::{Puppet, Sim};
 use chitchat_fuzz::{AnnexKind, WITH_TRANSFERS};
 use chitchat_protocol::message::{Content, Message};
-use chitchat_protocol::wire::DecodeLimits;
+use chitchat_protocol::wire::{DecodeLimits, EncodeOptions};
 
 fn kept(target: &str) -> Vec<(PathBuf, Vec<u8>)> {
     let mut kept = inputs(&format!("corpus/{target}"));
@@ -26,6 +26,14 @@ fn replay(target: &str, body: fn(&[u8])) {
 #[test]
 fn kept_inputs_of_wire_decode_do_no_harm() {
     replay("wire_decode", chitchat_fuzz::wire_decode);
+}
+
+#[test]
+fn kept_inputs_of_wire_decode_have_every_annex() {
+    let _lock = lock_heap();
+    let annexes: BTreeSet<_> =
+        kept("wire_decode").iter().filter_map(|(_, data)| AnnexKind::of(data)).collect();
+    assert_eq!(annexes, [AnnexKind::Pull, AnnexKind::Piece, AnnexKind::Busy].into());
 }
 
 #[test]
@@ -101,6 +109,19 @@ fn kept_inputs_find_a_decoder_that_loses_the_last_delta() {
                 gossip.give.pop();
             }
             Ok(message)
+        });
+    });
+}
+
+#[test]
+fn kept_inputs_find_an_encoder_that_loses_the_annex() {
+    found("wire_decode", |data| {
+        chitchat_fuzz::wire_packet_with(data, |packet| {
+            let options = EncodeOptions::plain().with_version(2).unwrap();
+            match packet.message().filter(|_| packet.envelope().version == 2) {
+                Some(message) => message.encode_with(&options),
+                None => packet.encode(),
+            }
         });
     });
 }
