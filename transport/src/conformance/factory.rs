@@ -29,6 +29,17 @@ pub trait ConformanceFactory: Send + Sync {
         UdpSocket::bind(addr).is_ok().then_some(addr)
     }
 
+    /// For a transport that binds no port itself: starts the server that it is a part of at `addr`,
+    /// and returns the server's address with its real port. The transport is then opened with that
+    /// address, and the checks about binding and releasing ports are skipped. This is called
+    /// within the check's runtime, whose tasks end with the check.
+    ///
+    /// `None`, the default: the transport binds its ports.
+    fn start_server(&self, transport: &Self::Transport, addr: SocketAddr) -> Option<SocketAddr> {
+        let _ = (transport, addr);
+        None
+    }
+
     /// The family for checks that need only one.
     fn family(&self) -> AddressFamily {
         AddressFamily::V4

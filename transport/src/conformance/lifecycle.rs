@@ -9,6 +9,8 @@ use super::{ConformanceFactory, ConformanceFailure, Outcome};
 use crate::contract::{OpenOptions, Transport, TransportReceiver, TransportSender};
 use crate::error::SendError;
 
+const BINDS_NO_PORT: Outcome = Outcome::Skipped("this transport binds no port itself");
+
 /// After `close`, `recv` ends and `send` fails. Closing again does no harm.
 ///
 /// # Errors
@@ -69,6 +71,9 @@ pub async fn releases_its_port_when_closed<F: ConformanceFactory>(
     loop {
         let mut stage = Stage::new(factory);
         let (mut one, mut other) = (stage.open("node-1").await?, stage.open("node-2").await?);
+        if !one.owns_port {
+            return Ok(BINDS_NO_PORT);
+        }
         stage.exchange(&mut one, &mut other).await?;
         let addr = one.addr()?;
         one.sender.close().await;
@@ -94,6 +99,9 @@ pub async fn releases_its_port_when_dropped<F: ConformanceFactory>(
 ) -> Result<Outcome, ConformanceFailure> {
     let mut stage = Stage::new(factory);
     let (mut one, mut other) = (stage.open("node-1").await?, stage.open("node-2").await?);
+    if !one.owns_port {
+        return Ok(BINDS_NO_PORT);
+    }
     stage.exchange(&mut one, &mut other).await?;
     let addr = one.addr()?;
     drop(one);
@@ -123,6 +131,9 @@ pub async fn opens_all_addresses_or_none<F: ConformanceFactory>(
     loop {
         let mut stage = Stage::new(factory);
         let (mut one, free) = (stage.open("node-1").await?, stage.open("node-2").await?);
+        if !one.owns_port {
+            return Ok(BINDS_NO_PORT);
+        }
         let (taken, addr) = (one.addr()?, free.addr()?);
         free.sender.close().await;
         drop(free);

@@ -26,6 +26,8 @@ pub(super) struct Node<F: ConformanceFactory> {
     pub(super) id: Arc<str>,
     pub(super) sender: Arc<SenderOf<F>>,
     pub(super) receiver: ReceiverOf<F>,
+    /// False if the port belongs to a server that the factory has started.
+    pub(super) owns_port: bool,
 }
 
 impl<F: ConformanceFactory> Node<F> {
@@ -79,15 +81,17 @@ impl<'a, F: ConformanceFactory> Stage<'a, F> {
         addr: SocketAddr,
     ) -> Result<Node<F>, ConformanceFailure> {
         let id: Arc<str> = id.into();
-        let options = OpenOptions::new("conformance", Arc::clone(&id), vec![addr]);
-        let (sender, receiver) =
-            self.factory.transport(&id).open(options).await.map_err(|error| {
-                ConformanceFailure::new(format_args!(
-                    "cannot open: {error}; a port that was closed or dropped before has to be free \
+        let transport = self.factory.transport(&id);
+        let server = self.factory.start_server(&transport, addr);
+        let options =
+            OpenOptions::new("conformance", Arc::clone(&id), vec![server.unwrap_or(addr)]);
+        let (sender, receiver) = transport.open(options).await.map_err(|error| {
+            ConformanceFailure::new(format_args!(
+                "cannot open: {error}; a port that was closed or dropped before has to be free \
                      again"
-                ))
-            })?;
-        Ok(Node { id, sender: Arc::new(sender), receiver })
+            ))
+        })?;
+        Ok(Node { id, sender: Arc::new(sender), receiver, owns_port: server.is_none() })
     }
 
     /// An address where nobody listens, reserved for as long as you keep the second value.
