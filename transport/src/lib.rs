@@ -34,10 +34,15 @@
 //!
 //! # Writing a transport
 //!
-//! Implement the three traits and run the test suite. [`inbox()`] is a ready-made queue to the
-//! node, and [`EventSink`] adds counters, rate-limited reports and a summary for the log. [`errno`]
-//! classifies errors of the operating system, and [`canonical`] normalises addresses.
-//! `docs/custom-transports.md` in the repository explains an example step by step.
+//! For a transport with connections, implement `connections::Protocol` (feature `connections`, or
+//! `tls` with certificates). It brings dialling, queues, limits and the renewal of certificates.
+//!
+//! For any other, implement the three traits. [`inbox()`] is a ready-made queue to the node, and
+//! [`EventSink`] adds counters, rate-limited reports and a summary for the log. [`errno`] classifies
+//! errors of the operating system, and [`canonical`] normalises addresses.
+//!
+//! Then run the test suite. `docs/custom-transports.md` in the repository explains an example of
+//! each kind step by step.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

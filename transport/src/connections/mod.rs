@@ -20,7 +20,9 @@
 //!   whose certificates are no longer trusted, and those that know a former certificate of this
 //!   node.
 //!
-//! It serves QUIC and TCP. Simpler transports need only [the rest of this crate](crate).
+//! QUIC and TCP are built on it, and so is the WebSocket transport that `docs/custom-transports.md`
+//! in the repository explains. Transports without connections need only [the rest of this
+//! crate](crate).
 
 mod accept;
 mod admission;

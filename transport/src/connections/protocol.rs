@@ -13,6 +13,11 @@ use crate::connections::hub::Hub;
 use crate::connections::link::{Link, RemoteNode};
 
 /// A protocol that carries messages over connections.
+///
+/// A simple one needs only [`dial`](Self::dial) and [`carry`](Self::carry), and `tls` if it has
+/// certificates. To open it, pass it to [`Hub::new`], and the hub to
+/// [`ConnectionSender::start`](crate::connections::ConnectionSender::start). For each client, call
+/// [`Hub::judge`] and then [`Hub::welcome`].
 pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     /// The name in log lines.
     const NAME: &'static str;
@@ -42,6 +47,23 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
 
     /// The task of a connection: sends the queued messages, and delivers the received ones. Returns
     /// why the connection has ended, and the messages that were not sent.
+    ///
+    /// | when | call |
+    /// | --- | --- |
+    /// | it can send | [`link.queue.next()`](crate::connections::SendQueue::next) |
+    /// | it begins to send a message | [`Link::note_sent`] |
+    /// | it has sent a message | [`hub.sink.counters.sent(len)`](crate::TransportCounters::sent) |
+    /// | before and after a write that may wait | `begin` and `end` of [`Link::stuck`] |
+    /// | anything arrives | [`Link::confirm`], `end` of [`Link::unanswered`], and `take` of [`Link::bucket`] |
+    /// | a message is complete | [`Hub::deliver`] |
+    /// | it returns | [`link.queue.close()`](crate::connections::SendQueue::close), for the unsent messages |
+    ///
+    /// It must return soon after [`Wire::close`], and deliver nothing more if the code is a
+    /// [rejection](CloseCode::is_rejection).
+    ///
+    /// After `note_sent`, the hub closes a connection on which nothing arrives for 3 s and a round
+    /// trip. Not every message has a reply, so the peer's task has to acknowledge messages, or
+    /// answer pings.
     fn carry(
         hub: Arc<Hub<Self>>,
         link: Arc<Link<Self::Wire>>,
@@ -49,8 +71,10 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     ) -> impl Future<Output = (End, Vec<Bytes>)> + Send + 'static;
 
     /// Called twice a second with all connections that are not closing, before the janitor closes
-    /// those without a reply.
-    fn look_after(hub: &Hub<Self>, links: &Links<Self::Wire>, now: Instant);
+    /// those without a reply: the place to send pings. The default does nothing.
+    fn look_after(hub: &Hub<Self>, links: &Links<Self::Wire>, now: Instant) {
+        let _ = (hub, links, now);
+    }
 
     /// Closes the sockets that connections share, if there are any. The returned future waits until
     /// all peers know.
@@ -78,8 +102,11 @@ pub trait Wire: Debug + Send + Sync + 'static {
     /// The peer's current address.
     fn remote(&self) -> SocketAddr;
 
-    /// Whether everything that has left the queue is sent.
-    fn is_flushed(&self) -> bool;
+    /// Whether everything that has left the queue is sent. The default, true, suits a task that
+    /// finishes its current message before it closes the connection.
+    fn is_flushed(&self) -> bool {
+        true
+    }
 
     /// Closes the connection without waiting, and sends the peer the code and the reason. Called
     /// once.

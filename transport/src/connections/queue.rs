@@ -112,6 +112,16 @@ impl SendQueue {
         Ok(())
     }
 
+    /// Waits for the next message, short ones first. Cancel-safe. Only one task may wait.
+    pub async fn next(&self) -> Bytes {
+        loop {
+            if let Some(message) = self.pop_small().or_else(|| self.pop_bulk()) {
+                return message;
+            }
+            self.filled.notified().await;
+        }
+    }
+
     /// The next message of up to 16 KiB.
     pub fn pop_small(&self) -> Option<Bytes> {
         let message = self.lock().small.pop()?;
