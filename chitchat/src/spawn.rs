@@ -69,7 +69,8 @@ pub(crate) async fn prepare<T: Transport>(
     // The span has the highest level, so that it is present on every line.
     let span = tracing::error_span!("chitchat", node_id = %protocol.node_id);
     let node_id = Arc::clone(protocol.node_id.as_arc());
-    let options = OpenOptions::new(Arc::clone(&protocol.cluster_id), node_id, listen.clone());
+    let mut options = OpenOptions::new(Arc::clone(&protocol.cluster_id), node_id, listen.clone());
+    options.advertise.clone_from(&protocol.advertise_addrs);
     crate::host::wait_until_usable(&options.listen).instrument(span.clone()).await;
     let (sender, receiver) = transport.open(options).instrument(span.clone()).await?;
     create(config, Arc::new(sender), Box::new(receiver), span).await

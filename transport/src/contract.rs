@@ -1,6 +1,7 @@
 //! The traits that a transport implements.
 
-use std::net::SocketAddr;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -26,6 +27,9 @@ pub struct OpenOptions {
     /// Where to listen: one or more [`canonical`] addresses, IPv4, IPv6 or both. Port 0 picks a
     /// free port.
     pub listen: Vec<SocketAddr>,
+    /// The addresses that the node was configured to advertise. Usually none: then it advertises
+    /// the transport's [`local_addrs`](TransportSender::local_addrs).
+    pub advertise: Vec<SocketAddr>,
 }
 
 impl OpenOptions {
@@ -40,6 +44,7 @@ impl OpenOptions {
             cluster_id: cluster_id.into(),
             node_id: node_id.into(),
             listen: listen.into_iter().map(canonical).collect(),
+            advertise: Vec::new(),
         }
     }
 
@@ -57,6 +62,39 @@ impl OpenOptions {
             _ => Ok(()),
         }
     }
+
+    /// The [`local_addrs`](TransportSender::local_addrs) of a transport that reaches nodes by their
+    /// [id](Destination::node_id), for example through a proxy.
+    ///
+    /// Each node needs an address that no other has: it never sends to its own, and failures are
+    /// tracked by address. These are derived from the node id, one for each family in
+    /// [`listen`](Self::listen). They lie in `240.0.0.0/8` and `100::/64`, which are not routed, so
+    /// never dial them. They may differ between builds.
+    ///
+    /// # Errors
+    ///
+    /// [`OpenError::Config`] if the node would [advertise](Self::advertise) other addresses, and
+    /// those of [`check_listen`](Self::check_listen).
+    pub fn placeholder_addrs(&self) -> Result<Vec<SocketAddr>, OpenError> {
+        self.check_listen()?;
+        if let Some(addr) = self.advertise.first() {
+            let error = format!(
+                "this node would advertise {addr}, but its transport reaches nodes by their id; \
+                 remove `advertise`, and give the address of a proxy only as a seed"
+            );
+            return Err(OpenError::Config(error.into()));
+        }
+        let mut hasher = DefaultHasher::new();
+        self.node_id.hash(&mut hasher);
+        let hash = hasher.finish();
+        let [a, b, c, high, low, ..] = hash.to_be_bytes();
+        let port = u16::from_be_bytes([high, low]).max(1);
+        let v4 = SocketAddr::from(([240, a, b, c], port));
+        let v6 = SocketAddr::from((Ipv6Addr::from(0x100 << 112 | u128::from(hash)), port));
+        let has_family =
+            |addr: &SocketAddr| self.listen.iter().any(|listen| listen.is_ipv4() == addr.is_ipv4());
+        Ok([v4, v6].into_iter().filter(has_family).collect())
+    }
 }
 
 /// Carries messages between nodes. This is its configured form, before it is opened.
@@ -70,7 +108,8 @@ pub trait Transport: Send + 'static {
     /// The receiver.
     type Receiver: TransportReceiver;
 
-    /// Binds all of [`OpenOptions::listen`], and starts.
+    /// Binds all of [`OpenOptions::listen`], and starts. A transport that is a part of the
+    /// application's server binds nothing, and takes them for the addresses of that server.
     ///
     /// # Errors
     ///
@@ -161,4 +200,29 @@ pub trait TransportReceiver: Send + 'static {
     /// The next message or report that is ready, for handling in batches. `None` does not mean
     /// closed.
     fn try_recv(&mut self) -> Option<Inbound>;
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    fn options(node_id: &str, listen: &[&str]) -> OpenOptions {
+        OpenOptions::new("c", node_id, listen.iter().map(|addr| addr.parse().unwrap()).collect())
+    }
+
+    #[test]
+    fn each_node_has_its_own_placeholder_in_each_family_that_it_listens_on() {
+        let mut seen = BTreeSet::new();
+        for number in 0..5_000 {
+            let both = options(&format!("node-{number}"), &["[::]:1", "0.0.0.0:1", "[::1]:2"]);
+            let [v4, v6] = both.placeholder_addrs().unwrap()[..] else { panic!("two families") };
+            assert!(v4.to_string().starts_with("240.") && v6.to_string().starts_with("[100::"));
+            assert!(seen.insert(v4) && seen.insert(v6));
+        }
+        let only_v6 = options("n", &["[::]:1"]).placeholder_addrs().unwrap();
+        assert!(matches!(only_v6[..], [SocketAddr::V6(_)]));
+        assert!(options("n", &[]).placeholder_addrs().is_err());
+    }
 }
