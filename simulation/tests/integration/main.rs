@@ -22,6 +22,7 @@ mod membership;
 mod moving;
 mod network;
 mod outages;
+mod packets;
 mod scale;
 mod serving;
 mod shared_silence;
