@@ -1,5 +1,5 @@
-//! A cluster with a custom, connection-based transport, and statistics of its messages. The
-//! transport is in `pipes/`.
+//! A cluster that gossips over WebSockets on the HTTP ports of its application, with mutual TLS. The
+//! transport is in `websocket/`. `inspect.rs` wraps it, and counts its messages.
 //!
 //! ```text
 //! cargo run --example stream_transport
@@ -8,31 +8,47 @@
 //!
 //! `docs/custom-transports.md` explains it, and `examples/tests` runs the conformance suite on it.
 
-mod pipes;
+mod inspect;
+mod websocket;
 
 use std::error::Error;
 use std::io::Write;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use axum::Router;
+use axum::routing::get;
+use axum::serve::ListenerExt;
+use chitchat::tls::ClusterCa;
 use chitchat::{ChitchatConfig, ChitchatHandle};
+use tokio::net::TcpListener;
 use tokio::time::timeout;
 
-use pipes::{Inspected, PipeTransport, Switchboard, Tally};
+use inspect::{Inspected, Tally};
+use websocket::WebSocketTransport;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let (switchboard, tally) = (Switchboard::default(), Tally::default());
+    let (ca, tally) = (ClusterCa::generate("stream-transport")?, Tally::default());
     let (mut nodes, start) = (Vec::<ChitchatHandle>::new(), Instant::now());
     for node_id in ["node-0", "node-1", "node-2"] {
+        let transport = WebSocketTransport::new(ca.issue(node_id)?.tls_config()?);
+        let app = Router::new().route("/", get("the application")).merge(transport.router());
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let addr = listener.local_addr()?;
+        // Otherwise the kernel holds back short messages.
+        let listener = listener.tap_io(|stream| drop(stream.set_nodelay(true)));
+        let service = app.into_make_service_with_connect_info::<SocketAddr>();
+        tokio::spawn(axum::serve(listener, service).into_future());
+
         let config = ChitchatConfig::builder("stream-transport", node_id)
-            .listen(["127.0.0.1:0"])
+            .listen([addr])
             .seeds(nodes.first().map(|seed| seed.local_addrs()[0]))
             .gossip_interval(Duration::from_millis(200))
             .build()?;
-        let transport = Inspected::new(PipeTransport::new(&switchboard), &tally);
-        nodes.push(chitchat::spawn(config, transport).await?);
+        nodes.push(chitchat::spawn(config, Inspected::new(transport, &tally)).await?);
     }
     for node in &nodes {
         let mut watcher = node.live_nodes_watcher();
@@ -49,25 +65,25 @@ async fn main() -> Result<(), Box<dyn Error>> {
     for node in &nodes {
         node.shutdown().await?;
     }
-    let mut out = std::io::stdout();
+    let (mut out, counts) = (std::io::stdout(), tally.counts());
     if std::env::args().any(|arg| arg == "--json") {
         let figures = serde_json::json!({
-            "transport": "pipes",
+            "transport": "websocket",
             "nodes": nodes.len(),
             "converged_ms": converged_ms,
             "propagated_ms": propagated_ms,
-            "sent": tally.sent(),
-            "received": tally.received(),
-            "entries": tally.entries(),
+            "sent": counts.sent,
+            "received": counts.received,
+            "entries": counts.entries,
         });
         writeln!(out, "{figures}")?;
     } else {
-        writeln!(out, "{converged_ms:>7} ms  3 nodes over pipes see each other")?;
+        writeln!(out, "{converged_ms:>7} ms  3 nodes over WebSockets see each other")?;
         writeln!(out, "{propagated_ms:>7} ms  each of them has the key that node-1 set")?;
-        for (kind, count) in tally.received() {
+        for (kind, count) in &counts.received {
             writeln!(out, "{count:>7}     {kind} received")?;
         }
-        writeln!(out, "{:>7}     key-values in them", tally.entries())?;
+        writeln!(out, "{:>7}     key-values in them", counts.entries)?;
     }
     Ok(())
 }

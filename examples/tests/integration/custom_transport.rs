@@ -112,12 +112,16 @@ async fn a_peer_that_does_not_read_delays_nobody_else() {
 
 #[test]
 fn the_guide_quotes_the_example_exactly() {
-    let source = include_str!("../../custom_transport/unix.rs");
+    let source = concat!(
+        include_str!("../../custom_transport/unix.rs"),
+        include_str!("../../stream_transport/websocket/mod.rs"),
+        include_str!("../../stream_transport/websocket/handshake.rs"),
+    );
     let guide = include_str!("../../../docs/custom-transports.md");
     let mut quotes = 0;
     for quote in guide.split("```rs\n").skip(1) {
         let (quote, _) = quote.split_once("```").expect("a quote ends");
-        assert!(source.contains(quote), "this is not in unix.rs:\n{quote}");
+        assert!(source.contains(quote), "this is in no example:\n{quote}");
         quotes += 1;
     }
     assert!(quotes >= 4, "only {quotes} quotes were found");

@@ -2,6 +2,7 @@
 
 #[cfg(unix)]
 mod custom_transport;
+#[cfg(feature = "tcp-tls")]
 mod stream_transport;
 #[cfg(feature = "testing")]
 mod tested_application;

@@ -1,77 +1,30 @@
-//! Runs the conformance suite on the transport, with and without inspection.
+//! Runs the conformance suite on the transport, inside the wrapper.
 
 use std::net::SocketAddr;
+use std::sync::Mutex;
 
-use super::pipes::{Inspected, PipeTransport, Switchboard, Tally};
-use chitchat_transport::AddressFamily;
+use chitchat::tls::ClusterCa;
 use chitchat_transport::conformance::ConformanceFactory;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use futures_util::{SinkExt, StreamExt};
+use tokio_tungstenite::tungstenite::Message;
 
-/// Both families work on every host, because these are pipes.
-fn loopback(family: AddressFamily) -> Option<SocketAddr> {
-    let addr = match family {
-        AddressFamily::V4 => "127.0.0.1:0",
-        AddressFamily::V6 => "[::1]:0",
-    };
-    addr.parse().ok()
+use super::inspect::{Inspected, Tally};
+use super::{ANY_PORT, WebSocketTransport, serve, transport_of};
+
+struct OverWebSockets {
+    ca: ClusterCa,
+    black_holes: Mutex<Vec<std::net::TcpListener>>,
 }
 
-async fn inject(switchboard: &Switchboard, to: SocketAddr, bytes: &[u8]) -> bool {
-    let Ok(mut stream) = switchboard.dial(SocketAddr::from(([127, 0, 0, 1], 9)), to) else {
-        return false;
-    };
-    // The transport may close the stream at any byte.
-    let _ = stream.write_all(bytes).await;
-    let _ = stream.shutdown().await;
-    let _ = stream.read_to_end(&mut Vec::new()).await;
-    true
-}
-
-/// An address whose listener never accepts.
-fn black_hole(switchboard: &Switchboard) -> Option<SocketAddr> {
-    let listener = switchboard.listen(SocketAddr::from(([127, 0, 0, 2], 0))).ok()?;
-    let addr = listener.addr();
-    std::mem::forget(listener);
-    Some(addr)
-}
-
-struct OverPipes(Switchboard);
-
-impl ConformanceFactory for OverPipes {
-    type Transport = PipeTransport;
-
-    fn transport(&self, _node_id: &str) -> PipeTransport {
-        PipeTransport::new(&self.0)
-    }
-
-    fn listen_addr(&self, family: AddressFamily) -> Option<SocketAddr> {
-        loopback(family)
-    }
-
-    fn reports_unreachable(&self) -> bool {
-        true
-    }
-
-    fn black_hole(&self) -> Option<SocketAddr> {
-        black_hole(&self.0)
-    }
-
-    async fn inject_garbage(&self, to: SocketAddr, bytes: &[u8]) -> bool {
-        inject(&self.0, to, bytes).await
-    }
-}
-
-struct OverInspectedPipes(OverPipes, Tally);
-
-impl ConformanceFactory for OverInspectedPipes {
-    type Transport = Inspected<PipeTransport>;
+impl ConformanceFactory for OverWebSockets {
+    type Transport = Inspected<WebSocketTransport>;
 
     fn transport(&self, node_id: &str) -> Self::Transport {
-        Inspected::new(self.0.transport(node_id), &self.1)
+        Inspected::new(transport_of(&self.ca, node_id), &Tally::default())
     }
 
-    fn listen_addr(&self, family: AddressFamily) -> Option<SocketAddr> {
-        loopback(family)
+    fn start_server(&self, transport: &Self::Transport, addr: SocketAddr) -> Option<SocketAddr> {
+        Some(serve(&transport.inner, addr))
     }
 
     fn reports_unreachable(&self) -> bool {
@@ -79,24 +32,32 @@ impl ConformanceFactory for OverInspectedPipes {
     }
 
     fn black_hole(&self) -> Option<SocketAddr> {
-        self.0.black_hole()
+        let listener = std::net::TcpListener::bind(ANY_PORT).ok()?;
+        let addr = listener.local_addr().ok();
+        self.black_holes.lock().unwrap().push(listener);
+        addr
     }
 
+    /// 4 MiB to send, 16 MiB received, and the kernel's buffers on both sides.
+    fn queue_bound(&self) -> usize {
+        40 << 20
+    }
+
+    /// Inside a WebSocket. Anything else does not get past the application's server.
     async fn inject_garbage(&self, to: SocketAddr, bytes: &[u8]) -> bool {
-        self.0.inject_garbage(to, bytes).await
+        let connecting = tokio_tungstenite::connect_async(format!("ws://{to}/chitchat"));
+        let (mut socket, _) = Box::pin(connecting).await.unwrap();
+        // The transport may close the connection at any byte.
+        let _ = socket.send(Message::binary(bytes.to_vec())).await;
+        let _ = socket.close(None).await;
+        while let Some(Ok(_)) = socket.next().await {}
+        true
     }
 }
 
-mod alone {
-    use super::*;
-
-    chitchat_transport::conformance_suite!(|| async { OverPipes(Switchboard::default()) });
-}
-
-mod inspected {
-    use super::*;
-
-    chitchat_transport::conformance_suite!(|| async {
-        OverInspectedPipes(OverPipes(Switchboard::default()), Tally::default())
-    });
-}
+chitchat_transport::conformance_suite!(|| async {
+    OverWebSockets {
+        ca: ClusterCa::generate("conformance").unwrap(),
+        black_holes: Mutex::default(),
+    }
+});

@@ -1,0 +1,147 @@
+//! Identities, and the life of a connection.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use chitchat::protocol::wire::encode_unsupported;
+use chitchat::tls::{ClusterCa, IssueOptions, TlsConfig};
+use chitchat::transport::connections::ConnectionSender;
+use chitchat::transport::{
+    Destination, Inbound, InboundMessage, Inbox, OpenOptions, Report, Transport, TransportReceiver,
+    TransportSender,
+};
+
+use super::inspect::{Inspected, Tally};
+use super::{ANY_PORT, WebSocketTransport, serve, soon, transport_of};
+
+struct Peer {
+    sender: ConnectionSender,
+    inbox: Inbox,
+}
+
+impl Peer {
+    async fn open(cluster_id: &str, node_id: &str, identity: TlsConfig) -> Peer {
+        let transport = WebSocketTransport::new(identity);
+        let options = OpenOptions::new(cluster_id, node_id, vec![serve(&transport, ANY_PORT)]);
+        let (sender, inbox) = transport.open(options).await.unwrap();
+        Peer { sender, inbox }
+    }
+
+    async fn of(ca: &ClusterCa, node_id: &str) -> Peer {
+        Peer::open("c", node_id, ca.issue(node_id).unwrap().tls_config().unwrap()).await
+    }
+
+    fn greet(&self, node_id: &str, at: &Peer) {
+        let to = Destination::node(node_id, at.sender.local_addrs());
+        self.sender.send(&to, Bytes::from_static(b"hello")).unwrap();
+    }
+
+    async fn message(&mut self) -> InboundMessage {
+        match soon("a message", self.inbox.recv()).await {
+            Some(Inbound::Message(message)) => message,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// The next report about a peer. No message may come first.
+    async fn report(&mut self) -> Report {
+        loop {
+            match soon("a report", self.inbox.recv()).await {
+                Some(Inbound::Report(Report::Credentials(_))) => {}
+                Some(Inbound::Report(report)) => return report,
+                other => panic!("{other:?}"),
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_message_has_its_verified_sender_and_keeps_the_connection_without_a_reply() {
+    let ca = ClusterCa::generate("c").unwrap();
+    let (alice, mut bob) = (Peer::of(&ca, "alice").await, Peer::of(&ca, "bob").await);
+    alice.greet("bob", &bob);
+    let first = bob.message().await;
+    assert_eq!(first.peer.as_deref(), Some("alice"));
+    assert_eq!([first.from.remote()], alice.sender.local_addrs()[..]);
+    // Longer than the hub waits for an answer.
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    alice.greet("bob", &bob);
+    assert_eq!(bob.message().await.from, first.from, "{:?}", alice.sender.stats());
+}
+
+#[tokio::test]
+async fn another_node_at_the_address_gets_no_message() {
+    let ca = ClusterCa::generate("c").unwrap();
+    let (mut alice, carol) = (Peer::of(&ca, "alice").await, Peer::of(&ca, "carol").await);
+    alice.greet("bob", &carol);
+    let report = alice.report().await;
+    assert!(matches!(report, Report::IdentityRejected { presented: Some(_), .. }), "{report:?}");
+    assert_eq!(carol.sender.stats().messages_received, 0);
+}
+
+#[tokio::test]
+async fn a_client_with_another_ca_is_rejected_and_learns_why() {
+    let (ca, other_ca) = (ClusterCa::generate("c").unwrap(), ClusterCa::generate("c").unwrap());
+    let mut bob = Peer::of(&ca, "bob").await;
+    // It trusts the cluster, so it is the server that rejects.
+    let certificate = other_ca.issue("stranger").unwrap();
+    let anchors = vec![ca.trust_anchor().clone(), other_ca.trust_anchor().clone()];
+    let identity =
+        TlsConfig::from_der(anchors, certificate.chain().to_vec(), certificate.private_key());
+    let mut stranger = Peer::open("c", "stranger", identity.unwrap()).await;
+    stranger.greet("bob", &bob);
+    let report = stranger.report().await;
+    assert!(format!("{report:?}").contains("TLS alert"), "{report:?}");
+    assert!(matches!(bob.report().await, Report::IdentityRejected { .. }));
+}
+
+#[tokio::test]
+async fn a_node_of_another_cluster_is_rejected_despite_the_same_ca() {
+    let ca = ClusterCa::generate("c").unwrap();
+    let mut alice = Peer::of(&ca, "alice").await;
+    let certificate = ca.issue_with(IssueOptions::new("bob").cluster_id("other")).unwrap();
+    let bob = Peer::open("other", "bob", certificate.tls_config().unwrap()).await;
+    alice.greet("bob", &bob);
+    assert!(matches!(alice.report().await, Report::IdentityRejected { .. }));
+    assert_eq!(bob.sender.stats().messages_received, 0);
+}
+
+#[tokio::test]
+async fn a_revocation_closes_the_connection_and_the_peer_learns_why() {
+    let ca = ClusterCa::generate("c").unwrap();
+    let (of_alice, of_bob) = (ca.issue("alice").unwrap(), ca.issue("bob").unwrap());
+    let identity = of_bob.tls_config().unwrap();
+    let mut alice = Peer::open("c", "alice", of_alice.tls_config().unwrap()).await;
+    let mut bob = Peer::open("c", "bob", identity.clone()).await;
+    alice.greet("bob", &bob);
+    bob.message().await;
+    let list = ca.revoke(&[&of_alice]).unwrap();
+    identity.update(of_bob.material().with_crls(vec![list.der().clone()])).unwrap();
+    let report = alice.report().await;
+    assert!(format!("{report:?}").contains("certificate revoked"), "{report:?}");
+}
+
+#[tokio::test]
+async fn port_0_is_rejected() {
+    let transport = transport_of(&ClusterCa::generate("c").unwrap(), "n");
+    let options = OpenOptions::new("c", "n", vec![ANY_PORT.parse().unwrap()]);
+    let error = transport.open(options).await.unwrap_err().to_string();
+    assert!(error.contains("listen on that of the HTTP server"), "{error}");
+}
+
+#[tokio::test]
+async fn the_wrapper_counts_what_is_no_gossip() {
+    let (network, tally) = (chitchat::transport::memory::MemoryNetwork::new(1), Tally::default());
+    let open = |node_id| {
+        let options = OpenOptions::new("c", node_id, vec![ANY_PORT.parse().unwrap()]);
+        Inspected::new(network.transport(), &tally).open(options)
+    };
+    let ((one, _), (other, mut inbox)) = (open("one").await.unwrap(), open("other").await.unwrap());
+    for bytes in [encode_unsupported(1, 2), b"something else".to_vec()] {
+        one.send(&Destination::node("other", other.local_addrs()), bytes.clone().into()).unwrap();
+        assert!(matches!(inbox.recv().await, Some(Inbound::Message(it)) if it.bytes == bytes));
+    }
+    let counts = tally.counts();
+    assert_eq!(counts.sent, [("not a message", 1), ("unsupported", 1)].into());
+    assert_eq!(counts.received, counts.sent);
+}
