@@ -75,7 +75,7 @@ impl std::fmt::Debug for WeakChitchatHandle {
 }
 
 /// The result of joining.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub struct JoinReport {
     /// The seed addresses that have replied so far. Empty if this node is the only seed.

@@ -27,6 +27,9 @@ async fn joined_waits_for_seeds_that_are_set_later_but_only_for_the_first_cluste
     node.set_seeds(seed.local_addrs()).unwrap();
     let report = soon("it has joined", node.joined()).await.unwrap();
     assert_eq!(report.responding_seeds, seed.local_addrs());
+    let json = serde_json::to_value(&report).unwrap();
+    assert_eq!(json["responding_seeds"][0], seed.local_addrs()[0].to_string());
+    assert_eq!(serde_json::from_value::<chitchat::JoinReport>(json).unwrap(), report);
     assert_eq!(value(&node.snapshot(), "n1", "role").as_deref(), Some("seed"));
 
     node.set_seeds(["10.0.0.9:7280"]).unwrap();
