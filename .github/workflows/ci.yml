@@ -1,0 +1,64 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  linux:
+    name: All checks on Linux
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    # .ci/run installs Debian packages, and its tests need network namespaces and IPv6.
+    container:
+      image: rust:1-bookworm
+      options: --init --privileged --sysctl net.ipv6.conf.all.disable_ipv6=0
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # Some checks build the released commits.
+          fetch-depth: 0
+          persist-credentials: false
+      - name: Prepare the container
+        run: |
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          rustup component add clippy rustfmt
+          apt-get update -qq
+          apt-get install -y -qq python3-pip
+      - run: .ci/run
+
+  library:
+    name: Library on ${{ matrix.os }}
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [macos-latest, windows-latest]
+    defaults:
+      run:
+        shell: bash
+    steps:
+      - name: Keep symbolic links and line ends, on which tests of documents rely
+        run: |
+          git config --global core.symlinks true
+          git config --global core.autocrlf false
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup update stable --no-self-update && rustup default stable
+      - name: Test the library and its crates
+        run: >-
+          cargo test --locked --no-fail-fast
+          -p chitchat-gossip -p chitchat-protocol -p chitchat-tls -p chitchat-transport
+          -p chitchat-transport-udp -p chitchat-transport-tcp -p chitchat-transport-quic
+          --features chitchat-gossip/full,chitchat-gossip/testing
