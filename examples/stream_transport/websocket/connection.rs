@@ -15,8 +15,9 @@ use super::tunnel::Tunnel;
 
 /// Messages travel in parts of this length, so that both ends see progress on a slow link.
 const PART_LEN: usize = 16_000;
-/// An end with nothing to send acknowledges after this time. The hub waits 3 s for that.
-const ACK_AFTER: Duration = Duration::from_secs(1);
+/// An end with nothing to send acknowledges after this time. After 300 ms of silence, the hub would
+/// try the peer's other addresses.
+const ACK_AFTER: Duration = Duration::from_millis(100);
 /// How long a closing connection has for its goodbye.
 pub(super) const LINGER: Duration = Duration::from_secs(1);
 
@@ -115,7 +116,9 @@ pub(super) async fn run(hub: &Hub<WebSocket>, link: &Link<SocketState>, stream: 
         () = sending => End::Lost("write failed"),
         () = closing => End::Orderly,
     };
-    if link.is_closing() { End::Orderly } else { end }
+    // A dialler drops a new connection without a goodbye if it has another one to this node.
+    let was_spare = link.dialled.is_none() && !link.is_confirmed();
+    if link.is_closing() || was_spare { End::Orderly } else { end }
 }
 
 async fn send(

@@ -70,6 +70,25 @@ async fn a_message_has_its_verified_sender_and_keeps_the_connection_without_a_re
 }
 
 #[tokio::test]
+async fn a_spare_connection_ends_without_a_failure() {
+    let ca = ClusterCa::generate("c").unwrap();
+    let (alice, mut bob) = (Peer::of(&ca, "alice").await, Peer::of(&ca, "bob").await);
+    alice.greet("bob", &bob);
+    bob.message().await;
+    let seed = Destination::addr(bob.sender.local_addrs()[0]).with_fresh_dial(true);
+    alice.sender.send(&seed, Bytes::new()).unwrap();
+    bob.message().await;
+    let has_ended = async {
+        while bob.sender.stats().connections > 1 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    soon("its end", has_ended).await;
+    let stats = bob.sender.stats();
+    assert!(stats.connections_opened == 2 && stats.failures.is_empty(), "{stats:?}");
+}
+
+#[tokio::test]
 async fn another_node_at_the_address_gets_no_message() {
     let ca = ClusterCa::generate("c").unwrap();
     let (mut alice, carol) = (Peer::of(&ca, "alice").await, Peer::of(&ca, "carol").await);
