@@ -312,8 +312,8 @@ pub(crate) struct Peers {
     #[arg(long, default_value_t = 20, value_parser = some())]
     pub(crate) writes: u32,
 
-    /// Nodes that crash, and as many whose machine falls silent.
-    #[arg(long, default_value_t = 3, value_parser = some())]
+    /// Nodes that crash, and as many whose machine falls silent. The result is their median.
+    #[arg(long, default_value_t = 5, value_parser = some())]
     pub(crate) deaths: u32,
 
     /// How long nothing runs, in milliseconds. For six times as long false deaths are looked for.

@@ -78,7 +78,7 @@ pub(crate) enum Bench {
     /// QUIC with mutual TLS compared with UDP, on sockets and in real time: the cost of joining and
     /// of staying connected.
     QuicOverhead(QuicOverhead),
-    /// Compares libraries for cluster membership on sockets, each with its defaults for a LAN:
+    /// Compares libraries for cluster membership on sockets, all with the same interval:
     /// start, idle costs, writes, detection of deaths, and a process that is paused.
     Peers(Peers),
 }
@@ -86,7 +86,7 @@ pub(crate) enum Bench {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Common {
     /// What is measured; several with commas. [default: chitchat,original; peers: all but
-    /// chitchat-no-pushes and original-v1]
+    /// chitchat-no-pushes]
     #[arg(long, value_enum, value_delimiter = ',')]
     pub(crate) subject: Vec<Which>,
 
@@ -99,9 +99,8 @@ pub(crate) struct Common {
     #[arg(long, value_enum, value_delimiter = ',', alias = "network")]
     pub(crate) transport: Vec<TransportKind>,
 
-    /// Time between two rounds of gossip, in milliseconds. memberlist and foca keep their own.
-    /// [default: 1000; detect and pause: 300; false-deaths and slow-link: 500; peers: the
-    /// library's]
+    /// Time between two rounds of gossip, in milliseconds; for memberlist and foca, between two
+    /// probes. [default: 1000; detect and pause: 300; false-deaths, slow-link and peers: 500]
     #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(10..=60_000))]
     pub(crate) interval: Option<u64>,
 
@@ -127,7 +126,7 @@ pub(crate) enum Which {
     ChitchatNoPushes,
     /// chitchat 0.13.0.
     Original,
-    /// chitchat 0.13.0 with its compressed wire format, which is not the default.
+    /// chitchat 0.13.0 with its compressed wire format: less traffic, and more CPU time.
     OriginalV1,
     /// memberlist 0.8, for `peers` only: it has no key-values.
     #[cfg(feature = "memberlist")]
@@ -234,15 +233,15 @@ impl Bench {
     /// Fills in defaults that depend on the measurement.
     pub(crate) fn complete(&mut self) {
         let interval = match self {
-            Bench::Detect(_) | Bench::Pause(_) => Some(300),
-            Bench::FalseDeaths(_) | Bench::SlowLink(_) => Some(500),
-            Bench::Peers(_) => None,
-            _ => Some(1_000),
+            Bench::Detect(_) | Bench::Pause(_) => 300,
+            Bench::FalseDeaths(_) | Bench::SlowLink(_) | Bench::Peers(_) => 500,
+            _ => 1_000,
         };
         let mut subjects = vec![Which::Chitchat, Which::Original];
         let transports = match self {
             Bench::QuicOverhead(_) => vec![TransportKind::Quic, TransportKind::Udp],
             Bench::Peers(_) => {
+                subjects.push(Which::OriginalV1);
                 #[cfg(feature = "memberlist")]
                 subjects.push(Which::Memberlist);
                 subjects.push(Which::Foca);
@@ -251,7 +250,7 @@ impl Bench {
             _ => vec![TransportKind::Memory],
         };
         let common = common!(self);
-        common.interval = common.interval.or(interval);
+        common.interval.get_or_insert(interval);
         if common.subject.is_empty() {
             common.subject = subjects;
         }
@@ -395,6 +394,7 @@ mod tests {
         assert_eq!(runs("chitchat-benches steady --transport quic"), [ours[0]]);
         let all = runs("chitchat-benches peers");
         assert_eq!(all[..4], [ours[1], ours[0], (Which::Chitchat, tls), original]);
+        assert_eq!(all[4], (Which::OriginalV1, udp));
     }
 
     #[test]

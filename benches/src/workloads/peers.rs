@@ -1,5 +1,4 @@
-//! Measures a library for cluster membership, on sockets, with its defaults for a LAN, to compare
-//! it with others.
+//! Measures a library for cluster membership, on sockets, with the same interval as the others.
 //!
 //! One cluster starts, rests, publishes values, loses nodes, and stands still, in this order. Then
 //! more clusters start, to see how much that varies.
