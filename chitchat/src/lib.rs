@@ -1,7 +1,8 @@
 //! Cluster membership, failure detection and shared key-value state for Rust services.
 //!
 //! Every node of a cluster runs this library. Without any server, it knows which other nodes exist
-//! and which are alive, and has a copy of their key-values. Each node writes only its own.
+//! and which are alive, and has a copy of their key-values. Each node writes only its own. The
+//! [`guide`] builds a service on it, step by step.
 //!
 //! ```
 //! # #[cfg(feature = "udp")]
@@ -40,11 +41,26 @@
 //!
 //! # Transports
 //!
-//! Plain UDP, as above, has no authentication and no encryption. Use it only on networks that you
-//! trust. Everywhere else, use QUIC with mutual TLS (feature `quic`): every node has a certificate
-//! that names it, and cannot impersonate another. If only TCP gets through, `tcp::TlsTcpTransport`
-//! (feature `tcp-tls`) does the same over TCP. All nodes of a cluster use the same transport, which
-//! you pass to [`spawn`].
+//! All nodes of a cluster use the same transport, which you pass to [`spawn`]. Each works over IPv4
+//! and IPv6.
+//!
+//! | Transport | Feature | For |
+//! | --- | --- | --- |
+//! | `quic::QuicTransport` | `quic` | untrusted networks, with mutual TLS |
+//! | `tcp::TlsTcpTransport` | `tcp-tls` | the same, where only TCP gets through |
+//! | `udp::PlainUdpTransport` | `udp` | trusted networks only: no authentication, no encryption |
+//! | `tcp::PlainTcpTransport` | `tcp` | the same over TCP |
+//! | [your own](#custom-transports) | | anything that carries bytes |
+//!
+//! # Secrets and certificates
+//!
+//! Mutual TLS needs one of two things:
+//!
+//! - **A shared secret**: `TlsConfig::from_secret(secret)`. Create it once, with
+//!   `tls::generate_secret` or `openssl rand -base64 32`, and give it to all nodes. It keeps
+//!   strangers out, but any holder can be any node.
+//! - **A certificate for each node**, from your own CA. Then no member can impersonate another, or
+//!   forge its keys:
 //!
 //! ```no_run
 //! # #[cfg(feature = "quic")]
@@ -67,6 +83,16 @@
 //! # #[cfg(not(feature = "quic"))]
 //! # fn main() {}
 //! ```
+//!
+//! # Custom transports
+//!
+//! A transport moves opaque bytes. Implement [`transport::Transport`], or wrap an existing one. For
+//! connections, the module `connections` of the crate `chitchat-transport` has dialling, queues,
+//! limits and certificate checks, and its module `conformance` tests any transport. The example
+//! `stream_transport` gossips over WebSockets on an application's HTTP port, also behind a proxy.
+//!
+//! [`Packet`](protocol::wire::Packet) decodes and encodes every message without loss, and works with
+//! serde.
 //!
 //! # Terms
 //!
@@ -148,6 +174,12 @@
 //! Log lines go through `tracing`, in a span `chitchat` with the `node_id`. There is one line for
 //! each change of state. Failures of this host and invalid messages are summarised at most once a
 //! minute. Anything per message has the level `debug` or `trace`.
+//!
+//! # Further reading
+//!
+//! The repository has the rest of the manual: `docs/guarantees.md` says what is promised,
+//! `docs/threat-model.md` against whom, and `docs/custom-transports.md` how to write a transport.
+//! The crate `chitchat-admin` adds an HTTP API and a live page.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
@@ -158,6 +190,9 @@ mod config;
 mod discovery;
 mod driver;
 mod error;
+// Its examples are tested with the other documents.
+#[cfg(all(doc, not(doctest)))]
+pub mod guide;
 mod handle;
 mod host;
 mod link;
