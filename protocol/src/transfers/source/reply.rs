@@ -1,7 +1,7 @@
 //! The reply to one pull: a train that ends with its window, or a stream that waits for credit
 //! (rules T4 and T7).
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::id::{Incarnation, NodeId};
 use crate::limits::LinkLimits;
@@ -63,6 +63,10 @@ pub(super) struct Cursor {
 impl Cursor {
     pub(super) fn new(log: PendingLog, held: Held) -> Cursor {
         Cursor { log, cutter: Cutter::new(held), parts: 0 }
+    }
+
+    fn owner(&self) -> (NodeId, Incarnation) {
+        (self.log.node_id.clone(), self.log.incarnation)
     }
 }
 
@@ -144,12 +148,10 @@ impl Reply {
     /// on their way.
     pub(super) fn set_logs(&mut self, mut logs: Vec<Cursor>) {
         let confirmed = self.confirmed();
-        for cursor in self.logs.drain(..).filter(|cursor| cursor.parts > confirmed) {
-            let is_same = |new: &&mut Cursor| {
-                new.log.node_id == cursor.log.node_id
-                    && new.log.incarnation == cursor.log.incarnation
-            };
-            if let Some(new) = logs.iter_mut().find(is_same) {
+        let under_way = self.logs.drain(..).filter(|cursor| cursor.parts > confirmed);
+        let mut under_way: BTreeMap<_, _> = under_way.map(|it| (it.owner(), it)).collect();
+        for new in &mut logs {
+            if let Some(cursor) = under_way.remove(&new.owner()) {
                 *new = cursor;
             }
         }

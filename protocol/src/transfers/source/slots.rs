@@ -17,8 +17,13 @@ const MAX_SLOTS: usize = 64;
 /// Below this share of its best rate, the first reader has been slowed down.
 const SLOWED: f64 = 0.75;
 
-/// After that, so many measurements pass before the next try with more slots.
-const REST: u8 = 4;
+/// The best rate falls by at most this factor per measurement. Readers that have lost their slots
+/// still fill the link for a while.
+const FADING: f64 = 0.9;
+
+/// After the first reader has been slowed down, so many measurements pass before the next try with
+/// more slots.
+const REST: u8 = 8;
 
 /// Maximum number of hand-outs that are remembered.
 const MAX_HAND_OUTS: usize = 256;
@@ -31,11 +36,12 @@ struct Slot {
     expires_at: Timestamp,
 }
 
-/// The rate of the first reader.
+/// The rate of the first reader, and of all.
 #[derive(Debug, Default)]
 struct Gauge {
     since: Option<Timestamp>,
     bytes: usize,
+    of_all: usize,
     /// Bytes per second.
     best: f64,
 }
@@ -109,6 +115,7 @@ impl Slots {
     }
 
     pub(super) fn record_sent(&mut self, reader: &str, bytes: usize) {
+        self.gauge.of_all = self.gauge.of_all.saturating_add(bytes);
         if self.is_first(reader) {
             self.gauge.bytes = self.gauge.bytes.saturating_add(bytes);
         }
@@ -123,23 +130,30 @@ impl Slots {
         if elapsed < train_time(self.interval) * 2 {
             return;
         }
-        let rate = self.gauge.bytes as f64 / elapsed.as_secs_f64();
-        let readers = self.taken.len();
-        // One lucky measurement must not set the standard.
-        let is_standard = readers == 1 || self.gauge.best == 0.0;
-        let best =
-            if is_standard { rate } else { self.gauge.best.max(self.gauge.best.midpoint(rate)) };
-        self.gauge = Gauge { since: Some(now), bytes: 0, best };
+        let [rate, total] =
+            [self.gauge.bytes, self.gauge.of_all].map(|bytes| bytes as f64 / elapsed.as_secs_f64());
+        let (readers, before) = (self.taken.len(), self.gauge.best);
+        // One lucky measurement must not set the standard, and one unlucky one not lower it much.
+        let best = if readers == 1 || before == 0.0 {
+            rate.max(before * FADING)
+        } else {
+            before.max(before.midpoint(rate))
+        };
+        self.gauge = Gauge { since: Some(now), best, ..Gauge::default() };
         self.is_calibrated |= readers == 1;
         if !self.is_calibrated {
             self.count = 1;
-        } else if rate < best * SLOWED {
+        } else if readers > 1 && rate < best * SLOWED {
             (self.count, self.rest) = (readers / 2, REST);
         } else if self.rest > 0 {
             self.rest -= 1;
         } else {
-            self.count = (readers * 2).min(MAX_SLOTS);
+            // New readers take a while to slow the first one down. They count once the link has
+            // carried them too.
+            let carried = ((total / best).round() as usize).min(readers);
+            self.count = (carried * 2).clamp(readers, MAX_SLOTS);
         }
+        tracing::debug!(rate, total, best, readers, slots = self.count, "measured the readers");
         self.taken.truncate(self.count);
     }
 
