@@ -191,31 +191,28 @@ fn a_near_peer_takes_over_from_a_distant_one() {
 
 /// The transports queue 3 MiB of long messages for a peer, and 64 MiB for all.
 #[test]
-fn a_source_stays_within_its_queues_when_its_readers_stop() {
+fn a_source_stays_within_its_queues_when_its_link_breaks_down() {
     let (mut sim, link) = cluster(1, 1, true);
     fill(&mut sim, 0, 100_000_000, 1_000_000);
     for reader in 1..=64 {
         sim.add_host_with(Sim::config(&format!("node-{reader}")), link, &[0]);
-        separate(&mut sim, reader, 0..1, 600 * MS);
+        separate(&mut sim, reader, 0..1, 200 * MS);
         sim.links.partition(&[reader], &Vec::from_iter(1..reader));
+        sim.links.downlinks.insert(reader, Bottleneck::new(512, 600 * MS));
         sim.start(reader);
     }
-    let (mut most, mut stopped) = (0, 0);
-    for _ in 0..600 {
+    let is_served = |sim: &Sim, reader| sim.links.downlinks[&reader].carried > 50_000;
+    sim.expect_within(60, "all are served", |sim| (1..=64).all(|reader| is_served(sim, reader)));
+    // Their credit grows, and then all of it waits at the source.
+    sim.links.downlinks.clear();
+    sim.run_rounds(2);
+    sim.links.uplinks.insert(0, Bottleneck::new(1_000, 300 * MS));
+    let mut most = 0;
+    for _ in 0..100 {
         sim.run_for(50 * MS);
         most = most.max(sim.queued_by(0));
-        for reader in 1..=64 {
-            // It has much credit by now.
-            let transfers = sim.host(reader).running().transfers(sim.now());
-            if transfers.iter().any(|transfer| transfer.received_bytes > 1_500_000)
-                && !sim.links.downlinks.contains_key(&reader)
-            {
-                sim.links.downlinks.insert(reader, Bottleneck::new(256, 300 * MS));
-                stopped += 1;
-            }
-        }
     }
-    assert!(stopped >= 8 && most > 8 << 20, "{stopped} readers, {most} bytes");
+    assert!(most > 16 << 20, "{most} bytes");
     assert!(most < 64 << 20 && sim.traffic.overflowed == 0, "{most} bytes, {:?}", sim.traffic);
 }
 
