@@ -482,8 +482,9 @@ impl ChitchatHandle {
     }
 
     /// Leaves the cluster. Other nodes see this node as left at once, instead of marking it dead
-    /// later. Waits until enough peers have confirmed, for at most two gossip intervals.
-    /// Cancel-safe: the node leaves anyway.
+    /// later. Waits until enough peers have confirmed, for at most two gossip intervals, or for up
+    /// to 15 s while peers are still fetching this node's last writes. If nobody has confirmed,
+    /// these may be lost. Cancel-safe: the node leaves anyway.
     ///
     /// This is final: later writes are rejected. The node still sees the others, and replies to
     /// them, until [`shutdown`](Self::shutdown), which usually follows.

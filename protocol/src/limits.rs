@@ -45,7 +45,8 @@ pub struct Limits {
     /// Default: 16 MiB.
     pub max_early_bytes: usize,
     /// Bytes requested from one peer in one exchange. The window starts at 8 KiB and adapts up to
-    /// this limit. Default: 1 MiB.
+    /// this limit. Over a transport that repairs loss, three times as many may be on their way to
+    /// one reader. Default: 1 MiB.
     pub max_train_bytes: usize,
     /// Size of a message after decompression, in bytes. Default: 16 MiB. The node sends no longer
     /// ones either.
