@@ -108,6 +108,10 @@ impl<S: TransportSender> TransportSender for Faulty<Arc<S>> {
         self.inner.local_addrs()
     }
 
+    fn uses_host_network(&self) -> bool {
+        self.inner.uses_host_network()
+    }
+
     fn notary(&self) -> Option<Arc<dyn Notary>> {
         self.inner.notary()
     }
