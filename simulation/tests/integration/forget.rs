@@ -96,7 +96,7 @@ fn a_node_that_cannot_be_forgotten_stays_and_the_error_says_why() {
 
 #[test]
 fn a_node_that_only_some_take_for_dead_is_back_there_as_soon_as_it_is_heard() {
-    // Row Z11: node 4 lives, and 2 and 3 hear it.
+    // Node 4 lives, and 2 and 3 hear it.
     for seed in 0..10 {
         let mut sim = cluster(seed, 5);
         sim.set(4, "key", "value");
@@ -161,7 +161,7 @@ fn a_joiner_that_knows_a_forgotten_node_from_one_that_missed_it_brings_it_back_t
 
 #[test]
 fn a_member_that_asks_to_forget_everybody_has_no_power_over_the_living() {
-    // Row Z11, with heartbeats that no node reaches.
+    // The node lives, and the request names heartbeats that no node reaches.
     let mut sim = cluster(4, 6);
     let request = |host: HostId| {
         let Incarnation { generation_id, boot } = sim.host(host).running().incarnation();
