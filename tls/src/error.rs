@@ -133,11 +133,7 @@ pub enum TlsError {
         limit_mib: u32,
     },
     /// A shared secret is not at least 32 random bytes in base64 or hex.
-    #[error(
-        "secret {position} in {origin} {reason}; create one with `chitchat secret` or `openssl \
-         rand -base64 32`. A password is not safe: anyone who connects gets a certificate, and can \
-         test guesses against it offline"
-    )]
+    #[error("secret {position} in {origin} {reason}; {}", crate::secret::remedy(reason))]
     BadSecret {
         /// Where the secrets come from.
         origin: Arc<str>,

@@ -9,7 +9,7 @@ use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKey
 use crate::error::TlsError;
 use crate::read::{self, Items, MAX_FILE_MIB, MAX_LIST_FILE_MIB};
 use crate::reload::material::TlsMaterial;
-use crate::secret::{self, SharedSecret};
+use crate::secret::{self, ParsedSecrets, SharedSecret};
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Source {
@@ -40,7 +40,7 @@ pub(crate) enum SecretSource {
     None,
     File(PathBuf),
     /// Parsed at once, so that `Debug` has no text to print.
-    Text(Result<Vec<SharedSecret>, TlsError>),
+    Text(Result<ParsedSecrets, TlsError>),
 }
 
 /// The contents of a source's files at one moment.
@@ -98,9 +98,14 @@ impl Source {
 
 /// Keeps a secret that was passed instead of a path out of the error.
 fn read_secrets(path: &Path) -> Result<Vec<u8>, TlsError> {
-    let is_secret = secret::parse(path.as_os_str().as_encoded_bytes(), "").is_ok();
+    // A folder may have been put before it, and base64 has slashes of its own.
+    let is_secret = || {
+        let text = path.to_string_lossy();
+        let mut starts = text.match_indices('/').map(|(at, _)| at + 1).chain([0]);
+        starts.any(|start| secret::parse(text[start..].as_bytes(), "").is_ok())
+    };
     read::file(path, MAX_FILE_MIB).map_err(|error| match error {
-        TlsError::Read { reason, .. } if is_secret => TlsError::Read {
+        TlsError::Read { reason, .. } if is_secret() => TlsError::Read {
             path: "the secret file, whose name looks like a secret".into(),
             reason,
         },
@@ -136,11 +141,13 @@ impl Contents<'_> {
             parsed.appended_crls.extend(lists.map(|list| (path.to_owned(), list)));
         }
         parsed.warnings.extend(files.items.values().flat_map(Items::warnings));
-        parsed.secrets = match &source.secrets {
-            SecretSource::None => Vec::new(),
+        let ParsedSecrets { secrets, warnings } = match &source.secrets {
+            SecretSource::None => ParsedSecrets::default(),
             SecretSource::File(path) => secret::parse(&self.secrets, &path.to_string_lossy())?,
             SecretSource::Text(secrets) => secrets.clone()?,
         };
+        parsed.secrets = secrets;
+        parsed.warnings.extend(warnings);
         Ok(parsed)
     }
 

@@ -10,6 +10,7 @@
 
 mod certificate;
 mod text;
+mod words;
 
 use std::fmt;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use crate::name::san::node_san;
 pub(crate) use certificate::never;
 use certificate::{Party, Role};
 pub use text::generate_secret;
-pub(crate) use text::parse;
+pub(crate) use text::{ParsedSecrets, parse, remedy};
 
 const SALT: &[u8] = b"chitchat shared secret v1";
 /// The common name of a derived CA, before its 16 hexadecimal digits.

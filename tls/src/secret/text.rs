@@ -5,13 +5,42 @@ use std::collections::BTreeSet;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 
-use super::SharedSecret;
+use super::{SharedSecret, words};
 use crate::error::TlsError;
 use crate::read::plain_text;
 
 const MIN_BYTES: usize = 32;
 /// A rotation needs two. Every node announces a fingerprint for each.
 const MAX_SECRETS: usize = 8;
+/// Where `xxd -p`, `openssl` and `base64` break their lines.
+const WRAP_WIDTHS: [usize; 3] = [60, 64, 76];
+
+const WRAPPED: &str = "is wrapped over several lines, and each line counts as a secret";
+const RAW: &str = "is raw bytes, not text";
+const ENCODED_TWICE: &str = "is encoded twice";
+
+/// What to do about a secret that was rejected for this reason.
+pub(crate) fn remedy(reason: &str) -> &'static str {
+    match reason {
+        WRAPPED => "join the lines, for example with `tr -d '\\n'`",
+        RAW => {
+            "encode it in base64. Kubernetes decodes what is under `data:`, so put the secret under \
+             `stringData:`"
+        }
+        ENCODED_TWICE => "decode it once, for example with `base64 -d`",
+        _ => {
+            "create one with `chitchat secret` or `openssl rand -base64 32`. A password is not \
+             safe: anyone who connects gets a certificate, and can test guesses against it offline"
+        }
+    }
+}
+
+/// At least one secret, and what is doubtful about them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ParsedSecrets {
+    pub(crate) secrets: Vec<SharedSecret>,
+    pub(crate) warnings: Vec<String>,
+}
 
 /// A new secret for [`TlsConfig::from_secret`](crate::TlsConfig::from_secret): 32 random bytes in
 /// base64.
@@ -25,37 +54,82 @@ pub fn generate_secret() -> std::io::Result<String> {
     Ok(STANDARD.encode(bytes))
 }
 
-/// Returns at least one secret. Errors name `origin` and the position, never the text.
-pub(crate) fn parse(text: &[u8], origin: &str) -> Result<Vec<SharedSecret>, TlsError> {
-    let text = plain_text(text);
+/// Errors name `origin` and the position, never the text.
+pub(crate) fn parse(bytes: &[u8], origin: &str) -> Result<ParsedSecrets, TlsError> {
+    let text = plain_text(bytes);
     let lines = text.lines().filter_map(|line| line.split('#').next());
     let entries = lines.flat_map(|line| line.split(','));
     let entries = entries.map(|entry| entry.trim().trim_matches(['"', '\'']));
-    let mut secrets = Vec::new();
-    for (entry, position) in entries.filter(|entry| !entry.is_empty()).zip(1..) {
-        if position > MAX_SECRETS {
+    let entries: Vec<&str> = entries.filter(|it| !it.is_empty()).take(MAX_SECRETS + 1).collect();
+    let bad = |position, reason| TlsError::BadSecret { origin: origin.into(), position, reason };
+    let mut parsed = ParsedSecrets::default();
+    for (index, entry) in entries.iter().enumerate() {
+        if index == MAX_SECRETS {
             return Err(TlsError::TooManySecrets { origin: origin.into(), limit: MAX_SECRETS });
         }
-        secrets.push(decode(entry).map_err(|reason| TlsError::BadSecret {
-            origin: origin.into(),
-            position,
-            reason,
-        })?);
+        let position = index + 1;
+        let continues_previous = index > 0 && is_wrapped(&entries[index - 1..=index]);
+        match decode(entry) {
+            Ok(secret) => parsed.secrets.push(secret),
+            Err(_) if is_raw(bytes) => return Err(bad(1, RAW)),
+            Err(_) if continues_previous => return Err(bad(index, WRAPPED)),
+            Err(_) if is_wrapped(&entries[index..]) => return Err(bad(position, WRAPPED)),
+            Err(reason) => return Err(bad(position, reason)),
+        }
+        // Hex of 32 bytes is as long as a full line of openssl.
+        if continues_previous && !is_hex(entries[index - 1]) {
+            parsed.warnings.push(format!(
+                "shared secrets {index} and {position} may be one that is wrapped over several \
+                 lines, but each line counts as a secret; keep the lines the same on all nodes"
+            ));
+        }
+        if !is_hex(entry) && words::are_likely(entry) {
+            parsed.warnings.push(format!(
+                "shared secret {position} looks like words, which can be guessed offline; replace \
+                 it with one from `chitchat secret`"
+            ));
+        }
     }
-    if secrets.is_empty() {
-        return Err(TlsError::Missing {
+    match parsed.secrets[..] {
+        [] if is_raw(bytes) => Err(bad(1, RAW)),
+        [] => Err(TlsError::Missing {
             what: "secret",
             origin: origin.into(),
             remedy: "create one with `chitchat secret` or `openssl rand -base64 32`",
-        });
+        }),
+        _ => Ok(parsed),
     }
-    Ok(secrets)
+}
+
+/// Whether the entries begin with a full line of an encoder, and the next one continues it. A shell
+/// may have turned the line break into a space.
+fn is_wrapped(entries: &[&str]) -> bool {
+    let mut lines = entries.iter().flat_map(|entry| entry.split_whitespace());
+    lines.next().zip(lines.next()).is_some_and(|(first, second)| {
+        WRAP_WIDTHS.contains(&first.len())
+            && second.len() <= first.len()
+            && is_hex(first) == is_hex(&[first, second].concat())
+            && decode(&[first, second].concat()).is_ok()
+    })
+}
+
+/// Whether more than a few bytes are no text in UTF-8 or UTF-16. Of random ones, about half are.
+fn is_raw(bytes: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(bytes);
+    let is_binary = |letter: &char| {
+        *letter == char::REPLACEMENT_CHARACTER
+            || letter.is_control() && !letter.is_whitespace() && *letter != '\0'
+    };
+    text.chars().filter(is_binary).count() * 8 > text.chars().count().max(MIN_BYTES)
+}
+
+fn is_hex(text: &str) -> bool {
+    text.strip_prefix("0x").unwrap_or(text).bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 fn decode(text: &str) -> Result<SharedSecret, &'static str> {
-    let digits = text.strip_prefix("0x").unwrap_or(text);
-    let is_hex = digits.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let bytes = if is_hex { hex(digits) } else { base64(text) };
+    let is_hex = is_hex(text);
+    let bytes = if is_hex { hex(text.strip_prefix("0x").unwrap_or(text)) } else { base64(text) };
     let bytes = bytes.ok_or("is neither base64 nor hex")?;
     if bytes.len() < MIN_BYTES {
         return Err("has fewer than 32 bytes");
@@ -64,6 +138,9 @@ fn decode(text: &str) -> Result<SharedSecret, &'static str> {
     let has_one_case = !text.contains(char::is_uppercase) || !text.contains(char::is_lowercase);
     let is_text = bytes.iter().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace());
     let is_repetitive = bytes.iter().collect::<BTreeSet<_>>().len() <= MIN_BYTES / 2;
+    if is_text && str::from_utf8(&bytes).is_ok_and(|inner| decode(inner.trim()).is_ok()) {
+        return Err(ENCODED_TWICE);
+    }
     if (has_one_case && !is_hex) || is_text || is_repetitive {
         return Err("is text or a pattern, not random bytes");
     }

@@ -159,3 +159,73 @@ fn beside_a_ca_a_secret_keeps_its_template_and_needs_no_list() {
     assert_eq!(verdict(&us, &holder), Err("wrong_secret"));
     assert!(config.warnings().is_empty());
 }
+
+/// 96 random bytes, in the lines of `openssl rand -base64 96`.
+const WRAPPED: [&str; 2] = [
+    "4Jc5rkHG7XZospoG1vLFJNGETb7vn5ZlZhMZAoiS2tRf20NtjRu2nyZPa4zWEOQU",
+    "SF0yHS/PZVA7ziGH1i78VvVYOLtqdXJ6fx+dLRkxToomtoAYA8vipKjZueswGAbQ",
+];
+
+#[test]
+fn the_error_names_what_an_encoder_has_done_to_a_good_secret() {
+    let error = |text: &[u8]| {
+        let folder = Folder::new();
+        fs::write(folder.path().join("secret"), text).unwrap();
+        let built = TlsConfig::builder().secret_file(folder.path().join("secret")).build();
+        let error = built.unwrap_err().to_string();
+        assert!(error.starts_with("secret 1 ") && !error.contains("password"), "{error}");
+        error
+    };
+    let [first, second] = WRAPPED;
+    for wrapped in [
+        format!("{first}\n{}A==\n", &second[..21]),
+        format!("{first} {}A==", &second[..21]),
+        format!("{first}{}\r\n{}A==\r\n", &second[..12], &second[12..21]),
+        format!("{}\n{}\n", &HEX[..60], &HEX[60..]),
+    ] {
+        let error = error(wrapped.as_bytes());
+        assert!(error.contains("wrapped") && error.contains("tr -d"), "{error}");
+    }
+    for start in [b'#', b'A', 0xff] {
+        let raw: Vec<u8> = (0..32).map(|at: u8| start.wrapping_add(at.wrapping_mul(37))).collect();
+        assert!(error(&raw).contains("stringData"));
+    }
+    let twice = "Z0lHQ2c0U0Zob2VJaVlxTGpJMk9qNUNSa3BPVWxaYVhtSm1hbTV5ZG5wOD0K";
+    assert!(error(twice.as_bytes()).contains("encoded twice"));
+}
+
+#[test]
+fn two_full_lines_stay_two_secrets_with_a_warning() {
+    let config = TlsConfig::from_secret(WRAPPED.join("\n")).unwrap();
+    assert!(config.warnings()[0].contains("wrapped"));
+    let us = config.bind("c", "us").unwrap();
+    for line in WRAPPED {
+        assert_eq!(verdict(&us, &node(line, "c", "peer")), Ok(()));
+    }
+    for rotation in [[HEX, HEX], [BASE64, BASE64], [HEX, BASE64]] {
+        assert!(TlsConfig::from_secret(rotation.join("\n")).unwrap().warnings().is_empty());
+    }
+}
+
+#[test]
+fn words_that_are_valid_base64_get_a_warning_and_random_bytes_do_not() {
+    for words in [
+        "CHANGE_ME_to_a_real_secret_before_production",
+        "CorrectHorseBatteryStapleAndSomeMoreWords123",
+        "My-Super-Secret-Cluster-Password-For-2026-Prod-A",
+    ] {
+        let warnings = TlsConfig::from_secret(words).unwrap().warnings();
+        assert!(warnings[0].contains("looks like words") && !warnings[0].contains(words));
+    }
+    for _ in 0..200 {
+        assert!(TlsConfig::from_secret(generate_secret().unwrap()).unwrap().warnings().is_empty());
+    }
+}
+
+#[test]
+fn a_secret_behind_a_folder_is_not_printed_as_a_path() {
+    for secret in [HEX, &BASE64.replace('4', "/")] {
+        let built = TlsConfig::builder().secret_file(format!("/no.such/folder/{secret}")).build();
+        assert!(!built.unwrap_err().to_string().contains(&secret[20..]));
+    }
+}
