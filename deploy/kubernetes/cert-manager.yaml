@@ -53,7 +53,8 @@ spec:
             - { name: CHITCHAT_TLS_CA, value: /tls/ca.crt }
             - { name: CHITCHAT_TLS_CERT, value: /tls/tls.crt }
             - { name: CHITCHAT_TLS_KEY, value: /tls/tls.key }
-            - { name: CHITCHAT_ADMIN_HTTP, value: "0.0.0.0:7281" }
+            # IPv4 and IPv6, because the kubelet probes the pod's primary address.
+            - { name: CHITCHAT_ADMIN_HTTP, value: "[::]:7281" }
           ports:
             - { name: gossip, containerPort: 7280, protocol: UDP }
             - { name: admin, containerPort: 7281, protocol: TCP }

@@ -53,7 +53,8 @@ spec:
             - { name: CHITCHAT_SEEDS, value: "chitchat:7280" }
             # A mounted file, unlike a variable, follows changes of the Secret.
             - { name: CHITCHAT_SECRET_FILE, value: /secret/secret }
-            - { name: CHITCHAT_ADMIN_HTTP, value: "0.0.0.0:7281" }
+            # IPv4 and IPv6, because the kubelet probes the pod's primary address.
+            - { name: CHITCHAT_ADMIN_HTTP, value: "[::]:7281" }
           ports:
             - { name: gossip, containerPort: 7280, protocol: UDP }
             - { name: admin, containerPort: 7281, protocol: TCP }
