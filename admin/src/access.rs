@@ -69,11 +69,12 @@ impl Access {
         self
     }
 
-    /// The host names, without ports, that clients use for this server, such as
-    /// `cluster.example.org`. `*.example.org` stands for all names below `example.org`.
+    /// The host names that clients use for this server, such as `cluster.example.org`.
+    /// `*.example.org` stands for all names below `example.org`. A port after a name is ignored.
     #[must_use]
     pub fn http_hosts<H: Into<String>>(mut self, hosts: impl IntoIterator<Item = H>) -> Self {
-        self.http_hosts.extend(hosts.into_iter().map(|host| host.into().to_ascii_lowercase()));
+        self.http_hosts
+            .extend(hosts.into_iter().map(|host| without_port(&host.into()).to_ascii_lowercase()));
         self
     }
 
@@ -154,6 +155,11 @@ impl Access {
         }
         rejected("the request comes from a page of another server".to_owned())
     }
+}
+
+/// DNS rebinding is a matter of names, and proxies change ports.
+fn without_port(host: &str) -> &str {
+    host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |it| it.0)
 }
 
 /// Browsers omit the default port, but proxies may write it.

@@ -5,6 +5,7 @@
 //! | `GET /v1/nodes` | [`Nodes`] | |
 //! | `GET /v1/nodes/{id}`, `GET /v1/self` | [`Node`] | |
 //! | `GET /v1/watch` | [`WatchEvent`]s, for as long as the client reads | |
+//! | `GET /v1/condition` | [`NodeCondition`] | |
 //! | `GET /v1/stats` | [`chitchat::Stats`] | |
 //! | `GET /v1/transfers` | list of [`Transfer`] | |
 //! | `GET /v1/seeds` | [`Seeds`] | |
@@ -13,6 +14,7 @@
 //! | `GET /live`, `GET /ready` | text | |
 //! | `GET /openapi.json` | this API, for client generators | |
 //! | `PUT /v1/keys/{key}`, `DELETE /v1/keys/{key}` | [`WriteResult`] | yes |
+//! | `POST /v1/keys`, with [`KeyChanges`] | [`KeysChanged`] | yes |
 //! | `POST /v1/forget/{id}` | [`Forgotten`] | yes |
 //! | `POST /v1/join?address=HOST:PORT` | list of [`Contact`] | yes |
 //! | `POST /v1/leave` | [`Left`] | yes |
@@ -32,11 +34,15 @@
 //! | `GET /demo/actions` | [`Actions`] that are possible now |
 //! | `POST /demo/actions/{node_id}/{action}` | [`Actions`] that are possible afterwards |
 
+mod condition;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
+
+pub use condition::{NodeCondition, Problem, ProblemKind};
 
 /// The key in which an agent announces the port of its metrics.
 pub const METRICS_PORT: &str = "metrics-port";
@@ -215,8 +221,12 @@ pub struct Health {
 /// come together, is disconnected. Every connection begins with a full snapshot, so there is nothing
 /// to resume.
 ///
-/// Query parameters, both optional:
+/// The snapshot is sent when the member has [caught up](NodeCondition::caught_up) with its cluster.
 ///
+/// Query parameters, all optional:
+///
+/// - `wait=false`: sends the snapshot at once, although running members may be missing. This is
+///   the default with `monitor=true`.
 /// - `prefix=shard/`: only keys with this prefix.
 /// - `monitor=true`: for dashboards, also [`History`](Self::History), [`Timeline`](Self::Timeline)
 ///   and [`Vitals`](Self::Vitals).
@@ -400,6 +410,39 @@ pub struct WriteResult {
     /// The version of the write. `None` if nothing changed, because the key already had this value
     /// or did not exist.
     pub version: Option<u64>,
+    /// The [problem](NodeCondition::problems) for which no other member gets the write for now. The
+    /// member keeps it, and sends it when the problem is over.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held_back: Option<ProblemKind>,
+}
+
+/// The body of `POST /v1/keys`: changes of up to 1,000 keys, which all members see together. If one
+/// is rejected, nothing changes.
+///
+/// The query parameter `ttl=30s` gives a time to live to the keys that are set.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct KeyChanges {
+    /// The keys to set, and their values.
+    #[serde(default)]
+    pub set: BTreeMap<String, String>,
+    /// The keys to delete. None of them may also be set.
+    #[serde(default)]
+    pub delete: Vec<String>,
+}
+
+/// The result of `POST /v1/keys`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct KeysChanged {
+    /// How many keys have changed.
+    pub changed: u64,
+    /// The problem for which no other member gets the changes for now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held_back: Option<ProblemKind>,
 }
 
 /// Where the responding member looks for its cluster.

@@ -20,4 +20,26 @@ pub trait KeyStore: Send + Sync {
         value: Option<&str>,
         apply: &mut dyn FnMut() -> bool,
     ) -> io::Result<()>;
+
+    /// Like [`write`](Self::write), for changes of several different keys. Keep all or none, also
+    /// if the process is killed.
+    ///
+    /// # Errors
+    ///
+    /// As for `write`. By default, always.
+    fn write_all(
+        &self,
+        changes: &[(&str, Option<&str>)],
+        apply: &mut dyn FnMut() -> bool,
+    ) -> io::Result<()> {
+        let _ = (changes, apply);
+        let error = "this server cannot store several keys at once; write them one by one";
+        Err(io::Error::new(io::ErrorKind::Unsupported, error))
+    }
+
+    /// The error, while the store is known not to work. It becomes a problem in the node's
+    /// [condition](crate::api::NodeCondition). Must not block.
+    fn fault(&self) -> Option<String> {
+        None
+    }
 }

@@ -15,9 +15,11 @@
 
 mod access;
 pub mod api;
+mod checkup;
 mod control;
 mod error_response;
 mod key_store;
+mod keys;
 mod list;
 mod monitor;
 mod nodes;
@@ -28,6 +30,7 @@ mod page;
 mod probe;
 mod prometheus;
 mod query;
+mod rejections;
 mod serve;
 mod transfers;
 mod view;
@@ -37,17 +40,17 @@ mod write_timeout;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::http::StatusCode;
 use axum::middleware::{from_fn_with_state, map_response};
 use axum::routing::{get, post, put};
-use axum::{Extension, Router};
 use chitchat::ChitchatHandle;
 use tokio::sync::watch::Sender;
-use tokio::time::Instant;
 use tower_http::timeout::TimeoutLayer;
 
 pub use access::Access;
+use checkup::Checkup;
 pub use key_store::KeyStore;
 use monitor::Records;
 pub use serve::{serve, serve_on_own_thread};
@@ -75,32 +78,7 @@ pub fn router(node: ChitchatHandle) -> Router {
 ///
 /// If called outside a tokio runtime.
 pub fn router_with(node: ChitchatHandle, access: Access) -> Router {
-    let access = Arc::new(access);
-    let view = Arc::new(View {
-        node,
-        access: Arc::clone(&access),
-        since: Instant::now(),
-        records: Sender::new(Records::new()),
-        monitored: Arc::default(),
-    });
-    tokio::spawn(monitor::run(Arc::downgrade(&view)));
-    Router::new()
-        .route("/", get(page::page))
-        .route("/v1/nodes", get(nodes::all))
-        .route("/v1/nodes/{node_id}", get(nodes::one))
-        .route("/v1/self", get(nodes::own))
-        .route("/v1/watch", get(watch::watch))
-        .route("/v1/stats", get(nodes::stats))
-        .route("/v1/transfers", get(transfers::all))
-        .route("/v1/seeds", get(nodes::seeds))
-        .route("/v1/targets", get(prometheus::targets))
-        .route("/metrics", get(prometheus::metrics))
-        .route("/openapi.json", get(page::openapi))
-        .layer((from_fn_with_state(access, access::guard), map_response(error_response::as_json)))
-        // Probes show nothing of the cluster, and their clients use any name.
-        .route("/live", get(probe::live))
-        .route("/ready", get(probe::ready))
-        .with_state(view)
+    Admin::new(node, None).router(access)
 }
 
 /// Routes that change something: they set the node's own keys, make it join and leave, and remove
@@ -120,22 +98,88 @@ pub fn router_with(node: ChitchatHandle, access: Access) -> Router {
 /// # }
 /// ```
 pub fn control_router(node: ChitchatHandle) -> Router {
-    Router::new()
-        .route("/v1/keys/{*key}", put(control::set).delete(control::delete))
-        .route("/v1/forget/{node_id}", post(control::forget))
-        .route("/v1/join", post(control::join))
-        .route("/v1/leave", post(control::leave))
-        .layer((
-            from_fn_with_state(Arc::new(Access::default()), access::guard),
-            map_response(error_response::as_json),
-            TimeoutLayer::with_status_code(StatusCode::REQUEST_TIMEOUT, REQUEST_TIMEOUT),
-            DefaultBodyLimit::max(api::MAX_BODY_LEN),
-        ))
-        .with_state(node)
+    Admin::new(node, None).control_router()
 }
 
 /// Like [`control_router`], but each change of a key goes through `store` before it is
 /// acknowledged.
 pub fn control_router_with(node: ChitchatHandle, store: Arc<dyn KeyStore>) -> Router {
-    control_router(node).layer(Extension(store))
+    Admin::new(node, Some(store)).control_router()
+}
+
+/// The routes of one node, which share one verdict on its condition. Use it instead of the
+/// functions of this crate if you have a [`KeyStore`], or want that verdict yourself.
+///
+/// It keeps the node running, as every [`ChitchatHandle`] does.
+#[derive(Clone, Debug)]
+pub struct Admin(Arc<Checkup>);
+
+impl Admin {
+    /// Call it in a tokio runtime, or rejections by peers go unnoticed.
+    #[must_use]
+    pub fn new(node: ChitchatHandle, store: Option<Arc<dyn KeyStore>>) -> Admin {
+        Admin(Arc::new(Checkup::new(node, store)))
+    }
+
+    /// How the node is doing now, as a router with this `access` would report it.
+    #[must_use]
+    pub fn condition(&self, access: &Access) -> api::NodeCondition {
+        self.0.condition(access.ready_min_nodes)
+    }
+
+    /// See [`router_with`].
+    ///
+    /// # Panics
+    ///
+    /// If called outside a tokio runtime.
+    pub fn router(&self, access: Access) -> Router {
+        let access = Arc::new(access);
+        let view = Arc::new(View {
+            node: self.0.node.clone(),
+            access: Arc::clone(&access),
+            checkup: Arc::clone(&self.0),
+            records: Sender::new(Records::new()),
+            monitored: Arc::default(),
+        });
+        tokio::spawn(monitor::run(Arc::downgrade(&view)));
+        Router::new()
+            .route("/", get(page::page))
+            .route("/v1/nodes", get(nodes::all))
+            .route("/v1/nodes/{node_id}", get(nodes::one))
+            .route("/v1/self", get(nodes::own))
+            .route("/v1/watch", get(watch::watch))
+            .route("/v1/condition", get(probe::condition))
+            .route("/v1/stats", get(nodes::stats))
+            .route("/v1/transfers", get(transfers::all))
+            .route("/v1/seeds", get(nodes::seeds))
+            .route("/v1/targets", get(prometheus::targets))
+            .route("/metrics", get(prometheus::metrics))
+            .route("/openapi.json", get(page::openapi))
+            .layer((
+                from_fn_with_state(access, access::guard),
+                map_response(error_response::as_json),
+            ))
+            // Probes show nothing of the cluster, and their clients use any name.
+            .route("/live", get(probe::live))
+            .route("/ready", get(probe::ready))
+            .with_state(view)
+    }
+
+    /// See [`control_router`], and its warning. Changes of keys go through the store, if any.
+    pub fn control_router(&self) -> Router {
+        Router::new()
+            .route("/v1/forget/{node_id}", post(control::forget))
+            .route("/v1/join", post(control::join))
+            .route("/v1/leave", post(control::leave))
+            .with_state(self.0.node.clone())
+            .route("/v1/keys", post(keys::change))
+            .route("/v1/keys/{*key}", put(keys::set).delete(keys::delete))
+            .layer((
+                from_fn_with_state(Arc::new(Access::default()), access::guard),
+                map_response(error_response::as_json),
+                TimeoutLayer::with_status_code(StatusCode::REQUEST_TIMEOUT, REQUEST_TIMEOUT),
+                DefaultBodyLimit::max(api::MAX_BODY_LEN),
+            ))
+            .with_state(Arc::clone(&self.0))
+    }
 }

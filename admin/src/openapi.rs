@@ -11,13 +11,14 @@ use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use chitchat::ChitchatConfig;
 use chitchat::transport::memory::MemoryNetwork;
+use serde_json::{Value, json};
 use tower::ServiceExt;
 use utoipa::OpenApi;
-use utoipa::openapi::PathItem;
+use utoipa::openapi::{PathItem, RefOr};
 
 use crate::api::{
-    Contact, Error, Forgotten, Left, Node, Nodes, Seeds, Status, Targets, Transfer, WatchEvent,
-    WriteResult,
+    Contact, Error, Forgotten, KeyChanges, KeysChanged, Left, Node, NodeCondition, Nodes, Seeds,
+    Status, Targets, Transfer, WatchEvent, WriteResult,
 };
 
 #[derive(OpenApi)]
@@ -25,9 +26,9 @@ use crate::api::{
     info(title = "chitchat", description = "The members of a cluster, as one of them sees it."),
     paths(
         nodes, node, own, watch, stats, seeds, targets, metrics, live, ready, set, delete, forget,
-        join, leave, transfers
+        join, leave, transfers, condition, change
     ),
-    components(schemas(Status, StatusFilter, Condition))
+    components(schemas(Status, StatusFilter, Condition, TimeToLive))
 )]
 struct Document;
 
@@ -47,12 +48,67 @@ enum StatusFilter {
 #[schema(pattern = "=")]
 struct Condition(String);
 
+/// A time, such as 30s or 1h30m.
+#[derive(utoipa::ToSchema)]
+#[schema(pattern = "^([1-9][0-9]{0,5}(ms|s|m|h|d)){1,5}$")]
+struct TimeToLive(String);
+
+/// Text in UTF-8.
+#[derive(utoipa::ToSchema)]
+#[schema(value_type = String, format = Binary)]
+struct Utf8Bytes(Vec<u8>);
+
 const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/openapi.json");
 
+/// OpenAPI requires a description of each response.
+fn meaning(status: &str) -> &'static str {
+    match status {
+        "200" => "Success",
+        "4XX" => "The request is invalid, is not allowed, or names something that does not exist",
+        "503" => "No, with the reason",
+        "5XX" => "The node has stopped, or cannot store the change",
+        _ => panic!("describe the status {status}"),
+    }
+}
+
 fn generated() -> String {
-    let mut document = Document::openapi().to_pretty_json().expect("JSON");
-    document.push('\n');
-    document
+    let mut document = Document::openapi();
+    for PathItem { get, put, post, delete, .. } in document.paths.paths.values_mut() {
+        let operations = [get, put, post, delete].into_iter().flatten();
+        for (status, response) in operations.flat_map(|it| &mut it.responses.responses) {
+            if let RefOr::T(response) = response {
+                response.description = meaning(status).to_owned();
+            }
+        }
+    }
+    let mut document = serde_json::to_value(document).expect("JSON");
+    name_events(&mut document["components"]["schemas"]);
+    document.sort_all_objects();
+    format!("{document:#}\n")
+}
+
+/// Names the variants of `WatchEvent`, which generators would otherwise number. Some omit the whole
+/// union unless its maps, and the variants that extend another schema, are schemas of their own.
+fn name_events(schemas: &mut Value) {
+    let reference = |name: &str| json!([{ "$ref": format!("#/components/schemas/{name}") }]);
+    let mut variants = schemas["WatchEvent"]["oneOf"].take();
+    for variant in variants.as_array_mut().expect("variants") {
+        let tagged = variant.pointer("/allOf/1").unwrap_or(variant);
+        let tag = tagged["properties"]["type"]["enum"][0].as_str().expect("a tag");
+        let words = tag.split('_').chain(["event"]);
+        let name: String = words.map(|word| word[..1].to_uppercase() + &word[1..]).collect();
+        if variant.get("allOf").is_some() {
+            schemas[&name] = variant.clone();
+            variant["oneOf"] = reference(&name);
+        } else {
+            variant["title"] = name.into();
+        }
+        if let Some(silent) = variant.pointer_mut("/properties/silent") {
+            schemas["SilentNodes"] = silent.take();
+            *silent = json!({ "type": "object", "allOf": reference("SilentNodes") });
+        }
+    }
+    schemas["WatchEvent"]["oneOf"] = variants;
 }
 
 /// The members of the cluster.
@@ -96,6 +152,7 @@ fn own() {}
     params(
         ("prefix" = Option<String>, Query, description = "Only keys with this prefix"),
         ("monitor" = Option<bool>, Query, description = "Also history, timeline and vitals"),
+        ("wait" = Option<bool>, Query, description = "Whether the snapshot waits until the node has caught up. Default: yes, unless monitor is true"),
     ),
     responses(
         (status = 200, content(
@@ -106,6 +163,14 @@ fn own() {}
     )
 )]
 fn watch() {}
+
+/// How the node is doing, with the reason and the remedy of each problem.
+#[utoipa::path(
+    get,
+    path = "/v1/condition",
+    responses((status = 200, body = NodeCondition), (status = "4XX", body = Error))
+)]
+fn condition() {}
 
 /// The node's counters since its start.
 #[utoipa::path(
@@ -174,9 +239,13 @@ fn ready() {}
     path = "/v1/keys/{key}",
     params(
         ("key" = String, Path, description = "May contain slashes"),
-        ("ttl" = Option<String>, Query, description = "Time to live: 30s, 5m"),
+        ("ttl" = Option<TimeToLive>, Query, description = "Time to live: 30s, 5m"),
     ),
-    request_body = String,
+    // Some generators know no text bodies.
+    request_body(description = "The value, in UTF-8", content(
+        (String = "text/plain"),
+        (Utf8Bytes = "application/octet-stream"),
+    )),
     responses(
         (status = 200, body = WriteResult),
         (status = "4XX", body = Error),
@@ -185,13 +254,27 @@ fn ready() {}
 )]
 fn set() {}
 
+/// Sets and deletes several keys of the node, all or none. Only on a Unix socket.
+#[utoipa::path(
+    post,
+    path = "/v1/keys",
+    params(("ttl" = Option<TimeToLive>, Query, description = "Time to live of the keys that are set: 30s, 5m")),
+    request_body = KeyChanges,
+    responses(
+        (status = 200, body = KeysChanged),
+        (status = "4XX", body = Error),
+        (status = "5XX", body = Error),
+    )
+)]
+fn change() {}
+
 /// Deletes a key of the node. Only on a Unix socket.
 #[utoipa::path(
     delete,
     path = "/v1/keys/{key}",
     params(
         ("key" = String, Path, description = "May contain slashes"),
-        ("ttl" = Option<String>, Query, description = "Delete after this time: 30s, 5m"),
+        ("ttl" = Option<TimeToLive>, Query, description = "Delete after this time: 30s, 5m"),
     ),
     responses(
         (status = 200, body = WriteResult),
@@ -258,7 +341,7 @@ async fn every_route_of_openapi_json_exists() {
     let node = node.expect("the node starts");
     let app = crate::router(node.clone()).merge(crate::control_router(node));
     let paths = Document::openapi().paths.paths;
-    assert_eq!(paths.len(), 15);
+    assert_eq!(paths.len(), 17);
     for (path, PathItem { get, put, post, delete, .. }) in paths {
         let methods = [("GET", get), ("PUT", put), ("POST", post), ("DELETE", delete)];
         for (method, _) in methods.into_iter().filter(|(_, operation)| operation.is_some()) {

@@ -1,17 +1,14 @@
 //! Liveness and readiness probes.
 
 use std::sync::Arc;
-use std::time::Duration;
 
+use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use chitchat::NodeStatus;
 
+use crate::api::{NodeCondition, Problem};
 use crate::error_response::ErrorResponse;
 use crate::view::View;
-
-/// If no seed responds for this long, the node counts as the first member.
-const ALONE_AFTER: Duration = Duration::from_secs(10);
 
 /// `GET /live`: whether the node is running. The state of other nodes is no reason to restart this
 /// one.
@@ -22,27 +19,20 @@ pub(crate) async fn live(State(view): State<Arc<View>>) -> Result<&'static str, 
     }
 }
 
-/// `GET /ready`: whether the node has received the state of its cluster, or is the first member.
-pub(crate) async fn ready(State(view): State<Arc<View>>) -> Result<&'static str, ErrorResponse> {
-    live(State(Arc::clone(&view))).await?;
-    let status = view.node.snapshot().self_state().map(|state| state.status());
-    if status == Some(NodeStatus::Left) {
-        return Err(unavailable("the node has left its cluster"));
+/// `GET /ready`: the node's condition as a status. Without the details, because any web page can
+/// read the probes.
+pub(crate) async fn ready(State(view): State<Arc<View>>) -> Result<String, ErrorResponse> {
+    let Json(NodeCondition { ready, problems, .. }) = condition(State(view)).await;
+    match problems.first() {
+        None => Ok("ready\n".to_owned()),
+        Some(Problem { reason, .. }) if ready => Ok(format!("ready: {reason}\n")),
+        Some(Problem { reason, remedy, .. }) => Err(unavailable(format!("{reason}; {remedy}"))),
     }
-    let needed = view.access.ready_min_nodes;
-    if needed > 1 && view.node.snapshot().live_nodes().count() < needed {
-        Err(unavailable(format!("fewer than {needed} nodes are alive")))
-    } else if view.has_joined().await {
-        Ok("ready\n")
-    } else if view.join_report().await.is_some()
-        || view.node.health().is_ok_and(|others| !others.is_empty())
-    {
-        Err(unavailable("the state of the cluster has not arrived yet"))
-    } else if view.since.elapsed() >= ALONE_AFTER {
-        Ok("ready: no seed has responded\n")
-    } else {
-        Err(unavailable("no seed has responded yet"))
-    }
+}
+
+/// `GET /v1/condition`
+pub(crate) async fn condition(State(view): State<Arc<View>>) -> Json<NodeCondition> {
+    Json(view.checkup.condition(view.access.ready_min_nodes))
 }
 
 fn unavailable(error: impl Into<String>) -> ErrorResponse {

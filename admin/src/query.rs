@@ -51,6 +51,16 @@ impl Parameters {
         }
     }
 
+    /// The same for `true` or `false`. Clients in Python may write a capital letter.
+    pub(crate) fn take_bool(&mut self, name: &str) -> Result<Option<bool>, ErrorResponse> {
+        let parse = |text: String| {
+            let error =
+                |_| ErrorResponse::bad_request(format!("{name}={text}: write true or false"));
+            text.to_ascii_lowercase().parse().map_err(error)
+        };
+        self.take_one(name)?.map(parse).transpose()
+    }
+
     /// Rejects remaining parameters.
     pub(crate) fn end(self, known: &str) -> Result<(), ErrorResponse> {
         self.0.first().map_or(Ok(()), |(name, _)| {

@@ -4,12 +4,12 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chitchat::{ChitchatHandle, JoinReport, NodeHealth, NodeState, NodeStatus};
+use chitchat::{ChitchatHandle, NodeHealth, NodeState, NodeStatus};
 use tokio::sync::{Notify, watch};
-use tokio::time::Instant;
 
 use crate::access::{Access, MAX_SHOWN_LEN};
 use crate::api::{self, Status};
+use crate::checkup::Checkup;
 use crate::monitor::Records;
 
 /// State shared by all read-only routes.
@@ -17,23 +17,18 @@ use crate::monitor::Records;
 pub(crate) struct View {
     pub(crate) node: ChitchatHandle,
     pub(crate) access: Arc<Access>,
-    pub(crate) since: Instant,
+    pub(crate) checkup: Arc<Checkup>,
     pub(crate) records: watch::Sender<Records>,
     /// Notified when a client begins to read the records.
     pub(crate) monitored: Arc<Notify>,
 }
 
 impl View {
-    /// `None` while the node waits for the state of its cluster.
-    pub(crate) async fn join_report(&self) -> Option<JoinReport> {
-        tokio::time::timeout(Duration::ZERO, self.node.joined()).await.ok()?.ok()
-    }
-
     /// Whether the node has joined its cluster. Does not wait for that.
-    pub(crate) async fn has_joined(&self) -> bool {
+    pub(crate) fn has_joined(&self) -> bool {
         // `joined` gives up on states that stop arriving. If none has arrived, the node is cut off.
-        self.join_report()
-            .await
+        self.checkup
+            .join_report()
             .is_some_and(|report| report.incomplete.is_empty() || self.node.snapshot().len() > 1)
     }
 

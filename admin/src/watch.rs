@@ -34,6 +34,8 @@ const QUEUE_LEN: usize = 16;
 const MAX_DELIVERY: Duration = Duration::from_secs(60);
 /// Time without events after which a blank line is sent.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
+/// How often a waiting client checks whether only states beyond the limits are missing.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// `GET /v1/watch`
 pub(crate) async fn watch(
@@ -42,18 +44,11 @@ pub(crate) async fn watch(
     headers: HeaderMap,
 ) -> Result<Response, ErrorResponse> {
     let prefix = parameters.take_one("prefix")?.unwrap_or_default();
-    let monitor = match parameters.take_one("monitor")?.as_deref() {
-        None | Some("false") => false,
-        Some("true") => true,
-        Some(other) => {
-            return Err(ErrorResponse::bad_request(format!(
-                "monitor={other}: write true or false"
-            )));
-        }
-    };
-    parameters.end("prefix, monitor")?;
+    let monitor = parameters.take_bool("monitor")?.unwrap_or(false);
+    let waits = parameters.take_bool("wait")?.unwrap_or(!monitor);
+    parameters.end("prefix, monitor, wait")?;
     let (queue, events) = mpsc::channel(QUEUE_LEN);
-    let watcher = Watcher { view, prefix, monitor, queue: queue.clone() };
+    let watcher = Watcher { view, prefix, monitor, waits, queue: queue.clone() };
     tokio::spawn(async move {
         tokio::select! {
             _ = watcher.run() => {}
@@ -104,11 +99,18 @@ struct Watcher {
     view: Arc<View>,
     prefix: String,
     monitor: bool,
+    /// Whether the snapshot waits until the node has caught up.
+    waits: bool,
     queue: mpsc::Sender<WatchEvent>,
 }
 
 impl Watcher {
     async fn run(&self) -> Result<(), Gone> {
+        while self.waits && !self.view.checkup.has_caught_up() {
+            if let Ok(Err(_)) = timeout(CHECK_INTERVAL, self.view.node.synced()).await {
+                return Err(Gone);
+            }
+        }
         let mut changes = self.view.node.watcher();
         let mut records = self.monitor.then(|| self.view.records.subscribe());
         let mut sent = changes.current();

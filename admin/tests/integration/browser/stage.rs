@@ -11,7 +11,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use chitchat::ChitchatConfig;
 use chitchat::transport::memory::MemoryNetwork;
-use chitchat_admin::api::WatchEvent;
+use chitchat_admin::api::{NodeCondition, WatchEvent};
 use chitchat_admin::{router, serve};
 use futures_util::stream;
 use serde_json::{Value, json};
@@ -186,5 +186,22 @@ async fn a_transfer_has_a_progress_bar_while_it_lasts() {
     assert_eq!(browser.text("#arriving b").await, "<i>new");
     report(json!([]));
     browser.until("document.getElementById('transfers').hidden").await;
+    browser.end(&[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_problem_of_the_serving_node_is_the_headline_although_all_are_alive() {
+    let Some(browser) = crate::browser::chromium::Browser::start().await else { return };
+    let problem = json!({
+        "kind": "storage", "level": "bad", "reason": "the disk is full", "details": "<i>ENOSPC",
+        "remedy": "free some space",
+    });
+    let condition = json!({ "ready": true, "caught_up": true, "problems": [problem] });
+    let condition: NodeCondition = serde_json::from_value(condition).expect("a condition");
+    let stage = Stage::open(Router::new().route("/v1/condition", get(Json(condition)))).await;
+    stage.begin(&[node("a", "10.0.0.1", "x"), node("b", "10.0.0.2", "x")], json!([]));
+    browser.open(&format!("http://{}/", stage.addr)).await;
+    browser.until_verdict("The disk is full").await;
+    assert!(browser.text("#problems").await.contains("<i>ENOSPC"));
     browser.end(&[]).await;
 }

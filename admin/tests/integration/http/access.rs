@@ -10,8 +10,10 @@ use crate::http::common::cluster;
 #[tokio::test(start_paused = true)]
 async fn requests_for_an_unknown_host_name_are_rejected() {
     let [a, _b] = cluster().await;
-    let app =
-        router_with(a, Access::default().http_hosts(["Cluster.Example.org", "*.svc.test", "*"]));
+    let app = router_with(
+        a,
+        Access::default().http_hosts(["Cluster.Example.org", "*.svc.test", "*", "port.test:7281"]),
+    );
     for (host, allowed) in [
         ("127.0.0.1:7281", true),
         ("[::1]:7281", true),
@@ -21,6 +23,7 @@ async fn requests_for_an_unknown_host_name_are_rejected() {
         ("CLUSTER.example.org", true),
         ("a.b.svc.test:7281", true),
         ("a.svc.test.", true),
+        ("port.test:7281", true),
         ("svc.test", false),
         ("othersvc.test", false),
         ("example.org", false),

@@ -75,3 +75,27 @@ async fn a_dead_node_is_forgotten_on_request_and_no_other() {
     assert_eq!((status, &*body), (StatusCode::OK, r#"{"node_id":"c"}"#));
     assert!(a.snapshot().node("c").is_none());
 }
+
+#[tokio::test(start_paused = true)]
+async fn several_keys_change_together_or_not_at_all() {
+    let [a, _b] = cluster().await;
+    let app = control_router(a.clone());
+    let many: Vec<String> = (0..1_001).map(|number| number.to_string()).collect();
+    for (body, part) in [
+        (r#"{"set": {"zone": "a", "\u0000": "b"}, "delete": ["role"]}"#, "reserved"),
+        (r#"{"set": {"role": "a"}, "delete": ["role"]}"#, "both"),
+        (r#"{"set": {"zone": "a", "": "b"}}"#, "empty"),
+        (r#"{"zone": "a"}"#, "unknown field"),
+        (r#"[{"zone": "a"}]"#, "object"),
+        (&serde_json::json!({ "delete": many }).to_string(), "at most 1000"),
+    ] {
+        let (status, error) = ask(&app, "POST", "/v1/keys", body).await;
+        assert!(status == StatusCode::BAD_REQUEST && error.contains(part), "{error}");
+        assert_eq!([a.get("zone"), a.get("role")], [None, Some("indexer".into())]);
+    }
+    let body = r#"{"set": {"zone": "a", "tier": "b"}, "delete": ["role"]}"#;
+    assert_eq!(ask(&app, "POST", "/v1/keys?ttl=30s", body).await.1, r#"{"changed":3}"#);
+    assert_eq!([a.get("zone"), a.get("role")], [Some("a".into()), None]);
+    tokio::time::sleep(Duration::from_secs(31)).await;
+    assert_eq!(a.get("tier"), None);
+}

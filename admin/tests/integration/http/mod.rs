@@ -2,6 +2,7 @@
 
 mod access;
 mod common;
+mod condition;
 mod control;
 mod door;
 mod join;

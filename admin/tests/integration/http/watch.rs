@@ -298,3 +298,17 @@ async fn an_unknown_parameter_is_an_error() {
         assert!(status.is_client_error(), "{query}: {error}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_snapshot_waits_until_the_node_has_caught_up_unless_the_client_opts_out() {
+    let network = MemoryNetwork::new(1);
+    let app = router(spawn(&network, "10.0.0.2", "b", &[]).await);
+    let count = |events: Vec<WatchEvent>| events.len() - 2;
+    for query in ["wait=false", "monitor=true"] {
+        assert_eq!(count(Client::new(&app, query).await.snapshot().await), 1);
+    }
+    let mut client = Client::new(&app, "").await;
+    assert!(tokio::time::timeout(Duration::from_secs(600), client.next()).await.is_err());
+    let _seed = spawn(&network, "10.0.0.1", "a", &[("large", &"x".repeat(40_000))]).await;
+    assert_eq!(count(client.snapshot().await), 2);
+}

@@ -1,0 +1,211 @@
+//! The one verdict on a node's condition.
+//!
+//! The readiness probe, watchers, replies to writes, the live page, and in the agent also `doctor`,
+//! the log and the service manager all read it, so that they cannot disagree. It is computed when
+//! it is asked for.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use chitchat::{ChitchatHandle, JoinReport, NodeId, NodeStatus};
+use futures_util::FutureExt as _;
+use tokio::task::unconstrained;
+use tokio::time::Instant;
+
+use crate::api::{Level, NodeCondition, Problem, ProblemKind};
+use crate::key_store::KeyStore;
+use crate::rejections::{Cause, Rejections};
+
+/// If no seed responds for this long, the node counts as the first member.
+const ALONE_AFTER: Duration = Duration::from_secs(10);
+/// Maximum number of nodes or seeds that are named.
+const MAX_NAMED: usize = 5;
+
+pub(crate) struct Checkup {
+    pub(crate) node: ChitchatHandle,
+    pub(crate) store: Option<Arc<dyn KeyStore>>,
+    since: Instant,
+    rejections: Arc<Rejections>,
+    /// The node has had all states that its limits allow.
+    had_all_it_can_hold: AtomicBool,
+}
+
+impl fmt::Debug for Checkup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Checkup").field("node", &self.node).finish_non_exhaustive()
+    }
+}
+
+/// A problem, and whether it keeps the node from being ready.
+struct Finding {
+    problem: Problem,
+    blocks: bool,
+}
+
+impl Finding {
+    fn new(kind: ProblemKind, reason: impl Into<String>, remedy: &str) -> Finding {
+        let (reason, remedy) = (reason.into(), remedy.to_owned());
+        let problem =
+            Problem { kind, level: Level::Bad, reason, details: None, node_id: None, remedy };
+        Finding { problem, blocks: true }
+    }
+
+    fn details(mut self, details: String) -> Finding {
+        self.problem.details = Some(details);
+        self
+    }
+
+    fn blocks(self, blocks: bool) -> Finding {
+        Finding { blocks, ..self }
+    }
+
+    fn may_pass(mut self) -> Finding {
+        self.problem.level = Level::Warning;
+        self
+    }
+}
+
+impl Checkup {
+    pub(crate) fn new(node: ChitchatHandle, store: Option<Arc<dyn KeyStore>>) -> Checkup {
+        let (since, rejections) = (Instant::now(), Rejections::follow(&node));
+        Checkup { node, store, since, rejections, had_all_it_can_hold: AtomicBool::new(false) }
+    }
+
+    pub(crate) fn condition(&self, ready_min_nodes: usize) -> NodeCondition {
+        let caught_up = self.has_caught_up();
+        let mut findings = self.isolation(caught_up);
+        if self.node.snapshot().live_nodes().take(ready_min_nodes).count() < ready_min_nodes
+            && ready_min_nodes > 1
+        {
+            let reason = format!("fewer than {ready_min_nodes} nodes are alive");
+            let remedy = "start more, or lower `ready_min_nodes`";
+            findings.push(Finding::new(ProblemKind::TooFewNodes, reason, remedy).may_pass());
+        }
+        findings.extend(self.oversized_states());
+        findings.extend(self.store.as_ref().and_then(|store| store.fault()).map(|fault| {
+            let reason = "the state folder cannot be written";
+            let finding =
+                Finding::new(ProblemKind::Storage, reason, "check its space and permissions");
+            finding.details(fault).blocks(false)
+        }));
+        findings.sort_by_key(|finding| !finding.blocks);
+        let ready = findings.iter().all(|finding| !finding.blocks);
+        let problems = findings.into_iter().map(|finding| finding.problem).collect();
+        NodeCondition { ready, caught_up, problems }
+    }
+
+    /// Why no other node gets this node's writes, unless it has only just started.
+    pub(crate) fn held_back(&self) -> Option<ProblemKind> {
+        let problems = self.isolation(self.has_caught_up()).into_iter().map(|it| it.problem);
+        problems.filter(|problem| problem.level == Level::Bad).map(|problem| problem.kind).next()
+    }
+
+    /// `None` while the node waits for the state of its cluster.
+    pub(crate) fn join_report(&self) -> Option<JoinReport> {
+        unconstrained(self.node.joined()).now_or_never()?.ok()
+    }
+
+    /// A state beyond this node's limits never arrives. To wait for it would let one member keep
+    /// all nodes that restart out of service.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        if self.node.is_synced() || self.had_all_it_can_hold.load(Ordering::Relaxed) {
+            return true;
+        }
+        let Some(JoinReport { incomplete, .. }) = self.join_report() else { return false };
+        let (oversized, snapshot) = (self.oversized(), self.node.snapshot());
+        let is_settled = |owner: &NodeId| {
+            oversized.iter().any(|(other, _)| other == owner) || snapshot.node(owner).is_some()
+        };
+        let has_all = !oversized.is_empty() && incomplete.iter().all(is_settled);
+        self.had_all_it_can_hold.fetch_or(has_all, Ordering::Relaxed);
+        has_all
+    }
+
+    /// What keeps the node from being a full member of its cluster.
+    fn isolation(&self, caught_up: bool) -> Vec<Finding> {
+        if let Some(reason) = self.node.close_reason() {
+            let reason = format!("the node has stopped: {reason}");
+            return vec![Finding::new(ProblemKind::Stopped, reason, "restart it")];
+        }
+        let snapshot = self.node.snapshot();
+        match snapshot.self_state().map(|state| state.status()) {
+            Some(NodeStatus::Left) => {
+                let reason = "the node has left its cluster";
+                return vec![Finding::new(ProblemKind::Stopped, reason, "restart it")];
+            }
+            Some(NodeStatus::Duplicate) => {
+                let reason = "duplicate node id: this node has stopped gossiping";
+                let finding =
+                    Finding::new(ProblemKind::Duplicate, reason, "give every node a unique id");
+                let own_id = &snapshot.self_id().node_id;
+                return vec![finding.details(format!("another process runs as {own_id}"))];
+            }
+            _ => {}
+        }
+        // With a live peer, a rejection is about one link, or about a stranger.
+        let is_alone = snapshot.live_nodes().nth(1).is_none();
+        let rejections = if is_alone { self.rejections.recent() } else { Vec::new() };
+        if !rejections.is_empty() {
+            let finding = |(cause, details)| rejection(cause, caught_up).details(details);
+            return rejections.into_iter().map(finding).collect();
+        }
+        if caught_up { Vec::new() } else { vec![self.joining(snapshot.seeds())] }
+    }
+
+    fn joining(&self, seeds: &[String]) -> Finding {
+        if self.join_report().is_some() || self.node.health().is_ok_and(|it| !it.is_empty()) {
+            let reason = "the state of the cluster has not arrived yet";
+            let remedy = "wait, or see /v1/transfers for its progress";
+            return Finding::new(ProblemKind::Joining, reason, remedy).may_pass();
+        }
+        let remedy = "check that a seed is running, and that no firewall blocks its port";
+        let finding = if self.since.elapsed() < ALONE_AFTER {
+            Finding::new(ProblemKind::Alone, "no seed has responded yet", remedy).may_pass()
+        } else {
+            Finding::new(ProblemKind::Alone, "no seed has responded", remedy).blocks(false)
+        };
+        let more = if seeds.len() > MAX_NAMED { ", …" } else { "" };
+        finding.details(seeds[..seeds.len().min(MAX_NAMED)].join(", ") + more)
+    }
+
+    /// The nodes whose state exceeds a limit of this one, with the limit.
+    fn oversized(&self) -> Vec<(NodeId, &'static str)> {
+        // The health of all members of a large cluster takes milliseconds.
+        if self.node.stats().protocol.deltas_frozen == 0 {
+            return Vec::new();
+        }
+        let members = self.node.health().unwrap_or_default().into_iter();
+        members.filter_map(|(node_id, health)| Some((node_id, health.exceeded_limit?))).collect()
+    }
+
+    fn oversized_states(&self) -> impl Iterator<Item = Finding> {
+        self.oversized().into_iter().take(MAX_NAMED).map(|(owner, limit)| {
+            let reason = "the keys of another node are outdated or missing here";
+            let remedy = "use the same limits on all nodes, or shrink that state";
+            let details = format!("the state of {owner} exceeds the limit {limit}");
+            let mut finding = Finding::new(ProblemKind::Limits, reason, remedy).details(details);
+            finding.problem.node_id = Some(owner.to_string());
+            finding.blocks(false)
+        })
+    }
+}
+
+/// Strangers can make this node reject them, so that takes no working node out of service.
+fn rejection(cause: Cause, caught_up: bool) -> Finding {
+    let clock =
+        |reason| Finding::new(ProblemKind::Clock, reason, "synchronize both clocks with NTP");
+    let rejected = |reason| {
+        let remedy = "check the secret or certificates, the cluster id, and the logs of both nodes";
+        Finding::new(ProblemKind::Rejected, reason, remedy)
+    };
+    match cause {
+        Cause::OwnClockAhead => clock("this node's clock is more than a day ahead"),
+        Cause::OwnClockBehind => {
+            clock("this node's clock is more than a day behind").blocks(!caught_up)
+        }
+        Cause::ByPeer => rejected("peers reject this node"),
+        Cause::UntrustedPeer => rejected("this node trusts none of its peers").blocks(!caught_up),
+    }
+}

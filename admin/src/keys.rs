@@ -1,0 +1,175 @@
+//! Routes that change the node's own keys.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use chitchat::{Batch, ChitchatHandle, Error};
+use tokio::task::spawn_blocking;
+
+use crate::api::{KeyChanges, KeysChanged, WriteResult};
+use crate::checkup::Checkup;
+use crate::error_response::ErrorResponse;
+use crate::key_store::KeyStore;
+use crate::query::Parameters;
+
+/// Maximum number of keys in one request. A store may need a write to the disk for each.
+const MAX_KEYS: usize = 1_000;
+
+/// A change of the node, which a store has to know of.
+trait Change: Send + 'static {
+    type Outcome: Send;
+
+    fn apply(&self, node: &ChitchatHandle) -> Result<Self::Outcome, Error>;
+
+    fn store(&self, store: &dyn KeyStore, apply: &mut dyn FnMut() -> bool) -> io::Result<()>;
+}
+
+/// A change of a key. Without a value, a deletion.
+struct One {
+    key: String,
+    value: Option<String>,
+    ttl: Option<Duration>,
+}
+
+impl Change for One {
+    type Outcome = Option<u64>;
+
+    fn apply(&self, node: &ChitchatHandle) -> Result<Option<u64>, Error> {
+        match (&self.value, self.ttl) {
+            (Some(value), Some(ttl)) => node.set_with_ttl(&self.key, value, ttl),
+            (Some(value), None) => node.set(&self.key, value),
+            (None, Some(ttl)) => node.delete_after_ttl(&self.key, ttl),
+            (None, None) => node.delete(&self.key),
+        }
+    }
+
+    fn store(&self, store: &dyn KeyStore, apply: &mut dyn FnMut() -> bool) -> io::Result<()> {
+        store.write(&self.key, self.value.as_deref().filter(|_| self.ttl.is_none()), apply)
+    }
+}
+
+struct Several {
+    changes: KeyChanges,
+    ttl: Option<Duration>,
+}
+
+impl Change for Several {
+    type Outcome = u64;
+
+    fn apply(&self, node: &ChitchatHandle) -> Result<u64, Error> {
+        let mut batch = Batch::new();
+        for (key, value) in &self.changes.set {
+            match self.ttl {
+                Some(ttl) => batch.set_with_ttl(key, value, ttl),
+                None => batch.set(key, value),
+            };
+        }
+        for key in &self.changes.delete {
+            batch.delete(key);
+        }
+        node.apply_batch(&batch)
+    }
+
+    fn store(&self, store: &dyn KeyStore, apply: &mut dyn FnMut() -> bool) -> io::Result<()> {
+        let set = self.changes.set.iter();
+        let set = set.map(|(key, value)| (&**key, self.ttl.is_none().then_some(&**value)));
+        let deleted: BTreeSet<&str> = self.changes.delete.iter().map(String::as_str).collect();
+        let changes: Vec<_> = set.chain(deleted.into_iter().map(|key| (key, None))).collect();
+        store.write_all(&changes, apply)
+    }
+}
+
+/// Applies a change, through the store if there is one.
+async fn write<C: Change>(checkup: &Checkup, change: C) -> Result<C::Outcome, ErrorResponse> {
+    let node = checkup.node.clone();
+    let Some(store) = checkup.store.clone() else { return Ok(change.apply(&node)?) };
+    let through_store = move || {
+        let mut applied = Err(ErrorResponse::internal("the key store did not apply the change"));
+        let stored = change.store(&*store, &mut || {
+            applied = change.apply(&node).map_err(Into::into);
+            applied.is_ok()
+        });
+        stored.map_err(|error| {
+            ErrorResponse::new(StatusCode::INSUFFICIENT_STORAGE, error.to_string())
+        })?;
+        applied
+    };
+    spawn_blocking(through_store)
+        .await
+        .map_err(|error| ErrorResponse::internal(error.to_string()))?
+}
+
+async fn write_one(checkup: &Checkup, change: One) -> Result<Json<WriteResult>, ErrorResponse> {
+    let version = write(checkup, change).await?;
+    Ok(Json(WriteResult { version, held_back: checkup.held_back() }))
+}
+
+/// `PUT /v1/keys/{key}?ttl=30s`
+pub(crate) async fn set(
+    State(checkup): State<Arc<Checkup>>,
+    Path(key): Path<String>,
+    parameters: Parameters,
+    value: String,
+) -> Result<Json<WriteResult>, ErrorResponse> {
+    write_one(&checkup, One { key, value: Some(value), ttl: ttl(parameters)? }).await
+}
+
+/// `DELETE /v1/keys/{key}?ttl=30s`
+pub(crate) async fn delete(
+    State(checkup): State<Arc<Checkup>>,
+    Path(key): Path<String>,
+    parameters: Parameters,
+) -> Result<Json<WriteResult>, ErrorResponse> {
+    write_one(&checkup, One { key, value: None, ttl: ttl(parameters)? }).await
+}
+
+/// `POST /v1/keys?ttl=30s`. The body is JSON whatever its stated type, so that `curl -d` works.
+pub(crate) async fn change(
+    State(checkup): State<Arc<Checkup>>,
+    parameters: Parameters,
+    body: String,
+) -> Result<Json<KeysChanged>, ErrorResponse> {
+    let ttl = ttl(parameters)?;
+    let changes = parse(&body).map_err(ErrorResponse::bad_request)?;
+    let changed = write(&checkup, Several { changes, ttl }).await?;
+    Ok(Json(KeysChanged { changed, held_back: checkup.held_back() }))
+}
+
+fn parse(body: &str) -> Result<KeyChanges, String> {
+    const FORM: &str = r#"send {"set": {"KEY": "VALUE"}, "delete": ["KEY"]}"#;
+    // serde would also read a struct from an array.
+    if !body.trim_start().starts_with('{') {
+        return Err(format!("the body is no JSON object; {FORM}"));
+    }
+    let changes: KeyChanges =
+        serde_json::from_str(body).map_err(|error| format!("{error}; {FORM}"))?;
+    let count = changes.set.len() + changes.delete.len();
+    if count > MAX_KEYS {
+        return Err(format!("{count} keys were given; change at most {MAX_KEYS} at once"));
+    }
+    // No other route could address it.
+    if changes.set.contains_key("") {
+        return Err("a key is empty; choose a key".to_owned());
+    }
+    match changes.delete.iter().find(|key| changes.set.contains_key(*key)) {
+        Some(key) => Err(format!("the key {key:?} is both set and deleted; choose one")),
+        None => Ok(changes),
+    }
+}
+
+fn ttl(mut parameters: Parameters) -> Result<Option<Duration>, ErrorResponse> {
+    let ttl = parameters.take_one("ttl")?;
+    parameters.end("ttl")?;
+    ttl.map(|text| {
+        let duration = humantime::parse_duration(&text);
+        duration.map_err(|error| {
+            ErrorResponse::bad_request(format!("ttl={text}: {error}; write for example ttl=30s"))
+        })
+    })
+    .transpose()
+}

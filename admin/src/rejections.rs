@@ -1,0 +1,80 @@
+//! Remembers why a node and its peers have lately rejected each other.
+//!
+//! A rejection leaves no state in the node, only a notice. It is repeated with each attempt to
+//! connect, so one that is not repeated is over.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use chitchat::protocol::message::Rejection;
+use chitchat::transport::Report;
+use chitchat::{ChitchatHandle, Notice, OperatorNotice};
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+
+/// Transports repeat a report after ten seconds, and a pause between attempts.
+const LIFETIME: Duration = Duration::from_secs(30);
+
+/// Who has rejected whom, and for what.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Cause {
+    OwnClockAhead,
+    OwnClockBehind,
+    ByPeer,
+    /// This node does not trust the credentials of a peer, which may be any stranger.
+    UntrustedPeer,
+}
+
+/// The last rejection of each cause: its time, and who was involved.
+#[derive(Debug, Default)]
+pub(crate) struct Rejections(Mutex<BTreeMap<Cause, (Instant, String)>>);
+
+impl Rejections {
+    /// Follows the node's notices, if there is a runtime.
+    pub(crate) fn follow(node: &ChitchatHandle) -> Arc<Rejections> {
+        let rejections = Arc::new(Rejections::default());
+        let (weak, mut notices) = (Arc::downgrade(&rejections), node.notices());
+        let record = async move {
+            while let (Some(notice), Some(rejections)) = (notices.next().await, weak.upgrade()) {
+                if let Some((cause, details)) = notice.ok().and_then(classify) {
+                    let mut last = rejections.0.lock().unwrap_or_else(PoisonError::into_inner);
+                    last.insert(cause, (Instant::now(), details));
+                }
+            }
+        };
+        if let Ok(runtime) = Handle::try_current() {
+            runtime.spawn(record);
+        }
+        rejections
+    }
+
+    pub(crate) fn recent(&self) -> Vec<(Cause, String)> {
+        let last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let recent = last.iter().filter(|(_, (at, _))| at.elapsed() < LIFETIME);
+        recent.map(|(cause, (_, details))| (*cause, details.clone())).collect()
+    }
+}
+
+fn classify(notice: OperatorNotice) -> Option<(Cause, String)> {
+    use OperatorNotice::{Node, Transport};
+    use Rejection::{GenerationFromTheFuture, TooManyNodes};
+    Some(match notice {
+        Node(Notice::RejectedByPeer { peer, reason: GenerationFromTheFuture }) => {
+            (Cause::OwnClockAhead, format!("compared with {peer}"))
+        }
+        Node(Notice::NodeRejected { node_id, reason: GenerationFromTheFuture }) => {
+            (Cause::OwnClockBehind, format!("compared with {node_id}"))
+        }
+        Node(Notice::RejectedByPeer { peer, reason: TooManyNodes }) => {
+            (Cause::ByPeer, format!("{peer} has reached its limit max_nodes"))
+        }
+        Transport(Report::RejectedByPeer { addr, reason, .. }) => {
+            (Cause::ByPeer, format!("{addr}: {reason}"))
+        }
+        Transport(Report::IdentityRejected { addr, reason, .. }) => {
+            (Cause::UntrustedPeer, format!("{}: {reason}", addr.ip()))
+        }
+        _ => return None,
+    })
+}

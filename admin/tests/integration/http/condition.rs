@@ -1,0 +1,117 @@
+//! One verdict on the node, for the probe, writes and programs.
+
+use std::time::Duration;
+
+use axum::Router;
+use axum::http::StatusCode;
+use chitchat::transport::memory::MemoryNetwork;
+use chitchat::{ChitchatConfig, ChitchatConfigBuilder, ChitchatHandle, Limits, NodeStatus};
+use chitchat_admin::api::{NodeCondition, ProblemKind, WriteResult};
+use chitchat_admin::{Access, Admin};
+use tokio::time::sleep;
+
+use crate::http::common::{ask, get, spawn};
+
+fn app(node: &ChitchatHandle) -> Router {
+    let admin = Admin::new(node.clone(), None);
+    admin.router(Access::default()).merge(admin.control_router())
+}
+
+/// The node `b`, whose seed is `a`.
+async fn second(
+    network: &MemoryNetwork,
+    change: impl FnOnce(ChitchatConfigBuilder) -> ChitchatConfigBuilder,
+) -> ChitchatHandle {
+    let builder = ChitchatConfig::builder("test", "b").listen(["10.0.0.2:7280"]).tokio_clock();
+    let config = change(builder.seeds(["10.0.0.1:7280"])).build().expect("a configuration");
+    chitchat::spawn(config, network.transport()).await.expect("the node starts")
+}
+
+/// Checks that the probe and a write agree with the condition, and returns that.
+async fn expect(app: &Router, ready: bool, held_back: Option<ProblemKind>) -> NodeCondition {
+    let condition: NodeCondition = get(app, "/v1/condition").await;
+    assert_eq!(condition.ready, ready, "{condition:?}");
+    let (status, body) = ask(app, "GET", "/ready", "").await;
+    assert_eq!(status == StatusCode::OK, ready, "{body}");
+    assert!(condition.problems.first().is_none_or(|it| body.contains(&it.reason)), "{body}");
+    let written = ask(app, "PUT", "/v1/keys/k", "v").await.1;
+    assert_eq!(serde_json::from_str::<WriteResult>(&written).expect("JSON").held_back, held_back);
+    condition
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_yielded_is_not_ready_until_the_other_process_is_gone() {
+    let network = MemoryNetwork::new(1);
+    let _seed = spawn(&network, "10.0.0.1", "a", &[]).await;
+    let twins = [second(&network, |it| it).await, spawn(&network, "10.0.0.3", "b", &[]).await];
+    sleep(Duration::from_secs(30)).await;
+    let has_yielded = |node: &&ChitchatHandle| {
+        node.snapshot().self_state().is_some_and(|own| own.status() == NodeStatus::Duplicate)
+    };
+    let (losers, winners): (Vec<_>, Vec<_>) = twins.iter().partition(has_yielded);
+    let loser = app(losers[0]);
+    expect(&loser, false, Some(ProblemKind::Duplicate)).await;
+    assert_eq!(expect(&app(winners[0]), true, None).await.problems, []);
+    winners[0].shutdown().await.expect("it stops");
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(expect(&loser, true, None).await.problems, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_peers_reject_is_not_ready_however_long_it_waits() {
+    let network = MemoryNetwork::new(1);
+    let mut limits = Limits::default();
+    limits.max_nodes = 2;
+    let config = ChitchatConfig::builder("test", "a").listen(["10.0.0.1:7280"]).tokio_clock();
+    let config = config.limits(limits).build().expect("a configuration");
+    let seed = chitchat::spawn(config, network.transport()).await.expect("the node starts");
+    let member = spawn(&network, "10.0.0.3", "c", &[]).await;
+    seed.watcher().wait_for(|seen| seen.len() == 2).await.expect("it runs");
+    let node = second(&network, |it| it).await;
+    let app = app(&node);
+    sleep(Duration::from_secs(120)).await;
+    let condition = expect(&app, false, Some(ProblemKind::Rejected)).await;
+    assert!(condition.problems[0].to_string().contains("max_nodes"));
+    // The probe is open to any web page.
+    assert!(!ask(&app, "GET", "/ready", "").await.1.contains("max_nodes"));
+    member.leave().await.expect("it leaves");
+    node.synced().await.expect("it runs");
+    assert_eq!(expect(&app, true, None).await.problems, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_without_a_seed_gets_work_and_says_that_it_is_alone() {
+    let app = app(&second(&MemoryNetwork::new(1), |it| it).await);
+    expect(&app, false, None).await;
+    sleep(Duration::from_secs(11)).await;
+    assert!(!expect(&app, true, Some(ProblemKind::Alone)).await.caught_up);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_state_beyond_a_limit_is_named_and_keeps_no_node_out_of_service() {
+    type Lower = fn(&mut Limits);
+    let limits: [(&str, Lower); 3] = [
+        ("max_keys_per_node", |it| it.max_keys_per_node = 10),
+        ("max_bytes_per_node", |it| (it.max_bytes_per_node, it.max_value_len) = (8_000, 5_000)),
+        ("max_value_len", |it| it.max_value_len = 1_000),
+    ];
+    for (name, lower) in limits {
+        let network = MemoryNetwork::new(1);
+        let seed = spawn(&network, "10.0.0.1", "a", &[]).await;
+        let keys = (0..100).map(|number| (number.to_string(), "x".repeat(200)));
+        seed.set_many(keys.chain([("long".into(), "x".repeat(40_000))])).expect("they are set");
+        let mut limits = Limits::default();
+        lower(&mut limits);
+        let app = app(&second(&network, |it| it.limits(limits)).await);
+        sleep(Duration::from_secs(30)).await;
+        let condition = expect(&app, true, None).await;
+        let [problem] = &condition.problems[..] else { panic!("{condition:?}") };
+        assert_eq!((problem.kind, problem.node_id.as_deref()), (ProblemKind::Limits, Some("a")));
+        assert!(problem.to_string().contains(name), "{problem}");
+        seed.replace_prefix("", [("small", "1")]).expect("they are replaced");
+        if name == "max_value_len" {
+            sleep(Duration::from_secs(30)).await;
+            assert_eq!(expect(&app, true, None).await.problems, []);
+        }
+    }
+}
