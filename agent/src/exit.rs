@@ -5,17 +5,12 @@ use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 
-/// What went wrong, as an exit code. 0 is success.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Exit {
-    OutputClosed = 0,
-    Failed = 1,
-    /// The same as clap's.
-    Usage = 2,
-    Unreachable = 3,
-    NotFound = 4,
-    NotPermitted = 5,
-}
+const FAILED: u8 = 1;
+/// The same as clap's.
+const USAGE: u8 = 2;
+const UNREACHABLE: u8 = 3;
+const NOT_FOUND: u8 = 4;
+const NOT_PERMITTED: u8 = 5;
 
 /// Shown at the end of `--help`.
 pub(crate) const EXIT_CODES: &str = "\
@@ -30,52 +25,53 @@ Exit codes:
 /// Why a command ended early: one line, with a remedy.
 #[derive(Debug)]
 pub(crate) struct Failure {
-    exit: Exit,
+    code: u8,
     text: String,
 }
 
 impl Failure {
-    fn new(exit: Exit, text: impl fmt::Display) -> Self {
-        Self { exit, text: text.to_string() }
+    /// An empty text prints nothing.
+    pub(crate) fn new(code: u8, text: impl fmt::Display) -> Self {
+        Self { code, text: text.to_string() }
     }
 
     /// The reader of the output has closed it.
     pub(crate) fn output_closed() -> Self {
-        Self::new(Exit::OutputClosed, "")
+        Self::new(0, "")
     }
 
     /// The node rejected the request, or it failed.
     pub(crate) fn failed(text: impl fmt::Display) -> Self {
-        Self::new(Exit::Failed, text)
+        Self::new(FAILED, text)
     }
 
     /// The command line or configuration is invalid.
     pub(crate) fn usage(text: impl fmt::Display) -> Self {
-        Self::new(Exit::Usage, text)
+        Self::new(USAGE, text)
     }
 
     /// No agent can be reached.
     pub(crate) fn unreachable(text: impl fmt::Display) -> Self {
-        Self::new(Exit::Unreachable, text)
+        Self::new(UNREACHABLE, text)
     }
 
     /// There is no such node or key.
     pub(crate) fn not_found(text: impl fmt::Display) -> Self {
-        Self::new(Exit::NotFound, text)
+        Self::new(NOT_FOUND, text)
     }
 
     /// This user may not use the agent's socket.
     pub(crate) fn not_permitted(text: impl fmt::Display) -> Self {
-        Self::new(Exit::NotPermitted, text)
+        Self::new(NOT_PERMITTED, text)
     }
 
     /// Whether there is a message to print.
     pub(crate) fn has_message(&self) -> bool {
-        self.exit != Exit::OutputClosed
+        !self.text.is_empty()
     }
 
     pub(crate) fn code(&self) -> ExitCode {
-        ExitCode::from(self.exit as u8)
+        ExitCode::from(self.code)
     }
 }
 

@@ -11,7 +11,7 @@ use axum::http::{Method, StatusCode};
 use axum::{Json, Router};
 use chitchat::ChitchatHandle;
 use chitchat_admin::api::{METRICS_IP, METRICS_PORT};
-use chitchat_admin::{Access, router_with, serve, serve_on_own_thread};
+use chitchat_admin::{Access, Admin, serve, serve_on_own_thread};
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::watch;
@@ -58,11 +58,13 @@ impl Listeners {
         let file = SocketFile(path.clone());
         let http = match config.http {
             None => None,
-            Some(addr) => Some(TcpListener::bind(addr).await.map_err(|error| {
-                Failure::failed(format!(
-                    "cannot serve HTTP on {addr}: {error}; set another `http` in [admin]"
-                ))
-            })?),
+            Some(addr) => {
+                Some(super::http::bind(addr, TcpListener::bind).await.map_err(|error| {
+                    Failure::failed(format!(
+                        "cannot serve HTTP on {addr}: {error}; set another `http` in [admin]"
+                    ))
+                })?)
+            }
         };
         Ok(Listeners { file, socket, http })
     }
@@ -73,12 +75,7 @@ impl Listeners {
     }
 
     /// Serves until [`Served::end`]. The `private` routes are only on the socket.
-    pub(super) fn serve(
-        self,
-        config: &AdminConfig,
-        node: &ChitchatHandle,
-        private: Router,
-    ) -> Served {
+    pub(super) fn serve(self, config: &AdminConfig, admin: &Admin, private: Router) -> Served {
         let (ending, end) = watch::channel(());
         let ended = || {
             let mut end = end.clone();
@@ -86,8 +83,7 @@ impl Listeners {
             async move { drop(end.changed().await) }
         };
         let mut servers = JoinSet::new();
-        let full = Access::full().ready_min_nodes(config.ready_min_nodes);
-        let all = router_with(node.clone(), full).merge(private);
+        let all = admin.router(full_access(config)).merge(admin.control_router()).merge(private);
         servers.spawn(serve(self.socket, all, ended()));
         if let Some(http) = self.http {
             // The address is no secret, and Prometheus and `chitchat doctor` need it to find all
@@ -95,9 +91,8 @@ impl Listeners {
             let access = Access::default().show(&config.show).show([METRICS_IP, METRICS_PORT]);
             let access =
                 access.http_hosts(&config.http_hosts).ready_min_nodes(config.ready_min_nodes);
-            let read_only = router_with(node.clone(), access)
-                .fallback(not_served)
-                .method_not_allowed_fallback(not_served);
+            let read_only =
+                admin.router(access).fallback(not_served).method_not_allowed_fallback(not_served);
             let served = serve_on_own_thread(http, read_only, ended());
             servers.spawn(async {
                 if let Err(error) = served.await {
@@ -107,6 +102,10 @@ impl Listeners {
         }
         Served { file: self.file, ending, servers }
     }
+}
+
+pub(super) fn full_access(config: &AdminConfig) -> Access {
+    Access::full().ready_min_nodes(config.ready_min_nodes)
 }
 
 /// Tells other members where this node serves its metrics, unless keys already say so.

@@ -18,6 +18,9 @@ pub(super) fn run(config: &Config, json: bool) -> Result<(), Failure> {
     for warning in config.warnings.iter().chain(&credentials::check(config)?) {
         output::notice(&format!("warning: {warning}"));
     }
+    if let Some(warning) = crate::state::check(config)? {
+        output::notice(&format!("warning: {warning}"));
+    }
     let rows = rows(config);
     if json {
         return output::json(&rows);

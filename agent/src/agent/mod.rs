@@ -2,7 +2,9 @@
 
 mod admin;
 mod check;
+mod condition;
 mod credentials;
+mod http;
 mod log;
 mod progress;
 mod run;

@@ -8,13 +8,15 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use chitchat::{ChitchatHandle, CloseReason, LeaveOutcome, NodeStatus};
-use chitchat_admin::{control_router, control_router_with};
+use chitchat_admin::Admin;
 use serde::Serialize;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinSet;
 
-use super::admin::{Listeners, announce_metrics};
+use super::admin::{Listeners, announce_metrics, full_access};
+use super::condition::{MAX_START, Reporter};
 use super::credentials::Credentials;
 use super::log::Log;
 use super::progress::Progress;
@@ -74,10 +76,10 @@ enum End {
 }
 
 pub(super) async fn run(config: Config, args: &Args, node_thread: &Handle) -> Result<(), Failure> {
+    let start_deadline = tokio::time::Instant::now() + MAX_START;
     let log = Log::start(&config.log, config.log_format);
     log_warnings(&config);
-    let mut state =
-        config.state_dir.as_ref().map(|path| State::open(path, &config.keys)).transpose()?;
+    let mut state = config.state_dir.as_ref().map(|path| State::open(path, &config)).transpose()?;
     let listeners = Listeners::open(&config.admin).await?;
     // Before starting the node, because an early signal would otherwise end the process without
     // announcing the leave.
@@ -102,18 +104,19 @@ pub(super) async fn run(config: Config, args: &Args, node_thread: &Handle) -> Re
         ));
         Stored { keys, seeds }
     });
-    let control = match &stored {
-        Some(stored) => control_router_with(node.clone(), stored.keys.clone()),
-        None => control_router(node.clone()),
-    };
+    let keys = stored.as_ref().map(|stored| Arc::clone(&stored.keys));
+    let admin = Admin::new(node.clone(), keys.clone().map(|keys| keys as _));
     let doctor = doctor::router(node.clone(), args.config.clone(), args.flags.clone());
-    let served = listeners.serve(&config.admin, &node, control.merge(doctor));
+    let served = listeners.serve(&config.admin, &admin, doctor);
     // The node runs even if standard output is closed.
     let _ = announce(&config, &node, http, args.json);
-    service::ready();
+    let reporter = Reporter { node: node.clone(), admin, access: full_access(&config.admin), keys };
+    let (started, has_started) = oneshot::channel();
+    let reporter = tokio::spawn(reporter.run(started, start_deadline));
 
     let mut running = Running { config, node, log, credentials, stored };
-    let end = running.until_end(&mut signals, args).await;
+    let end = running.until_end(&mut signals, has_started, args).await;
+    reporter.abort();
     service::stopping();
     let ended = match end {
         End::Closed(reason) => Err(Failure::failed(format!("the node has stopped: {reason}"))),
@@ -206,7 +209,12 @@ struct Stored {
 }
 
 impl Running {
-    async fn until_end(&mut self, signals: &mut Signals, args: &Args) -> End {
+    async fn until_end(
+        &mut self,
+        signals: &mut Signals,
+        mut started: oneshot::Receiver<()>,
+        args: &Args,
+    ) -> End {
         let node = self.node.clone();
         let mut watcher = node.live_nodes_watcher();
         let left = watcher.wait_for(|state| {
@@ -223,12 +231,30 @@ impl Running {
         let mut watchdog = service::watchdog();
         let interval = self.config.node.protocol().gossip_interval;
         let mut progress = Progress::new(interval, Instant::now());
+        let mut has_started = false;
+        // The part of a reload that may wait for the disk. A further SIGHUP waits for it.
+        let mut reloading = JoinSet::new();
         loop {
             tokio::select! {
                 reason = node.closed() => return End::Closed(reason),
                 Ok(_) = &mut left => return End::Left,
                 () = &mut demo_is_gone => return End::DemoIsGone,
-                _ = signals.hang_up.recv() => self.reload(args),
+                _ = &mut started, if !has_started => {
+                    has_started = true;
+                    service::ready();
+                }
+                _ = signals.hang_up.recv(), if reloading.is_empty() => {
+                    if has_started {
+                        service::reloading();
+                    }
+                    let rest = self.reload(args);
+                    reloading.spawn_blocking(|| rest.map(KeyUpdate::apply));
+                }
+                Some(_) = reloading.join_next() => {
+                    if has_started {
+                        service::ready();
+                    }
+                }
                 _ = signals.terminate.recv() => return End::Signal,
                 _ = signals.interrupt.recv() => return End::Signal,
                 _ = watchdog.tick() => {
@@ -241,16 +267,13 @@ impl Running {
     }
 
     /// Reloads the configuration, and applies what can be changed at runtime.
-    fn reload(&mut self, args: &Args) {
-        service::reloading();
-        match Config::load(args.config.as_deref(), &args.flags) {
-            Ok(new) => self.apply(new),
-            Err(error) => tracing::error!(%error, "the previous configuration stays in use"),
-        }
-        service::ready();
+    fn reload(&mut self, args: &Args) -> Option<KeyUpdate> {
+        let loaded = Config::load(args.config.as_deref(), &args.flags);
+        let report = |error: &_| tracing::error!(%error, "the previous configuration stays in use");
+        loaded.inspect_err(report).ok().map(|new| self.apply(new))
     }
 
-    fn apply(&mut self, new: Config) {
+    fn apply(&mut self, new: Config) -> KeyUpdate {
         for name in new.values.differences(&self.config.values) {
             if !matches!(name, "log" | "seeds") && !self.credentials.reloads(name) {
                 tracing::warn!(setting = name, "this change takes effect after a restart");
@@ -259,36 +282,14 @@ impl Running {
         self.log.set_level(&new.log);
         log_warnings(&new);
         self.credentials.reload(&new);
-        self.apply_keys(&new.keys);
         if let Some(stored) = &self.stored {
             stored.seeds.send_replace(new.node.seeds().to_vec());
         } else if let Err(error) = self.node.set_seeds(new.node.seeds()) {
             tracing::error!(%error, "the previous seeds stay in use");
         }
-        self.config = new;
-        tracing::info!("configuration reloaded");
-    }
-
-    /// Applies only keys that changed in the configuration, so that keys set by clients are kept.
-    fn apply_keys(&self, new: &BTreeMap<String, String>) {
-        let old = &self.config.keys;
-        let gone = old.keys().filter(|key| !new.contains_key(*key));
-        let changed = new.iter().filter(|(key, value)| old.get(*key) != Some(value));
-        let deleted = gone.map(|key| (key, None));
-        for (key, value) in deleted.chain(changed.map(|(key, value)| (key, Some(&**value)))) {
-            let apply = || {
-                let written =
-                    value.map_or_else(|| self.node.delete(key), |value| self.node.set(key, value));
-                written.map(drop).map_err(io::Error::other)
-            };
-            let written = match &self.stored {
-                Some(stored) => stored.keys.reconfigure(key, value, apply),
-                None => apply(),
-            };
-            if let Err(error) = written {
-                tracing::error!(key, %error, "cannot set a key from the configuration");
-            }
-        }
+        let old = std::mem::replace(&mut self.config, new).keys;
+        let stored = self.stored.as_ref().map(|stored| Arc::clone(&stored.keys));
+        KeyUpdate { node: self.node.clone(), stored, old, new: self.config.keys.clone() }
     }
 
     async fn stop(&self, leaves: bool) -> Result<(), Failure> {
@@ -301,5 +302,38 @@ impl Running {
             }
         }
         self.node.shutdown().await.map_err(Failure::failed)
+    }
+}
+
+/// The keys of the configuration before and after a reload.
+struct KeyUpdate {
+    node: ChitchatHandle,
+    stored: Option<Arc<StoredKeys>>,
+    old: BTreeMap<String, String>,
+    new: BTreeMap<String, String>,
+}
+
+impl KeyUpdate {
+    /// Applies only keys that changed in the configuration, so that keys set by clients are kept.
+    /// This ends the reload.
+    fn apply(self) {
+        let KeyUpdate { node, stored, old, new } = &self;
+        let gone = old.keys().filter(|key| !new.contains_key(*key));
+        let changed = new.iter().filter(|(key, value)| old.get(*key) != Some(value));
+        let deleted = gone.map(|key| (key, None));
+        for (key, value) in deleted.chain(changed.map(|(key, value)| (key, Some(&**value)))) {
+            let apply = || {
+                let written = value.map_or_else(|| node.delete(key), |value| node.set(key, value));
+                written.map(drop).map_err(io::Error::other)
+            };
+            let written = match stored {
+                Some(stored) => stored.reconfigure((key, value), apply),
+                None => apply(),
+            };
+            if let Err(error) = written {
+                tracing::error!(key, %error, "cannot set a key from the configuration");
+            }
+        }
+        tracing::info!("configuration reloaded");
     }
 }

@@ -15,6 +15,11 @@ pub(super) fn ready() {
     notify(&[NotifyState::Ready]);
 }
 
+/// One line for `systemctl status`.
+pub(super) fn status(text: &str) {
+    notify(&[NotifyState::Status(text)]);
+}
+
 pub(super) fn stopping() {
     notify(&[NotifyState::Stopping]);
 }

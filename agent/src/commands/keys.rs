@@ -3,7 +3,9 @@
 use std::io::{IsTerminal as _, Read as _};
 use std::time::Duration;
 
-use chitchat_admin::api::{MAX_BODY_LEN, Node, WriteResult};
+use chitchat_admin::api::{
+    KeyChanges, KeysChanged, MAX_BODY_LEN, Node, NodeCondition, ProblemKind, Status, WriteResult,
+};
 use clap::Args;
 use hyper::Method;
 use serde::Serialize;
@@ -28,13 +30,20 @@ pub(crate) struct GetArgs {
     target: Target,
 }
 
-/// Set a key of the connected node. It is replicated to all others.
+/// Set keys of the connected node. They are replicated to all others.
+///
+/// Several keys change together: no node sees some without the others, and if one is rejected,
+/// nothing changes.
 #[derive(Args)]
+#[command(override_usage = "chitchat set [OPTIONS] <KEY> [VALUE]\n       \
+                            chitchat set [OPTIONS] <KEY=VALUE>...")]
 pub(crate) struct SetArgs {
-    /// The key
-    key: String,
-    /// The value [default: read from standard input]
-    value: Option<String>,
+    /// A key and its value [default: read from standard input], or several KEY=VALUE
+    #[arg(required = true, value_name = "KEY")]
+    words: Vec<String>,
+    /// Also delete this key, in the same change.
+    #[arg(long, value_name = "KEY")]
+    delete: Vec<String>,
     /// Delete the key after this time, unless it is set again.
     #[arg(long, value_name = "TIME", value_parser = duration)]
     ttl: Option<Duration>,
@@ -45,12 +54,13 @@ pub(crate) struct SetArgs {
     target: Target,
 }
 
-/// Delete a key of the connected node.
+/// Delete keys of the connected node, all together.
 #[derive(Args)]
 pub(crate) struct DeleteArgs {
-    /// The key
-    key: String,
-    /// Delete it after this time instead of now.
+    /// The keys
+    #[arg(required = true, value_name = "KEY")]
+    keys: Vec<String>,
+    /// Delete a single key after this time instead of now.
     #[arg(long, value_name = "TIME", value_parser = duration)]
     ttl: Option<Duration>,
     /// Print JSON.
@@ -88,6 +98,16 @@ pub(crate) async fn get(args: &GetArgs) -> Result<(), Failure> {
             ))
         });
     };
+    let doubt = match node.status {
+        Status::Alive => None,
+        Status::Left => Some("has left"),
+        Status::Duplicate => Some("runs twice, and other nodes hear the other process"),
+        Status::Dead => Some("is dead"),
+        _ => Some("is dead or has left"),
+    };
+    if let Some(doubt) = doubt {
+        output::notice(&format!("note: {} {doubt}; the value may be outdated", node.node_id));
+    }
     if args.json {
         output::json(&Value { node_id: &node.node_id, key, value })
     } else if std::io::stdout().is_terminal() {
@@ -98,26 +118,60 @@ pub(crate) async fn get(args: &GetArgs) -> Result<(), Failure> {
 }
 
 pub(crate) async fn set(args: &SetArgs) -> Result<(), Failure> {
-    let value = match &args.value {
-        Some(value) => value.clone(),
-        None if std::io::stdin().is_terminal() => {
-            return Err(Failure::usage(
-                "the value is missing; write it after the key, or pipe it in",
-            ));
-        }
-        None => read_value()?,
-    };
-    if let Some((key, meant)) = args.key.split_once('=')
-        && args.value.is_none()
-        && value.is_empty()
-    {
-        output::notice(&format!(
-            "warning: this sets the key {:?} to an empty value; for the key {key:?}, write `set \
-             {key} {meant}`",
-            args.key
-        ));
+    let mut key_values = key_values(&args.words)?;
+    if let ([(key, value)], []) = (&mut key_values[..], &args.delete[..]) {
+        return write(&args.target, Method::PUT, key, args.ttl, std::mem::take(value), args.json)
+            .await;
     }
-    write(&args.target, Method::PUT, &args.key, args.ttl, value, args.json).await
+    let mut changes = KeyChanges::default();
+    changes.delete.clone_from(&args.delete);
+    for (key, value) in key_values {
+        if changes.set.insert(key.to_owned(), value).is_some() {
+            return Err(Failure::usage(format!(
+                "the key {key:?} is given twice; choose one value"
+            )));
+        }
+    }
+    write_all(&args.target, &changes, args.ttl, args.json).await
+}
+
+/// Words are pairs if all of them can be. A key that contains `=` works as long as its value has
+/// none, or is piped in.
+fn key_values(words: &[String]) -> Result<Vec<(&str, String)>, Failure> {
+    let pairs = words.iter().map(|word| word.split_once('=').filter(|(key, _)| !key.is_empty()));
+    let pairs = pairs.map(|pair| pair.map(|(key, value)| (key, value.to_owned())));
+    let is_terminal = std::io::stdin().is_terminal();
+    match (words, pairs.collect::<Option<Vec<_>>>()) {
+        ([word], Some(pairs)) if !is_terminal => {
+            let meant = format!("set {}", word.replacen('=', " ", 1));
+            let value = read_value()?;
+            if value.is_empty() {
+                output::notice(&format!("note: the input is empty, so this means `{meant}`"));
+                return Ok(pairs);
+            }
+            output::notice(&format!(
+                "warning: this sets the key {word:?} to the input; did you mean `{meant}`?"
+            ));
+            Ok(vec![(word, value)])
+        }
+        (_, Some(pairs)) => Ok(pairs),
+        ([_], None) if is_terminal => {
+            Err(Failure::usage("the value is missing; write it after the key, or pipe it in"))
+        }
+        ([key], None) => Ok(vec![(key, read_value()?)]),
+        ([key, value], None) => {
+            if key.contains('=') {
+                output::notice(&format!(
+                    "warning: this sets the one key {key:?}; for several keys, write each as \
+                     KEY=VALUE"
+                ));
+            }
+            Ok(vec![(key, value.clone())])
+        }
+        _ => Err(Failure::usage(
+            "there are too many words; quote a value with spaces, or write each key as KEY=VALUE",
+        )),
+    }
 }
 
 fn read_value() -> Result<String, Failure> {
@@ -138,7 +192,54 @@ fn read_value() -> Result<String, Failure> {
 }
 
 pub(crate) async fn delete(args: &DeleteArgs) -> Result<(), Failure> {
-    write(&args.target, Method::DELETE, &args.key, args.ttl, String::new(), args.json).await
+    if let [key] = &args.keys[..] {
+        return write(&args.target, Method::DELETE, key, args.ttl, String::new(), args.json).await;
+    }
+    if args.ttl.is_some() {
+        return Err(Failure::usage("--ttl works with one key; delete them one by one"));
+    }
+    let mut changes = KeyChanges::default();
+    changes.delete.clone_from(&args.keys);
+    write_all(&args.target, &changes, None, args.json).await
+}
+
+fn ttl_query(ttl: Option<Duration>) -> String {
+    let text = ttl.map(|ttl| humantime::format_duration(ttl).to_string());
+    text.map(|text| format!("?ttl={}", encoded(&text))).unwrap_or_default()
+}
+
+pub(super) fn key_path(key: &str, ttl: Option<Duration>) -> Result<String, Failure> {
+    if key.is_empty() {
+        return Err(Failure::usage("the key is empty; choose a key"));
+    }
+    Ok(format!("/v1/keys/{}{}", encoded(key), ttl_query(ttl)))
+}
+
+/// Says why no other node gets a write.
+pub(super) async fn warn_if_held_back(client: &Client, held_back: Option<ProblemKind>) {
+    let Some(kind) = held_back else { return };
+    let condition = client.get::<NodeCondition>("/v1/condition").await;
+    let mut problems = condition.into_iter().flat_map(|condition| condition.problems);
+    let problem = problems.find(|problem| problem.kind == kind).map(|problem| problem.to_string());
+    let problem = problem.unwrap_or_else(|| "see `chitchat doctor`".to_owned());
+    output::notice(&format!("warning: no other node gets this change for now: {problem}"));
+}
+
+async fn write_all(
+    target: &Target,
+    changes: &KeyChanges,
+    ttl: Option<Duration>,
+    json: bool,
+) -> Result<(), Failure> {
+    let (client, path) = (Client::new(target), format!("/v1/keys{}", ttl_query(ttl)));
+    let body = serde_json::to_string(changes).map_err(Failure::failed)?;
+    let written: KeysChanged = client.request(Method::POST, &path, body).await?;
+    warn_if_held_back(&client, written.held_back).await;
+    match written.changed {
+        _ if json => output::json(&written),
+        0 if changes.set.is_empty() => Err(Failure::not_found("this node has none of these keys")),
+        _ => Ok(()),
+    }
 }
 
 async fn write(
@@ -149,14 +250,10 @@ async fn write(
     value: String,
     json: bool,
 ) -> Result<(), Failure> {
-    if key.is_empty() {
-        return Err(Failure::usage("the key is empty; choose a key"));
-    }
-    let ttl =
-        ttl.map(|ttl| format!("?ttl={}", encoded(&humantime::format_duration(ttl).to_string())));
-    let path = format!("/v1/keys/{}{}", encoded(key), ttl.unwrap_or_default());
+    let (client, path) = (Client::new(target), key_path(key, ttl)?);
     let deletes = method == Method::DELETE;
-    let written: WriteResult = Client::new(target).request(method, &path, value).await?;
+    let written: WriteResult = client.request(method, &path, value).await?;
+    warn_if_held_back(&client, written.held_back).await;
     if json {
         return output::json(&written);
     }

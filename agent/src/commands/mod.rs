@@ -1,6 +1,8 @@
 //! Commands for a running node.
 
+mod child;
 mod forget;
+mod hold;
 mod join;
 mod keys;
 mod leave;
@@ -19,6 +21,7 @@ fn node_in_path(node_id: &str) -> Result<String, Failure> {
 }
 
 pub(crate) use forget::{ForgetArgs, forget};
+pub(crate) use hold::{HoldArgs, hold};
 pub(crate) use join::{JoinArgs, join};
 pub(crate) use keys::{DeleteArgs, GetArgs, SetArgs, delete, get, set};
 pub(crate) use leave::{LeaveArgs, leave};

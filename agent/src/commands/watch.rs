@@ -1,12 +1,12 @@
 //! `chitchat watch`: prints changes as JSON, or runs a command for them.
 
+use std::convert::Infallible;
 use std::process::Stdio;
 use std::time::Duration;
 
-use chitchat_admin::api::WatchEvent;
+use chitchat_admin::api::{NodeCondition, WatchEvent};
 use clap::Args;
 use tokio::io::AsyncWriteExt as _;
-use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::client::{Client, Lines, Target, encoded};
@@ -21,7 +21,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Print the current state and then every change, as lines of JSON.
 ///
-/// If the node restarts, its new state follows.
+/// The state is printed when the node has caught up with its cluster. If the node restarts, its new
+/// state follows.
 #[derive(Args)]
 pub(crate) struct WatchArgs {
     /// Only keys with this prefix.
@@ -37,18 +38,27 @@ pub(crate) struct WatchArgs {
     /// Kill the command after this time.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "30s")]
     exec_timeout: Duration,
+    /// Begin at once, although a node that has just started may lack running members.
+    #[arg(long)]
+    no_wait: bool,
     #[command(flatten)]
     target: Target,
 }
 
 pub(crate) async fn watch(args: &WatchArgs) -> Result<(), Failure> {
     let client = Client::new(&args.target);
-    let path = format!("/v1/watch?prefix={}", encoded(&args.prefix));
+    let wait = if args.no_wait { "&wait=false" } else { "" };
+    let path = format!("/v1/watch?prefix={}{wait}", encoded(&args.prefix));
     // If the first attempt fails, the command ends. After that, it reconnects.
     let mut lines = client.stream(&path).await?;
     loop {
-        let gone =
-            if args.exec.is_empty() { print(lines).await? } else { run(args, lines).await? };
+        let follow = async {
+            if args.exec.is_empty() { print(lines).await } else { run(args, lines).await }
+        };
+        let gone = tokio::select! {
+            gone = follow => gone?,
+            never = explain_wait(&client), if !args.no_wait => match never {},
+        };
         output::notice(&format!("{gone}; waiting for it to return"));
         lines = loop {
             sleep(RETRY_INTERVAL).await;
@@ -56,6 +66,23 @@ pub(crate) async fn watch(args: &WatchArgs) -> Result<(), Failure> {
                 break lines;
             }
         };
+    }
+}
+
+/// Says what keeps the node from sending its state, for as long as something does.
+async fn explain_wait(client: &Client) -> Infallible {
+    let mut explained = None;
+    loop {
+        sleep(RETRY_INTERVAL).await;
+        let condition = client.get::<NodeCondition>("/v1/condition").await.ok();
+        let Some(NodeCondition { caught_up: false, problems, .. }) = condition else {
+            return std::future::pending().await;
+        };
+        if let Some(problem) = problems.first()
+            && explained.replace(problem.kind) != Some(problem.kind)
+        {
+            output::notice(&format!("waiting, unless you add --no-wait: {problem}"));
+        }
     }
 }
 
@@ -101,7 +128,8 @@ async fn run(args: &WatchArgs, mut lines: Lines<'_>) -> Result<Failure, Failure>
                 None => break None,
             }
         };
-        if !changes.is_empty() {
+        // Half a snapshot would look like a smaller cluster.
+        if !changes.is_empty() && !is_in_snapshot {
             execute(args, changes).await?;
         }
         if let Some(gone) = gone {
@@ -113,8 +141,8 @@ async fn run(args: &WatchArgs, mut lines: Lines<'_>) -> Result<Failure, Failure>
 /// Runs the command once. If it fails, prints that and continues.
 async fn execute(args: &WatchArgs, changes: String) -> Result<(), Failure> {
     let Some((program, arguments)) = args.exec.split_first() else { return Ok(()) };
-    let mut command = Command::new(program);
-    command.args(arguments).stdin(Stdio::piped()).kill_on_drop(true);
+    let mut command = super::child::command(program, arguments);
+    command.stdin(Stdio::piped()).kill_on_drop(true);
     let mut child = command
         .spawn()
         .map_err(|error| Failure::usage(format!("cannot run {program}: {error}; check --exec")))?;

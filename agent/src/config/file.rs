@@ -1,17 +1,21 @@
 //! Reads settings from a TOML file.
 
 use std::io::Read as _;
+use std::os::unix::fs::FileTypeExt as _;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::error::ConfigError;
 use super::settings::{Given, KEYS_TABLE, Origin, SETTINGS, Setting, Takes, Values, most_similar};
+use super::tls::SECRET_VARIABLE;
 
 /// Parsing takes several times the length in memory.
 const LIMIT_MIB: u64 = 16;
+/// The shortest secret, which ends with `=` and so looks like the name of a setting.
+const SECRET_LEN: usize = 43;
 
 struct File<'a> {
     path: Arc<Path>,
@@ -22,7 +26,13 @@ struct File<'a> {
 
 pub(super) fn read(path: &Path) -> Result<Values, ConfigError> {
     let path = &*super::paths::expand_home(path);
-    let text = read_text(path)?;
+    // A pipe gives its text once, but a reload and `doctor` read the configuration again.
+    static PIPED: OnceLock<String> = OnceLock::new();
+    let is_pipe = path.metadata().is_ok_and(|file| file.file_type().is_fifo());
+    let text = PIPED.get().filter(|_| is_pipe).cloned().map_or_else(|| read_text(path), Ok)?;
+    if is_pipe {
+        PIPED.get_or_init(|| text.clone());
+    }
     let file = File::new(path, &text);
     let root = DeTable::parse(&text).map_err(|error| file.syntax_error(&error))?;
     let mut values = Values::default();
@@ -72,7 +82,11 @@ impl<'a> File<'a> {
         let begin = before.rfind('\n').map_or(0, |newline| newline + 1);
         let line = self.text[begin..].split(['\n', '#']).next().unwrap_or_default();
         match line.split_once('=') {
-            Some((name, value)) if offset > begin + name.len() && !value.contains(['"', '\'']) => {
+            Some((name, value))
+                if offset > begin + name.len()
+                    && !value.contains(['"', '\''])
+                    && name.trim().len() < SECRET_LEN =>
+            {
                 let reason = format!(
                     "invalid TOML: the text of `{}` needs quotes; write it as \"text\"",
                     name.trim()
@@ -99,7 +113,7 @@ impl<'a> File<'a> {
             let name = format!("{prefix}{}", name.get_ref());
             let within = format!("{name}.");
             match value.get_ref() {
-                DeValue::Table(keys) if name == KEYS_TABLE => self.take_keys(keys, values)?,
+                DeValue::Table(keys) if name == KEYS_TABLE => self.take_keys("", keys, values)?,
                 DeValue::Table(table) if SETTINGS.iter().any(|it| it.name.starts_with(&within)) => {
                     self.take_table(&within, table, values)?;
                 }
@@ -114,11 +128,26 @@ impl<'a> File<'a> {
         Ok(())
     }
 
-    fn take_keys(&self, keys: &DeTable<'_>, values: &mut Values) -> Result<(), ConfigError> {
+    /// TOML reads `app.version` as a table `app`, but keys have no tables.
+    fn take_keys(
+        &self,
+        prefix: &str,
+        keys: &DeTable<'_>,
+        values: &mut Values,
+    ) -> Result<(), ConfigError> {
         for (key, value) in keys {
-            let key = key.get_ref().to_string();
+            let key = format!("{prefix}{}", key.get_ref());
+            if let DeValue::Table(inner) = value.get_ref()
+                && !inner.is_empty()
+            {
+                self.take_keys(&format!("{key}."), inner, values)?;
+                continue;
+            }
             let given = self.scalar(&format!("{KEYS_TABLE}.{key}"), value)?;
-            values.keys.insert(key, given);
+            if let Some(other) = values.keys.insert(key.clone(), given) {
+                let reason = format!("the key {key:?} is set twice; remove one of the lines");
+                return Err(ConfigError::BadValue { origin: other.origin, reason });
+            }
         }
         Ok(())
     }
@@ -156,6 +185,13 @@ impl<'a> File<'a> {
 fn unknown(name: String, origin: Origin) -> ConfigError {
     let settings = SETTINGS.iter().map(|setting| setting.name);
     let own_name = name.rsplit('.').next().unwrap_or_default();
+    if own_name.eq_ignore_ascii_case("secret") {
+        let reason = format!(
+            "the secret itself cannot be in this file; put it into {SECRET_VARIABLE}, or into a \
+             file of its own, and set `secret_file` to that file's path"
+        );
+        return ConfigError::BadValue { origin, reason };
+    }
     if let Some(meant) = settings.clone().find(|known| known.rsplit('.').next() == Some(own_name)) {
         let place = meant
             .split_once('.')

@@ -93,7 +93,7 @@ fn given(
     let texts = matches.get_many::<String>(id)?.cloned();
     // A list without items counts as empty too, such as `$A,$B` with neither set.
     if matches!(origin, Origin::Variable(_))
-        && texts.clone().all(|text| split_list(&text).next().is_none())
+        && texts.clone().all(|text| split_list(&text).is_empty())
     {
         return None;
     }
@@ -110,12 +110,15 @@ impl FromArgMatches for Flags {
         }
         for pairs in given(matches, KEY_FLAG, KEY_FLAG, KEYS_VARIABLE).unwrap_or_default() {
             let items = match pairs.origin {
-                Origin::Variable(_) => split_list(&pairs.text).collect(),
-                _ => vec![&*pairs.text],
+                Origin::Variable(_) => split_list(&pairs.text),
+                _ => vec![pairs.text.clone()],
             };
             for pair in items {
                 let Some((key, value)) = pair.split_once('=') else {
-                    let text = format!("{}: {pair:?} is not KEY=VALUE\n", pairs.origin);
+                    let text = format!(
+                        "{}: {pair:?} is not KEY=VALUE; in {KEYS_VARIABLE}, separate several with commas\n",
+                        pairs.origin
+                    );
                     return Err(Error::raw(clap::error::ErrorKind::ValueValidation, text));
                 };
                 let (text, origin) = (value.to_owned(), pairs.origin.clone());

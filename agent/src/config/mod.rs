@@ -117,6 +117,7 @@ impl Config {
             None => Values::default(),
         };
         let mut values = defaults().overlaid_with(in_file).overlaid_with(flags.0.clone());
+        tls::hide_misplaced(&mut values);
         tidy::normalise(&mut values);
         let warnings = [environment::warnings(), tidy::warnings(&values)].concat();
         match Config::check(values) {

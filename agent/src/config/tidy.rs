@@ -18,17 +18,25 @@ pub(super) fn normalise(values: &mut Values) {
 }
 
 fn items(setting: &Setting, Given { text, origin }: &Given) -> Vec<String> {
-    match (setting.name, origin) {
-        ("seeds" | "listen" | "advertise", _) => split_addresses(text).map(with_port).collect(),
-        ("admin.http_hosts", _) => split_addresses(text).map(str::to_owned).collect(),
-        (_, Origin::File { .. }) => vec![text.clone()],
-        _ => split_list(text).map(str::to_owned).collect(),
+    let parts = match origin {
+        Origin::File { .. } => vec![text.clone()],
+        _ => split_list(text),
+    };
+    let addresses = parts.iter().flat_map(|part| split_addresses(part));
+    match setting.name {
+        "seeds" | "listen" | "advertise" => addresses.map(with_port).collect(),
+        "admin.http_hosts" => addresses.map(str::to_owned).collect(),
+        _ => parts.clone(),
     }
 }
 
-/// The items of a list in a flag or a variable.
-pub(super) fn split_list(text: &str) -> impl Iterator<Item = &str> {
-    text.split(',').map(str::trim).filter(|item| !item.is_empty())
+/// The items of a list in a flag or a variable: with commas between them, or as a JSON array, which
+/// is how templates print a list. Those in Python use single quotes.
+pub(super) fn split_list(text: &str) -> Vec<String> {
+    let array = serde_json::from_str(text);
+    array.or_else(|_| serde_json::from_str(&text.replace('\'', "\""))).unwrap_or_else(|_| {
+        text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
+    })
 }
 
 pub(super) fn warnings(values: &Values) -> Vec<String> {
@@ -78,8 +86,8 @@ fn doubt_about(setting: &str, text: &str) -> Option<&'static str> {
         "admin.show" if text.contains('*') => {
             "is the name of one key, not a pattern; list each key"
         }
-        "admin.http_hosts" if has_star || text.contains([':', '/']) => {
-            "matches no host; write a name without scheme and port, or *.example.org"
+        "admin.http_hosts" if has_star || text.contains('/') => {
+            "matches no host; write a name without scheme and path, or *.example.org"
         }
         "cluster" | "node" | "state_dir" | "admin.socket" | "admin.show"
             if has_invisible_parts(text) =>

@@ -29,14 +29,14 @@ impl TlsFiles {
             .san_template(values.single("tls.san_template", text)?.unwrap_or_default());
 
         let secret = effective_secret_variable(values)?;
-        let secret_file = values.path("secret_file").filter(|_| secret.is_none());
+        let secret_file = if secret.is_none() { values.private_path("secret_file")? } else { None };
         if let Some(secret) = &secret {
             builder = builder.secret(secret);
         } else if let Some(file) = &secret_file {
             builder = builder.secret_file(file);
         }
 
-        let (cert, key) = (values.path("tls.cert"), values.path("tls.key"));
+        let (cert, key) = (values.path("tls.cert"), values.private_path("tls.key")?);
         if cert.is_some() || key.is_some() || (secret.is_none() && secret_file.is_none()) {
             let file = |missing| {
                 values.path(missing).ok_or(ConfigError::NoCertificate { transport, missing })
@@ -89,7 +89,36 @@ fn effective_secret_variable(values: &Values) -> Result<Option<String>, ConfigEr
     }
 }
 
+/// Takes the place of a secret that was given as a path.
+const HIDDEN: &str = "(hidden)";
+
+/// Removes a secret or a private key that was given instead of the path of its file, before
+/// anything can print it.
+pub(super) fn hide_misplaced(values: &mut Values) {
+    for name in ["secret_file", "tls.key"] {
+        let is_missing = values.path(name).is_some_and(|path| !path.exists());
+        for given in values.settings.get_mut(name).into_iter().flatten().filter(|_| is_missing) {
+            let is_secret = || TlsConfig::from_secret(&given.text).is_ok();
+            if given.text.contains("PRIVATE KEY") || given.text.contains('\n') || is_secret() {
+                given.text = HIDDEN.to_owned();
+            }
+        }
+    }
+}
+
 impl Values {
+    /// The path of a file with a secret or a private key.
+    fn private_path(&self, name: &'static str) -> Result<Option<PathBuf>, ConfigError> {
+        let Some(given) = self.given(name).iter().find(|given| given.text == HIDDEN) else {
+            return Ok(self.path(name));
+        };
+        let reason = format!(
+            "`{name}` names no file, and looks like a secret itself; put that into a file, and \
+             give the file's path"
+        );
+        Err(ConfigError::BadValue { origin: given.origin.clone(), reason })
+    }
+
     /// Whether a secret or a certificate is configured, whatever the transport.
     pub(crate) fn has_credentials(&self) -> bool {
         secret_variable().is_some() || self.path("secret_file").or(self.path("tls.cert")).is_some()

@@ -1,10 +1,11 @@
-//! Checks the certificate and key files.
+//! Checks the certificate and key files, and the state folder.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::{Duration, SystemTime};
 
 use super::{Findings, Level};
 use crate::config::{Config, TlsFiles};
+use crate::exit::Failure;
 use crate::output::brief;
 
 /// Warn this long before a certificate expires, like the alert rules, or in the last quarter of its
@@ -27,6 +28,20 @@ pub(super) fn examine(config: &Config, findings: &mut Findings) {
             let text = format!("every user of this host can read {path}; run `chmod o-rwx {path}`");
             findings.add(Level::Fault, "key", text);
         }
+    }
+}
+
+pub(super) async fn examine_state(config: &Config, findings: &mut Findings) {
+    if config.state_dir.is_none() {
+        return;
+    }
+    let config = config.clone();
+    // In the agent, a slow disk must not delay other requests.
+    let checked = tokio::task::spawn_blocking(move || crate::state::check(&config)).await;
+    match checked.unwrap_or_else(|error| Err(Failure::failed(error))) {
+        Ok(None) => findings.add(Level::Good, "state", "its folder can be written"),
+        Ok(Some(warning)) => findings.add(Level::Warning, "state", warning),
+        Err(error) => findings.add(Level::Fault, "state", error),
     }
 }
 

@@ -1,6 +1,7 @@
 //! `chitchat doctor`: finds problems with a node and its cluster, and suggests fixes.
 
 mod agent;
+mod condition;
 mod families;
 mod files;
 mod network;
@@ -72,6 +73,10 @@ impl Findings {
     fn add(&mut self, level: Level, subject: &'static str, text: impl ToString) {
         self.0.push(Finding { level, subject: subject.to_owned(), text: text.to_string() });
     }
+
+    fn has_fault(&self, subject: &str) -> bool {
+        self.0.iter().any(|finding| finding.level == Level::Fault && finding.subject == subject)
+    }
 }
 
 pub(crate) async fn doctor(args: &DoctorArgs) -> Result<(), Failure> {
@@ -125,7 +130,10 @@ async fn examine(args: &DoctorArgs, findings: &mut Findings) {
         families::examine(&client, findings).await;
     }
     match nodes {
-        Ok(nodes) => node::examine(&client, config, nodes, findings).await,
+        Ok(nodes) => {
+            condition::examine(&client, findings).await;
+            node::examine(&client, config, nodes, findings).await;
+        }
         Err(error) => {
             findings.add(Level::Fault, "agent", error);
             if let Some(config) = config {
@@ -159,6 +167,7 @@ async fn examine_configuration(
         findings.add(Level::Fault, "agent", text);
     }
     files::examine(config, findings);
+    files::examine_state(config, findings).await;
     network::examine_seeds(config, findings).await;
     families::examine_seeds(config, findings).await;
 }

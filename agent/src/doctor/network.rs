@@ -36,7 +36,9 @@ pub(super) async fn examine_seeds(config: &Config, findings: &mut Findings) {
 }
 
 async fn lookup(seed: String) -> Result<(), String> {
-    match timeout(LOOKUP_TIMEOUT, lookup_host(seed)).await {
+    // With its brackets, the resolver would not understand `[fe80::1%eth0]`.
+    let host = seed.rsplit_once(':').map_or(&*seed, |(host, _)| host).trim_matches(['[', ']']);
+    match timeout(LOOKUP_TIMEOUT, lookup_host((host, 0))).await {
         Ok(found) => found.map(drop).map_err(|error| error.to_string()),
         Err(_) => Err("the name server does not respond".to_owned()),
     }

@@ -25,6 +25,8 @@ pub(super) async fn examine(
     let own_id = &*nodes.self_node_id;
     let own = nodes.nodes.iter().find(|node| node.node_id == own_id);
     match own.map(|node| node.status) {
+        Some(Status::Duplicate) if findings.has_fault("identity") => {}
+        Some(Status::Left) if findings.has_fault("agent") => {}
         Some(Status::Duplicate) => {
             let text = format!(
                 "duplicate node id: another process runs as {own_id}, so this one has stopped \
@@ -56,7 +58,9 @@ pub(super) async fn examine(
     if let Some(own_ms) = own.and_then(|node| node.gossip_interval_ms) {
         examine_intervals(own_ms, &nodes, findings);
     }
-    examine_clock(&nodes, findings);
+    if !findings.has_fault("clock") {
+        examine_clock(&nodes, findings);
+    }
     views::examine(client, &nodes, findings).await;
 }
 
@@ -65,8 +69,11 @@ fn examine_contact(seeds: &[String], nodes: &Nodes, stats: &Stats, findings: &mu
     let (own, others): (Vec<&Node>, Vec<&Node>) =
         nodes.nodes.iter().partition(|node| node.node_id == nodes.self_node_id);
     let alive = others.iter().filter(|node| node.status == Status::Alive).count();
+    let is_explained = findings.has_fault("peers") || findings.has_fault("clock");
     let rejected = &stats.transport.identities_rejected;
-    let reasons: Vec<&str> = rejected.keys().map(|reason| &**reason).collect();
+    // Another node at a member's address is no fault of a certificate.
+    let reasons = rejected.keys().map(|reason| &**reason).filter(|reason| *reason != "wrong_node");
+    let reasons: Vec<&str> = reasons.collect();
     if !reasons.is_empty() {
         let text = format!(
             "this node rejected the certificates of others ({}); see its log",
@@ -86,8 +93,10 @@ fn examine_contact(seeds: &[String], nodes: &Nodes, stats: &Stats, findings: &mu
     if alive > 0 {
         findings.add(Level::Good, "peers", format!("{alive} alive"));
     } else if stats.transfers.iter().any(|transfer| !transfer.is_stalled) {
-        findings.add(Level::Good, "peers", "joining: the state of the cluster is arriving");
-    } else if !seeds.is_empty() {
+        if findings.0.iter().all(|finding| finding.subject != "peers") {
+            findings.add(Level::Warning, "peers", "joining: the state of the cluster is arriving");
+        }
+    } else if !seeds.is_empty() && !is_explained {
         let text = format!(
             "no peer or seed responds ({}); check that a seed is running, and that no firewall \
              blocks its port",

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use chitchat_admin::api::{METRICS_IP, METRICS_PORT, Node, Nodes, Status};
+use chitchat_admin::api::{
+    METRICS_IP, METRICS_PORT, Node, NodeCondition, Nodes, ProblemKind, Status,
+};
+use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -32,7 +35,10 @@ pub(super) async fn examine(client: &Client, nodes: &Nodes, findings: &mut Findi
             "no other node serves HTTP beyond its host; set `http` in [admin] to compare views";
         return findings.add(Level::Skipped, "views", text);
     }
-    let mut differences = compare(view(nodes), &peers).await;
+    let (mut differences, ()) = tokio::join!(
+        compare(view(nodes), &peers),
+        examine_limits(&nodes.self_node_id, &peers, findings)
+    );
     if !matches!(&differences, Some(found) if found.is_empty()) {
         sleep(SETTLING_TIME).await;
         if let Ok(nodes) = client.get("/v1/nodes").await {
@@ -57,6 +63,40 @@ pub(super) async fn examine(client: &Client, nodes: &Nodes, findings: &mut Findi
     }
 }
 
+/// A node that rejects this node's state for its size does not say so in gossip.
+async fn examine_limits(own_id: &str, peers: &[(String, SocketAddr)], findings: &mut Findings) {
+    for (node_id, problems) in fetch(peers, "/v1/condition", |it: NodeCondition| it.problems).await
+    {
+        let about_this = problems
+            .into_iter()
+            .find(|it| it.kind == ProblemKind::Limits && it.node_id.as_deref() == Some(own_id));
+        if let Some(problem) = about_this {
+            let text = format!(
+                "{node_id} no longer takes this node's keys ({}); use the same limits on all nodes",
+                problem.details.unwrap_or_default()
+            );
+            findings.add(Level::Fault, "limits", text);
+        }
+    }
+}
+
+/// What to keep of the response of each peer that responds.
+async fn fetch<T: DeserializeOwned, Kept: Send + 'static>(
+    peers: &[(String, SocketAddr)],
+    path: &'static str,
+    keep: impl Fn(T) -> Kept + Copy + Send + 'static,
+) -> Vec<(String, Kept)> {
+    let mut requests = JoinSet::new();
+    for (node_id, addr) in peers.iter().cloned() {
+        requests.spawn(async move {
+            let client = Client::new(&Target::http(addr));
+            let response = timeout(RESPONSE_TIMEOUT, client.get(path)).await;
+            Some((node_id, keep(response.ok()?.ok()?)))
+        });
+    }
+    requests.join_all().await.into_iter().flatten().collect()
+}
+
 /// Other live nodes that publish an HTTP port, with its address.
 fn others(nodes: &Nodes) -> Vec<(String, SocketAddr)> {
     let alive = nodes.nodes.iter().filter(|node| node.status == Status::Alive);
@@ -72,15 +112,7 @@ fn others(nodes: &Nodes) -> Vec<(String, SocketAddr)> {
 
 /// Describes how the views of others differ from `own`. `None` if no other node responds.
 async fn compare(own: View, peers: &[(String, SocketAddr)]) -> Option<Vec<String>> {
-    let mut requests = JoinSet::new();
-    for (node_id, addr) in peers.iter().cloned() {
-        requests.spawn(async move {
-            let client = Client::new(&Target::http(addr));
-            let nodes = timeout(RESPONSE_TIMEOUT, client.get::<Nodes>("/v1/nodes")).await;
-            Some((node_id, view(&nodes.ok()?.ok()?)))
-        });
-    }
-    let views: Vec<(String, View)> = requests.join_all().await.into_iter().flatten().collect();
+    let views = fetch(peers, "/v1/nodes", |nodes: Nodes| view(&nodes)).await;
     if views.is_empty() {
         return None;
     }

@@ -1,8 +1,11 @@
 //! Keys that clients have set. Of a stored and a configured value, the later change wins.
+//!
+//! A disk can take seconds. So a change waits only for changes of the same keys, and one that
+//! concerns no file, such as the renewal of a key with a time to live, does not touch the disk.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use chitchat_admin::KeyStore;
 use serde::{Deserialize, Serialize};
@@ -10,6 +13,9 @@ use serde::{Deserialize, Serialize};
 use super::folder::{Folder, hash};
 
 type KeyValues = BTreeMap<String, String>;
+
+/// A key and its new value. `None` if it has no lasting one.
+pub(crate) type Change<'a> = (&'a str, Option<&'a str>);
 
 #[derive(Serialize, Deserialize)]
 struct Record<Text> {
@@ -21,41 +27,83 @@ struct Record<Text> {
 
 pub(crate) struct StoredKeys {
     folder: Arc<Folder>,
-    /// The keys of the configuration. The lock also orders writes.
-    configured: Mutex<KeyValues>,
+    /// Never locked while the disk is used.
+    index: Mutex<Index>,
+    released: Condvar,
+}
+
+#[derive(Default)]
+struct Index {
+    /// The keys of the configuration.
+    configured: KeyValues,
+    /// The keys that may have a file.
+    stored: BTreeSet<String>,
+    /// The keys that are being changed.
+    reserved: BTreeSet<String>,
+}
+
+/// Keeps other changes of these keys waiting, so that the node and the files see the same order.
+struct Reservation<'a> {
+    keys: &'a StoredKeys,
+    changes: &'a [Change<'a>],
+}
+
+impl Drop for Reservation<'_> {
+    fn drop(&mut self) {
+        let mut index = self.keys.index();
+        for (key, _) in self.changes {
+            index.reserved.remove(*key);
+        }
+        self.keys.released.notify_all();
+    }
 }
 
 fn file_name(key: &str) -> String {
     format!("key-{}.json", hash(key.as_bytes()))
 }
 
-fn is_key_file(name: &str) -> bool {
+pub(super) fn is_key_file(name: &str) -> bool {
     let hash = name.strip_prefix("key-").and_then(|rest| rest.strip_suffix(".json"));
     hash.is_some_and(|hash| hash.len() == 32 && hash.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
 impl StoredKeys {
     pub(super) fn new(folder: Arc<Folder>, configured: KeyValues) -> StoredKeys {
-        StoredKeys { folder, configured: Mutex::new(configured) }
+        let index = Mutex::new(Index { configured, ..Index::default() });
+        StoredKeys { folder, index, released: Condvar::new() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, KeyValues> {
-        self.configured.lock().unwrap_or_else(PoisonError::into_inner)
+    fn index(&self) -> MutexGuard<'_, Index> {
+        self.index.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes all keys at once, so that two changes never wait for each other.
+    fn reserve<'a>(&'a self, changes: &'a [Change<'a>]) -> Reservation<'a> {
+        let is_taken = |index: &mut Index| changes.iter().any(|it| index.reserved.contains(it.0));
+        let index = self.released.wait_while(self.index(), is_taken);
+        let mut index = index.unwrap_or_else(PoisonError::into_inner);
+        index.reserved.extend(changes.iter().map(|(key, _)| (*key).to_owned()));
+        Reservation { keys: self, changes }
     }
 
     /// Reads all keys, and drops those that have changed in the configuration since.
     pub(super) fn load(&self) -> io::Result<KeyValues> {
-        let configured = self.lock();
-        let mut restored = KeyValues::new();
+        let configured = self.index().configured.clone();
+        let (mut restored, mut has_removed) = (KeyValues::new(), false);
         for name in self.folder.names()?.iter().filter(|name| is_key_file(name)) {
             let Some(record) = self.folder.read::<Record<String>>(name)? else { continue };
             if record.configured.as_ref() == configured.get(&record.key) {
                 restored.insert(record.key, record.value);
             } else {
                 tracing::info!(key = record.key, "the changed configuration replaces a stored key");
-                self.folder.remove(name)?;
+                self.folder.unlink(name)?;
+                has_removed = true;
             }
         }
+        if has_removed {
+            self.folder.sync()?;
+        }
+        self.index().stored = restored.keys().cloned().collect();
         Ok(restored)
     }
 
@@ -64,20 +112,40 @@ impl StoredKeys {
         self.folder.set_aside(&file_name(key), reason)
     }
 
-    /// A key has a new value in the configuration, which `apply` writes to the node.
+    /// A key has a new value in the configuration, which `apply` writes to the node. This need not
+    /// wait for the disk: if the key's file returns after a crash, it is [dropped](Self::load).
     pub(crate) fn reconfigure(
         &self,
-        key: &str,
-        value: Option<&str>,
+        change @ (key, value): Change<'_>,
         apply: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<()> {
-        let mut configured = self.lock();
+        let _reservation = self.reserve(std::slice::from_ref(&change));
         match value {
-            Some(value) => configured.insert(key.to_owned(), value.to_owned()),
-            None => configured.remove(key),
+            Some(value) => self.index().configured.insert(key.to_owned(), value.to_owned()),
+            None => self.index().configured.remove(key),
         };
         apply()?;
-        self.folder.remove(&file_name(key))
+        if self.index().stored.contains(key) {
+            self.folder.unlink(&file_name(key))?;
+            self.index().stored.remove(key);
+        }
+        Ok(())
+    }
+
+    /// Finds out whether the folder can be written now. Blocks.
+    pub(crate) fn probe(&self) {
+        self.folder.probe();
+    }
+
+    /// The files to replace or remove.
+    fn files(&self, changes: &[Change<'_>]) -> Vec<(String, Option<Record<String>>)> {
+        let index = self.index();
+        let file = |&(key, value): &Change<'_>| {
+            let configured = index.configured.get(key).cloned();
+            let record = value.map(|it| Record { key: key.into(), value: it.into(), configured });
+            (record.is_some() || index.stored.contains(key)).then(|| (file_name(key), record))
+        };
+        changes.iter().filter_map(file).collect()
     }
 
     fn explain(&self, error: &io::Error, outcome: &str) -> io::Error {
@@ -95,18 +163,38 @@ impl KeyStore for StoredKeys {
         value: Option<&str>,
         apply: &mut dyn FnMut() -> bool,
     ) -> io::Result<()> {
-        let guard = self.lock();
-        let configured = guard.get(key).map(String::as_str);
-        let staged = value.map(|value| self.folder.stage(&Record { key, value, configured }));
-        let staged =
-            staged.transpose().map_err(|error| self.explain(&error, "the key is unchanged"))?;
+        self.write_all(&[(key, value)], apply)
+    }
+
+    fn write_all(&self, changes: &[Change<'_>], apply: &mut dyn FnMut() -> bool) -> io::Result<()> {
+        let reservation = self.reserve(changes);
+        let files = self.files(changes);
+        if files.is_empty() {
+            apply();
+            return Ok(());
+        }
+        let unchanged =
+            if changes.len() == 1 { "the key is unchanged" } else { "no key is changed" };
+        let staged = self.folder.stage(files).map_err(|error| self.explain(&error, unchanged))?;
         if !apply() {
             return Ok(());
         }
-        let stored = match staged {
-            Some(staged) => self.folder.commit(staged, &file_name(key)),
-            None => self.folder.remove(&file_name(key)),
-        };
+        let committed = self.folder.commit(staged);
+        let mut index = self.index();
+        for (key, value) in changes {
+            if value.is_some() {
+                index.stored.insert((*key).to_owned());
+            } else if committed.is_ok() {
+                index.stored.remove(*key);
+            }
+        }
+        drop(index);
+        drop(reservation);
+        let stored = committed.and_then(|()| self.folder.sync());
         stored.map_err(|error| self.explain(&error, "a restart may undo this change"))
+    }
+
+    fn fault(&self) -> Option<String> {
+        self.folder.fault()
     }
 }

@@ -1,21 +1,26 @@
 //! The state folder: what an agent keeps over restarts.
 //!
-//! `peers.json` has recent peers, and each key has a file `key-HASH.json`. So a write costs the
-//! same however many keys there are, a damaged file loses one key, and deleting works on a full
-//! disk.
+//! `owner.json` names the node, `peers.json` has recent peers, and each key has a file
+//! `key-HASH.json`. So a write costs the same however many keys there are, a damaged file loses one
+//! key, and deleting works on a full disk.
 
 mod folder;
 mod keys;
+mod owner;
 mod peers;
 
 use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use folder::Folder;
+use folder::{Content, Folder};
 pub(crate) use keys::StoredKeys;
+use owner::Owner;
 pub(crate) use peers::StoredPeers;
 
+use crate::config::Config;
 use crate::exit::Failure;
 
 /// What was found in the state folder. The folder is locked while any part of this exists.
@@ -27,20 +32,60 @@ pub(crate) struct State {
 }
 
 impl State {
-    pub(crate) fn open(
-        path: &Path,
-        configured: &BTreeMap<String, String>,
-    ) -> Result<State, Failure> {
+    pub(crate) fn open(path: &Path, config: &Config) -> Result<State, Failure> {
         let state = Folder::lock(path).map(Arc::new).and_then(|folder| {
+            check_format(path)?;
+            Owner::of(config).claim(&folder)?;
+            folder.probe();
             let peers = StoredPeers::load(Arc::clone(&folder))?;
-            let keys = Arc::new(StoredKeys::new(folder, configured.clone()));
+            let keys = Arc::new(StoredKeys::new(folder, config.keys.clone()));
             Ok(State { restored: keys.load()?, keys, peers })
         });
-        state.map_err(|error| {
-            Failure::failed(format!(
-                "cannot use the state folder {}: {error}; correct that, or set another `state_dir`",
-                path.display()
-            ))
-        })
+        state.map_err(|error| unusable(path, &error))
     }
+}
+
+/// Files of a newer agent are left alone, whoever owns them.
+fn check_format(path: &Path) -> io::Result<()> {
+    folder::read::<serde_json::Value>(path, peers::FILE).map(drop)
+}
+
+fn unusable(path: &Path, error: &io::Error) -> Failure {
+    Failure::failed(format!(
+        "cannot use the state folder {}: {error}; correct that, or set another `state_dir`",
+        path.display()
+    ))
+}
+
+/// Checks the configured folder without changing or locking it, and returns a warning if any.
+pub(crate) fn check(config: &Config) -> Result<Option<String>, Failure> {
+    let Some(path) = &config.state_dir else { return Ok(None) };
+    let is_of_another_user =
+        |found: std::fs::Metadata| ![0, rustix::process::geteuid().as_raw()].contains(&found.uid());
+    match examine(path) {
+        Ok(Content::Whole(found)) if found != Owner::of(config) => Ok(Some(format!(
+            "the state folder {} belongs to {found}, so a start sets its keys and peers aside; to \
+             adopt them, delete {} in it",
+            path.display(),
+            owner::FILE
+        ))),
+        Ok(_) => Ok(None),
+        Err(error)
+            if error.kind() == ErrorKind::PermissionDenied
+                && path.metadata().is_ok_and(is_of_another_user) =>
+        {
+            let path = path.display();
+            Ok(Some(format!("this user cannot write the state folder {path}; check as its owner")))
+        }
+        Err(error) => Err(unusable(path, &error)),
+    }
+}
+
+fn examine(path: &Path) -> io::Result<Content<Owner>> {
+    // The agent creates the folders that are missing.
+    let path = std::path::absolute(path)?;
+    let existing = path.ancestors().find(|above| above.symlink_metadata().is_ok());
+    folder::probe(existing.unwrap_or(&path))?;
+    check_format(&path)?;
+    folder::read(&path, owner::FILE)
 }

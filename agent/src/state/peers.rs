@@ -2,7 +2,8 @@
 //!
 //! A stored peer stays a seed until this node has joined and knows it as a member. One that never
 //! appears is tried for as long as a dead member would be, so that a cluster that restarts in parts
-//! becomes one again.
+//! becomes one again. A member that is no longer trusted stays stored for as long, because all may
+//! have got a new secret at once.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,14 +12,17 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chitchat::{ChitchatHandle, ClusterStateSnapshot, Error, NodeId, NodeStatus};
+use chitchat::{
+    ChitchatHandle, ClusterStateSnapshot, Error, NodeId, NodeStatus, Notice, NoticeStream,
+    OperatorNotice,
+};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::folder::Folder;
 
-const FILE: &str = "peers.json";
+pub(super) const FILE: &str = "peers.json";
 const MAX_PEERS: usize = 32;
 /// Least time between two writes.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -32,13 +36,21 @@ pub(crate) struct StoredPeers {
     written: Peers,
     /// Peers of the last run that are still seeds.
     missing: Peers,
+    /// Members of this run that were removed as untrusted. The node tries their addresses itself.
+    untrusted: Peers,
     is_failing: bool,
 }
 
 impl StoredPeers {
     pub(super) fn load(folder: Arc<Folder>) -> io::Result<StoredPeers> {
         let written: Peers = folder.read(FILE)?.unwrap_or_default();
-        Ok(StoredPeers { folder, missing: written.clone(), written, is_failing: false })
+        Ok(StoredPeers {
+            folder,
+            missing: written.clone(),
+            untrusted: Peers::new(),
+            written,
+            is_failing: false,
+        })
     }
 
     /// The configured seeds, followed by the addresses of stored peers.
@@ -59,22 +71,44 @@ impl StoredPeers {
     ) -> Result<(), Error> {
         let mut members = node.live_nodes_watcher();
         let mut expiry = pin!(sleep(grace_period));
+        let mut untrusted_expiry = pin!(sleep(grace_period));
         let mut has_joined = false;
+        let mut notices = node.notices();
         loop {
             let snapshot = members.current();
             self.missing.retain(|node_id, _| !has_joined || snapshot.node(node_id).is_none());
+            // This takes the node's lock, so the notices that belong to the snapshot are there then.
+            node.set_seeds(self.seeds(&configured.borrow_and_update()))?;
+            self.untrusted.retain(|node_id, _| snapshot.node(node_id).is_none());
+            if self.keep_untrusted(&mut notices) {
+                untrusted_expiry.set(sleep(grace_period));
+            }
             let peers = self.choose(&snapshot);
             drop(snapshot);
-            node.set_seeds(self.seeds(&configured.borrow_and_update()))?;
             self.write(peers).await;
             tokio::select! {
                 changed = members.changed() => drop(changed?),
                 Ok(()) = configured.changed() => {}
                 Ok(_) = node.joined(), if !has_joined => has_joined = true,
                 () = &mut expiry, if !self.missing.is_empty() => self.missing.clear(),
+                () = &mut untrusted_expiry, if !self.untrusted.is_empty() => self.untrusted.clear(),
                 () = sleep(RETRY_INTERVAL), if self.is_failing => {}
             }
         }
+    }
+
+    /// True if stored peers have become untrusted.
+    fn keep_untrusted(&mut self, notices: &mut NoticeStream) -> bool {
+        let mut has_new = false;
+        while let Some(notice) = notices.try_next() {
+            if let Ok(OperatorNotice::Node(Notice::NoLongerTrusted { node_id, .. })) = notice
+                && let Some(addrs) = self.written.get(&node_id)
+            {
+                self.untrusted.insert(node_id, addrs.clone());
+                has_new = true;
+            }
+        }
+        has_new
     }
 
     /// Live members first. Each node ranks them differently, so that all are remembered by some.
@@ -88,11 +122,8 @@ impl StoredPeers {
         let known = ranked
             .iter()
             .map(|state| (state.id().node_id.clone(), state.advertise_addrs().to_vec()));
-        let missing = self
-            .missing
-            .clone()
-            .into_iter()
-            .filter(|(node_id, _)| snapshot.node(node_id).is_none());
+        let missing = self.missing.clone().into_iter().chain(self.untrusted.clone());
+        let missing = missing.filter(|(node_id, _)| snapshot.node(node_id).is_none());
         known.chain(missing).take(MAX_PEERS).collect()
     }
 
@@ -101,8 +132,7 @@ impl StoredPeers {
             return;
         }
         let folder = Arc::clone(&self.folder);
-        let written =
-            spawn_blocking(move || folder.commit(folder.stage(&peers)?, FILE).map(|()| peers));
+        let written = spawn_blocking(move || folder.write(FILE, &peers).map(|()| peers));
         match written.await.unwrap_or_else(|error| Err(error.into())) {
             Ok(peers) => (self.written, self.is_failing) = (peers, false),
             Err(error) => {

@@ -91,6 +91,10 @@ impl Agent {
         response.split_once("\r\n\r\n").expect("a body").1.to_owned()
     }
 
+    pub(crate) fn keys_of(&self, node: &str) -> Value {
+        self.run(&["members", node, "--json"]).json()["keys"].take()
+    }
+
     /// Repeats a command until its output satisfies the condition.
     pub(crate) fn until(&self, args: &[&str], holds: impl Fn(&Value) -> bool) -> Value {
         loop {

@@ -42,7 +42,7 @@ impl Host {
 }
 
 /// Faults and warnings, one per line.
-fn findings(args: &[&str]) -> String {
+pub(crate) fn findings(args: &[&str]) -> String {
     let ended = run(chitchat(["doctor", "--json"]).args(args));
     let found: Value = serde_json::from_str(&ended.out).unwrap_or_else(|_| panic!("{ended:?}"));
     let found = found.as_array().expect("a list").iter();
@@ -57,7 +57,7 @@ fn findings(args: &[&str]) -> String {
 }
 
 #[track_caller]
-fn assert_found(findings: &str, expected: &[&str]) {
+pub(crate) fn assert_found(findings: &str, expected: &[&str]) {
     let has_all = |line: &str| expected.iter().all(|part| line.contains(part));
     assert!(findings.lines().any(has_all), "no {expected:?} in\n{findings}");
 }

@@ -1,6 +1,7 @@
 //! Settings and commands as people type them, and inputs beyond the limits.
 
 use std::fs::{self, File, Permissions};
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
@@ -31,6 +32,13 @@ fn ordinary_forms_mean_the_same_as_clean_ones() {
     for (input, name, expected) in [
         ("CHITCHAT_SEEDS=a:1, b:2", "seeds", both),
         ("CHITCHAT_SEEDS=a:1\nb:2\r", "seeds", both),
+        (r#"CHITCHAT_SEEDS=["a:1", "b:2"]"#, "seeds", both),
+        ("CHITCHAT_SEEDS=['a:1', 'b:2']", "seeds", both),
+        (r#"CHITCHAT_LISTEN=["[::]:1"]"#, "listen", &["[::]:1"]),
+        (r#"CHITCHAT_KEYS=["role=a,b", "zone=b"]"#, "keys.role", &["a,b"]),
+        ("[keys]\napp.version = '1'", "keys.app.version", &["1"]),
+        ("[keys.app]\nbuild.id = 7", "keys.app.build.id", &["7"]),
+        ("--admin-http-hosts=a.test:7281", "admin.http_hosts", &["a.test:7281"]),
         ("--seeds=a:1 b:2", "seeds", both),
         ("--seeds=a:1,", "seeds", &["a:1"]),
         ("seeds = 'a:1,b:2'", "seeds", both),
@@ -81,7 +89,7 @@ fn doubtful_forms_are_valid_and_get_a_warning() {
         ("[keys]\ngossip_interval = '1s'", "above the tables"),
         ("--key=role = web", "\"role \""),
         ("--admin-show=*", "pattern"),
-        ("--admin-http-hosts=a.test:7281", "port"),
+        ("--admin-http-hosts=http://a.test", "scheme"),
         ("--keep-alive=20s", "udp"),
     ] {
         let Ended { code, err, .. } = check(input);
@@ -192,5 +200,39 @@ fn limits_and_message_lengths_reach_the_node() {
             agent.run(&["set", "k", &"x".repeat(2_000)]).success();
             agent.run(&["set", "k", &"x".repeat(5_000)]).failure(1);
         }
+    }
+}
+
+#[test]
+fn a_key_that_is_spelled_in_two_ways_is_rejected() {
+    assert!(check("[keys]\napp.version = 1\n'app.version' = 2").failure(2).contains("twice"));
+}
+
+#[path = "../../src/agent/http.rs"]
+mod http;
+
+#[tokio::test]
+async fn the_http_address_of_the_manifests_serves_both_families_and_needs_no_ipv6() {
+    for manifest in [
+        include_str!("../../../deploy/kubernetes/chitchat.yaml"),
+        include_str!("../../../deploy/kubernetes/cert-manager.yaml"),
+    ] {
+        assert!(manifest.contains(r#"CHITCHAT_ADMIN_HTTP, value: "[::]:7281""#));
+    }
+    let without_ipv6 = async |addr: SocketAddr| match addr {
+        SocketAddr::V4(_) => Ok(addr.to_string()),
+        SocketAddr::V6(_) => Err(rustix::io::Errno::AFNOSUPPORT.into()),
+    };
+    let bind = async |addr: &str| http::bind(addr.parse().expect("an address"), without_ipv6).await;
+    assert_eq!(bind("[::]:7281").await.expect("it is bound"), "0.0.0.0:7281");
+    assert!(bind("[::1]:7281").await.is_err(), "that would open it to other hosts");
+
+    let agent = Agent::start("a", &["--admin-http=[::]:0"]);
+    let addr: SocketAddr =
+        serde_json::from_value(agent.started["http"].clone()).expect("an address");
+    let has_ipv6 = std::net::TcpListener::bind("[::1]:0").is_ok();
+    for host in ["127.0.0.1"].into_iter().chain(has_ipv6.then_some("[::1]")) {
+        run(&mut chitchat(["members", "--url", &format!("http://{host}:{}", addr.port())]))
+            .success();
     }
 }

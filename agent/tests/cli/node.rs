@@ -142,6 +142,27 @@ fn the_service_manager_is_notified_of_the_nodes_state() {
 }
 
 #[test]
+fn the_start_is_complete_when_the_node_has_caught_up_or_cannot_join() {
+    let seed = Agent::start("seed", &[]);
+    let (_silent, nobody) = crate::agent::silent_address();
+    for (seed, expected) in [(seed.addr(), "ready\n"), (&nobody, "ready: no seed has responded (")]
+    {
+        let manager = Manager::new();
+        let _agent = manager.start(&["--seeds", seed]);
+        let (mut buffer, mut status) = ([0; 1_024], String::new());
+        loop {
+            let len = manager.socket.recv(&mut buffer).expect("a notification");
+            match std::str::from_utf8(&buffer[..len]).expect("text").split_once('=') {
+                Some(("STATUS", text)) => text.clone_into(&mut status),
+                Some(("READY", _)) => break,
+                _ => {}
+            }
+        }
+        assert!(status.starts_with(expected), "{status}");
+    }
+}
+
+#[test]
 fn a_node_that_hangs_is_not_reported_as_alive() {
     let begin = Instant::now();
     let mut progress = progress::Progress::new(INTERVAL, begin);

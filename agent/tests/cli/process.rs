@@ -111,6 +111,10 @@ impl Running {
         serde_json::from_str(&self.line()).expect("JSON")
     }
 
+    pub(crate) fn id(&self) -> u32 {
+        self.child.id()
+    }
+
     pub(crate) fn signal(&self, name: &str) {
         let id = self.child.id().to_string();
         let sent = Command::new("kill").args(["-s", name, &id]).status().expect("there is kill");

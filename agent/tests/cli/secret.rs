@@ -52,7 +52,7 @@ impl Member {
     fn start(id: &'static str, transport: &str, secret: &str, seed: Option<&Member>) -> Member {
         let folder = folder_with(SECRET_FILE, secret);
         let mut command = agent(folder.path(), id);
-        command.args(["--transport", transport, "--key", "role=indexer"]);
+        command.args(["--transport", transport, "--key", "role=indexer", "--state-dir", "state"]);
         command.args(seed.iter().flat_map(|seed| ["--seeds", &seed.addr]));
         let mut process = Running::start(&mut command);
         let addr = process.json_line()["listen"][0].as_str().expect("an address").to_owned();
@@ -243,4 +243,73 @@ fn the_agent_waits_for_a_certificate_that_is_about_to_become_valid() {
     assert_eq!(Running::start(&mut agent(folder.path(), "a")).json_line()["node_id"], "a");
     issue(86_400);
     assert!(run(&mut agent(folder.path(), "a")).failure(1).contains("is valid only from"));
+}
+
+#[test]
+fn a_cluster_without_its_seed_survives_a_new_secret_for_all_at_once() {
+    let (old, new) = (new_secret(), new_secret());
+    let mut seed = Member::start("seed", "quic", &old, None);
+    let members = ["a", "b"].map(|id| Member::start(id, "quic", &old, Some(&seed)));
+    let stores = |member: &Member, text: &str| {
+        let file = member.folder.path().join("state/peers.json");
+        fs::read_to_string(file).is_ok_and(|stored| stored.contains(text))
+    };
+    let [a, b] = &members;
+    until(|| stores(a, &b.addr) && stores(b, &a.addr));
+    seed.process.signal("TERM");
+    seed.process.wait();
+    for member in &members {
+        fs::write(member.folder.path().join("secret"), &new).expect("written");
+        member.process.signal("HUP");
+        until(|| member.members().iter().all(|node| node["node_id"] != "seed"));
+    }
+    a.run(&["set", "role", "searcher"]).success();
+    b.until_it_reads("a", "role", "searcher");
+
+    // A node that stays alone keeps its peers for the next start.
+    fs::write(a.folder.path().join("secret"), new_secret()).expect("written");
+    a.process.signal("HUP");
+    until(|| a.run(&["set", "k", "v"]).err.contains("trusts none of its peers"));
+    assert!(stores(a, &b.addr));
+}
+
+#[test]
+fn a_secret_in_the_wrong_place_is_never_printed() {
+    let secret = new_secret();
+    let secret = secret.trim();
+    let plain = "transport = 'udp'\ninsecure = true\n";
+    for (config, expected) in [
+        (format!("secret_file = '{secret}'"), "looks like a secret"),
+        (format!("secret_file = \"'{secret}'\""), "looks like a secret"),
+        (
+            format!("{CA}tls.cert = 'c'\ntls.key = 'BEGIN PRIVATE KEY {secret}'"),
+            "looks like a secret",
+        ),
+        (format!("{plain}secret_file = '{secret}'"), "nothing is protected"),
+        (format!("secret = '{secret}'"), "CHITCHAT_SECRET"),
+        (secret.replace(['+', '/'], "a"), "invalid TOML"),
+    ] {
+        let folder = folder_with(&config, "");
+        let mut command = chitchat(["agent", "--check", "--cluster=c", "--config"]);
+        let Ended { out, err, .. } = run(command.arg(folder.path().join("config")));
+        assert!(err.contains(expected), "{config}: {err}");
+        let printed = (out + &err).replace(['+', '/'], "a");
+        assert!(!printed.contains(&secret.replace(['+', '/'], "a")[..20]), "{printed}");
+    }
+}
+
+#[test]
+fn a_configuration_and_a_secret_from_pipes_are_read_once() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let [config, secret] = ["config", "secret"].map(|name| folder.path().join(name));
+    for pipe in [&config, &secret] {
+        rustix::fs::mkfifoat(rustix::fs::CWD, pipe, rustix::fs::Mode::RWXU).expect("a pipe");
+    }
+    let mut process = Running::start(&mut agent(folder.path(), "a"));
+    fs::write(config, SECRET_FILE).expect("written");
+    fs::write(secret, new_secret()).expect("written");
+    process.json_line();
+    process.signal("HUP");
+    process.log_line("configuration reloaded");
+    run(chitchat(["doctor", "--socket"]).arg(folder.path().join("socket"))).success();
 }

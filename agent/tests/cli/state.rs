@@ -15,7 +15,7 @@ use crate::agent::{Agent, command};
 use crate::config::Folder;
 use crate::process::run;
 
-fn start(state: &Path, args: &[&str]) -> Agent {
+pub(crate) fn start(state: &Path, args: &[&str]) -> Agent {
     Agent::start("a", &[&["--state-dir", state.to_str().expect("text")], args].concat())
 }
 
@@ -23,8 +23,10 @@ fn keys(agent: &Agent) -> Value {
     agent.run(&["members", "a", "--json"]).json()["keys"].take()
 }
 
+/// Without the file that names the owner.
 fn files(folder: &Path) -> Vec<PathBuf> {
-    folder.read_dir().expect("a folder").map(|entry| entry.expect("a file").path()).collect()
+    let all = folder.read_dir().expect("a folder").map(|entry| entry.expect("a file").path());
+    all.filter(|file| !file.ends_with("owner.json")).collect()
 }
 
 #[test]
@@ -72,7 +74,11 @@ fn an_agent_that_restarts_without_its_seed_has_its_peers_and_keys_again() {
 
 /// Whether the agent has acknowledged the write.
 fn put(socket: &Path, key: &str, value: u64) -> bool {
-    let request = format!("PUT /v1/keys/{key} HTTP/1.0\r\ncontent-length: 9\r\n\r\n{value:09}");
+    send(socket, &format!("PUT /v1/keys/{key}"), &format!("{value:09}"))
+}
+
+fn send(socket: &Path, line: &str, body: &str) -> bool {
+    let request = format!("{line} HTTP/1.0\r\ncontent-length: {}\r\n\r\n{body}", body.len());
     let mut status = [0; 12];
     let exchanged = UnixStream::connect(socket).and_then(|mut stream| {
         stream.write_all(request.as_bytes())?;
@@ -113,6 +119,40 @@ fn two_hundred_kills_during_writes_lose_no_acknowledged_key() {
     }
     let _agent = start(folder.path(), &[]);
     assert!(files(folder.path()).iter().all(|file| file.extension() == Some("json".as_ref())));
+}
+
+#[test]
+fn a_kill_leaves_all_or_none_of_several_keys() {
+    let folder = tempfile::tempdir().expect("a folder");
+    // Each change replaces the values of 6 keys, and moves a mark from one key to another.
+    let state = |number: u64| -> BTreeMap<String, String> {
+        let keys = (0..6).map(|key| key.to_string()).chain([format!("mark-{}", number % 2)]);
+        keys.map(|key| (key, number.to_string())).collect()
+    };
+    let mut acknowledged = 0;
+    for round in 0..24 {
+        let agent = start(folder.path(), &[]);
+        let restored = keys(&agent);
+        let number = restored["0"].as_str().map_or(0, |it| it.parse().expect("a number"));
+        assert!(number >= acknowledged, "round {round}");
+        assert!(round == 0 || restored == json!(state(number)), "round {round}: {restored}");
+        let (socket, (sender, writes)) = (agent.socket(), mpsc::channel());
+        std::thread::spawn(move || {
+            (number + 1..).all(|number| {
+                let mark = format!("mark-{}", (number + 1) % 2);
+                let body = json!({"set": state(number), "delete": [mark]}).to_string();
+                send(&socket, "POST /v1/keys", &body) && sender.send(number).is_ok()
+            })
+        });
+        acknowledged = writes.recv().expect("a write succeeds");
+        // Most kills should come while files are renamed.
+        while round % 4 > 0
+            && !files(folder.path()).iter().any(|it| it.extension() == Some("journal".as_ref()))
+        {
+        }
+        drop(agent);
+        acknowledged = writes.iter().last().unwrap_or(acknowledged);
+    }
 }
 
 #[test]

@@ -1,0 +1,90 @@
+//! Tells the log and the service manager how the node is doing.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chitchat::ChitchatHandle;
+use chitchat_admin::api::{Level, NodeCondition, ProblemKind};
+use chitchat_admin::{Access, Admin};
+use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+
+use super::service;
+use crate::output::printable;
+use crate::state::StoredKeys;
+
+/// How long after its start the process counts as started at the latest. systemd waits 90 s.
+pub(super) const MAX_START: Duration = Duration::from_secs(75);
+/// Time between two looks while the node starts, and after that.
+const STARTING_INTERVAL: Duration = Duration::from_millis(100);
+const INTERVAL: Duration = Duration::from_secs(5);
+
+pub(super) struct Reporter {
+    pub(super) node: ChitchatHandle,
+    pub(super) admin: Admin,
+    pub(super) access: Access,
+    pub(super) keys: Option<Arc<StoredKeys>>,
+}
+
+impl Reporter {
+    /// Signals `started` when the node has caught up, when it is clear that it cannot, or at the
+    /// deadline.
+    pub(super) async fn run(self, started: oneshot::Sender<()>, deadline: Instant) {
+        let mut started = Some(started);
+        let (mut logged, mut last_status) = (BTreeSet::new(), String::new());
+        loop {
+            let condition = self.admin.condition(&self.access);
+            logged = log_changes(&condition, &logged);
+            let status = status(&condition);
+            if status != last_status {
+                service::status(&status);
+                last_status = status;
+            }
+            let has_started = condition.caught_up || cannot_join(&condition);
+            if let Some(started) = started.take_if(|_| has_started || Instant::now() >= deadline) {
+                // The agent may be stopping.
+                let _ = started.send(());
+            }
+            if let Some(keys) = self.keys.clone().filter(|_| logged.contains(&ProblemKind::Storage))
+            {
+                // Without a write, nothing else would notice that the disk works again.
+                let _ = spawn_blocking(move || keys.probe()).await;
+            }
+            tokio::select! {
+                () = sleep(if started.is_some() { STARTING_INTERVAL } else { INTERVAL }) => {}
+                Ok(()) = self.node.synced(), if !condition.caught_up => {}
+            }
+        }
+    }
+}
+
+fn cannot_join(condition: &NodeCondition) -> bool {
+    let mut faults = condition.problems.iter().filter(|problem| problem.level == Level::Bad);
+    faults.any(|fault| ![ProblemKind::Storage, ProblemKind::Limits].contains(&fault.kind))
+}
+
+/// Logs each kind of fault when it begins and when it ends. Returns the present ones.
+fn log_changes(condition: &NodeCondition, logged: &BTreeSet<ProblemKind>) -> BTreeSet<ProblemKind> {
+    let mut present = BTreeSet::new();
+    for problem in condition.problems.iter().filter(|problem| problem.level == Level::Bad) {
+        // To stop is no fault of an agent.
+        let is_fault = problem.kind != ProblemKind::Stopped;
+        if is_fault && present.insert(problem.kind) && !logged.contains(&problem.kind) {
+            tracing::warn!(ready = condition.ready, "{}", printable(&problem.to_string()));
+        }
+    }
+    for kind in logged.difference(&present) {
+        tracing::info!(?kind, ready = condition.ready, "a problem of this node is over");
+    }
+    present
+}
+
+fn status(condition: &NodeCondition) -> String {
+    let ready = if condition.ready { "ready" } else { "not ready" };
+    match condition.problems.first() {
+        Some(problem) => printable(&format!("{ready}: {problem}")),
+        None => ready.to_owned(),
+    }
+}

@@ -1,0 +1,170 @@
+//! `chitchat hold`: a key that ends with its service.
+
+use std::ffi::OsString;
+use std::future::poll_fn;
+use std::io::{self, ErrorKind};
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::ExitStatus;
+use std::task::Poll;
+use std::time::Duration;
+
+use chitchat_admin::api::WriteResult;
+use clap::Args;
+use hyper::Method;
+use rustix::process::{Pid, Signal, getpgrp, kill_process};
+use tokio::process::Child;
+use tokio::signal::unix::{self, SignalKind};
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+use super::child;
+use super::keys::{key_path, warn_if_held_back};
+use crate::client::{Client, Target};
+use crate::config::parse::duration;
+use crate::exit::Failure;
+use crate::output;
+
+/// Shorter times would need renewals faster than a busy host can promise.
+const MIN_TTL: Duration = Duration::from_secs(1);
+/// So many renewals fit into the time to live, so that one may fail.
+const RENEWALS_PER_TTL: u32 = 3;
+/// Time between attempts while the agent is away.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// How long the exit waits for an agent that hangs. The key expires anyway.
+const MAX_CLEAN_UP: Duration = Duration::from_secs(5);
+
+/// Run a command, and keep a key set for as long as it runs.
+///
+/// The key is renewed while the command runs, also after a restart of the agent, and is deleted
+/// when the command ends. If `hold` itself is killed, the key expires. Signals are passed on to the
+/// command, and its exit code becomes that of `hold`.
+#[derive(Args)]
+#[command(
+    after_help = "Example:\n  chitchat hold service/web 10.0.0.7:8080 -- ./server --port 8080"
+)]
+pub(crate) struct HoldArgs {
+    /// The key
+    key: String,
+    /// Its value
+    value: String,
+    /// The command and its arguments, after `--`. It runs without a shell.
+    #[arg(last = true, required = true, value_name = "COMMAND")]
+    command: Vec<OsString>,
+    /// How long the key outlives its last renewal; at least 1s.
+    #[arg(long, value_name = "TIME", value_parser = time_to_live, default_value = "10s")]
+    ttl: Duration,
+    #[command(flatten)]
+    target: Target,
+}
+
+fn time_to_live(text: &str) -> Result<Duration, String> {
+    let ttl = duration(text)?;
+    if ttl < MIN_TTL { Err("that is too short to renew; use at least 1s".into()) } else { Ok(ttl) }
+}
+
+pub(crate) async fn hold(args: &HoldArgs) -> Result<(), Failure> {
+    let Some((program, arguments)) = args.command.split_first() else {
+        return Err(Failure::usage("the command is missing; write it after --"));
+    };
+    let lease = Lease {
+        client: Client::new(&args.target),
+        set_path: key_path(&args.key, Some(args.ttl))?,
+        delete_path: key_path(&args.key, None)?,
+        value: args.value.clone(),
+        interval: args.ttl / RENEWALS_PER_TTL,
+    };
+    // A key that is rejected must show before the service starts.
+    let written = lease.set().await?;
+    warn_if_held_back(&lease.client, written.held_back).await;
+    let (stop, stopped) = oneshot::channel::<()>();
+    let renewals = tokio::spawn(lease.keep(stopped));
+    let ended = run(child::command(program, arguments)).await;
+    drop(stop);
+    if !matches!(timeout(MAX_CLEAN_UP, renewals).await, Ok(Ok(Ok(())))) {
+        output::notice(&format!("warning: cannot delete the key {:?}; it expires", args.key));
+    }
+    // The codes are those of shells.
+    let status = ended.map_err(|error| {
+        let code = if error.kind() == ErrorKind::NotFound { 127 } else { 126 };
+        Failure::new(code, format!("cannot run {}: {error}; check the command", program.display()))
+    })?;
+    match status.code().or(status.signal().map(|signal| 128 + signal)) {
+        Some(0) => Ok(()),
+        code => Err(Failure::new(code.and_then(|it| it.try_into().ok()).unwrap_or(u8::MAX), "")),
+    }
+}
+
+struct Lease {
+    client: Client,
+    set_path: String,
+    delete_path: String,
+    value: String,
+    interval: Duration,
+}
+
+impl Lease {
+    async fn set(&self) -> Result<WriteResult, Failure> {
+        self.client.request(Method::PUT, &self.set_path, self.value.clone()).await
+    }
+
+    /// Renews the key until it is told to stop, and deletes it then. A renewal is never cancelled,
+    /// or it could overtake the deletion.
+    async fn keep(self, mut stopped: oneshot::Receiver<()>) -> Result<(), Failure> {
+        let (mut is_failing, mut held_back) = (false, None);
+        loop {
+            tokio::select! {
+                () = sleep(if is_failing { RETRY_INTERVAL } else { self.interval }) => {}
+                _ = &mut stopped => break,
+            }
+            let renewed = self.set().await;
+            match (&renewed, is_failing) {
+                (Err(error), false) => output::notice(&format!("{error}; trying again")),
+                (Ok(_), true) => output::notice(&"the key is set again"),
+                _ => {}
+            }
+            is_failing = renewed.is_err();
+            if let Ok(written) = renewed
+                && std::mem::replace(&mut held_back, written.held_back) != written.held_back
+            {
+                warn_if_held_back(&self.client, held_back).await;
+            }
+        }
+        let deleted = self.client.request(Method::DELETE, &self.delete_path, String::new());
+        deleted.await.map(|_: WriteResult| ())
+    }
+}
+
+/// Runs the command to its end, and passes signals on to it.
+async fn run(mut command: tokio::process::Command) -> io::Result<ExitStatus> {
+    let listen = |signal: Signal| {
+        unix::signal(SignalKind::from_raw(signal.as_raw())).map(|stream| (signal, stream))
+    };
+    let signals = [Signal::TERM, Signal::INT, Signal::QUIT, Signal::USR1, Signal::USR2];
+    let mut streams = signals.into_iter().map(listen).collect::<io::Result<Vec<_>>>()?;
+    let mut child = command.spawn()?;
+    // Only now, so that a command under `nohup` inherits that it is ignored.
+    streams.extend(listen(Signal::HUP).ok());
+    loop {
+        let received = poll_fn(|context| {
+            let mut streams = streams.iter_mut();
+            let found = streams
+                .find_map(|(signal, it)| it.poll_recv(context).is_ready().then_some(*signal));
+            found.map_or(Poll::Pending, Poll::Ready)
+        });
+        tokio::select! {
+            status = child.wait() => return status,
+            signal = received => pass_on(signal, &child),
+        }
+    }
+}
+
+fn pass_on(signal: Signal, child: &Child) {
+    // A terminal sends these to the command too, and many programs take a second one for "at once".
+    let is_from_terminal = [Signal::INT, Signal::QUIT].contains(&signal)
+        && rustix::termios::tcgetpgrp(io::stdin()).is_ok_and(|group| group == getpgrp());
+    let pid = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
+    if let Some(pid) = pid.filter(|_| !is_from_terminal) {
+        // It may just have ended.
+        let _ = kill_process(pid, signal);
+    }
+}

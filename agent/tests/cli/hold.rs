@@ -1,0 +1,87 @@
+//! A key that ends with its service, and the environment of commands that are run for the user.
+
+use std::process::{Command, Stdio};
+
+use serde_json::json;
+
+use crate::agent::Agent;
+use crate::process::{Running, chitchat, run};
+
+/// Holds the key `web` for a shell script.
+fn hold(agent: &Agent, ttl: &str, script: &str) -> Command {
+    let mut command = chitchat(["hold", "web", "up", "--ttl", ttl, "--socket"]);
+    command.arg(agent.socket()).args(["--", "sh", "-c", script]);
+    command
+}
+
+/// Runs until the test drops its standard input.
+fn start(agent: &Agent, ttl: &str) -> Running {
+    let mut hold = Running::start(hold(agent, ttl, "echo started; read _").stdin(Stdio::piped()));
+    hold.line();
+    hold
+}
+
+fn until_held(agent: &Agent, node: &str, is_held: bool) {
+    agent.until(&["members", node, "--json"], |node| (node["keys"]["web"] == "up") == is_held);
+}
+
+#[test]
+fn the_key_lasts_as_long_as_the_command_whose_exit_code_is_passed_on() {
+    let agent = Agent::start("a", &[]);
+    let get = format!("'{}' get web", env!("CARGO_BIN_EXE_chitchat"));
+    for (end, code) in [("exit 0", 0), ("exit 42", 42), ("kill -KILL $$", 137)] {
+        let mut command = hold(&agent, "1h", &format!("{get}; {end}"));
+        let ended = run(command.env("CHITCHAT_ADMIN_SOCKET", agent.socket()));
+        assert_eq!((ended.code, &*ended.out, &*ended.err), (Some(code), "up\n", ""));
+        assert_eq!(agent.keys_of("a"), json!({}));
+    }
+}
+
+#[test]
+fn signals_reach_the_command() {
+    let agent = Agent::start("a", &[]);
+    let script = "trap 'echo usr1' USR1; trap 'echo hup' HUP; trap 'exit 7' TERM; echo started; \
+                  while kill -0 $PPID; do sleep 0.05; done";
+    let mut hold = Running::start(&mut hold(&agent, "1h", script));
+    hold.line();
+    for (signal, line) in [("USR1", "usr1\n"), ("HUP", "hup\n")] {
+        hold.signal(signal);
+        assert_eq!(hold.line(), line);
+    }
+    hold.signal("TERM");
+    assert_eq!((hold.wait(), agent.keys_of("a")), (Some(7), json!({})));
+}
+
+#[test]
+fn the_key_returns_after_a_restart_of_the_agent_and_expires_when_hold_is_killed() {
+    let agent = Agent::start("a", &[]);
+    let hold = start(&agent, "1s");
+    let agent = agent.restart("a");
+    until_held(&agent, "a", true);
+    hold.signal("KILL");
+    until_held(&agent, "a", false);
+}
+
+#[test]
+fn nothing_is_left_if_the_key_is_rejected_or_the_command_cannot_start() {
+    let agent = Agent::start("a", &[]);
+    let with = |args: &[&str]| run(chitchat(["hold", "--socket"]).arg(agent.socket()).args(args));
+    with(&["web", "up", "--", "/no/such/program"]).failure(127);
+    with(&["web", "up", "--", "/"]).failure(126);
+    with(&["web", "up"]).failure(2);
+    with(&["web", "up", "--ttl", "0s", "--", "true"]).failure(2);
+    let rejected = with(&["web", &"x".repeat(70_000), "--", "echo", "ran"]);
+    assert_eq!((rejected.code, &*rejected.out, agent.keys_of("a")), (Some(1), "", json!({})));
+}
+
+#[test]
+fn commands_do_not_inherit_the_secret() {
+    let agent = Agent::start("a", &[]);
+    let script = "echo \"${CHITCHAT_SECRET-none} $OTHER\"";
+    let mut watch = chitchat(["watch", "--socket"]);
+    watch.arg(agent.socket()).args(["--exec", "sh", "-c", script]);
+    for mut command in [watch, hold(&agent, "1h", script)] {
+        command.env("CHITCHAT_SECRET", "secret").env("OTHER", "kept");
+        assert_eq!(Running::start(&mut command).line(), "none kept\n");
+    }
+}
