@@ -135,6 +135,10 @@ pub(crate) async fn change(
     body: String,
 ) -> Result<Json<KeysChanged>, ErrorResponse> {
     let ttl = ttl(parameters)?;
+    // The node would not notice if no key is set.
+    if ttl == Some(Duration::ZERO) {
+        return Err(ErrorResponse::bad_request("the ttl is zero; write for example ttl=30s"));
+    }
     let changes = parse(&body).map_err(ErrorResponse::bad_request)?;
     let changed = write(&checkup, Several { changes, ttl }).await?;
     Ok(Json(KeysChanged { changed, held_back: checkup.held_back() }))
@@ -153,7 +157,7 @@ fn parse(body: &str) -> Result<KeyChanges, String> {
         return Err(format!("{count} keys were given; change at most {MAX_KEYS} at once"));
     }
     // No other route could address it.
-    if changes.set.contains_key("") {
+    if changes.set.keys().chain(&changes.delete).any(String::is_empty) {
         return Err("a key is empty; choose a key".to_owned());
     }
     match changes.delete.iter().find(|key| changes.set.contains_key(*key)) {

@@ -83,6 +83,12 @@ fn generated() -> String {
     }
     let mut document = serde_json::to_value(document).expect("JSON");
     name_events(&mut document["components"]["schemas"]);
+    // An empty body sets an empty value.
+    document["paths"]["/v1/keys/{key}"]["put"]["requestBody"]["required"] = false.into();
+    // Keys are not empty, and those that begin with NUL are reserved.
+    let changes = &mut document["components"]["schemas"]["KeyChanges"]["properties"];
+    changes["set"]["propertyNames"]["pattern"] = r"^[^\x00]".into();
+    changes["delete"]["items"]["pattern"] = r"^[^\x00]".into();
     document.sort_all_objects();
     format!("{document:#}\n")
 }

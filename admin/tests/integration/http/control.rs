@@ -85,6 +85,7 @@ async fn several_keys_change_together_or_not_at_all() {
         (r#"{"set": {"zone": "a", "\u0000": "b"}, "delete": ["role"]}"#, "reserved"),
         (r#"{"set": {"role": "a"}, "delete": ["role"]}"#, "both"),
         (r#"{"set": {"zone": "a", "": "b"}}"#, "empty"),
+        (r#"{"delete": ["role", ""]}"#, "empty"),
         (r#"{"zone": "a"}"#, "unknown field"),
         (r#"[{"zone": "a"}]"#, "object"),
         (&serde_json::json!({ "delete": many }).to_string(), "at most 1000"),
@@ -93,6 +94,7 @@ async fn several_keys_change_together_or_not_at_all() {
         assert!(status == StatusCode::BAD_REQUEST && error.contains(part), "{error}");
         assert_eq!([a.get("zone"), a.get("role")], [None, Some("indexer".into())]);
     }
+    assert_eq!(ask(&app, "POST", "/v1/keys?ttl=0", "{}").await.0, StatusCode::BAD_REQUEST);
     let body = r#"{"set": {"zone": "a", "tier": "b"}, "delete": ["role"]}"#;
     assert_eq!(ask(&app, "POST", "/v1/keys?ttl=30s", body).await.1, r#"{"changed":3}"#);
     assert_eq!([a.get("zone"), a.get("role")], [Some("a".into()), None]);
