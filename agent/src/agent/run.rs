@@ -295,6 +295,10 @@ impl Running {
     async fn stop(&self, leaves: bool) -> Result<(), Failure> {
         if leaves {
             match self.node.leave().await {
+                Ok(LeaveOutcome { confirmed: 0, needed: 1.., .. }) => tracing::warn!(
+                    "no peer has confirmed the leave; others may mark this node dead, and lack its \
+                     last writes"
+                ),
                 Ok(LeaveOutcome { confirmed, needed, .. }) => {
                     tracing::info!(confirmed, needed, "left the cluster");
                 }
