@@ -124,3 +124,17 @@ pub(super) fn log_filter(text: &str) -> Result<Targets, String> {
         format!("{text:?} is not a log level; use error, warn, info, debug, trace or off")
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_with_a_zone_gets_the_default_port() {
+        for address in ["fe80::1%eth0", "[fe80::1%eth0]", "[fe80::1%eth0]:7280"] {
+            assert_eq!(seed(&with_port(address)).as_deref(), Ok("[fe80::1%eth0]:7280"));
+        }
+        let ambiguous = seed(&with_port("fe80::1%eth0:7280")).unwrap_err();
+        assert!(ambiguous.contains("such as [fe80::1%eth0]:7280"), "{ambiguous}");
+    }
+}

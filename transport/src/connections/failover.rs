@@ -26,8 +26,8 @@ use crate::connections::link::Link;
 use crate::connections::protocol::{Protocol, Wire};
 use crate::connections::queue::BULK_FROM;
 
-/// A step takes this long, plus the time of the connection's handshake. QUIC may delay an
-/// acknowledgement by 25 ms.
+/// A step takes this long, plus the usual wait for an answer. QUIC may delay an acknowledgement by
+/// 25 ms.
 const LEAST_STEP: Duration = Duration::from_millis(150);
 /// After two such steps, a silent connection is closed anyway.
 const LONGEST_STEP: Duration = Duration::from_millis(1_500);
@@ -53,7 +53,10 @@ struct State {
     unanswered: VecDeque<Bytes>,
     /// The peer's other addresses.
     alternatives: Vec<SocketAddr>,
-    handshake: Duration,
+    /// When the first of the unanswered messages was queued.
+    asked_at: Option<Instant>,
+    /// How long an answer usually takes; at first, as long as the handshake.
+    usual_wait: Duration,
     /// Recent dials, and the time of the last one.
     alarms: Option<(u32, Instant)>,
 }
@@ -82,18 +85,28 @@ impl Failover {
             state.unanswered.pop_front();
         }
         state.unanswered.push_back(message);
+        state.asked_at.get_or_insert_with(Instant::now);
         state.alternatives = alternatives;
         !std::mem::replace(&mut state.is_watched, true)
     }
 
     /// A message has arrived.
     pub(crate) fn note_received(&self) {
-        self.take_unanswered();
+        let mut state = self.lock();
+        if let Some(asked_at) = state.asked_at.take() {
+            // It falls fast and rises slowly: a handshake on a busy machine, or a pause of the peer,
+            // says little about the path.
+            let (usual, wait) = (state.usual_wait, asked_at.elapsed().min(state.step() * 2));
+            state.usual_wait =
+                if wait < usual { (usual + wait) / 2 } else { (usual * 7 + wait) / 8 };
+        }
+        state.unanswered = VecDeque::new();
+        drop(state);
         self.received.notify_waiters();
     }
 
     pub(crate) fn set_handshake(&self, took: Duration) {
-        self.lock().handshake = took;
+        self.lock().usual_wait = took.min(LONGEST_STEP);
     }
 
     pub(crate) fn is_overdue(&self) -> bool {
@@ -101,7 +114,9 @@ impl Failover {
     }
 
     fn take_unanswered(&self) -> VecDeque<Bytes> {
-        std::mem::take(&mut self.lock().unanswered)
+        let mut state = self.lock();
+        state.asked_at = None;
+        std::mem::take(&mut state.unanswered)
     }
 
     /// Whether the task has anything left to watch. If not, it must end.
@@ -109,11 +124,6 @@ impl Failover {
         let mut state = self.lock();
         state.is_watched = !state.unanswered.is_empty();
         state.is_watched
-    }
-
-    fn step(&self) -> Duration {
-        let state = self.lock();
-        (LEAST_STEP + state.handshake).saturating_mul(1 << state.alarms()).min(LONGEST_STEP)
     }
 
     /// Counts a dial, and returns its addresses.
@@ -130,6 +140,10 @@ impl Failover {
 }
 
 impl State {
+    fn step(&self) -> Duration {
+        (LEAST_STEP + self.usual_wait).saturating_mul(1 << self.alarms()).min(LONGEST_STEP)
+    }
+
     fn alarms(&self) -> u32 {
         self.alarms.filter(|(_, at)| at.elapsed() < ALARMS_COUNT_FOR).map_or(0, |(count, _)| count)
     }
@@ -154,7 +168,7 @@ pub(crate) async fn watch<P: Protocol>(hub: Arc<Hub<P>>, link: Arc<Link<P::Wire>
 
 /// Waits for two steps. Returns when the connection fell silent, if it has stayed so.
 async fn long_silence<P: Protocol>(hub: &Hub<P>, link: &Link<P::Wire>) -> Option<Instant> {
-    let step = link.failover.step();
+    let step = link.failover.lock().step();
     sleep(step).await;
     let since = silent_since(hub, link)?;
     sleep(step).await;
