@@ -80,9 +80,7 @@ impl Liveness {
         let known = member.vitals.heartbeat();
         let since_known = emitted.since(member.vitals.last_heartbeat_at());
         let longest = OVERSTATED_AFTER.of(self.detector.interval.max(header.gossip_interval));
-        if known > sender.heartbeat.saturating_add(MAX_LEAP) {
-            member.vitals = Vitals::new(sender.heartbeat, emitted, &self.detector);
-        } else if known >= sender.heartbeat && since_known > longest {
+        if known >= sender.heartbeat && since_known > longest {
             member.vitals.lower(sender.heartbeat.saturating_sub(1));
         }
     }

@@ -85,6 +85,18 @@ fn one_outage_hardly_delays_the_notice_of_the_next_death() {
     }
 }
 
+/// Otherwise it would not count as late in the next outage.
+#[test]
+fn a_shared_silence_teaches_little_about_a_new_member() {
+    let health = SelfHealth::new(INTERVAL, at(0));
+    let mut vitals = Vitals::new(1, at(0), &detector());
+    vitals.record(2, millis(0), at(500), &health, &mut detector());
+    vitals.extend(millis(7_000), at(2_500), &health, &detector());
+    assert!(vitals.record(20, millis(0), at(9_500), &health, &mut detector()));
+    assert_eq!(vitals.extra(), Duration::ZERO);
+    assert!(vitals.standing(at(12_000), &health, &detector()).0 >= Standing::Late);
+}
+
 #[test]
 fn the_wait_is_proportional_to_the_threshold() {
     let health = SelfHealth::new(INTERVAL, at(0));

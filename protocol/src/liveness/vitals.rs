@@ -208,11 +208,11 @@ impl Vitals {
         // heartbeats arrive. As a sample, it would increase the timeout until dead peers look
         // alive.
         if self.revives(now, detector) {
-            self.extra = 0.0;
+            let is_shared = std::mem::take(&mut self.extra) > 0.0;
             let least = LEAST_DEVIATION * detector.interval.as_secs_f32();
             let most = self.window.mean() + OUTAGE * self.window.deviation().max(least);
             let is_typical = self.allowance(detector) <= detector.usual_allowance() * TYPICAL;
-            self.window.sample(elapsed.min(detector.max_interval), most);
+            self.window.sample(elapsed.min(detector.max_interval), most, is_shared);
             // A longer silence was an outage of this member, and says nothing about others. Its own
             // timeout may be higher, if it is often silent for that long.
             if is_typical

@@ -29,11 +29,11 @@ impl Window {
 
     /// Adds a sample. Early samples have more weight, so that the initial estimate is soon
     /// replaced. An outage counts as no more than `most` seconds. Otherwise the next death would be
-    /// detected late.
-    pub(crate) fn sample(&mut self, interval: Duration, most: f32) {
+    /// detected late. A silence that other members have shared is an outage in any case.
+    pub(crate) fn sample(&mut self, interval: Duration, most: f32, is_shared: bool) {
         let interval = interval.as_secs_f32();
         let is_usual = interval <= most;
-        let interval = if self.usual >= CALM { interval.min(most) } else { interval };
+        let interval = if is_shared || self.usual >= CALM { interval.min(most) } else { interval };
         self.usual = if is_usual { self.usual.saturating_add(1) } else { 0 };
         let weight = (1.0 / 32.0_f32).max(1.0 / (f32::from(self.samples) + 5.0));
         let difference = interval - self.mean;
