@@ -169,10 +169,11 @@ impl Shared {
         loop {
             let committed = self.with_core(|core, now| {
                 let committed = core.node.commit(&mut draft, now);
-                if committed != Ok(None) {
-                    // The log is written next, by code that may write.
-                    turn = None;
+                if committed == Ok(None) {
+                    return (committed, Publication::default());
                 }
+                // The log is written next, by code that may write.
+                turn = None;
                 (committed, core.publish_own(self))
             });
             if let Some(changed) = committed?? {

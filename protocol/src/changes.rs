@@ -1,7 +1,8 @@
 //! The events between two snapshots, all at once or in slices.
 //!
 //! Changes of members are found first, which is quick. Changes of one node's keys are found in key
-//! order and reported in the order of their versions, so they wait in a heap in between.
+//! order and reported in the order of their versions, so each slice is sorted, and the slices are
+//! merged at the end.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -57,7 +58,10 @@ struct Keys {
     new: Option<Arc<NodeState>>,
     /// Where to go on comparing; `None` at the end.
     next: Option<Key>,
-    found: BinaryHeap<Reverse<Found>>,
+    /// The changes in each slice, sorted by place.
+    runs: Vec<VecDeque<Found>>,
+    /// The first place in each run that is not empty, and the index of that run.
+    heads: BinaryHeap<Reverse<(u64, usize)>>,
 }
 
 /// The place among the events, the key, and its new value and version.
@@ -129,7 +133,8 @@ impl Changes {
     fn push_keys(&mut self, old: Option<&Arc<NodeState>>, new: Option<&Arc<NodeState>>) {
         if let Some(prefix) = &self.prefix {
             let (old, new, next) = (old.cloned(), new.cloned(), Some(Key::new(prefix)));
-            self.items.push_back(Item::Keys(Keys { old, new, next, found: BinaryHeap::new() }));
+            let (runs, heads) = Default::default();
+            self.items.push_back(Item::Keys(Keys { old, new, next, runs, heads }));
         }
     }
 
@@ -221,7 +226,7 @@ impl Keys {
         let watermark = self.old.as_ref().and(self.new.as_ref()).map(|new| new.last_gc_version());
         let pairs = old.unshared(new, start.as_str());
         let mut pairs = pairs.take_while(|it| it.key.as_bytes().starts_with(prefix.as_bytes()));
-        let mut compared = 0;
+        let (mut compared, mut run) = (0, Vec::new());
         for Difference { key, before, after } in pairs.by_ref().take(SLICE) {
             compared += 1;
             let was = before.filter(|entry| entry.is_readable()).map(VersionedValue::version);
@@ -237,7 +242,12 @@ impl Keys {
                 None => watermark,
             });
             let value = after.and_then(VersionedValue::value_arc).cloned();
-            self.found.push(Reverse((place, key.clone(), value.zip(is))));
+            run.push((place, key.clone(), value.zip(is)));
+        }
+        run.sort_by_key(|(place, ..)| *place);
+        if let Some((place, ..)) = run.first() {
+            self.heads.push(Reverse((*place, self.runs.len())));
+            self.runs.push(run.into());
         }
         if compared == SLICE {
             self.next = pairs.next().map(|it| it.key.clone());
@@ -250,7 +260,13 @@ impl Keys {
         if self.next.is_some() && self.old.is_some() && self.new.is_some() {
             return None;
         }
-        let Reverse((_, key, value)) = self.found.pop()?;
+        let Reverse((_, index)) = self.heads.pop()?;
+        let run = self.runs.get_mut(index)?;
+        let (_, key, value) = run.pop_front()?;
+        match run.front() {
+            Some((place, ..)) => self.heads.push(Reverse((*place, index))),
+            None => *run = VecDeque::new(),
+        }
         let (id, key) = (self.new.as_ref().or(self.old.as_ref())?.id().clone(), key.to_arc());
         Some(match value {
             Some((value, version)) => Event::KeySet { id, key, value, version },

@@ -1,7 +1,7 @@
 //! Streams of events and notices.
 
 use std::future::poll_fn;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
@@ -34,10 +34,11 @@ pub(crate) enum Events {
 }
 
 /// Polls a change, and lets other tasks run after each slice of work.
-pub(super) fn poll_changes(changes: &mut Changes, cx: &Context<'_>) -> Poll<Option<Event>> {
+pub(super) fn poll_changes(changes: &mut Changes, cx: &mut Context<'_>) -> Poll<Option<Event>> {
     let poll = changes.poll();
     if poll.is_pending() {
-        cx.waker().wake_by_ref();
+        // Unlike waking the task, this also gives timers and sockets their turn.
+        let _ = pin!(tokio::task::yield_now()).poll(cx);
     }
     poll
 }

@@ -29,10 +29,20 @@ impl Key {
         }
     }
 
+    #[inline]
     pub(crate) fn as_bytes(&self) -> &[u8] {
         match self {
             Key::Inline { len, bytes } => bytes.get(..usize::from(*len)).unwrap_or_default(),
             Key::Shared(text) => text.as_bytes(),
+        }
+    }
+
+    /// The first bytes, padded with zeros.
+    #[inline]
+    fn start(&self) -> &[u8; INLINE] {
+        match self {
+            Key::Inline { bytes, .. } => bytes,
+            Key::Shared(text) => text.as_bytes().first_chunk().unwrap_or(&[0; INLINE]),
         }
     }
 
@@ -52,6 +62,7 @@ impl Key {
         }
     }
 
+    #[inline]
     pub(crate) fn len(&self) -> usize {
         match self {
             Key::Inline { len, .. } => usize::from(*len),
@@ -98,14 +109,12 @@ pub(crate) fn sorted_order<T>(items: &[T], text_of: impl Fn(&T) -> &[u8]) -> Vec
 impl Ord for Key {
     #[inline]
     fn cmp(&self, other: &Key) -> Ordering {
-        match (self, other) {
-            (Key::Inline { len, bytes }, Key::Inline { len: other_len, bytes: other }) => {
-                // The bytes after the text are zeros, so only texts that end with zeros need their
-                // lengths compared.
-                words(bytes).cmp(&words(other)).then(len.cmp(other_len))
-            }
-            _ => self.as_bytes().cmp(other.as_bytes()),
-        }
+        // The bytes after a short text are zeros, so only texts that end with zeros need their
+        // lengths compared.
+        words(self.start()).cmp(&words(other.start())).then_with(|| match (self, other) {
+            (Key::Shared(one), Key::Shared(other)) => one.cmp(other),
+            _ => self.len().cmp(&other.len()),
+        })
     }
 }
 
@@ -125,27 +134,26 @@ fn words(bytes: &[u8; INLINE]) -> [u64; 3] {
 #[derive(Debug)]
 pub(crate) struct Probe<'a> {
     bytes: &'a [u8],
-    /// The text as a key, if it is short.
-    key: Option<Key>,
+    /// As [`Key::start`].
+    words: [u64; 3],
 }
 
 impl<'a> Probe<'a> {
     pub(crate) fn new(text: &'a str) -> Probe<'a> {
-        let key = (text.len() <= INLINE).then(|| Key::new(text));
-        Probe { bytes: text.as_bytes(), key }
+        let mut start = [0; INLINE];
+        start.iter_mut().zip(text.bytes()).for_each(|(to, from)| *to = from);
+        Probe { bytes: text.as_bytes(), words: words(&start) }
     }
 
     /// Compares a key with the text.
     #[inline]
     pub(crate) fn order_of(&self, key: &Key) -> Ordering {
-        match &self.key {
-            Some(short) if matches!(key, Key::Inline { .. }) => key.cmp(short),
-            _ => key.as_bytes().cmp(self.bytes),
-        }
+        words(key.start()).cmp(&self.words).then_with(|| key.as_bytes().cmp(self.bytes))
     }
 }
 
 impl PartialOrd for Key {
+    #[inline]
     fn partial_cmp(&self, other: &Key) -> Option<Ordering> {
         Some(self.cmp(other))
     }

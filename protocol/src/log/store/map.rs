@@ -122,11 +122,24 @@ impl<V> SortedMap<V> {
                 };
             }
         }
-        for (_, node) in &searches {
-            if let Node::Leaf(entries) = node {
-                let first_bytes = entries.iter().filter_map(|(key, _)| key.as_bytes().first());
-                sum += first_bytes.map(|byte| usize::from(*byte)).sum::<usize>();
-            }
+        // Long keys are stored elsewhere, so the binary searches in the leaves also take turns.
+        let leaves = searches.into_iter().filter_map(|(key, node)| match node {
+            Node::Leaf(entries) => Some((key, &entries[..])),
+            Node::Branch(_) => None,
+        });
+        let mut searches: Vec<_> = leaves.collect();
+        while !searches.is_empty() {
+            let middles = searches.iter().filter_map(|(_, rest)| rest.get(rest.len() / 2));
+            let ends = middles.flat_map(|(key, _)| [key.as_bytes().first(), key.as_bytes().last()]);
+            sum += ends.flatten().map(|byte| usize::from(*byte)).sum::<usize>();
+            searches.retain_mut(|(key, rest)| {
+                let (low, [(middle, _), high @ ..]) = rest.split_at(rest.len() / 2) else {
+                    return false;
+                };
+                let order = middle.cmp(key);
+                *rest = if order.is_lt() { high } else { low };
+                order.is_ne()
+            });
         }
         black_box(sum);
     }
