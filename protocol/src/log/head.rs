@@ -71,8 +71,9 @@ impl Head {
     /// ```
     pub fn of_state(version: u64, entries: &[DeltaEntry<'_>]) -> Head {
         let mut state = Entries::default();
-        let entries = entries.iter().map(|entry| NewEntry::of_delta(entry, None, Timestamp::ZERO));
-        state.merge(entries.collect(), |_, _| {});
+        for entry in entries {
+            state.merge(vec![NewEntry::of_delta(entry, None, Timestamp::ZERO)], |_, _| {});
+        }
         Head {
             version,
             entries: state.len() as u64,

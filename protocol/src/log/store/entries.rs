@@ -219,8 +219,8 @@ impl Entries {
         Some(rest)
     }
 
-    /// Adds entries with new versions. Each replaces the entry that its key has here or earlier in
-    /// the list, which is passed to `replaced`.
+    /// Adds entries with new versions, in any order. Each replaces the earlier entry of its key, which
+    /// is passed to `replaced`.
     pub(crate) fn merge(
         &mut self,
         new: Vec<NewEntry>,
@@ -233,21 +233,10 @@ impl Entries {
         self.adjust_sum();
     }
 
-    fn index(&mut self, new: Vec<NewEntry>, mut replaced: impl FnMut(&Key, &VersionedValue)) {
+    fn index(&mut self, mut new: Vec<NewEntry>, mut replaced: impl FnMut(&Key, &VersionedValue)) {
+        new.sort_by_key(|it| it.entry.version());
         self.index_versions(&new);
-        let order = sorted_order(&new, |new| new.key.as_bytes());
-        let mut new: Vec<_> = new.into_iter().map(|new| Some((new.key, new.entry))).collect();
-        let mut sorted = order.into_iter().filter_map(|at| new.get_mut(at)?.take());
-        let (mut old, mut batch) = (Vec::new(), Vec::new());
-        // If most leaves get an entry, the walk is sequential anyway.
-        if (PREFETCHED..self.by_key.len() / 8).contains(&sorted.size_hint().1.unwrap_or(0)) {
-            while let Some(first) = sorted.next() {
-                batch.extend([first].into_iter().chain(sorted.by_ref().take(PREFETCHED - 1)));
-                self.by_key.prefetch(batch.iter().map(|(key, _)| key));
-                self.by_key.merge(batch.drain(..), |entry| old.push(entry));
-            }
-        }
-        self.by_key.merge(sorted, |entry| old.push(entry));
+        let mut old = self.index_keys(new);
         old.sort_unstable_by_key(|(_, entry)| entry.version());
         for (key, entry) in &old {
             self.forget(key, entry);
@@ -255,31 +244,48 @@ impl Entries {
         }
     }
 
-    /// Adds entries to the sum, and to all indexes but `by_key`.
+    /// Adds entries to `by_key`, and returns those that they replace.
+    fn index_keys(&mut self, new: Vec<NewEntry>) -> Vec<(Key, VersionedValue)> {
+        let mut old = Vec::new();
+        if new.is_sorted_by(|one, other| one.key <= other.key) {
+            self.by_key.merge(new.into_iter().map(|it| (it.key, it.entry)), |it| old.push(it));
+            return old;
+        }
+        // If most leaves get an entry, the walk is sequential anyway.
+        let is_sparse = new.len() < self.by_key.len() / 8;
+        let order = sorted_order(&new, |new| new.key.as_bytes());
+        let mut new: Vec<_> = new.into_iter().map(|new| Some((new.key, new.entry))).collect();
+        for order in order.chunks(if is_sparse { PREFETCHED } else { order.len() }) {
+            self.by_key.prefetch(order.iter().filter_map(|at| Some(&new.get(*at)?.as_ref()?.0)));
+            let sorted = order.iter().filter_map(|at| new.get_mut(*at)?.take());
+            self.by_key.merge(sorted, |it| old.push(it));
+        }
+        old
+    }
+
+    /// Adds entries to the sum, and to all indexes but `by_key`. They are sorted by version.
     fn index_versions(&mut self, new: &[NewEntry]) {
-        let (mut values, mut tombstones, mut deadlines) = (Vec::new(), Vec::new(), Vec::new());
-        let (mut ttls_ms, mut hashes) = (Vec::new(), Vec::new());
-        for it in new {
-            let version = it.entry.version();
-            if it.entry.is_tombstone() {
-                tombstones.push((version, it.key.clone()));
-                continue;
-            }
-            values.push((version, it.key.clone()));
+        let all = || new.iter().map(|it| (it.entry.version(), it));
+        let values = || all().filter(|(_, it)| !it.entry.is_tombstone());
+        let mut deadlines = Vec::new();
+        for (version, it) in values() {
             self.value_bytes += size(&it.key, &it.entry);
             let deadline = it.entry.deadline().filter(|_| it.entry.is_readable());
             deadlines.extend(deadline.map(|deadline| ((deadline, version), ())));
-            ttls_ms.extend(it.ttl_ms.map(|ttl_ms| (version, ttl_ms)));
-            hashes.extend(it.value_hash.as_deref().map(|hash| (version, *hash)));
             if let Some(sum) = &mut self.sum {
                 sum.add(it.signed());
             }
         }
-        self.values.insert_all(values);
+        deadlines.sort_unstable();
+        self.deadlines.merge(deadlines, drop);
+        self.values.merge(values().map(|(version, it)| (version, it.key.clone())), drop);
+        self.ttls_ms.merge(values().filter_map(|(version, it)| Some((version, it.ttl_ms?))), drop);
+        let hashes =
+            values().filter_map(|(version, it)| Some((version, **it.value_hash.as_ref()?)));
+        self.value_hashes.merge(hashes, drop);
+        let tombstones = all().filter(|(_, it)| it.entry.is_tombstone());
+        let tombstones = tombstones.map(|(version, it)| (version, it.key.clone())).collect();
         self.tombstones.add(tombstones, self.sum.as_deref_mut());
-        self.deadlines.insert_all(deadlines);
-        self.ttls_ms.insert_all(ttls_ms);
-        self.value_hashes.insert_all(hashes);
     }
 
     /// Removes an entry from the sum, and from all indexes but `by_key`.

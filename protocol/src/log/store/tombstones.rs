@@ -81,7 +81,7 @@ impl Tombstones {
         self.groups.partition_point(|group| group.first <= version).checked_sub(1)
     }
 
-    /// Adds tombstones, also to the `sum` of the state if it has one.
+    /// Adds tombstones that are sorted by version, also to the `sum` of the state if it has one.
     pub(super) fn add(&mut self, new: Vec<(u64, Key)>, mut sum: Option<&mut Sum>) {
         for (version, key) in &new {
             let is_full = self.groups.last().map_or(self.len, |group| group.len) >= GROUP;
@@ -102,7 +102,7 @@ impl Tombstones {
             self.newest = self.newest.max(*version);
             (self.len, self.bytes) = (self.len + 1, self.bytes + size(key));
         }
-        self.keys.insert_all(new);
+        self.keys.merge(new, drop);
     }
 
     /// Removes a tombstone whose key has been written again.

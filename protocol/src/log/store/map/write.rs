@@ -37,12 +37,6 @@ impl<K: MapKey, V: Clone> SortedMap<V, K> {
         self.len += merge.added;
     }
 
-    /// Inserts entries in any order.
-    pub(crate) fn insert_all(&mut self, mut entries: Vec<Entry<K, V>>) {
-        entries.sort_by(|(one, _), (other, _)| one.cmp(other));
-        self.merge(entries, drop);
-    }
-
     /// Changes the value of a key in place. False if the key does not exist.
     pub(crate) fn update(&mut self, key: &K, change: impl FnOnce(&mut V)) -> bool {
         // A lookup first: a miss must not copy shared nodes.
