@@ -105,6 +105,7 @@ fn configurations() -> Errors {
         protocol::ConfigError::InitialKeyValues { error: WriteError::TooManyKeys { limit: 9 } },
         ConfigError::NoListenAddress,
         ConfigError::BadAddress { option: "listen", text: text() },
+        ConfigError::UnknownZone { option: "listen", text: text() },
         ConfigError::SeedWithoutPort { seed: text() },
         ConfigError::BadSeed { seed: text(), reason: "a" },
         ConfigError::OutOfRange { option: "a", value: text(), expected: "b" },
