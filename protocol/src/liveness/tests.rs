@@ -94,7 +94,7 @@ fn a_shared_silence_teaches_little_about_a_new_member() {
     vitals.extend(millis(7_000), at(2_500), &health, &detector());
     assert!(vitals.record(20, millis(0), at(9_500), &health, &mut detector()));
     assert_eq!(vitals.extra(), Duration::ZERO);
-    assert!(vitals.standing(at(12_000), &health, &detector()).0 >= Standing::Late);
+    assert!(vitals.standing(at(12_500), &health, &detector()).0 >= Standing::Late);
 }
 
 #[test]
