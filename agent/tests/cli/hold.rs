@@ -44,7 +44,10 @@ fn signals_reach_the_command() {
                   while kill -0 $PPID; do sleep 0.05; done";
     let mut hold = Running::start(&mut hold(&agent, "1h", script));
     hold.line();
-    for (signal, line) in [("USR1", "usr1\n"), ("HUP", "hup\n")] {
+    // Under `nohup`, every child of the tests ignores SIGHUP, and a shell cannot trap it.
+    let hangs_up = Command::new("sh").args(["-c", "kill -HUP $$"]).status().unwrap();
+    let signals = [("USR1", "usr1\n"), ("HUP", "hup\n")];
+    for (signal, line) in signals.into_iter().take(if hangs_up.success() { 1 } else { 2 }) {
         hold.signal(signal);
         assert_eq!(hold.line(), line);
     }
