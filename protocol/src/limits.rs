@@ -45,7 +45,7 @@ pub struct Limits {
     /// Default: 16 MiB.
     pub max_early_bytes: usize,
     /// Bytes requested from one peer in one exchange. The window starts at 8 KiB and adapts up to
-    /// this limit. Over a transport that repairs loss, three times as many may be on their way to
+    /// this limit. Over a transport with connections, three times as many may be on their way to
     /// one reader. Default: 1 MiB.
     pub max_train_bytes: usize,
     /// Size of a message after decompression, in bytes. Default: 16 MiB. The node sends no longer
@@ -121,10 +121,16 @@ impl LinkLimits {
         LinkLimits { max_peers, ..self }
     }
 
+    /// Whether the transport sends no faster than its path carries, which connections do. Long
+    /// messages alone are no sign of that: they may fill a queue that drops them.
+    pub(crate) fn paces(&self) -> bool {
+        self.max_peers.is_some()
+    }
+
     /// Whether the transport repairs loss itself: it has connections, or carries more than any
     /// datagram.
     pub(crate) fn retransmits(&self) -> bool {
-        self.max_peers.is_some() || self.max_message_len > usize::from(u16::MAX)
+        self.paces() || self.max_message_len > usize::from(u16::MAX)
     }
 }
 

@@ -153,6 +153,9 @@ pub trait TransportSender: Send + Sync + 'static {
     ///
     /// With more live peers, the node gossips only with a slowly changing set of half as many,
     /// because other nodes connect to it too. Constant.
+    ///
+    /// With `Some`, the node also relies on the transport to repair loss and to set the speed of
+    /// large transfers, and queues up to 3 MiB for a peer. With `None`, it paces them itself.
     fn peer_capacity(&self) -> Option<usize> {
         None
     }

@@ -4,7 +4,7 @@
 //! [`Source`], and tells all other peers not to send it. Both own their state, take events and the
 //! time, and return what to send.
 //!
-//! - **One party paces.** Over a transport that repairs loss, the reader only renews the source's
+//! - **One party paces.** Over a transport with connections, the reader only renews the source's
 //!   credit, and the transport sets the speed. Over datagrams, the reader requests one train at a
 //!   time.
 //! - **A source that delivers keeps the log.** Another one is tried beside it, and takes over only if

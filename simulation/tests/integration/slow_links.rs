@@ -274,6 +274,17 @@ fn many_short_logs_cross_a_slow_link_about_once() {
     }
 }
 
+/// Such a transport is no stream: it drops what the queue of its link has no room for.
+#[test]
+fn a_transport_with_long_messages_but_no_connections_is_not_flooded() {
+    let mut sim = Sim::cluster_with(1, 2, LinkLimits::new(1_400, 1_000_000), |_| {});
+    sim.checker = None;
+    sim.links.downlinks.insert(1, Bottleneck::new(USUAL.kbit, Duration::from_millis(250)));
+    (0..5).for_each(|key| sim.set(0, &key.to_string(), &text_of(USUAL.value_len, key)));
+    let case = Case { nodes: 2, ..USUAL };
+    case.finish(&mut sim, case.ideal().mul_f64(1.5), 1.5);
+}
+
 #[test]
 fn a_cluster_forms_around_a_seed_behind_a_slow_link() {
     let mut sim = Sim::new(1);

@@ -191,7 +191,7 @@ impl Reader {
         };
         if let Some((owner, Trial { peer, bytes })) = trial {
             // A longer burst of datagrams would overflow a queue.
-            let most = if settings.link.retransmits() { usize::MAX } else { LOSSY_WINDOW };
+            let most = if settings.link.paces() { usize::MAX } else { LOSSY_WINDOW };
             let share = usize::try_from(bytes / TRIAL_SHARE).unwrap_or(usize::MAX);
             let window = share.clamp(FIRST_WINDOW, most).min(settings.max_train);
             orders.push(begin(&mut self.pulls, peer, vec![owner], Some(window)));

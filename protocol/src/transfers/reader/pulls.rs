@@ -95,7 +95,7 @@ impl Pulls {
             open: None,
             ended: VecDeque::new(),
             pace: Pace::new(round_trip, now),
-            credit: settings.link.retransmits().then(|| Credit::new(settings.max_credit(), now)),
+            credit: settings.link.paces().then(|| Credit::new(settings.max_credit(), now)),
             failures: 0,
             ready_at: Timestamp::MIN,
             delivered: 0,

@@ -117,7 +117,7 @@ impl Source {
         reply.set_logs(cursors.map(|(log, held)| Cursor::new(log, held)).collect());
         reply.has_more = request.wants_more || reply.logs.len() < count;
         let first = reply.logs.iter().find_map(|cursor| logs.still_to_send(&cursor.log));
-        let is_stream = !part.last && self.settings.link.retransmits();
+        let is_stream = !part.last && self.settings.link.paces();
         let is_closed = part.index > 0 && (part.last || first.is_none());
         if is_closed {
             self.slots.release(reader);
