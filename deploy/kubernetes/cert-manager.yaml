@@ -41,8 +41,8 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: chitchat
-          # docker build -f deploy/container/Containerfile -t chitchat:0.1.0 .
-          image: chitchat:0.1.0
+          # docker build -f deploy/container/Containerfile -t chitchat:0.1.1 .
+          image: chitchat:0.1.1
           imagePullPolicy: IfNotPresent
           args: [agent]
           env:
