@@ -5,14 +5,12 @@
 //! cargo run --release -p chitchat-benches -- steady --nodes 10,100
 //! cargo run --release -p chitchat-benches -- churn --subject chitchat,original,original-v1 --json
 //! cargo run --release -p chitchat-benches -- steps
-//! cargo run --release -p chitchat-benches -- plot --figure bytes_per_node_s --out bytes.svg <lines
 //! ```
 
 mod apart;
 mod args;
 mod heap;
 mod machine;
-mod plot;
 mod report;
 mod states;
 mod steps;
@@ -52,7 +50,6 @@ fn run(command: Command) -> anyhow::Result<()> {
             bench.complete();
             if apart::is_child() { measure_here(&bench) } else { measure_all(&bench) }
         }
-        Command::Plot(args) => plot::plot(&args),
         Command::Steps(args) => time_steps(&args),
         Command::States(args) => measure_states(&args),
         Command::Turnover(args) => print_each([states::turnover::turnover(&args)], args.json),
@@ -139,13 +136,10 @@ fn measure<S: KeyValueStore>(bench: &Bench) -> anyhow::Result<Line> {
         Bench::Churn(args) => workloads::churn::churn::<S>(args),
         Bench::Join(args) => workloads::join::join::<S>(args),
         Bench::SlowLink(args) => workloads::slow_link::slow_link::<S>(args),
-        Bench::Limit(args) => workloads::limit::limit::<S>(args),
         Bench::Detect(args) => workloads::detect::detect::<S>(args),
         Bench::FalseDeaths(args) => workloads::false_deaths::false_deaths::<S>(args),
         Bench::Converge(args) => workloads::converge::converge::<S>(args),
-        Bench::Pause(args) => workloads::pause::pause::<S>(args),
         Bench::Memory(args) => workloads::memory::memory::<S>(args),
-        Bench::QuicOverhead(args) => workloads::quic_overhead::quic_overhead::<S>(args),
         Bench::Peers(_) => measure_membership::<S>(bench),
     }
 }

@@ -229,36 +229,6 @@ fn share(text: &str) -> Result<f64, String> {
 }
 
 #[derive(Clone, Debug, Args)]
-pub(crate) struct Limit {
-    #[command(flatten)]
-    pub(crate) common: Common,
-
-    /// Total number of members that the cluster discovers; separate several numbers with commas.
-    #[arg(long, value_delimiter = ',', default_value = "1000,1072,1073,2000",
-          value_parser = clap::value_parser!(u32).range(10..=100_000))]
-    pub(crate) members: Vec<u32>,
-
-    /// How many of them join and leave at a time.
-    #[arg(long, default_value_t = 50, value_parser = some())]
-    pub(crate) batch: u32,
-}
-
-#[derive(Clone, Debug, Args)]
-pub(crate) struct Pause {
-    #[command(flatten)]
-    pub(crate) common: Common,
-
-    /// Nodes in the cluster; separate several numbers with commas.
-    #[arg(long, value_delimiter = ',', default_value = "10,40,100", value_parser = nodes())]
-    pub(crate) nodes: Vec<u32>,
-
-    /// Length of the pause in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 5_000,
-          value_parser = clap::value_parser!(u64).range(1..=600_000))]
-    pub(crate) pause: u64,
-}
-
-#[derive(Clone, Debug, Args)]
 pub(crate) struct Memory {
     #[command(flatten)]
     pub(crate) common: Common,
@@ -274,20 +244,6 @@ pub(crate) enum MemoryOf {
     Peer,
     /// A key and a value of 20 bytes each: compares 20 nodes with 1,010 and 10 keys each.
     Key,
-}
-
-#[derive(Clone, Debug, Args)]
-pub(crate) struct QuicOverhead {
-    #[command(flatten)]
-    pub(crate) common: Common,
-
-    /// Nodes in the cluster; separate several numbers with commas.
-    #[arg(long, value_delimiter = ',', default_value = "20,50", value_parser = nodes())]
-    pub(crate) nodes: Vec<u32>,
-
-    /// Intervals to measure after the warm-up.
-    #[arg(long, default_value_t = 20, value_parser = some())]
-    pub(crate) rounds: u32,
 }
 
 #[derive(Clone, Debug, Args)]

@@ -6,10 +6,10 @@ mod each;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use crate::subject::{MAX_DATAGRAM, TransportKind};
-pub(crate) use alone::{Plot, States, Steps, Turnover};
+pub(crate) use alone::{States, Steps, Turnover};
 pub(crate) use each::{
-    Churn, Condition, Converge, Detect, FalseDeaths, Join, Limit, Memory, MemoryOf, Pause, Peers,
-    QuicOverhead, ScaleKeys, SlowLink, Steady,
+    Churn, Condition, Converge, Detect, FalseDeaths, Join, Memory, MemoryOf, Peers, ScaleKeys,
+    SlowLink, Steady,
 };
 
 /// Compares the costs of chitchat with those of the original, chitchat 0.13 from crates.io.
@@ -29,12 +29,6 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     #[command(flatten)]
     Bench(Bench),
-    /// Plots a figure from measurements, as SVG.
-    ///
-    /// Reads lines printed by --json. The horizontal axis shows the number in each case, such as
-    /// 100 for "100 nodes", and each library has its own curve. Both axes are logarithmic. The same
-    /// input produces the same file.
-    Plot(Plot),
     /// Single steps between two nodes, such as encoding a message: the median time of each.
     Steps(Steps),
     /// Large states over QUIC, with keys in random order: for how long a change holds a node's
@@ -59,8 +53,6 @@ pub(crate) enum Bench {
     ///
     /// Always in memory. The original is left out if a value does not fit into a datagram.
     SlowLink(SlowLink),
-    /// Nodes join and leave until there are many members: whether gossip still works.
-    Limit(Limit),
     /// A node dies: the time until the others mark it dead.
     Detect(Detect),
     /// Messages are lost or nodes pause: how often running nodes are marked dead.
@@ -69,15 +61,8 @@ pub(crate) enum Bench {
     FalseDeaths(FalseDeaths),
     /// All nodes start within one interval: the time and CPU time until all see each other.
     Converge(Converge),
-    /// The whole process pauses: which nodes are marked dead, and how many messages follow.
-    ///
-    /// In virtual time, the clock jumps. In real time, all threads of the runtime are blocked.
-    Pause(Pause),
     /// Memory per known peer and key.
     Memory(Memory),
-    /// QUIC with mutual TLS compared with UDP, on sockets and in real time: the cost of joining and
-    /// of staying connected.
-    QuicOverhead(QuicOverhead),
     /// Compares libraries for cluster membership on sockets, all with the same interval:
     /// start, idle costs, writes, detection of deaths, and a process that is paused.
     Peers(Peers),
@@ -95,12 +80,12 @@ pub(crate) struct Common {
     pub(crate) time: Option<Time>,
 
     /// What the nodes talk over; several with commas. A subject is measured over those that it has.
-    /// [default: memory; quic-overhead: quic,udp; peers: all but memory]
+    /// [default: memory; peers: all but memory]
     #[arg(long, value_enum, value_delimiter = ',', alias = "network")]
     pub(crate) transport: Vec<TransportKind>,
 
     /// Time between two rounds of gossip, in milliseconds; for memberlist and foca, between two
-    /// probes. [default: 1000; detect and pause: 300; false-deaths, slow-link and peers: 500]
+    /// probes. [default: 1000; detect: 300; false-deaths, slow-link and peers: 500]
     #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(10..=60_000))]
     pub(crate) interval: Option<u64>,
 
@@ -196,13 +181,10 @@ macro_rules! common {
             | Bench::Churn(Churn { common, .. })
             | Bench::Join(Join { common, .. })
             | Bench::SlowLink(SlowLink { common, .. })
-            | Bench::Limit(Limit { common, .. })
             | Bench::Detect(Detect { common, .. })
             | Bench::FalseDeaths(FalseDeaths { common, .. })
             | Bench::Converge(Converge { common, .. })
-            | Bench::Pause(Pause { common, .. })
             | Bench::Memory(Memory { common, .. })
-            | Bench::QuicOverhead(QuicOverhead { common, .. })
             | Bench::Peers(Peers { common, .. }) => common,
         }
     };
@@ -233,13 +215,12 @@ impl Bench {
     /// Fills in defaults that depend on the measurement.
     pub(crate) fn complete(&mut self) {
         let interval = match self {
-            Bench::Detect(_) | Bench::Pause(_) => 300,
+            Bench::Detect(_) => 300,
             Bench::FalseDeaths(_) | Bench::SlowLink(_) | Bench::Peers(_) => 500,
             _ => 1_000,
         };
         let mut subjects = vec![Which::Chitchat, Which::Original];
         let transports = match self {
-            Bench::QuicOverhead(_) => vec![TransportKind::Quic, TransportKind::Udp],
             Bench::Peers(_) => {
                 subjects.push(Which::OriginalV1);
                 #[cfg(feature = "memberlist")]
@@ -275,13 +256,10 @@ impl Bench {
             Bench::Churn(args) => last(&mut args.nodes),
             Bench::Join(args) => last(&mut args.megabytes),
             Bench::SlowLink(args) => last(&mut args.kbits),
-            Bench::Limit(args) => last(&mut args.members),
             Bench::Detect(args) => last(&mut args.nodes),
             Bench::FalseDeaths(args) => last(&mut args.condition),
             Bench::Converge(args) => last(&mut args.nodes),
-            Bench::Pause(args) => last(&mut args.nodes),
             Bench::Memory(args) => last(&mut args.of),
-            Bench::QuicOverhead(args) => last(&mut args.nodes),
             Bench::Peers(args) => last(&mut args.nodes),
         }
     }
@@ -297,13 +275,10 @@ impl Bench {
             Bench::Churn(args) => each("nodes", &args.nodes),
             Bench::Join(args) => each("megabytes", &args.megabytes),
             Bench::SlowLink(args) => each("kbits", &args.kbits),
-            Bench::Limit(args) => each("members", &args.members),
             Bench::Detect(args) => each("nodes", &args.nodes),
             Bench::FalseDeaths(args) => each("condition", &names(&args.condition)),
             Bench::Converge(args) => each("nodes", &args.nodes),
-            Bench::Pause(args) => each("nodes", &args.nodes),
             Bench::Memory(args) => each("of", &names(&args.of)),
-            Bench::QuicOverhead(args) => each("nodes", &args.nodes),
             Bench::Peers(args) => each("nodes", &args.nodes),
         }
     }
@@ -378,7 +353,7 @@ mod tests {
         assert_eq!(time("chitchat-benches steady"), Some(Time::Virtual));
         assert_eq!(time("chitchat-benches steady --time real"), Some(Time::Real));
         assert_eq!(time("chitchat-benches steady --transport udp"), Some(Time::Real));
-        assert_eq!(time("chitchat-benches quic-overhead"), Some(Time::Real));
+        assert_eq!(time("chitchat-benches peers"), Some(Time::Real));
     }
 
     #[test]
@@ -390,7 +365,10 @@ mod tests {
         let (quic, udp, tls) = (TransportKind::Quic, TransportKind::Udp, TransportKind::TcpTls);
         let ours = [quic, udp].map(|it| (Which::Chitchat, it));
         let original = (Which::Original, udp);
-        assert_eq!(runs("chitchat-benches quic-overhead --nodes 20"), [ours[0], ours[1], original]);
+        assert_eq!(
+            runs("chitchat-benches steady --transport quic,udp"),
+            [ours[0], ours[1], original]
+        );
         assert_eq!(runs("chitchat-benches steady --transport quic"), [ours[0]]);
         let all = runs("chitchat-benches peers");
         assert_eq!(all[..4], [ours[1], ours[0], (Which::Chitchat, tls), original]);
@@ -417,14 +395,11 @@ mod tests {
             "detect --loss 1",
             "detect --loss -0.1",
             "false-deaths --condition rain",
-            "limit --members 9",
             "join --megabytes 0",
             "churn --writes 0",
             "churn --writes NaN",
             "slow-link --kbits 0",
             "memory --of nothing",
-            "plot --out a.svg",
-            "plot --figure bytes",
             "steps --keys many",
         ] {
             assert!(parse(&format!("chitchat-benches {wrong}")).is_err(), "{wrong}");

@@ -144,17 +144,8 @@ pub(crate) trait KeyValueStore: Subject {
     /// A counter of the bytes that reach the reader of [`Self::limit_rate`].
     fn carried_bytes(network: &Self::Network, reader: &Self::Node) -> u64;
 
-    /// Connections that are open now, each counted at both ends.
-    fn connections(nodes: &[Self::Node]) -> usize;
-
     /// Number of nodes that a node takes for dead.
     fn dead(node: &Self::Node) -> impl Future<Output = usize> + Send;
-
-    /// Number of nodes that a node knows, live or not, itself included.
-    fn known(node: &Self::Node) -> impl Future<Output = usize> + Send;
-
-    /// Whether a node has stopped working.
-    fn has_ended(node: &Self::Node) -> impl Future<Output = bool> + Send;
 
     /// Number of keys that a node has, of all owners.
     fn keys(node: &Self::Node) -> impl Future<Output = usize> + Send;

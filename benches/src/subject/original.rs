@@ -259,21 +259,8 @@ impl<const COMPRESSED: bool> KeyValueStore for Original<COMPRESSED> {
         network.counters.carried_bytes.load(Relaxed)
     }
 
-    fn connections(_nodes: &[ChitchatHandle]) -> usize {
-        0
-    }
-
     async fn dead(node: &ChitchatHandle) -> usize {
         node.with_chitchat(|chitchat| chitchat.dead_nodes().count()).await
-    }
-
-    async fn known(node: &ChitchatHandle) -> usize {
-        node.with_chitchat(|chitchat| chitchat.node_states().len()).await
-    }
-
-    async fn has_ended(node: &ChitchatHandle) -> bool {
-        // Comes to an end only once the server has, panics included.
-        tokio::time::timeout(Duration::from_millis(1), node.termination_watcher()).await.is_ok()
     }
 
     async fn keys(node: &ChitchatHandle) -> usize {

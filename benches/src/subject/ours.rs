@@ -177,20 +177,8 @@ impl KeyValueStore for Ours {
         reader.stats().transport.bytes_received
     }
 
-    fn connections(nodes: &[ChitchatHandle]) -> usize {
-        nodes.iter().map(|node| node.stats().transport.connections).sum()
-    }
-
     async fn dead(node: &ChitchatHandle) -> usize {
         node.snapshot().dead_nodes().count()
-    }
-
-    async fn known(node: &ChitchatHandle) -> usize {
-        node.snapshot().len()
-    }
-
-    async fn has_ended(node: &ChitchatHandle) -> bool {
-        node.is_closed()
     }
 
     async fn keys(node: &ChitchatHandle) -> usize {

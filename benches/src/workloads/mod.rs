@@ -5,11 +5,8 @@ pub(crate) mod converge;
 pub(crate) mod detect;
 pub(crate) mod false_deaths;
 pub(crate) mod join;
-pub(crate) mod limit;
 pub(crate) mod memory;
-pub(crate) mod pause;
 pub(crate) mod peers;
-pub(crate) mod quic_overhead;
 pub(crate) mod slow_link;
 pub(crate) mod steady;
 

@@ -57,11 +57,7 @@ fn measure<S: KeyValueStore>(
 }
 
 /// Starts nodes, and waits until all have everything of all.
-pub(crate) fn settle<S: KeyValueStore>(
-    world: &mut World<S>,
-    nodes: usize,
-    keys: usize,
-) -> anyhow::Result<()> {
+fn settle<S: KeyValueStore>(world: &mut World<S>, nodes: usize, keys: usize) -> anyhow::Result<()> {
     world.start(nodes, keys)?;
     let converged = world.converge(keys, PATIENCE);
     anyhow::ensure!(converged.is_some(), "{}: not converged within {PATIENCE:?}", S::NAME);
