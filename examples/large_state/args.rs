@@ -1,6 +1,6 @@
 //! The command line.
 
-use clap::{Parser, ValueEnum};
+use clap::Parser;
 
 /// Starts a node with a large state in this process, lets other nodes copy it, then measures how
 /// long another one needs to join. Exits with 0 when that node has everything, otherwise with 1.
@@ -20,9 +20,9 @@ pub(crate) struct Args {
     #[arg(long)]
     pub(crate) shuffled: bool,
 
-    /// The transport.
-    #[arg(long, value_enum, default_value_t = TransportKind::Quic)]
-    pub(crate) transport: TransportKind,
+    /// The transport. Those with TLS get a temporary CA.
+    #[arg(long, default_value = "quic", value_parser = ["memory", "quic", "tcp-tls", "tcp", "udp"])]
+    pub(crate) transport: String,
 
     /// Total number of nodes: the owner of the state, the joiner, and others that already have a
     /// copy.
@@ -48,34 +48,7 @@ pub(crate) struct Args {
     #[arg(long)]
     pub(crate) quiet: bool,
 
-    /// Print one line of JSON at the end, and nothing else on standard output.
+    /// Print the figures as one line of JSON.
     #[arg(long)]
     pub(crate) json: bool,
-}
-
-/// The transports in this build.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum TransportKind {
-    /// A network in this process, with the message lengths of a stream transport.
-    Memory,
-    /// QUIC with mutual TLS and a temporary CA.
-    Quic,
-    /// TCP with mutual TLS and a temporary CA.
-    TcpTls,
-    /// TCP without authentication.
-    Tcp,
-    /// UDP without authentication.
-    Udp,
-}
-
-impl TransportKind {
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            TransportKind::Memory => "memory",
-            TransportKind::Quic => "quic",
-            TransportKind::TcpTls => "tcp-tls",
-            TransportKind::Tcp => "tcp",
-            TransportKind::Udp => "udp",
-        }
-    }
 }

@@ -1,100 +1,57 @@
-//! Threads that read or write, and measure the latency.
+//! Measures latencies, CPU time and memory.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use chitchat::ChitchatHandle;
-
-use crate::nodes::OWNER;
-
-/// Pause between reads of a thread.
-const READ_PAUSE: Duration = Duration::from_micros(500);
-/// Pause between writes of a thread.
-const WRITE_PAUSE: Duration = Duration::from_millis(5);
-
-/// Measured durations.
-#[derive(Debug, Default)]
-pub(crate) struct Waits(Vec<Duration>);
-
-impl Waits {
-    /// The maximum in microseconds.
-    pub(crate) fn max_us(&self) -> u128 {
-        self.0.iter().max().map_or(0, Duration::as_micros)
-    }
-
-    /// The 99th percentile in microseconds.
-    pub(crate) fn p99_us(&self) -> u128 {
-        let mut sorted = self.0.clone();
-        sorted.sort_unstable();
-        let index = sorted.len().saturating_sub(1) * 99 / 100;
-        sorted.get(index).map_or(0, Duration::as_micros)
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    pub(crate) fn append(&mut self, mut other: Waits) {
-        self.0.append(&mut other.0);
-    }
-}
-
-/// Repeats and times an action until it is stopped.
-pub(crate) struct Probe {
-    stop: Arc<AtomicBool>,
-    thread: JoinHandle<Waits>,
-}
+/// A thread that repeats and times an action.
+pub(crate) struct Probe(mpsc::Sender<()>, JoinHandle<Vec<u128>>);
 
 impl Probe {
-    fn start(pause: Duration, mut action: impl FnMut(u64) + Send + 'static) -> Probe {
-        let stop = Arc::new(AtomicBool::new(false));
-        let stopped = Arc::clone(&stop);
+    pub(crate) fn start(pause: Duration, action: impl Fn(usize) + Send + 'static) -> Probe {
+        let (stop, stopped) = mpsc::channel();
         let thread = std::thread::spawn(move || {
-            let mut waits = Waits::default();
-            for turn in 0.. {
-                if stopped.load(Ordering::Relaxed) {
-                    break;
-                }
+            let mut times = Vec::new();
+            loop {
                 let since = Instant::now();
-                action(turn);
-                waits.0.push(since.elapsed());
-                std::thread::sleep(pause);
+                action(times.len());
+                times.push(since.elapsed().as_micros());
+                if stopped.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
+                    return times;
+                }
             }
-            waits
         });
-        Probe { stop, thread }
+        Probe(stop, thread)
     }
+}
 
-    /// Takes snapshots, and looks up a key in each.
-    pub(crate) fn reader(node: &ChitchatHandle) -> Probe {
-        let node = node.clone();
-        Probe::start(READ_PAUSE, move |_| {
-            let snapshot = node.snapshot();
-            let value = snapshot.node(OWNER).and_then(|state| state.get("key-0000001"));
-            std::hint::black_box(value);
-        })
+/// Stops probes. Returns the number of their actions, and the 99th percentile and the maximum of
+/// their times in microseconds.
+pub(crate) fn finish(probes: impl IntoIterator<Item = Probe>) -> (usize, u128, u128) {
+    let mut times = Vec::new();
+    for Probe(stop, thread) in probes {
+        drop(stop);
+        times.extend(thread.join().expect("no action panics"));
     }
+    times.sort_unstable();
+    let Some(max) = times.last() else { return (0, 0, 0) };
+    (times.len(), times[(times.len() - 1) * 99 / 100], *max)
+}
 
-    /// Does nothing, to measure how long the operating system delays a thread.
-    pub(crate) fn idle() -> Probe {
-        Probe::start(READ_PAUSE, |turn| {
-            std::hint::black_box(turn);
-        })
-    }
+/// CPU time of this process so far. Only on Linux, which counts it in ticks of 10 ms.
+pub(crate) fn cpu_ms() -> Option<u64> {
+    let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
+    let user_and_system = stat.rsplit_once(')')?.1.split_whitespace().skip(11).take(2);
+    user_and_system.map(|ticks| Some(ticks.parse::<u64>().ok()? * 10)).sum()
+}
 
-    /// Sets a key repeatedly.
-    pub(crate) fn writer(node: &ChitchatHandle) -> Probe {
-        let node = node.clone();
-        Probe::start(WRITE_PAUSE, move |turn| {
-            // If the node has stopped, that is reported elsewhere.
-            let _ = node.set("probe", turn.to_string());
-        })
-    }
+pub(crate) fn cpu_ms_since(before: Option<u64>) -> Option<u64> {
+    Some(cpu_ms()? - before?)
+}
 
-    pub(crate) fn stop(self) -> Waits {
-        self.stop.store(true, Ordering::Relaxed);
-        self.thread.join().unwrap_or_default()
-    }
+/// Peak resident memory of this process. Only on Linux.
+pub(crate) fn peak_resident_bytes() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
+    Some(line.trim().strip_suffix(" kB")?.parse::<u64>().ok()? * 1_024)
 }
