@@ -1,7 +1,8 @@
 //! A node in its own process, for tests that kill processes and disconnect networks.
+//! Unlike the agent, it prints its events from the start, and its log is only the library's.
 //!
 //! `chitchat-test-node NODE_ID --transport quic|tcp-tls|tcp|udp [--pem FOLDER] --listen ADDR…
-//! [--advertise ADDR…] [--seed ADDR…] [--interval MILLISECONDS] [--log LEVEL]`, where the folder
+//! [--advertise ADDR…] [--seed ADDR…] [--interval MILLISECONDS]`, where the folder
 //! contains `ca.pem`, `cert.pem` and `key.pem` if the transport needs them. Prints
 //!
 //! - `addr ADDR` for each listen address, and `id NODE_ID GENERATION`,
@@ -25,7 +26,6 @@ use chitchat::tls::TlsConfig;
 use chitchat::udp::PlainUdpTransport;
 use chitchat::{ChitchatConfig, ChitchatHandle, Event, NodeState};
 use tokio::io::{AsyncBufReadExt, BufReader};
-use tracing_subscriber::filter::LevelFilter;
 
 type Failure = Box<dyn std::error::Error>;
 
@@ -37,7 +37,6 @@ struct Options {
     advertise: Vec<String>,
     seeds: Vec<String>,
     interval: Duration,
-    log: LevelFilter,
 }
 
 impl Options {
@@ -51,7 +50,6 @@ impl Options {
             advertise: Vec::new(),
             seeds: Vec::new(),
             interval: Duration::from_millis(200),
-            log: LevelFilter::INFO,
         };
         while let Some(flag) = args.next() {
             let value = args.next().ok_or_else(|| format!("{flag} needs a value"))?;
@@ -62,7 +60,6 @@ impl Options {
                 "--advertise" => options.advertise.push(value),
                 "--seed" => options.seeds.push(value),
                 "--interval" => options.interval = Duration::from_millis(value.parse()?),
-                "--log" => options.log = value.parse()?,
                 _ => return Err(format!("{flag} is not known").into()),
             }
         }
@@ -127,11 +124,7 @@ fn obey(node: &ChitchatHandle, line: &str) -> Result<(), Failure> {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Failure> {
     let options = Options::parse(std::env::args().skip(1))?;
-    tracing_subscriber::fmt()
-        .with_max_level(options.log)
-        .with_writer(std::io::stderr)
-        .with_ansi(false)
-        .init();
+    tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).init();
     let file = |name| options.pem.join(name);
     let identity = || TlsConfig::from_pem_files(file("ca.pem"), file("cert.pem"), file("key.pem"));
     let config = ChitchatConfig::builder("processes", options.node_id)

@@ -9,7 +9,7 @@ mod tcp_relay;
 
 pub use liar::Liar;
 pub use quic::{Quic, QuicSession};
-pub use relay::{LinkProfile, RelayCounts, UdpRelay};
+pub use relay::{LinkProfile, UdpRelay};
 pub use rogue::{Credentials, RogueListener, Session, VerifiesNobody, Wire};
 pub use tcp::{TcpSession, TlsTcp};
 pub use tcp_relay::TcpRelay;

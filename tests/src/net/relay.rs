@@ -3,14 +3,13 @@
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::net::UdpSocket;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
@@ -39,78 +38,44 @@ impl Default for LinkProfile {
     }
 }
 
-#[derive(Debug)]
-struct State {
-    profile: LinkProfile,
-    target: SocketAddr,
-    /// Whether all traffic is dropped.
-    cut: bool,
-}
-
-/// Traffic counters.
-#[derive(Debug, Default)]
-pub struct RelayCounts {
-    /// Forwarded datagrams.
-    pub passed: AtomicU64,
-    /// Bytes of forwarded datagrams.
-    pub bytes: AtomicU64,
-    /// Dropped datagrams.
-    pub dropped: AtomicU64,
+impl LinkProfile {
+    /// The time that the link takes to transmit so many bytes.
+    pub(super) fn transmission(&self, bytes: usize) -> Duration {
+        Duration::from_nanos(self.rate.map_or(0, |rate| bytes as u64 * 8_000_000_000 / rate))
+    }
 }
 
 /// Relays datagrams between its clients and a target over a simulated link. Stops on drop.
 #[derive(Debug)]
 pub struct UdpRelay {
     addr: SocketAddr,
-    state: Arc<Mutex<State>>,
-    counts: Arc<RelayCounts>,
+    target: watch::Sender<SocketAddr>,
     _tasks: JoinSet<()>,
 }
 
+/// One direction of the link, for one client.
 struct Lane {
-    state: Arc<Mutex<State>>,
-    counts: Arc<RelayCounts>,
+    profile: LinkProfile,
     rng: SmallRng,
     free_at: Instant,
     departures: mpsc::UnboundedSender<(Instant, Vec<u8>)>,
 }
 
 impl Lane {
-    fn new(
-        state: &Arc<Mutex<State>>,
-        counts: &Arc<RelayCounts>,
-        seed: u64,
-    ) -> (Lane, mpsc::UnboundedReceiver<(Instant, Vec<u8>)>) {
+    fn new(profile: LinkProfile, seed: u64) -> (Lane, mpsc::UnboundedReceiver<(Instant, Vec<u8>)>) {
         let (departures, waiting) = mpsc::unbounded_channel();
-        let lane = Lane {
-            state: Arc::clone(state),
-            counts: Arc::clone(counts),
-            rng: SmallRng::seed_from_u64(seed),
-            free_at: Instant::now(),
-            departures,
-        };
-        (lane, waiting)
+        let rng = SmallRng::seed_from_u64(seed);
+        (Lane { profile, rng, free_at: Instant::now(), departures }, waiting)
     }
 
     fn pass(&mut self, datagram: &[u8]) {
-        let (profile, cut) = {
-            let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-            (state.profile, state.cut)
-        };
-        let now = Instant::now();
+        let (profile, now) = (self.profile, Instant::now());
         let start = self.free_at.max(now);
-        let nanos = profile.rate.map_or(0, |rate| datagram.len() as u64 * 8_000_000_000 / rate);
-        let takes = Duration::from_nanos(nanos);
-        let room = profile.rate.map_or(Duration::MAX, |rate| {
-            Duration::from_nanos(profile.buffer as u64 * 8_000_000_000 / rate)
-        });
-        if cut || start.duration_since(now) > room || self.rng.random_bool(profile.loss) {
-            self.counts.dropped.fetch_add(1, Ordering::Relaxed);
+        if start - now > profile.transmission(profile.buffer) || self.rng.random_bool(profile.loss)
+        {
             return;
         }
-        self.free_at = start + takes;
-        self.counts.passed.fetch_add(1, Ordering::Relaxed);
-        self.counts.bytes.fetch_add(datagram.len() as u64, Ordering::Relaxed);
+        self.free_at = start + profile.transmission(datagram.len());
         let delay = profile.delay + profile.jitter.mul_f64(self.rng.random());
         // Fails only after the relay has stopped.
         let _ = self.departures.send((self.free_at + delay, datagram.to_vec()));
@@ -145,11 +110,10 @@ impl UdpRelay {
     pub async fn new(target: SocketAddr, profile: LinkProfile, seed: u64) -> std::io::Result<Self> {
         let socket = Arc::new(UdpSocket::bind(SocketAddr::new(target.ip(), 0)).await?);
         let addr = socket.local_addr()?;
-        let state = Arc::new(Mutex::new(State { profile, target, cut: false }));
-        let counts = Arc::new(RelayCounts::default());
+        let target = watch::Sender::new(target);
         let mut tasks = JoinSet::new();
-        tasks.spawn(run(socket, Arc::clone(&state), Arc::clone(&counts), seed));
-        Ok(Self { addr, state, counts, _tasks: tasks })
+        tasks.spawn(run(socket, profile, target.subscribe(), seed));
+        Ok(Self { addr, target, _tasks: tasks })
     }
 
     /// The relay's address for clients.
@@ -158,32 +122,16 @@ impl UdpRelay {
         self.addr
     }
 
-    /// The traffic so far.
-    #[must_use]
-    pub fn counts(&self) -> &RelayCounts {
-        &self.counts
-    }
-
-    /// Blocks all traffic, or allows it again.
-    pub fn set_cut(&self, cut: bool) {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).cut = cut;
-    }
-
-    /// Changes the properties of the link.
-    pub fn set_profile(&self, profile: LinkProfile) {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).profile = profile;
-    }
-
     /// Changes the target.
     pub fn set_target(&self, target: SocketAddr) {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).target = target;
+        self.target.send_replace(target);
     }
 }
 
 async fn run(
     socket: Arc<UdpSocket>,
-    state: Arc<Mutex<State>>,
-    counts: Arc<RelayCounts>,
+    profile: LinkProfile,
+    target: watch::Receiver<SocketAddr>,
     seed: u64,
 ) {
     let mut clients: HashMap<SocketAddr, Lane> = HashMap::new();
@@ -192,15 +140,14 @@ async fn run(
     loop {
         let Ok((len, client)) = socket.recv_from(&mut buffer).await else { continue };
         if !clients.contains_key(&client) {
-            let target = state.lock().unwrap_or_else(PoisonError::into_inner).target;
-            let bound = UdpSocket::bind(SocketAddr::new(target.ip(), 0)).await;
+            let ip = target.borrow().ip();
+            let bound = UdpSocket::bind(SocketAddr::new(ip, 0)).await;
             let Ok(upstream) = bound.map(Arc::new) else { continue };
             let number = clients.len() as u64 * 2;
-            let (there, waiting) = Lane::new(&state, &counts, seed.wrapping_add(number));
-            let state_too = Arc::clone(&state);
-            let to = move || state_too.lock().unwrap_or_else(PoisonError::into_inner).target;
-            tasks.spawn(deliver(waiting, Arc::clone(&upstream), to));
-            let (mut back, waiting) = Lane::new(&state, &counts, seed.wrapping_add(number + 1));
+            let (there, waiting) = Lane::new(profile, seed.wrapping_add(number));
+            let target = target.clone();
+            tasks.spawn(deliver(waiting, Arc::clone(&upstream), move || *target.borrow()));
+            let (mut back, waiting) = Lane::new(profile, seed.wrapping_add(number + 1));
             tasks.spawn(deliver(waiting, Arc::clone(&socket), move || client));
             tasks.spawn(async move {
                 let mut buffer = vec![0; BUFFER];

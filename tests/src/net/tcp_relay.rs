@@ -3,8 +3,8 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -29,17 +29,11 @@ enum Condition {
     Resetting,
 }
 
-#[derive(Debug)]
-struct State {
-    profile: LinkProfile,
-    target: SocketAddr,
-}
-
 /// Relays connections between its clients and a target over a simulated link. Stops on drop.
 #[derive(Debug)]
 pub struct TcpRelay {
     addr: SocketAddr,
-    state: Arc<Mutex<State>>,
+    target: watch::Sender<SocketAddr>,
     condition: watch::Sender<Condition>,
     /// Tells all connections to close the direction towards the target.
     half_close: Arc<Notify>,
@@ -61,19 +55,20 @@ impl TcpRelay {
         socket.bind(SocketAddr::new(target.ip(), 0))?;
         let listener = socket.listen(64)?;
         let addr = listener.local_addr()?;
-        let state = Arc::new(Mutex::new(State { profile, target }));
+        let target = watch::Sender::new(target);
         let condition = watch::Sender::new(Condition::Working);
         let half_close = Arc::new(Notify::new());
         let accepted = Arc::new(AtomicU64::new(0));
         let relay = Relay {
-            state: Arc::clone(&state),
+            profile,
+            target: target.subscribe(),
             condition: condition.subscribe(),
             half_close: Arc::clone(&half_close),
             accepted: Arc::clone(&accepted),
         };
         let mut tasks = JoinSet::new();
         tasks.spawn(relay.run(listener));
-        Ok(Self { addr, state, condition, half_close, accepted, _tasks: tasks })
+        Ok(Self { addr, target, condition, half_close, accepted, _tasks: tasks })
     }
 
     /// The relay's address for clients.
@@ -109,13 +104,14 @@ impl TcpRelay {
 
     /// Changes the target of new connections.
     pub fn set_target(&self, target: SocketAddr) {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).target = target;
+        self.target.send_replace(target);
     }
 }
 
 #[derive(Clone)]
 struct Relay {
-    state: Arc<Mutex<State>>,
+    profile: LinkProfile,
+    target: watch::Receiver<SocketAddr>,
     condition: watch::Receiver<Condition>,
     half_close: Arc<Notify>,
     accepted: Arc<AtomicU64>,
@@ -134,10 +130,7 @@ impl Relay {
     }
 
     async fn connection(&mut self, client: TcpStream) {
-        let (profile, target) = {
-            let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-            (state.profile, state.target)
-        };
+        let (profile, target) = (self.profile, *self.target.borrow());
         let Ok(upstream) = TcpStream::connect(target).await else { return };
         for stream in [&client, &upstream] {
             let _ = stream.set_nodelay(true);
@@ -207,9 +200,8 @@ async fn enter(
         if len == 0 {
             return Ok(());
         }
-        let nanos = profile.rate.map_or(0, |rate| len as u64 * 8_000_000_000 / rate);
         free_at = free_at.max(Instant::now() - Duration::from_millis(2));
-        free_at += Duration::from_nanos(nanos);
+        free_at += profile.transmission(len);
         // Fails only after the connection has ended.
         let _ = departures.send((free_at + profile.delay, buffer[..len].to_vec()));
     }

@@ -1,7 +1,5 @@
 //! Runs nodes in their own processes, and reads their output.
 
-#![allow(dead_code, reason = "not every test file uses all of it")]
-
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::SocketAddr;
 use std::path::PathBuf;
