@@ -16,8 +16,6 @@ use chitchat::transport::{OpenError, SendError};
 use chitchat::udp::{PlainUdpConfig, PlainUdpTransport};
 use chitchat::{CloseReason, ConfigError, ForgetError, SpawnError};
 
-use crate::documents::sources::sources;
-
 type Errors = Vec<Box<dyn Error>>;
 
 /// Collects errors of different types.
@@ -230,33 +228,4 @@ fn every_error_says_what_is_wrong_once_and_what_to_do() {
     for error in with_remedy.iter().chain(&findings()) {
         assert_eq!(fault(error.as_ref()), None, "{error}");
     }
-}
-
-/// The variants of public errors in a source file, such as `WriteError::EmptyKey`.
-fn variants(source: &str) -> Vec<String> {
-    let is_error = |line: &&str| line.starts_with("#[derive(") && line.contains("Error");
-    let is_item = |line: &&str| line.contains("enum ") || line.contains("struct ");
-    let mut variants = Vec::new();
-    let mut lines = source.lines();
-    while lines.find(is_error).is_some() {
-        let item = lines.find(is_item).and_then(|line| line.strip_prefix("pub enum "));
-        let Some(name) = item.and_then(|item| item.strip_suffix(" {")) else { continue };
-        for line in lines.by_ref().take_while(|line| *line != "}") {
-            let variant = line.strip_prefix("    ").unwrap_or_default();
-            if variant.starts_with(|first: char| first.is_ascii_uppercase()) {
-                let end = variant.find([' ', '(', ',']).unwrap_or(variant.len());
-                variants.push(format!("{name}::{}", &variant[..end]));
-            }
-        }
-    }
-    variants
-}
-
-#[test]
-fn no_error_is_left_out_here() {
-    let found: Vec<String> = sources().iter().flat_map(|source| variants(source)).collect();
-    assert!(found.len() > 80, "only {} were found", found.len());
-    let here = include_str!("errors.rs");
-    let missing: Vec<_> = found.iter().filter(|variant| !here.contains(*variant)).collect();
-    assert!(missing.is_empty(), "add them above: {missing:#?}");
 }

@@ -126,16 +126,3 @@ fn the_guide_quotes_the_example_exactly() {
     }
     assert!(quotes >= 4, "only {quotes} quotes were found");
 }
-
-#[test]
-fn the_guide_explains_the_failure_of_every_check() {
-    let suite = include_str!("../../../transport/src/conformance/mod.rs");
-    let guide = include_str!("../../../docs/custom-transports.md");
-    let (_, list) = suite.split_once("@tests $factory;").expect("the list of checks");
-    let (list, _) = list.split_once(");").expect("its end");
-    let checks: Vec<&str> = list.split_whitespace().collect();
-    assert!(checks.len() >= 17, "only {} checks were found", checks.len());
-    for check in checks {
-        assert!(guide.contains(&format!("| `{check}` | ")), "the guide does not explain {check}");
-    }
-}

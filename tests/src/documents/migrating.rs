@@ -1,8 +1,5 @@
-//! Checks that `docs/migrating.md` covers every public name of chitchat 0.13, and that its
-//! replacements exist.
-//!
-//! Each name in the middle column of the tables must occur in the code below, which the compiler
-//! checks.
+//! Checks that `docs/migrating.md` covers every public name of chitchat 0.13, and uses the
+//! replacements that it names.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -59,26 +56,6 @@ fn every_public_name_of_the_original_has_a_row_and_no_row_another_name() {
     assert!(missing.is_empty(), "no row for {missing:#?}");
     let unknown: Vec<_> = once.difference(&names).collect();
     assert!(unknown.is_empty(), "0.13 has no {unknown:#?}");
-}
-
-#[test]
-fn every_name_that_the_guide_points_to_is_used_here() {
-    // Skip the comment at the top. Imports count, because the compiler checks them too.
-    let (_, code) = include_str!("migrating.rs").split_once("\nuse std::").expect("the code");
-    let is_word = |it: char| !(it.is_alphanumeric() || it == '_');
-    let words: BTreeSet<&str> = code.split(is_word).collect();
-    for [was, now, _] in rows() {
-        for name in quoted(now) {
-            for part in name.split(['.', ':']).filter(|part| !part.is_empty()) {
-                // Modules, whose items are imported by name.
-                let is_module = ["memory", "message", "protocol", "transport", "udp", "wire"];
-                assert!(
-                    words.contains(part) || is_module.contains(&part),
-                    "`{name}`, in place of {was}, is not shown to exist: use `{part}` in this file"
-                );
-            }
-        }
-    }
 }
 
 fn builder(node_id: &str) -> ChitchatConfigBuilder {

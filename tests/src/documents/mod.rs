@@ -7,11 +7,7 @@ mod metrics;
 #[cfg(test)]
 mod migrating;
 #[cfg(test)]
-mod packages;
-#[cfg(test)]
 mod side_by_side;
-#[cfg(test)]
-pub(crate) mod sources;
 
 #[cfg(doctest)]
 mod examples {

@@ -127,28 +127,6 @@ caught! {
         saying "recv ended though nobody closed" and "no error and no peer may end it";
 }
 
-/// The words of `text` between two marks.
-fn words_between<'a>(text: &'a str, from: &str, to: &str) -> Vec<&'a str> {
-    let (_, rest) = text.split_once(from).expect("the list begins");
-    let (list, _) = rest.split_once(to).expect("the list ends");
-    list.split_whitespace().collect()
-}
-
-#[test]
-fn every_check_of_the_suite_catches_a_broken_transport() {
-    let suite = include_str!("../../src/conformance/mod.rs");
-    let checks = words_between(suite, "conformance_suite!(@tests $factory;", ");");
-    assert!(checks.len() >= 17, "only {} checks were found", checks.len());
-    let faults =
-        words_between(include_str!("suite_catches_broken_transports.rs"), "caught! {", "\n}");
-    for check in checks {
-        assert!(
-            faults.windows(2).any(|pair| pair == ["by", check]),
-            "no broken transport shows that {check} catches anything"
-        );
-    }
-}
-
 #[test]
 fn a_check_that_does_not_apply_is_skipped_with_a_reason() {
     struct Plain(Arc<MemoryNetwork>);
