@@ -1,8 +1,7 @@
 //! Compares the wire format byte by byte with `tests/golden`, and with a Python decoder that was
 //! written from `docs/wire-format.md`.
 //!
-//! Released formats never change. After a change before the release, or to add test vectors,
-//! regenerate the files and review the differences:
+//! Stored vectors never change. Put a new one at the end of its list, and append it to its file:
 //!
 //! ```text
 //! CHITCHAT_WRITE_GOLDEN=1 cargo test -p chitchat-protocol --test integration wire
@@ -14,7 +13,7 @@ mod rejected;
 mod samples;
 mod transfers;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use chitchat_protocol::DecodeError;
@@ -45,18 +44,45 @@ fn read_vectors(name: &str) -> Vec<(Vec<u8>, Value)> {
     vectors.into_iter().map(with_bytes).collect()
 }
 
-/// Compares vectors with those in the file, or rewrites the file.
+/// Compares vectors with those in the file.
 fn compare(name: &str, vectors: &Value) {
-    let path = path(name);
+    let (path, vectors) = (path(name), vectors.as_array().unwrap());
     if std::env::var("CHITCHAT_WRITE_GOLDEN").is_ok_and(|value| value == "1") {
-        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-        std::fs::write(&path, serde_json::to_string_pretty(vectors).unwrap() + "\n").unwrap();
+        append_new(&path, vectors);
     }
-    let golden: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
-    for (it, golden) in vectors.as_array().unwrap().iter().zip(golden.as_array().unwrap()) {
+    let golden: Vec<Value> = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    for (it, golden) in vectors.iter().zip(&golden) {
         assert_eq!(it, golden, "{name}");
     }
-    assert_eq!(vectors.as_array().unwrap().len(), golden.as_array().unwrap().len(), "{name}");
+    assert_eq!(vectors.len(), golden.len(), "{name}");
+}
+
+/// Appends the vectors that follow the stored ones, whose text stays as it is.
+fn append_new(path: &Path, vectors: &[Value]) {
+    let text = if path.exists() { std::fs::read_to_string(path).unwrap() } else { "[]".into() };
+    let stored: Vec<Value> = serde_json::from_str(&text).unwrap();
+    let Some(new @ [_, ..]) = vectors.strip_prefix(&stored[..]) else { return };
+    let old = text.trim_end().strip_suffix(']').unwrap().trim_end();
+    let comma = if stored.is_empty() { "" } else { "," };
+    let new = serde_json::to_string_pretty(new).unwrap();
+    std::fs::write(path, format!("{old}{comma}{}\n", &new[1..])).unwrap();
+}
+
+#[test]
+fn writing_golden_vectors_only_appends() {
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    let path = folder.join(format!("appended-{}.json", std::process::id()));
+    let after = |vectors: &[u8]| {
+        append_new(&path, json!(vectors).as_array().unwrap());
+        std::fs::read_to_string(&path).unwrap()
+    };
+    assert_eq!(after(&[1, 2]), "[\n  1,\n  2\n]\n");
+    std::fs::write(&path, "[1, 2]").unwrap();
+    for vectors in [&[1, 2][..], &[1], &[1, 9], &[9, 2, 3], &[0, 1, 2]] {
+        assert_eq!(after(vectors), "[1, 2]");
+    }
+    assert_eq!(after(&[1, 2, 3]), "[1, 2,\n  3\n]\n");
+    std::fs::remove_file(&path).unwrap();
 }
 
 /// The Python decoder's output for all messages in a file. `None` if Python is not installed.
