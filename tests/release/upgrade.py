@@ -55,15 +55,16 @@ def upgrade_and_back(released: Path, current: Path, transport: str) -> None:
                 raise RuntimeError(f"{name} has lost stored keys in step {step} over {transport}")
             clients[name] = released if build == current else current
             write_and_compare(cluster, clients, step)
-    print(f"{transport}: {len(NAMES)} nodes upgraded and downgraded", flush=True)
+    print(f"{transport}: {len(NAMES)} nodes moved to the other build and back", flush=True)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("released", type=Path, help="the released agent")
     parser.add_argument("current", type=Path, help="the current agent")
+    parser.add_argument("--transport", choices=LARGE, help="only this one")
     args = parser.parse_args()
-    for transport in LARGE:
+    for transport in [args.transport] if args.transport else LARGE:
         upgrade_and_back(args.released.resolve(), args.current.resolve(), transport)
 
 
