@@ -4,6 +4,7 @@
 //! read and sent, and takes its place by one swap.
 
 pub(super) mod entries;
+mod expand;
 pub(super) mod key;
 pub(super) mod map;
 pub(super) mod root;
