@@ -246,19 +246,35 @@ pub(super) struct Remains<K, V>(Vec<Arc<Node<K, V>>>);
 impl<K, V> Remains<K, V> {
     /// Frees about `budget` entries that no other map shares. True if nothing is left.
     pub(super) fn free(&mut self, budget: usize) -> bool {
-        let mut freed = 0;
+        let (mut freed, mut last_leaf) = (0, Vec::new());
         while freed < budget
             && let Some(node) = self.0.pop()
         {
             freed += 1;
             match Arc::into_inner(node) {
-                Some(Node::Leaf(entries)) => freed += entries.len(),
+                Some(Node::Leaf(entries)) => (freed, last_leaf) = (freed + entries.len(), entries),
                 Some(Node::Branch(children)) => self.0.extend(children.into_iter().map(|it| it.1)),
                 None => {}
             }
         }
+        if freed >= budget {
+            settle_allocator(last_leaf);
+        }
         self.0.is_empty()
     }
+}
+
+/// Makes the allocator finish freeing what has been freed so far.
+///
+/// glibc only lists small blocks, and merges all of them when a large block of the same arena is
+/// freed. After a million entries, that one call would take a quarter of a second. A new block would
+/// come from this thread's arena, so one that was allocated with the entries is enlarged.
+fn settle_allocator<T>(mut block: Vec<T>) {
+    /// `FASTBIN_CONSOLIDATION_THRESHOLD` of glibc.
+    const LARGE: usize = 64 << 10;
+    block.clear();
+    block.reserve_exact(LARGE.div_ceil(size_of::<T>()));
+    black_box(block);
 }
 
 /// Entries in ascending order.
