@@ -23,6 +23,8 @@ pub(crate) struct LogCopy {
     version: u64,
     /// See [`LogCopy::take_old_entries`].
     old_entries: Cell<usize>,
+    /// See [`LogCopy::limit_leases`].
+    pub(super) lease_limit: Option<Box<(u64, Timestamp)>>,
     /// The last change may have touched a reserved key.
     pub(crate) has_new_reserved: bool,
 }
@@ -102,11 +104,11 @@ impl LogCopy {
         self.entries.bytes()
     }
 
-    /// Entries up to this version were written before `written_before`, so their time to live ends
-    /// accordingly. Peers could otherwise renew the leases of a node that was removed.
-    pub(crate) fn limit_leases(&mut self, version: u64, written_before: Timestamp, now: Timestamp) {
-        self.entries.limit_leases(version, written_before);
-        self.expire(None, now);
+    /// Entries of the first state up to this version were written before `written_before`, so their
+    /// time to live ends accordingly. Peers could otherwise renew the leases of a node that was
+    /// removed.
+    pub(crate) fn limit_leases(&mut self, version: u64, written_before: Timestamp) {
+        self.lease_limit = (version > 0).then(|| Box::new((version, written_before)));
     }
 
     /// How many entries have been processed since the last call that cost CPU time for hardly any
@@ -240,6 +242,7 @@ impl LogCopy {
             return Err(DropReason::TooLarge);
         }
         self.has_new_reserved = fetch.is_whole || fetch.has_reserved;
+        self.lease_limit = None;
         *self.entries = std::mem::take(&mut fetch.next);
         self.set_head(std::mem::take(&mut fetch.head));
         Ok(Taken::Advanced)

@@ -228,6 +228,10 @@ impl Fetch {
             let known = known.flatten().filter(|(key, _)| key.as_str() == entry.key);
             NewEntry::of_delta(entry, known.map(|(_, known)| known), now)
         }));
+        if let Some(&(until, written_before)) = copy.lease_limit.as_deref() {
+            let old = new.iter_mut().filter(|it| it.entry.version() <= until);
+            old.for_each(|it| it.limit_lease(written_before, now));
+        }
         if self.len == 0 {
             self.next.bin = copy.entries.bin.clone();
         }

@@ -266,6 +266,7 @@ impl Members {
         member.hash = self.hash.member(&node_id, &member.incarnation);
         self.current_set = None;
         member.least = self.least_state(&node_id, member.incarnation);
+        member.copy.limit_leases(member.least.version, member.least.arrived_at);
         self.removed.remove(&node_id);
         self.live += usize::from(member.is_live());
         match self.find(&node_id) {

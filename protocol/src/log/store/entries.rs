@@ -73,6 +73,15 @@ impl NewEntry {
         NewEntry::new(Key::new(&entry.key), value, lease.map(|lease| lease.ttl_ms))
     }
 
+    /// It was written before this time, so its time to live ends accordingly.
+    pub(in crate::log) fn limit_lease(&mut self, written_before: Timestamp, now: Timestamp) {
+        let Some(ttl) = self.ttl_ms.map(Duration::from_millis) else { return };
+        self.entry.set_deadline(self.entry.raw_deadline().min(written_before + ttl));
+        if !self.entry.is_readable_at(now) {
+            self.entry.set_expired();
+        }
+    }
+
     fn signed(&self) -> SignedEntry<'_> {
         SignedEntry {
             version: self.entry.version(),
@@ -348,22 +357,6 @@ impl Entries {
             }
         }
         !keys.is_empty()
-    }
-
-    /// See [`LogCopy::limit_leases`](crate::log::LogCopy::limit_leases).
-    pub(in crate::log) fn limit_leases(&mut self, until: u64, written_before: Timestamp) {
-        for (version, ttl_ms) in self.ttls_ms.iter().take_while(|(version, _)| **version <= until) {
-            let Some(key) = self.values.find(version) else { continue };
-            let Some(old) = self.by_key.find(key).map(VersionedValue::raw_deadline) else {
-                continue;
-            };
-            let latest = written_before + Duration::from_millis(*ttl_ms);
-            if latest < old {
-                self.by_key.update(key, |entry| entry.set_deadline(latest));
-                self.deadlines.take(&(old, *version));
-                self.deadlines.insert((latest, *version), ());
-            }
-        }
     }
 
     /// The versions and keys of a slice of the values whose time is over.

@@ -7,7 +7,7 @@ use crate::id::Incarnation;
 use crate::limits::Limits;
 use crate::log::fetch::MAX_NAMED;
 use crate::log::model::{Choices, Size, run};
-use crate::log::{DeltaEntry, DeltaOp, DropReason, Head, Lease, LogCopy, LogDelta, Taken};
+use crate::log::{DeltaEntry, DeltaOp, DropReason, Head, Lease, LogCopy, LogDelta, SLICE, Taken};
 use crate::time::Timestamp;
 
 struct Random(StdRng);
@@ -265,4 +265,24 @@ fn a_key_that_expires_during_a_fetch_does_not_return_with_it() {
     assert!(copy.expire(fetch.as_deref_mut(), later));
     assert_eq!(copy.take(&mut fetch, &part(3), &limits, later), Ok(Taken::Advanced));
     assert_eq!(copy.get("k").map(|entry| entry.value()), Some(None));
+}
+
+#[test]
+fn limited_leases_end_as_their_parts_arrive_so_the_last_part_leaves_no_work() {
+    let (mut copy, mut fetch, limits) = (LogCopy::new(), None, Limits::default());
+    let (old, now) = (3 * SLICE as u64, Timestamp::from_millis(20_000));
+    copy.limit_leases(old, Timestamp::ZERO);
+    let renewed = |version: u64| DeltaEntry {
+        key: version.to_string().into(),
+        ..set("", version, Some(10_000))
+    };
+    let state = whole(old + 1, 0, (1..=old + 1).map(renewed).collect());
+    for (from, to) in [(0, old), (old, old + 1)] {
+        let entries = state.entries[from as usize..to as usize].to_vec();
+        copy.take(&mut fetch, &LogDelta { from, to, entries, ..state.clone() }, &limits, now)
+            .unwrap();
+    }
+    copy.check_state().unwrap();
+    assert_eq!(copy.entries().filter(|(_, entry)| entry.is_readable()).count(), 1);
+    assert_eq!(copy.next_deadline(), Some(Timestamp::from_millis(30_000)));
 }

@@ -98,10 +98,8 @@ impl Node {
         match taken {
             Ok(Taken::Advanced) => {
                 self.out.counters.deltas_applied += 1;
-                if is_first {
-                    // The peer may have added entries to a first copy that the owner has dropped.
-                    member.copy.limit_leases(member.least.version, member.least.arrived_at, now);
-                } else {
+                // The peer may have added entries to a first copy that the owner has dropped.
+                if !is_first {
                     account = Account::Log { owner };
                 }
                 if let Some(transfer) = member.transfer.as_mut().filter(|_| member.fetch.is_none())
