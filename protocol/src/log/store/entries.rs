@@ -153,16 +153,17 @@ impl Entries {
         from: u64,
         to: u64,
     ) -> impl Iterator<Item = (u64, &Key, &VersionedValue)> {
-        let (mut keys, mut read) = (self.keys(from, to), 0);
+        let (mut keys, mut read, mut found) = (self.keys(from, to), 0, Vec::new());
         std::iter::from_fn(move || {
             // Most ranges are short.
             if read > 0 && read % PREFETCHED == 0 {
-                self.by_key.prefetch(keys.clone().map(|(_, key)| key));
+                found = self.by_key.find_together(keys.clone().map(|(_, key)| key));
             }
+            let entry = found.get(read % PREFETCHED).copied();
             read += 1;
             // Every version in the indexes has an entry; see `check`.
             let (version, key) = keys.next()?;
-            Some((version, key, self.by_key.find(key)?))
+            Some((version, key, entry.unwrap_or_else(|| self.by_key.find(key))?))
         })
     }
 

@@ -121,13 +121,10 @@ impl Ord for Key {
 /// Numbers that sort like the texts. Comparing them takes a few instructions, and the keys of a log
 /// often have a common prefix.
 #[inline]
-fn words(bytes: &[u8; INLINE]) -> [u64; 3] {
-    let word = |at: usize| {
-        let word = bytes.get(at..).and_then(|bytes| bytes.first_chunk());
-        u64::from_be_bytes(word.copied().unwrap_or_default())
-    };
-    // The last two overlap.
-    [word(0), word(8), word(INLINE - 8)]
+fn words(bytes: &[u8; INLINE]) -> (u128, u64) {
+    // They overlap.
+    let (first, last) = (bytes.first_chunk().copied(), bytes.last_chunk().copied());
+    (first.map_or(0, u128::from_be_bytes), last.map_or(0, u64::from_be_bytes))
 }
 
 /// A text to search for among keys.
@@ -135,7 +132,7 @@ fn words(bytes: &[u8; INLINE]) -> [u64; 3] {
 pub(crate) struct Probe<'a> {
     bytes: &'a [u8],
     /// As [`Key::start`].
-    words: [u64; 3],
+    words: (u128, u64),
 }
 
 impl<'a> Probe<'a> {
@@ -143,6 +140,10 @@ impl<'a> Probe<'a> {
         let mut start = [0; INLINE];
         start.iter_mut().zip(text.bytes()).for_each(|(to, from)| *to = from);
         Probe { bytes: text.as_bytes(), words: words(&start) }
+    }
+
+    pub(super) fn of(key: &'a Key) -> Probe<'a> {
+        Probe { bytes: key.as_bytes(), words: words(key.start()) }
     }
 
     /// Compares a key with the text.

@@ -99,19 +99,27 @@ impl<V> SortedMap<V> {
     }
 
     /// Loads what a search for the first [`PREFETCHED`] keys will read into the processor's cache.
+    pub(super) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k Key>) {
+        black_box(self.find_together(keys));
+    }
+
+    /// The values of the first [`PREFETCHED`] keys; none if single searches are as fast.
     ///
     /// One search waits for memory a dozen times in a row. Here all go down the tree together, so
     /// that the waits overlap.
-    pub(super) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k Key>) {
-        let Some(root) = self.root.as_deref().filter(|_| self.len > CACHED) else { return };
-        let mut searches: Vec<_> = keys.take(PREFETCHED).map(|key| (key, root)).collect();
+    pub(super) fn find_together<'k>(&self, keys: impl Iterator<Item = &'k Key>) -> Vec<Option<&V>> {
+        let Some(root) = self.root.as_deref().filter(|_| self.len > CACHED) else {
+            return Vec::new();
+        };
+        let keys: Vec<_> = keys.take(PREFETCHED).collect();
+        let mut searches: Vec<_> = keys.into_iter().map(|key| (Probe::of(key), root)).collect();
         let mut sum = 0;
         while let Some((_, Node::Branch(_))) = searches.first() {
-            for (key, node) in &mut searches {
+            for (probe, node) in &mut searches {
                 if let Node::Branch(children) = node
-                    && let Some((_, child)) = children.get(child_of(children, |it| it.cmp(key)))
+                    && let Some(child) = children.get(child_of(children, |it| probe.order_of(it)))
                 {
-                    *node = child;
+                    *node = &child.1;
                 }
             }
             sum += searches.iter().map(|(_, node)| node.len()).sum::<usize>();
@@ -122,26 +130,31 @@ impl<V> SortedMap<V> {
                 };
             }
         }
-        // Long keys are stored elsewhere, so the binary searches in the leaves also take turns.
-        let leaves = searches.into_iter().filter_map(|(key, node)| match node {
-            Node::Leaf(entries) => Some((key, &entries[..])),
-            Node::Branch(_) => None,
-        });
+        // Long keys are stored elsewhere, so the steps of `search` in the leaves also take turns.
+        let mut found = vec![None; searches.len()];
+        let leaves =
+            searches.iter().zip(&mut found).filter_map(|((probe, node), found)| match node {
+                Node::Leaf(entries) => Some((probe, &entries[..], found)),
+                Node::Branch(_) => None,
+            });
         let mut searches: Vec<_> = leaves.collect();
         while !searches.is_empty() {
-            let middles = searches.iter().filter_map(|(_, rest)| rest.get(rest.len() / 2));
-            let ends = middles.flat_map(|(key, _)| [key.as_bytes().first(), key.as_bytes().last()]);
-            sum += ends.flatten().map(|byte| usize::from(*byte)).sum::<usize>();
-            searches.retain_mut(|(key, rest)| {
-                let (low, [(middle, _), high @ ..]) = rest.split_at(rest.len() / 2) else {
+            for (_, rest, _) in &searches {
+                let key = rest.get(rest.len() / 2).map_or(&[][..], |(key, _)| key.as_bytes());
+                sum += usize::from(key.first().unwrap_or(&0) ^ key.last().unwrap_or(&0));
+            }
+            searches.retain_mut(|(probe, rest, found)| {
+                let (low, [(middle, value), high @ ..]) = rest.split_at(rest.len() / 2) else {
                     return false;
                 };
-                let order = middle.cmp(key);
+                let order = probe.order_of(middle);
                 *rest = if order.is_lt() { high } else { low };
+                **found = order.is_eq().then_some(value);
                 order.is_ne()
             });
         }
         black_box(sum);
+        found
     }
 }
 
@@ -211,7 +224,7 @@ impl<K, V> Node<K, V> {
         loop {
             match node {
                 Node::Leaf(entries) => {
-                    let at = entries.binary_search_by(|(key, _)| order_of(key)).ok()?;
+                    let at = search(entries, &order_of).ok()?;
                     return entries.get(at).map(|(_, value)| value);
                 }
                 Node::Branch(children) => node = &children.get(child_of(children, &order_of))?.1,
@@ -232,6 +245,23 @@ impl<K, V> Node<K, V> {
             Node::Branch(children) => children.len(),
         }
     }
+}
+
+/// A binary search in a leaf. That of the standard library reads other keys than those that have
+/// been prefetched.
+fn search<K, V>(
+    entries: &[Entry<K, V>],
+    order_of: impl Fn(&K) -> Ordering,
+) -> Result<usize, usize> {
+    let (mut start, mut rest) = (0, entries);
+    while let (low, [(middle, _), high @ ..]) = rest.split_at(rest.len() / 2) {
+        match order_of(middle) {
+            Ordering::Less => (start, rest) = (start + low.len() + 1, high),
+            Ordering::Equal => return Ok(start + low.len()),
+            Ordering::Greater => rest = low,
+        }
+    }
+    Err(start)
 }
 
 /// The child that contains the key, if any does.

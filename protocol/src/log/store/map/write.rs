@@ -3,7 +3,7 @@
 use std::iter::Peekable;
 use std::sync::Arc;
 
-use super::{Child, Entry, MapKey, Node, SortedMap, child_of};
+use super::{Child, Entry, MapKey, Node, SortedMap, child_of, search};
 
 /// Additional capacity when a node is full. It is small, because most nodes are not written again.
 const GROWTH: usize = 4;
@@ -45,7 +45,7 @@ impl<K: MapKey, V: Clone> SortedMap<V, K> {
         loop {
             match Arc::make_mut(node) {
                 Node::Leaf(entries) => {
-                    let found = entries.binary_search_by(|(it, _)| it.cmp(key)).ok();
+                    let found = search(entries, |it| it.cmp(key)).ok();
                     let entry = found.and_then(|at| entries.get_mut(at));
                     return entry.map(|(_, value)| change(value)).is_some();
                 }
@@ -91,7 +91,7 @@ impl<K: MapKey, V: Clone, I: Iterator<Item = Entry<K, V>>, F: FnMut(Entry<K, V>)
             Node::Leaf(entries) => {
                 while let Some(entry) = self.entries.next_if(is_below) {
                     let rest = entries.get(at..).unwrap_or_default();
-                    let found = rest.binary_search_by(|(key, _)| key.cmp(&entry.0));
+                    let found = search(rest, |key| key.cmp(&entry.0));
                     at += found.unwrap_or_else(|at| at);
                     if let Some(slot) = entries.get_mut(at).filter(|_| found.is_ok()) {
                         (self.replaced)(std::mem::replace(slot, entry));
@@ -162,7 +162,7 @@ fn split_branch<K: MapKey, V>(
 fn remove<K: MapKey, V: Clone>(node: &mut Arc<Node<K, V>>, key: &K) -> Option<Entry<K, V>> {
     match Arc::make_mut(node) {
         Node::Leaf(entries) => {
-            let at = entries.binary_search_by(|(it, _)| it.cmp(key)).ok()?;
+            let at = search(entries, |it| it.cmp(key)).ok()?;
             let removed = entries.remove(at);
             if entries.capacity() > entries.len() + 2 * GROWTH {
                 entries.shrink_to(entries.len() + GROWTH);
