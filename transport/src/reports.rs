@@ -64,7 +64,8 @@ impl Reports {
 
 fn is_new(recent: &mut HashMap<SocketAddr, Instant>, addr: SocketAddr, now: Instant) -> bool {
     let is_recent = |at: &Instant| now.saturating_duration_since(*at) < INTERVAL;
-    if recent.len() >= REMEMBERED {
+    // Before the table grows, so that it has room only for the addresses of one interval.
+    if recent.len() >= REMEMBERED.min(recent.capacity()) {
         recent.retain(|_, at| is_recent(at));
     }
     match recent.get(&addr) {
@@ -118,6 +119,18 @@ mod tests {
         tokio::time::advance(INTERVAL).await;
         reports.tell(unreachable(2_000), &sender, &counters);
         assert!(inbox.try_recv().is_some(), "there is room again");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn addresses_that_come_and_go_do_not_pile_up() {
+        let (sender, mut inbox) = inbox(InboxLimits::default());
+        let (reports, counters) = (Reports::default(), TransportCounters::default());
+        for port in 1..=500 {
+            assert!(reports.tell(unreachable(port), &sender, &counters));
+            inbox.try_recv().unwrap();
+            tokio::time::advance(INTERVAL / 4).await;
+        }
+        assert!(reports.told.lock().unwrap()[0].capacity() < 32);
     }
 
     #[tokio::test(start_paused = true)]

@@ -49,6 +49,12 @@ impl Allowances {
         };
         allowances.get_or_insert(Arc::clone(node_id), full).clone()
     }
+
+    /// Forgets the allowances that equal a new one.
+    pub(crate) fn forget_unused(&self, now: Instant) {
+        let mut allowances = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        allowances.retain(|_, it| !(it.bucket.is_unused(now) && it.connections.is_unused(now)));
+    }
 }
 
 /// The bucket of one identity.
@@ -58,6 +64,12 @@ pub struct SharedBucket(Arc<Mutex<Bucket>>);
 impl SharedBucket {
     fn new(burst: u32, per_second: u32) -> Self {
         Self(Arc::new(Mutex::new(Bucket::new(burst, per_second, Instant::now()))))
+    }
+
+    /// Whether it is full, and no connection has it.
+    fn is_unused(&self, now: Instant) -> bool {
+        Arc::strong_count(&self.0) == 1
+            && self.0.lock().unwrap_or_else(PoisonError::into_inner).is_full(now)
     }
 
     /// Takes a token, or returns how long to wait for one.
@@ -87,6 +99,11 @@ impl Bucket {
         self.filled = now;
     }
 
+    fn is_full(&mut self, now: Instant) -> bool {
+        self.fill(now);
+        self.tokens >= self.burst
+    }
+
     fn take(&mut self, now: Instant) -> Result<(), Duration> {
         self.fill(now);
         if self.tokens >= 1.0 {
@@ -110,6 +127,23 @@ mod tests {
         while first.take(now).is_ok() {}
         assert!(allowances.of(&mallory).bucket.take(now).is_err());
         assert!(allowances.of(&bob).bucket.take(now).is_ok());
+    }
+
+    #[test]
+    fn a_peer_is_forgotten_once_it_has_no_connection_and_owes_nothing() {
+        let allowances = Allowances::default();
+        let _connected = allowances.of(&"connected".into()).bucket;
+        drop(allowances.of(&"gone".into()));
+        let hasty = allowances.of(&"hasty".into());
+        let now = Instant::now();
+        while hasty.connections.take(now).is_ok() {}
+        drop(hasty);
+        let left_after = |seconds| {
+            allowances.forget_unused(now + Duration::from_secs(seconds));
+            allowances.0.lock().unwrap().iter().map(|(id, _)| id.to_string()).collect::<Vec<_>>()
+        };
+        assert_eq!(left_after(1), ["hasty", "connected"]);
+        assert_eq!(left_after(3), ["connected"]);
     }
 
     #[test]

@@ -83,6 +83,13 @@ impl Backoffs {
         self.failing.put(subject, failing);
     }
 
+    /// Forgets the addresses that nobody dials any more.
+    pub(crate) fn forget_unused(&mut self, now: Instant) {
+        while self.failing.peek_lru().is_some_and(|(_, it)| it.not_before + LONGEST_TAKEN <= now) {
+            self.failing.pop_lru();
+        }
+    }
+
     /// A node was found, and has accepted this one.
     pub fn succeeded(&mut self, addr: SocketAddr, node: &Arc<str>) {
         self.failing.pop(&(addr, None));
@@ -131,6 +138,23 @@ mod tests {
         assert!(distinct.len() > 10, "no jitter: {waits:?}");
         backoffs.succeeded(addr, &"n".into());
         assert_eq!(backoffs.not_before(addr, None, now), None);
+    }
+
+    #[test]
+    fn an_address_is_forgotten_when_it_is_no_longer_dialled() {
+        let mut backoffs = Backoffs::default();
+        let [gone, down]: [SocketAddr; 2] =
+            ["192.0.2.1:7", "192.0.2.2:7"].map(|addr| addr.parse().unwrap());
+        let start = Instant::now();
+        backoffs.failed(down, None, false, start);
+        backoffs.failed(gone, None, false, start);
+        for minutes in 1..=3 {
+            let now = start + Duration::from_secs(60 * minutes);
+            assert_eq!(backoffs.in_a_row(gone), 1);
+            backoffs.failed(down, None, false, now);
+            backoffs.forget_unused(now);
+        }
+        assert_eq!((backoffs.failing.len(), backoffs.in_a_row(down)), (1, 4));
     }
 
     #[test]

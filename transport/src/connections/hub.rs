@@ -114,6 +114,12 @@ impl<P: Protocol> Hub<P> {
         self.connections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Frees what is no longer needed of peers that have gone.
+    pub(crate) fn forget_unused(&self, now: Instant) {
+        self.allowances.forget_unused(now);
+        self.connections().backoffs.forget_unused(now);
+    }
+
     /// Starts a task that ends with the transport.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.tasks.spawn(Box::pin(task));

@@ -1,4 +1,4 @@
-//! Closes connections that are broken, idle, redundant or too many.
+//! Closes connections that are broken, idle, redundant or too many, and forgets departed peers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,6 +40,7 @@ pub(crate) async fn tend<P: Protocol>(hub: Arc<Hub<P>>) {
             }
         }
         evict(&links, hub.config.max_connections, now);
+        hub.forget_unused(now);
         if let Some(failures) = hub.sink.summary() {
             tracing::warn!(
                 listening = ?hub.locals,
