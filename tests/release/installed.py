@@ -1,4 +1,4 @@
-"""Runs a secure cluster of three from what a user has installed, outside the checkout."""
+"""Runs a cluster of three from what a user has installed, outside the checkout."""
 
 import argparse
 import re
@@ -38,10 +38,10 @@ def of_programs(program: Path) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", type=Path)
-    parser.add_argument("--readme", action="store_true", help="it is the README's program")
+    parser.add_argument("--readme", action="store_true", help="it is used like the README's program")
     args = parser.parse_args()
     (of_programs if args.readme else of_agents)(args.binary.resolve())
-    print(f"three nodes of {args.binary} form a cluster over QUIC")
+    print(f"three nodes of {args.binary} form a cluster")
 
 
 if __name__ == "__main__":
