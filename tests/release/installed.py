@@ -38,7 +38,7 @@ def of_programs(program: Path) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", type=Path)
-    parser.add_argument("--readme", action="store_true", help="it is used like the README's program")
+    parser.add_argument("--readme", action="store_true", help="it acts like the README's program")
     args = parser.parse_args()
     (of_programs if args.readme else of_agents)(args.binary.resolve())
     print(f"three nodes of {args.binary} form a cluster")
