@@ -108,7 +108,7 @@ fn nodes_that_start_together_open_few_connections_beyond_their_sets() {
     for seed in 0..3 {
         let mut sim = Sim::new(seed);
         (sim.checker, sim.tap) = (None, Some(Vec::new()));
-        // Within five rounds, in each of which many seats change hands.
+        // Within five rounds, in each of which many slots change hands.
         for index in 0..100 {
             let host = sim.add_host_with(Sim::config(&format!("node-{index}")), link(12), &[0]);
             sim.start(host);
@@ -119,7 +119,7 @@ fn nodes_that_start_together_open_few_connections_beyond_their_sets() {
         let pair =
             |message: &Captured| (message.from.min(message.to), message.from.max(message.to));
         let connections = sim.tap.iter().flatten().map(pair).collect::<BTreeSet<_>>().len();
-        // Each node dials its six seats, and at first three peers. Without the wait there are over 900.
+        // Each node dials its six slots, and at first three peers. Without the wait there are over 900.
         assert!((500..=820).contains(&connections), "seed {seed}: {connections}");
     }
 }

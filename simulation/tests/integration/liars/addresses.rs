@@ -82,6 +82,10 @@ fn one_peer_that_sees_everybody_at_the_address_of_a_victim_sends_nobody_there() 
             sim.start(host);
         }
         sim.expect_within(10, "all see all", Sim::all_see_all);
+        // A node without any vote has to believe the first one.
+        sim.expect_within(10, "all have an address", |sim| {
+            sim.host(0).snapshot().nodes().all(|node| !node.advertise_addrs().is_empty())
+        });
         let mut mallory = Puppet::member(&mut sim, "mallory", &[]);
         mallory.your_addr = Some(victim());
         let mut answered = 0;
