@@ -83,6 +83,7 @@ mod log;
 mod members;
 pub mod message;
 mod node;
+mod partners;
 mod path;
 mod snapshot;
 mod time;

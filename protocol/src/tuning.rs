@@ -61,10 +61,6 @@ pub(crate) const CLOSED_WINDOW: usize = 1;
 /// What gossip accepts in reply, in bytes.
 pub(crate) const GOSSIP_WINDOW: usize = 16 << 10;
 
-/// What a strained node accepts of further gossip. Few long replies cost less CPU time than many
-/// digests.
-pub(crate) const STRAINED_WINDOW: usize = 64 << 10;
-
 /// Scattered loss makes no window smaller than this, in bytes.
 pub(crate) const LOSSY_WINDOW: usize = 48 << 10;
 
@@ -227,9 +223,9 @@ pub(crate) const BAN: Duration = Duration::from_secs(3_600);
 
 // Own pauses and deafness, addresses, digests and heartbeats.
 
-/// How often one seat is drawn again. A faster rotation costs handshakes, and leaves more unused
+/// How often one slot of the active set is drawn again. A faster rotation costs handshakes, and leaves more unused
 /// connections open.
-pub(crate) const SEAT_ROTATION: Duration = Duration::from_secs(60);
+pub(crate) const SLOT_ROTATION: Duration = Duration::from_secs(60);
 
 /// A new node knows its cluster when no member has arrived for this long, or at the latest after the
 /// second time: in a large cluster, members may arrive all the time.

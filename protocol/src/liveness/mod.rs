@@ -28,7 +28,7 @@ use rand::seq::IteratorRandom;
 
 use crate::config::Config;
 use crate::id::NodeId;
-use crate::members::Member;
+use crate::members::{Member, Members};
 use crate::time::Timestamp;
 use crate::tuning::PROBES_PER_ROUND;
 
@@ -39,6 +39,9 @@ use probe::Probe;
 pub(crate) use report::HeartbeatReport;
 use vitals::Detector;
 pub(crate) use vitals::{Vitals, calm_timeout};
+
+/// How many suspects are asked themselves in a round.
+const MAX_SEARCHED: usize = 8;
 
 /// What the next round of gossip has to do for liveness.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,16 +84,18 @@ impl Liveness {
         }
     }
 
-    /// A round begins `late`. `slowest` is the longest gossip interval of any live member.
-    pub(crate) fn start_round(&mut self, late: Duration, slowest: Duration) {
+    /// A round begins `late`.
+    pub(crate) fn start_round(&mut self, late: Duration, members: &Members) {
+        let live = members.iter().filter(|(_, member)| member.is_live());
+        let slowest = live.filter_map(|(_, it)| it.contact.interval).max().unwrap_or_default();
         self.detector.update();
         self.detector.set_slowest(slowest);
         self.health.record_lateness(late);
-        self.budget = if self.health.is_strained() { 1 } else { PROBES_PER_ROUND };
+        self.budget = PROBES_PER_ROUND;
     }
 
-    /// The mode of this round, with at most `count` suspects.
-    pub(crate) fn take_mode(&mut self, count: usize, rng: &mut impl RngExt) -> Mode {
+    /// The mode of this round.
+    pub(crate) fn take_mode(&mut self, rng: &mut impl RngExt) -> Mode {
         if self.health.is_strained() {
             Mode::Strained
         } else if self.health.take_hurry() {
@@ -98,7 +103,9 @@ impl Liveness {
         } else if self.suspects.is_empty() {
             Mode::Normal
         } else {
-            Mode::Searching(self.suspects.keys().sample(rng, count).into_iter().cloned().collect())
+            Mode::Searching(
+                self.suspects.keys().sample(rng, MAX_SEARCHED).into_iter().cloned().collect(),
+            )
         }
     }
 

@@ -2,8 +2,16 @@
 
 use std::time::Duration;
 
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+
 use super::health::SelfHealth;
 use super::vitals::{Detector, Standing, Vitals, calm_timeout};
+use super::{Liveness, Network};
+use crate::config::Config;
+use crate::digest::MemberHash;
+use crate::id::Incarnation;
+use crate::members::Members;
 use crate::time::Timestamp;
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -269,4 +277,53 @@ fn sleep_is_no_pause_but_a_late_round_is() {
     assert_eq!(health.tick(at(500), at(375)), None);
     assert_eq!(health.tick(at(500), at(630)), Some(millis(255)));
     assert_eq!(health.tick(at(1_130), at(1_131)), Some(millis(501)), "longer than an interval");
+}
+
+#[test]
+fn a_member_that_keeps_stalling_gains_time_only_for_itself() {
+    let (mut detector, health) = (detector(), SelfHealth::new(INTERVAL, at(0)));
+    let mut stalling = Vitals::new(1, at(0), &detector);
+    let other = Vitals::new(1, at(0), &detector);
+    let usual = other.timeout(&detector);
+    // After long silences, it stays just below the timeout of the others, again and again.
+    let silences = [9_000; 5].into_iter().chain([2_400; 10]);
+    silences.zip(2..).fold(0, |last, (silence, heartbeat)| {
+        stalling.record(heartbeat, millis(0), at(last + silence), &health, &mut detector);
+        detector.update();
+        last + silence
+    });
+    assert!(stalling.timeout(&detector) > usual * 2);
+    assert_eq!(other.timeout(&detector), usual);
+}
+
+#[test]
+fn about_128_of_a_thousand_nodes_probe_a_suspect() {
+    let config = Config::lan("cluster", "node");
+    let (liveness, mut members) =
+        (Liveness::new(&config, at(0)), Members::new(MemberHash::new(1, u64::MAX)));
+    let timeout = calm_timeout(INTERVAL, config.phi_threshold);
+    let now = at(0) + timeout;
+    for boot in 0..1_000 {
+        let heard_at = if boot == 0 { at(0) } else { now };
+        let member =
+            liveness.new_member(Incarnation { generation_id: 1, boot }, 1, millis(0), heard_at);
+        members.insert(format!("{boot:03}").into(), member);
+    }
+    let mut liveness = liveness;
+    liveness.find_suspects(&mut members, now);
+    let probes = |lot| {
+        let network = Network {
+            is_within_reach: &|_| true,
+            is_restricted: false,
+            round_trip: millis(1),
+            lot,
+        };
+        liveness
+            .clone()
+            .judge(&members, &network, &mut StdRng::seed_from_u64(lot), now)
+            .probes
+            .len()
+    };
+    let count: usize = (0..1_000).map(probes).sum();
+    assert!((100..160).contains(&count), "{count}");
 }

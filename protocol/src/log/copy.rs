@@ -57,6 +57,10 @@ impl LogCopy {
         LogCopy::default()
     }
 
+    pub(crate) fn store(&self) -> &Entries {
+        &self.entries
+    }
+
     /// Lets this bin free the large states that the copy and its fetches drop.
     pub(crate) fn set_bin(&mut self, bin: Bin) {
         self.entries.bin = bin;

@@ -19,10 +19,8 @@ mod head;
 #[allow(clippy::indexing_slicing)]
 pub(crate) mod model;
 mod own_log;
-mod plan;
 mod reserved;
 mod store;
-mod train;
 
 #[cfg(test)]
 mod tests;
@@ -37,7 +35,6 @@ pub use head::Head;
 pub(crate) use head::Owner;
 pub use own_log::{Draft, Writes};
 pub(crate) use own_log::{FirstEntry, OwnLog};
-pub(crate) use plan::{LogToSend, PeerView, PendingLog, Planned};
 pub(crate) use reserved::*;
 pub(crate) use store::SLICE;
 pub(crate) use store::entries::ENTRY_OVERHEAD;
@@ -46,7 +43,6 @@ pub(crate) use store::map::{Difference, SortedMap};
 pub use store::root::Root;
 pub(crate) use store::trash::{Bin, Trash};
 pub use store::value::VersionedValue;
-pub(crate) use train::{Train, TrainBudget};
 
 /// The highest version, heartbeat and generation. It leaves room for calculations without overflow.
 pub(crate) const MAX_VERSION: u64 = 1 << 62;

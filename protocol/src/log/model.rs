@@ -8,11 +8,9 @@ use std::time::Duration;
 
 use crate::id::{Incarnation, NodeId};
 use crate::limits::Limits;
-use crate::log::plan::Planned;
-use crate::log::{
-    DropReason, Fetch, Head, LogCopy, LogDelta, LogToSend, OwnLog, PeerView, Taken, VersionedValue,
-};
+use crate::log::{DropReason, Fetch, Head, LogCopy, LogDelta, OwnLog, Taken, VersionedValue};
 use crate::time::Timestamp;
+use crate::transfers::{LogToSend, PeerView, Planned};
 
 const GRACE: Duration = Duration::from_millis(40);
 

@@ -12,14 +12,14 @@ use crate::limits::Exceeded;
 use crate::liveness::Vitals;
 use crate::log::{
     Fetch, ForgetRequest, KEY_ADDRS, KEY_INTERVAL, KEY_PROTOCOL, KEY_STATUS, LogCopy, LogDelta,
-    PeerView, Progress, STATUS_LEFT, decode_addrs, decode_candidates,
+    Progress, STATUS_LEFT, decode_addrs, decode_candidates,
 };
 use crate::members::LeastState;
-use crate::members::reach::Reach;
+use crate::partners::Reach;
 use crate::path::Path;
 use crate::snapshot::NodeStatus;
 use crate::time::Timestamp;
-use crate::transfers::Transfer;
+use crate::transfers::{PeerView, Transfer};
 use crate::wire::VersionRange;
 
 /// The latest incarnation of another node.

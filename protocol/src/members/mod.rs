@@ -2,7 +2,6 @@
 
 mod current_set;
 mod member;
-mod reach;
 mod removed;
 
 use std::sync::Arc;

@@ -27,25 +27,24 @@ use rand::{RngExt, SeedableRng};
 
 use crate::config::Config;
 use crate::digest::MemberHash;
-use crate::error::{ConfigError, DecodeError};
+use crate::error::ConfigError;
 use crate::event::Notice;
 use crate::id::{ChitchatId, Incarnation};
 use crate::limits::LinkLimits;
 use crate::liveness::Liveness;
 use crate::log::{SortedMap, Trash};
 use crate::members::Members;
+use crate::partners::Partners;
 use crate::path::{Origin, Path, Target};
 use crate::snapshot::ClusterStateSnapshot;
 use crate::time::Timestamp;
 use crate::transfers::{Reader, Settings, Source};
-use crate::wire::{self, Body, Frame, Packet, Version};
 
 use exchange::Exchanges;
 use outputs::Outputs;
 use own::OwnNode;
 use own::leave::Leaving;
 use push::Pushes;
-use receive::Encoding;
 use replication::ledger::Ledger;
 use round::contacts::Contacts;
 use round::gossip::Rounds;
@@ -71,6 +70,7 @@ pub struct Node {
     members: Members,
     liveness: Liveness,
     exchanges: Exchanges,
+    partners: Partners,
     rounds: Rounds,
     seeds: Seeds,
     contacts: Contacts,
@@ -109,6 +109,7 @@ impl Node {
             members: Members::new(member_hash),
             liveness: Liveness::new(&config, now),
             exchanges: Exchanges::new(&config.limits, settings),
+            partners: Partners::new(&config, link.max_peers),
             seeds: Seeds::new(config.gossip_interval, now),
             contacts: Contacts::default(),
             leaving: None,
@@ -188,40 +189,8 @@ impl Node {
         self.advance(now);
         self.out.counters.messages_received += 1;
         self.out.counters.bytes_received += bytes.len() as u64;
-        let limits = wire::DecodeLimits {
-            versions: self.config.wire_versions,
-            ..wire::DecodeLimits::from(&self.config.limits)
-        };
-        let frame = match Frame::parse(bytes, &limits) {
-            Ok(frame) => frame,
-            Err(DecodeError::UnsupportedVersion { .. }) => {
-                self.reject_version(origin, bytes);
-                return;
-            }
-            Err(_) => {
-                self.out.counters.rejected_malformed += 1;
-                return;
-            }
-        };
-        if frame.cluster_id_hash() != self.own.cluster_id_hash {
-            self.out.counters.rejected_cluster += 1;
-            return;
-        }
-        match frame.packet() {
-            Ok(Packet { body: Body::Message(mut message), version, annex, .. }) => {
-                if self.name_sender(origin, &mut message) {
-                    let version = Version::from_byte(version).unwrap_or(Version::OLDEST);
-                    self.receive(
-                        origin,
-                        &message,
-                        Encoding { len: bytes.len(), version, annex: annex.as_ref() },
-                    );
-                }
-            }
-            Ok(Packet { body: Body::Unsupported { .. }, .. }) => {
-                self.handle_unsupported(origin, &frame);
-            }
-            Err(_) => self.out.counters.rejected_malformed += 1,
+        if let Err(dropped) = self.receive(origin, bytes) {
+            dropped.record(origin, &mut self.out.counters);
         }
     }
 
@@ -260,7 +229,8 @@ impl Node {
     /// Long replies are created piece by piece, when everything before has been taken. See
     /// [`Node::has_transmit`].
     pub fn poll_transmit(&mut self) -> Option<Transmit> {
-        if self.out.transmits.is_empty() {
+        if self.out.transmits.is_empty() && self.is_replying() {
+            self.own.seal(&self.config);
             self.continue_reply();
             self.continue_serving();
         }

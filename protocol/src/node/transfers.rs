@@ -1,18 +1,25 @@
 //! Routes between messages and the [transfers](crate::transfers).
 
+use std::time::Duration;
+
 use crate::digest::Layout;
 use crate::event::Notice;
 use crate::id::NodeId;
-use crate::log::{LogDelta, LogToSend, PeerView, PendingLog};
+use crate::log::LogDelta;
 use crate::members::Member;
 use crate::message::Header;
 use crate::node::receive::Context;
+use crate::node::replication::ledger::Account;
 use crate::node::timers::Timer;
+use crate::node::view::Machines;
 use crate::node::{Node, View};
 use crate::time::Timestamp;
-use crate::transfers::{Logs, Order, PulledPart, Request, Transfer, TransferStatus};
-use crate::tuning::STALL;
-use crate::wire::{Annex, Held, Version};
+use crate::transfers::{
+    Arrival, Collected, LogToSend, Logs, Order, PeerView, PendingLog, PulledPart, Request,
+    Transfer, TransferStatus,
+};
+use crate::tuning::{PRICE_OF_MISMATCH, PRICE_OF_OLD_ENTRY, STALL};
+use crate::wire::{Annex, Held, Piece, Version};
 
 impl<'a> Logs<'a> for View<'a> {
     fn header(self, nonce: u64, echo: u64) -> Header<'a> {
@@ -35,6 +42,67 @@ impl Node {
         let idle = transfer.idle_for(now);
         idle > STALL.of(self.config.gossip_interval)
             + self.liveness.health.forgiven(now - idle, now)
+    }
+
+    /// Passes a delta with a verified head to the reader, and charges the work. True if it made
+    /// progress.
+    pub(super) fn collect(
+        &mut self,
+        delta: &LogDelta<'_>,
+        piece: Option<Piece>,
+        context: &Context<'_>,
+    ) -> bool {
+        let (owner, peer, now) = (&*delta.node_id, &*context.header.sender.node_id, self.now);
+        let (in_exchange, is_pulled) = (context.in_exchange, context.is_pulled());
+        let from = (Arrival { peer, piece, in_exchange, is_pulled, now }, || context.peer());
+        let collected = self.reader.collect(&mut self.members, delta, from, &self.config.limits);
+        let Some(member) = self.members.get_mut(owner) else { return false };
+        let is_first = !member.has_changed();
+        let old_entries = u32::try_from(member.copy.take_old_entries()).unwrap_or(u32::MAX);
+        let mut price = PRICE_OF_OLD_ENTRY * old_entries;
+        let mut account = Account::Relay { owner, peer };
+        let counters = &mut self.out.counters;
+        match collected {
+            Collected::Advanced => {
+                counters.deltas_applied += 1;
+                // The peer may have added entries to a first copy that the owner has dropped.
+                if !is_first {
+                    account = Account::Log { owner };
+                }
+                self.note_changes(if delta.from == 0 {
+                    1
+                } else {
+                    delta.entries.len().max(1) as u64
+                });
+                self.after_change(owner, context);
+                if is_first && owner == peer {
+                    self.push_newcomer(delta.owner(), delta.incarnation);
+                }
+            }
+            Collected::Staged => counters.deltas_staged += 1,
+            Collected::Offered { is_news } => return is_news,
+            Collected::Unwanted => {}
+            Collected::Stale => counters.deltas_stale += 1,
+            Collected::Gap => counters.deltas_with_gap += 1,
+            Collected::Frozen { is_first } => {
+                counters.deltas_frozen += 1;
+                if is_first {
+                    self.out.notify(Notice::OwnerFrozen { id: self.members.public_id(owner) });
+                }
+            }
+            Collected::Mismatch { is_blameless } => {
+                counters.deltas_mismatched += 1;
+                price = if is_blameless { Duration::ZERO } else { price + PRICE_OF_MISMATCH };
+            }
+        }
+        self.ledger.charge(account, price, now);
+        if matches!(collected, Collected::Advanced | Collected::Staged) {
+            return true;
+        }
+        let version = delta.head.version;
+        tracing::debug!(?owner, version, ?peer, reason = ?collected, "dropped a delta");
+        // The parts have been dropped, and this peer can begin again at once.
+        collected == Collected::Mismatch { is_blameless: true }
     }
 
     /// Finds further sources for the transfers in a reply.
@@ -151,8 +219,7 @@ impl Node {
             is_proven: context.proven,
             round_trip: self.exchanges.round_trip_to(self.round_trip_to(Some(&reader))),
         };
-        let Node { config, link, now, own, members, source, .. } = self;
-        let view = View { config, link: *link, now: *now, own, members };
+        let (view, Machines { source, .. }) = self.split();
         if let Some((target, bytes)) = source.handle(view, request, view.now) {
             self.transmit(Some(&reader), target, bytes);
         }
@@ -160,12 +227,7 @@ impl Node {
 
     /// Creates some messages for the reader whose turn it is.
     pub(super) fn continue_serving(&mut self) {
-        if self.source.unsent() == 0 {
-            return;
-        }
-        self.own.seal(&self.config);
-        let Node { config, link, now, own, members, source, .. } = self;
-        let view = View { config, link: *link, now: *now, own, members };
+        let (view, Machines { source, .. }) = self.split();
         let Some(slice) = source.poll(view, view.now) else { return };
         for bytes in slice.messages {
             self.transmit(Some(&slice.reader), slice.target.clone(), bytes);

@@ -10,15 +10,15 @@ use crate::digest::{Cell, Heartbeat, cell_of};
 use crate::id::{Incarnation, NodeId};
 use crate::limits::LinkLimits;
 use crate::liveness::Liveness;
-use crate::log::{LogToSend, PeerView, PendingLog};
 use crate::members::{LeastState, Member, Members};
 use crate::message::{Header, SelfReport, SenderEntry};
 use crate::node::own::OwnNode;
 use crate::node::replication::verify::proof;
-use crate::node::round::gossip::Rounds;
 use crate::node::round::seeds::Seeds;
 use crate::node::{Node, Origin};
+use crate::partners::Partners;
 use crate::time::Timestamp;
+use crate::transfers::{LogToSend, PeerView, PendingLog, Source};
 
 /// What this node knows about itself and the other members. Digests, deltas and replies are made
 /// from it.
@@ -127,6 +127,7 @@ impl<'a> View<'a> {
     /// this node's id.
     pub(super) fn own_to_send(self, peer: PeerView) -> Option<LogToSend<'a>> {
         let copy = self.own.log.state();
+        debug_assert_eq!(copy.version(), self.own.log.version(), "the own log is not sealed");
         (!self.own.is_observer() && peer.is_behind(copy)).then(|| LogToSend {
             node_id: &self.config.node_id,
             incarnation: self.own.identity.incarnation,
@@ -192,17 +193,23 @@ fn report_of_removed<'a>(
     SelfReport { incarnation, heartbeat, age, version, proof }
 }
 
-impl Node {
-    /// The view, and what else is needed to choose partners.
-    pub(super) fn split(&mut self) -> (View<'_>, &Seeds, &mut Rounds) {
-        let Node { config, link, now, own, members, seeds, rounds, .. } = self;
-        (View { config, link: *link, now: *now, own, members }, seeds, rounds)
-    }
+/// The parts of a node that decide something from a [`View`].
+pub(super) struct Machines<'a> {
+    pub(super) liveness: &'a mut Liveness,
+    pub(super) partners: &'a mut Partners,
+    pub(super) source: &'a mut Source,
+    pub(super) seeds: &'a Seeds,
+    pub(super) rng: &'a mut StdRng,
+}
 
-    /// The view, and what else is needed to judge suspects.
-    pub(super) fn split_liveness(&mut self) -> (View<'_>, &mut Liveness, &mut StdRng) {
-        let Node { config, link, now, own, members, liveness, rng, .. } = self;
-        (View { config, link: *link, now: *now, own, members }, liveness, rng)
+impl Node {
+    /// The view, and those that read it.
+    pub(super) fn split(&mut self) -> (View<'_>, Machines<'_>) {
+        let Node {
+            config, link, now, own, members, liveness, partners, source, seeds, rng, ..
+        } = self;
+        let view = View { config, link: *link, now: *now, own, members };
+        (view, Machines { liveness, partners, source, seeds, rng })
     }
 
     /// Everything that digests, deltas and replies are made from.

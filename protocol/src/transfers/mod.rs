@@ -28,8 +28,10 @@
 mod arrivals;
 mod pace;
 mod pieces;
+mod plan;
 mod reader;
 mod source;
+mod train;
 
 use std::time::Duration;
 
@@ -37,9 +39,11 @@ use crate::limits::{Limits, LinkLimits};
 
 pub(crate) use arrivals::Arrivals;
 pub(crate) use pace::Pace;
+pub(crate) use plan::{LogToSend, PeerView, PendingLog, Planned};
 pub use reader::TransferStatus;
-pub(crate) use reader::{Order, PulledPart, Reader, Transfer};
+pub(crate) use reader::{Arrival, Collected, Order, PulledPart, Reader, Transfer};
 pub(crate) use source::{Logs, Request, Source};
+pub(crate) use train::{Train, TrainBudget};
 
 /// What the size and the timing of replies depend on.
 #[derive(Clone, Copy, Debug)]

@@ -52,12 +52,6 @@ impl Pace {
         self.round_trip = self.round_trip.min(sample);
     }
 
-    /// A part has arrived this long after its request, which had been given up. So this peer needs
-    /// more patience.
-    pub(crate) fn record_late(&mut self, took: Duration) {
-        self.took = self.took.max(took);
-    }
-
     /// A train that was requested with this window has ended or stalled.
     pub(crate) fn record_train(&mut self, train: &Arrivals, window: usize, settings: &Settings) {
         if train.progressed {

@@ -7,8 +7,9 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::log::{DeltaEntry, DeltaOp, DropReason, LogDelta, LogToSend, Planned};
+use crate::log::{DeltaEntry, DeltaOp, DropReason, LogDelta};
 use crate::time::Timestamp;
+use crate::transfers::{LogToSend, Planned};
 use crate::wire::{Held, MAX_HELD, Piece};
 
 /// What a piece counts besides its bytes, for the limit on memory.

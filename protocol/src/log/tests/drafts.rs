@@ -9,8 +9,9 @@ use rand::{RngExt, SeedableRng};
 use crate::error::WriteError;
 use crate::id::Incarnation;
 use crate::limits::Limits;
-use crate::log::{Batch, Draft, LogCopy, LogToSend, OwnLog, PeerView, Planned, Writes};
+use crate::log::{Batch, Draft, LogCopy, OwnLog, Writes};
 use crate::time::Timestamp;
+use crate::transfers::{LogToSend, PeerView, Planned};
 
 const NOW: Timestamp = Timestamp::ZERO;
 

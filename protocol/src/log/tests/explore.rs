@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use crate::id::{Incarnation, NodeId};
 use crate::limits::Limits;
-use crate::log::plan::Planned;
-use crate::log::{Fetch, LogCopy, LogDelta, LogToSend, OwnLog, PeerView, Taken};
+use crate::log::{Fetch, LogCopy, LogDelta, OwnLog, Taken};
 use crate::time::Timestamp;
+use crate::transfers::{LogToSend, PeerView, Planned};
 
 const GRACE: Duration = Duration::from_secs(1);
 

@@ -161,15 +161,7 @@ impl Exchanges {
         progressed: bool,
         now: Timestamp,
     ) -> Next {
-        let Some(pending) = self.table.get_open_mut(nonce) else {
-            // A late part is applied, and shows that this peer needs more patience.
-            if let Some(late) = self.table.get(nonce).filter(|_| progressed)
-                && let Some(pace) = late.paced_peer().and_then(|peer| self.paces.get_mut(peer))
-            {
-                pace.record_late(now.since(late.reply.started));
-            }
-            return Next::Nothing;
-        };
+        let Some(pending) = self.table.get_open_mut(nonce) else { return Next::Nothing };
         if pending.has_no_reply() {
             let sample = now.since(pending.reply.started);
             match pending.paced_peer().and_then(|peer| self.paces.get_mut(peer)) {

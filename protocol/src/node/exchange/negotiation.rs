@@ -6,6 +6,7 @@ use crate::event::Notice;
 use crate::id::NodeId;
 use crate::node::exchange::RequestOptions;
 use crate::node::outputs::Outputs;
+use crate::node::receive::Dropped;
 use crate::node::{Node, Origin};
 use crate::wire::{self, Envelope, Frame, Version, VersionRange};
 
@@ -34,7 +35,6 @@ impl Outputs {
 impl Node {
     /// Responds to a message in an unknown version. Nobody responds to the response (rule W3).
     pub(in crate::node) fn reject_version(&mut self, origin: &Origin, bytes: &[u8]) {
-        self.out.counters.rejected_version += 1;
         let Ok(envelope) = Envelope::parse(bytes) else { return };
         if envelope.cluster_id_hash != self.own.cluster_id_hash {
             return;
@@ -50,28 +50,27 @@ impl Node {
 
     /// A peer could not read a request. It is repeated once in a version that the peer reads (rule
     /// W2).
-    pub(in crate::node) fn handle_unsupported(&mut self, origin: &Origin, frame: &Frame<'_>) {
+    pub(in crate::node) fn handle_unsupported(
+        &mut self,
+        origin: &Origin,
+        frame: &Frame<'_>,
+    ) -> Result<(), Dropped> {
         let nonce = frame.echo();
-        let Some(pending) = self.exchanges.get_without_reply(nonce) else {
-            self.out.counters.rejected_unsolicited += 1;
-            return;
-        };
+        let pending = self.exchanges.get_without_reply(nonce).ok_or(Dropped::Unsolicited)?;
         let recipient = pending.target.node_id.clone();
         if origin.peer.is_some() && recipient.is_some() && origin.peer != recipient {
-            self.out.counters.rejected_unsolicited += 1;
-            return;
+            return Err(Dropped::Unsolicited);
         }
         let pending = pending.clone();
         self.exchanges.finish(nonce, self.now);
         let (theirs, ours) = (frame.peer_range(), self.config.wire_versions);
         let Some(version) = ours.newest_common(theirs) else {
             self.out.report_incompatible(origin.peer.clone(), &[origin.path.remote], theirs, ours);
-            return;
+            return Ok(());
         };
-        let Some(version) = Version::from_byte(version) else { return };
+        let Some(version) = Version::from_byte(version) else { return Ok(()) };
         if pending.options.is_renegotiated || pending.options.version == version {
-            self.out.counters.rejected_malformed += 1;
-            return;
+            return Err(Dropped::Malformed);
         }
         // The range is not remembered, because `Unsupported` does not name an incarnation. The
         // reply will.
@@ -79,6 +78,7 @@ impl Node {
         let options =
             self.request_options(pending.target.node_id.as_deref(), pending.options.token);
         self.repeat(pending, RequestOptions { version, is_renegotiated: true, ..options });
+        Ok(())
     }
 
     /// A member may announce through others that it shares no version with this node. It is left to

@@ -13,7 +13,7 @@ use crate::node::exchange::{Next, Pending, Purpose, RequestOptions};
 use crate::node::timers::Timer;
 use crate::node::{Node, Target, View};
 use crate::path::Peer;
-use crate::tuning::{CLOSED_WINDOW, LEAST_WINDOW, STRAINED_WINDOW};
+use crate::tuning::{CLOSED_WINDOW, LEAST_WINDOW};
 use crate::wire::{EncodeOptions, size};
 
 /// An encoded request.
@@ -197,10 +197,6 @@ impl Node {
         let options =
             self.request_options(target.node_id.as_deref(), self.view().token_of(&target));
         let window = if self.exchanges.awaits(&target) {
-            if self.is_strained() && !self.has_caught_up() && self.rng.random_ratio(15, 16) {
-                // The seed is probably as busy, and has a queue of such requests.
-                return;
-            }
             // The logs may be on their way, with the reply to the last request.
             CLOSED_WINDOW
         } else if !self.has_caught_up() {
@@ -290,23 +286,12 @@ impl Node {
         self.members.get(peer?)?.contact.round_trip
     }
 
-    /// The least window while the time of a train says more about this machine than about the link.
-    fn strained_window(&self) -> Option<usize> {
-        self.is_strained().then(|| STRAINED_WINDOW.min(self.config.limits.max_train_bytes))
-    }
-
     /// Asks a peer for the gossip that its last message had no room for.
     pub(in crate::node) fn request_more(&mut self, peer: &Peer, range: (&str, Option<&str>)) {
         if self.exchanges.admit_continuation(&peer.node_id, range.0) {
             self.out.counters.pulls += 1;
             let (target, options) = (self.view().target_of(peer), self.train_options(peer));
-            let window = options.window.max(self.strained_window().unwrap_or_default());
-            self.open_exchange(
-                target,
-                Purpose::More { attempt: 0 },
-                range,
-                RequestOptions { window, ..options },
-            );
+            self.open_exchange(target, Purpose::More { attempt: 0 }, range, options);
         }
     }
 
@@ -331,7 +316,7 @@ impl Node {
                 self.request_more(peer, (&request.start, request.end.as_deref()));
             }
             (Next::Repeat, _, Purpose::More { attempt } | Purpose::Urgent { attempt })
-                if !self.is_strained() =>
+                if !self.liveness.health.is_strained() =>
             {
                 *attempt += 1;
                 let RequestOptions { token, window, .. } = request.options;

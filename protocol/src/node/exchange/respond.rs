@@ -7,7 +7,7 @@ use crate::message::{Content, Header, Message};
 use crate::node::exchange::requests::RequestedLog;
 use crate::node::exchange::send::Outgoing;
 use crate::node::exchange::{Purpose, RequestOptions};
-use crate::node::receive::Context;
+use crate::node::receive::{Context, Dropped};
 use crate::node::replication::ledger::Account;
 use crate::node::{Node, Origin, View};
 use crate::tuning::CLOSED_WINDOW;
@@ -225,26 +225,31 @@ impl Node {
         if gossip.part.last {
             // A joining node asks its seed first, and has to meet other sources too (rule T2).
             let seeks_sources = !self.has_caught_up() && !self.reader.owners().is_empty();
-            self.continue_round(sender, differ || seeks_sources);
+            if self.partners.record_reply(sender, differ || seeks_sources, &mut self.rng) {
+                self.open_next();
+            }
         }
     }
 
     /// The responder has another member set. Repeats the request with hashes, which any node can
     /// read.
-    pub(in crate::node) fn repeat_with_hashes(&mut self, nonce: u64, token: u64) {
+    pub(in crate::node) fn repeat_with_hashes(
+        &mut self,
+        nonce: u64,
+        token: u64,
+    ) -> Result<(), Dropped> {
         let Some(pending) = self.exchanges.get_without_reply(nonce).cloned() else {
             // Otherwise the peer could have the same request repeated again and again.
-            self.out.counters.rejected_unsolicited += 1;
-            return;
+            return Err(Dropped::Unsolicited);
         };
         self.exchanges.finish(nonce, self.now);
         if pending.options.by_hashes {
-            self.out.counters.rejected_malformed += 1;
-            return;
+            return Err(Dropped::Malformed);
         }
         self.members.sets_agree = false;
         let options = self.request_options(pending.target.node_id.as_deref(), token);
         self.repeat(pending, options);
+        Ok(())
     }
 }
 

@@ -9,9 +9,9 @@ use std::net::SocketAddr;
 use crate::digest::Digest;
 use crate::event::Notice;
 use crate::id::NodeId;
-use crate::log::{LogToSend, PendingLog, Train, TrainBudget};
 use crate::message::{Content, Gossip, Header, Message, Part, SenderEntry};
 use crate::node::{Node, Target};
+use crate::transfers::{LogToSend, PendingLog, Train, TrainBudget};
 use crate::tuning::SLICE;
 use crate::wire::{EncodeOptions, Version, size};
 
@@ -186,7 +186,6 @@ impl Node {
     /// Sends the next piece of the reply whose turn it is.
     pub(in crate::node) fn continue_reply(&mut self) {
         let Some((peer, target, reply)) = self.out.replies.pop_front() else { return };
-        self.own.seal(&self.config);
         let view = self.view();
         let header = Header { your_addr: reply.remote, ..view.header(reply.token, reply.echo) };
         let logs = reply.logs.iter().filter_map(|log| view.still_to_send(log)).collect();

@@ -4,6 +4,7 @@ use crate::liveness::Network;
 use crate::node::Node;
 use crate::node::exchange::Purpose;
 use crate::node::timers::Timer;
+use crate::node::view::Machines;
 use crate::snapshot::NodeStatus;
 
 impl Node {
@@ -15,19 +16,17 @@ impl Node {
 
     pub(in crate::node) fn judge_suspects(&mut self) {
         let round_trip = self.exchanges.round_trip_to(None);
-        let is_restricted = self.rounds.census.is_restricted;
-        let (view, liveness, rng) = self.split_liveness();
+        let (view, Machines { liveness, partners, rng, .. }) = self.split();
         let network = Network {
             is_within_reach: &|member| view.is_within_reach(member),
-            is_restricted,
+            is_restricted: partners.is_restricted(),
             round_trip,
             lot: view.own.identity.incarnation.boot,
         };
         let verdict = liveness.judge(view.members, &network, rng, view.now);
         self.timers.set(Timer::Liveness, verdict.next);
         for node_id in verdict.probes {
-            let Some(target) = self.view().target(&node_id) else { continue };
-            self.gossip_with(target, Purpose::Round);
+            self.ask(&node_id, Purpose::Round);
         }
         for node_id in verdict.dead {
             self.members.set_status(&node_id, NodeStatus::Dead);

@@ -57,6 +57,7 @@ impl Node {
             }
         }
         for node_id in removed {
+            tracing::debug!(node = ?node_id, "removed a member that is not alive");
             self.members.remove(&node_id, self.now);
             self.out.dirty.insert(node_id);
         }
@@ -76,6 +77,7 @@ impl Node {
         let Some(candidate) = self.members.eviction_candidate() else {
             return false;
         };
+        tracing::debug!(node = ?candidate, "removed a member to make room for a new one");
         self.members.remove(&candidate, self.now);
         self.out.dirty.insert(candidate);
         self.out.counters.nodes_evicted += 1;

@@ -8,6 +8,7 @@ use crate::liveness::MAX_LEAP;
 use crate::message::{Header, Rejection, SelfReport};
 use crate::node::Node;
 use crate::node::own::identity::Verdict;
+use crate::node::receive::Dropped;
 use crate::node::replication::ledger::Account;
 use crate::node::timers::Timer;
 use crate::tuning::PRICE_OF_UNTRUSTED_CREDENTIAL;
@@ -109,13 +110,16 @@ impl Node {
     }
 
     /// A peer has rejected this node.
-    pub(in crate::node) fn handle_rejected(&mut self, header: &Header<'_>, reason: Rejection) {
+    pub(in crate::node) fn handle_rejected(
+        &mut self,
+        header: &Header<'_>,
+        reason: Rejection,
+    ) -> Result<(), Dropped> {
         // It must come from the request's recipient, if that is known (rule P1).
         let is_recipient = |peer: &NodeId| **peer == *header.sender.node_id;
         let pending = self.exchanges.get(header.echo);
         if !pending.is_some_and(|it| it.target.node_id.as_ref().is_none_or(is_recipient)) {
-            self.out.counters.rejected_unsolicited += 1;
-            return;
+            return Err(Dropped::Unsolicited);
         }
         self.exchanges.finish(header.echo, self.now);
         let peer = NodeId::from(&*header.sender.node_id);
@@ -123,6 +127,7 @@ impl Node {
         if reason == Rejection::GenerationFromTheFuture {
             self.correct_generation();
         }
+        Ok(())
     }
 
     /// Whether a generation is so far ahead of the wall clock that it is rejected (rule L3).

@@ -7,13 +7,15 @@ use rand::seq::IteratorRandom;
 
 use crate::digest::{Digest, Layout, LogState, Scope, Versions};
 use crate::id::NodeId;
-use crate::log::{KEY_STATUS, PeerView, STATUS_LEFT};
+use crate::log::{KEY_STATUS, STATUS_LEFT};
+use crate::members::Member;
 use crate::message::Header;
 use crate::node::exchange::send::Outgoing;
 use crate::node::exchange::{Pending, Purpose, RequestOptions};
 use crate::node::timers::Timer;
 use crate::node::{Node, Target};
 use crate::time::Timestamp;
+use crate::transfers::PeerView;
 use crate::tuning::{LEAVE, LONGEST_LEAVE, stream_patience};
 
 use rand::{RngExt, SeedableRng};
@@ -64,11 +66,9 @@ impl Node {
 
     /// The peers that can confirm a leave.
     fn witnesses(&self) -> impl Iterator<Item = &NodeId> {
-        self.view().live_within_reach().filter(|peer| {
-            let was_heard =
-                self.members.get(peer).is_some_and(|member| member.contact.reach.was_heard());
-            was_heard || !self.rounds.census.is_restricted
-        })
+        let may_answer = |member: &Member| self.partners.may_answer(member);
+        let live = self.view().live_within_reach();
+        live.filter(move |peer| self.members.get(peer).is_some_and(may_answer))
     }
 
     /// The result of the leave; `None` while it is in progress.

@@ -17,14 +17,15 @@ use crate::config::Config;
 use crate::digest::{Digest, LogState, Scope, Versions};
 use crate::id::{Incarnation, NodeId};
 use crate::limits::LinkLimits;
-use crate::log::{PeerView, PendingLog, Train, TrainBudget};
 use crate::members::Member;
 use crate::message::{Content, Gossip, Message};
 use crate::node::exchange::Purpose;
 use crate::node::push::load::{Gear, Load};
 use crate::node::timers::Timer;
+use crate::node::view::Machines;
 use crate::node::{Node, Target};
 use crate::time::Timestamp;
+use crate::transfers::{PeerView, PendingLog, Train, TrainBudget};
 use crate::tuning::{LIST_DELAYS, LISTED_DELAYS};
 use crate::wire::{EncodeOptions, Version, size};
 
@@ -66,8 +67,6 @@ struct Change {
     incarnation: Incarnation,
     /// The changes are those after this version.
     since: u64,
-    /// When the first of them was noticed.
-    heard_at: Timestamp,
 }
 
 impl Pushes {
@@ -91,7 +90,6 @@ impl Pushes {
         let waiting = self.waiting.entry(node_id).or_insert(change);
         if waiting.incarnation == change.incarnation {
             waiting.since = waiting.since.min(change.since);
-            waiting.heard_at = waiting.heard_at.min(change.heard_at);
         } else {
             *waiting = change;
         }
@@ -151,7 +149,7 @@ impl Node {
     /// Rule N1: pushes the changes of a log after this version, after a delay in which further
     /// changes are collected.
     fn push_soon(&mut self, node_id: NodeId, incarnation: Incarnation, since: u64) {
-        self.pushes.note(node_id, Change { incarnation, since, heard_at: self.now });
+        self.pushes.note(node_id, Change { incarnation, since });
         self.schedule_push();
         self.list_soon();
     }
@@ -172,11 +170,6 @@ impl Node {
     /// A log has grown by so many versions, in whatever way they came.
     pub(super) fn note_changes(&mut self, versions: u64) {
         self.pushes.load.record_changes(versions, &self.config, self.now);
-    }
-
-    /// Whether timers are so late that further requests would only delay the replies (rule D12).
-    pub(super) fn is_strained(&self) -> bool {
-        self.liveness.health.is_strained()
     }
 
     /// Rule N3: schedules the list.
@@ -233,7 +226,7 @@ impl Node {
         let header = self.view().header(nonce, 0);
         let overhead = size::message_overhead(&header) + size::digest(&have);
         let mut budget = TrainBudget::new(link, 0, overhead, overhead);
-        // One message. A longer entry goes alone, if the budget allows it.
+        // One message; the list names the rest. A longer entry goes alone, if the budget allows it.
         budget.total = budget.first_room;
         budget.first_part = usize::try_from(left).unwrap_or(usize::MAX).saturating_sub(overhead);
         budget.offers = true;
@@ -247,8 +240,6 @@ impl Node {
             self.timers.lower(Timer::List, self.now);
             return;
         }
-        let rest: Vec<PendingLog> = train.rest.into_iter().map(PendingLog::from).collect();
-        let goes_on = train.more;
         let gossip = Gossip { have: Some(have), give, ..Gossip::default() };
         let messages = encode_each(&Message { header, content: Content::Gossip(gossip) }, targets);
         let had_targets = !messages.is_empty();
@@ -257,16 +248,6 @@ impl Node {
             return;
         }
         self.out.counters.pushes += 1;
-        // Older changes are left to the rounds.
-        let oldest = self.listed_since();
-        for log in rest {
-            let heard_at = changes.get(&log.node_id).map_or(Timestamp::MIN, |it| it.heard_at);
-            if goes_on && heard_at >= oldest {
-                let (incarnation, since) = (log.incarnation, log.peer.version);
-                self.pushes.note(log.node_id, Change { incarnation, since, heard_at });
-                self.schedule_push();
-            }
-        }
         // The push contained the list. It is sent once more, counted from now.
         let again = self.now + self.config.push_delay * (LIST_DELAYS - 1);
         self.timers.set(Timer::List, again);
@@ -313,13 +294,10 @@ impl Node {
     /// Random live peers, and the wire version for each.
     fn push_targets(&mut self, count: usize) -> Vec<(Target, Version)> {
         let mut rng = self.rng.fork();
-        let (view, _, rounds) = self.split();
+        let (view, Machines { partners, .. }) = self.split();
         // In random order, so that it is not always the same peers that miss out when the budget is
         // short.
-        let mut drawn = view.draw_partners(count, &mut rounds.active, &mut rng);
-        if rounds.census.is_restricted {
-            drawn = view.answering(&drawn, count, &mut rng);
-        }
+        let drawn = partners.for_push(view, count, &mut rng);
         let target = |peer: &NodeId| Some((view.target(peer)?, view.version_for(Some(peer))));
         drawn.into_iter().filter_map(target).collect()
     }
@@ -385,13 +363,9 @@ impl Node {
         }
     }
 
-    /// A new member has arrived. If it was requested because of a push, other nodes may lack it
-    /// too.
+    /// A new member has arrived, so the last request for unknown ones was not in vain.
     pub(super) fn note_newcomer(&mut self) {
         self.pushes.requested_in_vain = false;
-        if self.pushes.requested_unknown_at > self.listed_since() {
-            self.list_soon();
-        }
     }
 }
 

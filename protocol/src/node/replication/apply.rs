@@ -128,7 +128,7 @@ impl Node {
             }
         }
         verified.insert(&delta.node_id, Some(&delta.head));
-        Ok(self.take(delta, piece, context) || is_new_member)
+        Ok(self.collect(delta, piece, context) || is_new_member)
     }
 
     /// Rejects a delta that is of no use even if the owner has signed it.
@@ -216,6 +216,9 @@ impl Node {
     }
 
     fn count_rejected(&mut self, rejected: Rejected, delta: &LogDelta<'_>, context: &Context<'_>) {
+        let (owner, peer, version) =
+            (&delta.node_id, &context.header.sender.node_id, delta.head.version);
+        tracing::debug!(?owner, version, ?peer, reason = ?rejected, "dropped a delta");
         let counters = &mut self.out.counters;
         match rejected {
             Rejected::Echo | Rejected::NotAdmitted => {}
@@ -232,7 +235,7 @@ impl Node {
             }
             Rejected::TwoHistories => {
                 counters.deltas_stale += 1;
-                let (id, version) = (self.members.public_id(&delta.node_id), delta.head.version);
+                let id = self.members.public_id(owner);
                 self.out.notify(Notice::TwoHistories { id, version });
             }
             Rejected::Unproven(error) => self.distrust(error, &delta.node_id, context),
@@ -261,7 +264,7 @@ impl Node {
             return false;
         }
         self.members.insert(delta.owner(), member);
-        self.rounds.active.record_newcomer(self.config.gossip_interval, self.now);
+        self.partners.record_newcomer(self.now);
         self.note_newcomer();
         true
     }

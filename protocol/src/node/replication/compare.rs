@@ -4,9 +4,10 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::digest::{BUCKET, Digest, Layout, LogState, MemberSet, Scope};
-use crate::log::{LogToSend, PeerView, Progress};
+use crate::log::Progress;
 use crate::message::Header;
 use crate::node::View;
+use crate::transfers::{LogToSend, PeerView};
 
 /// Compares what a peer holds of logs with what this node holds.
 pub(in crate::node) struct LogComparison<'a> {

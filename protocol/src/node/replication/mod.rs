@@ -3,7 +3,6 @@
 //! Gossip carries short changes. Long ones are only offered, and then [pulled](crate::transfers).
 
 pub(super) mod apply;
-mod collect;
 pub(super) mod compare;
 pub(super) mod ledger;
 pub(super) mod verify;

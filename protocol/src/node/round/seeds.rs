@@ -72,6 +72,11 @@ impl Seeds {
 }
 
 impl View<'_> {
+    /// The seed addresses to which this node can send.
+    pub(in crate::node) fn usable_seeds(self, seeds: &Seeds) -> impl Iterator<Item = SocketAddr> {
+        seeds.addrs.iter().copied().filter(move |seed| self.own.addresses.can_use(seed))
+    }
+
     /// The seed addresses at which another node may be.
     fn other_seeds(self, seeds: &Seeds) -> impl Iterator<Item = &SocketAddr> {
         let own = &self.own.addresses;

@@ -3,6 +3,7 @@
 use super::net::{INTERVAL, Net, Sort, range};
 use crate::node::exchange::Purpose;
 use crate::node::{Node, Transmit};
+use crate::partners::Partners;
 use crate::time::Timestamp;
 use crate::tuning::EXPLORATION;
 use crate::wire::Envelope;
@@ -63,7 +64,9 @@ fn a_peer_that_does_not_answer_holds_up_the_others_for_a_tenth_of_an_interval() 
 #[test]
 fn all_are_asked_within_half_an_interval_however_many_they_are() {
     let mut net = Net::with(2, &[range(1, 2); 20]);
-    net.node_mut(0).config.fanout = 16;
+    let node = net.node_mut(0);
+    node.config.fanout = 16;
+    node.partners = Partners::new(&node.config, None);
     let (node, now) = in_round(&mut net);
     let mut asked = questions(node);
     while node.poll_timeout() <= now + INTERVAL / 2 {
@@ -175,9 +178,16 @@ fn a_node_whose_rounds_are_always_late_asks_less_instead_of_more() {
             .count();
         assert!(round < 3 || asked == 1, "{asked} requests in round {round}");
     }
-    assert!(node.is_strained());
+    assert!(node.liveness.health.is_strained());
+    let peer = node.members.nth(0).unwrap().0.clone();
+    node.ask(&peer, Purpose::Urgent { attempt: 0 });
+    let is_urgent = |purpose| matches!(purpose, Purpose::Urgent { .. });
+    assert_eq!(requests(node, is_urgent), 1);
+    now = now + INTERVAL * 3 / 2;
+    node.handle_timeout(now);
+    assert_eq!(requests(node, is_urgent), 0, "it is not repeated");
     while node.poll_timeout() < now + INTERVAL * 8 {
         node.handle_timeout(node.poll_timeout());
     }
-    assert!(!node.is_strained());
+    assert!(!node.liveness.health.is_strained());
 }

@@ -3,6 +3,7 @@
 //! Each member's [`Transfer`] knows the peers that have its log. The logs of one source share its
 //! [`Pulls`].
 
+mod collect;
 mod credit;
 mod order;
 mod pulls;
@@ -15,13 +16,13 @@ use std::time::Duration;
 use rand::RngExt;
 
 use crate::id::NodeId;
-use crate::log::Head;
 use crate::members::{Member, Members};
 use crate::path::Peer;
 use crate::time::Timestamp;
 use crate::transfers::Settings;
 use crate::tuning::{FIRST_WINDOW, LOSSY_WINDOW, STALL, TRIAL_LEAD, TRIAL_SHARE, train_time};
 
+pub(crate) use collect::{Arrival, Collected};
 pub(crate) use order::Order;
 pub(crate) use pulls::PulledPart;
 use pulls::{Expected, Pulls};
@@ -91,7 +92,7 @@ impl Reader {
     }
 
     /// The transfer of a member's log, which begins now if there is none.
-    pub(crate) fn begin<'m>(
+    fn begin<'m>(
         &mut self,
         members: &'m mut Members,
         owner: &str,
@@ -102,24 +103,6 @@ impl Reader {
             self.owners.insert(owner.clone());
             Box::new(Transfer::new(self.settings.interval, now))
         }))
-    }
-
-    /// A peer has sent this verified head. If the copy is behind it, that is an offer of the rest.
-    pub(crate) fn record_offer(
-        &mut self,
-        members: &mut Members,
-        (owner, head): (&str, &Head),
-        peer: impl FnOnce() -> Peer,
-        now: Timestamp,
-    ) {
-        if members.get(owner).is_some_and(|member| member.version() < head.version)
-            && let Some(transfer) = self.begin(members, owner, now)
-        {
-            if head.version > transfer.head.version {
-                transfer.head = head.clone();
-            }
-            self.add_source(members, (owner, head.version), &peer(), now);
-        }
     }
 
     /// A peer says that it has this version of a log, which may be on its way.
@@ -196,8 +179,8 @@ impl Reader {
             let window = share.clamp(FIRST_WINDOW, most).min(settings.max_train);
             orders.push(begin(&mut self.pulls, peer, vec![owner], Some(window)));
         }
-        let is_free = |peer: &NodeId| self.pulls.get(peer).is_none_or(|it| it.open().is_none());
-        let mut ready: Vec<NodeId> = wanted.keys().filter(|peer| is_free(peer)).cloned().collect();
+        let mut ready: Vec<NodeId> =
+            wanted.keys().filter(|peer| self.is_free(peer)).cloned().collect();
         // The source that has waited longest comes first.
         ready.sort_by_key(|peer| self.ready_at(peer));
         let open = self.pulls.values().filter_map(Pulls::open).filter(|pull| !pull.is_trial);
@@ -218,7 +201,13 @@ impl Reader {
             }));
             self.due = self.due.min(pulls.due(&settings));
         }
+        debug_assert!(self.pulls.values().filter_map(Pulls::open).count() <= MAX_PULLS + 1);
         orders
+    }
+
+    /// Whether no pull to this peer is open.
+    fn is_free(&self, peer: &str) -> bool {
+        self.pulls.get(peer).is_none_or(|pulls| pulls.open().is_none())
     }
 
     fn ready_at(&self, peer: &str) -> Timestamp {
@@ -315,9 +304,8 @@ impl Reader {
             (ended_at > began_at).then_some(rate)
         };
         let Some(next) = transfer.next_source(|peer| rate_of(peer).is_some()).cloned() else {
-            let is_free =
-                |peer: &Peer| self.pulls.get(&peer.node_id).is_none_or(|it| it.open().is_none());
-            let peer = transfer.next_source(|peer| is_ready(peer) && is_free(peer))?.clone();
+            let peer =
+                transfer.next_source(|peer| is_ready(peer) && self.is_free(&peer.node_id))?.clone();
             return Some(Trial { peer, bytes });
         };
         let rate = bytes as f64 / now.since(began_at).as_secs_f64();

@@ -8,9 +8,7 @@ use crate::path::Peer;
 use crate::time::Timestamp;
 use crate::transfers::reader::credit::Credit;
 use crate::transfers::{Arrivals, Pace, Settings};
-use crate::tuning::{
-    FIRST_BACK_OFF, LEAST_WINDOW, LONGEST_BACK_OFF, REQUEST_LIFETIME, stream_patience,
-};
+use crate::tuning::{FIRST_BACK_OFF, LONGEST_BACK_OFF, REQUEST_LIFETIME, stream_patience};
 
 /// The credit is renewed so many times while it is used up once. A few renewals may then be lost.
 const RENEWALS: u64 = 8;
@@ -148,9 +146,6 @@ impl Pulls {
     ) -> bool {
         self.delivered += if part.progressed { part.bytes as u64 } else { 0 };
         let Some(open) = self.open.as_mut().filter(|open| open.pull.nonce == part.nonce) else {
-            if let Some(late) = self.expects(part.nonce).filter(|_| part.progressed) {
-                self.pace.record_late(now.since(late.started));
-            }
             return false;
         };
         let elapsed = now.since(open.pull.started);
@@ -226,9 +221,6 @@ impl Pulls {
         if stream.is_none() {
             self.credit.take_if(|_| arrivals.progressed);
             self.pace.record_train(&arrivals, window, settings);
-            if !arrivals.is_complete() && self.failures > 2 {
-                self.pace.window = LEAST_WINDOW;
-            }
         } else if let Some(credit) = self.credit.as_mut().filter(|_| arrivals.has_gap()) {
             credit.record_loss();
         }

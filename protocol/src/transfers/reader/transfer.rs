@@ -14,12 +14,11 @@
 use std::time::Duration;
 
 use crate::id::NodeId;
-use crate::log::{DropReason, Head, LogDelta};
+use crate::log::Head;
 use crate::path::Peer;
 use crate::time::Timestamp;
 use crate::transfers::pieces::Pieces;
 use crate::tuning::{FIRST_TURN, LONGEST_BUSY, ORPHAN, STALL};
-use crate::wire::Piece;
 
 /// Maximum number of peers that wait for their turn.
 const MAX_WAITING: usize = 8;
@@ -249,20 +248,6 @@ impl Transfer {
         })
     }
 
-    /// Adds the piece in a delta. After the last one, returns the delta with its whole value.
-    pub(crate) fn add_piece<'a>(
-        &mut self,
-        delta: &LogDelta<'a>,
-        piece: Piece,
-    ) -> Result<Option<LogDelta<'a>>, DropReason> {
-        self.pieces.add(delta, piece)
-    }
-
-    /// Drops the pieces of the values that a delta has brought whole.
-    pub(crate) fn drop_pieces_of(&mut self, delta: &LogDelta<'_>) {
-        self.pieces.remove(delta.from + 1..delta.to + 1);
-    }
-
     /// The bytes of incomplete values.
     pub(crate) fn piece_bytes(&self) -> usize {
         self.pieces.bytes()
@@ -364,6 +349,23 @@ impl Transfer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_nearest_peer_is_next_and_one_that_was_tried_is_last() {
+        let mut transfer = Transfer::new(Duration::from_secs(1), Timestamp::ZERO);
+        for (name, millis) in [("first", 1), ("far", 300), ("near", 2)] {
+            let path = crate::Path { remote: ([192, 0, 2, 1], 7_280).into(), handle: 0 };
+            let versions = crate::wire::VersionRange::BUILD;
+            let peer = Peer { node_id: name.into(), path, token: 0, versions };
+            let candidate = Candidate::new(peer, 1, Some(Duration::from_millis(millis)));
+            transfer.add_source(candidate, Timestamp::ZERO);
+        }
+        for expected in ["near", "far", "first"] {
+            let next = transfer.next_source(|_| true).map(|peer| peer.node_id.clone());
+            assert_eq!(next.as_deref(), Some(expected));
+            transfer.pass_to(expected, Timestamp::ZERO);
+        }
+    }
 
     #[test]
     fn a_busy_source_counts_as_progress_only_for_a_while() {

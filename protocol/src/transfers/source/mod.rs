@@ -7,11 +7,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use crate::id::NodeId;
-use crate::log::{LogToSend, PendingLog};
 use crate::message::{Header, Part};
 use crate::path::Target;
 use crate::time::Timestamp;
-use crate::transfers::Settings;
+use crate::transfers::{LogToSend, PendingLog, Settings};
 use crate::tuning::{LEAST_CREDIT, LONGEST_CREDITED_TRIP, SLICE, TOTAL_CREDIT, stream_patience};
 use crate::wire::Held;
 

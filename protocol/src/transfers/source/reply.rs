@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::id::{Incarnation, NodeId};
 use crate::limits::LinkLimits;
-use crate::log::{LogCopy, LogToSend, PendingLog, Planned};
+use crate::log::LogCopy;
 use crate::message::{Content, Gossip, Header, Message, Part};
 use crate::path::Target;
 use crate::time::Timestamp;
-use crate::transfers::Logs;
 use crate::transfers::pieces::{Cutter, Room};
+use crate::transfers::{LogToSend, Logs, PendingLog, Planned};
 use crate::wire::{Annex, EncodeOptions, Held, Piece, Version, size};
 
 /// The rest of a state is pinned when it has at most so many entries.

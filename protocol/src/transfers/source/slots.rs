@@ -111,6 +111,7 @@ impl Slots {
         let next = pause.max(round_trip) + train_time(self.interval);
         slot.expires_at = now + if is_stream { stream_patience(next) } else { next * 3 };
         slot.pulled_at = now;
+        debug_assert!(self.taken.len() <= MAX_SLOTS, "more readers than slots");
         true
     }
 
@@ -160,10 +161,7 @@ impl Slots {
     /// A reader has everything, or has gone.
     pub(super) fn release(&mut self, reader: &str) {
         if self.is_first(reader) {
-            // Readers that are done before a measurement are no burden.
-            if std::mem::take(&mut self.gauge).best == 0.0 {
-                self.count = (self.count + 1).min(MAX_SLOTS);
-            }
+            self.gauge = Gauge::default();
             self.is_calibrated &= self.taken.len() > FIRST_SLOTS;
         }
         self.taken.retain(|slot| *slot.reader != *reader);

@@ -5,9 +5,9 @@
 //! which is almost surely connected unless `k` is very small. The sets also keep changing, so that
 //! no group stays isolated by bad luck.
 //!
-//! A set has numbered seats. Each belongs to the live peer that has the highest hash together with
-//! the seat's random number. So a set is a random sample of the live peers at any time: after a
-//! partition, those that come back take their share of the seats at once, and they are the same
+//! A set has numbered slots. Each belongs to the live peer that has the highest hash together with
+//! the slot's random number. So a set is a random sample of the live peers at any time: after a
+//! partition, those that come back take their share of the slots at once, and they are the same
 //! peers as before.
 
 use std::collections::VecDeque;
@@ -20,15 +20,15 @@ use siphasher::sip::SipHasher13;
 use crate::digest::mix;
 use crate::id::NodeId;
 use crate::time::Timestamp;
-use crate::tuning::{END_OF_START, LONGEST_START, SEAT_ROTATION};
+use crate::tuning::{END_OF_START, LONGEST_START, SLOT_ROTATION};
 
 /// A slowly changing set of live peers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ActiveSet {
-    /// The numbers of the seats. The oldest come first.
-    seats: VecDeque<u64>,
+    /// The numbers of the slots. The oldest come first.
+    slots: VecDeque<u64>,
     rotated_at: Option<Timestamp>,
-    /// Who has the seats, and how many live peers there were when that was last determined.
+    /// Who has the slots, and how many live peers there were when that was last determined.
     chosen: Vec<NodeId>,
     chosen_of: usize,
     start: Option<Start>,
@@ -57,17 +57,17 @@ impl ActiveSet {
         }
     }
 
-    /// Whether members have kept arriving since the first. Most seats will then change hands again,
+    /// Whether members have kept arriving since the first. Most slots will then change hands again,
     /// so their peers are not worth a handshake yet.
     pub(crate) fn is_provisional(&self, now: Timestamp) -> bool {
         self.start.is_some_and(|start| now < start.end)
     }
 
-    /// The current members, unless they have to be chosen again: a seat is to be drawn, or the
+    /// The current members, unless they have to be chosen again: a slot is to be drawn, or the
     /// number of live peers has changed. Choosing takes much longer, because it compares all
     /// peers.
     pub(crate) fn chosen(&self, live: usize, now: Timestamp) -> Option<&[NodeId]> {
-        let is_current = self.rotated_at.is_some_and(|at| now.since(at) < SEAT_ROTATION);
+        let is_current = self.rotated_at.is_some_and(|at| now.since(at) < SLOT_ROTATION);
         (is_current && self.chosen_of == live).then_some(&self.chosen)
     }
 
@@ -80,19 +80,19 @@ impl ActiveSet {
         now: Timestamp,
         rng: &mut impl RngExt,
     ) -> Vec<&'a NodeId> {
-        if now.since(*self.rotated_at.get_or_insert(now)) >= SEAT_ROTATION {
+        if now.since(*self.rotated_at.get_or_insert(now)) >= SLOT_ROTATION {
             self.rotated_at = Some(now);
-            self.seats.pop_front();
+            self.slots.pop_front();
         }
-        self.seats.truncate(size);
-        while self.seats.len() < size {
-            self.seats.push_back(rng.random());
+        self.slots.truncate(size);
+        while self.slots.len() < size {
+            self.slots.push_back(rng.random());
         }
         let mut free: Vec<(u64, &NodeId)> =
             reachable.into_iter().map(|peer| (hash(peer), peer)).collect();
         let mut chosen = Vec::with_capacity(size);
-        for seat in &self.seats {
-            let best = (0..free.len()).max_by_key(|peer| mix(free[*peer].0 ^ seat));
+        for slot in &self.slots {
+            let best = (0..free.len()).max_by_key(|peer| mix(free[*peer].0 ^ slot));
             chosen.extend(best.map(|peer| free.swap_remove(peer).1));
         }
         self.chosen = chosen.iter().copied().cloned().collect();
@@ -142,7 +142,7 @@ mod tests {
                 let next = at(second);
                 assert_eq!(next.len(), 16, "seed {seed}");
                 let changed = next.difference(&last).count();
-                // The same peer may get the new seat, but rarely.
+                // The same peer may get the new slot, but rarely.
                 assert!(changed <= usize::from(second % 60 == 0), "seed {seed}, {second} s");
                 changes += changed;
                 last = next;
@@ -160,7 +160,7 @@ mod tests {
             names(&set.choose(all.iter().collect(), 8, all.len(), Timestamp::ZERO, &mut rng));
         let mut seen = BTreeSet::new();
         for step in 1..=8 {
-            let now = Timestamp::ZERO + SEAT_ROTATION * step;
+            let now = Timestamp::ZERO + SLOT_ROTATION * step;
             seen = names(&set.choose(all.iter().collect(), 8, all.len(), now, &mut rng));
         }
         // A replaced member may be drawn again, but rarely.
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn the_dead_are_replaced_at_once_and_nobody_else_and_take_their_seats_when_they_return() {
+    fn the_dead_are_replaced_at_once_and_nobody_else_and_take_their_slots_when_they_return() {
         let all = ids(0..100);
         let mut rng = StdRng::seed_from_u64(2);
         let mut set = ActiveSet::default();
@@ -191,7 +191,7 @@ mod tests {
         let mut rng = StdRng::seed_from_u64(3);
         let mut set = ActiveSet::default();
         for step in 0..10 {
-            let now = Timestamp::ZERO + SEAT_ROTATION * step;
+            let now = Timestamp::ZERO + SLOT_ROTATION * step;
             assert_eq!(set.choose(all.iter().collect(), 16, all.len(), now, &mut rng).len(), 5);
         }
     }

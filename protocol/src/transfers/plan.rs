@@ -3,10 +3,7 @@
 use std::borrow::Cow;
 
 use crate::id::{Incarnation, NodeId};
-use crate::log::copy::LogCopy;
-use crate::log::delta::{DeltaEntry, DeltaOp, Lease, LogDelta};
-use crate::log::fetch::Progress;
-use crate::log::store::value::VersionedValue;
+use crate::log::{DeltaEntry, DeltaOp, Lease, LogCopy, LogDelta, Progress, VersionedValue};
 use crate::time::Timestamp;
 use crate::tuning::SHORT_LOG;
 use crate::wire::size;
@@ -117,7 +114,7 @@ impl<'a> LogToSend<'a> {
         let mut entries = Vec::new();
         let mut previous = start.to;
         let mut cut = None;
-        for (version, key, value) in self.copy.entries.range(start.to, limit) {
+        for (version, key, value) in self.copy.store().range(start.to, limit) {
             let is_kept = version <= self.peer.version;
             let op = if is_kept { DeltaOp::Delete } else { self.op(value, now) };
             let entry_len = if is_kept {
@@ -176,7 +173,7 @@ impl<'a> LogToSend<'a> {
             return false;
         }
         let mut len = 0;
-        let mut missing = self.copy.entries.range(self.peer.start(self.copy).to, u64::MAX);
+        let mut missing = self.copy.store().range(self.peer.start(self.copy).to, u64::MAX);
         missing.any(|(version, key, value)| {
             let is_kept = version <= self.peer.version;
             len += size::KEPT_VERSION + if is_kept { 0 } else { key.len() + value.payload_len() };
@@ -201,7 +198,7 @@ impl<'a> LogToSend<'a> {
 
     fn op(&self, entry: &'a VersionedValue, now: Timestamp) -> DeltaOp<'a> {
         let Some(value) = entry.stored() else { return DeltaOp::Delete };
-        let lease = self.copy.entries.ttl_ms(entry).map(|ttl_ms| {
+        let lease = self.copy.store().ttl_ms(entry).map(|ttl_ms| {
             // The remaining time when the message leaves, since it is encoded right after this.
             let left = entry.raw_deadline().since(now).as_micros().div_ceil(1_000);
             Lease { ttl_ms, left_ms: u64::try_from(left).unwrap_or(u64::MAX).min(ttl_ms) }

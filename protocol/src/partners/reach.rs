@@ -64,7 +64,7 @@ impl Reach {
         self.was_heard() && self.misses(now) == 0
     }
 
-    /// Whether it has lost its seat for now. A member that has answered before may miss one try.
+    /// Whether it is not drawn for now. A member that has answered before may miss one try.
     pub(crate) fn is_resting(&self, interval: Duration, now: Timestamp) -> bool {
         let Some(excess) = self.misses(now).checked_sub(1 + u8::from(self.was_heard())) else {
             return false;

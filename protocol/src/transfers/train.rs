@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 
 use crate::id::NodeId;
 use crate::limits::LinkLimits;
-use crate::log::delta::LogDelta;
-use crate::log::plan::{LogToSend, Planned};
+use crate::log::LogDelta;
 use crate::time::Timestamp;
+use crate::transfers::{LogToSend, Planned};
 
 /// Minimum share of an owner per turn, in bytes. Below this, repeated headers cost more than
 /// fairness gains.

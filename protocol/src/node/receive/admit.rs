@@ -1,0 +1,195 @@
+//! Decides whether to accept a message: who has sent it, and whether it was expected.
+
+use crate::digest::Scope;
+use crate::event::Notice;
+use crate::id::NodeId;
+use crate::members::Member;
+use crate::message::{Content, Gossip, Header, Message, Rejection};
+use crate::node::exchange::smoothed;
+use crate::node::membership::heartbeats::Recognition;
+use crate::node::receive::{Context, Dropped, Encoding, GossipKind};
+use crate::node::{Node, Origin};
+use crate::snapshot::NodeStatus;
+
+impl Node {
+    /// Checks that the sender is the node that it claims to be, and not this one.
+    pub(super) fn authenticate(
+        &mut self,
+        origin: &Origin,
+        message: &Message<'_>,
+    ) -> Result<(), Dropped> {
+        let (header, sender) = (&message.header, &message.header.sender);
+        if self.own.credentials.is_on() && origin.peer.is_none() {
+            return Err(Dropped::WrongIdentity);
+        }
+        if let Some(verified) = origin.peer.as_ref().filter(|peer| ***peer != *sender.node_id) {
+            let claimed = NodeId::from(&*sender.node_id);
+            let verified = verified.clone();
+            self.out.notify(Notice::IdentityMismatch { claimed, verified });
+            return Err(Dropped::WrongIdentity);
+        }
+        if origin.peer.is_some() && !self.own.credentials.is_on() {
+            self.out.counters.messages_without_notary += 1;
+            if self.out.counters.messages_without_notary == 1 {
+                self.out.notify(Notice::NoNotary);
+            }
+        }
+        let own_name = *sender.node_id == *self.config.node_id;
+        if own_name && sender.incarnation == self.own.identity.incarnation {
+            // This node's own message came back, probably through a seed address that leads here.
+            if matches!(&message.content, Content::Gossip(it) if it.wants > 0 && !it.is_reply)
+                && let Some(request) = self.exchanges.get(header.nonce)
+                && request.target.last_path.is_none()
+            {
+                self.own.addresses.learn_loop(&request.target.addrs, self.now);
+            }
+            return Err(Dropped::Own);
+        }
+        Ok(())
+    }
+
+    /// Determines the kind of a message, and whether to accept it.
+    pub(super) fn admit_message<'m>(
+        &mut self,
+        origin: &'m Origin,
+        header: &'m Header<'m>,
+        gossip: &'m Gossip<'m>,
+        Encoding { len, version, annex }: Encoding<'m>,
+    ) -> Result<Context<'m>, Dropped> {
+        let has_token = self.own.tokens.is_valid(origin, header.echo, self.now);
+        let pull = self.reader.expects(&header.sender.node_id, header.echo);
+        let kind = match (gossip.is_reply, pull) {
+            (true, Some(pull)) => GossipKind::Pulled { is_trial: pull.is_trial },
+            (true, None) => GossipKind::Reply,
+            (false, _) if gossip.wants == 0 => GossipKind::Push,
+            (false, _) => GossipKind::Request,
+        };
+        let in_exchange = gossip.is_reply || has_token;
+        let proven = in_exchange || origin.peer.is_some();
+        let context =
+            Context { origin, header, gossip, len, version, annex, kind, proven, in_exchange };
+        match kind {
+            GossipKind::Reply => self.admit_reply(&context)?,
+            GossipKind::Pulled { .. } => {
+                if self.record_sender(header, true).is_rejected() {
+                    return Err(Dropped::OutdatedSender);
+                }
+            }
+            GossipKind::Request => self.admit_request(&context)?,
+            GossipKind::Push => self.admit_push(&context)?,
+        }
+        Ok(context)
+    }
+
+    fn admit_request(&mut self, context: &Context<'_>) -> Result<(), Dropped> {
+        let Context { origin, header, .. } = *context;
+        let recognition = self.record_sender(header, context.proven);
+        let rejection = match recognition {
+            Recognition::FromTheFuture => Some(Rejection::GenerationFromTheFuture),
+            Recognition::New
+                if !header.observer && !self.view().may_join(&header.sender.node_id) =>
+            {
+                Some(Rejection::TooManyNodes)
+            }
+            _ => None,
+        };
+        if let Some(reason) = rejection {
+            let node_id = NodeId::from(&*header.sender.node_id);
+            self.out.notify(Notice::NodeRejected { node_id, reason });
+            self.send_back(origin, header, Content::Rejected { reason });
+            return Err(Dropped::RejectedSender(reason));
+        }
+        // An observer gets a full reply, because it must keep seeing the other nodes.
+        if recognition.is_rejected() && !header.observer {
+            // A rejected sender learns the reason, and is never ignored silently (rule L4).
+            let reply = Gossip { is_reply: true, ..Gossip::default() };
+            self.send_back(origin, header, Content::Gossip(reply));
+            return Err(Dropped::OutdatedSender);
+        }
+        if context.proven {
+            self.remember_path(origin, header, None);
+        }
+        Ok(())
+    }
+
+    fn admit_reply(&mut self, context: &Context<'_>) -> Result<(), Dropped> {
+        let Context { origin, header, gossip, .. } = *context;
+        let nonce = header.echo;
+        let pending = self.exchanges.get(nonce).ok_or(Dropped::Unsolicited)?;
+        // It must come from the request's recipient, if that is known, and all parts from the same
+        // node.
+        let recipient = pending.target.node_id.as_ref();
+        let responder = pending.responder.as_ref().map(|peer| &peer.node_id);
+        if [recipient, responder].into_iter().flatten().any(|id| **id != *header.sender.node_id) {
+            return Err(Dropped::Unsolicited);
+        }
+        let is_first_part = responder.is_none();
+        // The first part of a train takes longer than a round trip.
+        let (started, is_train) = (pending.reply.started, pending.paced_peer().is_some());
+        // A request to a node, instead of an address, may have gone elsewhere.
+        let sent_to = match (&pending.target.node_id, &*pending.target.addrs) {
+            (None, [addr]) => Some(*addr),
+            _ => None,
+        };
+        self.liveness.health.replied(started);
+        // Where the reply seems to come from does not count: a peer can choose that.
+        if let Some(addr) = sent_to {
+            self.seeds.record_reply(addr, &header.sender.node_id);
+            self.contacts.record_reply(addr, &header.sender.node_id, self.now);
+        }
+        let recognition = self.record_sender(header, true);
+        if recognition == Recognition::FromTheFuture {
+            // If this node's clock is behind, no peer ever learns of it and sends a request.
+            let node_id = NodeId::from(&*header.sender.node_id);
+            let reason = Rejection::GenerationFromTheFuture;
+            self.out.notify(Notice::NodeRejected { node_id, reason });
+        }
+        if recognition.is_rejected() {
+            self.exchanges.finish(nonce, self.now);
+            // A responder that sends no requests of its own, such as a seed, would otherwise never
+            // learn why it is rejected (rule L4).
+            if self.view().report_on(&header.sender).is_some() {
+                self.send_back(origin, header, Content::Gossip(Gossip::default()));
+            }
+            return Err(Dropped::OutdatedSender);
+        }
+        if self.seeds.is_seed(&header.sender.node_id)
+            && let Some(catch_up) = &mut self.seeds.catch_up
+        {
+            catch_up.record_seed(&header.sender.node_id, self.now);
+        }
+        if is_first_part {
+            if !is_train && let Some(member) = self.members.get_mut(&header.sender.node_id) {
+                let elapsed = self.now.since(started);
+                member.contact.round_trip = Some(smoothed(member.contact.round_trip, elapsed));
+            }
+            if let Some(addr) = header.your_addr {
+                self.record_own_address(&header.sender.node_id, origin.path.remote, addr);
+            }
+        }
+        if gossip.have.as_ref().is_some_and(|have| have.scope == Scope::UnknownSet) {
+            self.repeat_with_hashes(nonce, header.nonce)?;
+            return Err(Dropped::OtherMemberSet);
+        }
+        Ok(())
+    }
+
+    fn admit_push(&mut self, context: &Context<'_>) -> Result<(), Dropped> {
+        let Context { origin, header, in_exchange, .. } = *context;
+        let recognition = self.record_sender(header, context.proven);
+        if in_exchange && !recognition.is_rejected() {
+            self.remember_path(origin, header, Some(header.nonce));
+            return Ok(());
+        }
+        // Only from members that are alive or have just left: a push may arrive after the leave.
+        let may_push = |it: &Member| it.is_live() || it.status == NodeStatus::Left;
+        let member = self.members.get(&header.sender.node_id);
+        if recognition == Recognition::Member && member.is_some_and(may_push) {
+            return Ok(());
+        }
+        if let Some(report) = header.about_you.as_ref().filter(|_| in_exchange) {
+            self.handle_self_report(report, Some(&*header.sender.node_id));
+        }
+        Err(Dropped::PushOfStranger)
+    }
+}

@@ -1,0 +1,242 @@
+//! Handles every received message.
+//!
+//! The steps: authenticate the sender, record heartbeats, apply deltas, and then
+//! [respond](super::exchange::respond) if there is something to say.
+
+mod admit;
+mod dropped;
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use crate::digest::{Digest, Heartbeats, Layout, Scope};
+use crate::error::DecodeError;
+use crate::id::NodeId;
+use crate::message::{Content, Gossip, Header, Message};
+use crate::node::{Node, Origin};
+use crate::path::Peer;
+use crate::wire::{Annex, Body, DecodeLimits, Frame, Packet, Version};
+
+pub(super) use dropped::Dropped;
+
+/// What the bytes of a message say besides the [`Message`].
+#[derive(Clone, Copy)]
+struct Encoding<'m> {
+    len: usize,
+    version: Version,
+    annex: Option<&'m Annex>,
+}
+
+/// What this node knows about a message and its sender.
+pub(super) struct Context<'m> {
+    pub(super) origin: &'m Origin,
+    pub(super) header: &'m Header<'m>,
+    pub(super) gossip: &'m Gossip<'m>,
+    /// Length of the message in bytes.
+    pub(super) len: usize,
+    pub(super) version: Version,
+    pub(super) annex: Option<&'m Annex>,
+    pub(super) kind: GossipKind,
+    /// The message is a reply, or echoes a token, or the transport has verified the sender.
+    pub(super) proven: bool,
+    /// The message is a reply, or echoes a token. Only then may it contain a part of a state (rule
+    /// K4). Otherwise each delta must complete the copy (rule K3).
+    pub(super) in_exchange: bool,
+}
+
+impl Context<'_> {
+    /// The sender, to send it something along the path of this message.
+    pub(super) fn peer(&self) -> Peer {
+        let node_id = NodeId::from(&*self.header.sender.node_id);
+        Peer {
+            node_id,
+            path: self.origin.path,
+            token: self.header.nonce,
+            versions: self.header.versions,
+        }
+    }
+
+    /// Whether the message is a reply to a pull.
+    pub(super) fn is_pulled(&self) -> bool {
+        matches!(self.kind, GossipKind::Pulled { .. })
+    }
+
+    /// Whether the sender pulls long logs. A first request is always in the oldest wire version.
+    pub(super) fn pulls(&self) -> bool {
+        self.version >= Version::V2 || self.header.echo == 0
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum GossipKind {
+    /// The sender wants a reply.
+    Request,
+    /// A reply to the request whose nonce the header echoes.
+    Reply,
+    /// A reply to a pull. That to a trial is only measured.
+    Pulled { is_trial: bool },
+    /// Neither: it contains what the recipient lacks.
+    Push,
+}
+
+impl Node {
+    /// Decodes a message, and handles it.
+    pub(super) fn receive(&mut self, origin: &Origin, bytes: &[u8]) -> Result<(), Dropped> {
+        let limits = DecodeLimits {
+            versions: self.config.wire_versions,
+            ..DecodeLimits::from(&self.config.limits)
+        };
+        let frame = Frame::parse(bytes, &limits).inspect_err(|error| {
+            if matches!(error, DecodeError::UnsupportedVersion { .. }) {
+                self.reject_version(origin, bytes);
+            }
+        })?;
+        if frame.cluster_id_hash() != self.own.cluster_id_hash {
+            return Err(Dropped::OtherCluster);
+        }
+        let Packet { body, version, annex, .. } = frame.packet()?;
+        let Body::Message(mut message) = body else {
+            return self.handle_unsupported(origin, &frame);
+        };
+        self.name_sender(origin, &mut message)?;
+        self.authenticate(origin, &message)?;
+        let version = Version::from_byte(version).unwrap_or(Version::OLDEST);
+        self.route(origin, &message, Encoding { len: bytes.len(), version, annex: annex.as_ref() })
+    }
+
+    fn route(
+        &mut self,
+        origin: &Origin,
+        message: &Message<'_>,
+        encoding: Encoding<'_>,
+    ) -> Result<(), Dropped> {
+        let header = &message.header;
+        if let Some(member) = self.members.get_mut(&header.sender.node_id) {
+            member.contact.bytes_received += encoding.len as u64;
+        }
+        let gossip = match &message.content {
+            Content::Gossip(gossip) => gossip,
+            Content::Rejected { reason } => return self.handle_rejected(header, *reason),
+        };
+        let context = self.admit_message(origin, header, gossip, encoding)?;
+        let (layout, mut conflict) = self.read_scope(&context)?;
+        let mut heartbeats = Heartbeats::default();
+        if let (Some(layout), Some(have)) = (&layout, &gossip.have) {
+            let (ours, more) = self.record_heartbeats(layout, have, header, context.proven);
+            heartbeats = ours;
+            conflict |= more;
+        }
+        let is_trial = context.kind == GossipKind::Pulled { is_trial: true };
+        let progressed = !is_trial && self.apply_all(&gossip.give, &context);
+        if context.proven {
+            self.announce_interval(header.gossip_interval);
+            self.record_zone(&header.sender.node_id, origin.path.remote);
+        }
+        self.own.seal(&self.config);
+        match context.kind {
+            GossipKind::Request => match (context.annex, &layout) {
+                (Some(Annex::Pull(held)), Some(layout)) => {
+                    self.serve(&context, (layout, held), conflict)
+                }
+                _ => self.reply(&context, layout, heartbeats, conflict),
+            },
+            GossipKind::Pulled { .. } => {
+                self.remember_path(origin, header, Some(header.nonce));
+                self.find_sources(None, &context);
+                self.record_pulled(&context, progressed);
+            }
+            GossipKind::Reply => {
+                self.remember_path(origin, header, Some(header.nonce));
+                self.find_sources(layout.as_ref(), &context);
+                let differ = self.follow_up(&context, layout, conflict, progressed);
+                self.record_reply(&context, progressed, differ);
+            }
+            GossipKind::Push => self.after_push(&context, layout.as_ref(), progressed),
+        }
+        self.continue_pulling(gossip.part.last && context.kind != GossipKind::Request);
+        Ok(())
+    }
+
+    /// Returns the members that a message is about, and whether there is a conflict about this
+    /// node's own id.
+    fn read_scope(&mut self, context: &Context<'_>) -> Result<(Option<Layout>, bool), Dropped> {
+        let Context { header, gossip, proven, .. } = *context;
+        // First handle what concerns this node itself.
+        let report = header.about_you.as_ref().filter(|_| proven);
+        let peer = &*header.sender.node_id;
+        let conflict = report.is_some_and(|report| self.handle_self_report(report, Some(peer)));
+        // Only a source with wire version 1 replies to a pull with a digest, which is of no use.
+        let Some(have) = gossip.have.as_ref().filter(|_| !context.is_pulled()) else {
+            return Ok((None, conflict));
+        };
+        if context.kind == GossipKind::Reply {
+            let Scope::AsRequested { count, same_set } = have.scope else {
+                return Err(Dropped::Malformed);
+            };
+            let layout = self.exchanges.take_layout(header.echo).ok_or(Dropped::Duplicate)?;
+            if usize::try_from(count) != Ok(layout.len()) {
+                return Err(Dropped::Malformed);
+            }
+            if layout.is_run() {
+                self.members.sets_agree = same_set;
+            }
+            return Ok((Some(layout), conflict));
+        }
+        if matches!(have.scope, Scope::AsRequested { .. } | Scope::UnknownSet) {
+            return Err(Dropped::Malformed);
+        }
+        let set = self.member_set();
+        let layout = self.view().layout_of(set, header, have);
+        if layout.is_none() && context.kind == GossipKind::Request {
+            self.send_back(context.origin, header, unknown_set());
+        }
+        Ok((Some(layout.ok_or(Dropped::OtherMemberSet)?), conflict))
+    }
+
+    /// Remembers the path, the token and the wire versions of a peer that has proved its address.
+    fn remember_path(&mut self, origin: &Origin, header: &Header<'_>, token: Option<u64>) {
+        self.out.incompatible.forget(&origin.path.remote);
+        let Some(member) = self.members.get_mut(&header.sender.node_id) else { return };
+        if member.incarnation == header.sender.incarnation {
+            member.contact.versions = Some(header.versions);
+            member.contact.interval = Some(header.gossip_interval);
+            self.liveness.update_interval(member);
+            member.contact.reach.record_heard(self.now);
+            member.contact.set_path(origin.path, self.now);
+            member.contact.token = token.unwrap_or(member.contact.token);
+        }
+    }
+
+    /// Fills in the sender of a message that contains only its place in a member set (rule P10).
+    fn name_sender(&mut self, origin: &Origin, message: &mut Message<'_>) -> Result<(), Dropped> {
+        let header = &mut message.header;
+        let Some(place) = header.sender.place.take() else { return Ok(()) };
+        let requested = match &message.content {
+            Content::Gossip(Gossip { is_reply: false, have: Some(have), .. }) => Some(&have.scope),
+            _ => None,
+        };
+        let set = if let Some(scope) = requested {
+            let set = self.member_set();
+            let ours = self.members.hash().fingerprint(set.hash(), header.nonce);
+            if !matches!(scope, Scope::Set { fingerprint, .. } if *fingerprint == ours) {
+                self.send_back(origin, header, unknown_set());
+                return Err(Dropped::OtherMemberSet);
+            }
+            set
+        } else {
+            let pending = self.exchanges.get(header.echo).ok_or(Dropped::Unsolicited)?;
+            Arc::clone(pending.layout.as_ref().ok_or(Dropped::Duplicate)?.set())
+        };
+        let it = usize::try_from(place).ok().and_then(|place| set.get(place));
+        let it = it.ok_or(Dropped::Malformed)?;
+        header.sender.node_id = Cow::Owned(it.node_id.as_str().to_owned());
+        header.sender.incarnation = it.incarnation;
+        Ok(())
+    }
+}
+
+/// The reply to a request about a member set that this node does not have.
+fn unknown_set() -> Content<'static> {
+    let have = Some(Digest { scope: Scope::UnknownSet, ..Digest::default() });
+    Content::Gossip(Gossip { is_reply: true, have, ..Gossip::default() })
+}

@@ -1,0 +1,55 @@
+//! How many of the live members this node can reach (rule P7). Counted in each round.
+
+use crate::partners::Network;
+use crate::time::Timestamp;
+
+/// A network is restricted if one in so many live members does not answer, and at least two.
+const RESTRICTED: usize = 4;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Census {
+    pub(super) live: usize,
+    /// When many members last came at once. They may be a site with a single link to this one.
+    pub(super) grown_at: Option<Timestamp>,
+    /// Those without a usable address.
+    pub(super) out_of_reach: usize,
+    pub(super) is_restricted: bool,
+}
+
+impl Census {
+    pub(super) fn update<'a>(&mut self, network: impl Network<'a>) {
+        let (members, now) = (network.members(), network.now());
+        let live = members.live();
+        let has_grown = is_many(live.saturating_sub(self.live), live);
+        let grown_at = if has_grown { Some(now) } else { self.grown_at };
+        let (mut counted, mut out_of_reach, mut asked, mut silent) = (0, 0, 0, 0);
+        for (_, member) in members.iter().filter(|(_, member)| member.is_live()) {
+            counted += 1;
+            let reach = &member.contact.reach;
+            if !network.is_within_reach(member) {
+                out_of_reach += 1;
+            } else if reach.misses(now) > 0 || reach.asked_at() > grown_at.unwrap_or(Timestamp::MIN)
+            {
+                asked += 1;
+                silent += usize::from(reach.misses(now) > 0);
+            }
+        }
+        debug_assert_eq!(counted, live, "the count of live members is wrong");
+        let is_restricted = is_many(silent, asked) || is_many(out_of_reach, live);
+        if is_restricted != self.is_restricted {
+            tracing::debug!(
+                is_restricted,
+                live,
+                out_of_reach,
+                asked,
+                silent,
+                "the network has changed"
+            );
+        }
+        *self = Census { live, grown_at, out_of_reach, is_restricted };
+    }
+}
+
+fn is_many(part: usize, whole: usize) -> bool {
+    part >= 2 && part * RESTRICTED >= whole
+}

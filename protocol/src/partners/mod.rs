@@ -1,0 +1,160 @@
+//! Partners: with whom this node gossips (rules P2, P7 and P8 in docs/algorithm.md).
+//!
+//! **A partner is a peer that answers.** Peers are drawn at random, except those that rest because
+//! they did not answer (`reach.rs`). If many do not, the network is *restricted* (`census.rs`), and a
+//! draw only explores: the node gossips with peers that it has heard directly, first with those
+//! that bring most of the heartbeats. If the transport cannot hold connections with all peers, they
+//! are drawn from a set that changes slowly (`active_set.rs`).
+//!
+//! [`Partners`] reads a [`Network`], takes replies and the time, and returns whom to ask. It sends
+//! nothing.
+
+mod active_set;
+mod census;
+mod peers;
+mod reach;
+mod round;
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use rand::RngExt;
+use rand::seq::SliceRandom;
+
+use crate::config::Config;
+use crate::id::NodeId;
+use crate::members::{Member, Members};
+use crate::time::Timestamp;
+
+use active_set::ActiveSet;
+use census::Census;
+use peers::Peers;
+pub(crate) use reach::Reach;
+pub(crate) use round::Demand;
+
+/// While the active set is provisional, so many connections are enough, with that to the seed.
+const FIRST_PARTNERS: usize = 3;
+
+/// What the choice of partners reads of its node.
+pub(crate) trait Network<'a>: Copy {
+    fn members(self) -> &'a Members;
+
+    fn now(self) -> Timestamp;
+
+    /// Whether this node has an address or a path for a member, and a wire version in common.
+    fn is_within_reach(self, member: &Member) -> bool;
+}
+
+/// The choice of peers for rounds, pushes and leaves.
+#[derive(Clone, Debug)]
+pub(crate) struct Partners {
+    interval: Duration,
+    fanout: usize,
+    /// With how many peers the transport can hold connections. `None` if it needs none.
+    max_peers: Option<usize>,
+    census: Census,
+    active: ActiveSet,
+    /// The live peers of this round that have not been asked yet.
+    waiting: VecDeque<NodeId>,
+    /// The peer of this round whose reply is awaited.
+    awaited: Option<NodeId>,
+}
+
+impl Partners {
+    pub(crate) fn new(config: &Config, max_peers: Option<usize>) -> Partners {
+        Partners {
+            interval: config.gossip_interval,
+            fanout: config.fanout,
+            max_peers,
+            census: Census::default(),
+            active: ActiveSet::default(),
+            waiting: VecDeque::new(),
+            awaited: None,
+        }
+    }
+
+    /// A new member has arrived.
+    pub(crate) fn record_newcomer(&mut self, now: Timestamp) {
+        self.active.record_newcomer(self.interval, now);
+    }
+
+    /// Whether so many members do not answer that the silence of one proves nothing.
+    pub(crate) fn is_restricted(&self) -> bool {
+        self.census.is_restricted
+    }
+
+    /// Whether a request to this member can be expected to get a reply.
+    pub(crate) fn may_answer(&self, member: &Member) -> bool {
+        member.contact.reach.was_heard() || !self.census.is_restricted
+    }
+
+    /// Up to `count` peers for a push, in random order.
+    pub(crate) fn for_push<'a>(
+        &mut self,
+        network: impl Network<'a>,
+        count: usize,
+        rng: &mut impl RngExt,
+    ) -> Vec<&'a NodeId> {
+        let peers = Peers::new(network, self.interval);
+        let drawn = self.draw(peers, count, rng);
+        if self.census.is_restricted { peers.answering(&drawn, count, rng) } else { drawn }
+    }
+
+    /// Up to `count` eligible peers in random order, from the active set if there is one (rule P8).
+    fn draw<'a>(
+        &mut self,
+        peers: Peers<'a, impl Network<'a>>,
+        count: usize,
+        rng: &mut impl RngExt,
+    ) -> Vec<&'a NodeId> {
+        let mut drawn = match self.active_peers(peers, rng) {
+            Some(mut set) => {
+                set.shuffle(rng);
+                set.truncate(count);
+                set
+            }
+            None => {
+                self.active.clear();
+                peers.sample(count, rng)
+            }
+        };
+        if self.max_peers.is_some() && self.active.is_provisional(peers.now) {
+            let mut connected: Vec<&NodeId> = peers.connected().collect();
+            drawn.retain(|peer| !connected.contains(peer));
+            drawn.truncate(FIRST_PARTNERS.saturating_sub(connected.len()));
+            connected.shuffle(rng);
+            drawn.append(&mut connected);
+            drawn.truncate(count);
+        }
+        drawn
+    }
+
+    /// With how many peers the transport can hold connections. `None` if with all.
+    fn capacity(&self, members: &Members) -> Option<usize> {
+        self.max_peers.filter(|most| members.live() > *most)
+    }
+
+    /// The active set. `None` if the transport can hold connections with all peers.
+    fn active_peers<'a>(
+        &mut self,
+        peers: Peers<'a, impl Network<'a>>,
+        rng: &mut impl RngExt,
+    ) -> Option<Vec<&'a NodeId>> {
+        let (capacity, live) = (self.capacity(peers.members)?, peers.members.live());
+        let usable = |peer: &NodeId| {
+            let (peer, member) = peers.members.get_key_value(peer)?;
+            peers.is_eligible(member).then_some(peer)
+        };
+        if let Some(chosen) = self.active.chosen(live, peers.now)
+            && let Some(set) = chosen.iter().map(usable).collect()
+        {
+            return Some(set);
+        }
+        let all: Vec<&NodeId> = peers.eligible().collect();
+        let size = (capacity / 2).max(self.fanout * 2);
+        (all.len() > capacity).then(|| self.active.choose(all, size, live, peers.now, rng))
+    }
+}
+
+#[cfg(test)]
+mod tests;

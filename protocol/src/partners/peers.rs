@@ -1,0 +1,128 @@
+//! The members that can be partners now, and ways to pick some of them.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use rand::RngExt;
+use rand::seq::{IteratorRandom, SliceRandom};
+
+use crate::id::NodeId;
+use crate::members::{Member, Members};
+use crate::partners::Network;
+use crate::snapshot::NodeStatus;
+use crate::time::Timestamp;
+
+/// How many random members to try per peer that is needed, before visiting all. Some are
+/// unreachable or already chosen.
+const DRAWS: usize = 8;
+
+#[derive(Clone, Copy)]
+pub(super) struct Peers<'a, N> {
+    network: N,
+    interval: Duration,
+    pub(super) members: &'a Members,
+    pub(super) now: Timestamp,
+}
+
+impl<'a, N: Network<'a>> Peers<'a, N> {
+    pub(super) fn new(network: N, interval: Duration) -> Peers<'a, N> {
+        Peers { network, interval, members: network.members(), now: network.now() }
+    }
+
+    fn all(self, is_wanted: impl Fn(&Member) -> bool) -> impl Iterator<Item = &'a NodeId> {
+        self.members.iter().filter(move |(_, member)| is_wanted(member)).map(|(node_id, _)| node_id)
+    }
+
+    /// Whether a member may be drawn.
+    pub(super) fn is_eligible(self, member: &Member) -> bool {
+        member.is_live()
+            && !member.contact.reach.is_resting(self.interval, self.now)
+            && self.network.is_within_reach(member)
+    }
+
+    pub(super) fn answers(self, peer: &str) -> bool {
+        self.members.get(peer).is_some_and(|member| member.contact.reach.answers(self.now))
+    }
+
+    pub(super) fn eligible(self) -> impl Iterator<Item = &'a NodeId> {
+        self.all(move |member| self.is_eligible(member))
+    }
+
+    /// The peers with which a connection is open, or is being opened.
+    pub(super) fn connected(self) -> impl Iterator<Item = &'a NodeId> {
+        self.all(move |member| {
+            member.contact.bytes_sent > 0
+                && member.contact.reach.misses(self.now) == 0
+                && self.is_eligible(member)
+        })
+    }
+
+    pub(super) fn dead(self) -> impl Iterator<Item = &'a NodeId> {
+        self.all(move |it| it.status == NodeStatus::Dead && self.network.is_within_reach(it))
+    }
+
+    /// Up to `count` eligible peers in random order. Visits only a few members, if most are eligible.
+    pub(super) fn sample(self, count: usize, rng: &mut impl RngExt) -> Vec<&'a NodeId> {
+        let mut drawn = Vec::with_capacity(count);
+        let draws = if self.members.len() > 0 { count * DRAWS } else { 0 };
+        for _ in 0..draws {
+            if drawn.len() == count {
+                return drawn;
+            }
+            let Some((node_id, member)) = self.members.nth(rng.random_range(0..self.members.len()))
+            else {
+                break;
+            };
+            if !drawn.contains(&node_id) && self.is_eligible(member) {
+                drawn.push(node_id);
+            }
+        }
+        if drawn.len() < count {
+            drawn = self.eligible().sample(rng, count);
+            drawn.shuffle(rng);
+        }
+        drawn
+    }
+
+    /// The peers whose digests have brought the latest heartbeats of some members, busiest first.
+    pub(super) fn relays(self, of: impl Fn(&Member) -> bool) -> impl Iterator<Item = &'a NodeId> {
+        let members = self.members.iter().map(|(_, member)| member);
+        let mut tags: Vec<u32> =
+            members.filter(|it| it.is_live() && of(it)).filter_map(|it| it.relay).collect();
+        tags.sort_unstable();
+        let runs =
+            tags.chunk_by(u32::eq).filter_map(|run| Some((Reverse(run.len()), *run.first()?)));
+        let mut runs: Vec<_> = runs.collect();
+        runs.sort_unstable();
+        runs.into_iter().filter_map(move |(_, tag)| {
+            let mut members = self.members.iter();
+            let (node_id, relay) = members.find(|(_, it)| self.members.tag(it.hash()) == tag)?;
+            self.is_eligible(relay).then_some(node_id)
+        })
+    }
+
+    /// Up to `count` peers that have answered, if possible of those that were `drawn`.
+    pub(super) fn answering(
+        self,
+        drawn: &[&'a NodeId],
+        count: usize,
+        rng: &mut impl RngExt,
+    ) -> Vec<&'a NodeId> {
+        let heard = self.members.iter().filter(|(_, it)| {
+            it.is_live() && it.contact.reach.was_heard() && self.network.is_within_reach(it)
+        });
+        let mut ranked: Vec<_> = heard
+            .map(|(node_id, member)| {
+                let reach = &member.contact.reach;
+                let rank = (
+                    reach.misses(self.now),
+                    !reach.is_connected(self.now),
+                    !drawn.contains(&node_id),
+                );
+                (rank, rng.random::<u32>(), node_id)
+            })
+            .collect();
+        ranked.sort_unstable();
+        ranked.into_iter().take(count).map(|(.., node_id)| node_id).collect()
+    }
+}

@@ -1,0 +1,189 @@
+//! The partners of a round: who is asked, and in which order (rule P2).
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use rand::RngExt;
+use rand::seq::{IndexedRandom, IteratorRandom};
+
+use crate::id::NodeId;
+use crate::liveness::Mode;
+use crate::members::Member;
+use crate::partners::census::Census;
+use crate::partners::peers::Peers;
+use crate::partners::{Network, Partners};
+use crate::tuning::{EXPLORATION, QUEUE_PATIENCE};
+
+/// Minimum probability per round to ask a seed that belongs to no live node. This never stops, so
+/// that two halves of a cluster that have forgotten each other can merge.
+const SEED_PROBABILITY: f64 = 0.1;
+
+/// In a restricted network, so many of the main relays are asked in each round. The other partners
+/// are drawn, so that no member can take all places by being talkative.
+const RELAYS: usize = 2;
+
+/// How many live peers to ask at once in the first round after an own pause.
+const AFTER_PAUSE: usize = 16;
+
+/// How many live peers to ask at once while there is a suspect.
+const SEARCHED: usize = 2;
+
+/// If one in so many live members is out of reach, all peers of a round are asked. If fewer are,
+/// accordingly less often, because any member can announce an address that nobody can use.
+const MANY_OUT_OF_REACH: usize = 10;
+
+/// What the rest of the node needs of a round.
+pub(crate) struct Demand<'a> {
+    pub(crate) mode: Mode,
+    /// The seed with which this node is catching up (rule P14).
+    pub(crate) teacher: Option<&'a NodeId>,
+    /// The usable seed addresses, and whether a live member has replied at each.
+    pub(crate) seeds: Vec<(SocketAddr, bool)>,
+}
+
+/// Whom to ask at the start of a round. The others follow [in turn](Partners::next_in_turn).
+#[derive(Debug, Default)]
+pub(crate) struct Plan {
+    /// Live peers that may have heard of a suspect, and are asked again if they do not reply.
+    pub(crate) urgent: Vec<NodeId>,
+    pub(crate) members: Vec<NodeId>,
+    pub(crate) seed: Option<SocketAddr>,
+    /// Asked only where they have proved to be (rule D9).
+    pub(crate) suspects: Vec<NodeId>,
+}
+
+impl Partners {
+    /// Begins a round.
+    pub(crate) fn plan<'a>(
+        &mut self,
+        network: impl Network<'a>,
+        demand: Demand<'a>,
+        rng: &mut impl RngExt,
+    ) -> Plan {
+        self.census.update(network);
+        let peers = Peers::new(network, self.interval);
+        let at_once = match demand.mode {
+            Mode::Normal | Mode::Strained => 0,
+            Mode::Resumed => AFTER_PAUSE,
+            Mode::Searching(_) => SEARCHED,
+        };
+        let (mut live, mut others, is_cut_off) =
+            self.choose_live(peers, at_once + self.fanout, rng);
+        let dead: Vec<&NodeId> = peers.dead().collect();
+        if rng.random_bool(ratio(dead.len(), self.census.live + 1).min(1.0)) {
+            others.extend(dead.choose(rng));
+        }
+        let mut seeds = demand.seeds;
+        seeds.retain(|(_, is_live)| is_cut_off || !is_live);
+        let chance =
+            if is_cut_off { 1.0 } else { ratio(seeds.len(), self.census.live + dead.len()) };
+        let is_chosen = rng.random_bool(chance.clamp(SEED_PROBABILITY, 1.0));
+        let seed = seeds.choose(rng).filter(|_| is_chosen).map(|(addr, _)| *addr);
+        if let Some(teacher) = demand.teacher {
+            // First, because the turns end with the first peer that has the same logs.
+            live.retain(|peer| *peer != teacher);
+            live.insert(0, teacher);
+        }
+
+        let mut live = live.into_iter().cloned();
+        let first: Vec<NodeId> = live.by_ref().take(at_once).collect();
+        (self.waiting, self.awaited) = (live.collect(), None);
+        let members = others.into_iter().cloned().collect();
+        let mut plan = Plan { members, seed, ..Plan::default() };
+        match demand.mode {
+            Mode::Normal => {}
+            Mode::Strained => self.keep_one(&mut plan, rng),
+            // To repeat these requests would add to the load that may have caused the pause.
+            Mode::Resumed => plan.members.extend(first),
+            Mode::Searching(mut suspects) => {
+                // If a liar has claimed a later heartbeat, only the suspect itself can tell. A
+                // handshake is left to the probe.
+                let is_connected = |member: &Member| member.contact.reach.is_connected(peers.now);
+                if self.capacity(peers.members).is_some() {
+                    suspects.retain(|peer| peers.members.get(peer).is_some_and(is_connected));
+                }
+                (plan.urgent, plan.suspects) = (first, suspects);
+            }
+        }
+        plan
+    }
+
+    /// Returns about `count` live peers that should answer, some that may not, and whether none of the
+    /// first has answered lately.
+    fn choose_live<'a>(
+        &mut self,
+        peers: Peers<'a, impl Network<'a>>,
+        count: usize,
+        rng: &mut impl RngExt,
+    ) -> (Vec<&'a NodeId>, Vec<&'a NodeId>, bool) {
+        let mut drawn = self.draw(peers, count, rng);
+        if !self.census.is_restricted && !drawn.is_empty() {
+            let mut explored = Vec::new();
+            let exploration = EXPLORATION.of(self.interval);
+            if self.census.grown_at.is_some_and(|at| peers.now.since(at) < exploration) {
+                let is_stranger = |member: &Member| !member.contact.reach.is_connected(peers.now);
+                explored.extend(peers.relays(is_stranger).next());
+            }
+            return (drawn, explored, false);
+        }
+        let mut live: Vec<&NodeId> = peers.relays(|_| true).take(RELAYS).collect();
+        let mut answering = peers.answering(&drawn, count + RELAYS, rng);
+        answering.retain(|peer| !live.contains(peer));
+        answering.truncate(count.saturating_sub(live.len()).max(2));
+        live.append(&mut answering);
+        let is_cut_off = !live.iter().any(|peer| peers.answers(peer));
+        drawn.retain(|peer| !peers.answers(peer) && !live.contains(peer));
+        drawn.truncate(if is_cut_off { count } else { 1 });
+        (live, drawn, is_cut_off)
+    }
+
+    /// Leaves a single exchange of a round, mostly with a live peer (rule D12).
+    fn keep_one(&mut self, plan: &mut Plan, rng: &mut impl RngExt) {
+        let others = plan.members.len() + usize::from(plan.seed.is_some());
+        let is_other = self.waiting.is_empty() || rng.random_ratio(1, 8);
+        let chosen = (0..others).choose(rng).filter(|_| is_other);
+        self.waiting.truncate(usize::from(chosen.is_none()));
+        plan.seed = plan.seed.filter(|_| chosen == Some(plan.members.len()));
+        plan.members = chosen.and_then(|it| plan.members.get(it)).into_iter().cloned().collect();
+    }
+
+    /// The next live peer of this round. They are asked one after the other, so that each hears what
+    /// the one before has said.
+    pub(crate) fn next_in_turn(&mut self) -> Option<NodeId> {
+        self.awaited = self.waiting.pop_front();
+        self.awaited.clone()
+    }
+
+    /// How long to wait for the peer whose turn it is, given the round trip to it and the `usual` one.
+    /// `None` if it is the last.
+    pub(crate) fn patience(&self, round_trip: Duration, usual: Duration) -> Option<Duration> {
+        let part = u32::try_from(QUEUE_PATIENCE.max(2 * self.fanout)).unwrap_or(u32::MAX);
+        // One peer that keeps stalling must not cost whole rounds.
+        let round_trip = round_trip.min(usual * 2);
+        (!self.waiting.is_empty()).then(|| (self.interval / part).max(round_trip * 3 / 2))
+    }
+
+    /// A peer has replied. True if that ends its turn. If its logs are the same as ours, no other turn
+    /// follows, unless this node hears many members only through others.
+    pub(crate) fn record_reply(
+        &mut self,
+        peer: &str,
+        logs_differ: bool,
+        rng: &mut impl RngExt,
+    ) -> bool {
+        if self.awaited.take_if(|awaited| **awaited == *peer).is_none() {
+            return false;
+        }
+        let Census { live, out_of_reach, is_restricted, .. } = self.census;
+        let hears_enough = out_of_reach == 0
+            || rng.random_range(0..live.max(1)) >= out_of_reach.saturating_mul(MANY_OUT_OF_REACH);
+        if !logs_differ && hears_enough && !is_restricted {
+            self.waiting.clear();
+        }
+        true
+    }
+}
+
+fn ratio(part: usize, whole: usize) -> f64 {
+    part as f64 / whole.max(1) as f64
+}

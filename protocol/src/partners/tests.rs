@@ -1,0 +1,88 @@
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+
+use super::round::Plan;
+use super::*;
+use crate::digest::MemberHash;
+use crate::id::Incarnation;
+use crate::liveness::{Liveness, Mode};
+
+const NOW: Timestamp = Timestamp::ZERO;
+
+/// The members whose `boot` is below the number have no usable address.
+impl<'a> Network<'a> for (&'a Members, u64) {
+    fn members(self) -> &'a Members {
+        self.0
+    }
+
+    fn now(self) -> Timestamp {
+        NOW
+    }
+
+    fn is_within_reach(self, member: &Member) -> bool {
+        member.incarnation.boot >= self.1
+    }
+}
+
+/// Forty live members, named by their `boot`. The even ones have answered.
+fn cluster(max_peers: Option<usize>) -> (Partners, Members) {
+    let config = Config::lan("cluster", "node");
+    let (liveness, mut members) =
+        (Liveness::new(&config, NOW), Members::new(MemberHash::new(1, u64::MAX)));
+    for boot in 0..40 {
+        let mut member =
+            liveness.new_member(Incarnation { generation_id: 1, boot }, 1, Duration::ZERO, NOW);
+        if boot % 2 == 0 {
+            member.contact.reach.record_heard(NOW);
+        }
+        members.insert(boot.to_string().into(), member);
+    }
+    (Partners::new(&config, max_peers), members)
+}
+
+fn plan<'a>(
+    partners: &mut Partners,
+    network: (&'a Members, u64),
+    mode: Mode,
+    teacher: Option<&'a NodeId>,
+) -> Plan {
+    let seeds = vec![(([192, 0, 2, 1], 7_280).into(), false)];
+    partners.plan(network, Demand { mode, teacher, seeds }, &mut StdRng::seed_from_u64(1))
+}
+
+#[test]
+fn a_node_that_catches_up_asks_its_seed_first() {
+    let (mut partners, members) = cluster(None);
+    for seed in ["7", "23"].map(NodeId::from) {
+        plan(&mut partners, (&members, 0), Mode::Normal, Some(&seed));
+        assert_eq!(partners.next_in_turn(), Some(seed));
+    }
+}
+
+#[test]
+fn suspects_are_asked_themselves_unless_that_needs_a_new_connection() {
+    let suspects = Vec::from(["2", "3"].map(NodeId::from));
+    for (max_peers, asked) in [(None, 2), (Some(12), 1)] {
+        let (mut partners, members) = cluster(max_peers);
+        let plan = plan(&mut partners, (&members, 0), Mode::Searching(suspects.clone()), None);
+        assert_eq!((&*plan.suspects, plan.urgent.len()), (&suspects[..asked], 2));
+    }
+}
+
+#[test]
+fn a_quarter_without_a_usable_address_restricts_the_network() {
+    for (out_of_reach, is_restricted) in [(9, false), (10, true)] {
+        let (mut partners, members) = cluster(None);
+        plan(&mut partners, (&members, out_of_reach), Mode::Normal, None);
+        assert_eq!(partners.is_restricted(), is_restricted);
+    }
+}
+
+#[test]
+fn a_peer_that_stalls_holds_up_a_round_for_three_usual_round_trips_at_most() {
+    let (mut partners, members) = cluster(None);
+    plan(&mut partners, (&members, 0), Mode::Normal, None);
+    let [usual, stalling] = [100, 2_000].map(Duration::from_millis);
+    assert_eq!(partners.patience(usual, usual), Some(usual * 3 / 2));
+    assert_eq!(partners.patience(stalling, usual), Some(usual * 3));
+}
