@@ -327,3 +327,13 @@ fn about_128_of_a_thousand_nodes_probe_a_suspect() {
     let count: usize = (0..1_000).map(probes).sum();
     assert!((100..160).contains(&count), "{count}");
 }
+
+#[test]
+fn messages_count_as_older_after_a_pause_until_a_new_request_has_its_reply() {
+    let mut health = SelfHealth::new(INTERVAL, at(0));
+    assert_eq!(health.tick(at(500), at(9_000)), Some(millis(9_000)));
+    health.replied(at(0));
+    assert_eq!(health.aged(millis(10), at(9_001)), millis(9_010));
+    health.replied(at(9_000));
+    assert_eq!(health.aged(millis(10), at(9_002)), millis(10));
+}

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use chitchat_protocol::{LinkLimits, Timestamp};
+use chitchat_protocol::{LinkLimits, Target, Timestamp};
 use chitchat_simulation::{Bottleneck, HostId, Sim, text_of};
 
 use crate::topologies::{crash, network, start};
@@ -329,4 +329,15 @@ fn after_a_sudden_heavy_loss_nodes_learn_that_silences_are_longer() {
         [sim.traffic.bytes as f64 / 20.0 / 30.0]
     });
     assert!(bytes < 1_030.0, "{bytes} bytes per node and second");
+}
+
+/// The node that was reached through a load balancer may advertise the balancer's address.
+#[test]
+fn a_young_node_dials_its_seed_afresh_although_a_member_advertises_that_address() {
+    let mut sim = network(1, true);
+    start(&mut sim, 2, |_| vec![0]);
+    let seed = Target { node_id: None, addrs: [Sim::addr_of(0)].into(), last_path: None };
+    assert!(sim.host(1).running().wants_fresh_dial(&seed));
+    sim.run_rounds(250);
+    assert!(!sim.host(1).running().wants_fresh_dial(&seed));
 }

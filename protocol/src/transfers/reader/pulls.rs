@@ -237,3 +237,40 @@ impl Open {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limits::{Limits, LinkLimits};
+    use crate::path::Path;
+    use crate::wire::VersionRange;
+
+    /// The window of the pull after a stream that has stalled, with or without its second part.
+    fn window_after(indexes: [u32; 2]) -> usize {
+        let link = LinkLimits::new(64 << 10, 1_100_000).with_max_peers(Some(12));
+        let settings = Settings::new(&Limits::default(), link, Duration::from_secs(1));
+        let path = Path { remote: ([192, 0, 2, 1], 7_280).into(), handle: 0 };
+        let peer = Peer { node_id: "source".into(), path, token: 0, versions: VersionRange::BUILD };
+        let (round_trip, now) = (Duration::from_millis(100), Timestamp::from_millis(100));
+        let mut pulls = Pulls::new(Some(round_trip), &settings, Timestamp::ZERO);
+        pulls.begin((peer.clone(), round_trip), (1, None), &settings, Timestamp::ZERO);
+        for index in indexes {
+            let part = PulledPart {
+                nonce: 1,
+                part: Part { index, last: false, more: false },
+                bytes: 100_000,
+                most_credit: u64::MAX,
+                progressed: true,
+                is_busy: false,
+            };
+            pulls.record(&peer, &part, &settings, now);
+        }
+        pulls.end(&settings, now);
+        pulls.begin((peer, round_trip), (2, None), &settings, now).window
+    }
+
+    #[test]
+    fn a_stream_that_has_lost_a_part_gets_less_credit() {
+        assert!(window_after([0, 2]) < window_after([0, 1]));
+    }
+}
