@@ -1,4 +1,7 @@
 //! The task of a connection: receives messages, and sends queued ones.
+//!
+//! It polls all its streams itself, in the order in which they become ready. With a task for each,
+//! tokio would run the latest first, and every other part of a log would have to wait as an early one.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -6,8 +9,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chitchat_transport::connections::{BULK_FROM, End, Hub};
+use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
 use quinn::{Connection, ConnectionError, SendDatagramError};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use crate::ending::end_of;
@@ -36,7 +41,7 @@ struct Driver {
     hub: Arc<Hub<Quic>>,
     link: Arc<QuicLink>,
     connection: Connection,
-    sending: JoinSet<Sent>,
+    sending: FuturesUnordered<BoxFuture<'static, Sent>>,
     /// Streams that were opened since none was being sent.
     streams_in_a_row: i32,
     bulk_streams: usize,
@@ -45,7 +50,7 @@ struct Driver {
     datagram_waits: bool,
     /// A message that is waiting for a stream.
     held: Option<Bytes>,
-    reading: JoinSet<Result<Bytes, NoMessage>>,
+    reading: FuturesUnordered<BoxFuture<'static, Result<Bytes, NoMessage>>>,
     inflow: Arc<Inflow>,
     /// Until when to read nothing, because the peer has sent too many messages.
     paused_until: Option<Instant>,
@@ -61,13 +66,13 @@ pub(crate) async fn drive(
         hub,
         link,
         connection,
-        sending: JoinSet::new(),
+        sending: FuturesUnordered::new(),
         streams_in_a_row: 0,
         bulk_streams: 0,
         bulk_in_flight: 0,
         datagram_waits: false,
         held: None,
-        reading: JoinSet::new(),
+        reading: FuturesUnordered::new(),
         inflow: Arc::new(Inflow::new()),
         paused_until: None,
     };
@@ -102,16 +107,12 @@ impl Driver {
                 stream = connection.accept_uni(), if takes_streams => match stream {
                     Ok(stream) => {
                         self.spend();
-                        self.reading.spawn(read_message(stream, Arc::clone(&self.inflow)));
+                        self.reading.push(Box::pin(read_message(stream, Arc::clone(&self.inflow))));
                     }
                     Err(error) => return error,
                 },
-                Some(Ok(read)) = self.reading.join_next() => self.take(read),
-                Some(sent) = self.sending.join_next() => {
-                    if let Ok(sent) = sent {
-                        self.note(&sent);
-                    }
-                }
+                Some(read) = self.reading.next() => self.take(read),
+                Some(sent) = self.sending.next() => self.note(&sent),
                 () = self.link.queue.filled.notified() => {}
                 () = sleep_until(paused.unwrap_or_else(Instant::now)), if paused.is_some() => {
                     self.paused_until = None;
@@ -154,12 +155,10 @@ impl Driver {
         while may_read()
             && let Ok(stream) = connection.accept_uni().await
         {
-            self.reading.spawn(read_message(stream, Arc::clone(&self.inflow)));
+            self.reading.push(Box::pin(read_message(stream, Arc::clone(&self.inflow))));
         }
-        while let Some(read) = self.reading.join_next().await {
-            if let Ok(read) = read {
-                self.take(read);
-            }
+        while let Some(read) = self.reading.next().await {
+            self.take(read);
         }
     }
 
@@ -204,10 +203,10 @@ impl Driver {
         // Otherwise quinn would drop an older one to make room.
         let connection = connection.clone();
         self.datagram_waits = true;
-        self.sending.spawn(async move {
+        self.sending.push(Box::pin(async move {
             let sent: Result<(), SendDatagramError> = connection.send_datagram_wait(message).await;
             Sent::Datagram { len, sent: sent.is_ok() }
-        });
+        }));
         false
     }
 
@@ -223,11 +222,11 @@ impl Driver {
         self.hub.sink.counters.sent(len);
         let connection = self.connection.clone();
         let long = (len > BULK_FROM).then(|| Arc::clone(&self.hub.protocol.long_messages));
-        self.sending.spawn(async move {
+        self.sending.push(Box::pin(async move {
             let acknowledged = send_message(connection, message, priority).await;
             drop(long);
             Sent::Stream { len, acknowledged }
-        });
+        }));
     }
 
     fn note_datagram(&self, len: usize, sent: bool) {

@@ -97,6 +97,25 @@ async fn a_connection_on_which_nothing_waits_is_flushed() {
     .await;
 }
 
+/// A worker runs the task that it has woken last before all others.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn long_messages_keep_their_order_if_no_packet_is_lost() {
+    let (a, mut b) = pair().await;
+    let a = Arc::new(a);
+    a.send(&b.to("b"), b"connect");
+    b.message().await;
+    for _ in 0..10 {
+        let (a, to) = (Arc::clone(&a), b.to("b"));
+        let send = async move {
+            (0..3).for_each(|index| a.sender.send(&to, vec![index; 20_000].into()).unwrap());
+        };
+        tokio::spawn(send).await.unwrap();
+        for index in 0..3 {
+            assert_eq!(b.message().await.bytes[0], index);
+        }
+    }
+}
+
 #[tokio::test]
 async fn datagrams_go_in_trains_only_while_a_long_message_is_sent() {
     let (a, mut b) = pair().await;
