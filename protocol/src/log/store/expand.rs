@@ -45,6 +45,8 @@ fn by_crate(key: &[u8; 32], input: &[u8]) -> [u8; LEN] {
     output
 }
 
+/// Compiled a second time for processors with AVX2, where that is twice as fast.
+#[multiversion::multiversion(targets("x86_64+avx2"))]
 fn by_loop(key: &[u8; 32], input: &[u8]) -> [u8; LEN] {
     let root = Compression::root(key, input);
     // Word by word, so that neighbouring blocks are neighbours in memory.
