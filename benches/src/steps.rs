@@ -120,6 +120,7 @@ pub(crate) fn measure(keys: usize, time: Duration) -> anyhow::Result<Line> {
         value += 1;
         let now = pair.now;
         pair.nodes[0].1.set("key-00001", &value.to_string(), now)?;
+        pair.nodes[0].1.publish_own();
         pair.settle();
         Ok(())
     };
