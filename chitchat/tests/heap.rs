@@ -28,6 +28,8 @@ struct Pair {
     now: Timestamp,
     /// The most work that one call has done.
     longest: usize,
+    /// The messages that a node sends at once arrive in reverse order.
+    reverses: bool,
 }
 
 fn addr(index: usize) -> SocketAddr {
@@ -67,7 +69,12 @@ impl Pair {
         while self.now < end {
             for from in 0..2 {
                 self.step(from, Node::handle_timeout);
-                while let Some(transmit) = self.step(from, |node, _| node.poll_transmit()) {
+                let poll = || self.step(from, |node, _| node.poll_transmit());
+                let mut transmits: Vec<_> = std::iter::from_fn(poll).collect();
+                if self.reverses {
+                    transmits.reverse();
+                }
+                for transmit in transmits {
                     let origin = Origin::unverified(addr(from), 0);
                     self.step(1 - from, |node, now| {
                         node.handle_message(&origin, &transmit.bytes, now)
@@ -82,9 +89,9 @@ impl Pair {
 }
 
 /// The longest step while so many keys are written, replaced, deleted, purged, leased and dropped.
-fn longest_step(keys: usize) -> usize {
+fn longest_step(keys: usize, reverses: bool) -> usize {
     let nodes = (0..2).map(|index| Pair::node(index, 1 + index as u64, Timestamp::ZERO)).collect();
-    let mut pair = Pair { nodes, now: Timestamp::ZERO, longest: 0 };
+    let mut pair = Pair { nodes, now: Timestamp::ZERO, longest: 0, reverses };
     let key = |index: usize| {
         format!(
             "k/{:032x}",
@@ -112,13 +119,16 @@ fn longest_step(keys: usize) -> usize {
 }
 
 #[test]
-fn the_work_of_a_step_does_not_grow_with_the_state() {
+fn the_work_of_a_step_grows_neither_with_the_state_nor_with_the_parts_that_wait() {
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-    let (small, large) = (longest_step(8_000), longest_step(48_000));
-    assert!(
-        large < 2 * small,
-        "{small} calls of the allocator, and {large} with six times the keys"
-    );
+    let small = longest_step(8_000, false);
+    for reverses in [false, true] {
+        let large = longest_step(48_000, reverses);
+        assert!(
+            large < 2 * small,
+            "{small} calls of the allocator, and {large} with six times the keys ({reverses})"
+        );
+    }
 }
 
 const INTERVAL: Duration = Duration::from_secs(60);

@@ -30,6 +30,7 @@ pub fn run_deltas(bytes: &[u8]) -> Result<(), String> {
         rooms: &[190, 230, 400, 2_000],
         lies: kind % 2 == 1,
         forks: kind / 2 == 1,
+        backlogs: false,
     };
     run(size, &mut input)
 }

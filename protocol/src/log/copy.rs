@@ -47,8 +47,8 @@ pub(crate) enum DropReason {
     Gap,
     /// All parts are there, but the state does not match the head. A peer or the owner has lied.
     Mismatch,
-    /// The state has an entry that exceeds the limits.
-    TooLarge,
+    /// The state with this version has an entry that exceeds the limits.
+    TooLarge(u64),
 }
 
 impl LogCopy {
@@ -194,15 +194,51 @@ impl LogCopy {
         now: Timestamp,
     ) -> Result<Taken, DropReason> {
         self.check(delta)?;
+        let added = self.stage(fetch, delta, limits, now);
+        self.advance(fetch, added, limits, now)
+    }
+
+    /// Merges a slice of the [backlog](Fetch::has_backlog) of a fetch.
+    pub(crate) fn take_backlog(
+        &mut self,
+        fetch: &mut Option<Box<Fetch>>,
+        limits: &Limits,
+        now: Timestamp,
+    ) -> Result<Taken, DropReason> {
+        self.advance(fetch, Ok(0), limits, now)
+    }
+
+    /// [Adds](Fetch::add) a part to the fetch, which begins with it if necessary.
+    pub(super) fn stage(
+        &self,
+        fetch: &mut Option<Box<Fetch>>,
+        delta: &LogDelta<'_>,
+        limits: &Limits,
+        now: Timestamp,
+    ) -> Result<usize, DropReason> {
         // The copy would miss deletions that this state has already dropped: start again with this
         // part.
         if fetch.as_ref().is_some_and(|it| it.lacks_tombstones(&delta.head)) {
             *fetch = None;
         }
         let begin = || Box::new(Fetch::begin(self, &delta.head));
-        let under_way = fetch.get_or_insert_with(begin);
-        match under_way.add(self, delta, limits, now) {
+        fetch.get_or_insert_with(begin).add(self, delta, limits, now)
+    }
+
+    /// Fills a step in which so many entries were `added` with the backlog, so that no source can
+    /// outrun this node. Ends the fetch if it is complete then, or spoiled.
+    pub(super) fn advance(
+        &mut self,
+        fetch: &mut Option<Box<Fetch>>,
+        added: Result<usize, DropReason>,
+        limits: &Limits,
+        now: Timestamp,
+    ) -> Result<Taken, DropReason> {
+        let under_way = fetch.as_mut().ok_or(DropReason::Stale)?;
+        match added.and_then(|added| under_way.merge_backlog(self, added, limits, now)) {
             Ok(()) if !under_way.is_complete() => Ok(Taken::Staged),
+            // A push has overtaken the backlog. The early parts belong to a later state.
+            Ok(()) if under_way.head.version <= self.version => Ok(Taken::Staged),
             Err(reason) => {
                 // A useless part does not spoil the others.
                 if reason == DropReason::Mismatch || under_way.is_empty() {
@@ -214,7 +250,7 @@ impl LogCopy {
                 let taken = self.finish(under_way);
                 // If an entry is too large, the owner may replace it with its next writes. Then only
                 // these are missing.
-                if taken != Err(DropReason::TooLarge) {
+                if !matches!(taken, Err(DropReason::TooLarge(_))) {
                     *fetch = None;
                 }
                 taken
@@ -243,7 +279,7 @@ impl LogCopy {
         // freeze the log.
         if fetch.has_oversized() {
             self.count_old_entries(fetch.len());
-            return Err(DropReason::TooLarge);
+            return Err(DropReason::TooLarge(fetch.head.version));
         }
         self.has_new_reserved = fetch.is_whole || fetch.has_reserved;
         self.lease_limit = None;

@@ -118,8 +118,13 @@ impl LogDelta<'_> {
             && self.head.credential_version <= self.head.version
             && ascending(self.from, self.to, self.kept.iter().copied())
             && ascending(self.from, self.to, self.entries.iter().map(|entry| entry.version))
-            && (self.kept.len() + self.entries.len()) as u64 <= self.head.entries
+            && self.len() as u64 <= self.head.entries
             && self.kept.iter().all(|version| !self.has_entry(*version))
+    }
+
+    /// Number of entries, including the kept ones.
+    pub(crate) fn len(&self) -> usize {
+        self.kept.len() + self.entries.len()
     }
 
     fn has_entry(&self, version: u64) -> bool {

@@ -2,7 +2,7 @@
 //! head (rule K4).
 //!
 //! Each part is merged into the next state when it arrives, so the last one costs no more than the
-//! others.
+//! others. Parts that had to wait for a predecessor follow it in slices.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,6 +12,7 @@ use crate::log::copy::{DropReason, LogCopy};
 use crate::log::delta::LogDelta;
 use crate::log::head::Head;
 use crate::log::reserved::{MAX_RESERVED_KEY_LEN, MAX_RESERVED_VALUE_LEN};
+use crate::log::store::SLICE;
 use crate::log::store::entries::{Entries, NewEntry, size};
 use crate::time::Timestamp;
 
@@ -144,17 +145,22 @@ impl Fetch {
     }
 
     pub(super) fn is_complete(&self) -> bool {
-        self.head.version > 0 && self.to == self.head.version
+        self.head.version > 0 && self.to == self.head.version && !self.has_backlog()
     }
 
-    /// Adds a part, and then all early parts that follow it.
+    /// Whether an early part has all its predecessors, and waits only to be merged.
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.early.keys().next().is_some_and(|from| *from <= self.to)
+    }
+
+    /// Adds a part, and returns how many entries have been merged: none if it is early.
     pub(super) fn add(
         &mut self,
         copy: &LogCopy,
         delta: &LogDelta<'_>,
         limits: &Limits,
         now: Timestamp,
-    ) -> Result<(), DropReason> {
+    ) -> Result<usize, DropReason> {
         if delta.to <= self.to || !self.fits(&delta.head) {
             return Err(DropReason::Stale);
         }
@@ -175,26 +181,44 @@ impl Fetch {
             self.early_bytes = 0;
         }
         if delta.from > self.to {
-            if self.has_early(delta) {
-                return Err(DropReason::Stale);
-            }
-            let len = delta.payload_len();
-            while self.is_too_large((self.early_bytes + len).saturating_sub(EARLY_OVERHEAD)) {
-                // Parts that are needed sooner take the place of later ones.
-                let last = self.early.last_entry().filter(|last| *last.key() > delta.from);
-                let Some(last) = last else { return Err(DropReason::Stale) };
-                self.early_bytes -= last.remove().payload_len();
-            }
-            self.early_bytes += len;
-            let kept = LogDelta { credential: None, ..delta.clone() }.into_owned();
-            if let Some(old) = self.early.insert(delta.from, kept) {
-                self.early_bytes -= old.payload_len();
-            }
-            return Ok(());
+            return self.add_early(delta).map(|()| 0);
         }
-        self.append(copy, delta, limits, now)?;
-        while let Some(next) = self.early.first_entry().filter(|next| *next.key() <= self.to) {
+        self.append(copy, delta, limits, now).map(|()| delta.len())
+    }
+
+    fn add_early(&mut self, delta: &LogDelta<'_>) -> Result<(), DropReason> {
+        if self.has_early(delta) {
+            return Err(DropReason::Stale);
+        }
+        let len = delta.payload_len();
+        while self.is_too_large((self.early_bytes + len).saturating_sub(EARLY_OVERHEAD)) {
+            // Parts that are needed sooner take the place of later ones.
+            let last = self.early.last_entry().filter(|last| *last.key() > delta.from);
+            let Some(last) = last else { return Err(DropReason::Stale) };
+            self.early_bytes -= last.remove().payload_len();
+        }
+        self.early_bytes += len;
+        let kept = LogDelta { credential: None, ..delta.clone() }.into_owned();
+        if let Some(old) = self.early.insert(delta.from, kept) {
+            self.early_bytes -= old.payload_len();
+        }
+        Ok(())
+    }
+
+    /// Merges the backlog until this step has `merged` a slice of entries, or one longer part.
+    pub(super) fn merge_backlog(
+        &mut self,
+        copy: &LogCopy,
+        mut merged: usize,
+        limits: &Limits,
+        now: Timestamp,
+    ) -> Result<(), DropReason> {
+        while let Some(next) = self.early.first_entry()
+            && *next.key() <= self.to
+            && (merged == 0 || merged + next.get().len() <= SLICE)
+        {
             let next = next.remove();
+            merged += next.len();
             self.early_bytes -= next.payload_len();
             if next.to > self.to {
                 self.append(copy, &next, limits, now)?;
@@ -297,10 +321,14 @@ impl Fetch {
         numbers
     }
 
-    /// The progress for a digest.
+    /// The progress for a digest, which includes the backlog.
     pub(crate) fn progress(&self) -> Progress {
-        let early = self.early_ranges().next();
-        Progress { to: self.to, max_watermark: self.max_watermark, head: self.head.version, early }
+        let (mut to, mut ranges) = (self.to, self.early_ranges().peekable());
+        while let Some((_, end)) = ranges.next_if(|(from, _)| *from <= to) {
+            to = to.max(end);
+        }
+        let early = ranges.next();
+        Progress { to, max_watermark: self.max_watermark, head: self.head.version, early }
     }
 
     /// The versions `(from, to]` of adjacent early parts, ascending.

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use crate::id::{Incarnation, NodeId};
 use crate::limits::Limits;
-use crate::log::{DropReason, Fetch, Head, LogCopy, LogDelta, OwnLog, Taken, VersionedValue};
+use crate::log::{
+    DropReason, Fetch, Head, LogCopy, LogDelta, OwnLog, SLICE, Taken, VersionedValue,
+};
 use crate::time::Timestamp;
 use crate::transfers::{LogToSend, PeerView, Planned};
 
@@ -36,6 +38,8 @@ pub(crate) struct Size {
     /// Whether the owner may begin a second history of its log, as a machine does that is restored
     /// from an image.
     pub(crate) forks: bool,
+    /// Whether a part may count as a whole step, so that it leaves a backlog.
+    pub(crate) backlogs: bool,
 }
 
 /// An owner, and copies that update from the owner and from each other.
@@ -83,7 +87,7 @@ impl<C: Choices> World<'_, C> {
     fn step(&mut self) -> Result<(), String> {
         // Lets enough time pass for the watermark to move.
         self.now = self.now + Duration::from_millis(10);
-        match self.choices.choose(8) {
+        match self.choices.choose(8 + usize::from(self.size.backlogs)) {
             0 => self.write(),
             1 => {
                 self.owner.collect_garbage(self.now + GRACE, GRACE);
@@ -95,6 +99,10 @@ impl<C: Choices> World<'_, C> {
                 if from != to {
                     self.send(from, to)?;
                 }
+            }
+            8 => {
+                let (to, now) = (self.choices.choose(self.size.copies), self.now);
+                self.change(to, |copy, fetch| copy.take_backlog(fetch, &Limits::default(), now))?;
             }
             _ if self.in_flight.is_empty() => {}
             how => {
@@ -197,16 +205,33 @@ impl<C: Choices> World<'_, C> {
                 _ => delta.entries.iter_mut().for_each(|entry| entry.key = "lie".into()),
             }
         }
+        let (limits, now) = (Limits::default(), self.now);
+        let fills_step = self.size.backlogs && self.choices.choose(2) == 0;
+        let changed = self.change(to, |copy, fetch| {
+            if !requested {
+                copy.take_pushed(fetch, &delta, &limits, now)
+            } else if fills_step && delta.head.version > copy.version() {
+                let added = copy.stage(fetch, &delta, &limits, now);
+                copy.advance(fetch, added.map(|_| SLICE), &limits, now)
+            } else {
+                copy.take(fetch, &delta, &limits, now)
+            }
+        });
+        changed.map_err(|error| format!("{error}: {delta:?}"))
+    }
+
+    /// Changes a copy or its fetch, and checks the result.
+    fn change(
+        &mut self,
+        to: usize,
+        change: impl FnOnce(&mut LogCopy, &mut Option<Box<Fetch>>) -> Result<Taken, DropReason>,
+    ) -> Result<(), String> {
         let Some((copy, fetch)) = self.copies.get_mut(to) else { return Ok(()) };
         let before = copy.version();
-        let taken = if requested {
-            copy.take(fetch, &delta, &Limits::default(), self.now)
-        } else {
-            copy.take_pushed(fetch, &delta, &Limits::default(), self.now)
-        };
+        let taken = change(copy, fetch);
         let advanced = taken == Ok(Taken::Advanced);
         if taken == Err(DropReason::Mismatch) && !self.size.lies && self.other.is_none() {
-            return Err(format!("{taken:?} between honest nodes: {delta:?}"));
+            return Err(format!("{taken:?} between honest nodes"));
         }
         if advanced != (copy.version() > before) {
             return Err(format!("{taken:?}, from {before} to {}", copy.version()));
@@ -221,7 +246,7 @@ impl<C: Choices> World<'_, C> {
 
     /// All copies ask the owner until nothing is missing. Nobody lies any more.
     fn settle(&mut self) -> Result<(), String> {
-        self.size.lies = false;
+        (self.size.lies, self.size.backlogs) = (false, false);
         // One history goes on.
         self.size.forks = false;
         let newest = self.copies.iter().map(|(copy, _)| copy.version()).max().unwrap_or_default();

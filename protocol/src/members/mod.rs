@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::digest::{FullHash, MemberHash, MemberSet};
 use crate::id::{ChitchatId, Incarnation, NodeId};
-use crate::log::{Key, LogDelta, Probe};
+use crate::log::{Fetch, Key, LogCopy, LogDelta, Probe};
 use crate::message::SenderEntry;
 use crate::snapshot::NodeStatus;
 use crate::time::Timestamp;
@@ -141,7 +141,21 @@ impl Members {
         self.early_bytes
     }
 
-    pub(crate) fn adjust_early(&mut self, before: usize, after: usize) {
+    /// Changes the copy of a log or its fetch, and keeps the total of early bytes.
+    pub(crate) fn with_fetch<T>(
+        &mut self,
+        node_id: &str,
+        change: impl FnOnce(&mut LogCopy, &mut Option<Box<Fetch>>) -> T,
+    ) -> Option<T> {
+        let member = self.get_mut(node_id)?;
+        let before = member.early_bytes();
+        let outcome = change(&mut member.copy, &mut member.fetch);
+        let after = member.early_bytes();
+        self.adjust_early(before, after);
+        Some(outcome)
+    }
+
+    fn adjust_early(&mut self, before: usize, after: usize) {
         debug_assert!(before <= self.early_bytes, "early bytes released twice");
         self.early_bytes = self.early_bytes.saturating_sub(before).saturating_add(after);
     }
@@ -159,11 +173,9 @@ impl Members {
 
     /// Drops the parts of a log.
     pub(crate) fn drop_fetch(&mut self, node_id: &str) {
-        let Some(member) = self.get_mut(node_id) else { return };
-        let before = member.early_bytes();
-        member.fetch = None;
-        member.transfer.iter_mut().for_each(|transfer| transfer.drop_parts());
-        self.adjust_early(before, 0);
+        self.with_fetch(node_id, |_, fetch| *fetch = None);
+        let transfer = self.get_mut(node_id).and_then(|member| member.transfer.as_mut());
+        transfer.into_iter().for_each(|transfer| transfer.drop_parts());
     }
 
     /// The index of a node, or where to insert it.

@@ -199,6 +199,7 @@ impl Node {
     pub fn handle_timeout(&mut self, now: Timestamp) {
         self.advance(now);
         self.trash.free_slice();
+        self.merge_backlog();
         for timer in self.timers.take_due(self.now) {
             match timer {
                 Timer::Round => self.round(),
@@ -221,7 +222,8 @@ impl Node {
     /// When to call [`Node::handle_timeout`] next. Changes with every call.
     pub fn poll_timeout(&self) -> Timestamp {
         let due = self.timers.next().min(self.liveness.health.next_tick());
-        if self.trash.is_empty() { due.max(self.now) } else { self.now }
+        let has_work = !self.trash.is_empty() || self.reader.has_backlog();
+        if has_work { self.now } else { due.max(self.now) }
     }
 
     /// The next message to send. After every other call, call this until it returns `None`.

@@ -44,8 +44,7 @@ impl Node {
             + self.liveness.health.forgiven(now - idle, now)
     }
 
-    /// Passes a delta with a verified head to the reader, and charges the work. True if it made
-    /// progress.
+    /// Passes a delta with a verified head to the reader. True if it made progress.
     pub(super) fn collect(
         &mut self,
         delta: &LogDelta<'_>,
@@ -56,8 +55,30 @@ impl Node {
         let (in_exchange, is_pulled) = (context.in_exchange, context.is_pulled());
         let from = (Arrival { peer, piece, in_exchange, is_pulled, now }, || context.peer());
         let collected = self.reader.collect(&mut self.members, delta, from, &self.config.limits);
+        self.out.counters.deltas_staged += u64::from(collected == Collected::Staged);
+        if collected == Collected::Advanced {
+            self.note_changes(if delta.from == 0 { 1 } else { delta.entries.len().max(1) as u64 });
+        }
+        self.record_collected((owner, peer), collected, is_pulled)
+    }
+
+    /// Merges a slice of the parts that have waited for a predecessor.
+    pub(super) fn merge_backlog(&mut self) {
+        let merged = self.reader.merge_backlog(&mut self.members, &self.config.limits, self.now);
+        if let Some((owner, peer, collected)) = merged {
+            self.record_collected((&owner, &peer), collected, true);
+        }
+    }
+
+    /// Counts what has become of a peer's delta, and charges the work. True if it made progress.
+    fn record_collected(
+        &mut self,
+        (owner, peer): (&str, &str),
+        collected: Collected,
+        is_pulled: bool,
+    ) -> bool {
         let Some(member) = self.members.get_mut(owner) else { return false };
-        let is_first = !member.has_changed();
+        let (is_first, incarnation) = (!member.has_changed(), member.incarnation);
         let old_entries = u32::try_from(member.copy.take_old_entries()).unwrap_or(u32::MAX);
         let mut price = PRICE_OF_OLD_ENTRY * old_entries;
         let mut account = Account::Relay { owner, peer };
@@ -69,19 +90,13 @@ impl Node {
                 if !is_first {
                     account = Account::Log { owner };
                 }
-                self.note_changes(if delta.from == 0 {
-                    1
-                } else {
-                    delta.entries.len().max(1) as u64
-                });
-                self.after_change(owner, context);
+                self.after_change(owner, is_pulled);
                 if is_first && owner == peer {
-                    self.push_newcomer(delta.owner(), delta.incarnation);
+                    self.push_newcomer(owner.into(), incarnation);
                 }
             }
-            Collected::Staged => counters.deltas_staged += 1,
             Collected::Offered { is_news } => return is_news,
-            Collected::Unwanted => {}
+            Collected::Staged | Collected::Unwanted => {}
             Collected::Stale => counters.deltas_stale += 1,
             Collected::Gap => counters.deltas_with_gap += 1,
             Collected::Frozen { is_first } => {
@@ -95,12 +110,11 @@ impl Node {
                 price = if is_blameless { Duration::ZERO } else { price + PRICE_OF_MISMATCH };
             }
         }
-        self.ledger.charge(account, price, now);
+        self.ledger.charge(account, price, self.now);
         if matches!(collected, Collected::Advanced | Collected::Staged) {
             return true;
         }
-        let version = delta.head.version;
-        tracing::debug!(?owner, version, ?peer, reason = ?collected, "dropped a delta");
+        tracing::debug!(?owner, ?peer, reason = ?collected, "dropped a delta");
         // The parts have been dropped, and this peer can begin again at once.
         collected == Collected::Mismatch { is_blameless: true }
     }

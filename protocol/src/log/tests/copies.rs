@@ -1,11 +1,12 @@
 //! Rule K1: a copy is exactly a state that its owner signed, or it does not exist.
 
 use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
 use crate::id::Incarnation;
 use crate::limits::Limits;
-use crate::log::fetch::MAX_NAMED;
+use crate::log::fetch::{Fetch, MAX_NAMED};
 use crate::log::model::{Choices, Size, run};
 use crate::log::{DeltaEntry, DeltaOp, DropReason, Head, Lease, LogCopy, LogDelta, SLICE, Taken};
 use crate::time::Timestamp;
@@ -61,6 +62,7 @@ fn try_at_random(lies: bool, forks: bool) {
             rooms: &[190, 230, 400, 2_000],
             lies,
             forks,
+            backlogs: seed % 2 == 1,
         };
         run(size, &mut choices).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }
@@ -85,7 +87,15 @@ fn whatever_histories_an_owner_has_a_copy_is_a_state_of_one_and_all_end_with_the
 #[test]
 fn no_schedule_of_a_few_steps_makes_anything_else_of_a_copy() {
     for (copies, keys, steps) in [(1, 2, 3), (2, 1, 2)] {
-        let size = Size { copies, keys, steps, rooms: &[190, 2_000], lies: false, forks: false };
+        let size = Size {
+            copies,
+            keys,
+            steps,
+            rooms: &[190, 2_000],
+            lies: false,
+            forks: false,
+            backlogs: false,
+        };
         let mut choices = Every::default();
         let mut tried = 0;
         loop {
@@ -249,6 +259,65 @@ fn a_digest_looks_at_a_limited_number_of_early_parts() {
     }
     let progress = fetch.expect("parts").progress();
     assert_eq!(progress.early, Some((1, 1 + MAX_NAMED as u64)));
+}
+
+#[test]
+fn parts_in_any_order_are_merged_in_slices_and_none_is_asked_for_again() {
+    let (limits, now, last) = (Limits::default(), Timestamp::ZERO, 4 * SLICE as u64);
+    let entry =
+        |version: u64| DeltaEntry { key: version.to_string().into(), ..set("", version, None) };
+    let state = whole(last, 0, (1..=last).map(entry).collect());
+    for seed in 0..20 {
+        let mut rng = StdRng::seed_from_u64(seed);
+        let mut cuts = vec![0];
+        while let Some(&cut) = cuts.last().filter(|cut| **cut < last) {
+            cuts.push(last.min(cut + rng.random_range(1..=SLICE as u64)));
+        }
+        let mut missing: Vec<_> = cuts.windows(2).map(|pair| (pair[0], pair[1])).collect();
+        missing.shuffle(&mut rng);
+        let (mut copy, mut fetch) = (LogCopy::new(), None::<Box<Fetch>>);
+        while copy.version() == 0 {
+            let before = fetch.as_ref().map_or(0, |fetch| fetch.to());
+            let has_backlog = fetch.as_ref().is_some_and(|fetch| fetch.has_backlog());
+            if has_backlog && (missing.is_empty() || rng.random()) {
+                copy.take_backlog(&mut fetch, &limits, now).unwrap();
+            } else {
+                let (from, to) = missing.pop().unwrap();
+                let entries = state.entries[from as usize..to as usize].to_vec();
+                let part = LogDelta { from, to, entries, ..state.clone() };
+                copy.take(&mut fetch, &part, &limits, now).unwrap();
+            }
+            let (merged, named) =
+                fetch.as_ref().map_or((last, last), |fetch| (fetch.to(), fetch.progress().to));
+            assert!(merged - before <= SLICE as u64, "seed {seed}");
+            assert!(merged > before || !has_backlog, "seed {seed}");
+            assert_eq!(named, missing.iter().map(|(from, _)| *from).min().unwrap_or(last));
+        }
+        copy.check_state().unwrap();
+    }
+}
+
+#[test]
+fn a_backlog_does_not_bring_back_a_state_that_a_push_has_overtaken() {
+    let (limits, now, first) = (Limits::default(), Timestamp::ZERO, 1 + SLICE as u64);
+    let entry =
+        |version: u64| DeltaEntry { key: version.to_string().into(), ..set("", version, None) };
+    let part = |from: u64, to: u64, version: u64| LogDelta {
+        from,
+        to,
+        entries: (from + 1..=to).map(entry).collect(),
+        ..whole(version, 0, (1..=version).map(entry).collect())
+    };
+    let (mut copy, mut fetch) = (LogCopy::new(), None);
+    let (old, pushed, newest) = (first + 1, first + 2, first + 3);
+    for part in [part(first, old, old), part(pushed, newest, newest), part(0, first, old)] {
+        assert_eq!(copy.take(&mut fetch, &part, &limits, now), Ok(Taken::Staged));
+    }
+    copy.take_pushed(&mut fetch, &part(0, pushed, pushed), &limits, now).unwrap();
+    assert_eq!(copy.take_backlog(&mut fetch, &limits, now), Ok(Taken::Staged));
+    assert_eq!(copy.version(), pushed);
+    copy.take(&mut fetch, &part(old, pushed, newest), &limits, now).unwrap();
+    assert_eq!(copy.version(), newest);
 }
 
 #[test]

@@ -279,7 +279,7 @@ impl Node {
     }
 
     /// Updates what depends on a copy after it has changed.
-    pub(in crate::node) fn after_change(&mut self, node_id: &str, context: &Context<'_>) {
+    pub(in crate::node) fn after_change(&mut self, node_id: &str, is_pulled: bool) {
         let now = self.now;
         let Some(member) = self.members.get_mut(node_id) else { return };
         let is_first = !member.has_changed();
@@ -301,7 +301,7 @@ impl Node {
         let Some(node_id) = self.members.get_key_value(node_id).map(|(id, _)| id.clone()) else {
             return;
         };
-        self.note_growth(&node_id, context.is_pulled());
+        self.note_growth(&node_id, is_pulled);
         self.out.dirty.insert(node_id);
     }
 }

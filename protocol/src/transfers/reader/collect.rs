@@ -1,6 +1,7 @@
 //! Takes a delta whose head is verified: into the copy, into the transfer, or as an offer (rules K3
 //! to K6 and T1).
 
+use crate::id::NodeId;
 use crate::limits::{Exceeded, Limits};
 use crate::log::{DropReason, Fetch, Head, LogDelta, RESERVED_BYTES, RESERVED_ENTRIES, Taken};
 use crate::members::Members;
@@ -61,7 +62,7 @@ impl Reader {
         let (owner, head) = (&*delta.node_id, &delta.head);
         members.record_part(owner, arrival.peer);
         if let Some(limit) = exceeded_limit(limits, head) {
-            return freeze(members, delta, limit);
+            return freeze(members, (owner, head.version), limit);
         }
         let collected = self.add(members, delta, arrival, limits);
         if arrival.in_exchange
@@ -90,7 +91,7 @@ impl Reader {
         let is_stale = arrival.piece.is_some() && member.has_entries_of(delta);
         let transfer = member.transfer.as_mut();
         let is_wanted = arrival.in_exchange && transfer.as_ref().is_none_or(|it| it.accepts(peer));
-        let (taken, is_collected) = match (arrival.piece, transfer) {
+        let taken = match (arrival.piece, transfer) {
             (None, _) if delta.is_offer() => {
                 return Collected::Offered { is_news: arrival.in_exchange && !member.has_source() };
             }
@@ -106,6 +107,40 @@ impl Reader {
             }
             (Some(_), _) => return Collected::Unwanted,
         };
+        self.record_taken(members, owner, taken, arrival)
+    }
+
+    /// Whether parts wait for [`Reader::merge_backlog`].
+    pub(crate) fn has_backlog(&self) -> bool {
+        !self.backlogs.is_empty()
+    }
+
+    /// Merges a slice of the [backlog](Fetch::has_backlog) of one log. Returns its owner, the peer
+    /// that has sent the latest part, and the result.
+    pub(crate) fn merge_backlog(
+        &mut self,
+        members: &mut Members,
+        limits: &Limits,
+        now: Timestamp,
+    ) -> Option<(NodeId, NodeId, Collected)> {
+        let (owner, peer) = self.backlogs.pop_first()?;
+        members.get(&owner)?.fetch.as_ref().filter(|fetch| fetch.has_backlog())?;
+        let taken =
+            members.with_fetch(&owner, |copy, fetch| copy.take_backlog(fetch, limits, now))?;
+        let arrival = Arrival { peer: &peer, piece: None, in_exchange: true, is_pulled: true, now };
+        let collected = self.record_taken(members, &owner, (taken, true), arrival);
+        Some((owner, peer, collected))
+    }
+
+    /// Records what has become of a part.
+    fn record_taken(
+        &mut self,
+        members: &mut Members,
+        owner: &str,
+        (taken, is_collected): (Result<Taken, DropReason>, bool),
+        arrival: Arrival<'_>,
+    ) -> Collected {
+        let now = arrival.now;
         match taken {
             Ok(Taken::Advanced) => {
                 let member = members.get_mut(owner).filter(|member| member.fetch.is_none());
@@ -120,11 +155,11 @@ impl Reader {
             }
             Err(DropReason::Stale) => Collected::Stale,
             Err(DropReason::Gap) => Collected::Gap,
-            Err(DropReason::TooLarge) => {
+            Err(DropReason::TooLarge(version)) => {
                 if is_collected {
                     self.record_collected(members, owner, arrival);
                 }
-                freeze(members, delta, Exceeded::EntryLen)
+                freeze(members, (owner, version), Exceeded::EntryLen)
             }
             Err(DropReason::Mismatch) => {
                 let is_blameless = is_collected && self.drop_wrong_parts(members, owner, arrival);
@@ -136,7 +171,11 @@ impl Reader {
 
     fn record_collected(&mut self, members: &mut Members, owner: &str, arrival: Arrival<'_>) {
         let Arrival { peer, is_pulled, now, .. } = arrival;
-        let bytes = members.get(owner).map_or(0, |member| member.received_bytes());
+        let Some((id, member)) = members.get_key_value(owner) else { return };
+        if member.fetch.as_ref().is_some_and(|fetch| fetch.has_backlog()) {
+            self.backlogs.insert(id.clone(), peer.into());
+        }
+        let bytes = member.received_bytes();
         if let Some(transfer) = self.begin(members, owner, now) {
             transfer.record_part(&peer.into(), is_pulled, bytes, now);
         }
@@ -189,37 +228,34 @@ fn take(
     now: Timestamp,
 ) -> (Result<Taken, DropReason>, bool) {
     let is_collected = is_wanted && members.has_room_for(delta, limits.max_early_bytes);
-    let Some(member) = members.get_mut(&delta.node_id) else {
-        return (Err(DropReason::Stale), false);
-    };
-    let before = member.early_bytes();
-    let taken = if is_collected {
-        member.copy.take(&mut member.fetch, delta, limits, now)
-    } else {
-        member.copy.take_pushed(&mut member.fetch, delta, limits, now)
-    };
-    if let Some(transfer) = member.transfer.as_mut().filter(|_| taken.is_ok()) {
+    let taken = members.with_fetch(&delta.node_id, |copy, fetch| {
+        if is_collected {
+            copy.take(fetch, delta, limits, now)
+        } else {
+            copy.take_pushed(fetch, delta, limits, now)
+        }
+    });
+    let transfer = members.get_mut(&delta.node_id).and_then(|member| member.transfer.as_mut());
+    if let (Some(Ok(_)), Some(transfer)) = (taken, transfer) {
         transfer.pieces.remove(delta.from + 1..delta.to + 1);
     }
-    let after = member.early_bytes();
-    members.adjust_early(before, after);
-    (taken, is_collected)
+    (taken.unwrap_or(Err(DropReason::Stale)), is_collected)
 }
 
-/// Skips a state that exceeds the limits (rule K6).
-fn freeze(members: &mut Members, delta: &LogDelta<'_>, limit: Exceeded) -> Collected {
-    let fetch = members.get(&delta.node_id).and_then(|member| member.fetch.as_ref());
-    if fetch.is_some_and(|it| it.newest() > delta.head.version) {
+/// Skips the state with this version, which exceeds the limits (rule K6).
+fn freeze(members: &mut Members, (owner, version): (&str, u64), limit: Exceeded) -> Collected {
+    let fetch = members.get(owner).and_then(|member| member.fetch.as_ref());
+    if fetch.is_some_and(|it| it.newest() > version) {
         // The log has become smaller since. A liar can repeat the old state for ever.
         return Collected::Stale;
     }
-    if fetch.is_some_and(|it| it.to() < delta.head.version) {
+    if fetch.is_some_and(|it| it.to() < version) {
         // Peers will no longer send what is missing.
-        members.drop_fetch(&delta.node_id);
+        members.drop_fetch(owner);
     }
-    let Some(member) = members.get_mut(&delta.node_id) else { return Collected::Unwanted };
+    let Some(member) = members.get_mut(owner) else { return Collected::Unwanted };
     let is_first = member.oversized == 0;
-    (member.oversized, member.exceeded) = (delta.head.version, Some(limit));
+    (member.oversized, member.exceeded) = (version, Some(limit));
     Collected::Frozen { is_first }
 }
 

@@ -45,6 +45,8 @@ pub(crate) struct Reader {
     owners: BTreeSet<NodeId>,
     /// By the peers that have recently been pulled from.
     pulls: BTreeMap<NodeId, Pulls>,
+    /// The owners of logs whose fetch may have a backlog, and who has sent the latest part of each.
+    backlogs: BTreeMap<NodeId, NodeId>,
     /// A log has a new source since the last [`Reader::poll`].
     has_news: bool,
     due: Timestamp,
@@ -62,8 +64,8 @@ struct Trial {
 
 impl Reader {
     pub(crate) fn new(settings: Settings) -> Reader {
-        let (owners, pulls) = (BTreeSet::new(), BTreeMap::new());
-        Reader { settings, owners, pulls, has_news: false, due: Timestamp::MAX }
+        let (owners, pulls, backlogs) = Default::default();
+        Reader { settings, owners, pulls, backlogs, has_news: false, due: Timestamp::MAX }
     }
 
     /// When to call [`Reader::poll`] next.
