@@ -231,7 +231,7 @@ impl Node {
             logs,
             wants_more,
             is_proven: context.proven,
-            round_trip: self.exchanges.round_trip_to(self.round_trip_to(Some(&reader))),
+            round_trip: self.expected_round_trip(&reader),
         };
         let (view, Machines { source, .. }) = self.split();
         if let Some((target, bytes)) = source.handle(view, request, view.now) {
@@ -247,9 +247,7 @@ impl Node {
             self.transmit(Some(&slice.reader), slice.target.clone(), bytes);
         }
         if slice.has_own {
-            self.prolong_leave(
-                self.exchanges.round_trip_to(self.round_trip_to(Some(&slice.reader))),
-            );
+            self.prolong_leave(self.expected_round_trip(&slice.reader));
         }
         self.report_too_large(slice.too_large);
     }

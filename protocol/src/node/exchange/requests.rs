@@ -282,8 +282,13 @@ impl Node {
         member.contact.reach.record_request(patience, self.now);
     }
 
-    pub(in crate::node) fn round_trip_to(&self, peer: Option<&str>) -> Option<Duration> {
+    fn round_trip_to(&self, peer: Option<&str>) -> Option<Duration> {
         self.members.get(peer?)?.contact.round_trip
+    }
+
+    /// The round-trip time to a peer, if that is known, or to all.
+    pub(in crate::node) fn expected_round_trip(&self, peer: &str) -> Duration {
+        self.exchanges.round_trip_to(self.round_trip_to(Some(peer)))
     }
 
     /// Asks a peer for the gossip that its last message had no room for.

@@ -121,7 +121,7 @@ impl Node {
     pub(in crate::node) fn open_next(&mut self) {
         self.timers.stop(Timer::Queue);
         let Some(peer) = self.partners.next_in_turn() else { return };
-        let round_trip = self.exchanges.round_trip_to(self.round_trip_to(Some(&peer)));
+        let round_trip = self.expected_round_trip(&peer);
         if let Some(wait) = self.partners.patience(round_trip, self.exchanges.round_trip_to(None)) {
             self.timers.set(Timer::Queue, self.now + wait);
         }
