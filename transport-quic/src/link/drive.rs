@@ -95,7 +95,10 @@ impl Driver {
             self.send_what_waits();
             let paused = self.paused_until;
             let takes_streams = paused.is_none() && self.reading.len() < MAX_STREAMS as usize;
+            // Gossip in datagrams goes before bulk that is ready at the same time. The limit on the
+            // peer's rate keeps it from starving the rest.
             tokio::select! {
+                biased;
                 error = connection.closed() => return error,
                 datagram = connection.read_datagram(), if paused.is_none() => match datagram {
                     Ok(message) => {
