@@ -42,8 +42,8 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: chitchat
-          # docker build -f deploy/container/Containerfile -t chitchat:0.1.1 .
-          image: chitchat:0.1.1
+          # docker build -f deploy/container/Containerfile -t chitchat:0.1.2 .
+          image: chitchat:0.1.2
           imagePullPolicy: IfNotPresent
           args: [agent]
           env:
