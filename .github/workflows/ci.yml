@@ -20,7 +20,8 @@ jobs:
     timeout-minutes: 120
     # .ci/run installs Debian packages, and its tests need network namespaces and IPv6.
     container:
-      image: rust:1-bookworm
+      # Pinned, because cargo-semver-checks (.ci/parts/api) reads only some versions of rustdoc's JSON.
+      image: rust:1.95.0-bookworm
       options: --init --privileged --sysctl net.ipv6.conf.all.disable_ipv6=0
     steps:
       - uses: actions/checkout@v5
