@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use chitchat_protocol::{
     Batch, ChitchatId, ClusterStateSnapshot, LeaveOutcome, NodeHealth, NodeId, Writes,
 };
 
+use crate::deferred::Flush;
 use crate::error::{CloseReason, Error};
 use crate::readers::stream::{EventStream, NoticeStream};
 use crate::readers::subscribe::PrefixSubscription;
@@ -35,6 +36,7 @@ pub struct ChitchatHandle {
 
 struct Inner {
     shared: Arc<Shared>,
+    deferred: OnceLock<Flush>,
 }
 
 impl Drop for Inner {
@@ -88,7 +90,11 @@ pub struct JoinReport {
 
 impl ChitchatHandle {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        Self { inner: Arc::new(Inner { shared }) }
+        Self { inner: Arc::new(Inner { shared, deferred: OnceLock::new() }) }
+    }
+
+    pub(crate) fn deferred(&self) -> &OnceLock<Flush> {
+        &self.inner.deferred
     }
 
     pub(crate) fn shared(&self) -> &Shared {
@@ -165,6 +171,7 @@ impl ChitchatHandle {
     /// length. [`Error::Closed`]. Nothing changes in both cases.
     pub fn set(&self, key: impl AsRef<str>, value: impl AsRef<str>) -> Result<Option<u64>, Error> {
         let (key, value) = (key.as_ref(), value.as_ref());
+        self.flush_deferred(|deferred| deferred == key);
         Ok(self.shared().with_node(|node, now| node.set(key, value, now))??)
     }
 
@@ -198,7 +205,7 @@ impl ChitchatHandle {
         // Run the caller's code here, before taking the lock.
         let entries: Vec<(String, String)> =
             key_values.into_iter().map(|(key, value)| (key.into(), value.into())).collect();
-        self.shared().write_all(Writes::Many(&entries))
+        self.write_after_deferred(Writes::Many(&entries))
     }
 
     /// Sets a key of this node that expires on all nodes after `ttl`, even if this node crashes.
@@ -214,6 +221,7 @@ impl ChitchatHandle {
         ttl: Duration,
     ) -> Result<Option<u64>, Error> {
         let (key, value) = (key.as_ref(), value.as_ref());
+        self.flush_deferred(|deferred| deferred == key);
         Ok(self.shared().with_node(|node, now| node.set_with_ttl(key, value, ttl, now))??)
     }
 
@@ -225,6 +233,7 @@ impl ChitchatHandle {
     /// [`Error::Rejected`] for a reserved key. [`Error::Closed`].
     pub fn delete(&self, key: impl AsRef<str>) -> Result<Option<u64>, Error> {
         let key = key.as_ref();
+        self.flush_deferred(|deferred| deferred == key);
         Ok(self.shared().with_node(|node, now| node.delete(key, now))??)
     }
 
@@ -240,6 +249,7 @@ impl ChitchatHandle {
         ttl: Duration,
     ) -> Result<Option<u64>, Error> {
         let key = key.as_ref();
+        self.flush_deferred(|deferred| deferred == key);
         Ok(self.shared().with_node(|node, now| node.delete_after_ttl(key, ttl, now))??)
     }
 
@@ -267,7 +277,7 @@ impl ChitchatHandle {
     /// As for [`set_with_ttl`](Self::set_with_ttl) and [`delete`](Self::delete), if one write or
     /// all together are rejected.
     pub fn apply_batch(&self, batch: &Batch) -> Result<u64, Error> {
-        self.shared().write_all(Writes::Batch(batch))
+        self.write_after_deferred(Writes::Batch(batch))
     }
 
     /// Replaces all keys of this node that start with `prefix` with these. Other keys with the
@@ -300,7 +310,7 @@ impl ChitchatHandle {
         // Run the caller's code here, before taking the lock.
         let entries: Vec<(String, String)> =
             key_values.into_iter().map(|(key, value)| (key.into(), value.into())).collect();
-        self.shared().write_all(Writes::Prefix(prefix, &entries))
+        self.write_after_deferred(Writes::Prefix(prefix, &entries))
     }
 
     /// The value of a key of this node; `None` if it is not set or has expired. For other nodes'
@@ -493,6 +503,7 @@ impl ChitchatHandle {
     ///
     /// [`Error::Closed`].
     pub async fn leave(&self) -> Result<LeaveOutcome, Error> {
+        self.flush_deferred(|_| true);
         self.shared().with_node(|node, now| node.leave(now))?;
         // There are messages to send now.
         self.shared().wake.notify_one();

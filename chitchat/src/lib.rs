@@ -187,6 +187,7 @@
 mod builder;
 mod clock;
 mod config;
+mod deferred;
 mod discovery;
 mod driver;
 mod error;

@@ -21,6 +21,9 @@ pub enum Writes<'a> {
     Prefix(&'a str, &'a [(String, String)]),
     /// See [`Node::apply_batch`](crate::Node::apply_batch).
     Batch(&'a Batch),
+    /// Keys in the order of writing, each with its value, or `None` to delete it, and its time to
+    /// live. Each write that changes its key takes a version, even if a later one replaces it.
+    List(&'a [(String, Option<String>, Option<Duration>)]),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -32,6 +35,11 @@ pub(super) struct Write<'a> {
 }
 
 impl<'a> Writes<'a> {
+    /// The written keys, without the deletions that a prefix implies.
+    pub fn keys(self) -> impl Iterator<Item = &'a str> {
+        self.list().into_iter().map(|write| write.key)
+    }
+
     /// The writes in the order of their versions, without the deletions that a prefix implies.
     pub(super) fn list(self) -> Vec<Write<'a>> {
         match self {
@@ -45,6 +53,10 @@ impl<'a> Writes<'a> {
                     batch.sets().map(|(key, value, ttl)| Write { key, value: Some(value), ttl });
                 deletes.chain(sets).collect()
             }
+            Writes::List(writes) => writes
+                .iter()
+                .map(|(key, value, ttl)| Write { key, value: value.as_deref(), ttl: *ttl })
+                .collect(),
         }
     }
 }
