@@ -2,6 +2,12 @@
 //!
 //! The old node follows the native one: it gets each change of the own state, whichever handle made
 //! it. Its copies of other nodes join the native copies, and the view picks the best of each node.
+//!
+//! Programs such as Quickwit pass the states of a view to `reset_node_state_if_update` of 0.13, which
+//! ignores all later writes up to their version. So no state in the view may be ahead of the old
+//! cluster. A node of 0.13 is shown with exactly its numbers. A bridge is shown with numbers below
+//! [`OLD_VERSION_BASE`], where its old node begins: a node of 0.13 rejects such a state if it has
+//! the real one, and otherwise replaces it completely at its next gossip.
 
 use std::collections::{BTreeMap, HashSet};
 use std::net::SocketAddr;
@@ -17,11 +23,17 @@ use crate::copies::{Member, Standing, Status};
 use crate::state::Entries;
 use crate::transport::Transport;
 use crate::transport::start::{Nodes, Plan};
-use crate::{ChitchatId, DeletionStatus, Heartbeat, NodeState, ProtocolVersion, VersionedValue};
+use crate::{
+    ChitchatId, DeletionStatus, Heartbeat, NodeState, ProtocolVersion, Version, VersionedValue,
+};
 
 /// The longest key and value, together, for the old cluster. An entry that does not fit into a
 /// datagram would block all later writes there. The rest is room for ids and headers.
 const MAX_OLD_ENTRY_LEN: usize = 65_000;
+
+/// The first version and watermark of a bridge's old node. A native node would need years at a
+/// million writes per second to get there, and JSON still represents the number exactly.
+const OLD_VERSION_BASE: Version = 1 << 48;
 
 /// Makes a process a node of two clusters, so that a cluster of 0.13 can move one node at a time.
 ///
@@ -41,6 +53,7 @@ const MAX_OLD_ENTRY_LEN: usize = 65_000;
 /// # }
 /// ```
 ///
+/// The old node uses plain UDP even if the new cluster runs on a [`Socket`](crate::transport::Socket).
 /// Each start of a node needs a higher generation than the last, as in 0.13.
 pub struct Bridge {
     transport: Box<dyn Transport>,
@@ -100,7 +113,7 @@ impl Transport for Bridge {
     }
 }
 
-async fn start_old(mut settings: Settings) -> anyhow::Result<original::ChitchatHandle> {
+async fn start_old(settings: Settings) -> anyhow::Result<original::ChitchatHandle> {
     let Settings { id, detector, addresses: Addresses { listen, seeds, .. }, .. } = settings;
     let config = original::ChitchatConfig {
         chitchat_id: original::ChitchatId::new(
@@ -127,14 +140,17 @@ async fn start_old(mut settings: Settings) -> anyhow::Result<original::ChitchatH
             ProtocolVersion::V1 => original::ProtocolVersion::V1,
         },
     };
-    settings.key_values.retain(|(key, value)| fits(key, value));
-    let start =
-        original::spawn_chitchat(config, settings.key_values, &original::transport::UdpTransport);
-    start.await.with_context(|| {
+    // The first update of the view writes the keys.
+    let start = original::spawn_chitchat(config, Vec::new(), &original::transport::UdpTransport);
+    let old = start.await.with_context(|| {
         format!(
             "cannot start the old node on {listen}; use a free port, and another for the bridge"
         )
-    })
+    })?;
+    let (id, base) = (old.chitchat_id(), OLD_VERSION_BASE);
+    old.with_chitchat(|node| node.reset_node_state_if_update(id, std::iter::empty(), base, base))
+        .await;
+    Ok(old)
 }
 
 fn fits(key: &str, value: &str) -> bool {
@@ -146,7 +162,8 @@ pub(crate) struct OldCopies {
     node: Arc<Mutex<original::Chitchat>>,
     /// The own entries that the old node has.
     written: Arc<Entries>,
-    states: BTreeMap<original::ChitchatId, NodeState>,
+    /// Each converted state, with the watermark and version that it had in the old cluster.
+    states: BTreeMap<original::ChitchatId, ((Version, Version), NodeState)>,
 }
 
 impl OldCopies {
@@ -158,7 +175,7 @@ impl OldCopies {
         self.node.lock().await.subscribe_event("", move |_| changed.notify_one()).forever();
     }
 
-    /// Passes the own state among the native members on, and adds the members of the old cluster.
+    /// Copies our keys to the old node, and adds the members of the old cluster.
     pub(crate) async fn exchange(&mut self, mut members: Vec<Member>) -> Vec<Member> {
         let node = Arc::clone(&self.node);
         let mut node = node.lock().await;
@@ -184,9 +201,13 @@ impl OldCopies {
                     tracing::error!(key = ?key_start, "value too long for 0.13; only the new cluster has it");
                     too_long.push(key);
                 }
-                Some(value) if !entry.expires() => old.set(key, value),
-                Some(value) if old.get(key) == Some(value) => old.delete_after_ttl(key),
-                Some(value) => old.set_with_ttl(key, value),
+                Some(value) => {
+                    // 0.13 would skip the same value, but this is a newer version of it.
+                    if old.get(key) == Some(value) {
+                        old.delete(key);
+                    }
+                    if entry.expires() { old.set_with_ttl(key, value) } else { old.set(key, value) }
+                }
             }
         }
         let gone = self.written.keys().map(|key| &**key).filter(|key| !own.contains_key(key));
@@ -206,9 +227,11 @@ impl OldCopies {
             if id.node_id == node.self_chitchat_id().node_id {
                 continue;
             }
-            let same =
-                earlier.remove(id).filter(|it| it.monotonic_property() == old.monotonic_property());
-            let mut state = same.unwrap_or_else(|| convert(old));
+            let progress = old.monotonic_property();
+            let mut state = match earlier.remove(id) {
+                Some((seen, state)) if seen == progress => state,
+                _ => convert(old),
+            };
             state.heartbeat = Heartbeat(old.heartbeat().into());
             let status = match (live.contains(id), scheduled.contains(id)) {
                 (true, _) => Status::Live,
@@ -216,29 +239,39 @@ impl OldCopies {
                 (false, true) => Status::ScheduledForDeletion,
             };
             let timeout = node.failure_detection_timeout(id);
-            self.states.insert(id.clone(), state.clone());
-            members
-                .push(Member { state, standing: Standing { status, timeout, is_native: false } });
+            self.states.insert(id.clone(), (progress, state.clone()));
+            let standing =
+                Standing { status, timeout, is_native: false, has_old_versions: !is_bridge(old) };
+            members.push(Member { state, standing });
         }
     }
 }
 
+fn is_bridge(old: &original::NodeState) -> bool {
+    old.last_gc_version() >= OLD_VERSION_BASE
+}
+
 fn convert(old: &original::NodeState) -> NodeState {
+    let base = if is_bridge(old) { OLD_VERSION_BASE } else { 0 };
     let entries = old.key_values_including_deleted().map(|(key, entry)| {
         let status = match entry.status {
             original::DeletionStatus::Set => DeletionStatus::Set,
             original::DeletionStatus::Deleted(at) => DeletionStatus::Deleted(at),
             original::DeletionStatus::DeleteAfterTtl(at) => DeletionStatus::DeleteAfterTtl(at),
         };
-        let entry = VersionedValue { value: entry.value.clone(), version: entry.version, status };
+        let entry = VersionedValue {
+            value: entry.value.clone(),
+            version: entry.version.saturating_sub(base),
+            status,
+        };
         (key.into(), Arc::new(entry))
     });
     let id = old.chitchat_id();
     let id = ChitchatId::new(Arc::clone(&id.node_id), id.generation_id, id.gossip_advertise_addr);
     NodeState {
         key_values: Arc::new(entries.collect()),
-        max_version: old.max_version(),
-        last_gc_version: old.last_gc_version(),
+        max_version: old.max_version().saturating_sub(base),
+        last_gc_version: old.last_gc_version() - base,
         ..NodeState::empty(id)
     }
 }

@@ -1,6 +1,6 @@
 //! The states of a native node, in the form of 0.13.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +26,9 @@ pub(crate) struct Standing {
     pub(crate) timeout: Option<Duration>,
     /// False for the old cluster of a bridge.
     pub(crate) is_native: bool,
+    /// The state has the version numbers of a node of 0.13. The view must not raise them, because
+    /// programs pass them on to such nodes.
+    pub(crate) has_old_versions: bool,
 }
 
 /// A node as one cluster has it.
@@ -62,7 +65,8 @@ impl NativeCopies {
             state.heartbeat = Heartbeat(health.map_or(0, |health| health.heartbeat));
             let timeout = health.filter(|_| status == Status::Live).map(|it| it.tolerated_silence);
             self.0.insert(node_id.clone(), (Arc::clone(native), state.clone()));
-            members.push(Member { state, standing: Standing { status, timeout, is_native: true } });
+            let standing = Standing { status, timeout, is_native: true, has_old_versions: false };
+            members.push(Member { state, standing });
         }
         members
     }
@@ -82,21 +86,31 @@ fn convert(native: &chitchat::NodeState, earlier: &NodeState) -> NodeState {
             }
             _ => {
                 let value = entry.value().unwrap_or_default().to_owned();
-                let expiring = entry.deadline().map(|_| DeletionStatus::DeleteAfterTtl(now));
-                let status = expiring.unwrap_or(DeletionStatus::Set);
+                let status = DeletionStatus::of_value(entry.deadline().is_some());
                 (key.into(), Arc::new(VersionedValue { value, version: entry.version(), status }))
             }
         });
     let mut entries: Entries = set.collect();
-    let tombstone = Arc::new(VersionedValue {
-        value: String::new(),
-        version: earlier.max_version + 1,
-        status: DeletionStatus::Deleted(now),
-    });
+    // A node of 0.13 that has copied this state panics if two entries have the same version. So a
+    // tombstone takes a new version that no value has, or after an expiry the version of its value.
+    let is_new = |version: &u64| *version > earlier.max_version;
+    let taken: HashSet<_> = entries.values().map(|entry| entry.version).filter(is_new).collect();
+    let mut free = (earlier.max_version..=native.max_version())
+        .skip(1)
+        .filter(|version| !taken.contains(version));
     for (key, entry) in earlier.key_values.iter() {
-        let tombstone = if entry.is_deleted() { entry } else { &tombstone };
-        if tombstone.version > native.last_gc_version() && !entries.contains_key(key) {
-            entries.insert(Arc::clone(key), Arc::clone(tombstone));
+        if entries.contains_key(key) {
+            continue;
+        }
+        let tombstone = if entry.is_deleted() {
+            Arc::clone(entry)
+        } else {
+            let (version, status) =
+                (free.next().unwrap_or(entry.version), DeletionStatus::Deleted(now));
+            Arc::new(VersionedValue { value: String::new(), version, status })
+        };
+        if tombstone.version > native.last_gc_version() {
+            entries.insert(Arc::clone(key), tombstone);
         }
     }
     NodeState {

@@ -3,7 +3,6 @@
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use tokio::sync::{Mutex, mpsc, watch};
@@ -30,10 +29,11 @@ pub async fn spawn_chitchat(
     let seeds = settings.addresses.seeds.clone();
     let seed_addrs = watch::Sender::new(resolve(&seeds).await);
     let view = Arc::new(Mutex::new(Chitchat::new(&settings, predicate, seed_addrs.subscribe())));
-    let (id, ttl) = (settings.id.clone(), settings.grace_period.max(Duration::from_millis(1)));
+    let id = settings.id.clone();
     let nodes = transport.start(Plan::new(settings)).await?;
 
-    let writer = Writer { node: nodes.native.clone(), ttl };
+    view.lock().await.writes.connect(&nodes.native);
+    let writer = Writer { node: nodes.native.clone() };
     let mut follower = Follower {
         view: Arc::clone(&view),
         writer: writer.clone(),
@@ -111,12 +111,14 @@ impl ChitchatHandle {
     {
         let mut view = self.view.lock().await;
         let outcome = action(&mut view);
-        self.writer.flush(&mut view);
+        self.writer.flush(&view);
         outcome
     }
 
     /// The node that runs behind this handle, to port a program step by step. Writes through either
-    /// handle show in both. On a bridge, its snapshots have only the new cluster.
+    /// handle show in both, and the later write of a key wins. A
+    /// [leave](chitchat::ChitchatHandle::leave) takes all earlier writes along. On a bridge,
+    /// its snapshots have only the new cluster.
     pub fn native(&self) -> &chitchat::ChitchatHandle {
         &self.writer.node
     }

@@ -1,16 +1,16 @@
 //! The key-values of one node.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Bound;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::listeners::Listeners;
+use crate::writes::WriteQueue;
 use crate::{ChitchatId, DeletionStatus, Heartbeat, Version, VersionedValue};
 
 /// Successive states of a node share the entries that have not changed.
@@ -33,9 +33,7 @@ pub struct NodeState {
 
 /// What connects a node's own state to the node.
 pub(crate) struct Owner {
-    /// Keys whose last write the native node has not got yet.
-    pub(crate) written: BTreeSet<Arc<str>>,
-    pub(crate) on_write: Arc<Notify>,
+    pub(crate) writes: Arc<WriteQueue>,
     pub(crate) listeners: Arc<Listeners>,
 }
 
@@ -121,7 +119,8 @@ impl NodeState {
         self.key_values.values().filter(|entry| !entry.is_deleted()).count()
     }
 
-    /// Sets a key. Peers get all writes that were made under one lock together.
+    /// Sets a key. Peers get all writes that were made under one lock together, and in
+    /// their order.
     ///
     /// A write that exceeds a [limit](crate#limits) is logged as an error, and undone soon after
     /// the lock is released.
@@ -137,6 +136,7 @@ impl NodeState {
 
     /// Deletes a key, if it has a value.
     pub fn delete(&mut self, key: &str) {
+        self.refresh(key);
         if self.contains_key(key) {
             self.write(key, String::new(), DeletionStatus::Deleted(Instant::now()));
         }
@@ -144,6 +144,7 @@ impl NodeState {
 
     /// Lets a key expire after `marked_for_deletion_grace_period` from now, if it has a value.
     pub fn delete_after_ttl(&mut self, key: &str) {
+        self.refresh(key);
         if let Some(value) = self.get(key).map(str::to_owned) {
             self.write(key, value, DeletionStatus::DeleteAfterTtl(Instant::now()));
         }
@@ -164,39 +165,66 @@ impl NodeState {
     }
 
     fn set_if_new(&mut self, key: &str, value: String, expires: bool) {
-        let same =
-            |old: &VersionedValue| old.readable() == Some(&value) && old.expires() == expires;
-        if self.get_versioned(key).is_some_and(same) {
+        self.refresh(key);
+        if self.value_and_expiry(key) != Some((value.as_str(), expires)) {
+            self.write(key, value, DeletionStatus::of_value(expires));
+            self.call_listeners(key);
+        }
+    }
+
+    /// Takes this key from the native node. A write through the native handle shows in the view
+    /// only later, and the next write must not be compared with what it has replaced.
+    fn refresh(&mut self, key: &str) {
+        let snapshot = self.owner.as_ref().and_then(|owner| owner.writes.snapshot_for(key));
+        let Some(own) = snapshot.as_ref().and_then(|snapshot| snapshot.self_state()) else {
+            return;
+        };
+        let entry = own.get_versioned(key);
+        let native = entry.and_then(|entry| Some((entry.value()?, entry.deadline().is_some())));
+        if native == self.value_and_expiry(key) {
             return;
         }
-        if let Some(owner) = &self.owner {
-            owner.listeners.call(&self.chitchat_id, key, &value);
+        match native {
+            Some((value, expires)) => {
+                self.insert(key, value.to_owned(), DeletionStatus::of_value(expires));
+                self.call_listeners(key);
+            }
+            None => self.insert(key, String::new(), DeletionStatus::Deleted(Instant::now())),
         }
-        let expiring = expires.then(Instant::now).map(DeletionStatus::DeleteAfterTtl);
-        self.write(key, value, expiring.unwrap_or(DeletionStatus::Set));
+    }
+
+    fn value_and_expiry(&self, key: &str) -> Option<(&str, bool)> {
+        let entry = self.get_versioned(key)?;
+        Some((entry.readable()?, entry.expires()))
     }
 
     fn write(&mut self, key: &str, value: String, status: DeletionStatus) {
-        let key: Arc<str> = key.into();
-        // A batch takes one version for each key, however often that was written.
-        let takes_version = self.owner.as_mut().is_none_or(|owner| {
-            owner.on_write.notify_one();
-            owner.written.insert(Arc::clone(&key))
-        });
-        self.max_version = self.max_version.saturating_add(takes_version.into());
-        let entry = VersionedValue { value, version: self.max_version, status };
-        Arc::make_mut(&mut self.key_values).insert(key, Arc::new(entry));
+        self.insert(key, value, status);
+        if let Some((owner, entry)) = self.owner.as_ref().zip(self.get_versioned(key)) {
+            owner.writes.push(key, entry);
+        }
     }
 
-    /// The entries that this state does not share with an earlier one.
-    pub(crate) fn entries_since<'a>(
-        &'a self,
-        earlier: &'a Entries,
-    ) -> impl Iterator<Item = (&'a str, &'a VersionedValue)> {
+    fn insert(&mut self, key: &str, value: String, status: DeletionStatus) {
+        self.max_version = self.max_version.saturating_add(1);
+        let entry = VersionedValue { value, version: self.max_version, status };
+        Arc::make_mut(&mut self.key_values).insert(key.into(), Arc::new(entry));
+    }
+
+    fn call_listeners(&self, key: &str) {
+        if let Some((owner, value)) = self.owner.as_ref().zip(self.get(key)) {
+            owner.listeners.call(&self.chitchat_id, key, value);
+        }
+    }
+
+    /// The entries that this state does not share with an earlier one, in the order of writing.
+    pub(crate) fn entries_since(&self, earlier: &Entries) -> Vec<(&str, &VersionedValue)> {
         let is_shared =
-            |key: &str, entry| earlier.get(key).is_some_and(|it| Arc::ptr_eq(it, entry));
-        let new = self.key_values.iter().filter(move |(key, entry)| !is_shared(key, entry));
-        new.map(|(key, entry)| (&**key, &**entry))
+            |key: &str, entry| earlier.get(key).is_some_and(|old| Arc::ptr_eq(old, entry));
+        let new = self.key_values.iter().filter(|(key, entry)| !is_shared(key, entry));
+        let mut new: Vec<_> = new.map(|(key, entry)| (&**key, &**entry)).collect();
+        new.sort_by_key(|(_, entry)| entry.version);
+        new
     }
 }
 

@@ -9,8 +9,8 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
+use crate::Chitchat;
 use crate::copies::NativeCopies;
-use crate::{Chitchat, writes};
 
 /// After an update of the view, further changes are collected for at least this long.
 const LEAST_PAUSE: Duration = Duration::from_millis(10);
@@ -23,18 +23,18 @@ const SEED_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Clone)]
 pub(crate) struct Writer {
     pub(crate) node: chitchat::ChitchatHandle,
-    pub(crate) ttl: Duration,
 }
 
 impl Writer {
-    pub(crate) fn flush(&self, view: &mut Chitchat) {
-        writes::flush(view.self_node_state(), &self.node, self.ttl);
+    /// Takes the locked view, so that the program is not in the middle of its writes.
+    pub(crate) fn flush(&self, view: &Chitchat) {
+        view.writes.flush(&self.node, &|_| true);
     }
 
     async fn run(self, view: &Mutex<Chitchat>, on_write: &Notify, changed: &Notify) -> Infallible {
         loop {
             on_write.notified().await;
-            self.flush(&mut *view.lock().await);
+            self.flush(&*view.lock().await);
             // The view must show what the node made of the writes, even if that is nothing.
             changed.notify_one();
         }
@@ -54,7 +54,7 @@ impl Follower {
     pub(crate) async fn update(&mut self) -> Duration {
         let mut view = self.view.lock().await;
         let start = Instant::now();
-        self.writer.flush(&mut view);
+        self.writer.flush(&view);
         let members = self.copies.read(&self.writer.node);
         #[cfg(feature = "bridge")]
         let members = match &mut self.old {
@@ -67,7 +67,7 @@ impl Follower {
 
     pub(crate) async fn run(mut self) -> Infallible {
         let (view, writer) = (Arc::clone(&self.view), self.writer.clone());
-        let on_write = Arc::clone(&view.lock().await.on_write);
+        let writes = Arc::clone(&view.lock().await.writes);
         let changed = Arc::new(Notify::new());
         #[cfg(feature = "bridge")]
         if let Some(old) = &self.old {
@@ -75,7 +75,7 @@ impl Follower {
         }
         tokio::select! {
             biased;
-            never = writer.run(&view, &on_write, &changed) => never,
+            never = writer.run(&view, &writes.on_write, &changed) => never,
             never = self.follow(&changed) => never,
         }
     }

@@ -30,6 +30,11 @@ pub enum DeletionStatus {
 }
 
 impl DeletionStatus {
+    /// The status of a value that is written or received now.
+    pub(crate) fn of_value(expires: bool) -> DeletionStatus {
+        if expires { Self::DeleteAfterTtl(Instant::now()) } else { Self::Set }
+    }
+
     /// The time in this status; `None` for a key that stays.
     pub fn time_of_start_scheduled_for_deletion(&self) -> Option<Instant> {
         let (Self::Deleted(since) | Self::DeleteAfterTtl(since)) = *self else { return None };
@@ -42,7 +47,7 @@ impl DeletionStatus {
 pub struct VersionedValue {
     /// The value; empty in a tombstone.
     pub value: String,
-    /// The version of the write. For a tombstone, the lowest that the delete can have had.
+    /// The version of the write. For a tombstone, an estimate that no other entry has.
     pub version: Version,
     /// Serialized without its time.
     #[serde(serialize_with = "write_status", deserialize_with = "read_status")]

@@ -1,17 +1,18 @@
 //! What a program finds behind the lock.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio_stream::wrappers::WatchStream;
 
 use crate::config::{Predicate, Settings};
 use crate::copies::{Member, Standing, Status};
 use crate::listeners::Listeners;
 use crate::state::{Entries, Owner};
+use crate::writes::WriteQueue;
 use crate::{
     ChitchatConfig, ChitchatId, ClusterStateSnapshot, KeyChangeEvent, ListenerHandle, NodeState,
     Version, VersionedValue,
@@ -33,7 +34,7 @@ pub struct Chitchat {
     live: watch::Sender<States>,
     /// The live nodes when the watchers were last woken, before the predicate.
     live_versions: Vec<(ChitchatId, Version)>,
-    pub(crate) on_write: Arc<Notify>,
+    pub(crate) writes: Arc<WriteQueue>,
 }
 
 impl Chitchat {
@@ -66,7 +67,7 @@ impl Chitchat {
             predicate,
             live: watch::Sender::default(),
             live_versions: Vec::new(),
-            on_write: Arc::default(),
+            writes: Arc::new(WriteQueue::new(settings.grace_period)),
         };
         view.self_node_state();
         view
@@ -87,8 +88,7 @@ impl Chitchat {
         let own = self.states.entry(self.id.clone());
         let own = own.or_insert_with_key(|id| NodeState::empty(id.clone()));
         own.owner.get_or_insert_with(|| Owner {
-            written: BTreeSet::new(),
-            on_write: Arc::clone(&self.on_write),
+            writes: Arc::clone(&self.writes),
             listeners: Arc::clone(&self.listeners),
         });
         own
@@ -161,8 +161,9 @@ impl Chitchat {
         WatchStream::new(self.live.subscribe())
     }
 
-    /// Calls `callback` whenever a key that starts with `key_prefix` gets a new value, on any node
-    /// including this one. Deletes are not reported. It runs under the lock, so keep it short.
+    /// Calls `callback` whenever a key that starts with `key_prefix` is set, on any node including
+    /// this one. Of other nodes, each newer version that arrives is reported, even with the same
+    /// value. Deletes are not reported. It runs under the lock, so keep it short.
     #[must_use = "the subscription ends when its handle is dropped"]
     pub fn subscribe_event(
         &self,
@@ -191,7 +192,8 @@ impl Chitchat {
     pub(crate) fn show(&mut self, members: Vec<Member>) {
         let mut earlier = std::mem::take(&mut self.states);
         let mut changed = Vec::new();
-        self.peers.clear();
+        let earlier_peers = std::mem::take(&mut self.peers);
+        let mut must_wake = false;
         for Member { mut state, standing } in best_of_each_node(members) {
             let is_own = state.chitchat_id.node_id == self.id.node_id;
             let id = if is_own { self.id.clone() } else { state.chitchat_id.clone() };
@@ -203,38 +205,44 @@ impl Chitchat {
                 // A state can change without a higher version: when a key expires, when it comes
                 // from the other cluster of a bridge, or after a restart with the same id.
                 let differs = has_changed && !state.key_values().eq(before.key_values());
-                let least = before.max_version.saturating_add(differs.into());
-                state.max_version = state.max_version.max(least);
+                must_wake |= differs && standing.status == Status::Live;
+                if !standing.has_old_versions {
+                    let least = before.max_version.saturating_add(differs.into());
+                    state.max_version = state.max_version.max(least);
+                }
                 self.peers.insert(id.clone(), standing);
             }
             if has_changed && !self.listeners.is_empty() {
-                changed.push((state.clone(), before.key_values));
+                let is_same_cluster = |earlier: &Standing| earlier.is_native == standing.is_native;
+                let by_version = earlier_peers.get(&id).is_some_and(is_same_cluster);
+                changed.push((state.clone(), before.key_values, by_version));
             }
             self.states.insert(id, state);
         }
-        self.wake_watchers();
-        for (state, before) in changed {
-            self.call_listeners(&state, &before);
+        self.wake_watchers(must_wake);
+        for (state, before, by_version) in changed {
+            self.call_listeners(&state, &before, by_version);
         }
     }
 
-    /// Compares values and not versions, so that the node's own writes, which were reported when
-    /// they were made, are not reported again.
-    fn call_listeners(&self, state: &NodeState, before: &Entries) {
-        let mut new: Vec<_> = state.entries_since(before).collect();
-        new.sort_by_key(|(_, entry)| entry.version);
-        for (key, entry) in new {
-            let old = before.get(key).and_then(|entry| entry.readable());
-            if let Some(value) = entry.readable().filter(|value| Some(*value) != old) {
+    /// Reports new values, and with `by_version` new versions too. Versions do not count in the
+    /// node's own state, whose writes were reported when they were made, nor if a bridge has changed
+    /// to the copy of its other cluster, which has other numbers.
+    fn call_listeners(&self, state: &NodeState, before: &Entries, by_version: bool) {
+        for (key, entry) in state.entries_since(before) {
+            let is_known = before.get(key).is_some_and(|old| {
+                old.readable() == entry.readable() && (!by_version || old.version == entry.version)
+            });
+            if let Some(value) = entry.readable().filter(|_| !is_known) {
                 self.listeners.call(&state.chitchat_id, key, value);
             }
         }
     }
 
-    fn wake_watchers(&mut self) {
+    fn wake_watchers(&mut self, must_wake: bool) {
         let live = || self.live_nodes().filter_map(|id| self.states.get_key_value(id));
         let versions: Vec<_> = live().map(|(id, state)| (id.clone(), state.max_version)).collect();
-        if versions != self.live_versions {
+        if must_wake || versions != self.live_versions {
             let shown =
                 live().filter(|(_, state)| self.predicate.as_ref().is_none_or(|p| p(state)));
             self.live.send_replace(shown.map(|(id, state)| (id.clone(), state.clone())).collect());

@@ -1,57 +1,125 @@
 //! Passes a program's writes to the native node.
+//!
+//! Writes wait in a queue until the program releases the view's lock, and are then applied together
+//! and in their order. Each takes a version, as in 0.13. The native handle does not know that lock,
+//! so it takes a key's writes out of the queue before it writes that key, and all before it leaves.
 
-use std::sync::Arc;
+use std::collections::HashSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use chitchat::{Batch, Error, WriteError};
+use chitchat::{ChitchatHandle, ClusterStateSnapshot, Error, WeakChitchatHandle, WriteError};
+use tokio::sync::Notify;
 use tracing::error;
 
+use crate::VersionedValue;
 use crate::id::ID_KEY;
-use crate::{NodeState, VersionedValue};
 
-/// Applies what was written to a node's own state since the last call, as one batch. The program
-/// cannot get an error, so a write that the node rejects is logged, and the others go on.
-pub(crate) fn flush(own: &mut NodeState, node: &chitchat::ChitchatHandle, ttl: Duration) {
-    let Some(owner) = &mut own.owner else { return };
-    let keys = std::mem::take(&mut owner.written);
-    let mut writes: Vec<(&Arc<str>, &Arc<VersionedValue>)> =
-        keys.iter().filter_map(|key| own.key_values.get_key_value(key)).collect();
-    if keys.contains(ID_KEY) {
-        error!(key = ID_KEY, "write dropped: the key is reserved; choose another key");
-        writes.retain(|(key, _)| &***key != ID_KEY);
-    }
-    while !writes.is_empty() {
-        let mut batch = Batch::new();
-        for (key, entry) in &writes {
-            match entry.readable() {
-                None => batch.delete(&***key),
-                Some(value) if entry.expires() => batch.set_with_ttl(&***key, value, ttl),
-                Some(value) => batch.set(&***key, value),
-            };
-        }
-        let Err(error) = node.apply_batch(&batch) else { return };
-        let before = writes.len();
-        writes.retain(|(key, entry)| {
-            let is_cause = is_cause(&error, key, &entry.value);
-            if is_cause {
-                error!(key = ?key.chars().take(100).collect::<String>(), %error, "write dropped");
-            }
-            !is_cause
-        });
-        if writes.len() == before {
-            error!(writes = before, %error, "writes dropped");
-            return;
-        }
+/// A key, its value or `None` to delete it, and its time to live.
+type Write = (String, Option<String>, Option<Duration>);
+
+/// The writes that the native node has not got yet.
+pub(crate) struct WriteQueue {
+    ttl: Duration,
+    /// Held while writes are applied, so that no later write overtakes them.
+    waiting: Mutex<Waiting>,
+    pub(crate) on_write: Notify,
+}
+
+#[derive(Default)]
+struct Waiting {
+    node: Option<WeakChitchatHandle>,
+    writes: Vec<Write>,
+    /// The keys of `writes`.
+    keys: HashSet<String>,
+}
+
+impl Waiting {
+    fn running_node(&self) -> Option<ChitchatHandle> {
+        self.node.as_ref()?.upgrade().filter(|node| !node.is_closed())
     }
 }
 
+impl WriteQueue {
+    pub(crate) fn new(grace_period: Duration) -> WriteQueue {
+        // The node rejects a time to live of zero.
+        let ttl = grace_period.max(Duration::from_millis(1));
+        WriteQueue { ttl, waiting: Mutex::default(), on_write: Notify::new() }
+    }
+
+    pub(crate) fn connect(self: &Arc<Self>, node: &ChitchatHandle) {
+        self.lock().node = Some(node.downgrade());
+        let queue = Arc::clone(self);
+        node.set_deferred_writer(Box::new(move |node, selects| queue.flush(node, selects)));
+    }
+
+    /// Queues a write, unless no node would take it.
+    pub(crate) fn push(&self, key: &str, entry: &VersionedValue) {
+        self.on_write.notify_one();
+        if key == ID_KEY {
+            error!(key, "write dropped: the key is reserved; choose another key");
+            return;
+        }
+        let mut waiting = self.lock();
+        if waiting.running_node().is_some() {
+            let (value, ttl) = (entry.readable(), entry.expires().then_some(self.ttl));
+            waiting.writes.push((key.to_owned(), value.map(str::to_owned), ttl));
+            waiting.keys.insert(key.to_owned());
+        }
+    }
+
+    /// The node's snapshot, if that has the last write of this key.
+    pub(crate) fn snapshot_for(&self, key: &str) -> Option<Arc<ClusterStateSnapshot>> {
+        let waiting = self.lock();
+        let is_current = key != ID_KEY && !waiting.keys.contains(key);
+        Some(waiting.running_node().filter(|_| is_current)?.snapshot())
+    }
+
+    /// Applies the writes of the selected keys as one batch. The program cannot get an error, so a
+    /// write that the node rejects is logged, and the others go on.
+    pub(crate) fn flush(&self, node: &ChitchatHandle, selects: &dyn Fn(&str) -> bool) {
+        let mut waiting = self.lock();
+        let due: HashSet<String> = waiting.keys.extract_if(|key| selects(key)).collect();
+        if due.is_empty() {
+            return;
+        }
+        let writes = waiting.writes.extract_if(.., |write| due.contains(&write.0)).collect();
+        let rejected = apply(node, writes);
+        // A subscriber of the log may write too.
+        drop(waiting);
+        for (error, writes) in rejected {
+            let key = writes.first().map(|write| write.0.chars().take(100).collect::<String>());
+            error!(writes = writes.len(), first_key = ?key.unwrap_or_default(), %error, "writes dropped");
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Waiting> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Applies all writes that the node accepts. Returns each error with the writes that it concerns.
+fn apply(node: &ChitchatHandle, mut writes: Vec<Write>) -> Vec<(Error, Vec<Write>)> {
+    let mut rejected = Vec::new();
+    while !writes.is_empty()
+        && let Err(error) = node.write_deferred(&writes)
+    {
+        let causes: Vec<_> = writes.extract_if(.., |write| is_cause(&error, write)).collect();
+        rejected
+            .push((error, if causes.is_empty() { std::mem::take(&mut writes) } else { causes }));
+    }
+    rejected
+}
+
 /// Whether this write alone would have caused the error.
-fn is_cause(error: &Error, key: &str, value: &str) -> bool {
+fn is_cause(error: &Error, write: &Write) -> bool {
+    let (key, value, _) = write;
+    let value_len = value.as_ref().map_or(0, String::len);
     match error {
         Error::Rejected(WriteError::EmptyKey) => key.is_empty(),
         Error::Rejected(WriteError::ReservedKey) => key.starts_with('\0'),
         Error::Rejected(WriteError::KeyTooLong { limit, .. }) => key.len() > *limit,
-        Error::Rejected(WriteError::ValueTooLong { limit, .. }) => key.len() + value.len() > *limit,
+        Error::Rejected(WriteError::ValueTooLong { limit, .. }) => key.len() + value_len > *limit,
         _ => false,
     }
 }

@@ -98,6 +98,30 @@ async fn the_old_cluster_gets_every_kind_of_write_and_is_not_blocked_by_a_long_o
 }
 
 #[tokio::test]
+async fn listeners_of_the_old_cluster_hear_each_newer_version_in_the_order_of_writing() {
+    let addrs = [106, 107].map(free_addr);
+    let config = config_of!(original, "old", 1, addrs[0], addrs[..1]);
+    let old = original::spawn_chitchat(config, Vec::new(), &original::transport::UdpTransport);
+    let old = old.await.unwrap();
+    let (sink, mut heard) = tokio::sync::mpsc::unbounded_channel();
+    let _listener = old.chitchat().lock().await.subscribe_event("", move |event| {
+        sink.send(format!("{}={}", event.key, event.value)).ok();
+    });
+    let node = bridged(addrs[1], addrs[0], &ChannelTransport::default()).await;
+    for round in ["1", "2"] {
+        node.with_chitchat(|view| {
+            for (key, value) in [("k9", "w"), ("k9", "v"), ("k2", round)] {
+                view.self_node_state().set(key, value);
+            }
+        })
+        .await;
+        eventually("the listener is called", async || !heard.is_empty()).await;
+        assert_eq!(heard.recv().await.unwrap(), "k9=v");
+        assert_eq!(heard.recv().await.unwrap(), format!("k2={round}"));
+    }
+}
+
+#[tokio::test]
 async fn if_the_old_port_is_taken_nothing_stays_open() {
     let taken = reserve(105);
     let addr = taken.local_addr().unwrap();

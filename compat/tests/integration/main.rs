@@ -1,6 +1,8 @@
 //! Tests of the API of 0.13, and of the bridge.
 
+mod both_handles;
 mod bridge;
+mod catch_up;
 mod common;
 mod lifecycle;
 mod migration;
