@@ -2,11 +2,17 @@
 
 use std::net::SocketAddr;
 
+use anyhow::Context as _;
+use async_trait::async_trait;
 use chitchat::protocol::LinkLimits;
-use chitchat::transport::memory::MemoryNetwork;
+use chitchat::transport::memory::{MemoryNetwork, MemoryReceiver, MemorySender, MemoryTransport};
+use chitchat::transport::{
+    self as native, Destination, Inbound, OpenOptions, TransportReceiver, TransportSender,
+};
 use futures_core::future::BoxFuture;
 
-use super::{Nodes, Plan, Transport};
+use super::{Nodes, Plan, RecvOutcome, SendOutcome, Socket, Transport};
+use crate::ChitchatEnvelope;
 
 /// The traffic of a whole [`ChannelTransport`].
 #[derive(Clone, Copy, Debug, Default)]
@@ -62,15 +68,61 @@ impl ChannelTransport {
         self.network.unblock(&[from_addr], &[to_addr]);
         self.network.unblock(&[to_addr], &[from_addr]);
     }
+
+    fn transport(&self) -> MemoryTransport {
+        let preferred = LinkLimits::default().preferred_message_len;
+        self.network.transport().with_message_lens(preferred, self.mtu)
+    }
 }
 
+#[async_trait]
 impl Transport for ChannelTransport {
+    async fn open(&self, listen_addr: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
+        // This network does not look at ids.
+        let options = OpenOptions::new("", "", vec![listen_addr]);
+        let (sender, receiver) = native::Transport::open(self.transport(), options).await?;
+        Ok(Box::new(ChannelSocket { sender, receiver }))
+    }
+
     fn start(&self, mut plan: Plan) -> BoxFuture<'_, anyhow::Result<Nodes>> {
         plan.tokio_clock = true;
-        let preferred = LinkLimits::default().preferred_message_len;
-        let transport = self.network.transport().with_message_lens(preferred, self.mtu);
         // A node that listens on 0.0.0.0 is reached at the address that it advertises.
         let ip = Some(plan.settings.addresses.advertise.ip()).filter(|ip| !ip.is_unspecified());
-        Box::pin(plan.start(transport.with_host_ips(ip)))
+        Box::pin(plan.start(self.transport().with_host_ips(ip)))
+    }
+}
+
+struct ChannelSocket {
+    sender: MemorySender,
+    receiver: MemoryReceiver,
+}
+
+#[async_trait]
+impl Socket for ChannelSocket {
+    fn local_addr(&self) -> anyhow::Result<SocketAddr> {
+        self.sender.local_addrs().pop().context("the socket is closed")
+    }
+
+    async fn send(
+        &mut self,
+        to: SocketAddr,
+        envelope: ChitchatEnvelope,
+    ) -> anyhow::Result<SendOutcome> {
+        let num_bytes_sent = envelope.message.0.len();
+        self.sender.send(&Destination::addr(to), envelope.message.0)?;
+        Ok(SendOutcome { num_bytes_sent })
+    }
+
+    async fn recv(&mut self) -> anyhow::Result<RecvOutcome> {
+        loop {
+            let inbound = self.receiver.recv().await.context("the socket is closed")?;
+            if let Inbound::Message(message) = inbound {
+                return Ok(RecvOutcome {
+                    from_addr: message.from.remote(),
+                    num_bytes_received: message.bytes.len(),
+                    envelope: ChitchatEnvelope::new(message.bytes),
+                });
+            }
+        }
     }
 }

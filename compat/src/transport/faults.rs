@@ -1,9 +1,11 @@
 //! Loss and delay on any transport, for tests.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use chitchat::bytes::Bytes;
 use chitchat::protocol::Notary;
 use chitchat::transport::{
@@ -11,8 +13,10 @@ use chitchat::transport::{
 };
 use futures_core::future::BoxFuture;
 use rand::distr::Distribution;
+use tokio::time::{Instant, timeout_at};
 
-use super::{Nodes, Plan, Transport};
+use super::{Nodes, Plan, RecvOutcome, SendOutcome, Socket, Transport};
+use crate::{ChitchatEnvelope, Serializable};
 
 /// Decides about one message: its delay, or `None` to drop it.
 pub(super) type Fault = Arc<dyn Fn() -> Option<Duration> + Send + Sync>;
@@ -53,10 +57,60 @@ impl<T: Transport> TransportExt for T {
 
 struct WithFault<T>(T, Fault);
 
+#[async_trait]
 impl<T: Transport> Transport for WithFault<T> {
+    async fn open(&self, listen_addr: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
+        let (inner, fault) = (self.0.open(listen_addr).await?, Arc::clone(&self.1));
+        Ok(Box::new(FaultySocket { inner, fault, delayed: VecDeque::new() }))
+    }
+
     fn start(&self, mut plan: Plan) -> BoxFuture<'_, anyhow::Result<Nodes>> {
         plan.faults.push(Arc::clone(&self.1));
         self.0.start(plan)
+    }
+}
+
+/// A socket with a fault. It sends delayed messages while it waits in `recv`.
+struct FaultySocket {
+    inner: Box<dyn Socket>,
+    fault: Fault,
+    /// In the order in which they are due.
+    delayed: VecDeque<(Instant, SocketAddr, ChitchatEnvelope)>,
+}
+
+#[async_trait]
+impl Socket for FaultySocket {
+    fn local_addr(&self) -> anyhow::Result<SocketAddr> {
+        self.inner.local_addr()
+    }
+
+    async fn send(
+        &mut self,
+        to: SocketAddr,
+        envelope: ChitchatEnvelope,
+    ) -> anyhow::Result<SendOutcome> {
+        let num_bytes_sent = envelope.serialized_len();
+        let delay = (self.fault)();
+        if delay == Some(Duration::ZERO) {
+            return self.inner.send(to, envelope).await;
+        }
+        if let Some(due) = delay.and_then(|delay| Instant::now().checked_add(delay)) {
+            let place = self.delayed.partition_point(|earlier| earlier.0 <= due);
+            self.delayed.insert(place, (due, to, envelope));
+        }
+        Ok(SendOutcome { num_bytes_sent })
+    }
+
+    async fn recv(&mut self) -> anyhow::Result<RecvOutcome> {
+        while let Some((due, to, envelope)) = self.delayed.front().cloned() {
+            if let Ok(received) = timeout_at(due, self.inner.recv()).await {
+                return received;
+            }
+            // An error counts as loss, because the sender has long had its result.
+            self.inner.send(to, envelope).await.ok();
+            self.delayed.pop_front();
+        }
+        self.inner.recv().await
     }
 }
 

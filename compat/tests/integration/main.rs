@@ -6,4 +6,6 @@ mod catch_up;
 mod common;
 mod lifecycle;
 mod migration;
+mod side_by_side;
+mod sockets;
 mod state;

@@ -1,0 +1,173 @@
+//! Runs a native node on a program's [`Socket`].
+//!
+//! The node's `send` must not wait, and a socket cannot send while it receives. So one task owns
+//! the socket, and alternates between both:
+//!
+//! ```text
+//! node ── queue ──► task ── Socket::send
+//!      ◄── inbox ──      ◄── Socket::recv
+//! ```
+
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use chitchat::bytes::Bytes;
+use chitchat::protocol::LinkLimits;
+use chitchat::transport::{
+    self as native, Destination, EventSink, InboundMessage, Inbox, InboxLimits, OpenError,
+    OpenOptions, ReplyPath, SendError, TransportSender, TransportStats,
+};
+use tokio::sync::{Mutex, Notify, mpsc};
+use tokio::task::JoinSet;
+use tracing::{Instrument as _, error, warn};
+
+use super::{RecvOutcome, Socket};
+use crate::ChitchatEnvelope;
+
+/// What a socket may add to the longest message: enough for a nonce, a tag and a signature.
+const SOCKET_OVERHEAD: usize = 256;
+/// Holds the bursts of a large transfer, which the node paces. Beyond it, gossip repeats the rest.
+const QUEUED_MESSAGES: usize = 1_024;
+/// A socket that hangs in `send` delays a shutdown by no more than this.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A socket as a native transport.
+pub(super) struct Adapter(pub(super) Box<dyn Socket>);
+
+impl native::Transport for Adapter {
+    type Sender = Sender;
+    type Receiver = Inbox;
+
+    async fn open(self, _options: OpenOptions) -> Result<(Sender, Inbox), OpenError> {
+        let bound = self.0.local_addr().map_err(|error| OpenError::Config(error.into()))?;
+        let (inbox_sender, inbox) = native::inbox(InboxLimits::default());
+        let (sink, closing) = (Arc::new(EventSink::new(inbox_sender)), Arc::new(Notify::new()));
+        let (queue, queued) = mpsc::channel(QUEUED_MESSAGES);
+        let carrier = Carrier { socket: self.0, sink: Arc::clone(&sink) };
+        let mut task = JoinSet::new();
+        task.spawn(carrier.run(queued, Arc::clone(&closing)).in_current_span());
+        Ok((Sender { bound, sink, queue, closing, task: Mutex::new(task) }, inbox))
+    }
+}
+
+pub(super) struct Sender {
+    bound: SocketAddr,
+    sink: Arc<EventSink>,
+    queue: mpsc::Sender<(SocketAddr, Bytes)>,
+    closing: Arc<Notify>,
+    /// Aborts the task when the sender is dropped.
+    task: Mutex<JoinSet<()>>,
+}
+
+impl Sender {
+    fn serves_both_families(&self) -> bool {
+        self.bound.ip() == Ipv6Addr::UNSPECIFIED
+    }
+
+    /// A socket gets one address: the one that a request came from, or the first that it can reach.
+    fn addr_of(&self, to: &Destination) -> Option<SocketAddr> {
+        let is_usable = |addr: &SocketAddr| {
+            self.serves_both_families() || addr.is_ipv4() == self.bound.is_ipv4()
+        };
+        to.reply_path().map(source_of).or_else(|| to.addrs().iter().copied().find(is_usable))
+    }
+}
+
+/// A path has its address in canonical form. The token says whether the socket reported IPv6.
+fn path_to(source: SocketAddr) -> ReplyPath {
+    ReplyPath::new(source, source.is_ipv6().into())
+}
+
+fn source_of(path: ReplyPath) -> SocketAddr {
+    match path.remote() {
+        SocketAddr::V4(addr) if path.token() != 0 => {
+            (addr.ip().to_ipv6_mapped(), addr.port()).into()
+        }
+        addr => addr,
+    }
+}
+
+impl TransportSender for Sender {
+    fn send(&self, to: &Destination, message: Bytes) -> Result<(), SendError> {
+        self.sink.may_send(message.len(), self.max_message_len())?;
+        let queued = match self.addr_of(to) {
+            Some(addr) => self.queue.try_send((addr, message)).map_err(|_| SendError::QueueFull),
+            None => Err(SendError::NoUsableAddress),
+        };
+        queued.inspect_err(|error| self.sink.counters.rejected(error))
+    }
+
+    fn preferred_message_len(&self) -> usize {
+        LinkLimits::default().preferred_message_len
+    }
+
+    fn max_message_len(&self) -> usize {
+        LinkLimits::default().max_message_len - SOCKET_OVERHEAD
+    }
+
+    fn local_addrs(&self) -> Vec<SocketAddr> {
+        let ipv4 = SocketAddr::from((Ipv4Addr::UNSPECIFIED, self.bound.port()));
+        [self.bound].into_iter().chain(self.serves_both_families().then_some(ipv4)).collect()
+    }
+
+    fn stats(&self) -> TransportStats {
+        self.sink.stats()
+    }
+
+    async fn close(&self) {
+        self.sink.close();
+        self.closing.notify_one();
+        let mut task = self.task.lock().await;
+        tokio::time::timeout(CLOSE_TIMEOUT, task.join_next()).await.ok();
+        task.shutdown().await;
+    }
+}
+
+/// The task that owns the socket.
+struct Carrier {
+    socket: Box<dyn Socket>,
+    sink: Arc<EventSink>,
+}
+
+impl Carrier {
+    async fn run(mut self, mut queued: mpsc::Receiver<(SocketAddr, Bytes)>, closing: Arc<Notify>) {
+        loop {
+            tokio::select! {
+                () = closing.notified() => queued.close(),
+                next = queued.recv() => match next {
+                    Some((to, message)) => self.send(to, message).await,
+                    None => return,
+                },
+                received = self.socket.recv() => match received {
+                    Ok(RecvOutcome { from_addr, envelope, .. }) => {
+                        self.sink.deliver(InboundMessage::new(envelope.message.0, path_to(from_addr)));
+                    }
+                    Err(error) => {
+                        error!(error = format!("{error:#}"), "the socket cannot receive; the node stops");
+                        return;
+                    }
+                },
+            }
+        }
+    }
+
+    async fn send(&mut self, to: SocketAddr, message: Bytes) {
+        let len = message.len();
+        let Err(error) = self.socket.send(to, ChitchatEnvelope::new(message)).await else {
+            return self.sink.counters.sent(len);
+        };
+        self.sink.counters.dropped_sending.add(1);
+        self.sink.failure("Socket::send failed");
+        if let Some(summary) = self.sink.summary() {
+            warn!(%to, error = format!("{error:#}"), "{summary}");
+        }
+    }
+}
+
+impl Drop for Carrier {
+    /// Ends the node, also after a panic in the socket.
+    fn drop(&mut self) {
+        self.sink.close();
+    }
+}
