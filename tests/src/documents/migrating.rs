@@ -1,5 +1,5 @@
-//! Checks that `docs/migrating.md` covers every public name of chitchat 0.13, and uses the
-//! replacements that it names.
+//! Checks that `docs/migrating-names.md` covers every public name of chitchat 0.13, and uses the
+//! replacements that it names. Also checks the manifest line of `docs/migrating.md`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,12 +24,13 @@ use chitchat::{
 };
 
 const GUIDE: &str = include_str!("../../../docs/migrating.md");
+const COMPAT_README: &str = include_str!("../../../compat/README.md");
+const TABLES: &str = include_str!("../../../docs/migrating-names.md");
 const NAMES: &str = include_str!("../../../docs/migrating-names.txt");
 
 /// The cells of all rows of the tables whose first column is for 0.13.
 fn rows() -> Vec<[&'static str; 3]> {
-    let (_, tables) = GUIDE.split_once("## Name by name").expect("the tables");
-    tables
+    TABLES
         .lines()
         .filter(|line| line.starts_with("| `"))
         .map(|line| {
@@ -56,6 +57,17 @@ fn every_public_name_of_the_original_has_a_row_and_no_row_another_name() {
     assert!(missing.is_empty(), "no row for {missing:#?}");
     let unknown: Vec<_> = once.difference(&names).collect();
     assert!(unknown.is_empty(), "0.13 has no {unknown:#?}");
+}
+
+/// With a second provider beside the program's own, rustls panics.
+#[test]
+fn the_first_manifest_line_enables_no_tls_and_the_step_to_quic_names_both_providers() {
+    for page in [GUIDE, COMPAT_README] {
+        let line = page.lines().find(|line| line.starts_with("chitchat = ")).expect("the line");
+        assert!(!line.contains("features"), "{line}");
+        assert!(page.contains(r#"`features = ["quic"]`"#));
+        assert!(page.contains(r#"`default-features = false, features = ["quic", "ring"]`"#));
+    }
 }
 
 fn builder(node_id: &str) -> ChitchatConfigBuilder {
