@@ -238,6 +238,7 @@ impl Driver {
             notices.extend(std::iter::from_fn(|| core.node.poll_notice()));
             let publication = core.publish(&self.shared);
             core.publish_notices(notices.iter().cloned().map(OperatorNotice::Node).collect());
+            self.shared.broadcasts.losses.observe_notices(&notices);
             self.tell_progress(&core, now);
             rejected = core.node.counters().suspicious();
             claim = core.node.poll_claim();

@@ -33,6 +33,9 @@ pub enum Error {
         /// What happened.
         reason: String,
     },
+    /// A [broadcast](crate::ChitchatHandle::broadcast) or its topic exceeds a limit or is invalid.
+    #[error(transparent)]
+    Broadcast(#[from] crate::BroadcastError),
 }
 
 /// What to do about an unreachable address, unless the reason says it.

@@ -127,6 +127,7 @@
 //! | react when nodes come and go | [`live_nodes_watcher`](ChitchatHandle::live_nodes_watcher) |
 //! | react to any change | [`watcher`](ChitchatHandle::watcher) |
 //! | react to keys | [`subscribe`](ChitchatHandle::subscribe) to a prefix; its documentation shows how to call a function |
+//! | send a message to all nodes | [`broadcast`](ChitchatHandle::broadcast), [`broadcasts`](ChitchatHandle::broadcasts) |
 //! | see every change | [`events`](ChitchatHandle::events) |
 //! | serialize what you read | all types implement `Serialize` and `Deserialize`; [as JSON](ClusterStateSnapshot#as-json) |
 //! | measure the state | [`ClusterStateSnapshot::size_bytes`], [`NodeState::size_bytes`] |
@@ -184,6 +185,7 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
+mod broadcast;
 mod builder;
 mod clock;
 mod config;
@@ -212,6 +214,7 @@ mod taken_address;
 #[cfg(feature = "testing")]
 pub mod testing;
 
+pub use broadcast::{Broadcast, BroadcastError, BroadcastStream};
 pub use builder::ChitchatConfigBuilder;
 pub use config::{ChitchatConfig, FailureDetectorConfig};
 pub use error::{CloseReason, ConfigError, Error, SpawnError};

@@ -12,6 +12,7 @@ use chitchat_protocol::{
 use chitchat_transport::TransportStats;
 use tokio::sync::{Notify, watch};
 
+use crate::broadcast::Broadcasts;
 use crate::clock::Clock;
 use crate::error::{CloseReason, Error};
 use crate::link::Sender;
@@ -82,6 +83,7 @@ pub(crate) struct Shared {
     pub(crate) progress: watch::Sender<Progress>,
     pub(crate) closed: watch::Sender<Option<CloseReason>>,
     pub(crate) tallies: Tallies,
+    pub(crate) broadcasts: Broadcasts,
     pub(crate) span: tracing::Span,
     pub(crate) local_addrs: Vec<SocketAddr>,
     stop: AtomicU8,
@@ -102,6 +104,7 @@ impl Shared {
     ) -> Shared {
         let snapshot = Arc::new(node.snapshot().clone());
         let tallies = Tallies::default();
+        let broadcasts = Broadcasts::new(&node.config().limits);
         let core = Core {
             node,
             seeds: Seeds::default(),
@@ -120,6 +123,7 @@ impl Shared {
             progress: watch::Sender::new(Progress::default()),
             closed: watch::Sender::new(None),
             tallies,
+            broadcasts,
             span,
             local_addrs,
             stop: AtomicU8::new(RUN),
@@ -308,6 +312,7 @@ impl Core {
             .events
             .add(events.as_ref().map_or(member_events.len(), |(len, _)| *len) as u64);
         let member_events: Vec<_> = member_events.into_iter().filter(is_about_members).collect();
+        shared.broadcasts.losses.observe(&before, &after, &member_events);
         shared.published.replace(after, !member_events.is_empty());
         if let Some((len, events)) = events {
             self.events.push_as(len, events);

@@ -140,7 +140,14 @@ impl Drop for CloseOnDrop {
 }
 
 async fn supervise(close_on_drop: CloseOnDrop, driver: Driver) {
-    let mut driver = Box::pin(driver.run());
+    let relay = crate::broadcast::relay(Arc::clone(&close_on_drop.0));
+    let mut driver = Box::pin(async {
+        tokio::select! {
+            biased;
+            never = relay => match never {},
+            reason = driver.run() => reason,
+        }
+    });
     let reason = poll_fn(|cx| {
         let poll = AssertUnwindSafe(|| driver.as_mut().poll(cx));
         // After a panic, the driver is not polled again and its state is not used.

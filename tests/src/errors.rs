@@ -14,7 +14,7 @@ use chitchat::tls::{
 };
 use chitchat::transport::{OpenError, SendError};
 use chitchat::udp::{PlainUdpConfig, PlainUdpTransport};
-use chitchat::{CloseReason, ConfigError, ForgetError, SpawnError};
+use chitchat::{BroadcastError, CloseReason, ConfigError, ForgetError, SpawnError};
 
 type Errors = Vec<Box<dyn Error>>;
 
@@ -68,6 +68,12 @@ fn calls() -> Errors {
         chitchat::Error::Closed { reason: CloseReason::Shutdown },
         chitchat::Error::BadSeed(Box::new(ConfigError::SeedWithoutPort { seed: key() })),
         chitchat::Error::Unreachable { address: "a:1".into(), reason: "no reply".into() },
+        BroadcastError::BadTopic,
+        BroadcastError::TopicTooLong { len: 2, limit: 1 },
+        BroadcastError::TextTooLong { len: 2, limit: 1 },
+        BroadcastError::TtlOutOfRange { ttl: Duration::ZERO, limit: Duration::from_secs(1) },
+        BroadcastError::TooMany { max_count: 1, max_bytes: 1 },
+        chitchat::Error::Broadcast(BroadcastError::BadTopic),
         SendError::QueueFull,
         SendError::TooLarge { len: 2, limit: 1 },
         SendError::NoUsableAddress,

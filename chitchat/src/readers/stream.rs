@@ -34,7 +34,7 @@ pub(crate) enum Events {
 }
 
 /// Polls a change, and lets other tasks run after each slice of work.
-pub(super) fn poll_changes(changes: &mut Changes, cx: &mut Context<'_>) -> Poll<Option<Event>> {
+pub(crate) fn poll_changes(changes: &mut Changes, cx: &mut Context<'_>) -> Poll<Option<Event>> {
     let poll = changes.poll();
     if poll.is_pending() {
         // Unlike waking the task, this also gives timers and sockets their turn.

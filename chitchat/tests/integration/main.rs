@@ -2,6 +2,8 @@
 
 mod addresses;
 mod batch;
+#[cfg(feature = "testing")]
+mod broadcast;
 mod common;
 mod config;
 mod discovery;

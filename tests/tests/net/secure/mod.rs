@@ -1,6 +1,7 @@
 //! Tests for all secure transports. They are generic over [`Wire`](chitchat_tests::net::Wire), and
 //! run for each implementation.
 
+pub(crate) mod broadcasts;
 pub(crate) mod liars;
 pub(crate) mod lifecycle;
 pub(crate) mod rotation;
@@ -26,6 +27,7 @@ macro_rules! secure_suite {
             an_endless_message_is_cut_off
             a_silent_peer_gets_no_digest_and_delays_nobody
         );
+        $crate::secure_suite!(@tests $wire; broadcasts: nothing_is_relayed_for_a_revoked_member);
         $crate::secure_suite!(@tests $wire; liars:
             no_reader_sees_a_key_of_another_changed_hidden_ended_or_deleted
             nobody_can_claim_that_another_has_left_or_restarted

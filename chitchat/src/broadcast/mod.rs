@@ -1,0 +1,199 @@
+//! Reliable broadcast on top of keys with a time to live.
+//!
+//! A sender writes each broadcast into a key of its own, and gossip carries that key like any other,
+//! also after the sender has crashed or left. But a restart erases the keys of the earlier run. So a
+//! node that loses a state with unexpired broadcasts writes them into its own keys, unless another
+//! node has done so first:
+//!
+//! ```text
+//! a, run 1 ── sent/0 ──► b          c is cut off
+//! a, run 2 ── no keys ─► b          b loses run 1, and waits for its turn
+//!                        b ── relayed/0 ──► c, and all others
+//! ```
+//!
+//! Readers follow the keys of all nodes, and skip what they have returned before. The core knows
+//! nothing of all this.
+
+mod error;
+mod record;
+mod relay;
+mod seen;
+mod slots;
+mod stream;
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use chitchat_protocol::{ChitchatId, Limits, Node, NodeId, Timestamp, WriteError};
+use serde::{Deserialize, Serialize};
+
+pub use error::BroadcastError;
+use record::{Record, SENT_PREFIX};
+pub(crate) use relay::{Losses, relay};
+use slots::{Size, Slots};
+pub use stream::BroadcastStream;
+
+use crate::error::Error;
+use crate::handle::ChitchatHandle;
+
+/// A text that a node has [sent](ChitchatHandle::broadcast) to all nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Broadcast {
+    /// Distinguishes the broadcasts of one sender, also across its restarts. The same on all nodes.
+    pub id: Arc<str>,
+    /// The node that sent it, with its generation at that time.
+    pub sender: ChitchatId,
+    /// The node that passed it on after the sender's run had ended; `None` if it came in the
+    /// sender's own state. Only the relay vouches for a relayed broadcast, including its `sender`.
+    pub relay: Option<NodeId>,
+    /// The topic.
+    pub topic: Arc<str>,
+    /// The text.
+    pub text: Arc<str>,
+    /// What was left of its time to live when the stream returned it.
+    pub time_left: Duration,
+}
+
+impl Broadcast {
+    /// The longest topic, in bytes.
+    pub const MAX_TOPIC_LEN: usize = 255;
+    /// The longest text, in bytes. It fits into a message of every built-in transport.
+    pub const MAX_TEXT_LEN: usize = 32 << 10;
+    /// The longest time to live.
+    pub const MAX_TTL: Duration = Duration::from_secs(3_600);
+}
+
+impl ChitchatHandle {
+    /// Sends a text to the [readers](Self::broadcasts) of a topic on all nodes, including this one.
+    /// Returns its [id](Broadcast::id), and never waits for the network.
+    ///
+    /// If one node that stays up has received it, every node that is connected before `ttl` is over
+    /// receives it, even if this node crashes, leaves or restarts. While this node runs, its
+    /// broadcasts arrive in order. After a restart, another node needs a few gossip intervals to
+    /// take over, so choose a `ttl` well above the outages that it should outlast.
+    ///
+    /// Broadcasts are stored in keys that start with `chitchat:broadcast/`. Leave these alone:
+    /// [`replace_prefix`](Self::replace_prefix) with an empty prefix, for example, withdraws the
+    /// broadcasts that this node has sent or relayed.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let network = chitchat::transport::memory::MemoryNetwork::new(1);
+    /// # let config = chitchat::ChitchatConfig::builder("c", "n").listen(["0.0.0.0:0"]).build()?;
+    /// # let node = chitchat::spawn(config, network.transport()).await?;
+    /// node.broadcast("invalidate", "/index.html", Duration::from_secs(60))?;
+    /// let mut broadcasts = node.broadcasts("invalidate")?;
+    /// let broadcast = broadcasts.next().await.ok_or("the node has ended")?;
+    /// assert_eq!((&*broadcast.text, broadcast.sender), ("/index.html", node.id()));
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Broadcast`] if the topic, the text or `ttl` exceeds a limit of [`Broadcast`], or if
+    /// this node has [too many](BroadcastError::TooMany) unexpired broadcasts. [`Error::Rejected`]
+    /// if its state is full, or it has left. [`Error::Closed`]. Nothing is sent in these cases.
+    pub fn broadcast(
+        &self,
+        topic: impl AsRef<str>,
+        text: impl AsRef<str>,
+        ttl: Duration,
+    ) -> Result<Arc<str>, Error> {
+        let (topic, text, shared) = (topic.as_ref(), text.as_ref(), self.shared());
+        check_topic(topic)?;
+        if text.len() > Broadcast::MAX_TEXT_LEN {
+            let limit = Broadcast::MAX_TEXT_LEN;
+            return Err(BroadcastError::TextTooLong { len: text.len(), limit }.into());
+        }
+        if ttl.is_zero() || ttl > Broadcast::MAX_TTL {
+            return Err(BroadcastError::TtlOutOfRange { ttl, limit: Broadcast::MAX_TTL }.into());
+        }
+        shared.with_node(|node, now| {
+            let outbox = shared.broadcasts.outbox.lock();
+            outbox.unwrap_or_else(PoisonError::into_inner).send(node, topic, text, ttl, now)
+        })?
+    }
+
+    /// The [broadcasts](Self::broadcast) of all nodes under this topic: first those that have not
+    /// expired, then new ones. The stream returns each broadcast once.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Broadcast`] if no broadcast can have this topic.
+    pub fn broadcasts(&self, topic: impl AsRef<str>) -> Result<BroadcastStream, Error> {
+        let topic = topic.as_ref();
+        check_topic(topic)?;
+        Ok(BroadcastStream::new(topic.into(), self.watcher(), self.shared().clock))
+    }
+}
+
+fn check_topic(topic: &str) -> Result<(), BroadcastError> {
+    let limit = Broadcast::MAX_TOPIC_LEN;
+    if topic.len() > limit {
+        return Err(BroadcastError::TopicTooLong { len: topic.len(), limit });
+    }
+    if record::is_name(topic) { Ok(()) } else { Err(BroadcastError::BadTopic) }
+}
+
+/// What the handles and the relay of a node share.
+pub(crate) struct Broadcasts {
+    /// Locked only under the node's lock, so sequence numbers follow the order of the writes.
+    outbox: Mutex<Outbox>,
+    pub(crate) losses: Losses,
+}
+
+impl Broadcasts {
+    pub(crate) fn new(limits: &Limits) -> Broadcasts {
+        let slots = Slots::new(SENT_PREFIX);
+        let outbox = Outbox { slots, quota: Size::sender_quota(limits), sequence: 0 };
+        Broadcasts { outbox: Mutex::new(outbox), losses: Losses::default() }
+    }
+}
+
+/// This node's own broadcasts.
+struct Outbox {
+    slots: Slots<()>,
+    quota: Size,
+    /// The number of the last broadcast.
+    sequence: u64,
+}
+
+impl Outbox {
+    fn send(
+        &mut self,
+        node: &mut Node,
+        topic: &str,
+        text: &str,
+        ttl: Duration,
+        now: Timestamp,
+    ) -> Result<Arc<str>, Error> {
+        let (sender, incarnation) = (node.config().node_id.clone(), node.incarnation());
+        let sequence = self.sequence + 1;
+        let record = Record { sender: &sender, incarnation, sequence, topic, text };
+        let value = record.to_string();
+        let too_long_by = |excess: usize| {
+            let (len, limit) = (text.len(), text.len().saturating_sub(excess));
+            Error::from(BroadcastError::TextTooLong { len, limit })
+        };
+        if value.len() > self.quota.bytes {
+            return Err(too_long_by(value.len() - self.quota.bytes));
+        }
+        self.slots.release_expired(now);
+        if !self.slots.used().with(value.len()).fits(self.quota) {
+            let Size { count, bytes } = self.quota;
+            return Err(BroadcastError::TooMany { max_count: count, max_bytes: bytes }.into());
+        }
+        match self.slots.write(node, &value, ttl, (), now) {
+            Ok(()) => {
+                self.sequence = sequence;
+                Ok(record.id())
+            }
+            Err(WriteError::ValueTooLong { len, limit }) => Err(too_long_by(len - limit)),
+            Err(error) => Err(error.into()),
+        }
+    }
+}

@@ -1,0 +1,331 @@
+//! Publishes the broadcasts of states that are no longer gossiped.
+//!
+//! A node *loses* a state when its owner restarts, or has been dead for too long. The unexpired
+//! broadcasts in it, sent or relayed, are *orphans*, and the owner is their *source*. All nodes that
+//! hold orphans take turns. In its turn, a node drops those that it sees in any state, and writes the
+//! rest into its own. If that other state is lost later, they are orphans again. So a broadcast that
+//! a running node has seen is always in one of its copies, or among its orphans.
+//!
+//! The relay runs in the driver's task, but outside the node's lock, and in slices.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use chitchat_protocol::{
+    ClusterStateSnapshot, Event, Node, NodeId, NodeState, NodeStatus, Notice, Timestamp, WriteError,
+};
+use tokio::sync::Notify;
+use tokio::task::yield_now;
+use tokio::time::sleep_until;
+
+use super::Broadcast;
+use super::record::{PREFIX, RELAYED_PREFIX, Record};
+use super::slots::{Size, Slots};
+use crate::placement::rank;
+use crate::shared::Shared;
+
+/// Gossip intervals before the first turn: a node that returns from an outage should first receive
+/// what others have relayed.
+const FIRST_TURN: u32 = 1;
+/// Gossip intervals between two turns: one for the restart to reach all holders, and one for the
+/// relayed keys.
+const TURN: u32 = 2;
+/// Gossip intervals after which orphans that found no room are tried again.
+const RETRY: u32 = 10;
+/// Entries that are read or written before the driver runs again: about a millisecond of writes.
+const SLICE: usize = 256;
+
+/// What the node tells its relay.
+#[derive(Default)]
+pub(crate) struct Losses {
+    queue: Mutex<VecDeque<Loss>>,
+    added: Notify,
+}
+
+enum Loss {
+    /// A state that is no longer gossiped.
+    State(Arc<NodeState>),
+    /// A node that was revoked or forgotten.
+    Expelled(NodeId),
+}
+
+impl Losses {
+    /// Looks at the changes of members in a publication. A watcher would not do: it can skip a
+    /// snapshot from which a reader has taken a broadcast.
+    pub(crate) fn observe(
+        &self,
+        before: &ClusterStateSnapshot,
+        after: &ClusterStateSnapshot,
+        member_events: &[Event],
+    ) {
+        for event in member_events {
+            let lost = match event {
+                Event::Removed { id, forgotten_by: Some(_) } => {
+                    self.push(Loss::Expelled(id.node_id.clone()));
+                    continue;
+                }
+                // This node keeps its keys when it takes another generation.
+                Event::Removed { id, .. } if !after.is_self(id) => before.node(&id.node_id),
+                Event::ScheduledForDeletion { id } => after.node(&id.node_id),
+                _ => None,
+            };
+            if let Some(state) = lost.filter(|state| state.iter_prefix(PREFIX).next().is_some()) {
+                self.push(Loss::State(Arc::clone(state)));
+            }
+        }
+    }
+
+    /// Looks for revocations. Call it after the publication that has removed the revoked nodes.
+    pub(crate) fn observe_notices(&self, notices: &[Notice]) {
+        for notice in notices {
+            if let Notice::NoLongerTrusted { node_id, .. } = notice {
+                self.push(Loss::Expelled(node_id.clone()));
+            }
+        }
+    }
+
+    fn push(&self, loss: Loss) {
+        self.queue().push_back(loss);
+        self.added.notify_one();
+    }
+
+    fn pop(&self) -> Option<Loss> {
+        self.queue().pop_front()
+    }
+
+    fn has_expulsion(&self) -> bool {
+        self.queue().iter().any(|loss| matches!(loss, Loss::Expelled(_)))
+    }
+
+    fn queue(&self) -> MutexGuard<'_, VecDeque<Loss>> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Relays broadcasts for as long as it is polled. Without losses, it has no timer.
+pub(crate) async fn relay(shared: Arc<Shared>) -> Infallible {
+    let mut relay = Relay::new(&shared);
+    let (losses, clock) = (&shared.broadcasts.losses, shared.clock);
+    loop {
+        while let Some(loss) = losses.pop() {
+            match loss {
+                Loss::State(state) => relay.adopt(&state).await,
+                Loss::Expelled(node_id) => relay.expel(node_id),
+            }
+        }
+        relay.forget_expired(clock.now());
+        if let Some((source, orphans)) = relay.take_due(clock.now()) {
+            relay.take_turn(source, orphans).await;
+        } else if let Some(due) = relay.next_due() {
+            tokio::select! {
+                biased;
+                () = losses.added.notified() => {}
+                () = sleep_until(clock.instant(due)) => {}
+            }
+        } else {
+            losses.added.notified().await;
+        }
+    }
+}
+
+struct Orphan {
+    sender: NodeId,
+    /// The sender's generation, and the sequence number.
+    order: (u64, u64),
+    deadline: Timestamp,
+}
+
+/// The orphans of one source.
+struct Orphans {
+    /// When it is this node's turn.
+    due: Timestamp,
+    by_value: BTreeMap<Arc<str>, Orphan>,
+}
+
+/// For whom a slot is used.
+struct Label {
+    sender: NodeId,
+    source: NodeId,
+}
+
+struct Relay<'a> {
+    shared: &'a Shared,
+    interval: Duration,
+    /// The longest time for which anything is relayed, whatever its owner has claimed.
+    max_ttl: Duration,
+    share: Size,
+    waiting: BTreeMap<NodeId, Orphans>,
+    slots: Slots<Label>,
+    /// Revoked and forgotten nodes, until their last broadcast must have expired.
+    expelled: BTreeMap<NodeId, Timestamp>,
+}
+
+impl<'a> Relay<'a> {
+    fn new(shared: &'a Shared) -> Self {
+        let core = shared.core_even_if_closed();
+        let config = core.node.config();
+        Relay {
+            shared,
+            interval: config.gossip_interval,
+            max_ttl: Broadcast::MAX_TTL,
+            share: Size::relay_share(&config.limits),
+            waiting: BTreeMap::new(),
+            slots: Slots::new(RELAYED_PREFIX),
+            expelled: BTreeMap::new(),
+        }
+    }
+
+    /// Keeps the broadcasts of a lost state until this node's turn.
+    async fn adopt(&mut self, state: &NodeState) {
+        let (source, now) = (&state.id().node_id, self.shared.clock.now());
+        let snapshot = self.shared.snapshot();
+        let mut orphans = self.waiting.remove(source).unwrap_or_else(|| Orphans {
+            due: now + self.interval * intervals_before_turn(&snapshot, state),
+            by_value: BTreeMap::new(),
+        });
+        let mut size =
+            orphans.by_value.keys().fold(Size::default(), |size, value| size.with(value.len()));
+        // More than an honest state holds: a full share, and the owner's quota.
+        let limit = self.share.scaled(2, 1);
+        for (index, (key, entry)) in state.iter_prefix(PREFIX).take(limit.count).enumerate() {
+            pause_between_slices(index).await;
+            let (Some(value), Some(deadline)) = (entry.value_arc(), entry.deadline()) else {
+                continue;
+            };
+            let Some(record) = Record::read(source, key, value) else { continue };
+            let has_returned = record.sender == &**source || snapshot.node(record.sender).is_some();
+            if self.expelled.contains_key(record.sender) && !has_returned
+                || !size.with(value.len()).fits(limit)
+            {
+                continue;
+            }
+            let orphan = Orphan {
+                sender: record.sender.into(),
+                order: (record.incarnation.generation_id, record.sequence),
+                deadline: deadline.min(now + self.max_ttl),
+            };
+            size = size.with(value.len());
+            orphans.by_value.insert(Arc::clone(value), orphan);
+        }
+        self.waiting.insert(source.clone(), orphans);
+    }
+
+    /// Drops and withdraws all that a node has sent, or that this node has only from it.
+    fn expel(&mut self, node_id: NodeId) {
+        self.waiting.remove(&node_id);
+        for orphans in self.waiting.values_mut() {
+            orphans.by_value.retain(|_, orphan| orphan.sender != node_id);
+        }
+        let mut batch = chitchat_protocol::Batch::new();
+        for key in self.slots.release(|label| label.sender == node_id || label.source == node_id) {
+            batch.delete(key);
+        }
+        // This fails only if the node has left or ended, and can write nothing any more.
+        let _ = write(self.shared, |node, now| node.apply_batch(&batch, now));
+        self.expelled.insert(node_id, self.shared.clock.now() + self.max_ttl);
+    }
+
+    fn forget_expired(&mut self, now: Timestamp) {
+        self.slots.release_expired(now);
+        self.expelled.retain(|_, until| *until > now);
+    }
+
+    fn take_due(&mut self, now: Timestamp) -> Option<(NodeId, Orphans)> {
+        let (source, _) = self.waiting.iter().find(|(_, orphans)| orphans.due <= now)?;
+        self.waiting.remove_entry(&source.clone())
+    }
+
+    fn next_due(&self) -> Option<Timestamp> {
+        let turns = self.waiting.values().map(|orphans| orphans.due);
+        turns.chain(self.expelled.values().copied()).chain(self.slots.last_deadline()).min()
+    }
+
+    /// Publishes the orphans that no other state has. Those that find no room wait on, so the
+    /// holders with later turns take them.
+    async fn take_turn(&mut self, source: NodeId, mut orphans: Orphans) {
+        drop_published(&self.shared.snapshot(), &source, &mut orphans).await;
+        let now = self.shared.clock.now();
+        orphans.by_value.retain(|_, orphan| orphan.deadline > now);
+        let mut values: Vec<_> = orphans
+            .by_value
+            .iter()
+            .map(|(value, orphan)| (orphan.order, Arc::clone(value)))
+            .collect();
+        values.sort_by_key(|(order, _)| *order);
+        let mut used = self.slots.used_by(|label| label.source == source);
+        // One source must leave room for the others.
+        let limit = self.share.scaled(1, 2);
+        orphans.due = now + self.interval * RETRY;
+        for slice in values.chunks(SLICE) {
+            if self.shared.broadcasts.losses.has_expulsion() {
+                orphans.due = now;
+                break;
+            }
+            write(self.shared, |node, now| {
+                for (_, value) in slice {
+                    let Some(orphan) = orphans.by_value.get(value) else { continue };
+                    let len = value.len();
+                    if !used.with(len).fits(limit) || !self.slots.used().with(len).fits(self.share)
+                    {
+                        continue;
+                    }
+                    let label = Label { sender: orphan.sender.clone(), source: source.clone() };
+                    match self.slots.write(node, value, orphan.deadline.since(now), label, now) {
+                        Ok(()) => used = used.with(len),
+                        Err(WriteError::ZeroTtl | WriteError::Left) => {}
+                        Err(_) => continue,
+                    }
+                    orphans.by_value.remove(value);
+                }
+            });
+            yield_now().await;
+        }
+        let waiting = orphans.by_value.len();
+        tracing::debug!(%source, relayed = values.len() - waiting, waiting, "turn to relay broadcasts");
+        if waiting > 0 {
+            self.waiting.insert(source, orphans);
+        }
+    }
+}
+
+/// Changes this node's keys; `None` if it has ended. Unlike a write of the application, this does
+/// not wait for a large batch, because the driver would wait too.
+fn write<T>(shared: &Shared, action: impl FnOnce(&mut Node, Timestamp) -> T) -> Option<T> {
+    shared.with_core(|core, now| (action(&mut core.node, now), core.publish_own(shared))).ok()
+}
+
+/// Each turn has twice as many nodes as the one before. So the wait is short even if the only holder
+/// ranks last, and few nodes relay if most are holders.
+fn intervals_before_turn(snapshot: &ClusterStateSnapshot, lost: &NodeState) -> u32 {
+    let others = snapshot.live_nodes().filter(|state| state.id().node_id != lost.id().node_id);
+    let ahead =
+        rank(lost.id().to_string(), others).take_while(|state| !snapshot.is_self(state.id()));
+    FIRST_TURN + TURN * (ahead.count() + 1).ilog2()
+}
+
+/// Drops the orphans that are in a state that is gossiped.
+async fn drop_published(snapshot: &ClusterStateSnapshot, source: &NodeId, orphans: &mut Orphans) {
+    let mut index = 0;
+    for state in snapshot.nodes() {
+        if state.status() == NodeStatus::ScheduledForDeletion {
+            continue;
+        }
+        // A source that has only taken another generation still has its own broadcasts.
+        let prefix = if state.id().node_id == *source { PREFIX } else { RELAYED_PREFIX };
+        for (_, entry) in state.iter_prefix(prefix) {
+            pause_between_slices(index).await;
+            index += 1;
+            if let Some(value) = entry.value().filter(|_| entry.deadline().is_some()) {
+                orphans.by_value.remove(value);
+            }
+        }
+    }
+}
+
+async fn pause_between_slices(index: usize) {
+    if index % SLICE == SLICE - 1 {
+        yield_now().await;
+    }
+}

@@ -1,0 +1,131 @@
+//! Numbered keys for broadcasts, and how many of them a node may use.
+//!
+//! An expired key leaves a tombstone for hours, which counts against the node's limits. So a key is
+//! used again once its broadcast has expired, and a bound on unexpired broadcasts also bounds the
+//! tombstones.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use chitchat_protocol::{Limits, Node, Timestamp, VersionedValue, WriteError};
+
+/// Relays take at most this fraction of a node's limits, so the application keeps nearly all.
+const LIMITS_PER_SHARE: usize = 8;
+/// The share under high limits. A restart should not make all nodes fetch more than this.
+const MAX_SHARE: Size = Size { count: 16_384, bytes: 16 << 20 };
+/// One relay has room for this many senders that have used up their quota.
+const QUOTAS_PER_SHARE: usize = 4;
+/// What a slot counts against `max_bytes_per_node` besides its value, rounded up: its key, and 64.
+const SLOT_OVERHEAD: usize = 128;
+
+/// A number of broadcasts, and the bytes of their values.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Size {
+    pub(super) count: usize,
+    pub(super) bytes: usize,
+}
+
+impl Size {
+    /// What a node relays at most.
+    pub(super) fn relay_share(limits: &Limits) -> Size {
+        // Half of the bytes are for the values, and half for the slots.
+        let bytes = limits.max_bytes_per_node / LIMITS_PER_SHARE / 2;
+        let count = (limits.max_keys_per_node / LIMITS_PER_SHARE).min(bytes / SLOT_OVERHEAD);
+        Size { count: count.min(MAX_SHARE.count), bytes: bytes.min(MAX_SHARE.bytes) }
+    }
+
+    /// What a node may have sent that has not expired.
+    pub(super) fn sender_quota(limits: &Limits) -> Size {
+        Size::relay_share(limits).scaled(1, QUOTAS_PER_SHARE)
+    }
+
+    pub(super) fn scaled(self, numerator: usize, denominator: usize) -> Size {
+        let scale = |amount: usize| amount * numerator / denominator;
+        Size { count: scale(self.count), bytes: scale(self.bytes) }
+    }
+
+    /// With one more value of `len` bytes.
+    pub(super) fn with(self, len: usize) -> Size {
+        Size { count: self.count + 1, bytes: self.bytes + len }
+    }
+
+    pub(super) fn fits(self, limit: Size) -> bool {
+        self.count <= limit.count && self.bytes <= limit.bytes
+    }
+}
+
+/// The keys `prefix0`, `prefix1` and so on of this node. Each one in use has a label.
+pub(super) struct Slots<Label> {
+    prefix: &'static str,
+    /// The length of the value and the label, by deadline and number.
+    occupied: BTreeMap<(Timestamp, usize), (usize, Label)>,
+    /// Numbers that were used before.
+    free: BTreeSet<usize>,
+    bytes: usize,
+}
+
+impl<Label> Slots<Label> {
+    pub(super) fn new(prefix: &'static str) -> Self {
+        Slots { prefix, occupied: BTreeMap::new(), free: BTreeSet::new(), bytes: 0 }
+    }
+
+    pub(super) fn used(&self) -> Size {
+        Size { count: self.occupied.len(), bytes: self.bytes }
+    }
+
+    /// What the slots with a matching label use.
+    pub(super) fn used_by(&self, matches: impl Fn(&Label) -> bool) -> Size {
+        let matching = self.occupied.values().filter(|(_, label)| matches(label));
+        matching.fold(Size::default(), |size, (len, _)| size.with(*len))
+    }
+
+    /// When the last slot expires.
+    pub(super) fn last_deadline(&self) -> Option<Timestamp> {
+        self.occupied.last_key_value().map(|((deadline, _), _)| *deadline)
+    }
+
+    /// Writes a value into the lowest free slot.
+    pub(super) fn write(
+        &mut self,
+        node: &mut Node,
+        value: &str,
+        ttl: Duration,
+        label: Label,
+        now: Timestamp,
+    ) -> Result<(), WriteError> {
+        let number = self.free.first().copied().unwrap_or(self.occupied.len());
+        let key = format!("{}{number}", self.prefix);
+        node.set_with_ttl(&key, value, ttl, now)?;
+        let deadline = node.get(&key).and_then(VersionedValue::deadline).unwrap_or(now + ttl);
+        self.free.remove(&number);
+        self.occupied.insert((deadline, number), (value.len(), label));
+        self.bytes += value.len();
+        Ok(())
+    }
+
+    pub(super) fn release_expired(&mut self, now: Timestamp) {
+        while let Some(slot) = self.occupied.first_entry().filter(|slot| slot.key().0 <= now) {
+            let ((_, number), (len, _)) = slot.remove_entry();
+            self.free.insert(number);
+            self.bytes -= len;
+        }
+        if self.occupied.is_empty() {
+            self.free.clear();
+        }
+    }
+
+    /// Releases the slots with a matching label, and returns their keys, which are still set.
+    pub(super) fn release(&mut self, matches: impl Fn(&Label) -> bool) -> Vec<String> {
+        let mut keys = Vec::new();
+        self.occupied.retain(|(_, number), (len, label)| {
+            let is_released = matches(label);
+            if is_released {
+                keys.push(format!("{}{number}", self.prefix));
+                self.free.insert(*number);
+                self.bytes -= *len;
+            }
+            !is_released
+        });
+        keys
+    }
+}

@@ -1,0 +1,126 @@
+//! The promise, under random crashes, leaves, restarts, pauses and cuts.
+//!
+//! ```text
+//! CHITCHAT_TEST_SEEDS=1000 cargo test -p chitchat-gossip --features testing --test integration broadcast::faults
+//! ```
+
+use std::collections::BTreeSet;
+
+use chitchat::testing::{Generation, find_failure, for_each_seed};
+use chitchat::transport::memory::Conditions;
+
+use super::*;
+
+const STEPS: usize = 24;
+
+/// Knuth's linear congruential generator.
+struct Random(u64);
+
+impl Random {
+    fn below(&mut self, end: usize) -> usize {
+        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (self.0 >> 33) as usize % end
+    }
+}
+
+/// No run gets a broadcast twice, or those in a sender's own state out of order. Texts are numbers
+/// that grow.
+fn check_inboxes(cluster: &Cluster<Inbox>) {
+    for node in cluster.running() {
+        let inbox = cluster.app(node).lock().unwrap();
+        for (index, later) in inbox.iter().enumerate() {
+            for earlier in &inbox[..index] {
+                assert_ne!(earlier.text, later.text, "node {node} got it twice");
+                let is_same_run = earlier.id.split('-').next() == later.id.split('-').next();
+                if is_same_run && earlier.relay.is_none() && later.relay.is_none() {
+                    assert!(earlier.text < later.text, "node {node}: {inbox:?}");
+                }
+            }
+        }
+    }
+}
+
+async fn run(seed: u64, withdraws_relays: bool) {
+    let mut random = Random(seed);
+    let nodes = 3 + random.below(3);
+    let latency = Duration::from_millis(1)..=Duration::from_millis([10, 150][random.below(2)]);
+    let conditions =
+        Conditions::default().with_latency(latency).with_loss([0.0, 0.1][random.below(2)]);
+    let mut cluster = start(ClusterBuilder::new(seed, nodes).conditions(conditions)).await;
+    if withdraws_relays {
+        cluster.always("no relay lasts", |cluster| {
+            let withdraw = |node| cluster.node(node).replace_prefix(RELAYED, [("", ""); 0]);
+            let relays = |node: &usize| relayed_by(cluster.node(*node)) > 0;
+            cluster.running().into_iter().filter(relays).all(|node| withdraw(node).is_ok())
+        });
+    }
+    for step in 0..STEPS {
+        let running = cluster.running();
+        // A relay is hit more often than chance would have it.
+        let relay = running.iter().find(|node| relayed_by(cluster.node(**node)) > 0);
+        let node = relay.copied().filter(|_| random.below(3) == 0).unwrap_or(random.below(nodes));
+        let generation = [Generation::Next, Generation::Next, Generation::Same, Generation::Lower];
+        match random.below(12) {
+            _ if !cluster.is_running(node) => cluster.restart(node).await,
+            0..4 => {
+                for number in 0..=random.below(3) {
+                    cluster
+                        .node(node)
+                        .broadcast(TOPIC, format!("{step:02}{number}"), TTL * 3)
+                        .unwrap();
+                }
+            }
+            4..7 => {
+                cluster.crash(node);
+                cluster.restart_as(node, generation[random.below(4)]).await;
+            }
+            7 if random.below(2) == 0 => cluster.crash(node),
+            7 => drop(cluster.leave(node).await),
+            8 => {
+                cluster.pause(node);
+                cluster.run_rounds(random.below(8) as u32).await;
+                cluster.resume(node);
+            }
+            9 => cluster.isolate(node),
+            10 => {
+                let (one, other): (Vec<_>, Vec<_>) = (0..nodes).partition(|_| random.below(2) == 0);
+                cluster.partition(&one, &other);
+            }
+            _ => cluster.heal(),
+        }
+        cluster.run_for(Duration::from_millis([0, 30, 400, 2_500][random.below(4)])).await;
+        check_inboxes(&cluster);
+    }
+
+    // From now on all stay up, so all must get what any has received, whenever that was.
+    cluster.heal();
+    // Without a seed, nodes that have restarted would find nobody.
+    if !cluster.is_running(0) {
+        cluster.restart(0).await;
+    }
+    cluster.add_node().await;
+    cluster.until_converged().await;
+    let have_the_same = |cluster: &Cluster<Inbox>| {
+        let sets =
+            cluster.running().into_iter().map(|node| BTreeSet::from_iter(texts(cluster, node)));
+        let sets = BTreeSet::from_iter(sets);
+        if sets.len() == 1 { Ok(()) } else { Err(format!("they have {sets:?}")) }
+    };
+    // The last turns may bring duplicates.
+    cluster.run_rounds(8).await;
+    cluster
+        .until_within(Duration::from_secs(20), "all have the same broadcasts", have_the_same)
+        .await;
+    check_inboxes(&cluster);
+}
+
+#[test]
+fn what_one_node_has_received_reaches_all_once() {
+    for_each_seed(10, async |seed| run(seed, false).await);
+}
+
+#[test]
+fn without_relays_the_promise_is_broken() {
+    let failure = find_failure(10, async |seed| run(seed, true).await).expect("a failure");
+    assert!(failure.message.contains("all have the same broadcasts"), "{failure}");
+}

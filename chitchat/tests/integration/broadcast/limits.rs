@@ -1,0 +1,109 @@
+//! The limits of senders and relays.
+
+use chitchat::{BroadcastError, Error, Limits};
+
+use super::*;
+
+/// A relay's share is 16 keys, and a sender's quota 4.
+fn small_cluster(nodes: usize) -> ClusterBuilder {
+    let mut limits = Limits::default();
+    limits.max_keys_per_node = 128;
+    ClusterBuilder::new(1, nodes).configure(move |_, node| node.limits(limits))
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_exceeds_a_limit_is_rejected_and_what_meets_all_is_relayed() {
+    let mut cluster = start(ClusterBuilder::new(1, 2)).await;
+    let (topic, text, ttl) = ("t".repeat(255), "x".repeat(32_768), Broadcast::MAX_TTL);
+    let rejection = |topic: &str, text: &str, ttl| match cluster.node(0).broadcast(topic, text, ttl)
+    {
+        Err(Error::Broadcast(error)) => error,
+        other => panic!("{other:?}"),
+    };
+    let expected = BroadcastError::TopicTooLong { len: 256, limit: 255 };
+    assert_eq!(rejection(&format!("{topic}t"), "", ttl), expected);
+    let expected = BroadcastError::TextTooLong { len: 32_769, limit: 32_768 };
+    assert_eq!(rejection("t", &format!("{text}x"), ttl), expected);
+    for bad in [Duration::ZERO, ttl + Duration::from_millis(1), Duration::MAX] {
+        assert_eq!(rejection("t", "", bad), BroadcastError::TtlOutOfRange { ttl: bad, limit: ttl });
+    }
+    for bad in ["", "a\nb"] {
+        assert_eq!(rejection(bad, "", ttl), BroadcastError::BadTopic);
+        cluster.node(0).broadcasts(bad).unwrap_err();
+    }
+    assert_eq!(cluster.node(0).snapshot().num_key_values(), 0);
+
+    cluster.node(0).broadcast(&topic, &text, ttl).unwrap();
+    cluster.until_converged().await;
+    restart(&mut cluster, 0).await;
+    let mut stream = cluster.node(0).broadcasts(&topic).unwrap();
+    cluster.until("it is back", |_| stream.try_next().is_some_and(|back| *back.text == text)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lower_limit_of_values_is_named_as_a_limit_of_the_text() {
+    let mut limits = Limits::default();
+    limits.max_value_len = 2_000;
+    let cluster =
+        start(ClusterBuilder::new(1, 1).configure(move |_, node| node.limits(limits))).await;
+    let send = |len: usize| cluster.node(0).broadcast(TOPIC, "x".repeat(len), TTL);
+    let Err(Error::Broadcast(BroadcastError::TextTooLong { len: 2_000, limit })) = send(2_000)
+    else {
+        panic!("it fits");
+    };
+    send(limit + 1).unwrap_err();
+    send(limit).unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sender_has_a_quota_and_expired_broadcasts_leave_no_growing_trace() {
+    let mut cluster = start(small_cluster(1)).await;
+    let ttl = Duration::from_millis(100);
+    // More broadcasts than the node may have keys and tombstones.
+    for _ in 0..50 {
+        for _ in 0..4 {
+            cluster.node(0).broadcast(TOPIC, "", ttl).unwrap();
+        }
+        let error = cluster.node(0).broadcast(TOPIC, "", ttl).unwrap_err();
+        assert!(error.to_string().contains("limit of 4 unexpired broadcasts"), "{error}");
+        cluster.run_for(ttl).await;
+    }
+    assert_eq!(texts(&cluster, 0).len(), 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_member_can_fill_the_state_or_the_whole_share_of_a_relay() {
+    let mut cluster = start(small_cluster(4)).await;
+    cluster.always("relays keep to their share", |cluster| relayed_by(cluster.node(0)) <= 16);
+    let flood = async |cluster: &mut Cluster<Inbox>, node: usize, run: usize| {
+        for number in 0..100 {
+            let value = format!("1 1 1 {number} node-{number}\nflood\n{node} {run}");
+            cluster.node(node).set_with_ttl(format!("{RELAYED}x{number}"), value, TTL).unwrap();
+        }
+        cluster.until_converged().await;
+        restart(cluster, node).await;
+        cluster.run_rounds(16).await;
+    };
+    for run in 0..3 {
+        flood(&mut cluster, 1, run).await;
+    }
+    assert_eq!(relayed_by(cluster.node(0)), 8);
+    flood(&mut cluster, 2, 0).await;
+    flood(&mut cluster, 3, 0).await;
+    assert_eq!(relayed_by(cluster.node(0)), 16);
+    cluster.node(0).set_many((0..100).map(|number| (number.to_string(), ""))).unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_quota_is_relayed_in_order() {
+    let mut cluster = start(ClusterBuilder::new(1, 2)).await;
+    let numbers: Vec<String> = (0..4_096).map(|number| number.to_string()).collect();
+    for number in &numbers {
+        cluster.node(0).broadcast(TOPIC, number, TTL).unwrap();
+    }
+    cluster.node(0).broadcast(TOPIC, "", TTL).unwrap_err();
+    cluster.until_converged().await;
+    restart(&mut cluster, 0).await;
+    cluster.until("all are back", |cluster| cluster.app(0).lock().unwrap().len() == 4_096).await;
+    assert_eq!((texts(&cluster, 0), texts(&cluster, 1)), (numbers.clone(), numbers));
+}
