@@ -46,7 +46,7 @@ impl Default for Shown {
 }
 
 impl Access {
-    /// Shows all keys. For Unix sockets, or behind your own authentication.
+    /// Shows all keys, and broadcasts. For Unix sockets, or behind your own authentication.
     #[must_use]
     pub fn full() -> Self {
         Self { keys: Shown::All, ..Self::default() }
@@ -83,6 +83,10 @@ impl Access {
             Shown::These(shown) => shown.contains(key),
             Shown::All => true,
         }
+    }
+
+    pub(crate) fn shows_all(&self) -> bool {
+        matches!(self.keys, Shown::All)
     }
 
     /// Whether a value of a shown key is short enough.

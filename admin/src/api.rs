@@ -5,6 +5,7 @@
 //! | `GET /v1/nodes` | [`Nodes`] | |
 //! | `GET /v1/nodes/{id}`, `GET /v1/self` | [`Node`] | |
 //! | `GET /v1/watch` | [`WatchEvent`]s, for as long as the client reads | |
+//! | `GET /v1/broadcasts/{topic}` | [`Broadcast`]s, for as long as the client reads | |
 //! | `GET /v1/condition` | [`NodeCondition`] | |
 //! | `GET /v1/stats` | [`chitchat::Stats`] | |
 //! | `GET /v1/transfers` | list of [`Transfer`] | |
@@ -15,6 +16,7 @@
 //! | `GET /openapi.json` | this API, for client generators | |
 //! | `PUT /v1/keys/{key}`, `DELETE /v1/keys/{key}` | [`WriteResult`] | yes |
 //! | `POST /v1/keys`, with [`KeyChanges`] | [`KeysChanged`] | yes |
+//! | `POST /v1/broadcasts/{topic}` | [`BroadcastSent`] | yes |
 //! | `POST /v1/forget/{id}` | [`Forgotten`] | yes |
 //! | `POST /v1/join?address=HOST:PORT` | list of [`Contact`] | yes |
 //! | `POST /v1/leave` | [`Left`] | yes |
@@ -34,6 +36,7 @@
 //! | `GET /demo/actions` | [`Actions`] that are possible now |
 //! | `POST /demo/actions/{node_id}/{action}` | [`Actions`] that are possible afterwards |
 
+mod broadcast;
 mod condition;
 
 use std::collections::BTreeMap;
@@ -42,6 +45,7 @@ use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 
+pub use broadcast::{Broadcast, BroadcastSent};
 pub use condition::{NodeCondition, Problem, ProblemKind};
 
 /// The key in which an agent announces the port of its metrics.

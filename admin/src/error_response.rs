@@ -4,7 +4,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
-use chitchat::{Error, ForgetError, WriteError};
+use chitchat::{BroadcastError, Error, ForgetError, WriteError};
 
 use crate::api;
 
@@ -62,7 +62,8 @@ impl From<Error> for ErrorResponse {
     fn from(error: Error) -> Self {
         let status = match error {
             Error::Rejected(WriteError::NoSuchKey) => StatusCode::NOT_FOUND,
-            Error::Rejected(_) => StatusCode::BAD_REQUEST,
+            Error::Broadcast(BroadcastError::TooMany { .. }) => StatusCode::TOO_MANY_REQUESTS,
+            Error::Rejected(_) | Error::Broadcast(_) => StatusCode::BAD_REQUEST,
             Error::NotForgotten(ForgetError::Unknown { .. }) => StatusCode::NOT_FOUND,
             Error::NotForgotten(_) => StatusCode::CONFLICT,
             Error::Closed { .. } => StatusCode::SERVICE_UNAVAILABLE,

@@ -166,7 +166,7 @@ fn parse(body: &str) -> Result<KeyChanges, String> {
     }
 }
 
-fn ttl(mut parameters: Parameters) -> Result<Option<Duration>, ErrorResponse> {
+pub(crate) fn ttl(mut parameters: Parameters) -> Result<Option<Duration>, ErrorResponse> {
     let ttl = parameters.take_one("ttl")?;
     parameters.end("ttl")?;
     ttl.map(|text| {

@@ -15,6 +15,7 @@
 
 mod access;
 pub mod api;
+mod broadcasts;
 mod checkup;
 mod control;
 mod error_response;
@@ -81,8 +82,8 @@ pub fn router_with(node: ChitchatHandle, access: Access) -> Router {
     Admin::new(node, None).router(access)
 }
 
-/// Routes that change something: they set the node's own keys, make it join and leave, and remove
-/// dead nodes from the cluster.
+/// Routes that change something: they set the node's own keys, send broadcasts, make it join and
+/// leave, and remove dead nodes from the cluster.
 ///
 /// There is no authentication. Never serve them over TCP. Use a Unix socket, and control access
 /// with its permissions. For remote access, use `ssh` or `kubectl exec`.
@@ -148,6 +149,7 @@ impl Admin {
             .route("/v1/nodes/{node_id}", get(nodes::one))
             .route("/v1/self", get(nodes::own))
             .route("/v1/watch", get(watch::watch))
+            .route("/v1/broadcasts/{*topic}", get(broadcasts::follow))
             .route("/v1/condition", get(probe::condition))
             .route("/v1/stats", get(nodes::stats))
             .route("/v1/transfers", get(transfers::all))
@@ -172,6 +174,7 @@ impl Admin {
             .route("/v1/join", post(control::join))
             .route("/v1/leave", post(control::leave))
             .with_state(self.0.node.clone())
+            .route("/v1/broadcasts/{*topic}", post(broadcasts::send))
             .route("/v1/keys", post(keys::change))
             .route("/v1/keys/{*key}", put(keys::set).delete(keys::delete))
             .layer((

@@ -17,8 +17,8 @@ use utoipa::OpenApi;
 use utoipa::openapi::{PathItem, RefOr};
 
 use crate::api::{
-    Contact, Error, Forgotten, KeyChanges, KeysChanged, Left, Node, NodeCondition, Nodes, Seeds,
-    Status, Targets, Transfer, WatchEvent, WriteResult,
+    Broadcast, BroadcastSent, Contact, Error, Forgotten, KeyChanges, KeysChanged, Left, Node,
+    NodeCondition, Nodes, Seeds, Status, Targets, Transfer, WatchEvent, WriteResult,
 };
 
 #[derive(OpenApi)]
@@ -26,7 +26,7 @@ use crate::api::{
     info(title = "chitchat", description = "The members of a cluster, as one of them sees it."),
     paths(
         nodes, node, own, watch, stats, seeds, targets, metrics, live, ready, set, delete, forget,
-        join, leave, transfers, condition, change
+        join, leave, transfers, condition, change, broadcast, broadcasts
     ),
     components(schemas(Status, StatusFilter, Condition, TimeToLive))
 )]
@@ -83,8 +83,9 @@ fn generated() -> String {
     }
     let mut document = serde_json::to_value(document).expect("JSON");
     name_events(&mut document["components"]["schemas"]);
-    // An empty body sets an empty value.
+    // An empty body is an empty value or text.
     document["paths"]["/v1/keys/{key}"]["put"]["requestBody"]["required"] = false.into();
+    document["paths"]["/v1/broadcasts/{topic}"]["post"]["requestBody"]["required"] = false.into();
     // Keys are not empty, and those that begin with NUL are reserved.
     let changes = &mut document["components"]["schemas"]["KeyChanges"]["properties"];
     changes["set"]["propertyNames"]["pattern"] = r"^[^\x00]".into();
@@ -290,6 +291,41 @@ fn change() {}
 )]
 fn delete() {}
 
+/// Sends a text to all members. Only on a Unix socket.
+#[utoipa::path(
+    post,
+    path = "/v1/broadcasts/{topic}",
+    params(
+        ("topic" = String, Path, description = "Up to 255 bytes; may contain slashes"),
+        ("ttl" = Option<TimeToLive>, Query, description = "Time to live, up to 1h. Default: 1m"),
+    ),
+    request_body(description = "The text, up to 32 KiB of UTF-8", content(
+        (String = "text/plain"),
+        (Utf8Bytes = "application/octet-stream"),
+    )),
+    responses(
+        (status = 200, body = BroadcastSent),
+        (status = "4XX", body = Error),
+        (status = "5XX", body = Error),
+    )
+)]
+fn broadcast() {}
+
+/// The unexpired broadcasts of a topic, followed by each new one. Only on a Unix socket.
+#[utoipa::path(
+    get,
+    path = "/v1/broadcasts/{topic}",
+    params(("topic" = String, Path, description = "Up to 255 bytes; may contain slashes")),
+    responses(
+        (status = 200, content(
+            (Broadcast = "application/x-ndjson"),
+            (Broadcast = "text/event-stream"),
+        )),
+        (status = "4XX", body = Error),
+    )
+)]
+fn broadcasts() {}
+
 /// Removes a dead node from the whole cluster. Only on a Unix socket.
 #[utoipa::path(
     post,
@@ -347,11 +383,11 @@ async fn every_route_of_openapi_json_exists() {
     let node = node.expect("the node starts");
     let app = crate::router(node.clone()).merge(crate::control_router(node));
     let paths = Document::openapi().paths.paths;
-    assert_eq!(paths.len(), 17);
+    assert_eq!(paths.len(), 18);
     for (path, PathItem { get, put, post, delete, .. }) in paths {
         let methods = [("GET", get), ("PUT", put), ("POST", post), ("DELETE", delete)];
         for (method, _) in methods.into_iter().filter(|(_, operation)| operation.is_some()) {
-            let uri = path.replace("{node_id}", "a").replace("{key}", "k");
+            let uri = path.replace("{node_id}", "a").replace("{key}", "k").replace("{topic}", "t");
             let request = Request::builder().method(method).uri(&uri).body(Body::empty());
             let response = app.clone().oneshot(request.expect("a request")).await;
             let status = response.expect("an answer").status();

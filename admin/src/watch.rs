@@ -17,7 +17,8 @@ use axum::response::sse::{Event as ServerSentEvent, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use chitchat::protocol::diff_prefix;
 use chitchat::{ChitchatId, ClusterStateSnapshot, Event};
-use futures_util::stream;
+use futures_util::{Stream, StreamExt as _, stream};
+use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::sync::watch::Receiver;
 use tokio::time::timeout;
@@ -47,7 +48,7 @@ pub(crate) async fn watch(
     let monitor = parameters.take_bool("monitor")?.unwrap_or(false);
     let waits = parameters.take_bool("wait")?.unwrap_or(!monitor);
     parameters.end("prefix, monitor, wait")?;
-    let (queue, events) = mpsc::channel(QUEUE_LEN);
+    let (queue, mut events) = mpsc::channel(QUEUE_LEN);
     let watcher = Watcher { view, prefix, monitor, waits, queue: queue.clone() };
     tokio::spawn(async move {
         tokio::select! {
@@ -55,21 +56,26 @@ pub(crate) async fn watch(
             () = queue.closed() => {}
         }
     });
-    let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
-    Ok(if accept.contains("text/event-stream") { server_sent(events) } else { lines(events) })
+    Ok(respond(stream::poll_fn(move |cx| events.poll_recv(cx)), &headers))
 }
 
-fn server_sent(events: mpsc::Receiver<WatchEvent>) -> Response {
-    let events = stream::unfold(events, async |mut events| {
-        let event = events.recv().await?;
-        Some((ServerSentEvent::default().json_data(event), events))
-    });
+/// Streams events in the form that the client accepts.
+pub(crate) fn respond(
+    events: impl Stream<Item: Serialize> + Send + Unpin + 'static,
+    headers: &HeaderMap,
+) -> Response {
+    let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
+    if accept.contains("text/event-stream") { server_sent(events) } else { lines(events) }
+}
+
+fn server_sent(events: impl Stream<Item: Serialize> + Send + 'static) -> Response {
+    let events = events.map(|event| ServerSentEvent::default().json_data(event));
     Sse::new(events).keep_alive(KeepAlive::new().interval(KEEP_ALIVE)).into_response()
 }
 
-fn lines(events: mpsc::Receiver<WatchEvent>) -> Response {
+fn lines(events: impl Stream<Item: Serialize> + Send + Unpin + 'static) -> Response {
     let lines = stream::unfold(events, async |mut events| {
-        let mut line = match timeout(KEEP_ALIVE, events.recv()).await {
+        let mut line = match timeout(KEEP_ALIVE, events.next()).await {
             Ok(event) => serde_json::to_vec(&event?),
             Err(_) => Ok(Vec::new()),
         };

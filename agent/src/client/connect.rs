@@ -187,7 +187,7 @@ impl Target {
         Failure::unreachable(format!("the node at {} has stopped", self.name()))
     }
 
-    pub(super) fn foreign(&self) -> Failure {
+    pub(crate) fn foreign(&self) -> Failure {
         let name = self.name();
         Failure::unreachable(format!("{name} is not the API of a chitchat node; check the address"))
     }

@@ -203,7 +203,7 @@ pub(crate) async fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     write_all(&args.target, &changes, None, args.json).await
 }
 
-fn ttl_query(ttl: Option<Duration>) -> String {
+pub(super) fn ttl_query(ttl: Option<Duration>) -> String {
     let text = ttl.map(|ttl| humantime::format_duration(ttl).to_string());
     text.map(|text| format!("?ttl={}", encoded(&text))).unwrap_or_default()
 }

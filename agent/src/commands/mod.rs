@@ -1,5 +1,6 @@
 //! Commands for a running node.
 
+mod broadcast;
 mod child;
 mod forget;
 mod hold;
@@ -20,6 +21,7 @@ fn node_in_path(node_id: &str) -> Result<String, Failure> {
     Ok(encoded(node_id))
 }
 
+pub(crate) use broadcast::{BroadcastArgs, broadcast};
 pub(crate) use forget::{ForgetArgs, forget};
 pub(crate) use hold::{HoldArgs, hold};
 pub(crate) use join::{JoinArgs, join};

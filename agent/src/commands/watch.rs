@@ -1,4 +1,4 @@
-//! `chitchat watch`: prints changes as JSON, or runs a command for them.
+//! `chitchat watch`: prints changes or broadcasts as JSON, or runs a command for them.
 
 use std::convert::Infallible;
 use std::process::Stdio;
@@ -9,6 +9,7 @@ use clap::Args;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::broadcast::{Handled, topic_path};
 use crate::client::{Client, Lines, Target, encoded};
 use crate::config::parse::duration;
 use crate::exit::Failure;
@@ -28,6 +29,11 @@ pub(crate) struct WatchArgs {
     /// Only keys with this prefix.
     #[arg(default_value = "", hide_default_value = true)]
     prefix: String,
+    /// Follow the broadcasts of this topic instead: those that have not expired, then new ones.
+    ///
+    /// With --exec, the command runs once for each broadcast, and gets it as a line of JSON.
+    #[arg(long, conflicts_with_all = ["prefix", "no_wait"])]
+    topic: Option<String>,
     /// Run this command, without a shell, for the current state and then for changes. It gets them
     /// on its standard input.
     ///
@@ -48,16 +54,24 @@ pub(crate) struct WatchArgs {
 pub(crate) async fn watch(args: &WatchArgs) -> Result<(), Failure> {
     let client = Client::new(&args.target);
     let wait = if args.no_wait { "&wait=false" } else { "" };
-    let path = format!("/v1/watch?prefix={}{wait}", encoded(&args.prefix));
+    let path = match &args.topic {
+        Some(topic) => topic_path(topic)?,
+        None => format!("/v1/watch?prefix={}{wait}", encoded(&args.prefix)),
+    };
+    let mut handled = Handled::default();
     // If the first attempt fails, the command ends. After that, it reconnects.
     let mut lines = client.stream(&path).await?;
     loop {
         let follow = async {
-            if args.exec.is_empty() { print(lines).await } else { run(args, lines).await }
+            match &args.topic {
+                Some(_) => follow_topic(args, lines, &mut handled).await,
+                None if args.exec.is_empty() => print(lines).await,
+                None => run(args, lines).await,
+            }
         };
         let gone = tokio::select! {
             gone = follow => gone?,
-            never = explain_wait(&client), if !args.no_wait => match never {},
+            never = explain_wait(&client), if !args.no_wait && args.topic.is_none() => match never {},
         };
         output::notice(&format!("{gone}; waiting for it to return"));
         lines = loop {
@@ -94,6 +108,29 @@ async fn print(mut lines: Lines<'_>) -> Result<Failure, Failure> {
             Ok(line) if line.is_empty() => {}
             Ok(line) => output::json_text(&line)?,
             Err(gone) => return Ok(gone),
+        }
+    }
+}
+
+/// Prints each new broadcast, or runs the command for it, until the node is gone. Returns the reason.
+async fn follow_topic(
+    args: &WatchArgs,
+    mut lines: Lines<'_>,
+    handled: &mut Handled,
+) -> Result<Failure, Failure> {
+    loop {
+        let line = match lines.next().await {
+            Ok(line) if line.is_empty() => continue,
+            Ok(line) => line,
+            Err(gone) => return Ok(gone),
+        };
+        if !handled.insert(&serde_json::from_str(&line).map_err(|_| args.target.foreign())?) {
+            continue;
+        }
+        if args.exec.is_empty() {
+            output::json_text(&line)?;
+        } else {
+            execute(args, line + "\n").await?;
         }
     }
 }

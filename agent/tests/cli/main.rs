@@ -1,6 +1,7 @@
 //! Tests the `chitchat` command in its own processes.
 
 mod agent;
+mod broadcast;
 mod cert;
 mod commands;
 mod condition;

@@ -15,7 +15,8 @@ async fn every_rejection_is_documented_and_is_json() {
     let mut rejections = 0;
     for (path, operations) in document["paths"].as_object().expect("paths") {
         for (method, operation) in operations.as_object().expect("operations") {
-            let uri = path.replace("{node_id}", "%FF").replace("{key}", "%FF") + "?unknown=1";
+            let uri = path.replace("{node_id}", "%FF").replace("{key}", "%FF");
+            let uri = uri.replace("{topic}", "%FF") + "?unknown=1";
             let method = method.to_uppercase();
             if ask(&app, &method, &uri, "").await.0.is_client_error() {
                 assert_eq!(error(&app, &method, &uri).await.0, StatusCode::BAD_REQUEST);

@@ -1,0 +1,58 @@
+//! Routes that send broadcasts, and follow a topic.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::{Path, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::Response;
+use futures_util::StreamExt as _;
+
+use crate::api::{Broadcast, BroadcastSent};
+use crate::checkup::Checkup;
+use crate::error_response::ErrorResponse;
+use crate::query::Parameters;
+use crate::view::{View, milliseconds};
+
+/// Outlasts a restart and a short outage, and is soon out of the way of readers that start later.
+const DEFAULT_TTL: Duration = Duration::from_secs(60);
+
+/// `POST /v1/broadcasts/{topic}?ttl=30s`
+pub(crate) async fn send(
+    State(checkup): State<Arc<Checkup>>,
+    Path(topic): Path<String>,
+    parameters: Parameters,
+    text: String,
+) -> Result<Json<BroadcastSent>, ErrorResponse> {
+    let ttl = crate::keys::ttl(parameters)?.unwrap_or(DEFAULT_TTL);
+    let id = checkup.node.broadcast(topic, text, ttl)?.to_string();
+    Ok(Json(BroadcastSent { id, held_back: checkup.held_back() }))
+}
+
+/// `GET /v1/broadcasts/{topic}`
+pub(crate) async fn follow(
+    State(view): State<Arc<View>>,
+    Path(topic): Path<String>,
+    parameters: Parameters,
+    headers: HeaderMap,
+) -> Result<Response, ErrorResponse> {
+    parameters.end("no parameters")?;
+    if !view.access.shows_all() {
+        let error = "broadcasts are not shown here; follow them over the node's Unix socket";
+        return Err(ErrorResponse::new(StatusCode::FORBIDDEN, error));
+    }
+    Ok(crate::watch::respond(view.node.broadcasts(topic)?.map(describe), &headers))
+}
+
+fn describe(broadcast: chitchat::Broadcast) -> Broadcast {
+    Broadcast {
+        topic: broadcast.topic.to_string(),
+        text: broadcast.text.to_string(),
+        node_id: broadcast.sender.node_id.to_string(),
+        generation_id: broadcast.sender.generation_id,
+        id: broadcast.id.to_string(),
+        relay: broadcast.relay.map(|relay| relay.to_string()),
+        time_left_ms: milliseconds(broadcast.time_left),
+    }
+}
