@@ -52,6 +52,10 @@ fn run(command: Command) -> anyhow::Result<()> {
         }
         Command::Steps(args) => time_steps(&args),
         Command::States(args) => measure_states(&args),
+        Command::Broadcast(args) => {
+            let measure = |transport: &_| workloads::broadcast::broadcast(&args, *transport);
+            print_each(args.transport.iter().map(measure), args.json)
+        }
         Command::Turnover(args) => print_each([states::turnover::turnover(&args)], args.json),
     }
 }

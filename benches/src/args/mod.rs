@@ -1,12 +1,14 @@
 //! The command line.
 
 mod alone;
+mod broadcasts;
 mod each;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use crate::subject::{MAX_DATAGRAM, TransportKind};
 pub(crate) use alone::{States, Steps, Turnover};
+pub(crate) use broadcasts::Broadcasts;
 pub(crate) use each::{
     Churn, Condition, Converge, Detect, FalseDeaths, Join, Memory, MemoryOf, Peers, ScaleKeys,
     SlowLink, Steady,
@@ -36,6 +38,8 @@ pub(crate) enum Command {
     States(States),
     /// Nodes come and go for days: the heap after the grace periods.
     Turnover(Turnover),
+    /// Writes and broadcasts alternate: the time until all nodes have each.
+    Broadcast(Broadcasts),
 }
 
 #[derive(Clone, Debug, Subcommand)]

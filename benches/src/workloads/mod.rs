@@ -1,5 +1,6 @@
 //! The measurements.
 
+pub(crate) mod broadcast;
 pub(crate) mod churn;
 pub(crate) mod converge;
 pub(crate) mod detect;
