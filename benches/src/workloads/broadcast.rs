@@ -84,3 +84,18 @@ async fn follow(node: &ChitchatHandle, arrived: UnboundedSender<()>) -> anyhow::
     });
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn in_virtual_time_a_broadcast_is_about_as_fast_as_a_write() {
+        let args =
+            Broadcasts { nodes: 15, messages: 15, transport: Vec::new(), seed: 1, json: false };
+        let line = broadcast(&args, TransportKind::Memory).unwrap();
+        let median =
+            |kind: &str| line.0[&format!("{kind}: seen by all, median (ms)")].as_f64().unwrap();
+        assert!(median("a broadcast") <= 1.5 * median("a write"), "{line:?}");
+    }
+}
