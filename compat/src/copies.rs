@@ -7,9 +7,13 @@ use std::time::Duration;
 use chitchat::{NodeId, NodeStatus};
 use tokio::time::Instant;
 
+use crate::earlier_runs::EarlierRuns;
 use crate::id::ID_KEY;
 use crate::state::Entries;
 use crate::{ChitchatId, DeletionStatus, Heartbeat, NodeState, VersionedValue};
+
+/// The library keeps broadcasts in keys with this prefix. Programs do not see them.
+const BROADCAST_PREFIX: &str = "chitchat:broadcast/";
 
 /// The statuses of 0.13, from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,8 +46,12 @@ pub(crate) struct Member {
 pub(crate) struct NativeCopies(BTreeMap<NodeId, (Arc<chitchat::NodeState>, NodeState)>);
 
 impl NativeCopies {
-    /// All members, including the node itself.
-    pub(crate) fn read(&mut self, node: &chitchat::ChitchatHandle) -> Vec<Member> {
+    /// All members, including the node itself. Tells `runs` which states are gone.
+    pub(crate) fn read(
+        &mut self,
+        node: &chitchat::ChitchatHandle,
+        runs: &mut EarlierRuns,
+    ) -> Vec<Member> {
         let (snapshot, health) = (node.snapshot(), node.health().unwrap_or_default());
         let mut earlier = std::mem::take(&mut self.0);
         let mut members = Vec::with_capacity(snapshot.len());
@@ -54,7 +62,12 @@ impl NativeCopies {
                 Some((seen, state)) if seen.incarnation() == native.incarnation() => {
                     convert(native, &state)
                 }
-                _ => convert(native, &NodeState::empty(ChitchatId::of(native))),
+                replaced => {
+                    if let Some((seen, last)) = replaced {
+                        retire(&seen, &last, runs);
+                    }
+                    convert(native, &NodeState::empty(ChitchatId::of(native)))
+                }
             };
             let status = match native.status() {
                 NodeStatus::Alive => Status::Live,
@@ -68,7 +81,22 @@ impl NativeCopies {
             let standing = Standing { status, timeout, is_native: true, has_old_versions: false };
             members.push(Member { state, standing });
         }
+        for (node_id, (seen, last)) in earlier {
+            // A member has no state while the first one of its new run is arriving.
+            if health.contains_key(&node_id) {
+                retire(&seen, &last, runs)
+            } else {
+                runs.forget(&node_id)
+            }
+        }
         members
+    }
+}
+
+/// Only the keys of this crate's nodes outlast their run.
+fn retire(native: &chitchat::NodeState, converted: &NodeState, runs: &mut EarlierRuns) {
+    if native.get(ID_KEY).is_some() {
+        runs.retire(converted);
     }
 }
 
@@ -76,11 +104,9 @@ impl NativeCopies {
 /// gets one here, which lasts until the owner's watermark has passed it.
 fn convert(native: &chitchat::NodeState, earlier: &NodeState) -> NodeState {
     let now = Instant::now();
-    let set =
-        native.iter_prefix("").filter(|(key, _)| *key != ID_KEY).map(|(key, entry)| match earlier
-            .key_values
-            .get_key_value(key)
-        {
+    let is_shown = |key: &str| key != ID_KEY && !key.starts_with(BROADCAST_PREFIX);
+    let set = native.iter_prefix("").filter(|(key, _)| is_shown(key)).map(|(key, entry)| {
+        match earlier.key_values.get_key_value(key) {
             Some((key, same)) if same.version == entry.version() && !same.is_deleted() => {
                 (Arc::clone(key), Arc::clone(same))
             }
@@ -89,7 +115,8 @@ fn convert(native: &chitchat::NodeState, earlier: &NodeState) -> NodeState {
                 let status = DeletionStatus::of_value(entry.deadline().is_some());
                 (key.into(), Arc::new(VersionedValue { value, version: entry.version(), status }))
             }
-        });
+        }
+    });
     let mut entries: Entries = set.collect();
     // A node of 0.13 that has copied this state panics if two entries have the same version. So a
     // tombstone takes a new version that no value has, or after an expiry the version of its value.

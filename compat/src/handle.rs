@@ -9,6 +9,7 @@ use tokio::sync::{Mutex, mpsc, watch};
 use tokio::task::JoinSet;
 
 use crate::copies::NativeCopies;
+use crate::earlier_runs::EarlierRuns;
 use crate::task::{Follower, Writer, keep_resolving, resolve};
 use crate::transport::Transport;
 use crate::transport::start::{Nodes, Plan};
@@ -29,7 +30,8 @@ pub async fn spawn_chitchat(
     let seeds = settings.addresses.seeds.clone();
     let seed_addrs = watch::Sender::new(resolve(&seeds).await);
     let view = Arc::new(Mutex::new(Chitchat::new(&settings, predicate, seed_addrs.subscribe())));
-    let id = settings.id.clone();
+    let (id, dead_node_grace_period) =
+        (settings.id.clone(), settings.detector.dead_node_grace_period);
     let nodes = transport.start(Plan::new(settings)).await?;
 
     view.lock().await.writes.connect(&nodes.native);
@@ -38,6 +40,7 @@ pub async fn spawn_chitchat(
         view: Arc::clone(&view),
         writer: writer.clone(),
         copies: NativeCopies::default(),
+        earlier_runs: EarlierRuns::new(&nodes.native, dead_node_grace_period)?,
         #[cfg(feature = "bridge")]
         old: nodes.old.as_ref().map(crate::bridge::OldCopies::new),
     };

@@ -49,17 +49,27 @@ impl ChitchatId {
         format!("{} {}", self.generation_id, self.gossip_advertise_addr)
     }
 
-    /// The id of a native node. The name is always the native one, which a certificate can prove.
+    /// Reads an [announcement](Self::announcement). The name is always the native one, which a
+    /// certificate can prove.
+    pub(crate) fn announced(node_id: &chitchat::NodeId, announcement: &str) -> Option<ChitchatId> {
+        let (generation, addr) = announcement.split_once(' ')?;
+        Some(ChitchatId::new(
+            Arc::clone(node_id.as_arc()),
+            generation.parse().ok()?,
+            addr.parse().ok()?,
+        ))
+    }
+
+    /// The id of a native node.
     pub(crate) fn of(state: &chitchat::NodeState) -> ChitchatId {
-        let announced = state.get(ID_KEY).and_then(|text| {
-            let (generation, addr) = text.split_once(' ')?;
-            Some((generation.parse().ok()?, addr.parse().ok()?))
-        });
-        let (generation, addr) = announced.unwrap_or_else(|| {
-            let addr = state.advertise_addrs().first().copied();
-            (state.id().generation_id, addr.unwrap_or((Ipv4Addr::UNSPECIFIED, 0).into()))
-        });
-        ChitchatId::new(Arc::clone(state.id().node_id.as_arc()), generation, addr)
+        let chitchat::ChitchatId { node_id, generation_id } = state.id();
+        state.get(ID_KEY).and_then(|text| ChitchatId::announced(node_id, text)).unwrap_or_else(
+            || {
+                let addr = state.advertise_addrs().first().copied();
+                let addr = addr.unwrap_or((Ipv4Addr::UNSPECIFIED, 0).into());
+                ChitchatId::new(Arc::clone(node_id.as_arc()), *generation_id, addr)
+            },
+        )
     }
 }
 

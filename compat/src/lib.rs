@@ -13,6 +13,7 @@
 mod bridge;
 mod config;
 mod copies;
+mod earlier_runs;
 mod handle;
 mod id;
 mod listeners;

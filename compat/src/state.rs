@@ -130,6 +130,8 @@ impl NodeState {
 
     /// Sets a key that expires after `marked_for_deletion_grace_period`. To set the same value
     /// again does not renew it; [`delete_after_ttl`](Self::delete_after_ttl) does.
+    ///
+    /// If this node restarts with a higher generation, the key stays readable under its old id.
     pub fn set_with_ttl(&mut self, key: impl ToString, value: impl ToString) {
         self.set_if_new(&key.to_string(), value.to_string(), true);
     }

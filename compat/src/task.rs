@@ -11,6 +11,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use crate::Chitchat;
 use crate::copies::NativeCopies;
+use crate::earlier_runs::EarlierRuns;
 
 /// After an update of the view, further changes are collected for at least this long.
 const LEAST_PAUSE: Duration = Duration::from_millis(10);
@@ -45,6 +46,7 @@ pub(crate) struct Follower {
     pub(crate) view: Arc<Mutex<Chitchat>>,
     pub(crate) writer: Writer,
     pub(crate) copies: NativeCopies,
+    pub(crate) earlier_runs: EarlierRuns,
     #[cfg(feature = "bridge")]
     pub(crate) old: Option<crate::bridge::OldCopies>,
 }
@@ -55,13 +57,14 @@ impl Follower {
         let mut view = self.view.lock().await;
         let start = Instant::now();
         self.writer.flush(&view);
-        let members = self.copies.read(&self.writer.node);
+        let members = self.copies.read(&self.writer.node, &mut self.earlier_runs);
+        let earlier_runs = self.earlier_runs.read(&members);
         #[cfg(feature = "bridge")]
         let members = match &mut self.old {
             Some(old) => old.exchange(members).await,
             None => members,
         };
-        view.show(members);
+        view.show(members, earlier_runs);
         start.elapsed()
     }
 

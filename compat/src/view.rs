@@ -25,7 +25,7 @@ type States = BTreeMap<ChitchatId, NodeState>;
 pub struct Chitchat {
     id: ChitchatId,
     cluster_id: String,
-    /// One run of each node, including this one.
+    /// The current run of each node, including this one, and earlier runs with expiring keys.
     states: States,
     peers: BTreeMap<ChitchatId, Standing>,
     seed_addrs: watch::Receiver<HashSet<SocketAddr>>,
@@ -94,12 +94,13 @@ impl Chitchat {
         own
     }
 
-    /// The states of all nodes, live or dead. Of each node id, there is only the current run.
+    /// The states of all nodes, live or dead. An earlier run of a node is there while it has keys
+    /// with a time to live, and only with these.
     pub fn node_states(&self) -> &BTreeMap<ChitchatId, NodeState> {
         &self.states
     }
 
-    /// The state of a node; `None` if it is unknown, or has restarted since.
+    /// The state of a node; `None` if it is unknown, or has restarted and left no expiring keys.
     pub fn node_state(&self, chitchat_id: &ChitchatId) -> Option<&NodeState> {
         self.states.get(chitchat_id)
     }
@@ -189,14 +190,22 @@ impl Chitchat {
 
     /// Shows these members, and tells listeners and watchers. No write may be waiting for the
     /// native node.
-    pub(crate) fn show(&mut self, members: Vec<Member>) {
+    pub(crate) fn show(&mut self, members: Vec<Member>, earlier_runs: Vec<Member>) {
         let mut earlier = std::mem::take(&mut self.states);
         let mut changed = Vec::new();
         let earlier_peers = std::mem::take(&mut self.peers);
         let mut must_wake = false;
-        for Member { mut state, standing } in best_of_each_node(members) {
-            let is_own = state.chitchat_id.node_id == self.id.node_id;
+        let members = best_of_each_node(members);
+        let current_runs = members.len();
+        for (index, Member { mut state, standing }) in
+            members.into_iter().chain(earlier_runs).enumerate()
+        {
+            let is_own = index < current_runs && state.chitchat_id.node_id == self.id.node_id;
             let id = if is_own { self.id.clone() } else { state.chitchat_id.clone() };
+            // A node may have restarted with the same id.
+            if self.states.contains_key(&id) {
+                continue;
+            }
             let before = earlier.remove(&id).unwrap_or_else(|| NodeState::empty(id.clone()));
             let has_changed = !Arc::ptr_eq(&before.key_values, &state.key_values);
             if is_own {

@@ -14,6 +14,7 @@
 //! Readers follow the keys of all nodes, and skip what they have returned before. The core knows
 //! nothing of all this.
 
+mod compat_keys;
 mod error;
 mod record;
 mod relay;

@@ -14,15 +14,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use chitchat_protocol::{
-    ClusterStateSnapshot, Event, Node, NodeId, NodeState, NodeStatus, Notice, Timestamp, WriteError,
+    Batch, ClusterStateSnapshot, Event, Node, NodeId, NodeState, NodeStatus, Notice, Timestamp,
+    VersionedValue, WriteError,
 };
 use tokio::sync::Notify;
 use tokio::task::yield_now;
 use tokio::time::sleep_until;
 
-use super::Broadcast;
 use super::record::{PREFIX, RELAYED_PREFIX, Record};
 use super::slots::{Size, Slots};
+use super::{Broadcast, compat_keys};
 use crate::placement::rank;
 use crate::shared::Shared;
 
@@ -71,7 +72,10 @@ impl Losses {
                 Event::ScheduledForDeletion { id } => after.node(&id.node_id),
                 _ => None,
             };
-            if let Some(state) = lost.filter(|state| state.iter_prefix(PREFIX).next().is_some()) {
+            if let Some(state) = lost
+                && (state.iter_prefix(PREFIX).next().is_some()
+                    || compat_keys::ended_run(state, after).is_some())
+            {
                 self.push(Loss::State(Arc::clone(state)));
             }
         }
@@ -169,7 +173,8 @@ impl<'a> Relay<'a> {
         Relay {
             shared,
             interval: config.gossip_interval,
-            max_ttl: Broadcast::MAX_TTL,
+            // The keys of `chitchat-compat` may live for as long as a dead node is kept.
+            max_ttl: Broadcast::MAX_TTL.max(config.dead_node_grace_period()),
             share: Size::relay_share(&config.limits),
             waiting: BTreeMap::new(),
             slots: Slots::new(RELAYED_PREFIX),
@@ -185,31 +190,44 @@ impl<'a> Relay<'a> {
             due: now + self.interval * intervals_before_turn(&snapshot, state),
             by_value: BTreeMap::new(),
         });
-        let mut size =
-            orphans.by_value.keys().fold(Size::default(), |size, value| size.with(value.len()));
-        // More than an honest state holds: a full share, and the owner's quota.
+        let values = orphans.by_value.keys();
+        let mut size = values.fold(Size::default(), |size, value| size.with(value.len()));
+        // More than the broadcasts of an honest state: a full share, and the owner's quota.
         let limit = self.share.scaled(2, 1);
-        for (index, (key, entry)) in state.iter_prefix(PREFIX).take(limit.count).enumerate() {
-            pause_between_slices(index).await;
-            let (Some(value), Some(deadline)) = (entry.value_arc(), entry.deadline()) else {
-                continue;
-            };
-            let Some(record) = Record::read(source, key, value) else { continue };
-            let has_returned = record.sender == &**source || snapshot.node(record.sender).is_some();
-            if self.expelled.contains_key(record.sender) && !has_returned
-                || !size.with(value.len()).fits(limit)
-            {
-                continue;
+        let mut keep = |key: &str, value: &Arc<str>, entry: &VersionedValue| {
+            let Some(record) = Record::read(source, key, value) else { return };
+            let Some(deadline) = entry.deadline() else { return };
+            let is_expelled = self.expelled.contains_key(record.sender)
+                && record.sender != &**source
+                && snapshot.node(record.sender).is_none();
+            if is_expelled || !size.with(value.len()).fits(limit) {
+                return;
             }
+            size = size.with(value.len());
             let orphan = Orphan {
                 sender: record.sender.into(),
                 order: (record.incarnation.generation_id, record.sequence),
                 deadline: deadline.min(now + self.max_ttl),
             };
-            size = size.with(value.len());
             orphans.by_value.insert(Arc::clone(value), orphan);
+        };
+        for (index, (key, entry)) in state.iter_prefix(PREFIX).enumerate() {
+            pause_between_slices(index).await;
+            if let Some(value) = entry.value_arc() {
+                keep(key, value, entry);
+            }
         }
-        self.waiting.insert(source.clone(), orphans);
+        if let Some(run) = compat_keys::ended_run(state, &snapshot) {
+            for (index, (key, entry)) in state.iter_prefix("").enumerate() {
+                pause_between_slices(index).await;
+                if let Some(value) = compat_keys::as_broadcast(state, run, key, entry) {
+                    keep(RELAYED_PREFIX, &value, entry);
+                }
+            }
+        }
+        if !orphans.by_value.is_empty() {
+            self.waiting.insert(source.clone(), orphans);
+        }
     }
 
     /// Drops and withdraws all that a node has sent, or that this node has only from it.
@@ -218,7 +236,7 @@ impl<'a> Relay<'a> {
         for orphans in self.waiting.values_mut() {
             orphans.by_value.retain(|_, orphan| orphan.sender != node_id);
         }
-        let mut batch = chitchat_protocol::Batch::new();
+        let mut batch = Batch::new();
         for key in self.slots.release(|label| label.sender == node_id || label.source == node_id) {
             batch.delete(key);
         }
@@ -274,8 +292,11 @@ impl<'a> Relay<'a> {
                     let label = Label { sender: orphan.sender.clone(), source: source.clone() };
                     match self.slots.write(node, value, orphan.deadline.since(now), label, now) {
                         Ok(()) => used = used.with(len),
-                        Err(WriteError::ZeroTtl | WriteError::Left) => {}
-                        Err(_) => continue,
+                        Err(WriteError::TooManyKeys { .. } | WriteError::StateTooLarge { .. }) => {
+                            continue;
+                        }
+                        // It has expired or is too long, or this node has left.
+                        Err(_) => {}
                     }
                     orphans.by_value.remove(value);
                 }

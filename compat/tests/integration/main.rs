@@ -4,6 +4,7 @@ mod both_handles;
 mod bridge;
 mod catch_up;
 mod common;
+mod earlier_runs;
 mod lifecycle;
 mod migration;
 mod side_by_side;

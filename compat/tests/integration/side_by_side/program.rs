@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::api;
 use crate::bridge::reserve;
-use crate::common::{INTERVAL, addr, config_of, eventually};
+use crate::common::{GRACE_PERIOD, INTERVAL, addr, config_of, eventually};
 use api::transport::{
     ChannelTransport, RecvOutcome, SendOutcome, Socket, Transport, UdpSocket, UdpTransport,
 };
@@ -118,6 +118,45 @@ async fn listeners_hear_each_newer_version_even_with_the_same_value() {
     write(&writer, |state| state.delete_after_ttl("k")).await;
     count().await;
     assert_eq!(counts, [[1, 1], [0, 0], [2, 1], [1, 1], [2, 1], [1, 1], [0, 0], [0, 1]]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_with_a_time_to_live_outlasts_a_restart_of_its_owner_under_the_old_id() {
+    let network = ChannelTransport::default();
+    let (a, b) = (start(1, 1, &network).await, start(2, 1, &network).await);
+    let c = start(3, 1, &network).await;
+    let (heard_by_a, heard_by_c) = (Heard::by(&a).await, Heard::by(&c).await);
+    settle().await;
+    for host in [1, 2] {
+        network.remove_link(addr(host), addr(3)).await;
+    }
+    write(&b, |state| state.set_with_ttl("job", "done")).await;
+    arrives(&a, &b, "job", "done").await;
+    let old_id = b.chitchat_id().clone();
+    b.shutdown().await.unwrap();
+    let b = start(2, 2, &network).await;
+    settle().await;
+    for host in [1, 2] {
+        network.add_link(addr(host), addr(3)).await;
+    }
+    let d = start(4, 1, &network).await;
+    sleep(GRACE_PERIOD / 2).await;
+
+    for node in [&a, &b, &c, &d] {
+        let view = node.chitchat().lock_owned().await;
+        let keys = view
+            .node_states()
+            .iter()
+            .flat_map(|(id, state)| state.key_values().map(move |(key, value)| (id, key, value)));
+        assert_eq!(keys.collect::<Vec<_>>(), [(&old_id, "job", "done")]);
+        assert!(view.dead_nodes().eq([&old_id]) && view.live_nodes().count() == 4);
+    }
+    assert_eq!([heard_by_a.take(), heard_by_c.take()], [["job=done"]; 2]);
+    sleep(GRACE_PERIOD * 2).await;
+    for node in [&a, &b, &c, &d] {
+        let view = node.chitchat().lock_owned().await;
+        assert!(view.node_states().values().all(|state| state.get("job").is_none()));
+    }
 }
 
 /// Messages and bytes that all sockets of a transport have sent and received.

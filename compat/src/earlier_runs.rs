@@ -1,0 +1,206 @@
+//! Shows the expiring keys of a node's earlier runs, as dead nodes under their old ids.
+//!
+//! The native state has only the current run of a node. When that is replaced, the library relays
+//! each expiring key as a broadcast (`chitchat/src/broadcast/compat_keys.rs`). Until those arrive, a
+//! node shows its own last copy, so that no key disappears and is reported a second time.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chitchat::{Broadcast, BroadcastStream};
+use tokio::time::Instant;
+
+use crate::copies::{Member, Standing, Status};
+use crate::{ChitchatId, DeletionStatus, NodeState, Version, VersionedValue};
+
+const TOPIC: &str = "chitchat-compat:key";
+/// Gossip intervals for which the last copy is shown. In the largest cluster, the last turn to relay
+/// comes after 29.
+const RELAY_WAIT: u32 = 40;
+/// Bounds what members can make this node keep: four times what one node relays.
+const MAX_BYTES: usize = 64 << 20;
+/// What a key or a run counts against [`MAX_BYTES`] besides its text: about its memory.
+const OVERHEAD: usize = 512;
+/// Keeps deadlines within the range of the clock.
+const LONGEST: Duration = Duration::from_secs(365 * 86_400);
+
+pub(crate) struct EarlierRuns {
+    relayed: BroadcastStream,
+    runs: BTreeMap<ChitchatId, Run>,
+    /// At least what `runs` holds; exact after a sweep.
+    bytes: usize,
+    interval: Duration,
+    /// For how long a dead node is kept.
+    max_ttl: Duration,
+    next_sweep: Instant,
+}
+
+struct Run {
+    state: NodeState,
+    deadlines: BTreeMap<Arc<str>, Instant>,
+    /// The version up to which this node has seen the run itself, if at all. A relay with an
+    /// older copy may offer keys that were deleted since.
+    seen_version: Option<Version>,
+    /// Until when `seen_version` is needed.
+    keep_until: Instant,
+    /// This node has seen the run end, or has seen a higher generation.
+    is_earlier: bool,
+}
+
+impl EarlierRuns {
+    pub(crate) fn new(node: &chitchat::ChitchatHandle, max_ttl: Duration) -> anyhow::Result<Self> {
+        Ok(EarlierRuns {
+            relayed: node.broadcasts(TOPIC)?,
+            runs: BTreeMap::new(),
+            bytes: 0,
+            interval: node.gossip_interval(),
+            max_ttl: max_ttl.min(LONGEST),
+            next_sweep: Instant::now(),
+        })
+    }
+
+    /// Keeps the expiring keys of a state that was replaced.
+    pub(crate) fn retire(&mut self, last: &NodeState) {
+        let now = Instant::now();
+        let (deadline, keep_until) = (now + self.interval * RELAY_WAIT, now + self.max_ttl);
+        let Some(run) = self.run(&last.chitchat_id) else { return };
+        let is_current = |key: &str, relayed: &VersionedValue| {
+            relayed.version > last.max_version
+                || last
+                    .get_versioned(key)
+                    .is_some_and(|own| own.version == relayed.version && own.expires())
+        };
+        run.retain(|key, relayed, _| is_current(key, relayed));
+        (run.seen_version, run.keep_until) = (Some(last.max_version), keep_until);
+        run.is_earlier = true;
+        for (key, entry) in last.key_values.iter().filter(|(_, entry)| entry.expires()) {
+            if self.runs.get(&last.chitchat_id).is_some_and(|run| !run.state.contains_key(key)) {
+                self.insert(&last.chitchat_id, Arc::clone(key), Arc::clone(entry), deadline);
+            }
+        }
+    }
+
+    /// Drops all runs of a node that was removed from the cluster.
+    pub(crate) fn forget(&mut self, node_id: &str) {
+        self.runs.retain(|id, _| *id.node_id != *node_id);
+    }
+
+    /// The runs that have keys. Any member can relay, so a run that this node has not seen itself
+    /// must be older than the node's `current` one.
+    pub(crate) fn read(&mut self, current: &[Member]) -> Vec<Member> {
+        while let Some(broadcast) = self.relayed.try_next() {
+            self.take(&broadcast);
+        }
+        self.sweep();
+        if self.runs.values().any(|run| !run.is_earlier) {
+            let ids = current.iter().map(|member| &member.state.chitchat_id);
+            let generations: BTreeMap<_, _> =
+                ids.map(|id| (&id.node_id, id.generation_id)).collect();
+            for (id, run) in &mut self.runs {
+                run.is_earlier |= generations.get(&id.node_id) > Some(&id.generation_id);
+            }
+        }
+        let shown = self.runs.values().filter(|run| run.is_earlier && !run.deadlines.is_empty());
+        let standing = Standing {
+            status: Status::Dead,
+            timeout: None,
+            is_native: true,
+            has_old_versions: false,
+        };
+        shown.map(|run| Member { state: run.state.clone(), standing }).collect()
+    }
+
+    fn take(&mut self, broadcast: &Broadcast) {
+        let Some((id, key, entry)) = parse(broadcast) else { return };
+        let deadline = Instant::now() + broadcast.time_left.min(self.max_ttl);
+        let Some(run) = self.run(&id) else { return };
+        let known = run.state.get_versioned(key).map(|known| known.version);
+        if known == Some(entry.version) {
+            run.deadlines.insert(key.into(), deadline);
+        } else if Some(entry.version) > known.max(run.seen_version) {
+            self.insert(&id, key.into(), Arc::new(entry), deadline);
+        }
+    }
+
+    /// `None` if there is no room for a new one.
+    fn run(&mut self, id: &ChitchatId) -> Option<&mut Run> {
+        if !self.runs.contains_key(id) && self.reserve(OVERHEAD) {
+            let state = NodeState::empty(id.clone());
+            let (deadlines, keep_until) = (BTreeMap::new(), Instant::now());
+            self.runs.insert(
+                id.clone(),
+                Run { state, deadlines, seen_version: None, keep_until, is_earlier: false },
+            );
+        }
+        self.runs.get_mut(id)
+    }
+
+    fn insert(
+        &mut self,
+        id: &ChitchatId,
+        key: Arc<str>,
+        entry: Arc<VersionedValue>,
+        deadline: Instant,
+    ) {
+        if self.reserve(size(&key, &entry))
+            && let Some(run) = self.runs.get_mut(id)
+        {
+            run.state.max_version = run.state.max_version.max(entry.version);
+            run.deadlines.insert(Arc::clone(&key), deadline);
+            Arc::make_mut(&mut run.state.key_values).insert(key, entry);
+        }
+    }
+
+    fn reserve(&mut self, bytes: usize) -> bool {
+        let fits = self.bytes + bytes <= MAX_BYTES;
+        if fits {
+            self.bytes += bytes;
+        }
+        fits
+    }
+
+    /// Drops what has expired, once per gossip interval.
+    fn sweep(&mut self) {
+        let now = Instant::now();
+        if now < self.next_sweep {
+            return;
+        }
+        self.next_sweep = now + self.interval;
+        self.runs.retain(|_, run| {
+            run.retain(|_, _, deadline| deadline > now);
+            !run.deadlines.is_empty() || run.keep_until > now
+        });
+        let entries = self.runs.values().flat_map(|run| run.state.key_values.iter());
+        let bytes: usize = entries.map(|(key, entry)| size(key, entry)).sum();
+        self.bytes = bytes + self.runs.len() * OVERHEAD;
+    }
+}
+
+impl Run {
+    /// Copies the entries only if one goes, because the view recognises unchanged ones by address.
+    fn retain(&mut self, keeps: impl Fn(&str, &VersionedValue, Instant) -> bool) {
+        let entries = &mut self.state.key_values;
+        self.deadlines.retain(|key, deadline| {
+            let stays = entries.get(key).is_some_and(|entry| keeps(key, entry, *deadline));
+            if !stays {
+                Arc::make_mut(entries).remove(key);
+            }
+            stays
+        });
+    }
+}
+
+fn size(key: &str, entry: &VersionedValue) -> usize {
+    key.len() + entry.value.len() + OVERHEAD
+}
+
+/// Reads `ANNOUNCEMENT \n VERSION KEY_LEN \n KEY VALUE`.
+fn parse(broadcast: &Broadcast) -> Option<(ChitchatId, &str, VersionedValue)> {
+    let mut lines = broadcast.text.splitn(3, '\n');
+    let id = ChitchatId::announced(&broadcast.sender.node_id, lines.next()?)?;
+    let (version, key_len) = lines.next()?.split_once(' ')?;
+    let (key, value) = lines.next()?.split_at_checked(key_len.parse().ok()?)?;
+    let (version, status) = (version.parse().ok()?, DeletionStatus::of_value(true));
+    Some((id, key, VersionedValue { value: value.to_owned(), version, status }))
+}
