@@ -115,7 +115,8 @@ impl Client {
             Ok(api::Error { error, .. }) => Failure::failed(error),
             // Read-only servers do not have the routes that change state.
             Err(_) if !reads && self.target.is_http() => self.target.read_only(),
-            Err(_) if !reads => Failure::failed(format!(
+            // Earlier agents lack these routes.
+            Err(_) if !reads || path.starts_with("/v1/broadcasts/") => Failure::failed(format!(
                 "the agent answers {status}; check that it is as new as this command"
             )),
             Err(_) => self.target.foreign(),
