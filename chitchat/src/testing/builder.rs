@@ -93,7 +93,8 @@ impl ClusterBuilder {
     }
 
     /// Changes the transport of each node, such as message lengths and queues. Default: the limits
-    /// of UDP. For loss and latency, see [`Conditions`].
+    /// of UDP. [`MemoryTransport::with_connections`] makes it behave like TCP and QUIC. For loss
+    /// and latency, see [`Conditions`].
     pub fn transport(
         mut self,
         equip: impl Fn(usize, MemoryTransport) -> MemoryTransport + 'static,

@@ -26,6 +26,7 @@
 //! address, and [`MemoryTransport::with_host_ips`] sets it.
 
 mod conditions;
+mod connections;
 mod endpoint;
 mod network;
 mod transport;

@@ -11,6 +11,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
 
 use super::conditions::{Conditions, NetworkStats};
+use super::connections::{Connections, repaired};
 use super::endpoint::{Endpoint, Next};
 use crate::addr::{AddressFamily, canonical};
 use crate::destination::{Destination, ReplyPath};
@@ -32,6 +33,7 @@ pub(super) struct NetworkState {
     pub(super) blocked: HashSet<(SocketAddr, SocketAddr)>,
     /// Pairs of addresses with their own conditions, in this direction.
     pub(super) links: HashMap<(SocketAddr, SocketAddr), Conditions>,
+    pub(super) connections: Connections,
     /// Until when the link to each receiver is busy, if its rate is limited.
     busy_until: BTreeMap<EndpointId, Instant>,
     rng: SmallRng,
@@ -51,6 +53,7 @@ impl NetworkState {
             stats: NetworkStats::default(),
             blocked: HashSet::new(),
             links: HashMap::new(),
+            connections: Connections::default(),
             busy_until: BTreeMap::new(),
             rng: SmallRng::seed_from_u64(seed),
             endpoints: BTreeMap::new(),
@@ -132,6 +135,7 @@ impl NetworkState {
         endpoint.closed = true;
         endpoint.wake.notify_one();
         self.listeners.retain(|_, (listener, _)| *listener != id);
+        self.connections.close(id);
         self.forget(id);
     }
 
@@ -212,12 +216,15 @@ impl NetworkState {
         message: Bytes,
     ) {
         let link = self.links.get(&(source, target));
-        let conditions = link.unwrap_or(&self.conditions).clone();
+        let link = link.unwrap_or(&self.conditions);
+        let (is_connected, loss) = (self.connections.are_used_by(id), link.loss);
+        let conditions = if is_connected { repaired(link) } else { link.clone() };
         if conditions.mtu.is_some_and(|mtu| message.len() > mtu) {
             self.stats.dropped_mtu += 1;
             return;
         }
-        if self.blocked.contains(&(source, target)) {
+        let lacks_way_back = is_connected && self.blocked.contains(&(target, source));
+        if self.blocked.contains(&(source, target)) || lacks_way_back {
             self.stats.dropped_partition += 1;
             return;
         }
@@ -240,7 +247,12 @@ impl NetworkState {
             copies = 2;
         }
         for _ in 0..copies {
-            let at = passed_at + self.delay(&conditions);
+            let mut at = passed_at + self.delay(&conditions);
+            if is_connected {
+                let round_trip = self.latency(&conditions) * 2;
+                let repair = if self.chance(loss) { round_trip } else { Duration::ZERO };
+                at = self.connections.arrival(id, receiver, at + repair, round_trip);
+            }
             let from = ReplyPath::new(source, socket as u64);
             let inbound = Inbound::Message(InboundMessage::new(message.clone(), from));
             if self.deliver(receiver, at, inbound) {

@@ -205,3 +205,20 @@ async fn an_address_can_be_bound_once_at_a_time() {
     assert_eq!(a.send(&to(&a), number(1)), Err(SendError::Closed));
     network.transport().open(options).await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_delivers_everything_once_and_in_order_unless_a_direction_is_blocked() {
+    let network = MemoryNetwork::new(1);
+    let latency = Duration::from_millis(1)..=Duration::from_millis(50);
+    let bad = Conditions::default().with_latency(latency).with_loss(0.3).with_duplication(0.3);
+    network.set_conditions(bad.with_rate(100));
+    let (sender, _) = open(network.transport().with_connections(), &["127.0.0.1:0"]).await;
+    let (peer, mut receiver) = node(&network).await;
+    assert!(sender.peer_capacity().is_some());
+    (0..100).for_each(|n| sender.send(&to(&peer), number(n)).unwrap());
+    assert_eq!(drain(&mut receiver).await, Vec::from_iter(0..100));
+
+    network.block(&peer.network_addrs(), &sender.network_addrs());
+    sender.send(&to(&peer), number(0)).unwrap();
+    assert!(drain(&mut receiver).await.is_empty());
+}

@@ -27,6 +27,7 @@ pub struct MemoryTransport {
     preferred: usize,
     max: usize,
     queue: InboxLimits,
+    peer_capacity: Option<usize>,
 }
 
 impl MemoryTransport {
@@ -37,7 +38,22 @@ impl MemoryTransport {
             preferred: 1_400,
             max: 65_507,
             queue: InboxLimits::default(),
+            peer_capacity: None,
         }
+    }
+
+    /// Behaves like TCP and QUIC with their defaults, so that the node streams large states, and
+    /// gossips with a few partners in a large cluster.
+    ///
+    /// Messages to a peer arrive once and in order, and may have about 1 MiB. The first waits a
+    /// round trip for the handshake, and so does one that the network loses. A limited
+    /// [rate](super::Conditions::rate) delays messages instead of dropping them. A block in either
+    /// direction drops them in both, as a broken connection does.
+    #[must_use]
+    pub fn with_connections(self) -> Self {
+        let queue = InboxLimits { bytes: 16 << 20, ..self.queue };
+        Self { peer_capacity: Some(12), queue, ..self }
+            .with_message_lens(64 << 10, (1 << 20) + (64 << 10))
     }
 
     /// Sets the preferred and the maximum message length. The maximum is at least 1, and the
@@ -67,15 +83,18 @@ impl Transport for MemoryTransport {
     type Receiver = MemoryReceiver;
 
     async fn open(self, options: OpenOptions) -> Result<(Self::Sender, Self::Receiver), OpenError> {
-        let Self { network, host_ips, preferred, max, queue } = self;
+        let Self { network, host_ips, preferred, max, queue, peer_capacity } = self;
         let (id, wake) = {
             let mut state = network.lock();
             let id = state.bind(&options.listen, &host_ips, max, queue)?;
+            if peer_capacity.is_some() {
+                state.connections.add_user(id);
+            }
             let wake = state.endpoint(id).map(|endpoint| Arc::clone(&endpoint.wake));
             (id, wake.unwrap_or_default())
         };
         let receiver = MemoryReceiver { network: network.clone(), id, wake };
-        Ok((MemorySender { network, id, preferred, max }, receiver))
+        Ok((MemorySender { network, id, preferred, max, peer_capacity }, receiver))
     }
 }
 
@@ -86,6 +105,7 @@ pub struct MemorySender {
     id: EndpointId,
     preferred: usize,
     max: usize,
+    peer_capacity: Option<usize>,
 }
 
 impl MemorySender {
@@ -110,6 +130,10 @@ impl TransportSender for MemorySender {
 
     fn max_message_len(&self) -> usize {
         self.max
+    }
+
+    fn peer_capacity(&self) -> Option<usize> {
+        self.peer_capacity
     }
 
     fn local_addrs(&self) -> Vec<SocketAddr> {

@@ -1,0 +1,59 @@
+//! Delivery as over TCP and QUIC: what a datagram would lose arrives later, and in order.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::conditions::Conditions;
+use super::network::EndpointId;
+
+/// The endpoints that send over connections, and their connections.
+#[derive(Debug, Default)]
+pub(super) struct Connections {
+    users: BTreeSet<EndpointId>,
+    /// When the latest message from one endpoint to another arrives.
+    arrivals: BTreeMap<(EndpointId, EndpointId), Instant>,
+}
+
+impl Connections {
+    pub(super) fn add_user(&mut self, id: EndpointId) {
+        self.users.insert(id);
+    }
+
+    pub(super) fn are_used_by(&self, id: EndpointId) -> bool {
+        self.users.contains(&id)
+    }
+
+    pub(super) fn close(&mut self, id: EndpointId) {
+        self.users.remove(&id);
+        self.arrivals.retain(|(from, to), _| *from != id && *to != id);
+    }
+
+    /// When a message arrives that would arrive `at` as a datagram. It waits for the handshake of a
+    /// new connection, and for the messages before it.
+    pub(super) fn arrival(
+        &mut self,
+        from: EndpointId,
+        to: EndpointId,
+        at: Instant,
+        round_trip: Duration,
+    ) -> Instant {
+        let first = if self.arrivals.contains_key(&(to, from)) { at } else { at + round_trip };
+        let latest = self.arrivals.entry((from, to)).or_insert(first);
+        *latest = at.max(*latest);
+        *latest
+    }
+}
+
+/// What is left of the conditions inside a connection. Only a link that loses everything stays lossy.
+pub(super) fn repaired(conditions: &Conditions) -> Conditions {
+    Conditions {
+        loss: conditions.loss.floor(),
+        duplication: 0.0,
+        reordering: 0.0,
+        mtu: None,
+        max_queue_delay: Duration::MAX,
+        ..conditions.clone()
+    }
+}
