@@ -239,7 +239,7 @@ impl Driver {
             let publication = core.publish(&self.shared);
             core.publish_notices(notices.iter().cloned().map(OperatorNotice::Node).collect());
             self.shared.broadcasts.losses.observe_notices(&notices);
-            self.tell_progress(&core, now);
+            self.tell_progress(&core);
             rejected = core.node.counters().suspicious();
             claim = core.node.poll_claim();
             silences = silences_of_dead(&core.node, &publication.member_events, now);
@@ -312,11 +312,11 @@ impl Driver {
     }
 
     /// Notifies callers that wait for joining or leaving. Called with the lock held.
-    fn tell_progress(&self, core: &Core, now: Timestamp) {
+    fn tell_progress(&self, core: &Core) {
         let last = *self.shared.progress.borrow();
         let joined = last.joined || core.has_joined();
         let left = last.left.or_else(|| core.node.leave_outcome());
-        let synced = last.synced || core.is_synced(now);
+        let synced = last.synced || core.node.is_synced() || core.is_only_seed();
         let progress = Progress { joined, synced, left };
         if progress != last {
             self.shared.progress.send_replace(progress);

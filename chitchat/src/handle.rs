@@ -469,8 +469,8 @@ impl ChitchatHandle {
     /// named in [`JoinReport::incomplete`], so the node may then see only itself. Before you act on
     /// the snapshot, wait for [`synced`](Self::synced) instead.
     ///
-    /// If a new cluster has several seeds, its first nodes have joined when all seeds are there, or
-    /// after ten gossip intervals.
+    /// If a new cluster has several seeds, its first nodes have joined after six gossip intervals
+    /// if all seeds are there, or else after ten.
     ///
     /// May wait for ever if nobody replies, so use [`tokio::time::timeout`] if the node should run
     /// without its cluster. Cancel-safe.
@@ -492,9 +492,10 @@ impl ChitchatHandle {
     }
 
     /// Leaves the cluster. Other nodes see this node as left at once, instead of marking it dead
-    /// later. Waits until enough peers have confirmed, for at most two gossip intervals, or for up
-    /// to 15 s while peers are still fetching this node's last writes. If nobody has confirmed,
-    /// these may be lost. Cancel-safe: the node leaves anyway.
+    /// later. Waits until three peers that stay have all of this node's writes, or all such peers if
+    /// there are fewer. Gives up when the others are silent for two gossip intervals and some round
+    /// trips, or after 15 s. If nobody has confirmed, the last writes may be lost. Cancel-safe: the
+    /// node leaves anyway.
     ///
     /// This is final: later writes are rejected. The node still sees the others, and replies to
     /// them, until [`shutdown`](Self::shutdown), which usually follows.

@@ -278,7 +278,11 @@ impl Core {
     /// Whether this node has received the state of its cluster, or there is no seed except this
     /// node.
     pub(crate) fn has_joined(&self) -> bool {
-        self.node.has_caught_up() || self.seeds.are_resolved() && self.node.is_its_only_seed()
+        self.node.has_caught_up() || self.is_only_seed()
+    }
+
+    pub(crate) fn is_only_seed(&self) -> bool {
+        self.seeds.are_resolved() && self.node.is_its_only_seed()
     }
 
     /// Publishes the state if it has changed: first the snapshot, then the events.

@@ -67,6 +67,7 @@
 //! `docs/algorithm.md` in the repository explains the algorithm and its terms. Its rules have
 //! numbers, such as K1, which the code cites.
 
+mod catch_up;
 mod certificate;
 mod changes;
 mod config;
@@ -77,6 +78,7 @@ mod event;
 #[doc(hidden)]
 pub mod fuzzing;
 mod id;
+mod leave;
 mod limits;
 mod liveness;
 mod log;
@@ -100,13 +102,12 @@ pub use config::Config;
 pub use error::{ConfigError, DecodeError, ForgetError, WriteError};
 pub use event::{Event, Notice};
 pub use id::{ChitchatId, Incarnation, NodeId};
+pub use leave::LeaveOutcome;
 pub use limits::{Limits, LinkLimits};
 pub use log::{Batch, DeltaEntry, DeltaOp, Head, Lease, LogDelta, Progress, Root, VersionedValue};
 #[doc(hidden)]
 pub use log::{Draft, Writes};
-pub use node::{
-    Counters, FamilyStatus, Footprint, HostAddr, LeaveOutcome, Node, NodeHealth, Transmit,
-};
+pub use node::{Counters, FamilyStatus, Footprint, HostAddr, Node, NodeHealth, Transmit};
 pub use path::{Origin, Path, Target};
 pub use snapshot::{ClusterStateSnapshot, NodeState, NodeStatus};
 pub use time::Timestamp;

@@ -166,11 +166,6 @@ pub(crate) fn stream_patience(round_trip: Duration) -> Duration {
 pub(crate) const TRIAL_SHARE: u64 = 16;
 pub(crate) const TRIAL_LEAD: f64 = 2.0;
 
-/// How long a leave waits for confirmations, and at most while its last writes are being fetched.
-/// The systemd unit and the Kubernetes manifests allow 20 s.
-pub(crate) const LEAVE: Intervals = Intervals(2);
-pub(crate) const LONGEST_LEAVE: Duration = Duration::from_secs(15);
-
 /// Gossip carries this many bytes of a log. More is only offered, because several peers would send
 /// it at the same time.
 pub(crate) const SHORT_LOG: usize = 4 << 10;
@@ -193,6 +188,25 @@ pub(crate) const REFERRAL: Intervals = Intervals(3);
 
 /// After mismatches for this long, the fault may be in this node's copy (rule K5).
 pub(crate) const MISMATCHES: Intervals = Intervals(10);
+
+// Joining and leaving (rules P14 and E2).
+
+/// How long seeds that have all just started wait for a running member to dial them. The members
+/// together dial each seed about twice per interval, unless a transport backs off for two. Every new
+/// cluster with several seeds waits this long before its nodes are synced.
+pub(crate) const FOUNDING: Intervals = Intervals(6);
+
+/// How long joining nodes wait for a cluster that they have met and lost. With less, a short
+/// partition lets them act without its state; without a limit, its death would block them for ever.
+pub(crate) const LOST_ELDER: Intervals = Intervals(120);
+
+/// A leave gives up on peers that are silent for this long, or for this number of round trips if that
+/// is longer: a handshake and an exchange take up to four, and one of them may be lost.
+pub(crate) const LEAVE_SILENCE: Intervals = Intervals(2);
+pub(crate) const LEAVE_ROUND_TRIPS: u32 = 8;
+
+/// The limit of a leave. The systemd unit and the Kubernetes manifests allow 20 s.
+pub(crate) const LONGEST_LEAVE: Duration = Duration::from_secs(15);
 
 // The ledger (rules K7 and A3). A price is the time for which the payer has to wait.
 

@@ -299,6 +299,9 @@ impl Running {
                     "no peer has confirmed the leave; others may mark this node dead, and lack its \
                      last writes"
                 ),
+                Ok(LeaveOutcome { confirmed: 0, .. }) => {
+                    tracing::info!("left the cluster; no node that stays is within reach");
+                }
                 Ok(LeaveOutcome { confirmed, needed, .. }) => {
                     tracing::info!(confirmed, needed, "left the cluster");
                 }

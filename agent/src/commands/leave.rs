@@ -23,6 +23,10 @@ pub(crate) async fn leave(args: &LeaveArgs) -> Result<(), Failure> {
     let left: Left = client.request(Method::POST, "/v1/leave", String::new()).await?;
     if args.json {
         output::json(&left)
+    } else if left.confirmed == 0 && left.needed > 0 {
+        output::line(
+            "The node has left, but no peer confirmed it. Others may mark it dead, and lack its last writes.",
+        )
     } else if left.confirmed < left.needed {
         output::line(&format!(
             "The node has left. Only {} of {} peers confirmed it, so some may mark it dead for a \
@@ -30,7 +34,7 @@ pub(crate) async fn leave(args: &LeaveArgs) -> Result<(), Failure> {
             left.confirmed, left.needed
         ))
     } else if left.needed == 0 {
-        output::line("The node has left. No other node was alive.")
+        output::line("The node has left. No node that stays was within reach.")
     } else {
         output::line("The node has left, and its peers know.")
     }

@@ -25,11 +25,13 @@ use std::net::SocketAddr;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
+use crate::catch_up::CatchUp;
 use crate::config::Config;
 use crate::digest::MemberHash;
 use crate::error::ConfigError;
 use crate::event::Notice;
 use crate::id::{ChitchatId, Incarnation};
+use crate::leave::Leave;
 use crate::limits::LinkLimits;
 use crate::liveness::Liveness;
 use crate::log::{SortedMap, Trash};
@@ -43,7 +45,6 @@ use crate::transfers::{Reader, Settings, Source};
 use exchange::Exchanges;
 use outputs::Outputs;
 use own::OwnNode;
-use own::leave::Leaving;
 use push::Pushes;
 use replication::ledger::Ledger;
 use round::contacts::Contacts;
@@ -54,7 +55,6 @@ use view::View;
 
 pub use outputs::Transmit;
 pub use own::families::{FamilyStatus, HostAddr};
-pub use own::leave::LeaveOutcome;
 pub use stats::{Counters, Footprint, NodeHealth};
 
 /// A node of a cluster, without I/O. You pass it messages and the time, and it returns what to send
@@ -74,7 +74,8 @@ pub struct Node {
     rounds: Rounds,
     seeds: Seeds,
     contacts: Contacts,
-    leaving: Option<Leaving>,
+    catch_up: CatchUp,
+    leaving: Option<Leave>,
     pushes: Pushes,
     reader: Reader,
     source: Source,
@@ -110,8 +111,9 @@ impl Node {
             liveness: Liveness::new(&config, now),
             exchanges: Exchanges::new(&config.limits, settings),
             partners: Partners::new(&config, link.max_peers),
-            seeds: Seeds::new(config.gossip_interval, now),
+            seeds: Seeds::default(),
             contacts: Contacts::default(),
+            catch_up: CatchUp::new(config.gossip_interval, now),
             leaving: None,
             pushes: Pushes::new(&config, now),
             reader: Reader::new(settings),
@@ -174,15 +176,6 @@ impl Node {
         self.seeds.replied.keys().copied()
     }
 
-    /// Whether the snapshot contains every node and key that a seed had when it replied, within the
-    /// limits of this node, except those [that stopped arriving](Node::incomplete_at_join).
-    /// Once true, it stays true.
-    ///
-    /// If no seed has replied for ten intervals, any other peer takes its place.
-    pub fn has_caught_up(&self) -> bool {
-        self.seeds.catch_up.is_none()
-    }
-
     /// Handles a message from a peer. Never panics and never allocates without bound, whatever the
     /// bytes. Rejected messages are counted.
     pub fn handle_message(&mut self, origin: &Origin, bytes: &[u8], now: Timestamp) {
@@ -210,7 +203,7 @@ impl Node {
                 Timer::Expiry => self.expire_entries(),
                 Timer::Exchange => self.continue_exchanges(),
                 Timer::Pull => self.pull_logs(),
-                Timer::Leave => self.repeat_leave(),
+                Timer::Leave => self.continue_leave(),
                 Timer::Yield => self.check_yield(),
                 Timer::Push => self.push(),
                 Timer::List => self.push_list(),
@@ -263,9 +256,7 @@ impl Node {
         let Some(pause) = self.liveness.health.tick(self.timers.due(Timer::Round), self.now) else {
             return;
         };
-        if let Some(catch_up) = &mut self.seeds.catch_up {
-            catch_up.forgive(pause);
-        }
+        self.catch_up.forgive(pause);
         if pause > self.config.gossip_interval {
             self.out.notify(Notice::Paused { pause });
         }

@@ -97,7 +97,7 @@ impl Node {
     ///
     /// To see what happened between two snapshots, use [`diff`](crate::diff).
     pub fn publish(&mut self) -> Option<&ClusterStateSnapshot> {
-        self.finish_catching_up();
+        self.review_catch_up();
         let dirty = std::mem::take(&mut self.out.dirty);
         self.publish_these(dirty)
     }

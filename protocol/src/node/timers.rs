@@ -21,7 +21,7 @@ pub(crate) enum Timer {
     Exchange,
     /// A source may get its next pull, or its reply has stalled.
     Pull,
-    /// Repeats the announcement of a leave, or ends it.
+    /// Asks further witnesses of a leave, or ends it.
     Leave,
     /// Another process with this node's id may have stopped.
     Yield,

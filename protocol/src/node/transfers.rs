@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use crate::config::Config;
 use crate::digest::Layout;
 use crate::event::Notice;
 use crate::id::NodeId;
+use crate::liveness::Liveness;
 use crate::log::LogDelta;
 use crate::members::Member;
 use crate::message::Header;
@@ -26,22 +28,31 @@ impl<'a> Logs<'a> for View<'a> {
         View::header(self, nonce, echo)
     }
 
+    fn has_left(self, peer: &str) -> bool {
+        self.members.get(peer).is_some_and(Member::has_left)
+    }
+
     fn still_to_send(self, log: &PendingLog) -> Option<LogToSend<'a>> {
         View::still_to_send(self, log)
     }
 }
 
+/// Whether a transfer makes no progress. Pauses of this process are not held against it.
+pub(super) fn has_stalled(
+    transfer: &Transfer,
+    config: &Config,
+    liveness: &Liveness,
+    now: Timestamp,
+) -> bool {
+    let idle = transfer.idle_for(now);
+    idle > STALL.of(config.gossip_interval) + liveness.health.forgiven(now - idle, now)
+}
+
 impl Node {
     /// The states of other nodes that are on their way, in order of their owners.
     pub fn transfers(&self, now: Timestamp) -> Vec<TransferStatus> {
-        self.reader.statuses(&self.members, |transfer| self.has_stalled(transfer, now), now)
-    }
-
-    /// Whether a transfer makes no progress. Pauses of this process are not held against it.
-    pub(super) fn has_stalled(&self, transfer: &Transfer, now: Timestamp) -> bool {
-        let idle = transfer.idle_for(now);
-        idle > STALL.of(self.config.gossip_interval)
-            + self.liveness.health.forgiven(now - idle, now)
+        let has_stalled = |transfer: &_| has_stalled(transfer, &self.config, &self.liveness, now);
+        self.reader.statuses(&self.members, has_stalled, now)
     }
 
     /// Passes a delta with a verified head to the reader. True if it made progress.
@@ -79,6 +90,7 @@ impl Node {
     ) -> bool {
         let Some(member) = self.members.get_mut(owner) else { return false };
         let (is_first, incarnation) = (!member.has_changed(), member.incarnation);
+        let version = member.copy.version();
         let old_entries = u32::try_from(member.copy.take_old_entries()).unwrap_or(u32::MAX);
         let mut price = PRICE_OF_OLD_ENTRY * old_entries;
         let mut account = Account::Relay { owner, peer };
@@ -91,8 +103,10 @@ impl Node {
                     account = Account::Log { owner };
                 }
                 self.after_change(owner, is_pulled);
-                if is_first && owner == peer {
-                    self.push_newcomer(owner.into(), incarnation);
+                let has_left = self.members.get(owner).is_some_and(Member::has_left);
+                if owner == peer && (is_first || has_left) {
+                    let since = if is_first { 0 } else { version.saturating_sub(1) };
+                    self.push_announcement(owner.into(), incarnation, since);
                 }
             }
             Collected::Offered { is_news } => return is_news,
@@ -245,9 +259,6 @@ impl Node {
         let Some(slice) = source.poll(view, view.now) else { return };
         for bytes in slice.messages {
             self.transmit(Some(&slice.reader), slice.target.clone(), bytes);
-        }
-        if slice.has_own {
-            self.prolong_leave(self.expected_round_trip(&slice.reader));
         }
         self.report_too_large(slice.too_large);
     }

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use rand::rngs::StdRng;
 
+use crate::catch_up::CatchUp;
 use crate::config::Config;
 use crate::digest::{Cell, Heartbeat, cell_of};
 use crate::id::{Incarnation, NodeId};
+use crate::leave::Leave;
 use crate::limits::LinkLimits;
 use crate::liveness::Liveness;
 use crate::members::{LeastState, Member, Members};
@@ -198,7 +200,9 @@ pub(super) struct Machines<'a> {
     pub(super) liveness: &'a mut Liveness,
     pub(super) partners: &'a mut Partners,
     pub(super) source: &'a mut Source,
+    pub(super) leave: Option<&'a mut Leave>,
     pub(super) seeds: &'a Seeds,
+    pub(super) catch_up: &'a CatchUp,
     pub(super) rng: &'a mut StdRng,
 }
 
@@ -209,7 +213,8 @@ impl Node {
             config, link, now, own, members, liveness, partners, source, seeds, rng, ..
         } = self;
         let view = View { config, link: *link, now: *now, own, members };
-        (view, Machines { liveness, partners, source, seeds, rng })
+        let (leave, catch_up) = (self.leaving.as_mut(), &self.catch_up);
+        (view, Machines { liveness, partners, source, leave, seeds, catch_up, rng })
     }
 
     /// Everything that digests, deltas and replies are made from.

@@ -35,8 +35,8 @@ fn a_leave_over_a_lossy_link_is_confirmed_or_says_that_it_is_not() {
         sim.run_rounds(10);
         sim.links.loss = 0.3;
         leave(&mut sim, 9);
-        sim.run_rounds(2);
-        let outcome = sim.host(9).running().leave_outcome().expect("over after two intervals");
+        sim.expect_within(8, "it is over", |sim| sim.host(9).running().leave_outcome().is_some());
+        let outcome = sim.host(9).running().leave_outcome().expect("over");
         sim.kill(9);
         sim.run_rounds(20);
         if outcome.confirmed > 0 {

@@ -85,10 +85,10 @@ fn nodes_added_together_have_the_keys_of_the_cluster_when_they_have_joined() {
     }
 }
 
-/// There is no older state to wait for, but they know that only if no seed is silent.
+/// There is no older state. They wait six rounds to be dialled, or ten if a seed is silent.
 #[test]
 fn the_first_nodes_of_a_cluster_have_soon_joined_although_all_are_seeds() {
-    for (seeds, rounds) in [(3, 4), (4, 12)] {
+    for (seeds, rounds) in [(3, 9), (4, 13)] {
         for seed in 0..20 {
             let mut sim = all_are_seeds(seed, seeds);
             (0..3).for_each(|host| sim.start(host));

@@ -7,10 +7,13 @@ use chitchat::testing::{Cluster, ClusterBuilder, for_each_seed};
 use chitchat::transport::memory::Conditions;
 use chitchat::{ChitchatConfigBuilder, ClusterStateSnapshot, Limits};
 
-/// Eight nodes with 5,000 keys together, that know each other.
+/// A running cluster of eight nodes with 5,000 keys together.
 async fn cluster(seed: u64) -> Cluster {
     let mut cluster = ClusterBuilder::new(seed, 8).configure(with_keys).start().await;
     cluster.until_converged().await;
+    cluster
+        .until("the seeds are synced", |cluster| (0..3).all(|seed| cluster.node(seed).is_synced()))
+        .await;
     let snapshot = cluster.node(0).snapshot();
     assert_eq!(snapshot.nodes().map(|node| node.num_key_values()).sum::<usize>(), 5_000);
     cluster
@@ -209,5 +212,92 @@ fn a_node_that_is_cut_off_in_its_first_transfer_has_joined_but_is_not_synced() {
         cluster.isolate(newcomer);
         tokio::time::sleep(minute).await;
         assert!(node.is_synced());
+    });
+}
+
+/// The incomplete member is removed meanwhile, and the peers time out at different moments.
+#[test]
+fn a_node_that_is_cut_off_for_long_while_it_joins_is_synced_only_with_every_state() {
+    for_each_seed(10, async |seed| {
+        let mut cluster = ClusterBuilder::new(seed, 3).start().await;
+        let value = |key: u64| format!("{:x}", key.wrapping_mul(0x9e37_79b9_7f4a_7c15)).repeat(6);
+        cluster.node(1).set_many((0..5_000).map(|key| (key.to_string(), value(key)))).unwrap();
+        cluster.until_converged().await;
+        cluster.run_rounds(10).await;
+        cluster.set_conditions(network(0.0).with_rate(50_000));
+        let newcomer = cluster.add_node().await;
+        let node = cluster.node(newcomer).clone();
+        let at_sync = tokio::spawn(async move {
+            node.synced().await.expect("it runs");
+            node.snapshot().num_key_values()
+        });
+        cluster.run_for(Duration::from_secs(1)).await;
+        cluster.isolate(newcomer);
+        cluster.run_for(Duration::from_secs(15)).await;
+        assert!(!cluster.node(newcomer).is_synced());
+        cluster.heal();
+        cluster.until("it is synced", |cluster| cluster.node(newcomer).is_synced()).await;
+        assert_eq!(at_sync.await.expect("no panic"), 5_000);
+    });
+}
+
+#[test]
+fn seeds_that_restart_together_wait_for_the_nodes_that_kept_running() {
+    for_each_seed(12, async |seed| {
+        let mut cluster = ClusterBuilder::new(seed, 6)
+            .configure(|_, node| node.seeds(["10.0.0.1:7280", "10.0.0.2:7280"]))
+            .start()
+            .await;
+        cluster.run_rounds(20).await;
+        (0..2).for_each(|seed| cluster.crash(seed));
+        cluster.run_for(Duration::from_secs(3)).await;
+        cluster.restart(0).await;
+        cluster.restart(1).await;
+        let begin = cluster.elapsed();
+        let live_at_sync = async |seed: usize| {
+            cluster.node(seed).synced().await.expect("it runs");
+            cluster.live(seed).into_iter().filter(|node| *node >= 2).count()
+        };
+        assert_eq!(tokio::join!(live_at_sync(0), live_at_sync(1)), (4, 4));
+        assert!(cluster.elapsed() - begin < Duration::from_secs(4), "{}", cluster.report());
+    });
+}
+
+#[test]
+fn nodes_that_are_cut_off_together_while_they_join_do_not_vouch_for_each_other() {
+    for_each_seed(4, async |seed| {
+        let mut cluster = ClusterBuilder::new(seed, 2).start().await;
+        let value = |key: u64| format!("{:x}", key.wrapping_mul(0x9e37_79b9_7f4a_7c15)).repeat(6);
+        cluster.node(1).set_many((0..5_000).map(|key| (key.to_string(), value(key)))).unwrap();
+        cluster.run_rounds(20).await;
+        cluster.set_conditions(network(0.0).with_rate(50_000));
+        let newcomers = [cluster.add_node().await, cluster.add_node().await];
+        cluster.run_for(Duration::from_millis(1_500)).await;
+        cluster.partition(&newcomers, &[0, 1]);
+        cluster.run_for(Duration::from_secs(30)).await;
+        assert_eq!(cluster.live(newcomers[0]), newcomers);
+        assert!(newcomers.iter().all(|node| !cluster.node(*node).is_synced()));
+        cluster.heal();
+        let are_synced =
+            |cluster: &Cluster| newcomers.iter().all(|node| cluster.node(*node).is_synced());
+        cluster.until("both are synced", are_synced).await;
+    });
+}
+
+/// No node is left that could vouch for the others.
+#[test]
+fn nodes_whose_cluster_dies_while_they_join_go_on_without_it_after_a_minute() {
+    for_each_seed(2, async |seed| {
+        let mut cluster = ClusterBuilder::new(seed, 1).start().await;
+        let value = |key: u64| format!("{:x}", key.wrapping_mul(0x9e37_79b9_7f4a_7c15)).repeat(6);
+        cluster.node(0).set_many((0..5_000).map(|key| (key.to_string(), value(key)))).unwrap();
+        cluster.run_rounds(20).await;
+        cluster.set_conditions(network(0.0).with_rate(50_000));
+        let newcomers = [cluster.add_node().await, cluster.add_node().await];
+        cluster.run_for(Duration::from_millis(1_500)).await;
+        cluster.crash(0);
+        let are_synced =
+            |cluster: &Cluster| newcomers.iter().all(|node| cluster.node(*node).is_synced());
+        cluster.until_within(Duration::from_secs(90), "both are synced", are_synced).await;
     });
 }

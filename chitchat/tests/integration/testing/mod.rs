@@ -2,6 +2,7 @@
 
 mod determinism;
 mod joining;
+mod leaving;
 mod life;
 mod mistakes;
 mod network;

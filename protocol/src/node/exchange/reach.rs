@@ -3,14 +3,13 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::id::NodeId;
 use crate::members::Member;
 use crate::node::{Origin, Path, Target, View};
 use crate::path::Peer;
 use crate::tuning::PATH_LIFETIME;
 use crate::wire::{Version, VersionRange};
 
-impl<'a> View<'a> {
+impl View<'_> {
     /// How to reach a member. `None` if it has no usable address or path, or no wire version in
     /// common with this node (rule W4).
     pub(in crate::node) fn target(self, node_id: &str) -> Option<Target> {
@@ -79,14 +78,6 @@ impl<'a> View<'a> {
         let has_way = member.contact.advertises(|addr| self.own.addresses.can_use(addr))
             || self.useful_path(member).is_some();
         has_way && self.may_share_version(member)
-    }
-
-    /// All reachable live members, sorted by id.
-    pub(in crate::node) fn live_within_reach(self) -> impl Iterator<Item = &'a NodeId> {
-        self.members
-            .iter()
-            .filter(move |(_, member)| member.is_live() && self.is_within_reach(member))
-            .map(|(node_id, _)| node_id)
     }
 
     /// The last token of a peer, or 0.

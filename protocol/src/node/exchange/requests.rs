@@ -38,6 +38,22 @@ pub(in crate::node) struct RequestedLog {
     pub(in crate::node) log: LogState,
 }
 
+impl RequestedLog {
+    /// The digest that names these logs, whose hashes are mixed with `nonce`, and its members.
+    pub(in crate::node) fn digest(
+        logs: &[RequestedLog],
+        set: &Arc<MemberSet>,
+        nonce: u64,
+    ) -> (Digest<'static>, Layout) {
+        let listed =
+            (0..).zip(logs).map(|(position, log)| LogState { position, ..log.log.clone() });
+        let versions = Versions { hashes: Vec::new(), listed: listed.collect() };
+        let scope = Scope::Hashes { nonce, hashes: logs.iter().map(|log| log.hash).collect() };
+        let layout = Layout::list(Arc::clone(set), logs.iter().map(|log| log.place).collect());
+        (Digest { scope, versions, ..Digest::default() }, layout)
+    }
+}
+
 impl View<'_> {
     /// What to request of a member's log after a message with this nonce.
     pub(in crate::node) fn requested_log(
@@ -98,12 +114,7 @@ impl View<'_> {
         let groups = self.group_logs(logs, &header, limit);
         let options = self.share_window(options, groups.len());
         let encode = |group: &[RequestedLog]| {
-            let listed =
-                (0..).zip(group).map(|(position, it)| LogState { position, ..it.log.clone() });
-            let versions = Versions { hashes: Vec::new(), listed: listed.collect() };
-            let scope = Scope::Hashes { nonce, hashes: group.iter().map(|it| it.hash).collect() };
-            let have = Digest { scope, versions, ..Digest::default() };
-            let layout = Layout::list(Arc::clone(set), group.iter().map(|it| it.place).collect());
+            let (have, layout) = RequestedLog::digest(group, set, nonce);
             let nonce = rng.random();
             let bytes = encode_request(&header, nonce, have, options);
             Request { nonce, range: (String::new(), None), layout, bytes }

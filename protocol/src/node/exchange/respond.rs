@@ -125,22 +125,7 @@ impl Node {
     ) -> bool {
         let Context { origin, header, gossip, .. } = *context;
         let (Some(layout), Some(theirs)) = (layout, &gossip.have) else { return false };
-        self.confirm_leave(header, theirs);
-        if let Some(catch_up) = &mut self.seeds.catch_up {
-            let sender = &header.sender;
-            let listed = theirs.versions.listed.iter().filter_map(|state| {
-                let owner = layout.member(state.position)?;
-                Some((&*owner.node_id, owner.incarnation, state.version))
-            });
-            let own = (!header.observer).then_some((
-                &*sender.node_id,
-                sender.incarnation,
-                sender.version,
-            ));
-            for state in listed.chain(own) {
-                catch_up.record_state(state, &sender.node_id, &self.members, self.now);
-            }
-        }
+        self.record_listed_states(header, &layout, theirs);
         let version = self.view().version_towards(header.versions);
         let found = self.view().compare_logs(&layout, theirs, header, conflict);
         let (mut lacking, logs) = (found.ours, found.to_send);
@@ -216,11 +201,8 @@ impl Node {
         let next = self.exchanges.record(nonce, peer, gossip.part, progressed, self.now);
         self.continue_exchange(nonce, next);
         self.watch_exchange(nonce);
-        if has_digest
-            && let Some(catch_up) = &mut self.seeds.catch_up
-            && let Some(request) = self.exchanges.get(nonce)
-        {
-            catch_up.record_range(request, sender, &self.members, self.now);
+        if has_digest {
+            self.record_range(nonce, sender);
         }
         if gossip.part.last {
             // A joining node asks its seed first, and has to meet other sources too (rule T2).

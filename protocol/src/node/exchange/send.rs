@@ -148,7 +148,7 @@ impl Node {
             next_part: next_part + count,
         });
         // A node that has just started cannot tell what the requester lacks (rule P14).
-        let more = train.more || is_cut || is_reply && self.may_lack_state();
+        let more = train.more || is_cut || is_reply && !self.vouches();
         let mut full = Some(header);
         let encode = |(index, give): (usize, Vec<_>)| {
             let last = !goes_on && index + 1 == count;

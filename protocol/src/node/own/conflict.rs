@@ -103,9 +103,7 @@ impl Node {
         self.update_own_timer();
         self.timers.stop(Timer::Yield);
         self.out.dirty.insert(self.config.node_id.clone());
-        if self.leaving.is_some() {
-            self.announce_leave();
-        }
+        self.announce_leave();
         self.out.notify(Notice::GenerationBumped { from, to: self.own.identity.incarnation });
     }
 

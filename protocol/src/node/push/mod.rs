@@ -95,6 +95,11 @@ impl Pushes {
         }
     }
 
+    /// The version after which the changes of a log have not been pushed yet.
+    pub(super) fn waiting_since(&self, node_id: &str) -> Option<u64> {
+        self.waiting.get(node_id).map(|change| change.since)
+    }
+
     /// Whether this log has been requested since then.
     fn has_requested_since(&self, node_id: &str, since: Timestamp) -> bool {
         self.requested.get(node_id).is_some_and(|at| *at > since)
@@ -120,10 +125,9 @@ impl Pushes {
 }
 
 impl Node {
-    /// Whether this node pushes. It does not while another process uses its id. Its leave is sent
-    /// in another way.
+    /// Whether this node pushes. It does not while another process uses its id.
     fn pushes(&self) -> bool {
-        self.config.push_fanout > 0 && self.leaving.is_none() && !self.own.is_observer()
+        self.config.push_fanout > 0 && !self.own.is_observer()
     }
 
     /// Schedules a push of this node's own writes after this version, if there are any.
@@ -139,10 +143,16 @@ impl Node {
         self.push_soon(self.config.node_id.clone(), self.own.identity.incarnation, since);
     }
 
-    /// Schedules a push of a new or restarted member that has introduced itself.
-    pub(super) fn push_newcomer(&mut self, node_id: NodeId, incarnation: Incarnation) {
+    /// Schedules a push of what a member has announced itself after this version: its start or its
+    /// leave.
+    pub(super) fn push_announcement(
+        &mut self,
+        node_id: NodeId,
+        incarnation: Incarnation,
+        since: u64,
+    ) {
         if self.pushes() {
-            self.push_soon(node_id, incarnation, 0);
+            self.push_soon(node_id, incarnation, since);
         }
     }
 

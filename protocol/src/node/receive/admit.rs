@@ -153,10 +153,8 @@ impl Node {
             }
             return Err(Dropped::OutdatedSender);
         }
-        if self.seeds.is_seed(&header.sender.node_id)
-            && let Some(catch_up) = &mut self.seeds.catch_up
-        {
-            catch_up.record_seed(&header.sender.node_id, self.now);
+        if !self.is_synced() && self.seeds.is_seed(&header.sender.node_id) {
+            self.catch_up.record_seed(&header.sender.node_id, self.now);
         }
         if is_first_part {
             if !is_train && let Some(member) = self.members.get_mut(&header.sender.node_id) {

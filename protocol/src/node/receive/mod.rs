@@ -154,6 +154,7 @@ impl Node {
             GossipKind::Push => self.after_push(&context, layout.as_ref(), progressed),
         }
         self.continue_pulling(gossip.part.last && context.kind != GossipKind::Request);
+        self.record_witness(&context);
         Ok(())
     }
 

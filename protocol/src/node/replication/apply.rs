@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::catch_up::StateAtPeer;
 use crate::event::Notice;
 use crate::id::NodeId;
 use crate::liveness::HeartbeatReport;
@@ -81,15 +82,14 @@ impl Node {
                 Ok(progressed) => progress |= progressed,
                 Err(rejected) => self.count_rejected(rejected, delta, context),
             }
-            if let Some(catch_up) = &mut self.seeds.catch_up {
-                let state = (&*delta.node_id, delta.incarnation, delta.head.version);
-                catch_up.record_state(
-                    state,
-                    &context.header.sender.node_id,
-                    &self.members,
-                    self.now,
-                );
-            }
+            let (incarnation, version) = (delta.incarnation, delta.head.version);
+            let state = StateAtPeer { owner: &delta.node_id, incarnation, version };
+            self.catch_up.record_state(
+                &context.header.sender.node_id,
+                state,
+                &self.members,
+                self.now,
+            );
         }
         progress
     }

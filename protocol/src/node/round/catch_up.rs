@@ -1,213 +1,104 @@
-//! When a node that has started has caught up with its cluster (rule P14).
-//!
-//! A seed sends or offers what the new node lacks, and says whether it has more. Once it has no more
-//! for any range of node ids, the node knows which logs to await. It awaits each for as long as its
-//! transfer makes progress.
+//! Routes between messages and [catching up](crate::catch_up).
 
-use std::collections::BTreeMap;
-use std::time::Duration;
-
-use crate::id::{Incarnation, NodeId};
-use crate::members::{Member, Members};
+use crate::catch_up::{RangeReply, StateAtPeer};
+use crate::digest::{Digest, Layout};
+use crate::id::NodeId;
+use crate::message::Header;
 use crate::node::Node;
-use crate::node::exchange::{Pending, Purpose};
-use crate::time::Timestamp;
-use crate::tuning::STALL;
-
-/// What a node that has started knows about what it lacks.
-#[derive(Clone, Debug)]
-pub(in crate::node) struct CatchUp {
-    patience: Duration,
-    /// The last seed that replied.
-    pub(in crate::node) seed: Option<NodeId>,
-    seed_replied_at: Timestamp,
-    /// When the seed last named another log, or completed the ranges.
-    progressed_at: Timestamp,
-    /// Ranges of node ids for which a seed had no more to send: start and end. Without an end, a
-    /// range includes the last member.
-    complete: BTreeMap<String, Option<String>>,
-    awaited: BTreeMap<NodeId, Awaited>,
-}
-
-/// A state that exists elsewhere.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Awaited {
-    incarnation: Incarnation,
-    version: u64,
-    /// The latest version that the seed has. Progress beyond it does not count: an owner could go
-    /// on for ever.
-    at_seed: u64,
-}
-
-impl CatchUp {
-    pub(in crate::node) fn new(interval: Duration, now: Timestamp) -> CatchUp {
-        CatchUp {
-            patience: STALL.of(interval),
-            seed: None,
-            seed_replied_at: now,
-            progressed_at: now,
-            complete: BTreeMap::new(),
-            awaited: BTreeMap::new(),
-        }
-    }
-
-    /// Whether the complete ranges cover all node ids.
-    fn covers_all(&self) -> bool {
-        let mut covered = "";
-        for (start, end) in &self.complete {
-            if **start > *covered {
-                return false;
-            }
-            let Some(end) = end else { return true };
-            covered = covered.max(end);
-        }
-        false
-    }
-
-    /// Records that a seed replied.
-    pub(in crate::node) fn record_seed(&mut self, peer: &str, now: Timestamp) {
-        if self.seed.is_none() {
-            self.progressed_at = now;
-        }
-        self.seed = Some(NodeId::from(peer));
-        self.seed_replied_at = now;
-    }
-
-    /// Whether a seed has replied, or still may. After ten intervals alone, a node counts as the
-    /// first one of its cluster.
-    pub(in crate::node) fn awaits_seed(&self, now: Timestamp) -> bool {
-        self.seed.is_some() || now.since(self.seed_replied_at) <= self.patience
-    }
-
-    /// Whether this peer can tell what this node lacks. Others may have just started too. After ten
-    /// intervals without a seed they have received enough.
-    fn counts(&self, peer: &str, now: Timestamp) -> bool {
-        self.seed.as_deref() == Some(peer) || now.since(self.seed_replied_at) > self.patience
-    }
-
-    /// This process did not run, which is not the fault of its seed.
-    pub(in crate::node) fn forgive(&mut self, pause: Duration) {
-        self.seed_replied_at = self.seed_replied_at + pause;
-        self.progressed_at = self.progressed_at + pause;
-    }
-
-    /// A peer has sent, offered or listed this state of a member.
-    pub(in crate::node) fn record_state(
-        &mut self,
-        (owner, incarnation, version): (&str, Incarnation, u64),
-        peer: &str,
-        members: &Members,
-        now: Timestamp,
-    ) {
-        let Some((owner, member)) = members.get_key_value(owner) else { return };
-        if member.incarnation != incarnation || !self.counts(peer, now) {
-            return;
-        }
-        let (new, is_final) =
-            (Awaited { incarnation, version, at_seed: version }, self.covers_all());
-        // Members can come and go.
-        let has_room = self.awaited.len() <= members.len();
-        match self.awaited.get_mut(owner) {
-            Some(known) if !is_final => *known = new.max(*known),
-            Some(known) if known.incarnation == incarnation => {
-                known.at_seed = known.at_seed.max(version);
-            }
-            None if !is_final && has_room => {
-                self.awaited.insert(owner.clone(), new);
-                self.progressed_at = now;
-            }
-            _ => {}
-        }
-    }
-
-    /// Called for each part of a reply from `peer`. After the last part, if the seed has no more,
-    /// the range of the request is complete.
-    pub(in crate::node) fn record_range(
-        &mut self,
-        request: &Pending,
-        peer: &str,
-        members: &Members,
-        now: Timestamp,
-    ) {
-        let has_range = !matches!(request.purpose, Purpose::Logs | Purpose::Leave);
-        // A seed may have logs that this node refuses, for example because they are revoked here.
-        let is_refused =
-            request.reply.is_complete() && now.since(self.progressed_at) > self.patience;
-        let is_over = request.reply.is_exhaustive() || is_refused;
-        if self.covers_all() || !self.counts(peer, now) || !has_range || !is_over {
-            return;
-        }
-        self.complete.insert(request.start.clone(), request.end.clone());
-        if !self.covers_all() {
-            return;
-        }
-        self.progressed_at = now;
-        // A seed with wire version 1 says nothing of logs that other peers are sending.
-        for (owner, member) in members.iter() {
-            let version = member.transfer.as_ref().map_or(1, |transfer| transfer.version());
-            let awaited = Awaited { incarnation: member.incarnation, version, at_seed: 0 };
-            self.awaited.entry(owner.clone()).or_insert(awaited);
-        }
-    }
-}
-
-impl Awaited {
-    /// Of a later incarnation, any state will do.
-    fn least_version(&self, member: &Member) -> u64 {
-        if member.incarnation == self.incarnation { self.version } else { 1 }
-    }
-}
+use crate::node::exchange::Purpose;
+use crate::node::transfers::has_stalled;
 
 impl Node {
+    /// Whether the snapshot contains every node and key that a seed had when it replied, within the
+    /// limits of this node, except those [that stopped arriving](Node::incomplete_at_join).
+    /// Once true, it stays true.
+    ///
+    /// If no seed has replied for ten intervals, or all have just started, any other peer takes their
+    /// place.
+    pub fn has_caught_up(&self) -> bool {
+        self.catch_up.has_joined()
+    }
+
+    /// Whether a peer that is synced itself has had nothing that this node lacks, except states of
+    /// dead nodes that exceed its limits. Unlike [`Node::has_caught_up`], this never gives up on a
+    /// state. Once true, it stays true.
+    ///
+    /// A node that [is its only seed](Node::is_its_only_seed) has nobody to wait for.
+    pub fn is_synced(&self) -> bool {
+        self.catch_up.is_synced()
+    }
+
     /// The nodes whose state this node lacked when it [caught up](Node::has_caught_up), because it
     /// exceeded the limits or had stopped arriving.
     pub fn incomplete_at_join(&self) -> &[NodeId] {
-        &self.seeds.incomplete
+        self.catch_up.incomplete()
     }
 
-    /// Ends the catching up if nothing that is awaited is still arriving. Called before each
-    /// publication.
-    pub(in crate::node) fn finish_catching_up(&mut self) {
-        let Some(catch_up) = self.seeds.catch_up.as_ref().filter(|catch_up| catch_up.covers_all())
-        else {
+    /// Whether a reply may say that this node has no more.
+    pub(in crate::node) fn vouches(&self) -> bool {
+        self.catch_up.vouches(&self.members) || self.has_resolved_seeds() && self.is_its_only_seed()
+    }
+
+    fn has_resolved_seeds(&self) -> bool {
+        !self.seeds.addrs.is_empty() || self.config.seeds.is_empty()
+    }
+
+    /// Called in each round.
+    pub(in crate::node) fn look_for_elders(&mut self) {
+        if self.is_synced() {
             return;
-        };
-        let may_begin = self.now.since(catch_up.progressed_at) < catch_up.patience;
-        let mut incomplete = Vec::new();
-        for (owner, awaited) in &catch_up.awaited {
-            let Some(member) = self.members.get(owner).filter(|member| member.is_gossiped()) else {
-                continue;
-            };
-            let least = awaited.least_version(member);
-            let is_arriving = member.incarnation == awaited.incarnation
-                && member.fetch.as_ref().map_or(0, |fetch| fetch.to()) < awaited.at_seed
-                && member
-                    .transfer
-                    .as_ref()
-                    .is_some_and(|transfer| !self.has_stalled(transfer, self.now));
-            if member.version() < least && (may_begin || is_arriving) {
-                return;
-            }
-            incomplete.extend((member.copy.version() < least).then(|| owner.clone()));
         }
-        (self.seeds.catch_up, self.seeds.incomplete) = (None, incomplete);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_node_has_caught_up_only_when_the_ranges_leave_no_gap() {
-        let mut catch_up = CatchUp::new(Duration::from_millis(500), Timestamp::ZERO);
-        let mut covers_all = |start: &str, end: Option<&str>| {
-            catch_up.complete.insert(start.to_owned(), end.map(str::to_owned));
-            catch_up.covers_all()
+        let is_new = |seed| {
+            let members = self.members.iter().map(|(_, member)| member);
+            let mut at_seed = members.filter(|member| member.contact.is_at(seed)).peekable();
+            at_seed.peek().is_some() && at_seed.all(|member| !self.catch_up.is_elder(member))
         };
-        assert!(!covers_all("m", None), "nothing is known of a to m");
-        assert!(!covers_all("", Some("f")));
-        assert!(!covers_all("g", Some("n")), "f is missing");
-        assert!(covers_all("c", Some("g")));
+        let are_seeds_new =
+            self.has_resolved_seeds() && self.view().other_seeds(&self.seeds).all(is_new);
+        self.catch_up.start_round(&self.members, are_seeds_new);
+    }
+
+    /// Records the states that the digest of a reply names, and that of its sender.
+    pub(in crate::node) fn record_listed_states(
+        &mut self,
+        header: &Header<'_>,
+        layout: &Layout,
+        digest: &Digest<'_>,
+    ) {
+        if self.is_synced() {
+            return;
+        }
+        let sender = &header.sender;
+        let listed = digest.versions.listed.iter().filter_map(|state| {
+            let member = layout.member(state.position)?;
+            let (incarnation, version) = (member.incarnation, state.version);
+            Some(StateAtPeer { owner: &member.node_id, incarnation, version })
+        });
+        let (incarnation, version) = (sender.incarnation, sender.version);
+        let own = StateAtPeer { owner: &sender.node_id, incarnation, version };
+        for state in listed.chain((!header.observer).then_some(own)) {
+            self.catch_up.record_state(&sender.node_id, state, &self.members, self.now);
+        }
+    }
+
+    /// Records the reply to a request about a range of node ids, if all its parts have arrived.
+    pub(in crate::node) fn record_range(&mut self, nonce: u64, peer: &str) {
+        let Some(request) = self.exchanges.get(nonce) else { return };
+        if request.reply.is_complete() && !matches!(request.purpose, Purpose::Logs | Purpose::Leave)
+        {
+            let reply = RangeReply {
+                start: &request.start,
+                end: request.end.as_deref(),
+                asked_at: request.reply.started,
+                has_more: !request.reply.is_exhaustive(),
+            };
+            self.catch_up.record_range(peer, reply, &self.members, self.now);
+        }
+    }
+
+    /// Called before each publication.
+    pub(in crate::node) fn review_catch_up(&mut self) {
+        let Node { catch_up, members, config, liveness, now, .. } = self;
+        catch_up.review(members, |transfer| has_stalled(transfer, config, liveness, *now), *now);
     }
 }

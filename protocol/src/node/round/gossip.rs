@@ -66,12 +66,14 @@ impl Node {
         self.own.addresses.forget_loops(self.config.gossip_interval, self.now);
         self.own.credentials.retry();
         self.out.counters.rounds += 1;
-        if self.emits_heartbeats() {
+        // A node must not be marked dead while its last writes are on their way.
+        if self.leave_outcome().is_none() {
             self.own.identity.beat(self.now);
         }
         self.rounds.rotation = self.rounds.rotation.wrapping_add(1);
         self.liveness.start_round(late, &self.members);
         self.liveness.find_suspects(&mut self.members, self.now);
+        self.look_for_elders();
         self.ask_partners();
         self.judge_suspects();
         self.revisit_aliases();
@@ -88,9 +90,8 @@ impl Node {
         let mut rng = self.rng.fork();
         let mode = self.liveness.take_mode(&mut rng);
         self.out.counters.rounds_in_doubt += u64::from(matches!(mode, Mode::Searching(_)));
-        let (view, Machines { partners, seeds, .. }) = self.split();
-        let teacher = seeds.catch_up.as_ref().and_then(|it| it.seed.as_ref());
-        let teacher = teacher.filter(|seed| view.target(seed).is_some());
+        let (view, Machines { partners, seeds, catch_up, .. }) = self.split();
+        let teacher = catch_up.seed().filter(|seed| view.target(seed).is_some());
         let seeds = view.usable_seeds(seeds).map(|it| (it, seeds.is_live(&it, view.members)));
         let plan = partners.plan(view, Demand { mode, teacher, seeds: seeds.collect() }, &mut rng);
         self.open_next();

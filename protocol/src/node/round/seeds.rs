@@ -4,41 +4,23 @@ mod search;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use crate::id::NodeId;
 use crate::members::Members;
-use crate::node::round::catch_up::CatchUp;
 use crate::node::round::seeds::search::SeedSearch;
 use crate::node::{Node, View};
-use crate::time::Timestamp;
-use crate::tuning::STALL;
 
 /// The seeds, and what they have replied.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(in crate::node) struct Seeds {
     /// Ascending.
     pub(in crate::node) addrs: Vec<SocketAddr>,
     /// Those that have replied since the start, and which node it was.
     pub(in crate::node) replied: BTreeMap<SocketAddr, NodeId>,
     pub(in crate::node) search: SeedSearch,
-    /// `None` once this node has received the state of its cluster.
-    pub(in crate::node) catch_up: Option<CatchUp>,
-    /// The logs that this node gave up waiting for.
-    pub(in crate::node) incomplete: Vec<NodeId>,
 }
 
 impl Seeds {
-    pub(in crate::node) fn new(gossip_interval: Duration, now: Timestamp) -> Seeds {
-        Seeds {
-            addrs: Vec::new(),
-            replied: BTreeMap::new(),
-            search: SeedSearch::default(),
-            catch_up: Some(CatchUp::new(gossip_interval, now)),
-            incomplete: Vec::new(),
-        }
-    }
-
     pub(in crate::node) fn set(&mut self, mut addrs: Vec<SocketAddr>) {
         addrs.sort_unstable();
         addrs.dedup();
@@ -78,16 +60,9 @@ impl View<'_> {
     }
 
     /// The seed addresses at which another node may be.
-    fn other_seeds(self, seeds: &Seeds) -> impl Iterator<Item = &SocketAddr> {
+    pub(in crate::node) fn other_seeds(self, seeds: &Seeds) -> impl Iterator<Item = &SocketAddr> {
         let own = &self.own.addresses;
         seeds.addrs.iter().filter(|addr| !own.is_own(addr) && !own.means_this_host(addr))
-    }
-
-    /// Whether a member is known at this address, and all that are have just started.
-    fn is_new(self, seed: &SocketAddr) -> bool {
-        let at_seed = self.members.iter().filter(|(_, member)| member.contact.is_at(seed));
-        let mut heartbeats = at_seed.map(|(_, member)| member.vitals.heartbeat()).peekable();
-        heartbeats.peek().is_some() && heartbeats.all(|it| it < u64::from(STALL.0))
     }
 }
 
@@ -95,16 +70,6 @@ impl Node {
     /// Whether all seed addresses are this node's own.
     pub fn is_its_only_seed(&self) -> bool {
         self.view().other_seeds(&self.seeds).next().is_none()
-    }
-
-    /// Whether the cluster may have a state that this node lacks, because it has just started. In a
-    /// new cluster, nobody has an older one: then all seeds are as new.
-    pub(in crate::node) fn may_lack_state(&self) -> bool {
-        let Some(catch_up) = &self.seeds.catch_up else { return false };
-        let view = self.view();
-        let unresolved = self.seeds.addrs.is_empty() && !self.config.seeds.is_empty();
-        catch_up.awaits_seed(self.now)
-            && (unresolved || !view.other_seeds(&self.seeds).all(|seed| view.is_new(seed)))
     }
 }
 
@@ -115,7 +80,7 @@ mod tests {
     #[test]
     fn an_address_that_is_no_longer_a_seed_has_not_replied() {
         let [first, second] = [1, 2].map(|port| SocketAddr::from(([10, 0, 0, 1], port)));
-        let mut seeds = Seeds::new(Duration::from_millis(500), Timestamp::ZERO);
+        let mut seeds = Seeds::default();
         seeds.set(vec![second, first, second]);
         seeds.record_reply(first, "a");
         seeds.record_reply(second, "b");

@@ -22,6 +22,8 @@ pub(crate) trait Logs<'a>: Copy {
     /// The header of a message from this node.
     fn header(self, nonce: u64, echo: u64) -> Header<'a>;
 
+    fn has_left(self, peer: &str) -> bool;
+
     /// What a peer lacks of a log; `None` if that is nothing.
     fn still_to_send(self, log: &PendingLog) -> Option<LogToSend<'a>>;
 }
@@ -52,8 +54,6 @@ pub(crate) struct Slice {
     pub(crate) reader: NodeId,
     pub(crate) target: Target,
     pub(crate) messages: Vec<Vec<u8>>,
-    /// They have a part of this node's own log.
-    pub(crate) has_own: bool,
     /// Entries that fit into no message: owner and version.
     pub(crate) too_large: Vec<(NodeId, u64)>,
 }
@@ -110,8 +110,10 @@ impl Source {
         let had_slot = self.slots.is_held_by(reader);
         let count = request.logs.len();
         let cursors = request.logs.into_iter().filter(|(log, _)| {
-            let is_own = log.node_id == self.own_id;
-            had_slot || !is_own || !self.hand_outs.refers(reader, log.peer.version, now)
+            let first_reader = self.hand_outs.referral(reader, log.peer.version, now);
+            had_slot
+                || log.node_id != self.own_id
+                || first_reader.is_none_or(|peer| logs.has_left(peer))
         });
         reply.set_logs(cursors.map(|(log, held)| Cursor::new(log, held)).collect());
         reply.has_more = request.wants_more || reply.logs.len() < count;
@@ -167,12 +169,11 @@ impl Source {
         let mut reply = replies.remove(replies.iter().position(|reply| reply.is_ready(link))?)?;
         let (reader, target) = (reply.reader.clone(), reply.target.clone());
         let (mut messages, mut too_large) = (Vec::new(), Vec::new());
-        let (mut len, mut is_over, mut has_own) = (0, false, false);
+        let (mut len, mut is_over) = (0, false);
         while !is_over && len < SLICE / 2 && reply.is_ready(link) {
             let sent = reply.next_message((logs, link), pins.get(&reader), &mut too_large, now);
             if let Some(own) = sent.own {
                 hand_outs.record(&reader, own, settings.interval, now);
-                has_own = true;
             }
             (len, is_over) = (len + sent.len, sent.is_last);
             messages.push(sent.bytes);
@@ -185,6 +186,6 @@ impl Source {
         } else if !reply.has_more {
             slots.release(&reader);
         }
-        Some(Slice { reader, target, messages, has_own, too_large })
+        Some(Slice { reader, target, messages, too_large })
     }
 }

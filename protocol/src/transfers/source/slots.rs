@@ -187,10 +187,10 @@ pub(super) struct HandOuts {
 }
 
 impl HandOuts {
-    /// Whether a reader with a copy of this version should get the rest from another peer.
-    pub(super) fn refers(&self, reader: &str, version: u64, now: Timestamp) -> bool {
-        let next = self.recent.iter().find(|hand_out| hand_out.version > version);
-        version > 0 && next.is_some_and(|next| now < next.until && *next.reader != *reader)
+    /// The other peer from which a reader with a copy of this version should get the rest.
+    pub(super) fn referral(&self, reader: &str, version: u64, now: Timestamp) -> Option<&NodeId> {
+        let next = self.recent.iter().find(|hand_out| hand_out.version > version)?;
+        (version > 0 && now < next.until && *next.reader != *reader).then_some(&next.reader)
     }
 
     /// A reader has got a part of this version, or the last part.

@@ -1,0 +1,123 @@
+//! A node's last writes arrive, whoever else leaves.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use chitchat::testing::{Cluster, ClusterBuilder, for_each_seed};
+use chitchat::transport::memory::Conditions;
+use chitchat::{LeaveOutcome, NodeStatus};
+use futures_util::future::join_all;
+
+const MS: Duration = Duration::from_millis(1);
+
+/// Every second seed has connections.
+async fn cluster(seed: u64, nodes: usize, latency: Range<u32>) -> Cluster {
+    let mut cluster = ClusterBuilder::new(seed, nodes)
+        .transport(move |_, plain| if seed % 2 == 1 { plain.with_connections() } else { plain })
+        .conditions(Conditions::default().with_latency(MS * latency.start..=MS * latency.end))
+        .pace(100 * MS)
+        .start()
+        .await;
+    cluster.until_converged().await;
+    cluster.run_rounds(10).await;
+    cluster
+}
+
+/// Each of the nodes sets a key, leaves and shuts down, `apart` after the one before.
+async fn leave(
+    cluster: &Cluster,
+    nodes: Range<usize>,
+    value: &str,
+    apart: Duration,
+) -> Vec<LeaveOutcome> {
+    let leaves = nodes.zip(0..).map(|(index, turn)| async move {
+        let node = cluster.node(index);
+        tokio::time::sleep(apart * turn).await;
+        node.set("last", value).unwrap();
+        let outcome = node.leave().await.unwrap();
+        node.shutdown().await.unwrap();
+        outcome
+    });
+    join_all(leaves).await
+}
+
+/// The first `stay` nodes remain, and get the last write of all others.
+async fn scale_in(mut cluster: Cluster, stay: usize, value: &str, apart: Duration) {
+    let outcomes = leave(&cluster, stay..cluster.len(), value, apart).await;
+    assert!(outcomes.iter().all(|outcome| outcome.confirmed > 0), "{outcomes:?}");
+    cluster.run_rounds(20).await;
+    for reader in 0..stay {
+        let snapshot = cluster.node(reader).snapshot();
+        let left = snapshot.with_status(NodeStatus::Left);
+        let complete = left.filter(|state| state.get("last") == Some(value));
+        assert_eq!(complete.count(), cluster.len() - stay, "{}", cluster.report());
+    }
+}
+
+fn long_value(len: u64) -> String {
+    let word = |index: u64| format!("{:016x}", index.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    (0..len / 16).map(word).collect()
+}
+
+#[test]
+fn nodes_that_leave_at_the_same_moment_lose_no_write() {
+    for_each_seed(20, async |seed| {
+        let stay = if seed % 4 < 2 { 8 } else { 5 };
+        scale_in(cluster(seed, 10, 1..3).await, stay, &long_value(20_000), Duration::ZERO).await;
+    });
+}
+
+/// The first ones are confirmed by nodes that leave a moment later.
+#[test]
+fn three_of_thirty_nodes_stay_and_see_all_others_as_left() {
+    for_each_seed(6, async |seed| {
+        let mut cluster = cluster(seed, 30, 1..3).await;
+        // Without a new write, a leave takes a single round trip.
+        for node in 3..30 {
+            cluster.node(node).set("last", "word").unwrap();
+        }
+        cluster.until_converged().await;
+        scale_in(cluster, 3, "word", MS * [0, 1, 4][seed as usize % 3]).await;
+    });
+}
+
+#[test]
+fn a_leave_takes_the_time_that_a_long_link_needs() {
+    for_each_seed(10, async |seed| {
+        scale_in(cluster(seed, 2, 200..200).await, 1, &long_value(50_000), Duration::ZERO).await;
+        scale_in(cluster(seed, 2, 300..300).await, 1, "word", Duration::ZERO).await;
+    });
+}
+
+#[test]
+fn a_lone_leave_takes_one_round_trip() {
+    for_each_seed(5, async |seed| {
+        let cluster = cluster(seed * 2, 10, 2..2).await;
+        let begin = cluster.elapsed();
+        let outcome = cluster.node(9).leave().await.unwrap();
+        assert!(outcome.confirmed >= 3 && outcome.needed == 3, "{outcome:?}");
+        assert!(cluster.elapsed() - begin <= 5 * MS, "{:?}", cluster.elapsed() - begin);
+    });
+}
+
+#[test]
+fn when_all_nodes_leave_each_is_soon_done_and_none_claims_a_confirmation() {
+    for_each_seed(6, async |seed| {
+        let cluster = cluster(seed, [3, 10, 20][seed as usize % 3], 1..3).await;
+        let begin = cluster.elapsed();
+        let outcomes = leave(&cluster, 0..cluster.len(), "word", Duration::ZERO).await;
+        assert!(outcomes.iter().all(|outcome| outcome.confirmed == 0), "{outcomes:?}");
+        assert!(cluster.elapsed() - begin < 2_500 * MS, "{outcomes:?}\n{}", cluster.report());
+    });
+}
+
+#[test]
+fn a_node_that_takes_all_peers_for_dead_still_tries_them() {
+    for_each_seed(4, async |seed| {
+        let mut cluster = cluster(seed, 3, 1..3).await;
+        cluster.isolate(2);
+        cluster.until_live(2, &[2]).await;
+        cluster.heal();
+        scale_in(cluster, 2, "word", Duration::ZERO).await;
+    });
+}

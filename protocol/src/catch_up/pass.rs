@@ -1,0 +1,217 @@
+//! One attempt to get all that the peers have.
+//!
+//! Peers send or offer what this node lacks, and say whether they have more. Once they have no more
+//! for any range of node ids, the pass knows which logs to await. It awaits each for as long as its
+//! transfer makes progress.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::id::{Incarnation, NodeId};
+use crate::members::{Member, Members};
+use crate::snapshot::NodeStatus;
+use crate::time::Timestamp;
+use crate::transfers::Transfer;
+
+/// A state of a log that a peer has.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct StateAtPeer<'a> {
+    pub(crate) owner: &'a str,
+    pub(crate) incarnation: Incarnation,
+    pub(crate) version: u64,
+}
+
+/// A whole reply about a range of node ids.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RangeReply<'a> {
+    pub(crate) start: &'a str,
+    /// Without an end, the range includes the last member.
+    pub(crate) end: Option<&'a str>,
+    pub(crate) asked_at: Timestamp,
+    pub(crate) has_more: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Pass {
+    patience: Duration,
+    /// When a peer last named another log, or completed the ranges.
+    progressed_at: Timestamp,
+    /// When a peer last sent a log whose owner this node did not admit.
+    rejected_at: Timestamp,
+    /// The start and end of the ranges that are done.
+    ranges: BTreeMap<String, Option<String>>,
+    /// A peer has vouched for each of them.
+    is_vouched: bool,
+    awaited: BTreeMap<NodeId, Awaited>,
+}
+
+/// How a pass has ended.
+pub(super) struct End {
+    /// The members whose awaited state is not in the snapshot.
+    pub(super) incomplete: Vec<NodeId>,
+    /// Peers have vouched, and all that they had has arrived, or exceeds this node's limits.
+    pub(super) is_conclusive: bool,
+}
+
+/// A state that exists elsewhere.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Awaited {
+    incarnation: Incarnation,
+    version: u64,
+    /// The latest version that a peer has. Progress beyond it does not count: an owner could go on
+    /// for ever.
+    at_peer: u64,
+}
+
+impl Pass {
+    pub(super) fn new(patience: Duration, now: Timestamp) -> Pass {
+        Pass {
+            patience,
+            progressed_at: now,
+            rejected_at: Timestamp::MIN,
+            ranges: BTreeMap::new(),
+            is_vouched: true,
+            awaited: BTreeMap::new(),
+        }
+    }
+
+    /// Whether the ranges cover all node ids.
+    fn covers_all(&self) -> bool {
+        let mut covered = "";
+        for (start, end) in &self.ranges {
+            if **start > *covered {
+                return false;
+            }
+            let Some(end) = end else { return true };
+            covered = covered.max(end);
+        }
+        false
+    }
+
+    pub(super) fn record_progress(&mut self, now: Timestamp) {
+        self.progressed_at = now;
+    }
+
+    pub(super) fn forgive(&mut self, pause: Duration) {
+        self.progressed_at = self.progressed_at + pause;
+    }
+
+    pub(super) fn record_state(
+        &mut self,
+        state: StateAtPeer<'_>,
+        members: &Members,
+        now: Timestamp,
+    ) {
+        let StateAtPeer { owner, incarnation, version } = state;
+        let known = members.get_key_value(owner);
+        let Some((owner, _)) = known.filter(|(_, member)| member.incarnation == incarnation) else {
+            self.rejected_at = now;
+            return;
+        };
+        let (new, is_final) =
+            (Awaited { incarnation, version, at_peer: version }, self.covers_all());
+        // Members can come and go.
+        let has_room = self.awaited.len() <= members.len();
+        match self.awaited.get_mut(owner) {
+            Some(known) if !is_final => *known = new.max(*known),
+            Some(known) if known.incarnation == incarnation => {
+                known.at_peer = known.at_peer.max(version);
+            }
+            None if !is_final && has_room => {
+                self.awaited.insert(owner.clone(), new);
+                self.progressed_at = now;
+            }
+            _ => {}
+        }
+    }
+
+    /// The range is done if the peer has no more. If this node `may_give_up`, it is also done when
+    /// the peer has named no further log for a long time.
+    pub(super) fn record_range(
+        &mut self,
+        reply: RangeReply<'_>,
+        may_give_up: bool,
+        members: &Members,
+        now: Timestamp,
+    ) {
+        let is_stuck = now.since(self.progressed_at) > self.patience;
+        // A peer always has more if this node rejects many logs, for example because it is full.
+        let is_vouched = !reply.has_more || is_stuck && self.rejected_at >= reply.asked_at;
+        if self.covers_all() || !(is_vouched || is_stuck && may_give_up) {
+            return;
+        }
+        self.is_vouched &= is_vouched;
+        self.ranges.insert(reply.start.to_owned(), reply.end.map(str::to_owned));
+        if !self.covers_all() {
+            return;
+        }
+        self.progressed_at = now;
+        // A peer with wire version 1 says nothing of logs that other peers are sending.
+        for (owner, member) in members.gossiped() {
+            let version = member.transfer.as_ref().map_or(1, |transfer| transfer.version());
+            let awaited = Awaited { incarnation: member.incarnation, version, at_peer: 0 };
+            self.awaited.entry(owner.clone()).or_insert(awaited);
+        }
+    }
+
+    /// `None` while a range is open, or an awaited log may still arrive.
+    pub(super) fn end(
+        &self,
+        members: &Members,
+        has_stalled: impl Fn(&Transfer) -> bool,
+        now: Timestamp,
+    ) -> Option<End> {
+        if !self.covers_all() {
+            return None;
+        }
+        let may_begin = now.since(self.progressed_at) < self.patience;
+        let mut end = End { incomplete: Vec::new(), is_conclusive: self.is_vouched };
+        for (owner, awaited) in &self.awaited {
+            // Only the next pass can show whether the peers still have a member that is gone here.
+            let Some(member) = members.get(owner) else {
+                end.is_conclusive = false;
+                continue;
+            };
+            if member.status == NodeStatus::ScheduledForDeletion {
+                continue;
+            }
+            let least = awaited.least_version(member);
+            if member.version() < least {
+                let is_arriving = member.incarnation == awaited.incarnation
+                    && member.fetch.as_ref().map_or(0, |fetch| fetch.to()) < awaited.at_peer
+                    && member.transfer.as_deref().is_some_and(|transfer| !has_stalled(transfer));
+                if may_begin || is_arriving {
+                    return None;
+                }
+                end.is_conclusive = false;
+            }
+            end.incomplete.extend((member.copy.version() < least).then(|| owner.clone()));
+        }
+        Some(end)
+    }
+}
+
+impl Awaited {
+    /// Of a later incarnation, any state will do.
+    fn least_version(&self, member: &Member) -> u64 {
+        if member.incarnation == self.incarnation { self.version } else { 1 }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_has_caught_up_only_when_the_ranges_leave_no_gap() {
+        let mut pass = Pass::new(Duration::from_secs(5), Timestamp::ZERO);
+        let mut covers_all = |start: &str, end: Option<&str>| {
+            pass.ranges.insert(start.to_owned(), end.map(str::to_owned));
+            pass.covers_all()
+        };
+        assert!(!covers_all("m", None), "nothing is known of a to m");
+        assert!(!covers_all("", Some("f")));
+        assert!(!covers_all("g", Some("n")), "f is missing");
+        assert!(covers_all("c", Some("g")));
+    }
+}

@@ -1,0 +1,226 @@
+//! The leave: when a node that leaves may stop (rule E2 in docs/algorithm.md).
+//!
+//! **A leave ends when nodes that stay have the whole log.**
+//!
+//! ```text
+//! leaving node                                                  witness
+//!    ├── the end of my log; "what do you lack of it?" ────────────►│
+//!    │◄──────────────── "nothing"; my own log is at version 7 ─────┤
+//!    │  its log up to version 7 has no leave: it stays, and has confirmed
+//! ```
+//!
+//! A witness may leave a moment after it has confirmed. So it asks its own witnesses about the logs
+//! of those who left just before, too.
+//!
+//! [`Leave`] reads a [`Network`], takes replies and the time, and returns whom to ask. It sends
+//! nothing.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use rand::RngExt;
+
+use crate::id::NodeId;
+use crate::members::{Member, Members};
+use crate::partners::Network;
+use crate::snapshot::NodeStatus;
+use crate::time::Timestamp;
+use crate::tuning::{LEAVE_ROUND_TRIPS, LEAVE_SILENCE, LONGEST_LEAVE, RETRANSMISSION};
+
+/// With three copies, a leave survives the crash of two of its witnesses.
+const ENOUGH: usize = 3;
+
+/// Twice as many are asked, so that a few silent ones cause no delay. Each may cost a handshake.
+const ASKED_AT_ONCE: usize = 2 * ENOUGH;
+
+/// The most logs of other nodes that a request names. They fit into the shortest message.
+const MAX_ENTRUSTED: usize = 64;
+
+/// The result of a leave.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[non_exhaustive]
+pub struct LeaveOutcome {
+    /// Peers that have the leave and all writes before it, and were not leaving themselves.
+    pub confirmed: usize,
+    /// How many confirmations were needed: 3, or the number of reachable live peers that stay, if
+    /// that is lower. With fewer, other nodes may see a failure instead.
+    pub needed: usize,
+}
+
+/// What is known of a peer since the leave was announced.
+#[derive(Clone, Copy, Debug, Default)]
+struct Witness {
+    turn: Turn,
+    has_answered: bool,
+    /// It lacked nothing when its own log had this version.
+    complete_at: Option<u64>,
+}
+
+/// The order in which peers are asked.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Turn {
+    /// It has answered since it was last asked.
+    Answered,
+    #[default]
+    NotAsked,
+    AskedAt(Timestamp),
+}
+
+/// A leave, from its announcement to its outcome.
+#[derive(Clone, Debug)]
+pub(crate) struct Leave {
+    interval: Duration,
+    ends_at: Timestamp,
+    announced_at: Timestamp,
+    /// The last answer of a peer that has not confirmed.
+    answered_at: Timestamp,
+    asks_at: Timestamp,
+    witnesses: BTreeMap<NodeId, Witness>,
+    /// Nodes that left just before, and may have counted on this one.
+    entrusted: Vec<NodeId>,
+    outcome: Option<LeaveOutcome>,
+}
+
+/// What a leave does next.
+#[derive(Debug)]
+pub(crate) struct Step {
+    pub(crate) ask: Vec<NodeId>,
+    /// When to call [`Leave::poll`] again, unless a message comes first.
+    pub(crate) due: Timestamp,
+}
+
+impl Leave {
+    pub(crate) fn new(members: &Members, interval: Duration, now: Timestamp) -> Leave {
+        let mut entrusted: Vec<_> = (members.gossiped())
+            .filter(|(_, member)| member.has_left() && member.changed_at > now - LONGEST_LEAVE)
+            .map(|(node_id, member)| (Reverse(member.changed_at), node_id.clone()))
+            .collect();
+        entrusted.sort_unstable();
+        entrusted.truncate(MAX_ENTRUSTED);
+        Leave {
+            interval,
+            ends_at: now + LONGEST_LEAVE,
+            announced_at: now,
+            answered_at: now,
+            asks_at: now,
+            witnesses: BTreeMap::new(),
+            entrusted: entrusted.into_iter().map(|(_, node_id)| node_id).collect(),
+            outcome: None,
+        }
+    }
+
+    /// The node has become another incarnation, whose log nobody has yet.
+    pub(crate) fn restart(&mut self, now: Timestamp) {
+        self.witnesses.clear();
+        (self.announced_at, self.answered_at, self.asks_at) = (now, now, now);
+    }
+
+    pub(crate) fn outcome(&self) -> Option<LeaveOutcome> {
+        self.outcome
+    }
+
+    /// The owners of the other logs that a witness must have.
+    pub(crate) fn entrusted(&self) -> &[NodeId] {
+        &self.entrusted
+    }
+
+    /// A member has replied to any request, or pulls a log. So it is worth asking, and waiting for.
+    pub(crate) fn record_answer(&mut self, members: &Members, peer: &str, now: Timestamp) {
+        let Some((peer, member)) = members.get_key_value(peer) else { return };
+        let witness = self.witnesses.entry(peer.clone()).or_default();
+        (witness.turn, witness.has_answered) = (Turn::Answered, true);
+        if !member.has_left() && !self.has_confirmed(peer, member) {
+            self.answered_at = now;
+        }
+    }
+
+    /// A peer whose own log has this version lacks nothing that was named at `asked_at`.
+    pub(crate) fn record_complete(&mut self, peer: &str, version: u64, asked_at: Timestamp) {
+        if let Some(witness) =
+            self.witnesses.get_mut(peer).filter(|_| asked_at >= self.announced_at)
+        {
+            // The first version counts, or a peer that writes all the time would never confirm.
+            witness.complete_at.get_or_insert(version);
+        }
+    }
+
+    fn witness(&self, peer: &NodeId) -> Witness {
+        self.witnesses.get(peer).copied().unwrap_or_default()
+    }
+
+    /// Only its log shows whether a peer was leaving too when it replied.
+    fn has_confirmed(&self, peer: &NodeId, member: &Member) -> bool {
+        let complete_at = self.witness(peer).complete_at;
+        complete_at.is_some_and(|version| member.version() >= version) && !member.has_left()
+    }
+
+    /// Ends the leave, or says whom to ask. Only members that `may_answer` are waited for. `usual` is
+    /// the round trip to those of which none is known.
+    pub(crate) fn poll<'a>(
+        &mut self,
+        network: impl Network<'a>,
+        may_answer: impl Fn(&Member) -> bool,
+        usual: Duration,
+        rng: &mut impl RngExt,
+    ) -> Step {
+        let mut step = Step { ask: Vec::new(), due: Timestamp::MAX };
+        if self.outcome.is_some() {
+            return step;
+        }
+        let now = network.now();
+        let (confirmed, mut open): (Vec<_>, Vec<_>) = (network.members().iter())
+            .filter(|(_, member)| !member.has_left() && network.is_within_reach(member))
+            .partition(|(peer, member)| self.has_confirmed(peer, member));
+        let is_expected = |member: &Member| member.is_live() && may_answer(member);
+        let live = open.iter().filter(|(_, member)| is_expected(member)).count();
+        let (confirmed, needed) = (confirmed.len(), (confirmed.len() + live).min(ENOUGH));
+        // Without any live peer, this node may have been cut off until a moment ago.
+        open.retain(|(_, member)| match needed {
+            0 => member.status != NodeStatus::ScheduledForDeletion,
+            _ => is_expected(member),
+        });
+        let gives_up_at = self.gives_up_at(&open, usual);
+        if confirmed >= ENOUGH || open.is_empty() || now >= gives_up_at {
+            self.outcome = Some(LeaveOutcome { confirmed, needed });
+            return step;
+        }
+        if now >= self.asks_at {
+            step.ask = self.choose(&open, rng, now);
+            // The pauses double, from a little more than a round trip to half an interval.
+            let least = (usual * 2).max(self.interval / 16);
+            self.asks_at = now + now.since(self.announced_at).max(least).min(self.interval / 2);
+        }
+        Step { due: self.asks_at.min(gives_up_at), ..step }
+    }
+
+    /// When the `open` witnesses have been silent for too long, or the leave reaches its limit.
+    fn gives_up_at(&self, open: &[(&NodeId, &Member)], usual: Duration) -> Timestamp {
+        let patience = |(peer, member): &(&NodeId, &Member)| {
+            let round_trips = member.contact.round_trip.unwrap_or(usual) * LEAVE_ROUND_TRIPS;
+            let patience = round_trips.max(LEAVE_SILENCE.of(self.interval));
+            // A peer that has answered may be fetching the log, and waiting for a lost packet.
+            if self.witness(peer).has_answered { patience + RETRANSMISSION } else { patience }
+        };
+        (self.answered_at + open.iter().map(patience).max().unwrap_or_default()).min(self.ends_at)
+    }
+
+    /// The peers whose turn it is.
+    fn choose(
+        &mut self,
+        open: &[(&NodeId, &Member)],
+        rng: &mut impl RngExt,
+        now: Timestamp,
+    ) -> Vec<NodeId> {
+        let mut ranked: Vec<_> = open
+            .iter()
+            .map(|(peer, _)| (self.witness(peer).turn, rng.random::<u32>(), *peer))
+            .collect();
+        ranked.sort_unstable();
+        ranked.truncate(ASKED_AT_ONCE);
+        for (.., peer) in &ranked {
+            self.witnesses.entry((*peer).clone()).or_default().turn = Turn::AskedAt(now);
+        }
+        ranked.into_iter().map(|(.., peer)| peer.clone()).collect()
+    }
+}
