@@ -1,6 +1,7 @@
 //! Tests of the test cluster for applications.
 
 mod determinism;
+mod guarantees;
 mod joining;
 mod leaving;
 mod life;

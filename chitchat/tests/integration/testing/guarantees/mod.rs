@@ -1,0 +1,53 @@
+//! One random test of docs/guarantees.md, through the public API.
+//!
+//! Most faults need two things at once. So a [`Schedule`] lets several nodes write, leave, crash,
+//! restart and join at the same moment, over slow, long and cut links. A failure is shrunk to a
+//! short schedule. `CHITCHAT_TEST_SEED=n` repeats one seed, and `CHITCHAT_TEST_SEEDS=n` runs more.
+
+mod model;
+mod reader;
+mod schedule;
+mod stage;
+
+use proptest::test_runner::{Config, RngSeed, TestCaseError, TestRunner};
+
+use schedule::Schedule;
+
+/// About 20 s in a debug build.
+const SEEDS: u64 = 100;
+
+#[test]
+fn random_schedules_keep_the_guarantees() {
+    let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect(name));
+    let seeds = match number("CHITCHAT_TEST_SEED") {
+        Some(seed) => seed..seed + 1,
+        None => 0..number("CHITCHAT_TEST_SEEDS").unwrap_or(SEEDS),
+    };
+    let failures: Vec<_> = seeds.filter_map(|seed| Some((seed, run(seed, 0).err()?))).collect();
+    let Some((first, _)) = failures.first() else { return };
+    for (seed, failure) in &failures {
+        println!("seed {seed}: {}", failure.lines().next().unwrap_or_default());
+    }
+    let shrunk = run(*first, 200).expect_err("a seed gives the same run each time");
+    panic!("{} seeds fail; the first, with CHITCHAT_TEST_SEED={first}: {shrunk}", failures.len());
+}
+
+/// Runs the schedule of a seed. After a failure, tries up to `shrinks` simpler ones.
+fn run(seed: u64, shrinks: u32) -> Result<(), String> {
+    let mut runner = TestRunner::new(Config {
+        cases: 1,
+        max_shrink_iters: shrinks,
+        rng_seed: RngSeed::Fixed(seed),
+        failure_persistence: None,
+        ..Config::default()
+    });
+    let outcome = runner.run(&Schedule::any(), |schedule| {
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
+        runtime
+            .expect("a runtime")
+            .block_on(stage::play(seed, &schedule))
+            .map_err(TestCaseError::fail)
+    });
+    outcome.map_err(|error| error.to_string())
+}
