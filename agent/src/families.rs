@@ -1,5 +1,6 @@
-//! Says over which address families a node is reached.
+//! Says over which address families a node is reached, and chooses among those of a peer.
 
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use chitchat::transport::AddressFamily;
@@ -26,4 +27,16 @@ pub(crate) fn reached_over(stats: &Stats) -> Option<String> {
     };
     let families: Vec<String> = with_names(stats).filter_map(describe).collect();
     (!families.is_empty()).then(|| format!("reached over {}", families.join(" and ")))
+}
+
+/// The private addresses of a stored peer, or all if it has none. A seed brings its network into use,
+/// and nodes of 0.1.1 have advertised public addresses beside those of their private network.
+pub(crate) fn private_or_all(addrs: &[SocketAddr]) -> impl Iterator<Item = &SocketAddr> {
+    let is_private = |addr: &SocketAddr| match addr.ip() {
+        // Some VPNs use 100.64.0.0/10.
+        IpAddr::V4(ip) => ip.is_private() || matches!(ip.octets(), [100, 64..128, ..]),
+        IpAddr::V6(ip) => ip.is_unique_local(),
+    };
+    let has_private = addrs.iter().any(is_private);
+    addrs.iter().filter(move |addr| is_private(addr) || !has_private)
 }

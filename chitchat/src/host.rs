@@ -1,17 +1,16 @@
 //! What the operating system knows about this host's addresses. Nothing here sends a packet.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
-use std::sync::Arc;
+mod routes;
+
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
 use std::time::Duration;
 
 use chitchat_protocol::HostAddr;
 use futures_core::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
-use crate::shared::Shared;
+pub(crate) use routes::follow;
 
-/// How often the host's addresses are read again.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// Duplicate address detection takes a second or two, once the link is up.
 const TENTATIVE_FOR: Duration = Duration::from_secs(30);
 const TENTATIVE_POLL: Duration = Duration::from_millis(100);
@@ -23,6 +22,7 @@ const DEPRECATED: u32 = 0x20;
 const TENTATIVE: u32 = 0x40;
 
 /// The host's IPv6 addresses with their flags. Empty on other systems than Linux.
+#[derive(Debug, Default)]
 struct Ipv6Table(Vec<(Ipv6Addr, u32)>);
 
 impl Ipv6Table {
@@ -61,75 +61,6 @@ impl Ipv6Table {
     fn is_tentative(&self, addr: &SocketAddr) -> bool {
         let IpAddr::V6(ip) = addr.ip() else { return false };
         self.has(ip, TENTATIVE) && !self.has(ip, DUPLICATE)
-    }
-}
-
-/// Whether hosts on other links could reach this address.
-fn is_routable(ip: &IpAddr) -> bool {
-    let is_link_local = match ip {
-        IpAddr::V4(ip) => ip.is_link_local(),
-        IpAddr::V6(ip) => ip.is_unicast_link_local(),
-    };
-    !is_link_local && !ip.is_loopback() && !ip.is_unspecified()
-}
-
-/// The source address of the default route. To connect a UDP socket only looks up the route.
-fn route_source(any: IpAddr) -> Option<IpAddr> {
-    let elsewhere: IpAddr = match any {
-        IpAddr::V4(_) => Ipv4Addr::new(198, 51, 100, 1).into(),
-        IpAddr::V6(_) => Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into(),
-    };
-    let socket = UdpSocket::bind((any, 0)).ok()?;
-    socket.connect((elsewhere, 9)).ok()?;
-    Some(socket.local_addr().ok()?.ip()).filter(is_routable)
-}
-
-/// For a network without a default route: the first address of an interface that is up.
-#[cfg(target_os = "linux")]
-fn interface_addr(any: IpAddr) -> Option<IpAddr> {
-    use nix::net::if_::InterfaceFlags;
-
-    let interfaces = nix::ifaddrs::getifaddrs().ok()?;
-    let running = interfaces.filter(|it| it.flags.contains(InterfaceFlags::IFF_RUNNING));
-    let mut ips = running.filter_map(|it| match any {
-        IpAddr::V4(_) => Some(IpAddr::from(it.address?.as_sockaddr_in()?.ip())),
-        IpAddr::V6(_) => Some(IpAddr::from(it.address?.as_sockaddr_in6()?.ip())),
-    });
-    ips.find(is_routable)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn interface_addr(_: IpAddr) -> Option<IpAddr> {
-    None
-}
-
-/// The host's address for each family of these sockets.
-fn host_addrs(locals: &[SocketAddr]) -> Vec<HostAddr> {
-    let of_family = |ipv4: bool| {
-        let ips = || locals.iter().map(SocketAddr::ip).filter(|ip| ip.is_ipv4() == ipv4);
-        let Some(any) = ips().find(IpAddr::is_unspecified) else {
-            return ips().find(is_routable).map(|ip| HostAddr::new(ip, false));
-        };
-        Some(match route_source(any).or_else(|| interface_addr(any))? {
-            IpAddr::V6(source) => Ipv6Table::read().host_addr(source),
-            source @ IpAddr::V4(_) => HostAddr::new(source, false),
-        })
-    };
-    [true, false].into_iter().filter_map(of_family).collect()
-}
-
-/// Keeps the node informed of its host's addresses, until it ends.
-pub(crate) async fn follow(shared: Arc<Shared>) {
-    loop {
-        let addrs = host_addrs(&shared.local_addrs);
-        match shared.core() {
-            Ok(mut core) => core.node.set_host_addrs(&addrs),
-            Err(_) => return,
-        }
-        if !shared.local_addrs.iter().any(|addr| addr.ip().is_unspecified()) {
-            return;
-        }
-        sleep(LOOK_EVERY).await;
     }
 }
 
@@ -202,11 +133,6 @@ mod tests {
             |text: &str| Ipv6Table::parse(TABLE).is_tentative(&text.parse().unwrap());
         assert!(is_tentative("[fd00:2::2]:1"));
         assert!(!is_tentative("[fd00:3::2]:1") && !is_tentative("[fd00:1::2]:1"));
-    }
-
-    #[test]
-    fn sockets_on_loopback_have_no_host_address() {
-        assert_eq!(host_addrs(&["127.0.0.1:1", "[::1]:1"].map(|a| a.parse().unwrap())), []);
     }
 
     #[test]

@@ -243,6 +243,15 @@ pub enum Notice {
         /// Whose state, from where, and how far it has come.
         transfer: TransferStatus,
     },
+    /// This node, which listens on `0.0.0.0` or `[::]`, advertises other addresses from now on.
+    AdvertisedAddrsChanged {
+        /// Before. Empty until a peer has replied.
+        from: Vec<SocketAddr>,
+        /// After.
+        to: Vec<SocketAddr>,
+        /// Why, as text for people.
+        reason: String,
+    },
 }
 
 impl Notice {
@@ -251,6 +260,7 @@ impl Notice {
         matches!(
             self,
             Notice::ForeignWrite { .. }
+                | Notice::AdvertisedAddrsChanged { .. }
                 | Notice::OwnerFrozen { .. }
                 | Notice::NodeRejected { .. }
                 | Notice::RejectedByPeer { .. }

@@ -107,7 +107,7 @@ pub use limits::{Limits, LinkLimits};
 pub use log::{Batch, DeltaEntry, DeltaOp, Head, Lease, LogDelta, Progress, Root, VersionedValue};
 #[doc(hidden)]
 pub use log::{Draft, Writes};
-pub use node::{Counters, FamilyStatus, Footprint, HostAddr, Node, NodeHealth, Transmit};
+pub use node::{Counters, FamilyStatus, Footprint, HostAddr, Node, NodeHealth, Routes, Transmit};
 pub use path::{Origin, Path, Target};
 pub use snapshot::{ClusterStateSnapshot, NodeState, NodeStatus};
 pub use time::Timestamp;

@@ -55,7 +55,7 @@ impl StoredPeers {
 
     /// The configured seeds, followed by the addresses of stored peers.
     pub(crate) fn seeds(&self, configured: &[String]) -> Vec<String> {
-        let addrs = self.missing.values().flatten();
+        let addrs = self.missing.values().flat_map(|addrs| crate::families::private_or_all(addrs));
         // Members choose their addresses, and one bad seed would keep the node from starting.
         let usable = addrs.filter(|addr| addr.port() != 0 && !addr.ip().is_unspecified());
         let stored = usable.map(ToString::to_string).filter(|seed| !configured.contains(seed));

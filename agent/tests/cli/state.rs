@@ -239,3 +239,16 @@ fn the_sample_of_version_1_opens() {
     agent.run(&["delete", "drain"]).success();
     assert_eq!(files(folder.path()).len(), 2);
 }
+
+/// 0.1.1 has stored public addresses of peers on a private network. This agent cannot send to IPv6.
+#[test]
+fn a_stored_peer_with_a_private_address_is_no_seed_at_its_public_one() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let data = json!({"b": ["[2001:db8::2]:7280", "[fd00::2]:7280"], "c": ["[2001:db8::3]:7280"]});
+    let checksum = &blake3::hash(data.to_string().as_bytes()).to_hex()[..32];
+    let file = json!({"version": 1, "checksum": checksum, "data": data});
+    fs::write(folder.path().join("peers.json"), file.to_string()).expect("written");
+    let seeds: Value =
+        serde_json::from_str(&start(folder.path(), &[]).get("/v1/seeds")).expect("JSON");
+    assert_eq!(seeds["seeds"], json!(["[fd00::2]:7280", "[2001:db8::3]:7280"]));
+}

@@ -54,7 +54,8 @@ use timers::{Timer, Timers};
 use view::View;
 
 pub use outputs::Transmit;
-pub use own::families::{FamilyStatus, HostAddr};
+pub use own::families::FamilyStatus;
+pub use own::network::{HostAddr, Routes};
 pub use stats::{Counters, Footprint, NodeHealth};
 
 /// A node of a cluster, without I/O. You pass it messages and the time, and it returns what to send

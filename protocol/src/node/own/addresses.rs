@@ -6,11 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::Config;
+use crate::event::Notice;
 use crate::id::NodeId;
-use crate::log::{KEY_ADDRS, MAX_ADDRS, canonical, encode_addrs, encode_candidates, is_link_local};
+use crate::log::{
+    KEY_ADDRS, MAX_ADDRS, canonical, decode_addrs, encode_addrs, encode_candidates, is_link_local,
+};
 use crate::members::Member;
 use crate::node::Node;
 use crate::node::own::families::Family;
+use crate::node::own::network::{HostAddr, Network, is_routable};
 use crate::time::Timestamp;
 use crate::tuning::{LOOP_LIFETIME, VOTE_LIFETIME};
 
@@ -30,6 +34,7 @@ pub(crate) struct OwnAddresses {
     /// Addresses at which our own messages came back, and when.
     loops: VecDeque<(SocketAddr, Timestamp)>,
     advertised: Vec<SocketAddr>,
+    pub(super) network: Network,
     ipv4: Family,
     ipv6: Family,
     /// A peer has replied from another address than loopback.
@@ -42,6 +47,8 @@ struct Report {
     reporter: NodeId,
     addr: SocketAddr,
     at: Timestamp,
+    /// The host's address from which it reached the reporter, if routes are known.
+    source: Option<HostAddr>,
 }
 
 impl Report {
@@ -58,6 +65,7 @@ impl OwnAddresses {
             reports: VecDeque::new(),
             loops: VecDeque::new(),
             advertised: Vec::new(),
+            network: Network::default(),
             ipv4: Family::default(),
             ipv6: Family::default(),
             has_remote_peers: false,
@@ -95,11 +103,40 @@ impl OwnAddresses {
         candidates.filter(|addr| !self.advertised.contains(addr)).collect()
     }
 
-    /// The host no longer sends from this address, so the next vote for another one wins.
-    pub(super) fn outdate_votes(&mut self, former: Option<IpAddr>) {
-        for report in self.reports.iter_mut().filter(|report| Some(report.addr.ip()) == former) {
-            report.at = Timestamp::MIN;
+    /// Gives each family the host's address on the cluster's network, or that of its socket.
+    pub(super) fn follow_host(&mut self) {
+        for ipv4 in [true, false] {
+            let sockets =
+                || self.bound.iter().map(SocketAddr::ip).filter(|ip| ip.is_ipv4() == ipv4);
+            let host = if self.bound.is_empty() || sockets().any(|ip| ip.is_unspecified()) {
+                self.network.host_addr(ipv4)
+            } else {
+                sockets().find(|ip| is_routable(*ip) && self.network.host_has(*ip))
+            };
+            // The host no longer sends from the former address, so the next vote for another wins.
+            let former = self.family_mut(ipv4).set_host(host);
+            for report in self.reports.iter_mut().filter(|report| Some(report.addr.ip()) == former)
+            {
+                report.at = Timestamp::MIN;
+            }
         }
+    }
+
+    /// A vote for an address that the host has lost must not keep out those over other interfaces.
+    pub(super) fn outdate_lost_sources(&mut self) {
+        for report in &mut self.reports {
+            if report.source.take_if(|source| !self.network.host_has(source.ip)).is_some() {
+                report.at = Timestamp::MIN;
+            }
+        }
+    }
+
+    /// Whether votes over this source count. Those over other interfaces than the cluster's do only
+    /// while there is no better one (rule P17).
+    fn counts(&self, source: Option<HostAddr>) -> bool {
+        let is_on_network = |source: HostAddr| self.network.contains(&source);
+        source.is_none_or(is_on_network)
+            || !self.reports.iter().filter_map(|report| report.source).any(is_on_network)
     }
 
     /// Whether a message to this address would come back to this node.
@@ -143,12 +180,19 @@ impl OwnAddresses {
         self.can_reach(addr) && !self.is_own(addr)
     }
 
-    /// Those of a member's addresses at which a message can reach it.
+    /// Those of a member's addresses at which a message can reach it. If one is on the cluster's
+    /// network, those on others are left out (rule P17).
     pub(crate) fn usable(&self, addrs: &Arc<[SocketAddr]>) -> Arc<[SocketAddr]> {
-        if addrs.iter().all(|addr| self.can_use(addr)) {
+        let leads_to = |addr: &SocketAddr| self.network.leads_to(*addr);
+        let has_choice = addrs.len() > 1
+            && addrs.iter().any(|addr| self.can_use(addr) && leads_to(addr) == Some(true));
+        let is_usable = |addr: &SocketAddr| {
+            self.can_use(addr) && !(has_choice && leads_to(addr) == Some(false))
+        };
+        if addrs.iter().all(is_usable) {
             return addrs.clone();
         }
-        addrs.iter().filter(|addr| self.can_use(addr)).copied().collect()
+        addrs.iter().copied().filter(is_usable).collect()
     }
 
     /// One of our own messages came back. If it was sent to a single address, that one leads here.
@@ -173,25 +217,24 @@ impl OwnAddresses {
     /// Records a peer's vote. Votes for other addresses are dropped if they are older than
     /// `max_age` or come from members that are not alive: otherwise a new address would not get a
     /// majority for a long time. True if the advertised addresses changed.
-    pub(crate) fn record_vote(
+    fn record_vote(
         &mut self,
-        reporter: &str,
-        addr: SocketAddr,
-        now: Timestamp,
+        mut vote: Report,
         max_age: Duration,
         is_live: impl Fn(&str) -> bool,
     ) -> bool {
-        let mut addr = canonical(addr);
-        if self.wildcard(addr.is_ipv4()).is_none() || addr.ip().is_unspecified() {
+        let is_open = self.wildcard(vote.addr.is_ipv4()).is_some();
+        if !is_open || vote.addr.ip().is_unspecified() || !self.counts(vote.source) {
             return false;
         }
-        addr.set_ip(self.family(addr.is_ipv4()).stable(addr.ip()));
+        vote.addr.set_ip(self.network.stable(vote.addr.ip()));
+        let addr = vote.addr;
         self.reports.retain(|report| {
-            let counts = now.since(report.at) <= max_age && is_live(&report.reporter);
-            let stays = *report.reporter != *reporter && (report.addr == addr || counts);
+            let is_current = vote.at.since(report.at) <= max_age && is_live(&report.reporter);
+            let stays = report.reporter != vote.reporter && (report.addr == addr || is_current);
             stays || !report.is_of_family(addr)
         });
-        self.reports.push_back(Report { reporter: NodeId::from(reporter), addr, at: now });
+        self.reports.push_back(vote);
         let family = || self.reports.iter().filter(|report| report.is_of_family(addr));
         if family().count() > MAX_REPORTS
             && let Some(oldest) = self.reports.iter().position(|report| report.is_of_family(addr))
@@ -201,7 +244,16 @@ impl OwnAddresses {
         self.update()
     }
 
-    fn update(&mut self) -> bool {
+    /// True if the advertised addresses changed.
+    pub(super) fn update(&mut self) -> bool {
+        let mut index = 0;
+        while let Some(report) = self.reports.get(index) {
+            if self.counts(report.source) {
+                index += 1;
+            } else {
+                self.reports.remove(index);
+            }
+        }
         let derived = self.derive();
         let changed = derived != self.advertised;
         self.advertised = derived;
@@ -245,13 +297,16 @@ impl OwnAddresses {
 
 impl Node {
     /// A reply `from` a peer has reported this node's address. If others are advertised now,
-    /// announces them. The identity stays the same.
+    /// announces them. The identity stays the same. `sent_to` is the address of the request, if that
+    /// went to whichever node is there.
     pub(in crate::node) fn record_own_address(
         &mut self,
         reporter: &str,
         from: SocketAddr,
+        sent_to: Option<SocketAddr>,
         mut addr: SocketAddr,
     ) {
+        let source = self.record_route(reporter, from, sent_to);
         let from = canonical(from);
         self.own.addresses.family_mut(from.is_ipv4()).record_reply(from, self.now);
         self.own.addresses.has_remote_peers |= !from.ip().is_loopback();
@@ -264,9 +319,20 @@ impl Node {
         }
         let max_age = VOTE_LIFETIME.of(self.config.gossip_interval);
         let is_live = |peer: &str| self.members.get(peer).is_some_and(Member::is_live);
-        if self.own.addresses.record_vote(reporter, addr, self.now, max_age, is_live) {
-            self.announce_addrs();
+        let vote =
+            Report { reporter: reporter.into(), addr: canonical(addr), at: self.now, source };
+        if self.own.addresses.record_vote(vote, max_age, is_live) {
+            self.report_addrs(format!("{reporter} sees this node at {}", canonical(addr)));
         }
+    }
+
+    /// Announces advertised addresses that have changed, and tells the operator why.
+    pub(super) fn report_addrs(&mut self, reason: String) {
+        let announced = self.own.log.state().get(KEY_ADDRS).and_then(|entry| entry.value());
+        let from = announced.map(decode_addrs).unwrap_or_default();
+        let to = self.own.addresses.advertised().to_vec();
+        self.out.notify(Notice::AdvertisedAddrsChanged { from, to, reason });
+        self.announce_addrs();
     }
 
     /// Writes the advertised addresses and the candidates to the log, if they have changed.

@@ -12,6 +12,7 @@ use rand::RngExt;
 use serde::{Deserialize, Serialize};
 
 use crate::node::exchange::Purpose;
+use crate::node::own::network::is_private;
 use crate::node::{Node, Target};
 use crate::time::Timestamp;
 use crate::tuning::Intervals;
@@ -25,29 +26,13 @@ const LONGEST_CANDIDATE_PAUSE: Intervals = Intervals(32);
 /// A family without traffic is tested this often. A test may cost a handshake.
 const RETEST_AFTER: Intervals = Intervals(1_200);
 
-/// The address from which a host reaches other hosts, in one family.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct HostAddr {
-    /// The address. For IPv6, a stable one.
-    pub ip: IpAddr,
-    /// Whether peers may see temporary addresses of the same /64 instead (RFC 8981).
-    pub has_temporaries: bool,
-}
-
-impl HostAddr {
-    /// Creates one from its fields.
-    pub fn new(ip: IpAddr, has_temporaries: bool) -> HostAddr {
-        HostAddr { ip, has_temporaries }
-    }
-}
-
 /// Whether peers reach this node over an address family for which it has a socket.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct FamilyStatus {
-    /// The host's address in this family; `None` if it has none, or if that is unknown.
+    /// The host's address in this family on the cluster's network; `None` if it has none there, or if
+    /// that is unknown.
     pub host_ip: Option<IpAddr>,
     /// The time since a peer last replied over this family; `None` if none ever has. While the
     /// other family carries the traffic, this one is tested every 1,200 gossip intervals.
@@ -59,7 +44,7 @@ pub struct FamilyStatus {
 /// What this node knows about one family.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Family {
-    host: Option<HostAddr>,
+    host: Option<IpAddr>,
     replied_at: Option<Timestamp>,
     /// Another host has replied since this one got its address.
     is_confirmed: bool,
@@ -76,21 +61,20 @@ impl Family {
         }
     }
 
-    /// The stable address, if `seen` is a temporary one of this host.
-    pub(super) fn stable(&self, seen: IpAddr) -> IpAddr {
-        match (self.host, seen) {
-            (
-                Some(HostAddr { ip: IpAddr::V6(stable), has_temporaries: true }),
-                IpAddr::V6(seen),
-            ) if stable.to_bits() >> 64 == seen.to_bits() >> 64 => stable.into(),
-            _ => seen,
+    /// Starts anew if the host's address has changed, and then returns the former one.
+    pub(super) fn set_host(&mut self, host: Option<IpAddr>) -> Option<IpAddr> {
+        let former = self.host;
+        if former == host {
+            return None;
         }
+        *self = Family { host, replied_at: self.replied_at, ..Family::default() };
+        former
     }
 
     /// The address to offer now.
     pub(super) fn candidate(&self, interval: Duration, now: Timestamp) -> Option<IpAddr> {
         let is_young = now.since(self.offered_at?) < OFFER_LIFETIME.of(interval);
-        self.host.filter(|_| is_young && !self.is_confirmed).map(|host| host.ip)
+        self.host.filter(|_| is_young && !self.is_confirmed)
     }
 
     /// Whether a test is due, if the pause between tests is at most `longest`.
@@ -101,36 +85,13 @@ impl Family {
     }
 }
 
-/// Whether other networks may use the same address (RFC 1918, RFC 6598, RFC 4193).
-fn is_private(ip: IpAddr) -> bool {
-    match ip {
-        IpAddr::V4(ip) => ip.is_private() || ip.to_bits() >> 22 == 0x6440_0000 >> 22,
-        IpAddr::V6(ip) => ip.is_unique_local(),
-    }
-}
-
 impl Node {
-    /// Sets the host's current addresses, at most one of each family. With them, a node on `0.0.0.0`
-    /// and `[::]` comes to advertise both families, even if its seeds have one. Without them, it
-    /// advertises only those over which peers happen to reply.
-    pub fn set_host_addrs(&mut self, addrs: &[HostAddr]) {
-        for ipv4 in [true, false] {
-            let host = addrs.iter().find(|host| host.ip.is_ipv4() == ipv4).copied();
-            let family = self.own.addresses.family_mut(ipv4);
-            let former = std::mem::replace(&mut family.host, host).map(|host| host.ip);
-            if former != host.map(|host| host.ip) {
-                *family = Family { host, replied_at: family.replied_at, ..Family::default() };
-                self.own.addresses.outdate_votes(former);
-            }
-        }
-    }
-
     /// The status of IPv4 and of IPv6; `None` without a socket of that family.
     pub fn families(&self, now: Timestamp) -> [Option<FamilyStatus>; 2] {
         [true, false].map(|ipv4| {
             let family = self.own.addresses.family(ipv4);
             self.own.addresses.has_socket(ipv4).then(|| FamilyStatus {
-                host_ip: family.host.map(|host| host.ip),
+                host_ip: family.host,
                 since_reply: family.replied_at.map(|at| now.since(at)),
                 unanswered_tests: family.tests,
             })
@@ -141,6 +102,10 @@ impl Node {
     pub(in crate::node) fn tend_families(&mut self) {
         if !self.out.counters.rounds.is_multiple_of(LOOK_EVERY) {
             return;
+        }
+        self.forget_routes();
+        if self.own.addresses.update() {
+            self.report_addrs("the interfaces that reach the cluster have changed".to_owned());
         }
         // A cluster on loopback stays there, and a join is not disturbed by new connections.
         if self.own.addresses.has_remote_peers && self.has_caught_up() && self.leaving.is_none() {
@@ -164,13 +129,18 @@ impl Node {
             let contact = &member.contact;
             let advertised = contact.addrs().iter().filter(|_| takes_advertised);
             // Seen from a public address, a private one is probably a stranger's.
-            let is_plausible = |addr: &&SocketAddr| is_private(host.ip) || !is_private(addr.ip());
+            let is_plausible = |addr: &&SocketAddr| is_private(host) || !is_private(addr.ip());
             let candidates = contact.candidates.iter().filter(is_plausible);
-            let all = advertised.map(|addr| (addr, true)).chain(candidates.map(|it| (it, false)));
+            let all =
+                advertised.map(|addr| (addr, true)).chain(candidates.map(|addr| (addr, false)));
             for (addr, is_advertised) in all.filter(|(addr, _)| addr.is_ipv4() == ipv4) {
-                if addr.ip() != host.ip && !addr.ip().is_loopback() && own.can_use(addr) {
+                if addr.ip() != host && !addr.ip().is_loopback() && own.can_use(addr) {
                     let merit = takes_best.then(|| (contact.reach.answers(now), is_advertised));
-                    chosen = chosen.max(Some((merit, self.rng.random::<u32>(), *addr)));
+                    let choice = Some((merit, self.rng.random::<u32>(), *addr));
+                    // The route comes last, because it may cost system calls.
+                    if choice > chosen && own.network.leads_to(*addr) != Some(false) {
+                        chosen = choice;
+                    }
                 }
             }
         }

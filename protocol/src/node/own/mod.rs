@@ -6,6 +6,7 @@ pub(super) mod credential;
 pub(super) mod families;
 pub(super) mod identity;
 pub(super) mod leave;
+pub(super) mod network;
 pub(super) mod wall_clock;
 pub(super) mod writes;
 mod zones;

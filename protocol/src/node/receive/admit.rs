@@ -162,7 +162,7 @@ impl Node {
                 member.contact.round_trip = Some(smoothed(member.contact.round_trip, elapsed));
             }
             if let Some(addr) = header.your_addr {
-                self.record_own_address(&header.sender.node_id, origin.path.remote, addr);
+                self.record_own_address(&header.sender.node_id, origin.path.remote, sent_to, addr);
             }
         }
         if gossip.have.as_ref().is_some_and(|have| have.scope == Scope::UnknownSet) {

@@ -86,7 +86,7 @@ impl Network {
         ip(&format!("-n {switch} link set bridge up"))?;
         // Check now that both address families and all device types are available.
         let probe = self.namespace("probe")?;
-        self.plug(&probe, "probe")?;
+        self.plug(&probe, "probe", "eth0")?;
         ip(&format!("-n {probe} addr add 10.77.255.254/16 dev eth0"))?;
         ip(&format!("-n {probe} addr add fd77::ffff/64 dev eth0 nodad"))?;
         Ok(())
@@ -100,13 +100,15 @@ impl Network {
         Ok(namespace)
     }
 
-    fn plug(&self, namespace: &str, name: &str) -> Result<(), String> {
+    fn plug(&self, namespace: &str, name: &str, interface: &str) -> Result<(), String> {
         let switch = format!("{}switch", self.prefix);
         // With a prefix, because `ip` would take some short names for keywords.
         let port = format!("port-{name}");
-        ip(&format!("-n {switch} link add {port} type veth peer name eth0 netns {namespace}"))?;
+        ip(&format!(
+            "-n {switch} link add {port} type veth peer name {interface} netns {namespace}"
+        ))?;
         ip(&format!("-n {switch} link set {port} master bridge up"))?;
-        ip(&format!("-n {namespace} link set eth0 up"))?;
+        ip(&format!("-n {namespace} link set {interface} up"))?;
         Ok(())
     }
 
@@ -139,11 +141,26 @@ impl Network {
                 host.set(&format!("net/ipv6/conf/{which}/disable_ipv6"), "1");
             }
         }
-        self.plug(&host.namespace, name).expect("what worked for the probe works");
+        self.plug(&host.namespace, name, "eth0").expect("what worked for the probe works");
         for addr in addrs {
             host.add_addr(addr);
         }
         host
+    }
+
+    /// Gives a host another interface on the switch, with one address such as `172.17.0.1/16`.
+    /// `port` is a short name that no host has.
+    pub(crate) fn add_interface(&self, host: &Host, port: &str, interface: &str, addr: &str) {
+        // All interfaces share the switch, and each must answer only for its own addresses.
+        host.set("net/ipv4/conf/all/arp_ignore", "1");
+        self.plug(&host.namespace, port, interface).expect("what worked for the probe works");
+        let flags = if addr.contains(':') {
+            host.set(&format!("net/ipv6/conf/{interface}/disable_ipv6"), "0");
+            " nodad"
+        } else {
+            ""
+        };
+        host.ip(&format!("addr add {addr} dev {interface}{flags}"));
     }
 }
 
@@ -165,7 +182,7 @@ impl Host {
         ip(&format!("-n {} {args}", self.namespace)).unwrap_or_else(|why| panic!("{why}"));
     }
 
-    fn set(&self, variable: &str, value: &str) {
+    pub(crate) fn set(&self, variable: &str, value: &str) {
         let write = format!("echo {value} > /proc/sys/{variable}");
         run("ip", &["netns", "exec", &self.namespace, "sh", "-c", &write])
             .unwrap_or_else(|why| panic!("{why}"));

@@ -1,0 +1,216 @@
+//! Tells the node which addresses and interfaces its host has, and which of them lead to a peer.
+
+use std::collections::HashMap;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use chitchat_protocol::{HostAddr, Routes};
+use tokio::time::sleep;
+
+use super::Ipv6Table;
+use crate::shared::Shared;
+
+/// How often the host's addresses are read again, and cached routes are dropped.
+const LOOK_EVERY: Duration = Duration::from_secs(10);
+/// Members choose their addresses, so the cache needs a limit. This holds 8,000 dual-stack members.
+const MAX_CACHED: usize = 16_384;
+/// Addresses for documentation (RFC 5737, RFC 3849), to which only a default route leads.
+const ELSEWHERE: [IpAddr; 2] = [
+    IpAddr::V4(Ipv4Addr::new(198, 51, 100, 1)),
+    IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
+];
+/// How Docker, Podman, CNI plugins, libvirt, LXC, LXD and Incus name the bridges to their guests.
+const LOCAL_BRIDGES: [&str; 7] = ["docker", "podman", "cni", "virbr", "lxcbr", "lxdbr", "incusbr"];
+
+#[derive(Debug, Default)]
+struct HostRoutes(Mutex<Tables>);
+
+#[derive(Debug, Default)]
+struct Tables {
+    /// Each address with the name of its interface. Those of the default routes come first.
+    interfaces: Vec<(IpAddr, String)>,
+    ipv6: Ipv6Table,
+    cache: HashMap<SocketAddr, Option<HostAddr>>,
+}
+
+impl Tables {
+    /// `sources` are addresses from which the host has sent, for systems that list no interfaces.
+    fn read(sources: Vec<IpAddr>) -> Tables {
+        let defaults = ELSEWHERE.map(|ip| route_source((ip, 9).into()));
+        let defaults: Vec<IpAddr> = defaults.into_iter().flatten().collect();
+        let mut interfaces = list_interfaces().unwrap_or_else(|| {
+            let is_present = |ip: &IpAddr| UdpSocket::bind((*ip, 0)).is_ok();
+            guess_interfaces(&defaults, sources.into_iter().filter(is_present))
+        });
+        interfaces.retain(|(ip, _)| !ip.is_loopback());
+        interfaces.sort_by_key(|(ip, _)| !defaults.contains(ip));
+        Tables { interfaces, ipv6: Ipv6Table::read(), cache: HashMap::new() }
+    }
+
+    fn ips(&self) -> Vec<IpAddr> {
+        self.interfaces.iter().map(|(ip, _)| *ip).collect()
+    }
+
+    fn describe(&self, ip: IpAddr, interface: &str) -> HostAddr {
+        let mut addr = match ip {
+            IpAddr::V6(ip) => self.ipv6.host_addr(ip),
+            IpAddr::V4(_) => HostAddr::new(ip, false),
+        };
+        // The name, because a VPN's interface gets a new index each time that it comes up.
+        let mut hasher = DefaultHasher::new();
+        interface.hash(&mut hasher);
+        (addr.interface, addr.is_local_bridge) = (hasher.finish(), is_local_bridge(interface));
+        addr
+    }
+
+    fn find(&self, ip: IpAddr) -> Option<HostAddr> {
+        let (_, interface) = self.interfaces.iter().find(|(other, _)| *other == ip)?;
+        Some(self.describe(ip, interface))
+    }
+}
+
+impl HostRoutes {
+    fn tables(&self) -> MutexGuard<'_, Tables> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Reads the host's addresses again, and returns them.
+    fn look(&self) -> Vec<HostAddr> {
+        let known = self.tables().ips();
+        let tables = Tables::read(known);
+        let addrs = tables.interfaces.iter().map(|(ip, name)| tables.describe(*ip, name)).collect();
+        *self.tables() = tables;
+        addrs
+    }
+}
+
+impl Routes for HostRoutes {
+    fn source_for(&self, peer: SocketAddr) -> Option<HostAddr> {
+        let source = route_source(peer)?;
+        let mut tables = self.tables();
+        tables.find(source).or_else(|| {
+            // The address is newer than the last look.
+            *tables = Tables::read([tables.ips(), vec![source]].concat());
+            tables.find(source)
+        })
+    }
+
+    fn cached_source_for(&self, peer: SocketAddr) -> Option<HostAddr> {
+        if let Some(cached) = self.tables().cache.get(&peer) {
+            return *cached;
+        }
+        let source = self.source_for(peer);
+        let cache = &mut self.tables().cache;
+        if cache.len() < MAX_CACHED {
+            cache.insert(peer, source);
+        }
+        source
+    }
+}
+
+/// The source address of a route, unless it is loopback. To connect a UDP socket sends nothing.
+fn route_source(peer: SocketAddr) -> Option<IpAddr> {
+    let any: IpAddr = match peer {
+        _ if peer.ip().is_loopback() => return None,
+        SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+        SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+    };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect(peer).ok()?;
+    let source = socket.local_addr().ok()?.ip().to_canonical();
+    Some(source).filter(|ip| !ip.is_loopback() && !ip.is_unspecified())
+}
+
+#[cfg(target_os = "linux")]
+fn list_interfaces() -> Option<Vec<(IpAddr, String)>> {
+    let entries = nix::ifaddrs::getifaddrs().ok()?.filter_map(|entry| {
+        let address = entry.address?;
+        let ipv4 = address.as_sockaddr_in().map(|addr| IpAddr::from(addr.ip()));
+        let ip = ipv4.or_else(|| address.as_sockaddr_in6().map(|addr| addr.ip().into()))?;
+        // `eth0:1` is a label for an address of `eth0`.
+        Some((ip, entry.interface_name.split(':').next()?.to_owned()))
+    });
+    Some(entries.collect())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn list_interfaces() -> Option<Vec<(IpAddr, String)>> {
+    None
+}
+
+/// Without a list, the default routes count as one interface, and each other source as its own.
+fn guess_interfaces(
+    defaults: &[IpAddr],
+    sources: impl Iterator<Item = IpAddr>,
+) -> Vec<(IpAddr, String)> {
+    let others = sources.filter(|ip| !defaults.contains(ip)).map(|ip| (ip, ip.to_string()));
+    defaults.iter().map(|ip| (*ip, "default".to_owned())).chain(others).collect()
+}
+
+fn is_local_bridge(interface: &str) -> bool {
+    // Docker names the bridge of a custom network after the first 12 digits of its id.
+    let is_network_id =
+        |id: &str| id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    LOCAL_BRIDGES.iter().any(|prefix| interface.starts_with(prefix))
+        || interface.strip_prefix("br-").is_some_and(is_network_id)
+}
+
+/// Keeps the node informed of its host's addresses, until it ends. The first time is before this
+/// returns, so that no message of the node precedes it.
+pub(crate) fn follow(shared: Arc<Shared>) -> impl Future<Output = ()> {
+    let routes = Arc::new(HostRoutes::default());
+    // Specific listen addresses leave nothing to choose.
+    let has_wildcard = shared.local_addrs.iter().any(|addr| addr.ip().is_unspecified());
+    let addrs = if has_wildcard {
+        routes.look()
+    } else {
+        shared.local_addrs.iter().map(|addr| HostAddr::new(addr.ip(), false)).collect()
+    };
+    if let Ok(mut core) = shared.core() {
+        if has_wildcard {
+            core.node.set_routes(routes.clone());
+        }
+        core.node.set_host_addrs(&addrs);
+    }
+    async move {
+        if !has_wildcard {
+            return;
+        }
+        loop {
+            sleep(LOOK_EVERY).await;
+            let addrs = routes.look();
+            let Ok(mut core) = shared.core() else { return };
+            core.node.set_host_addrs(&addrs);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn loopback_is_no_address_of_the_host() {
+        let routes = HostRoutes::default();
+        assert!(routes.look().iter().all(|addr| !addr.ip.is_loopback()));
+        assert_eq!(routes.source_for("127.0.0.1:1".parse().unwrap()), None);
+    }
+
+    #[test]
+    fn a_bridge_to_the_local_network_is_not_taken_for_one_to_containers() {
+        assert!(["docker0", "br-3f2a9c01b7de", "virbr0"].into_iter().all(is_local_bridge));
+        assert!(!["br0", "br-lan", "vmbr0", "wg0"].into_iter().any(is_local_bridge));
+    }
+
+    #[test]
+    fn without_a_list_of_interfaces_only_the_default_routes_share_one() {
+        let [ipv4, ipv6, vpn] =
+            ["192.0.2.1", "2001:db8::1", "10.9.0.1"].map(|ip| ip.parse::<IpAddr>().unwrap());
+        let interfaces = guess_interfaces(&[ipv4, ipv6], [ipv4, vpn].into_iter());
+        let tables = Tables { interfaces, ..Tables::default() };
+        let interface = |ip| tables.find(ip).unwrap().interface;
+        assert!(interface(ipv4) == interface(ipv6) && interface(ipv4) != interface(vpn));
+    }
+}
