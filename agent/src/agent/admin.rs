@@ -13,7 +13,8 @@ use chitchat::ChitchatHandle;
 use chitchat_admin::api::{METRICS_IP, METRICS_PORT};
 use chitchat_admin::{Access, Admin, serve, serve_on_own_thread};
 use serde_json::{Value, json};
-use tokio::net::{TcpListener, UnixListener};
+use socket2::SockRef;
+use tokio::net::{TcpListener, TcpSocket, UnixListener};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -23,6 +24,8 @@ use crate::exit::Failure;
 
 /// Full control for the owner and the group, and no access for others.
 const SOCKET_MODE: u32 = 0o660;
+/// Connections that may wait to be accepted. Enough for all scrapers and probes at once.
+const BACKLOG: u32 = 1_024;
 
 /// Opened before the node starts, so that every running node can be administered.
 pub(super) struct Listeners {
@@ -59,7 +62,7 @@ impl Listeners {
         let http = match config.http {
             None => None,
             Some(addr) => {
-                Some(super::http::bind(addr, TcpListener::bind).await.map_err(|error| {
+                Some(super::http::bind(addr, async |addr| listen(addr)).await.map_err(|error| {
                     Failure::failed(format!(
                         "cannot serve HTTP on {addr}: {error}; set another `http` in [admin]"
                     ))
@@ -152,6 +155,18 @@ impl Served {
         drop(self.ending);
         self.servers.join_all().await;
     }
+}
+
+/// Whatever the system's default is, an IPv6 socket also accepts IPv4.
+fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if addr.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    if addr.is_ipv6() {
+        SockRef::from(&socket).set_only_v6(false)?;
+    }
+    // A restart must not wait for the connections of the last run to time out.
+    socket.set_reuseaddr(true)?;
+    socket.bind(addr)?;
+    socket.listen(BACKLOG)
 }
 
 fn open_socket(path: &Path) -> io::Result<UnixListener> {

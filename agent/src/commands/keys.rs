@@ -150,7 +150,8 @@ fn key_values(words: &[String]) -> Result<Vec<(&str, String)>, Failure> {
                 return Ok(pairs);
             }
             output::notice(&format!(
-                "warning: this sets the key {word:?} to the input; did you mean `{meant}`?"
+                "warning: this sets the key {word:?} to the input; did you mean `{meant}`? In a loop \
+                 that reads lines, add `</dev/null`, or this takes the remaining ones"
             ));
             Ok(vec![(word, value)])
         }

@@ -1,9 +1,11 @@
 //! Settings and commands as people type them, and inputs beyond the limits.
 
 use std::fs::{self, File, Permissions};
+use std::io::{Seek as _, Write as _};
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
+use std::process::Command;
 
 use serde_json::json;
 
@@ -235,4 +237,35 @@ async fn the_http_address_of_the_manifests_serves_both_families_and_needs_no_ipv
         run(&mut chitchat(["members", "--url", &format!("http://{host}:{}", addr.port())]))
             .success();
     }
+}
+
+/// In a network namespace of its own, because the setting belongs to the whole host.
+#[test]
+fn the_unspecified_http_address_serves_ipv4_where_ipv6_sockets_default_to_ipv6_only() {
+    let prepare = "ip link set lo up && echo 1 >/proc/sys/net/ipv6/bindv6only";
+    let probe = Command::new("unshare").args(["--net", "sh", "-c", prepare]).output();
+    if !probe.is_ok_and(|probe| probe.status.success()) {
+        let _ = writeln!(std::io::stderr(), "skipped: network namespaces cannot be used here");
+        return;
+    }
+    let (binary, folder) = (env!("CARGO_BIN_EXE_chitchat"), tempfile::tempdir().expect("a folder"));
+    let mut command = Command::new("unshare");
+    command.args(["--net", "sh", "-c", &format!("{prepare} && exec \"$@\""), "sh", binary]);
+    command.args(crate::agent::command(folder.path(), "a").get_args());
+    let agent =
+        Agent::start_command(command.args(["--transport=udp", "--admin-http=[::]:0"]), folder);
+    let addr: SocketAddr =
+        serde_json::from_value(agent.started["http"].clone()).expect("an address");
+    let mut client = Command::new("nsenter");
+    client.args(["--net", "--target", &agent.process.id().to_string(), binary, "members", "--url"]);
+    run(client.arg(format!("http://127.0.0.1:{}", addr.port()))).success();
+}
+
+#[test]
+fn a_pair_that_takes_the_input_of_a_loop_as_its_value_shows_the_remedy() {
+    let agent = Agent::start("a", &[]);
+    let mut lines = tempfile::tempfile().expect("a file");
+    lines.write_all(b"y=2\n").and_then(|()| lines.rewind()).expect("written");
+    let ended = run(chitchat(["set", "x=1", "--socket"]).arg(agent.socket()).stdin(lines));
+    assert!(ended.err.contains("loop") && ended.err.contains("</dev/null"), "{ended:?}");
 }
