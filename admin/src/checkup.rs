@@ -4,12 +4,16 @@
 //! the log and the service manager all read it, so that they cannot disagree. It is computed when
 //! it is asked for.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use chitchat::{ChitchatHandle, JoinReport, NodeId, NodeStatus};
+use chitchat::{
+    ChitchatHandle, ClusterStateSnapshot, JoinReport, NodeHealth, NodeId, NodeState, NodeStatus,
+    Stats,
+};
 use futures_util::FutureExt as _;
 use tokio::task::unconstrained;
 use tokio::time::Instant;
@@ -20,6 +24,9 @@ use crate::rejections::{Cause, Rejections};
 
 /// If no seed responds for this long, the node counts as the first member.
 const ALONE_AFTER: Duration = Duration::from_secs(10);
+/// A node to which no peer has replied for this many gossip intervals, and for `ALONE_AFTER`, is not
+/// heard. It sends a request in each, and its peers have marked it dead after about six.
+const UNHEARD_AFTER: u32 = 20;
 /// Maximum number of nodes or seeds that are named.
 const MAX_NAMED: usize = 5;
 
@@ -83,6 +90,9 @@ impl Checkup {
             let remedy = "start more, or lower `ready_min_nodes`";
             findings.push(Finding::new(ProblemKind::TooFewNodes, reason, remedy).may_pass());
         }
+        if findings.iter().all(|finding| finding.problem.kind != ProblemKind::Expired) {
+            findings.extend(self.expiry().map(|finding| finding.blocks(false)));
+        }
         findings.extend(self.oversized_states());
         findings.extend(self.store.as_ref().and_then(|store| store.fault()).map(|fault| {
             let reason = "the state folder cannot be written";
@@ -98,7 +108,8 @@ impl Checkup {
 
     /// Why no other node gets this node's writes, unless it has only just started.
     pub(crate) fn held_back(&self) -> Option<ProblemKind> {
-        let problems = self.isolation(self.has_caught_up()).into_iter().map(|it| it.problem);
+        let problems =
+            self.isolation(self.has_caught_up()).into_iter().map(|finding| finding.problem);
         problems.filter(|problem| problem.level == Level::Bad).map(|problem| problem.kind).next()
     }
 
@@ -145,29 +156,103 @@ impl Checkup {
             _ => {}
         }
         // With a live peer, a rejection is about one link, or about a stranger.
-        let is_alone = snapshot.live_nodes().nth(1).is_none();
-        let rejections = if is_alone { self.rejections.recent() } else { Vec::new() };
-        if !rejections.is_empty() {
-            let finding = |(cause, details)| rejection(cause, caught_up).details(details);
-            return rejections.into_iter().map(finding).collect();
+        if snapshot.live_nodes().nth(1).is_some() && !self.is_unheard() {
+            return Vec::from_iter((!caught_up).then(|| self.joining(snapshot.seeds())));
         }
-        if caught_up { Vec::new() } else { vec![self.joining(snapshot.seeds())] }
+        let finding = |(cause, details)| rejection(cause, caught_up).details(details);
+        let mut findings: Vec<_> = self.rejections.recent().into_iter().map(finding).collect();
+        if findings.is_empty() {
+            findings.extend(self.lost_peers(&snapshot));
+            findings.extend((!caught_up).then(|| self.joining(snapshot.seeds())));
+        }
+        // It explains the others. A node that is alone by design is not cut off by it.
+        if !findings.is_empty()
+            && let Some(expiry) = self.expiry()
+        {
+            findings.insert(0, expiry);
+        }
+        findings
+    }
+
+    /// Whether peers that once replied have all stopped. They may still look alive: without
+    /// connections, their own requests arrive even if nothing leaves this host.
+    fn is_unheard(&self) -> bool {
+        let Stats { ipv4, ipv6, .. } = self.node.stats();
+        let since_reply = ipv4.iter().chain(&ipv6).filter_map(|family| family.since_reply).min();
+        let limit = self.node.gossip_interval().saturating_mul(UNHEARD_AFTER).max(ALONE_AFTER);
+        let has_replied = |state: &Arc<NodeState>| {
+            self.health_of(state).is_some_and(|health| health.round_trip.is_some())
+        };
+        since_reply.is_some_and(|silence| silence > limit)
+            && self.node.snapshot().live_nodes().any(has_replied)
+    }
+
+    fn health_of(&self, state: &NodeState) -> Option<NodeHealth> {
+        self.node.node_health(state.id().node_id.as_str()).ok().flatten()
+    }
+
+    /// For a node that no peer replies to. It cannot tell whether it is cut off or the last
+    /// survivor, so it stays ready.
+    fn lost_peers(&self, snapshot: &ClusterStateSnapshot) -> Option<Finding> {
+        let is_lost = |state: &&Arc<NodeState>| match state.status() {
+            NodeStatus::Left => false,
+            NodeStatus::ScheduledForDeletion => {
+                self.health_of(state).is_some_and(|health| !health.has_left)
+            }
+            _ => !snapshot.is_self(state.id()),
+        };
+        let lost: Vec<_> = snapshot.nodes().filter(is_lost).take(MAX_NAMED + 1).collect();
+        if lost.is_empty() {
+            return None;
+        }
+        let theirs = lost.iter().flat_map(|state| state.advertise_addrs().iter());
+        let ports = theirs.chain(self.node.local_addrs()).map(|addr| addr.port()).collect();
+        let remedy = format!(
+            "check this node's own network first, then that its peers are running, and that {}",
+            self.firewall_advice(ports)
+        );
+        let names: Vec<_> = lost.iter().map(|state| state.id().node_id.to_string()).collect();
+        let finding =
+            Finding::new(ProblemKind::Isolated, "this node has lost all its peers", &remedy);
+        Some(finding.details(listed(&names)).blocks(false))
+    }
+
+    fn expiry(&self) -> Option<Finding> {
+        let expires_at = self.node.stats().transport.credentials_expire_at?;
+        let remedy = "issue a new one, and check this host's clock";
+        (expires_at < SystemTime::now()).then(|| {
+            Finding::new(ProblemKind::Expired, "this node's certificate has expired", remedy)
+        })
+    }
+
+    /// Such as `no firewall blocks UDP port 7280`.
+    fn firewall_advice(&self, ports: BTreeSet<u16>) -> String {
+        let protocol = self.node.stats().transport.ip_protocol;
+        let protocol = protocol.map(|name| format!("{name} ")).unwrap_or_default();
+        let ports: Vec<_> = ports.iter().map(u16::to_string).collect();
+        let plural = if ports.len() == 1 { "" } else { "s" };
+        format!("no firewall blocks {protocol}port{plural} {}", listed(&ports))
+            .trim_end()
+            .to_owned()
     }
 
     fn joining(&self, seeds: &[String]) -> Finding {
-        if self.join_report().is_some() || self.node.health().is_ok_and(|it| !it.is_empty()) {
+        if self.join_report().is_some()
+            || self.node.health().is_ok_and(|members| !members.is_empty())
+        {
             let reason = "the state of the cluster has not arrived yet";
             let remedy = "wait, or see /v1/transfers for its progress";
             return Finding::new(ProblemKind::Joining, reason, remedy).may_pass();
         }
-        let remedy = "check that a seed is running, and that no firewall blocks its port";
+        let ports = seeds.iter().filter_map(|seed| seed.rsplit_once(':')?.1.parse().ok()).collect();
+        let remedy =
+            &format!("check that a seed is running, and that {}", self.firewall_advice(ports));
         let finding = if self.since.elapsed() < ALONE_AFTER {
             Finding::new(ProblemKind::Alone, "no seed has responded yet", remedy).may_pass()
         } else {
             Finding::new(ProblemKind::Alone, "no seed has responded", remedy).blocks(false)
         };
-        let more = if seeds.len() > MAX_NAMED { ", …" } else { "" };
-        finding.details(seeds[..seeds.len().min(MAX_NAMED)].join(", ") + more)
+        finding.details(listed(seeds))
     }
 
     /// The nodes whose state exceeds a limit of this one, with the limit.
@@ -190,6 +275,12 @@ impl Checkup {
             finding.blocks(false)
         })
     }
+}
+
+/// The first few names.
+fn listed(names: &[String]) -> String {
+    let more = if names.len() > MAX_NAMED { ", …" } else { "" };
+    names[..names.len().min(MAX_NAMED)].join(", ") + more
 }
 
 /// Strangers can make this node reject them, so that takes no working node out of service.

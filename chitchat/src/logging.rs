@@ -190,6 +190,7 @@ pub(crate) fn notice_line(notice: &Notice) -> Line {
         Notice::NoNotary => Line::state("no notary", notice),
         Notice::UnsignedState { peer } => Line::state("unsigned state", notice).by(peer),
         Notice::TwoHistories { id, .. } => Line::state("two histories", id).by(&id.node_id),
+        Notice::AdvertisedAddrsChanged { .. } => Line::event("advertised addresses", 16),
         _ => Line::event("other notice", 1),
     }
 }
@@ -300,6 +301,9 @@ pub(crate) fn write_notice(notice: &Notice, suppressed: u64) {
             "node signed two different states as one version: it runs twice from one memory image, \
              or it lies"
         ),
+        Notice::AdvertisedAddrsChanged { from, to, reason } => tracing::info!(
+            ?from, ?to, %reason, suppressed, "this node advertises new addresses"
+        ),
         other => tracing::warn!(notice = ?other, suppressed, "notice"),
     }
 }
@@ -346,11 +350,13 @@ pub(crate) fn report_line(report: &Report, joined: bool) -> Option<Line> {
     }
 }
 
-/// Writes a report that has a line.
-pub(crate) fn write_report(report: &Report, suppressed: u64) {
+/// Writes a report that has a line. `ip_protocol` is that of the transport, if it names one.
+pub(crate) fn write_report(report: &Report, ip_protocol: Option<&str>, suppressed: u64) {
     match report {
         Report::Unreachable { addr, reason, .. } => tracing::warn!(
-            %addr, %reason, suppressed, "seed is unreachable: retrying until one responds"
+            %addr, %reason, suppressed,
+            firewall_must_allow = ip_protocol.map(|name| format!("{name} port {}", addr.port())),
+            "seed is unreachable: retrying until one responds"
         ),
         Report::RejectedByPeer { node_id, addr, reason } => tracing::warn!(
             peer = node_id.as_deref(), %addr, %reason, suppressed, "connection rejected by peer"

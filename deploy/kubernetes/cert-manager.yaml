@@ -50,6 +50,9 @@ spec:
             - name: CHITCHAT_NODE
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - { name: CHITCHAT_SEEDS, value: "chitchat:7280" }
+            # A new pod may get outdated addresses from DNS. A rollout must wait until it has found a
+            # peer. For a single replica, set 1.
+            - { name: CHITCHAT_READY_MIN_NODES, value: "2" }
             - { name: CHITCHAT_TLS_CA, value: /tls/ca.crt }
             - { name: CHITCHAT_TLS_CERT, value: /tls/tls.crt }
             - { name: CHITCHAT_TLS_KEY, value: /tls/tls.key }

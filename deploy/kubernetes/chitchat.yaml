@@ -51,6 +51,9 @@ spec:
             - name: CHITCHAT_NODE
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - { name: CHITCHAT_SEEDS, value: "chitchat:7280" }
+            # A new pod may get outdated addresses from DNS. A rollout must wait until it has found a
+            # peer. For a single replica, set 1.
+            - { name: CHITCHAT_READY_MIN_NODES, value: "2" }
             # A mounted file, unlike a variable, follows changes of the Secret.
             - { name: CHITCHAT_SECRET_FILE, value: /secret/secret }
             # IPv4 and IPv6, because the kubelet probes the pod's primary address.

@@ -174,6 +174,7 @@ pub(crate) fn verify(
 
 impl Protocol for Quic {
     const NAME: &'static str = "quic";
+    const IP_PROTOCOL: Option<&'static str> = Some("UDP");
     type Wire = QuicWire;
     type Stream = (Connection, ConnectionGuard);
 

@@ -180,6 +180,7 @@ impl Tcp {
 
 impl Protocol for Tcp {
     const NAME: &'static str = "tcp";
+    const IP_PROTOCOL: Option<&'static str> = Some("TCP");
     type Wire = TcpWire;
     /// The stream, and bytes that were read from it during the handshake.
     type Stream = (Stream, BytesMut);

@@ -140,6 +140,7 @@ impl Shared {
         let mut stats = self.counters.snapshot();
         stats.send_queue_bytes = self.queues.iter().map(SendQueue::bytes).sum();
         stats.receive_queue_bytes = self.inbox.queued_bytes();
+        stats.ip_protocol = Some("UDP".into());
         stats
     }
 }

@@ -65,6 +65,8 @@ pub struct TransportStats {
     pub send_queue_bytes: usize,
     /// Bytes that wait for the node.
     pub receive_queue_bytes: usize,
+    /// What firewalls must allow for this transport, `UDP` or `TCP`. Advice to operators names it.
+    pub ip_protocol: Option<Cow<'static, str>>,
 }
 
 impl TransportStats {

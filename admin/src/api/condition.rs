@@ -73,7 +73,12 @@ pub enum ProblemKind {
     Limits,
     /// It cannot store keys.
     Storage,
+    /// It has lost contact with all its peers, and not all of them have left.
+    Isolated = 10,
+    /// Its own certificate has expired.
+    Expired = 11,
     /// A kind unknown to this version of the library.
+    // serde needs it last, and it keeps the number with which it was released.
     #[serde(other)]
-    Other,
+    Other = 9,
 }

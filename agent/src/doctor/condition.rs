@@ -5,15 +5,23 @@ use chitchat_admin::api::{self, NodeCondition, ProblemKind};
 use super::{Findings, Level};
 use crate::client::Client;
 
-/// Older nodes do not have the route. The other checks find some of the same in their counters.
-pub(super) async fn examine(client: &Client, findings: &mut Findings) {
-    let Ok(NodeCondition { problems, .. }) = client.get("/v1/condition").await else { return };
-    for problem in problems {
+/// Returns the kinds of its problems.
+pub(super) async fn examine(client: &Client, findings: &mut Findings) -> Vec<ProblemKind> {
+    let problems = match client.get("/v1/condition").await {
+        Ok(NodeCondition { problems, .. }) => problems,
+        Err(error) => {
+            let text = format!("cannot read the verdict, which agents have since 0.1.1: {error}");
+            findings.add(Level::Skipped, "condition", text);
+            Vec::new()
+        }
+    };
+    for problem in &problems {
         let subject = match problem.kind {
             ProblemKind::Duplicate => "identity",
             ProblemKind::Clock => "clock",
             ProblemKind::Limits => "limits",
             ProblemKind::Storage => "state",
+            ProblemKind::Expired => "certificate",
             ProblemKind::Stopped | ProblemKind::Other => "agent",
             _ => "peers",
         };
@@ -23,4 +31,5 @@ pub(super) async fn examine(client: &Client, findings: &mut Findings) {
             findings.add(if is_fault { Level::Fault } else { Level::Warning }, subject, problem);
         }
     }
+    problems.iter().map(|problem| problem.kind).collect()
 }

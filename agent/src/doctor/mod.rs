@@ -131,8 +131,8 @@ async fn examine(args: &DoctorArgs, findings: &mut Findings) {
     }
     match nodes {
         Ok(nodes) => {
-            condition::examine(&client, findings).await;
-            node::examine(&client, config, nodes, findings).await;
+            let problems = condition::examine(&client, findings).await;
+            node::examine(&client, &problems, nodes, findings).await;
         }
         Err(error) => {
             findings.add(Level::Fault, "agent", error);

@@ -1,14 +1,13 @@
-//! Checks the state of the running node and its peers.
+//! Checks the running node and its peers. Whether it is in contact with them is left to its verdict.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chitchat::Stats;
-use chitchat_admin::api::{Node, Nodes, Seeds, Status, Transfer};
+use chitchat_admin::api::{Node, Nodes, ProblemKind, Status, Transfer};
 
 use super::{Findings, Level, views};
 use crate::client::Client;
-use crate::config::Config;
 use crate::output::brief;
 
 /// Maximum number of nodes that are listed individually.
@@ -18,43 +17,27 @@ const CLOCK_TOLERANCE: Duration = Duration::from_secs(30);
 
 pub(super) async fn examine(
     client: &Client,
-    config: Option<&Config>,
+    problems: &[ProblemKind],
     nodes: Nodes,
     findings: &mut Findings,
 ) {
     let own_id = &*nodes.self_node_id;
     let own = nodes.nodes.iter().find(|node| node.node_id == own_id);
-    match own.map(|node| node.status) {
-        Some(Status::Duplicate) if findings.has_fault("identity") => {}
-        Some(Status::Left) if findings.has_fault("agent") => {}
-        Some(Status::Duplicate) => {
-            let text = format!(
-                "duplicate node id: another process runs as {own_id}, so this one has stopped \
-                 gossiping; give every node a unique id"
-            );
-            findings.add(Level::Fault, "identity", text);
-        }
-        Some(Status::Left) => {
-            findings.add(Level::Fault, "agent", "the node has left its cluster; restart the agent");
-        }
-        _ => findings.add(Level::Good, "agent", format!("{own_id} is running")),
+    if own.is_none_or(|node| node.status == Status::Alive) {
+        findings.add(Level::Good, "agent", format!("{own_id} is running"));
+    }
+    let peers = nodes.nodes.iter().filter(|node| node.node_id != own_id);
+    if let alive @ 1.. = peers.filter(|node| node.status == Status::Alive).count() {
+        findings.add(Level::Good, "peers", format!("{alive} alive"));
     }
     if let Ok(stats) = client.get("/v1/stats").await {
-        let seeds = match client.get::<Seeds>("/v1/seeds").await {
-            // It has joined without meeting anyone, so its seeds are names for itself.
-            Ok(seeds) if seeds.joined && nodes.nodes.len() == 1 => Vec::new(),
-            Ok(seeds) => seeds.seeds,
-            // Older nodes do not have this route.
-            Err(_) => config.map(|config| config.node.seeds().to_vec()).unwrap_or_default(),
-        };
-        examine_contact(&seeds, &nodes, &stats, findings);
         examine_transfers(&stats, findings);
         if let Some(found) = &stats.transport.small_mtu {
             findings.add(Level::Fault, "network", found);
         }
         examine_signatures(&stats, findings);
     }
-    examine_dead(&nodes, findings);
+    examine_dead(&nodes, problems, findings);
     if let Some(own_ms) = own.and_then(|node| node.gossip_interval_ms) {
         examine_intervals(own_ms, &nodes, findings);
     }
@@ -62,48 +45,6 @@ pub(super) async fn examine(
         examine_clock(&nodes, findings);
     }
     views::examine(client, &nodes, findings).await;
-}
-
-/// Whether the node has found its cluster and, if not, why.
-fn examine_contact(seeds: &[String], nodes: &Nodes, stats: &Stats, findings: &mut Findings) {
-    let (own, others): (Vec<&Node>, Vec<&Node>) =
-        nodes.nodes.iter().partition(|node| node.node_id == nodes.self_node_id);
-    let alive = others.iter().filter(|node| node.status == Status::Alive).count();
-    let is_explained = findings.has_fault("peers") || findings.has_fault("clock");
-    let rejected = &stats.transport.identities_rejected;
-    // Another node at a member's address is no fault of a certificate.
-    let reasons = rejected.keys().map(|reason| &**reason).filter(|reason| *reason != "wrong_node");
-    let reasons: Vec<&str> = reasons.collect();
-    if !reasons.is_empty() {
-        let text = format!(
-            "this node rejected the certificates of others ({}); see its log",
-            reasons.join(", ")
-        );
-        findings.add(if alive == 0 { Level::Fault } else { Level::Warning }, "peers", text);
-    }
-    if stats.reports.rejected_by_peer > 0 {
-        let text = "others reject this node; see its log, and check its certificate with \
-                    `chitchat cert show`";
-        findings.add(if alive == 0 { Level::Fault } else { Level::Warning }, "peers", text);
-    }
-    let is_own = |seed: &String| {
-        own.iter().flat_map(|node| &node.addrs).any(|addr| addr.to_string() == *seed)
-    };
-    let seeds: Vec<&str> = seeds.iter().filter(|it| !is_own(it)).map(|it| &**it).collect();
-    if alive > 0 {
-        findings.add(Level::Good, "peers", format!("{alive} alive"));
-    } else if stats.transfers.iter().any(|transfer| !transfer.is_stalled) {
-        if findings.0.iter().all(|finding| finding.subject != "peers") {
-            findings.add(Level::Warning, "peers", "joining: the state of the cluster is arriving");
-        }
-    } else if !seeds.is_empty() && !is_explained {
-        let text = format!(
-            "no peer or seed responds ({}); check that a seed is running, and that no firewall \
-             blocks its port",
-            seeds.join(", ")
-        );
-        findings.add(Level::Fault, "peers", text);
-    }
 }
 
 fn examine_signatures(stats: &Stats, findings: &mut Findings) {
@@ -156,8 +97,14 @@ fn examine_intervals(own_ms: u64, nodes: &Nodes, findings: &mut Findings) {
     }
 }
 
-fn examine_dead(nodes: &Nodes, findings: &mut Findings) {
-    let dead: Vec<&Node> = nodes.nodes.iter().filter(|it| it.status == Status::Dead).collect();
+fn examine_dead(nodes: &Nodes, problems: &[ProblemKind], findings: &mut Findings) {
+    use ProblemKind::{Clock, Isolated, Rejected};
+
+    let dead: Vec<&Node> = nodes.nodes.iter().filter(|node| node.status == Status::Dead).collect();
+    // If a node has lost all of several peers, they are probably well, and must not be forgotten.
+    if dead.len() > 1 && problems.iter().any(|kind| matches!(kind, Isolated | Rejected | Clock)) {
+        return;
+    }
     for node in dead.iter().take(MAX_LISTED) {
         let id = &node.node_id;
         let since = brief(node.since.elapsed().unwrap_or_default());

@@ -1,8 +1,10 @@
 //! Commands, the log and the probe agree on what is wrong with an agent.
 
+use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chitchat::ChitchatConfig;
+use chitchat::tls::{ClusterCa, IssueOptions};
 use chitchat::udp::PlainUdpTransport;
 
 use crate::agent::{Agent, silent_address};
@@ -80,4 +82,123 @@ async fn a_clock_that_is_far_behind_is_named_instead_of_the_seed() {
 fn the_doctor_names_a_silent_seed_once() {
     let (_silent, seed) = silent_address();
     assert_eq!(doctor(&Agent::start("a", &["--seeds", &seed])).matches(&seed).count(), 1);
+}
+
+#[test]
+fn the_doctor_of_a_node_without_peers_suspects_its_network_and_not_the_peers() {
+    let agent = Agent::start("a", &[]);
+    let peers = ["b", "c"].map(|name| Agent::start(name, &["--seeds", agent.addr()]));
+    agent.until_alive(3);
+    drop(peers);
+    agent.until_alive(1);
+    let found = doctor(&agent);
+    assert_found(&found, &["fault peers", "own network"]);
+    assert!(!found.contains("forget"), "{found}");
+    assert!(agent.run(&["set", "k", "v"]).err.contains("no other node gets"));
+}
+
+#[test]
+fn the_doctor_of_a_node_whose_seed_has_left_finds_no_fault() {
+    let mut seed = Agent::start("seed", &["--phi-threshold=1000"]);
+    let agent = Agent::start("a", &["--seeds", seed.addr(), "--phi-threshold=1000"]);
+    while !agent.get("/v1/condition").contains(r#""caught_up":true"#) {
+        seed.until_alive(2);
+    }
+    seed.until_alive(2);
+    seed.process.signal("TERM");
+    seed.process.wait();
+    agent.until_alive(1);
+    let found = doctor(&agent);
+    assert!(!found.contains("fault"), "{found}");
+}
+
+#[test]
+fn advice_names_the_protocol_and_port_that_a_firewall_must_open() {
+    let (_silent, seed) = silent_address();
+    let port = seed.rsplit(':').next().expect("a port");
+    for (transport, protocol) in [("udp", "UDP"), ("tcp", "TCP")] {
+        let mut agent = Agent::start("a", &["--seeds", &seed, "--transport", transport]);
+        let advice = format!("{protocol} port {port}");
+        assert_found(&doctor(&agent), &["fault peers", "firewall", &advice]);
+        if transport == "tcp" {
+            assert!(agent.process.log_line("seed is unreachable").contains(&advice));
+        }
+    }
+}
+
+#[test]
+fn a_node_that_its_expired_certificate_cuts_off_is_not_ready_until_the_renewal() {
+    let ca = ClusterCa::generate("test").expect("a CA");
+    let issue = |agent_folder: &Path, name: &str, lifetime: Duration| {
+        let (now, hour) = (SystemTime::now(), Duration::from_secs(3_600));
+        let issued = ca.issue_with(IssueOptions::new(name).validity(now - hour, now + lifetime));
+        issued.expect("a certificate").write_pem_files(agent_folder).expect("written");
+    };
+    let (long, short) = (Duration::from_secs(30 * 86_400), Duration::from_secs(3));
+    let start = |name: &str, args: &[&str]| {
+        let folder = tempfile::tempdir().expect("a folder");
+        issue(folder.path(), name, long);
+        let mut command = chitchat(["agent", "--json", "--cluster=test", "--node", name]);
+        command.current_dir(folder.path()).args(args);
+        command.args(["--listen=127.0.0.1:0", "--admin-http=127.0.0.1:0"]);
+        command.args(["--tls-ca=ca.pem", "--tls-cert=cert.pem", "--tls-key=key.pem"]);
+        command.args(["--admin-socket=admin.sock", "--gossip-interval=50ms"]);
+        Agent::start_command(&mut command, folder)
+    };
+    let seed = start("seed", &[]);
+    let agents = [("a", start("a", &["--seeds", seed.addr()])), ("seed", seed)];
+    agents.iter().for_each(|(_, agent)| agent.until_alive(2));
+    let renew = |name: &str, agent: &Agent, lifetime| {
+        issue(agent.socket().parent().expect("a folder"), name, lifetime);
+        agent.process.signal("HUP");
+    };
+    for (name, agent) in &agents {
+        // On a busy machine, a certificate may expire before it is loaded.
+        while !expires_within(agent, short) {
+            renew(name, agent, short);
+            std::thread::sleep(Duration::from_millis(200));
+        }
+    }
+    for (_, agent) in &agents {
+        while !expires_within(agent, Duration::ZERO) {
+            std::thread::sleep(Duration::from_millis(200));
+        }
+        agent.until_alive(1);
+        let ready = agent.get("/ready");
+        assert!(ready.contains("error") && ready.contains("certificate has expired"), "{ready}");
+    }
+    agents.iter().for_each(|(name, agent)| renew(name, agent, long));
+    for (_, agent) in &agents {
+        agent.until_alive(2);
+        let found = doctor(agent);
+        assert!(!found.contains("peers") && !found.contains("expired"), "{found}");
+    }
+}
+
+fn expires_within(agent: &Agent, time: Duration) -> bool {
+    let stats: serde_json::Value = serde_json::from_str(&agent.get("/v1/stats")).expect("JSON");
+    let seconds = stats["transport"]["credentials_expire_at"].as_u64().expect("a time");
+    UNIX_EPOCH + Duration::from_secs(seconds) < SystemTime::now() + time
+}
+
+#[test]
+fn the_pods_of_the_manifests_are_not_ready_alone_and_can_start_together() {
+    let setting = r#"CHITCHAT_READY_MIN_NODES, value: "2""#;
+    for manifest in [
+        include_str!("../../../deploy/kubernetes/chitchat.yaml"),
+        include_str!("../../../deploy/kubernetes/cert-manager.yaml"),
+    ] {
+        // Without the other two, the first pod would wait for a peer that never starts or is found.
+        for line in [setting, "podManagementPolicy: Parallel", "publishNotReadyAddresses: true"] {
+            assert!(manifest.contains(line), "{line}");
+        }
+    }
+    let first = Agent::start("a", &["--ready-min-nodes=2"]);
+    assert!(first.get("/ready").contains("fewer than 2"));
+    let second = Agent::start("b", &["--ready-min-nodes=2", "--seeds", first.addr()]);
+    for pod in [&first, &second] {
+        while pod.get("/ready") != "ready\n" {
+            pod.until_alive(2);
+        }
+    }
 }

@@ -166,11 +166,11 @@ fn the_doctor_finds_that_nodes_reject_each_other_for_their_certificates() {
     let (_node, _) = start(&host);
     let findings = loop {
         let findings = host.findings();
-        if findings.contains("rejected the certificates") {
+        if findings.contains("trusts none of its peers") {
             break findings;
         }
     };
-    assert_found(&findings, &["fault peers", "unknown"]);
+    assert_found(&findings, &["fault peers", "not issued by a CA that is trusted"]);
 }
 
 /// A node in this process with a different clock and HTTP address.

@@ -98,7 +98,9 @@ fn the_commands_of_the_operating_guide_print_what_it_shows() {
         while command.contains(" get ") && ended.code == Some(4) {
             ended = run(&mut process);
         }
-        assert_same(command, &ended.success(), expected);
+        let has_fault = expected.iter().any(|line| line.starts_with("fault"));
+        assert_eq!(ended.code, Some(i32::from(has_fault)), "{ended:?}");
+        assert_same(command, &(ended.out + if has_fault { &ended.err } else { "" }), expected);
     };
     let blocks = examples();
     let [certificates, agent, commands, watch, trouble] = &blocks[..] else { panic!("{blocks:?}") };

@@ -198,6 +198,10 @@ pub struct NodeHealth {
     /// [`Limits`](crate::Limits) that it exceeds, as text for people.
     #[serde(skip)]
     pub exceeded_limit: Option<&'static str>,
+    /// Whether the node has left on purpose. Its status stops saying so when it is scheduled for
+    /// deletion.
+    #[serde(default)]
+    pub has_left: bool,
 }
 
 impl Node {
@@ -227,6 +231,7 @@ impl Node {
             bytes_received: contact.bytes_received,
             gossip_interval: contact.interval,
             exceeded_limit: member.exceeded.filter(|_| member.oversized > 0).map(Exceeded::name),
+            has_left: member.has_left(),
         }
     }
 }

@@ -399,6 +399,7 @@ impl<P: Protocol> Hub<P> {
     pub fn stats(&self) -> TransportStats {
         let mut stats = self.sink.stats();
         stats.send_queue_bytes = self.queued.get();
+        stats.ip_protocol = P::IP_PROTOCOL.map(Into::into);
         stats.connections = self.connections().len();
         #[cfg(feature = "tls")]
         if let Some(tls) = self.protocol.tls() {

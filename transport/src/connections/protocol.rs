@@ -21,6 +21,8 @@ use crate::connections::link::{Link, RemoteNode};
 pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     /// The name in log lines.
     const NAME: &'static str;
+    /// See [`TransportStats::ip_protocol`](crate::TransportStats::ip_protocol).
+    const IP_PROTOCOL: Option<&'static str> = None;
 
     /// The state of a connection that all tasks can see.
     type Wire: Wire;

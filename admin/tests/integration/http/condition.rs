@@ -115,3 +115,55 @@ async fn a_state_beyond_a_limit_is_named_and_keeps_no_node_out_of_service() {
         }
     }
 }
+
+fn kinds(condition: &NodeCondition) -> serde_json::Value {
+    serde_json::json!(condition.problems.iter().map(|problem| problem.kind).collect::<Vec<_>>())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_lost_all_peers_says_so_and_stays_ready() {
+    for (hears, is_heard) in [(false, false), (false, true), (true, false)] {
+        let network = MemoryNetwork::new(1);
+        let seed = spawn(&network, "10.0.0.1", "a", &[]).await;
+        let node = second(&network, |builder| builder).await;
+        let app = app(&node);
+        sleep(Duration::from_secs(5)).await;
+        if !hears {
+            network.block(seed.local_addrs(), node.local_addrs());
+        }
+        if !is_heard {
+            network.block(node.local_addrs(), seed.local_addrs());
+        }
+        sleep(Duration::from_secs(30)).await;
+        let condition: NodeCondition = get(&app, "/v1/condition").await;
+        assert_eq!(kinds(&condition), serde_json::json!(["isolated"]), "{hears} {is_heard}");
+        expect(&app, true, Some(condition.problems[0].kind)).await;
+        assert!(condition.problems[0].remedy.starts_with("check this node's own network"));
+        network.heal();
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!(expect(&app, true, None).await.problems, []);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn peers_that_have_left_are_no_problem_and_lost_ones_are_until_their_removal() {
+    let grace_period = Duration::from_secs(200);
+    for leaves in [true, false] {
+        let network = MemoryNetwork::new(1);
+        let seed = spawn(&network, "10.0.0.1", "a", &[]).await;
+        let node = second(&network, |builder| builder.dead_node_grace_period(grace_period)).await;
+        let app = app(&node);
+        node.synced().await.expect("it runs");
+        sleep(Duration::from_secs(5)).await;
+        if leaves {
+            seed.leave().await.expect("it leaves");
+        }
+        drop(seed);
+        // Before and after the peer is scheduled for deletion.
+        for _ in 0..2 {
+            sleep(grace_period / 3).await;
+            let condition: NodeCondition = get(&app, "/v1/condition").await;
+            assert!(condition.ready && condition.problems.is_empty() == leaves, "{condition:?}");
+        }
+    }
+}
