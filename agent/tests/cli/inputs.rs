@@ -249,14 +249,20 @@ fn the_unspecified_http_address_serves_ipv4_where_ipv6_sockets_default_to_ipv6_o
         return;
     }
     let (binary, folder) = (env!("CARGO_BIN_EXE_chitchat"), tempfile::tempdir().expect("a folder"));
-    let mut command = Command::new("unshare");
+    // Without variables that would configure the agent.
+    let clean = |program: &str| {
+        let mut command = Command::new(program);
+        command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+        command
+    };
+    let mut command = clean("unshare");
     command.args(["--net", "sh", "-c", &format!("{prepare} && exec \"$@\""), "sh", binary]);
     command.args(crate::agent::command(folder.path(), "a").get_args());
     let agent =
         Agent::start_command(command.args(["--transport=udp", "--admin-http=[::]:0"]), folder);
     let addr: SocketAddr =
         serde_json::from_value(agent.started["http"].clone()).expect("an address");
-    let mut client = Command::new("nsenter");
+    let mut client = clean("nsenter");
     client.args(["--net", "--target", &agent.process.id().to_string(), binary, "members", "--url"]);
     run(client.arg(format!("http://127.0.0.1:{}", addr.port()))).success();
 }
