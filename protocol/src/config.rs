@@ -76,6 +76,10 @@ pub struct Config {
     /// [`dead_node_grace_period`](Config#structfield.dead_node_grace_period). With zero, the loss of
     /// many nodes is noticed as fast as that of one, and so is a short outage of a link.
     pub shared_silence_grace_period: Option<Duration>,
+    /// Marks a node dead at once when its host answers that nobody listens at its port, and a peer
+    /// has found the same. Default: true. With false, a crash takes as long as any silence, so a
+    /// quick restart goes unseen by this node.
+    pub detect_closed_ports: bool,
     /// How long tombstones are kept. Default: 2 h. To bring a node up to date that was cut off for
     /// longer costs more traffic, but loses nothing.
     pub marked_for_deletion_grace_period: Duration,
@@ -122,6 +126,7 @@ impl Config {
             phi_threshold: 8.0,
             max_interval: None,
             shared_silence_grace_period: None,
+            detect_closed_ports: true,
             marked_for_deletion_grace_period: Duration::from_secs(2 * 3600),
             dead_node_grace_period: None,
             initial_key_values: Vec::new(),

@@ -37,7 +37,7 @@ pub enum Event {
         /// Which node.
         id: ChitchatId,
     },
-    /// A node was marked dead: no heartbeat for too long.
+    /// A node was marked dead: its port is closed, or it had no heartbeat for too long.
     Failed {
         /// Which node.
         id: ChitchatId,

@@ -107,6 +107,25 @@ pub(crate) const SHARED_SILENCE: Intervals = Intervals(14);
 /// A peer's gossip interval counts as at most so many of this node's.
 pub(crate) const SLOWEST_PEER: f32 = 10.0;
 
+// Refusals (rules R1 to R5).
+
+/// Checks per round that find no closed port. Each may need a handshake, and any peer can cause them.
+pub(crate) const CHECKS_PER_ROUND: usize = 8;
+
+/// How many peers hear of a refusal at once. The news then misses one node in 400 (e^-6), which
+/// hears it in its next round. With three it would miss one in 20.
+pub(crate) const TOLD_AT_ONCE: usize = 6;
+
+/// Enough for a doubt, the accusation that follows it, and as many requests in return.
+pub(crate) const TOLD_PER_ROUND: usize = 4 * TOLD_AT_ONCE;
+
+/// For this long a refusal is news: every node has had a few rounds to ask for it.
+pub(crate) const TELLING: Intervals = Intervals(4);
+
+/// After a false refusal, those of that member are ignored for this long. So a forger gets one try
+/// a minute to meet a pause of the member, or two lost requests.
+pub(crate) const DISPROVED: Intervals = Intervals(120);
+
 // Pushes and load (rules N1 to N5 and D12).
 
 /// Changes are listed in pushes for this many push delays.

@@ -17,6 +17,8 @@ const IDLE: Duration = Duration::from_secs(60);
 pub struct Connections {
     /// Beyond this number, a host closes its least recently used connection.
     pub limit: Option<usize>,
+    /// Whether a NAT answers an unsolicited message with "nobody listens". Otherwise it drops it.
+    pub nat_refuses: bool,
     behind_nat: BTreeSet<HostId>,
     /// Pairs of a host and another that it cannot dial.
     forbidden: BTreeSet<(HostId, HostId)>,
@@ -58,6 +60,11 @@ impl Connections {
 
     pub(crate) fn exists(&self, from: HostId, to: HostId, now: Timestamp) -> bool {
         self.used_at.get(&(from, to)).is_some_and(|used_at| now.since(*used_at) < IDLE)
+    }
+
+    /// Whether a NAT refuses a message.
+    pub(crate) fn refuses(&self, from: HostId, to: HostId, now: Timestamp) -> bool {
+        self.nat_refuses && self.behind_nat.contains(&to) && !self.exists(from, to, now)
     }
 
     /// Uses the connection between two hosts, or dials it. False if that is impossible.

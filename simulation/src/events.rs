@@ -23,6 +23,7 @@ pub(super) struct Delivery {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Scheduled {
     Deliver(Delivery),
+    Refusal { to: HostId, node_id: NodeId, addr: SocketAddr },
     Pump { from: HostId, to: HostId },
     Wake { host: HostId },
 }
@@ -109,17 +110,23 @@ impl Sim {
                 self.seed(),
                 message.bytes.len()
             );
-            let Some((from, to)) = self.route(host, &message) else {
+            let Some((from, addr)) = self.route(host, &message) else {
                 self.hosts[host].wasted += 1;
                 continue;
             };
             if let Some(tap) = &mut self.tap {
-                tap.push(Captured { at: self.now, from, to, bytes: message.bytes.clone() });
+                tap.push(Captured { at: self.now, from, to: addr, bytes: message.bytes.clone() });
             }
-            let to = self.by_addr.get(&to).copied();
+            let to = self.by_addr.get(&addr).copied();
             let runs = to.is_some_and(|to| self.hosts[to].node.is_some());
             self.hosts[host].wasted += u64::from(!runs);
             let Some(to) = to else { continue };
+            if self.is_refused(host, to) {
+                if let Some(node_id) = message.target.node_id {
+                    self.refuse(host, to, node_id, addr);
+                }
+                continue;
+            }
             let message = Delivery { to, from, peer: peer.clone(), bytes: message.bytes };
             if self.links.is_reliable {
                 self.send_on_stream(host, message);
@@ -147,6 +154,7 @@ impl Sim {
         let now = self.now;
         let (id, is_message) = match &due {
             Scheduled::Deliver(message) => (message.to, true),
+            Scheduled::Refusal { to, .. } => (*to, true),
             Scheduled::Pump { from, to } => {
                 self.pump(*from, *to);
                 return true;
@@ -177,10 +185,15 @@ impl Sim {
             self.deliver(to, from, peer, &bytes);
             return true;
         }
-        host.wake_at = Timestamp::MAX;
+        if !is_message {
+            host.wake_at = Timestamp::MAX;
+        }
         let clock = host.clock(now);
         if let Some(node) = host.node.as_mut() {
-            if node.poll_timeout() <= clock {
+            if let Scheduled::Refusal { node_id, addr, .. } = due {
+                node.handle_refusal(&node_id, addr, clock);
+            } else if node.poll_timeout() <= clock {
+                host.wake_ups += 1;
                 node.handle_timeout(clock);
             }
             self.after(id);

@@ -30,6 +30,8 @@ pub struct Host {
     pub(crate) link: LinkLimits,
     pub(crate) seeds: Vec<SocketAddr>,
     pub(crate) node: Option<Node>,
+    /// It answers that nobody listens.
+    pub(crate) refuses: bool,
     /// Until then, the process is suspended and events queue.
     pub(crate) stopped_until: Timestamp,
     /// Until then, the machine is suspended: like a suspended process, but messages are lost.
@@ -50,6 +52,8 @@ pub struct Host {
     /// Messages of the node to addresses without a node, or of an address family that this host
     /// lacks.
     pub wasted: u64,
+    /// How often a timer of the node has fired.
+    pub wake_ups: u64,
     /// Whether to discard events with states or values.
     pub(crate) frugal: bool,
     /// Events since the node's start, with their times.
@@ -71,6 +75,7 @@ impl Host {
             link,
             seeds,
             node: None,
+            refuses: false,
             stopped_until: Timestamp::MIN,
             suspended_until: Timestamp::MIN,
             lag: Duration::ZERO,
@@ -82,6 +87,7 @@ impl Host {
             first: None,
             runs: 0,
             wasted: 0,
+            wake_ups: 0,
             frugal: false,
             events: Vec::new(),
             notices: Vec::new(),
@@ -101,6 +107,7 @@ impl Host {
         self.snapshot = Some(node.snapshot().clone());
         self.first = self.snapshot.clone();
         self.runs += 1;
+        self.refuses = false;
         self.events.clear();
         self.notices.clear();
         self.node = Some(node);

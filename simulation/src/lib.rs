@@ -16,6 +16,7 @@ mod liveness_checker;
 mod network;
 mod notary;
 mod puppet;
+mod refusals;
 mod replay;
 mod seeds;
 mod streams;

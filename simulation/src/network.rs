@@ -87,6 +87,8 @@ pub struct Links {
     pub downlinks: BTreeMap<HostId, Bottleneck>,
     /// Who can dial whom, and who has.
     pub connections: Connections,
+    /// Pairs (from, to) whose messages a firewall answers with "nobody listens".
+    pub rejected: BTreeSet<(HostId, HostId)>,
     /// Pairs (from, to) that are disconnected.
     cut: BTreeSet<(HostId, HostId)>,
     flaps: Vec<Flap>,
@@ -106,6 +108,7 @@ impl Default for Links {
             uplinks: BTreeMap::new(),
             downlinks: BTreeMap::new(),
             connections: Connections::default(),
+            rejected: BTreeSet::new(),
             cut: BTreeSet::new(),
             flaps: Vec::new(),
         }
@@ -184,6 +187,7 @@ impl Links {
     /// Restores all links, including those that fail periodically.
     pub fn heal(&mut self) {
         self.cut.clear();
+        self.rejected.clear();
         self.flaps.clear();
         self.connections.allow_all();
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::id::Incarnation;
-use crate::liveness::{Liveness, Vitals};
+use crate::liveness::{Liveness, Vitals, is_refused, refusals};
 use crate::log::MAX_VERSION;
 use crate::members::Member;
 use crate::message::Header;
@@ -57,6 +57,10 @@ impl Liveness {
         now: Timestamp,
     ) -> NodeStatus {
         let is_newer = member.vitals.record(heartbeat, age, now, &self.health, &mut self.detector);
+        if is_newer && member.check.is_some() {
+            let interval = self.interval_of(member);
+            refusals::record_heartbeat(member, interval);
+        }
         match member.status {
             status if !is_newer || member.is_live() => status,
             _ if !member.has_left() && self.is_recent(member, now) => NodeStatus::Alive,
@@ -85,9 +89,10 @@ impl Liveness {
         }
     }
 
-    /// Whether a member's latest heartbeat is recent enough to make it alive.
+    /// Whether a member's latest heartbeat is recent enough to make it alive, and no last one
+    /// before its port was closed.
     pub(crate) fn is_recent(&self, member: &Member, now: Timestamp) -> bool {
-        member.vitals.revives(now, &self.detector)
+        member.vitals.revives(now, &self.detector) && !is_refused(member)
     }
 
     /// A member may have named its gossip interval.

@@ -15,7 +15,7 @@ use crate::liveness::shared::extra_time;
 use crate::liveness::vitals::Standing;
 use crate::members::{Member, Members};
 use crate::time::Timestamp;
-use crate::tuning::{PROBERS, REPRIEVE, probe_grace, probe_lead};
+use crate::tuning::{PROBERS, PROBES_PER_ROUND, REPRIEVE, probe_grace, probe_lead};
 
 /// What the rest of the node knows about the ways to its members.
 pub(crate) struct Network<'a> {
@@ -118,8 +118,12 @@ impl Liveness {
             verdict.next = verdict.next.min(now + probe.time_left(&suspect).min(longest));
             self.suspects.insert(node_id, probe);
         }
+        // A pass visits all members and all suspects. So the more suspects there are, the longer
+        // their deadlines are collected for the next one.
+        let others = self.suspects.len().saturating_sub(1).min(PROBES_PER_ROUND);
+        let pause = grace.mul_f64(others as f64 / PROBES_PER_ROUND as f64);
         // A limit counts only when it has passed.
-        verdict.next = verdict.next.max(now) + Duration::from_micros(1);
+        verdict.next = verdict.next.max(now + pause) + Duration::from_micros(1);
         debug_assert!(verdict.dead.len() + self.suspects.len() <= members.live(), "stale suspects");
         let live = members.live().saturating_sub(verdict.dead.len());
         if !verdict.dead.is_empty()
@@ -130,7 +134,7 @@ impl Liveness {
         verdict
     }
 
-    /// What the probe of one of so many `live` members depends on.
+    /// Collects the inputs for a suspect's probe. `live` is the number of live members.
     fn describe(
         &self,
         member: &Member,

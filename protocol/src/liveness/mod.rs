@@ -1,11 +1,12 @@
-//! Liveness: when does silence mean death? (Rules D1 to D12 in docs/algorithm.md.)
+//! Liveness: when does silence mean death? (Rules D1 to D12 and R1 to R5 in docs/algorithm.md.)
 //!
 //! Each node decides for itself, from the heartbeats that it receives directly or through others.
-//! The timeout is derived from phi-accrual (Hayashibara et al., 2004). Three ideas surround it:
+//! The timeout is derived from phi-accrual (Hayashibara et al., 2004). Four ideas surround it:
 //!
 //! - **Hearsay only prolongs life** (`heartbeats.rs`). No message makes a member look older.
 //! - **Ask before you judge** (`probe.rs`). Hearsay may dry up because its relays have died, or lie.
 //! - **A shared silence is the network** (`shared.rs`), and an own pause is no silence (`health.rs`).
+//! - **A refusal is evidence** (`refusals.rs`). A crash on a host that stays up needs no timeout.
 //!
 //! [`Liveness`] owns the [`Vitals`] in each member. It takes heartbeats and the time, and returns
 //! whom to probe and who is dead. It sends nothing, and changes no status.
@@ -14,6 +15,7 @@ mod health;
 mod heartbeats;
 mod judge;
 mod probe;
+mod refusals;
 mod report;
 mod shared;
 mod silences;
@@ -36,6 +38,7 @@ pub(crate) use health::SelfHealth;
 pub(crate) use heartbeats::{MAX_LEAP, credible};
 pub(crate) use judge::Network;
 use probe::Probe;
+pub(crate) use refusals::{Check, Hint, Refusals, Step, Ways, is_refused};
 pub(crate) use report::HeartbeatReport;
 use vitals::Detector;
 pub(crate) use vitals::{Vitals, calm_timeout};
@@ -61,6 +64,8 @@ pub(crate) struct Liveness {
     detector: Detector,
     /// This node's own pauses, strain and deafness.
     pub(crate) health: SelfHealth,
+    /// The checks for closed ports.
+    pub(crate) refusals: Refusals,
     /// The most extra time in a shared silence.
     most_extra: Duration,
     /// The live members whose timeout is nearly over. Almost always none.
@@ -77,6 +82,7 @@ impl Liveness {
         Liveness {
             detector: Detector::new(interval, config.phi_threshold, config.max_interval()),
             health: SelfHealth::new(interval, now),
+            refusals: Refusals::new(config),
             most_extra: config.shared_silence_grace_period(),
             suspects: BTreeMap::new(),
             next_timeout: Timestamp::MAX,
@@ -92,6 +98,7 @@ impl Liveness {
         self.detector.set_slowest(slowest);
         self.health.record_lateness(late);
         self.budget = PROBES_PER_ROUND;
+        self.refusals.start_round(self.health.is_strained());
     }
 
     /// The mode of this round.

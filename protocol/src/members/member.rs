@@ -9,7 +9,7 @@ use chitchat_notary::PublicKey;
 use crate::digest::{FullHash, LogState};
 use crate::id::Incarnation;
 use crate::limits::Exceeded;
-use crate::liveness::Vitals;
+use crate::liveness::{Check, Vitals};
 use crate::log::{
     Fetch, ForgetRequest, KEY_ADDRS, KEY_INTERVAL, KEY_PROTOCOL, KEY_STATUS, LogCopy, LogDelta,
     Progress, STATUS_LEFT, decode_addrs, decode_candidates,
@@ -30,6 +30,8 @@ use crate::wire::VersionRange;
 pub(crate) struct Member {
     pub(crate) incarnation: Incarnation,
     pub(crate) vitals: Vitals,
+    /// Whether its port is closed, if there has been a reason to ask.
+    pub(crate) check: Option<Box<Check>>,
     /// The [tag](super::Members::tag) of the peer that has brought the latest heartbeat.
     pub(crate) relay: Option<u32>,
     pub(crate) status: NodeStatus,
@@ -84,6 +86,7 @@ impl Member {
         Member {
             incarnation,
             vitals,
+            check: None,
             relay: None,
             status,
             copy: LogCopy::new(),
@@ -251,6 +254,8 @@ pub(crate) struct Contact {
     pub(crate) reported_versions: bool,
     /// Smoothed time from request to reply, after the first one.
     pub(crate) round_trip: Option<Duration>,
+    /// The same of the latest reply alone.
+    pub(crate) last_round_trip: Option<Duration>,
     /// Its gossip interval, if it has said so.
     pub(crate) interval: Option<Duration>,
     pub(crate) bytes_sent: u64,
@@ -274,6 +279,7 @@ impl Default for Contact {
             versions: None,
             reported_versions: false,
             round_trip: None,
+            last_round_trip: None,
             interval: None,
             bytes_sent: 0,
             bytes_received: 0,

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::NodeId;
 use crate::limits::Exceeded;
+use crate::liveness::is_refused;
 use crate::members::Member;
 use crate::node::Node;
 use crate::time::Timestamp;
@@ -202,6 +203,10 @@ pub struct NodeHealth {
     /// deletion.
     #[serde(default)]
     pub has_left: bool,
+    /// The node's host has answered that nobody listens at its port, and the node has shown no sign
+    /// of life since. If the node is dead, this is why; otherwise it was silent for too long.
+    #[serde(default)]
+    pub port_closed: bool,
 }
 
 impl Node {
@@ -232,6 +237,7 @@ impl Node {
             gossip_interval: contact.interval,
             exceeded_limit: member.exceeded.filter(|_| member.oversized > 0).map(Exceeded::name),
             has_left: member.has_left(),
+            port_closed: is_refused(member),
         }
     }
 }

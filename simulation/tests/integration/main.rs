@@ -23,6 +23,7 @@ mod moving;
 mod network;
 mod outages;
 mod packets;
+mod refusals;
 mod rules;
 mod scale;
 mod serving;

@@ -126,8 +126,9 @@ impl View<'_> {
     fn member_digest(self, member: &Member, is_peer: bool) -> MemberDigest {
         let since = self.now - VERSION_LISTED.of(self.config.gossip_interval);
         let lists_log = member.changed_at >= since || is_peer || member.transfer.is_some();
+        let cell = self.cell_of(member);
         MemberDigest {
-            cell: self.cell_of(member),
+            cell: member.check.as_ref().map_or(cell, |check| check.cell(cell)),
             heartbeat: member.vitals.heartbeat(),
             version: member.version(),
             listed: lists_log.then(|| member.log_state(0)),

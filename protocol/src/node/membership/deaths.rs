@@ -1,5 +1,6 @@
 //! Carries out what [`Liveness`](crate::liveness::Liveness) decides: probes and deaths.
 
+use crate::id::NodeId;
 use crate::liveness::Network;
 use crate::node::Node;
 use crate::node::exchange::Purpose;
@@ -29,14 +30,18 @@ impl Node {
             self.ask(&node_id, Purpose::Round);
         }
         for node_id in verdict.dead {
-            self.members.set_status(&node_id, NodeStatus::Dead);
-            self.out.dirty.insert(node_id);
-            if self.members.live() == 0 {
-                self.timers.lower(Timer::Join, self.now);
-            }
+            self.mark_dead(node_id);
         }
         for notice in verdict.notices {
             self.out.notify(notice);
+        }
+    }
+
+    pub(super) fn mark_dead(&mut self, node_id: NodeId) {
+        self.members.set_status(&node_id, NodeStatus::Dead);
+        self.out.dirty.insert(node_id);
+        if self.members.live() == 0 {
+            self.timers.lower(Timer::Join, self.now);
         }
     }
 }

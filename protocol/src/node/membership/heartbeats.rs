@@ -99,6 +99,7 @@ impl Node {
                 self.record_slow(&it.node_id, report, reporter);
             }
         }
+        self.record_hints(layout, digest, header);
         let conflict = own.is_some_and(|Heartbeat { heartbeat, age, .. }| {
             let incarnation = self.own.identity.incarnation;
             let report = SelfReport { incarnation, heartbeat, age, version: 0, proof: None };

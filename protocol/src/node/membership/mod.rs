@@ -6,3 +6,4 @@ pub(super) mod deaths;
 pub(super) mod forget;
 pub(super) mod heartbeats;
 pub(super) mod lifecycle;
+mod refusals;

@@ -78,6 +78,9 @@ impl Node {
             GossipKind::Request => self.admit_request(&context)?,
             GossipKind::Push => self.admit_push(&context)?,
         }
+        if proven {
+            self.disprove_refusal(header, gossip.is_reply);
+        }
         Ok(context)
     }
 
@@ -160,6 +163,7 @@ impl Node {
             if !is_train && let Some(member) = self.members.get_mut(&header.sender.node_id) {
                 let elapsed = self.now.since(started);
                 member.contact.round_trip = Some(smoothed(member.contact.round_trip, elapsed));
+                member.contact.last_round_trip = Some(elapsed);
             }
             if let Some(addr) = header.your_addr {
                 self.record_own_address(&header.sender.node_id, origin.path.remote, sent_to, addr);

@@ -1,0 +1,364 @@
+//! A refusal is evidence, and silence is not (rules R1 to R5).
+//!
+//! The host of a crashed process answers at once that nobody listens. A member is dead when it has
+//! refused this node's own requests, and a peer says the same. A peer's word alone only makes this
+//! node ask.
+//!
+//! ```text
+//! A ── requests ──► X: "nobody listens"     A: X is refused, and "not alive" in A's digests
+//! A ── digest ────► B and five others       B reads that, and asks X itself
+//! B ── requests ──► X: "nobody listens"     B: refused, and accused by A: dead. B tells six peers
+//! ```
+//!
+//! A member has at most one [`Check`]:
+//!
+//! ```text
+//! hint ──► Asking ──► Refused ──► dead
+//!             └──────────┴──────────┴──► Ignored, when the member turns out to be alive
+//! ```
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use crate::config::Config;
+use crate::digest::{Cell, MAX_CELL_AGE};
+use crate::id::NodeId;
+use crate::members::Member;
+use crate::time::Timestamp;
+use crate::tuning::{CHECKS_PER_ROUND, DISPROVED, TELLING, TOLD_PER_ROUND};
+
+/// A refusal counts after this many unanswered requests, so that a forged one needs two losses.
+const LEAST_REQUESTS: u8 = 2;
+
+/// Without a refusal, a check ends after this many requests. Hosts limit their ICMP messages, so the
+/// first may get none.
+const MOST_REQUESTS: u8 = 3;
+
+/// A reason to check a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Hint {
+    /// The transport says that nobody listens at this address.
+    Refusal(SocketAddr),
+    /// A connection to it broke, or a peer doubts that it lives.
+    Doubt,
+    /// A peer calls it not alive.
+    Accusation,
+}
+
+impl Hint {
+    /// What a peer's cell says about a member that is alive here. The inverse of [`Check::cell`].
+    pub(crate) fn of(cell: Cell) -> Option<Hint> {
+        match cell {
+            Cell::NotAlive => Some(Hint::Accusation),
+            Cell::Live { age: MAX_CELL_AGE, .. } => Some(Hint::Doubt),
+            Cell::Live { .. } => None,
+        }
+    }
+}
+
+/// How far this node is with finding out whether a member's port is closed.
+#[derive(Clone, Debug)]
+pub(crate) enum Check {
+    Asking(Asking),
+    Refused(Refused),
+    /// The member has turned out to be alive, so hints about it count for nothing.
+    Ignored {
+        until: Timestamp,
+    },
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Asking {
+    began_at: Timestamp,
+    /// The member's addresses that have refused.
+    refused: Vec<SocketAddr>,
+    /// One more of them has refused since the last request.
+    has_progressed: bool,
+    is_accused: bool,
+    requests: u8,
+    asked_at: Timestamp,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Refused {
+    at: Timestamp,
+    /// The member was lately heard at an address that now refuses. To any other node, the refusal
+    /// may come from a gateway that lets no stranger in.
+    is_witness: bool,
+    is_accused: bool,
+}
+
+impl Refused {
+    fn is_convincing(self) -> bool {
+        self.is_witness || self.is_accused
+    }
+}
+
+impl Check {
+    /// The cell of a live member in this node's requests, in place of its `usual` one.
+    pub(crate) fn cell(&self, usual: Cell) -> Cell {
+        match (self, usual) {
+            (Check::Refused(refused), _) if refused.is_convincing() => Cell::NotAlive,
+            (Check::Refused(_), Cell::Live { heartbeat, .. }) => {
+                Cell::Live { heartbeat, age: MAX_CELL_AGE }
+            }
+            _ => usual,
+        }
+    }
+
+    /// Since when the member is refused, if it is.
+    fn refused_at(&self) -> Option<Timestamp> {
+        match self {
+            Check::Refused(refused) => Some(refused.at),
+            _ => None,
+        }
+    }
+}
+
+/// Whether all addresses of a member have refused, and it has shown no sign of life since.
+pub(crate) fn is_refused(member: &Member) -> bool {
+    member.check.as_deref().and_then(Check::refused_at).is_some()
+}
+
+/// A newer heartbeat of a member has been recorded. The last ones of a crashed process are still
+/// spreading, and their ages are not exact, so only one from an `interval` after the refusal counts.
+pub(super) fn record_heartbeat(member: &mut Member, interval: Duration) {
+    let refused_at = member.check.as_deref().and_then(Check::refused_at);
+    if refused_at.is_some_and(|at| member.vitals.last_heartbeat_at() > at + interval) {
+        member.check = Some(Box::new(Check::Ignored { until: Timestamp::MAX }));
+    }
+}
+
+/// What the rest of the node knows about the ways to a member.
+#[derive(Debug)]
+pub(crate) struct Ways {
+    /// The addresses that must all refuse.
+    pub(crate) addrs: Vec<SocketAddr>,
+    /// How long a reply may take.
+    pub(crate) patience: Duration,
+    /// No other member could confirm a refusal.
+    pub(crate) is_alone: bool,
+}
+
+/// What the node has to do about a member.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// Nothing until then, or until the next hint.
+    Wait(Timestamp),
+    /// Send it a request, at one of these addresses.
+    Ask(Vec<SocketAddr>),
+    Dead,
+}
+
+/// The checks of one node, and whom it tells about their results.
+#[derive(Clone, Debug)]
+pub(crate) struct Refusals {
+    is_on: bool,
+    interval: Duration,
+    /// The live members that are being asked, or are refused. Almost always none.
+    open: BTreeSet<NodeId>,
+    /// How many more checks this round allows.
+    checks_left: usize,
+    /// This node's digests say something new, which no peer has been sent yet.
+    has_news: bool,
+    /// Until then, a peer's request gets a request in return: a reply cannot say "not alive".
+    tells_until: Timestamp,
+    /// The peers that have been sent the latest news, and those that are about to be.
+    told: BTreeSet<NodeId>,
+    to_tell: Vec<NodeId>,
+    /// How many more peers this round allows to tell.
+    tells_left: usize,
+}
+
+impl Refusals {
+    pub(super) fn new(config: &Config) -> Refusals {
+        Refusals {
+            is_on: config.detect_closed_ports,
+            interval: config.gossip_interval,
+            open: BTreeSet::new(),
+            checks_left: CHECKS_PER_ROUND,
+            has_news: false,
+            tells_until: Timestamp::MIN,
+            told: BTreeSet::new(),
+            to_tell: Vec::new(),
+            tells_left: TOLD_PER_ROUND,
+        }
+    }
+
+    pub(super) fn start_round(&mut self, is_strained: bool) {
+        self.checks_left = CHECKS_PER_ROUND;
+        self.tells_left = if is_strained { 0 } else { TOLD_PER_ROUND };
+    }
+
+    /// Records a hint about a live member. True if its next [`Step`] may have changed.
+    pub(crate) fn record_hint(
+        &mut self,
+        node_id: &NodeId,
+        member: &mut Member,
+        hint: Hint,
+        now: Timestamp,
+    ) -> bool {
+        if !self.is_on || matches!(hint, Hint::Refusal(addr) if !member.contact.is_at(&addr)) {
+            return false;
+        }
+        member.check.take_if(|check| matches!(**check, Check::Ignored { until } if until <= now));
+        let begins = member.check.is_none() && self.checks_left > 0;
+        if begins {
+            self.checks_left -= 1;
+            self.open.insert(node_id.clone());
+            member.check = Some(Box::new(Check::Asking(Asking {
+                began_at: now,
+                refused: Vec::new(),
+                has_progressed: false,
+                is_accused: false,
+                requests: 0,
+                asked_at: Timestamp::MIN,
+            })));
+        }
+        match (member.check.as_deref_mut(), hint) {
+            (Some(Check::Asking(asking)), Hint::Refusal(addr))
+                if !asking.refused.contains(&addr) =>
+            {
+                asking.refused.push(addr);
+                asking.has_progressed = true;
+                true
+            }
+            (Some(Check::Asking(asking)), Hint::Accusation) => {
+                asking.is_accused = true;
+                begins
+            }
+            (Some(Check::Refused(refused)), Hint::Accusation) if !refused.is_accused => {
+                self.has_news |= !refused.is_witness;
+                refused.is_accused = true;
+                true
+            }
+            _ => begins,
+        }
+    }
+
+    /// A message has come from the member itself. If it is a reply, its request was sent at
+    /// `requested_at`. Only a reply shows that the member can be reached.
+    pub(crate) fn record_message(
+        &self,
+        member: &mut Member,
+        requested_at: Option<Timestamp>,
+        now: Timestamp,
+    ) {
+        let Some(check) = member.check.as_deref_mut() else { return };
+        let disproved_until = now + DISPROVED.of(self.interval);
+        let until = match &*check {
+            // A refusal can overtake the last messages of a crashed process.
+            Check::Asking(asking) if requested_at.is_none_or(|at| at < asking.began_at) => return,
+            Check::Asking(asking) if asking.refused.is_empty() => now + self.interval,
+            Check::Asking(_) | Check::Refused(_) => Timestamp::MAX,
+            Check::Ignored { until } => *until,
+        };
+        let until = if requested_at.is_some() { until.min(disproved_until) } else { until };
+        *check = Check::Ignored { until };
+    }
+
+    /// The members with an open check. Pass each to [`Refusals::step`], which keeps it open or not.
+    pub(crate) fn take_open(&mut self) -> BTreeSet<NodeId> {
+        std::mem::take(&mut self.open)
+    }
+
+    /// Advances the check of a member.
+    pub(crate) fn step(
+        &mut self,
+        node_id: &NodeId,
+        member: &mut Member,
+        ways: &Ways,
+        now: Timestamp,
+    ) -> Step {
+        let is_live = member.is_live();
+        let step = match member.check.as_deref_mut() {
+            Some(Check::Asking(asking)) if is_live => match asking.step(ways, self.interval, now) {
+                Outcome::Pending(step) => step,
+                Outcome::Refused => {
+                    let is_witness = member.contact.reach.is_connected(now);
+                    let refused = Refused { at: now, is_witness, is_accused: asking.is_accused };
+                    tracing::debug!(node = ?node_id, ?refused, "a member's port is closed");
+                    member.check = Some(Box::new(Check::Refused(refused)));
+                    self.has_news = true;
+                    // The limit is for checks that find nothing.
+                    self.checks_left += 1;
+                    Step::Wait(now + ways.patience)
+                }
+                Outcome::Silent => {
+                    member.check = None;
+                    return Step::Wait(Timestamp::MAX);
+                }
+            },
+            Some(Check::Refused(refused)) if is_live => {
+                // The peers that were told may reply that the member has left.
+                let due = refused.at + ways.patience;
+                let is_confirmed = refused.is_accused || refused.is_witness && ways.is_alone;
+                if now >= due && is_confirmed {
+                    return Step::Dead;
+                }
+                Step::Wait(if now < due { due } else { Timestamp::MAX })
+            }
+            _ => {
+                member.check.take_if(|check| matches!(**check, Check::Asking(_)));
+                return Step::Wait(Timestamp::MAX);
+            }
+        };
+        self.open.insert(node_id.clone());
+        step
+    }
+
+    /// Whether there is news for some random peers. Pass them to [`Refusals::tell`].
+    pub(crate) fn take_news(&mut self, now: Timestamp) -> bool {
+        if self.has_news {
+            self.tells_until = now + TELLING.of(self.interval);
+            self.told.clear();
+        }
+        std::mem::take(&mut self.has_news)
+    }
+
+    /// Queues a peer for a request, if there is recent news that it has not been sent. True if so.
+    pub(crate) fn tell(&mut self, peer: &NodeId, now: Timestamp) -> bool {
+        let is_due =
+            now < self.tells_until && self.tells_left > 0 && self.told.insert(peer.clone());
+        if is_due {
+            self.tells_left -= 1;
+            self.to_tell.push(peer.clone());
+        }
+        is_due
+    }
+
+    /// The peers to send a request now.
+    pub(crate) fn take_told(&mut self) -> Vec<NodeId> {
+        std::mem::take(&mut self.to_tell)
+    }
+}
+
+enum Outcome {
+    Pending(Step),
+    Refused,
+    /// Neither a reply nor enough refusals have come, so the timeout decides.
+    Silent,
+}
+
+impl Asking {
+    fn step(&mut self, ways: &Ways, interval: Duration, now: Timestamp) -> Outcome {
+        let mut left = ways.addrs.clone();
+        left.retain(|addr| !self.refused.contains(addr));
+        let have_all_refused = left.is_empty() && !ways.addrs.is_empty();
+        let is_hot = have_all_refused || self.has_progressed;
+        let due = self.asked_at + if is_hot { ways.patience } else { ways.patience + interval / 2 };
+        if now < due {
+            return Outcome::Pending(Step::Wait(due));
+        }
+        if have_all_refused && self.requests >= LEAST_REQUESTS {
+            return Outcome::Refused;
+        }
+        if !is_hot && self.requests >= MOST_REQUESTS {
+            return Outcome::Silent;
+        }
+        self.requests = self.requests.saturating_add(1);
+        (self.asked_at, self.has_progressed) = (now, false);
+        Outcome::Pending(Step::Ask(if have_all_refused { ways.addrs.clone() } else { left }))
+    }
+}
