@@ -132,6 +132,12 @@ impl SocketObserver for Observer {
         }
     }
 
+    fn refused(&self, addr: SocketAddr) {
+        if let Some(hub) = self.0.upgrade() {
+            hub.refused(addr);
+        }
+    }
+
     fn sends_trains(&self) -> bool {
         self.0.upgrade().is_some_and(|hub| Arc::strong_count(&hub.protocol.long_messages) > 1)
     }

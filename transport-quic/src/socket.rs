@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use chitchat_transport::canonical;
 use chitchat_transport::connections::{OpenSocket, OpenSockets};
 use chitchat_transport::errno::{Class, Failure, classify};
+use chitchat_transport::{canonical, error_queue};
 use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use socket2::{Domain, Protocol, Socket, Type};
@@ -24,6 +24,11 @@ use crate::train::{datagrams_per_buffer, receive};
 /// datagram, but this many concern the socket.
 const ERRORS_IN_A_ROW: u32 = 32;
 const PAUSE: Duration = Duration::from_millis(20);
+/// An ICMP error about any peer fails the socket's next call. So only an error that stays for this
+/// many attempts concerns the datagram that is being sent.
+const SEND_ATTEMPTS: u32 = 4;
+/// How many ICMP errors to handle before it is the turn of the datagrams.
+const ERRORS_AT_ONCE: usize = 64;
 
 /// Is notified of what happens to a socket. Must not block.
 pub(crate) trait SocketObserver: Send + Sync + 'static {
@@ -31,6 +36,8 @@ pub(crate) trait SocketObserver: Send + Sync + 'static {
     fn received(&self, from: SocketAddr);
     /// A datagram could not be sent, and is lost.
     fn send_failed(&self, to: SocketAddr, failure: Failure);
+    /// An ICMP error says that nobody listens at this address.
+    fn refused(&self, addr: SocketAddr);
     /// Receiving failed, and will continue.
     fn recv_failed(&self, failure: Failure);
     /// Whether so much is being sent that datagrams should go to the kernel in trains.
@@ -73,7 +80,7 @@ impl BoundSocket {
 
 /// A socket that survives every error.
 pub(crate) struct SteadySocket {
-    io: tokio::net::UdpSocket,
+    io: Arc<tokio::net::UdpSocket>,
     state: UdpSocketState,
     observer: Arc<dyn SocketObserver>,
     receiving: Mutex<Receiving>,
@@ -81,10 +88,12 @@ pub(crate) struct SteadySocket {
     _open: OpenSocket,
 }
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct Receiving {
     errors_in_a_row: u32,
     pause: Option<Pin<Box<Sleep>>>,
+    /// Waits for an ICMP error, which does not make the socket readable.
+    icmp_error: Option<Pin<Box<dyn Future<Output = bool> + Send>>>,
 }
 
 impl SteadySocket {
@@ -95,9 +104,39 @@ impl SteadySocket {
         sockets: &OpenSockets,
     ) -> io::Result<Self> {
         let state = UdpSocketState::new((&bound.socket).into())?;
-        let io = tokio::net::UdpSocket::from_std(bound.socket)?;
+        let io = Arc::new(tokio::net::UdpSocket::from_std(bound.socket)?);
+        if let Err(error) = error_queue::enable(&io) {
+            tracing::debug!(addr = %bound.local, %error, "cannot ask for ICMP errors");
+        }
         let _open = sockets.add();
         Ok(Self { io, state, observer, receiving: Mutex::default(), _open })
+    }
+
+    /// Empties the queue of ICMP errors, and wakes the task at the next one.
+    fn poll_icmp_errors(&self, receiving: &mut Receiving, cx: &mut Context<'_>) {
+        let waiting = receiving.icmp_error.get_or_insert_with(|| {
+            let io = Arc::clone(&self.io);
+            Box::pin(async move { io.ready(Interest::ERROR).await.is_ok() })
+        });
+        let Poll::Ready(is_open) = waiting.as_mut().poll(cx) else { return };
+        receiving.icmp_error = None;
+        let errors = std::iter::from_fn(|| error_queue::next(&self.io)).take(ERRORS_AT_ONCE);
+        for late in errors.filter(error_queue::LateError::is_refusal) {
+            self.observer.refused(late.addr);
+        }
+        if is_open {
+            cx.waker().wake_by_ref();
+        }
+    }
+
+    fn send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        self.io.try_io(Interest::WRITABLE, || self.state.try_send((&*self.io).into(), transmit))
+    }
+
+    /// Whether the runtime takes the socket for writable. After an ICMP error that has met a full
+    /// send buffer, it does so for good.
+    fn seems_writable(&self) -> bool {
+        self.io.try_io(Interest::WRITABLE, || Ok(())).is_ok()
     }
 }
 
@@ -113,12 +152,26 @@ impl AsyncUdpSocket for SteadySocket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        let sent =
-            self.io.try_io(Interest::WRITABLE, || self.state.try_send((&self.io).into(), transmit));
+        let mut sent = self.send(transmit);
+        for _ in 1..SEND_ATTEMPTS {
+            match &sent {
+                Ok(()) => break,
+                Err(error)
+                    if error.kind() == io::ErrorKind::WouldBlock && !self.seems_writable() =>
+                {
+                    return sent;
+                }
+                Err(_) => sent = self.send(transmit),
+            }
+        }
         let Err(error) = sent else { return Ok(()) };
         let failure = classify(&error);
         match failure.class {
-            Class::WouldBlock => Err(error),
+            Class::WouldBlock if !self.seems_writable() => Err(error),
+            // There is no way to wait for room, and quinn would try again without a pause. A full
+            // queue of the interface is reported only with ICMP errors on. Both are plain loss.
+            Class::WouldBlock => Ok(()),
+            Class::Local if cfg!(target_os = "linux") && failure.name == "ENOBUFS" => Ok(()),
             // Mostly path MTU probes. QUIC handles their loss.
             Class::TooLong | Class::Interrupted => Ok(()),
             _ => {
@@ -135,6 +188,9 @@ impl AsyncUdpSocket for SteadySocket {
         meta: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
         let mut receiving = self.receiving.lock().unwrap_or_else(PoisonError::into_inner);
+        if cfg!(target_os = "linux") {
+            self.poll_icmp_errors(&mut receiving, cx);
+        }
         loop {
             if let Some(pause) = &mut receiving.pause {
                 ready!(pause.as_mut().poll(cx));
@@ -142,7 +198,7 @@ impl AsyncUdpSocket for SteadySocket {
             }
             let received = match ready!(self.io.poll_recv_ready(cx)) {
                 Ok(()) => self.io.try_io(Interest::READABLE, || {
-                    receive(&self.state, (&self.io).into(), bufs, meta)
+                    receive(&self.state, (&*self.io).into(), bufs, meta)
                 }),
                 Err(error) => Err(error),
             };
@@ -157,6 +213,7 @@ impl AsyncUdpSocket for SteadySocket {
                 Err(error) => {
                     let failure = classify(&error);
                     if failure.class == Class::WouldBlock {
+                        receiving.errors_in_a_row = 0;
                         continue;
                     }
                     self.observer.recv_failed(failure);

@@ -31,17 +31,23 @@ impl ConformanceFactory for OverQuic {
         self.family
     }
 
-    /// A socket that nobody reads, so that the handshake gets no answer.
+    /// A socket that is connected takes nothing from anybody else, but keeps its port.
     fn dead_addr(&self) -> Option<(SocketAddr, Box<dyn Any + Send>)> {
-        let socket = UdpSocket::bind(self.listen_addr(self.family)?).ok()?;
+        let listen = self.listen_addr(self.family)?;
+        let socket = UdpSocket::bind(listen).ok()?;
+        socket.connect(SocketAddr::new(listen.ip(), 9)).ok()?;
         Some((socket.local_addr().ok()?, Box::new(socket)))
     }
 
+    /// A socket that nobody reads, so that the handshake gets no answer.
     fn black_hole(&self) -> Option<SocketAddr> {
-        // The same as above, because datagrams have no other kind of unresponsive peer.
-        let (addr, socket) = self.dead_addr()?;
-        Box::leak(socket);
-        Some(addr)
+        let socket = UdpSocket::bind(self.listen_addr(self.family)?).ok()?;
+        Box::leak(Box::new(socket)).local_addr().ok()
+    }
+
+    /// Reported by the kernel's error queue.
+    fn reports_refusals(&self) -> bool {
+        cfg!(target_os = "linux")
     }
 
     fn reports_unreachable(&self) -> bool {

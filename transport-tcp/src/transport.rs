@@ -195,7 +195,12 @@ impl Protocol for Tcp {
             return unreachable(UnreachableReason::NetworkUnreachable);
         };
         let Tcp { security, segments } = &hub.protocol;
-        let stream = connect(addr, local, segments).await.map_err(|error| broken(&error))?;
+        let stream = connect(addr, local, segments).await.map_err(|error| {
+            if error.kind() == std::io::ErrorKind::ConnectionRefused {
+                hub.refused(addr);
+            }
+            broken(&error)
+        })?;
         if stream.local_addr().is_ok_and(|own| own == addr) {
             // Nobody listens there, and the connection ended up at our own port: a simultaneous
             // open with ourselves (RFC 9293, section 3.5).
@@ -212,7 +217,12 @@ impl Protocol for Tcp {
         link: Arc<TcpLink>,
         (stream, input): Self::Stream,
     ) -> (End, Vec<Bytes>) {
-        drive(hub, link, stream, input).await
+        let (end, unsent) = drive(Arc::clone(&hub), Arc::clone(&link), stream, input).await;
+        if matches!(end, End::Lost(_)) {
+            // The system closes the connections of a process that has crashed.
+            hub.sink.connection_lost(Arc::clone(link.node_id()));
+        }
+        (end, unsent)
     }
 
     fn look_after(hub: &Hub<Self>, links: &Links<TcpWire>, now: Instant) {

@@ -59,6 +59,10 @@ impl<M: Make> ConformanceFactory for OverTcp<M> {
         Some(addr)
     }
 
+    fn reports_refusals(&self) -> bool {
+        true
+    }
+
     fn reports_unreachable(&self) -> bool {
         true
     }

@@ -6,18 +6,11 @@ mod packet_info;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use chitchat_transport::canonical;
+pub(crate) use chitchat_transport::error_queue::LateError;
+use chitchat_transport::{canonical, error_queue};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
-
-/// An ICMP error about a datagram that was sent earlier.
-#[derive(Debug)]
-pub(crate) struct LateError {
-    /// The destination of the datagram.
-    pub(crate) addr: SocketAddr,
-    pub(crate) error: io::Error,
-}
 
 /// A datagram that was received.
 #[derive(Debug, Clone, Copy)]
@@ -75,9 +68,6 @@ impl OpenSocket for RealSockets {
                 }
             }
         }
-        if let Err(error) = late_errors::enable(&socket, addr) {
-            tracing::debug!(%addr, %error, "cannot ask for ICMP errors");
-        }
         #[cfg(target_os = "linux")]
         if addr.ip().is_unspecified()
             && let Err(error) = packet_info::enable(&socket, addr)
@@ -87,6 +77,9 @@ impl OpenSocket for RealSockets {
         socket.set_nonblocking(true)?;
         socket.bind(&addr.into())?;
         let socket = UdpSocket::from_std(socket.into())?;
+        if let Err(error) = error_queue::enable(&socket) {
+            tracing::debug!(%addr, %error, "cannot ask for ICMP errors");
+        }
         let local = canonical(socket.local_addr()?);
         Ok((RealSocket { socket }, local))
     }
@@ -100,8 +93,8 @@ pub(crate) struct RealSocket {
 impl Datagrams for RealSocket {
     async fn ready(&self, read: bool, write: bool) -> io::Result<()> {
         let interest = match (read, write) {
-            (_, false) => late_errors::READ,
-            (true, true) => late_errors::READ.add(Interest::WRITABLE),
+            (_, false) => error_queue::READ,
+            (true, true) => error_queue::READ.add(Interest::WRITABLE),
             (false, true) => Interest::WRITABLE,
         };
         self.socket.ready(interest).await.map(drop)
@@ -128,99 +121,6 @@ impl Datagrams for RealSocket {
     }
 
     fn try_late_error(&self) -> Option<LateError> {
-        late_errors::next(&self.socket)
-    }
-}
-
-/// Linux has an error queue that tells which address an ICMP error concerns. Without it, an
-/// unconnected socket never learns that nobody listens at its peer.
-#[cfg(target_os = "linux")]
-mod late_errors {
-    use std::io::{self, IoSliceMut};
-    use std::net::SocketAddr;
-    use std::os::fd::AsRawFd;
-
-    use nix::cmsg_space;
-    use nix::libc::{in6_pktinfo, sock_extended_err, sockaddr_in6};
-    use nix::sys::socket::{
-        ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg, setsockopt, sockopt,
-    };
-    use tokio::io::Interest;
-    use tokio::net::UdpSocket;
-
-    use super::LateError;
-
-    pub(super) const READ: Interest = Interest::READABLE.add(Interest::ERROR);
-
-    pub(super) fn enable(socket: &socket2::Socket, addr: SocketAddr) -> io::Result<()> {
-        if addr.is_ipv4() {
-            setsockopt(socket, sockopt::Ipv4RecvErr, &true)?;
-        } else {
-            setsockopt(socket, sockopt::Ipv6RecvErr, &true)?;
-        }
-        Ok(())
-    }
-
-    pub(super) fn next(socket: &UdpSocket) -> Option<LateError> {
-        // Skips entries without the necessary information, up to a limit.
-        for _ in 0..16 {
-            let entry = socket.try_io(Interest::ERROR, || {
-                // Any error when reading this queue means that it is empty. This clears the
-                // readiness.
-                read(socket).map_err(|_| io::ErrorKind::WouldBlock.into())
-            });
-            match entry {
-                Ok(Some(late)) => return Some(late),
-                Ok(None) => {}
-                Err(_) => return None,
-            }
-        }
-        None
-    }
-
-    fn read(socket: &UdpSocket) -> io::Result<Option<LateError>> {
-        // The datagram's content is not needed.
-        let mut payload = [0; 1];
-        let mut payload = [IoSliceMut::new(&mut payload)];
-        let mut control = cmsg_space!(in6_pktinfo, sock_extended_err, sockaddr_in6);
-        let flags = MsgFlags::MSG_ERRQUEUE | MsgFlags::MSG_DONTWAIT;
-        let message = recvmsg::<SockaddrStorage>(
-            socket.as_raw_fd(),
-            &mut payload,
-            Some(&mut control),
-            flags,
-        )?;
-        let number = message.cmsgs()?.find_map(|control| match control {
-            ControlMessageOwned::Ipv4RecvErr(error, _) => i32::try_from(error.ee_errno).ok(),
-            ControlMessageOwned::Ipv6RecvErr(error, _) => i32::try_from(error.ee_errno).ok(),
-            _ => None,
-        });
-        let addr = message.address.and_then(super::packet_info::socket_addr);
-        Ok(addr.zip(number).map(|(addr, number)| {
-            let addr = chitchat_transport::canonical(addr);
-            LateError { addr, error: io::Error::from_raw_os_error(number) }
-        }))
-    }
-}
-
-#[cfg(not(target_os = "linux"))]
-mod late_errors {
-    use std::io;
-    use std::net::SocketAddr;
-
-    use tokio::io::Interest;
-    use tokio::net::UdpSocket;
-
-    use super::LateError;
-
-    pub(super) const READ: Interest = Interest::READABLE;
-
-    #[allow(clippy::unnecessary_wraps, reason = "the same signature as on Linux")]
-    pub(super) fn enable(_socket: &socket2::Socket, _addr: SocketAddr) -> io::Result<()> {
-        Ok(())
-    }
-
-    pub(super) fn next(_socket: &UdpSocket) -> Option<LateError> {
-        None
+        error_queue::next(&self.socket)
     }
 }

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::time::Instant;
 
+use crate::addr::canonical;
 use crate::counters::TransportCounters;
 use crate::destination::Destination;
 use crate::errno::{Class, Failure, classify};
@@ -102,6 +103,26 @@ impl EventSink {
         reason: UnreachableReason,
     ) {
         self.tell(Report::Unreachable { node_id, addr, reason });
+    }
+
+    /// Tells the node that nobody listens at an address of `node_id`: see [`Inbound::Refused`]. For
+    /// the operator, also call [`unreachable`](Self::unreachable).
+    pub fn refused(&self, addr: SocketAddr, node_id: Arc<str>) {
+        self.hint(Inbound::Refused { node_id, addr: canonical(addr) });
+    }
+
+    /// Tells the node that a connection to `node_id` broke: see [`Inbound::ConnectionLost`].
+    pub fn connection_lost(&self, node_id: Arc<str>) {
+        self.hint(Inbound::ConnectionLost { node_id });
+    }
+
+    /// Strangers can cause these at any rate. So they get the share of one peer, under a name that no
+    /// node has, and leave room for messages.
+    fn hint(&self, hint: Inbound) {
+        let share = self.share_of_inbox(&Arc::from(""));
+        if share.is_none_or(|share| share.push(hint).is_err()) {
+            self.counters.reports_suppressed.add(1);
+        }
     }
 
     /// Reports that a peer has rejected this node. Truncate and escape its explanation first.

@@ -19,6 +19,25 @@ pub enum Inbound {
     Message(InboundMessage),
     /// Information about a peer or about this node's credentials.
     Report(Report),
+    /// The network has answered that nobody listens at an address of a node: an ICMP "port
+    /// unreachable", or a refused connection. With these, the node notices a crashed process without
+    /// waiting for a timeout. Optional.
+    ///
+    /// Deliver one for every such answer, without the rate limit of reports, and for nothing else:
+    /// neither for silence, an unreachable host or a firewall's "prohibited", nor for a proxy that is
+    /// down. It may be forged, so a message that is on its way must still get its chance.
+    Refused {
+        /// The node that the message was for.
+        node_id: Arc<str>,
+        /// The address that has refused, in its [canonical](crate::canonical) form.
+        addr: SocketAddr,
+    },
+    /// A connection broke without a goodbye. The node then asks the peer at once, which may lead to
+    /// [`Refused`](Self::Refused). Optional.
+    ConnectionLost {
+        /// The node at the other end.
+        node_id: Arc<str>,
+    },
 }
 
 /// A received message. Do not trust its content.

@@ -238,7 +238,7 @@ fn cost(inbound: &Inbound) -> usize {
     ENTRY_OVERHEAD
         + match inbound {
             Inbound::Message(message) => message.bytes.len(),
-            Inbound::Report(_) => 0,
+            _ => 0,
         }
 }
 

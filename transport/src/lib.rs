@@ -56,6 +56,9 @@ mod counters;
 mod destination;
 pub mod errno;
 mod error;
+#[cfg(feature = "__error-queue")]
+#[doc(hidden)]
+pub mod error_queue;
 mod event_sink;
 mod failure_log;
 mod inbound;

@@ -355,7 +355,13 @@ impl<O: OpenSocket> Endpoint<O> {
                 _ => continue,
             };
             let trouble = self.shared.paths().failed(late.addr, now);
+            let refused = trouble.node_id.clone().filter(|_| late.is_refusal());
             self.report(trouble, late.addr, reason);
+            if let Some(node_id) = refused
+                && self.inbox.push(Inbound::Refused { node_id, addr: late.addr }).is_err()
+            {
+                self.shared.counters.reports_suppressed.add(1);
+            }
         }
     }
 

@@ -67,7 +67,7 @@ pub(super) fn send(
     }
 }
 
-pub(super) fn socket_addr(addr: SockaddrStorage) -> Option<SocketAddr> {
+fn socket_addr(addr: SockaddrStorage) -> Option<SocketAddr> {
     let v4 = addr.as_sockaddr_in().map(|addr| SocketAddr::from(*addr));
     v4.or_else(|| addr.as_sockaddr_in6().map(|addr| SocketAddr::from(*addr)))
 }

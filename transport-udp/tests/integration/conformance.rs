@@ -33,6 +33,10 @@ impl ConformanceFactory for OverUdp {
         cfg!(target_os = "linux")
     }
 
+    fn reports_refusals(&self) -> bool {
+        cfg!(target_os = "linux")
+    }
+
     /// 4 MiB to send, 8 MiB received, and the kernel's two buffers, which it doubles.
     fn queue_bound(&self) -> usize {
         20 << 20

@@ -92,7 +92,7 @@ pub async fn hands_out_what_is_ready_without_waiting<F: ConformanceFactory>(
                     stage.check_known(&arrived)?;
                     return Ok(Outcome::Passed);
                 }
-                Some(Inbound::Report(_)) => {}
+                Some(_) => {}
                 None => sleep(Duration::from_millis(1)).await,
             }
         }
@@ -141,7 +141,7 @@ pub async fn loses_nothing_when_recv_is_cancelled<F: ConformanceFactory>(
                 Poll::Ready(None) => {
                     return Err(ended_early());
                 }
-                Poll::Ready(Some(Inbound::Report(_))) => {}
+                Poll::Ready(Some(_)) => {}
                 Poll::Pending => sleep(Duration::from_millis(1)).await,
             }
         }

@@ -50,6 +50,12 @@ pub trait ConformanceFactory: Send + Sync {
         false
     }
 
+    /// Whether the transport delivers [`Inbound::Refused`](crate::Inbound::Refused) for the [dead
+    /// address](Self::dead_addr).
+    fn reports_refusals(&self) -> bool {
+        false
+    }
+
     /// An address where nobody listens, and something that reserves it while the check runs: for
     /// UDP a socket that is connected elsewhere, for TCP one that is bound but does not listen. By
     /// default, the suite opens and closes a transport, and hopes that nothing else takes the port.

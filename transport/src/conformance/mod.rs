@@ -51,7 +51,8 @@ pub use limits::{
     rejects_a_message_that_is_too_large,
 };
 pub use robustness::{
-    is_not_blocked_by_a_dead_peer, reports_an_unreachable_peer, survives_garbage,
+    is_not_blocked_by_a_dead_peer, reports_an_unreachable_peer, reports_every_refusal,
+    survives_garbage,
 };
 
 /// The result of a successful check.
@@ -130,6 +131,7 @@ macro_rules! conformance_suite {
             is_not_blocked_by_a_dead_peer
             survives_garbage
             reports_an_unreachable_peer
+            reports_every_refusal
             opens_all_addresses_or_none
             ends_when_closed
             ends_when_the_sender_is_dropped

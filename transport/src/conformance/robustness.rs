@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::stage::{Stage, pattern};
+use super::stage::{Stage, ended_early, pattern};
 use super::{ConformanceFactory, ConformanceFailure, Outcome};
 use crate::contract::TransportReceiver;
 use crate::destination::Destination;
@@ -101,4 +101,53 @@ pub async fn reports_an_unreachable_peer<F: ConformanceFactory>(
         "nobody listens at the address, and no report came: push Report::Unreachable when the \
          network says so, or let reports_unreachable() of the factory be false",
     ))
+}
+
+/// Sending to an address where nobody listens causes an [`Inbound::Refused`] with that address and
+/// the intended node, again and again, if the transport [can](ConformanceFactory::reports_refusals).
+/// A live peer and a silent address cause none.
+///
+/// # Errors
+///
+/// Describes the fault.
+pub async fn reports_every_refusal<F: ConformanceFactory>(
+    factory: &F,
+) -> Result<Outcome, ConformanceFailure> {
+    /// More than a limit of one in ten seconds lets through within the default patience.
+    const EXPECTED: usize = 3;
+
+    if !factory.reports_refusals() {
+        return Ok(Outcome::Skipped("this transport does not report refusals"));
+    }
+    let stage = Stage::new(factory);
+    let (mut from, live) = (stage.open("node-1").await?, stage.open("node-2").await?);
+    let (dead, _keep) = stage.dead_addr("node-3").await?;
+    let mut destinations = vec![live.destination(), Destination::node("node-3", [dead])];
+    destinations.extend(factory.black_hole().map(|addr| Destination::node("node-4", [addr])));
+    let mut refusals = 0;
+    while Instant::now() < stage.deadline {
+        for destination in &destinations {
+            stage.send_off_thread(&from, destination, &pattern(50, 1)).await?;
+        }
+        while let Ok(inbound) = timeout(Duration::from_millis(50), from.receiver.recv()).await {
+            let Inbound::Refused { node_id, addr } = inbound.ok_or_else(ended_early)? else {
+                continue;
+            };
+            if (&*node_id, addr) != ("node-3", dead) {
+                return Err(ConformanceFailure::new(format_args!(
+                    "{addr} ({node_id}) was reported to refuse, but only {dead} of node-3 does: \
+                     report the address at which nobody listens, and the node id of the destination"
+                )));
+            }
+            refusals += 1;
+            if refusals == EXPECTED {
+                return Ok(Outcome::Passed);
+            }
+        }
+    }
+    Err(ConformanceFailure::new(format_args!(
+        "nobody listens at the address, and {refusals} of {EXPECTED} refusals came: push \
+         Inbound::Refused whenever the network says so, or let reports_refusals() of the factory \
+         be false"
+    )))
 }

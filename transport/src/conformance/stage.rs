@@ -131,7 +131,7 @@ impl<'a, F: ConformanceFactory> Stage<'a, F> {
                     self.check_known(&message)?;
                     return Ok(Some(message));
                 }
-                Ok(Some(Inbound::Report(_))) => {}
+                Ok(Some(_)) => {}
             }
         }
     }

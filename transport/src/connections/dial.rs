@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::connections::code::CloseCode;
@@ -20,7 +21,7 @@ use crate::connections::waiting::Peer;
 use crate::{Report, UnreachableReason};
 
 pub(crate) use attempts::Attempts;
-use attempts::Prospect;
+use attempts::{NodeDial, Prospect};
 
 /// How long a connection from [`explore`] lasts: enough for both ends to learn each other's
 /// addresses. It must not stay, because the peer may see this node at a port where nobody listens.
@@ -45,7 +46,7 @@ pub(crate) async fn explore<P: Protocol>(hub: Arc<Hub<P>>, addr: SocketAddr) {
     }
     let begun = Instant::now();
     let dial = P::dial_afresh(Arc::clone(&hub), addr);
-    let established = match attempt(Arc::clone(&hub), addr, dial).await {
+    let established = match attempt(Arc::clone(&hub), addr, None, dial).await {
         Ok(established) => established,
         Err(error) => {
             note(&hub, addr, None, error);
@@ -70,9 +71,15 @@ pub async fn connect<P: Protocol>(
 ) -> Option<Established<P>> {
     let addrs = hub.connections().order.sort(addrs, expected);
     let had_choice = addrs.len() > 1;
+    let of_node =
+        expected.cloned().map(|node_id| Arc::new(NodeDial { node_id, refused: Notify::new() }));
     let established = race(
         addrs,
-        |addr| attempt(Arc::clone(hub), addr, P::dial(Arc::clone(hub), addr, expected.cloned())),
+        of_node.as_ref().map(|dial| &dial.refused),
+        |addr| {
+            let dial = P::dial(Arc::clone(hub), addr, expected.cloned());
+            attempt(Arc::clone(hub), addr, of_node.clone(), dial)
+        },
         |addr, error| note(hub, addr, expected, error),
     )
     .await?;
@@ -86,11 +93,12 @@ pub async fn connect<P: Protocol>(
 async fn attempt<P: Protocol>(
     hub: Arc<Hub<P>>,
     addr: SocketAddr,
+    of_node: Option<Arc<NodeDial>>,
     dial: impl Future<Output = Result<Established<P>, ConnectError>>,
 ) -> Result<Established<P>, ConnectError> {
     let failures = hub.connections().backoffs.in_a_row(addr);
     let prospect = if failures == 0 { Prospect::Unknown } else { Prospect::FailedBefore };
-    let mut attempt = hub.attempts.begin(addr, prospect);
+    let mut attempt = hub.attempts.begin(addr, prospect, of_node);
     tokio::select! {
         biased;
         ended = dial => ended,

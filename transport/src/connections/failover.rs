@@ -43,6 +43,8 @@ const REPEATED: usize = 4;
 pub(crate) struct Failover {
     state: Mutex<State>,
     received: Notify,
+    /// The peer's address seems to refuse.
+    refused: Notify,
     is_overdue: AtomicBool,
 }
 
@@ -105,6 +107,14 @@ impl Failover {
         self.received.notify_waiters();
     }
 
+    /// The network says that nobody listens at the other end. That may be forged, so it only saves
+    /// the two steps.
+    pub(crate) fn note_refused(&self) {
+        if self.lock().is_watched {
+            self.refused.notify_one();
+        }
+    }
+
     pub(crate) fn set_handshake(&self, took: Duration) {
         self.lock().usual_wait = took.min(LONGEST_STEP);
     }
@@ -156,6 +166,7 @@ pub(crate) async fn watch<P: Protocol>(hub: Arc<Hub<P>>, link: Arc<Link<P::Wire>
             // Ends the sleep, which would wake an idle process once more in each round.
             () = link.failover.received.notified() => continue,
             silence = long_silence(&hub, &link) => silence,
+            () = link.failover.refused.notified() => silent_since(&hub, &link),
         };
         if let Some(since) = silence {
             replace(&hub, &link, since).await;

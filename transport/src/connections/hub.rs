@@ -198,6 +198,21 @@ impl<P: Protocol> Hub<P> {
         self.attempts.answered(addr);
     }
 
+    /// Notes the network's answer that nobody listens at an address. The node is told for each peer
+    /// that is being dialled there, or connected from there, and that peer's other addresses are
+    /// tried at once. Nothing is closed, because the answer may be forged.
+    pub fn refused(&self, addr: SocketAddr) {
+        for dial in self.attempts.waiting_for(addr) {
+            self.sink.refused(addr, Arc::clone(&dial.node_id));
+            dial.refused.notify_one();
+        }
+        let links = self.connections().open();
+        for (link, _) in links.iter().filter(|(link, _)| link.remote() == addr) {
+            self.sink.refused(addr, Arc::clone(link.node_id()));
+            link.failover.note_refused();
+        }
+    }
+
     /// Drops the messages for a peer that could not be reached. Gossip will send newer ones.
     pub(crate) fn give_up(&self, peer: &Peer) {
         let dropped = self.connections().give_up(peer);

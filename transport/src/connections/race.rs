@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -12,9 +13,10 @@ use tokio::time::sleep;
 const NEXT_AFTER: Duration = Duration::from_millis(250);
 
 /// Tries addresses in this order until one succeeds. The other attempts are dropped. Calls `failed` for each
-/// address that fails.
+/// address that fails. `hurry` starts the next attempt at once.
 pub(crate) async fn race<T, E, F>(
     addrs: Vec<SocketAddr>,
+    hurry: Option<&Notify>,
     attempt: impl Fn(SocketAddr) -> F,
     mut failed: impl FnMut(SocketAddr, E),
 ) -> Option<T>
@@ -30,9 +32,16 @@ where
             let attempt = attempt(addr);
             attempts.spawn(async move { (addr, attempt.await) });
         }
+        let hurried = async {
+            match hurry {
+                Some(hurry) => hurry.notified().await,
+                None => std::future::pending().await,
+            }
+        };
         let ended = tokio::select! {
             ended = attempts.join_next() => ended?,
             () = sleep(NEXT_AFTER), if !left.is_empty() => continue,
+            () = hurried, if !left.is_empty() => continue,
         };
         match ended {
             Ok((_, Ok(reached))) => return Some(reached),
@@ -67,7 +76,7 @@ mod tests {
         let attempt = |addr: SocketAddr| async move {
             if addr.is_ipv6() { pending::<Result<SocketAddr, ()>>().await } else { Ok(addr) }
         };
-        let reached = race(addrs(&[V6, V4]), attempt, |addr, ()| panic!("{addr}")).await;
+        let reached = race(addrs(&[V6, V4]), None, attempt, |addr, ()| panic!("{addr}")).await;
         assert_eq!(reached, Some(V4.parse().unwrap()));
         assert_eq!(start.elapsed(), NEXT_AFTER);
     }
@@ -77,7 +86,7 @@ mod tests {
         let start = Instant::now();
         let mut told = Vec::new();
         let attempt = |_| async { Err::<(), ()>(()) };
-        let reached = race(addrs(&[V6, V4]), attempt, |addr, ()| told.push(addr)).await;
+        let reached = race(addrs(&[V6, V4]), None, attempt, |addr, ()| told.push(addr)).await;
         assert_eq!(reached, None);
         assert_eq!(told, addrs(&[V6, V4]));
         assert_eq!(start.elapsed(), Duration::ZERO);
@@ -90,7 +99,7 @@ mod tests {
             sleep(Duration::from_millis(takes)).await;
             Ok::<_, ()>(addr)
         };
-        let reached = race(addrs(&[V6, V4]), attempt, |addr, ()| panic!("{addr}")).await;
+        let reached = race(addrs(&[V6, V4]), None, attempt, |addr, ()| panic!("{addr}")).await;
         assert_eq!(reached, Some(V6.parse().unwrap()));
     }
 }

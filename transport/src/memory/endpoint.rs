@@ -98,7 +98,7 @@ impl Endpoint {
     pub(super) fn push(&mut self, at: Instant, sequence: u64, inbound: Inbound) -> bool {
         let len = match &inbound {
             Inbound::Message(message) => message.bytes.len(),
-            Inbound::Report(_) => 0,
+            _ => 0,
         };
         let cost = len + ENTRY_OVERHEAD;
         let is_message = matches!(inbound, Inbound::Message(_));

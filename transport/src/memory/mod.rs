@@ -114,6 +114,13 @@ impl MemoryNetwork {
         self.block(other, one);
     }
 
+    /// Lets the host of `addr` answer that nobody listens there, as after the crash of a process:
+    /// senders get [`Inbound::Refused`](crate::Inbound::Refused). This ends when a transport is opened
+    /// there. Other addresses without a listener are silent to a node's failure detector.
+    pub fn refuse_at(&self, addr: SocketAddr) {
+        self.lock().refusing.insert(crate::canonical(addr));
+    }
+
     /// Ends all blocks and partitions.
     pub fn heal(&self) {
         self.lock().blocked.clear();

@@ -31,6 +31,8 @@ pub(super) struct NetworkState {
     pub(super) stats: NetworkStats,
     /// Pairs of addresses between which messages are dropped, in this direction.
     pub(super) blocked: HashSet<(SocketAddr, SocketAddr)>,
+    /// Addresses whose hosts answer that nobody listens, until somebody does.
+    pub(super) refusing: HashSet<SocketAddr>,
     /// Pairs of addresses with their own conditions, in this direction.
     pub(super) links: HashMap<(SocketAddr, SocketAddr), Conditions>,
     pub(super) connections: Connections,
@@ -52,6 +54,7 @@ impl NetworkState {
             conditions: Conditions::default(),
             stats: NetworkStats::default(),
             blocked: HashSet::new(),
+            refusing: HashSet::new(),
             links: HashMap::new(),
             connections: Connections::default(),
             busy_until: BTreeMap::new(),
@@ -105,6 +108,7 @@ impl NetworkState {
         self.next_endpoint += 1;
         for (index, addr) in network.iter().enumerate() {
             self.listeners.insert(*addr, (id, index));
+            self.refusing.remove(addr);
         }
         self.endpoints.insert(id, Endpoint::new(bound, network, max_message_len, limits));
         Ok(id)
@@ -235,6 +239,13 @@ impl NetworkState {
         let Some(&(receiver, socket)) = self.listeners.get(&target) else {
             self.stats.dropped_nobody_listens += 1;
             self.report_unreachable(id, to, target, &conditions);
+            if let Some(node_id) = to.node_id().cloned()
+                && self.refusing.contains(&target)
+                && !self.blocked.contains(&(target, source))
+            {
+                let at = Instant::now() + self.latency(&conditions) * 2;
+                self.deliver(id, at, Inbound::Refused { node_id, addr: target });
+            }
             return;
         };
         let Some(passed_at) = self.pass_link(receiver, message.len(), &conditions) else {

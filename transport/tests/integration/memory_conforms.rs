@@ -31,6 +31,16 @@ impl ConformanceFactory for OverMemory {
     fn reports_unreachable(&self) -> bool {
         true
     }
+
+    fn reports_refusals(&self) -> bool {
+        true
+    }
+
+    fn dead_addr(&self) -> Option<(std::net::SocketAddr, Box<dyn std::any::Any + Send>)> {
+        let addr = (self.listen_addr(self.family)?.ip(), 9).into();
+        self.network.refuse_at(addr);
+        Some((addr, Box::new(())))
+    }
 }
 
 mod on_ipv4 {

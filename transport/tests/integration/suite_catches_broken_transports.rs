@@ -120,6 +120,11 @@ caught! {
     a_report_about_somebody_else_is_caught:
         BlamesTheWrongAddress by reports_an_unreachable_peer
         saying "was reported unreachable" and "report the address that failed";
+    a_limit_on_refusals_is_caught:
+        LimitsRefusals by reports_every_refusal saying "1 of 3" and "whenever the network says so";
+    a_refusal_of_somebody_else_is_caught:
+        TakesALivePeerForRefused by reports_every_refusal
+        saying "was reported to refuse" and "the node id of the destination";
     dying_of_garbage_is_caught:
         ReceivesNothingAfterGarbage by survives_garbage saying "did not arrive" and "nothing that happens";
     ending_after_garbage_is_caught:

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::sleep;
 
 /// For the first sign of life: a round trip of up to 2 s, and a lost packet, which costs a second.
@@ -32,9 +32,18 @@ pub(super) enum Prospect {
 /// The address, and a number that grows with each attempt.
 type Key = (SocketAddr, u64);
 
+/// The dial of a known node, at one or more addresses.
+#[derive(Debug)]
+pub(crate) struct NodeDial {
+    pub(crate) node_id: Arc<str>,
+    /// One of the addresses seems to refuse, so the next need not wait.
+    pub(crate) refused: Notify,
+}
+
 #[derive(Debug)]
 struct Entry {
     prospect: Prospect,
+    dial: Option<Arc<NodeDial>>,
     /// Dropped when the attempt has to make room.
     _holds: oneshot::Sender<()>,
 }
@@ -65,12 +74,17 @@ impl Attempts {
     }
 
     /// Adds an attempt. Above the limit, the oldest of those with the worst prospect expires.
-    pub(super) fn begin(&self, addr: SocketAddr, prospect: Prospect) -> Attempt<'_> {
+    pub(super) fn begin(
+        &self,
+        addr: SocketAddr,
+        prospect: Prospect,
+        dial: Option<Arc<NodeDial>>,
+    ) -> Attempt<'_> {
         let (holds, held) = oneshot::channel();
         let mut state = self.lock();
         let key = (addr, state.next);
         state.next += 1;
-        state.entries.insert(key, Entry { prospect, _holds: holds });
+        state.entries.insert(key, Entry { prospect, dial, _holds: holds });
         if state.entries.len() > self.limit
             && let Some((&worst, _)) =
                 state.entries.iter().min_by_key(|((_, number), entry)| (entry.prospect, *number))
@@ -85,6 +99,14 @@ impl Attempts {
         for (_, entry) in self.lock().entries.range_mut((addr, 0)..=(addr, u64::MAX)) {
             entry.prospect = Prospect::Answered;
         }
+    }
+
+    /// The dials of nodes that wait for the first sign of life from this address.
+    pub(crate) fn waiting_for(&self, addr: SocketAddr) -> Vec<Arc<NodeDial>> {
+        let state = self.lock();
+        let entries = state.entries.range((addr, 0)..=(addr, u64::MAX)).map(|(_, entry)| entry);
+        let waiting = entries.filter(|entry| entry.prospect != Prospect::Answered);
+        waiting.filter_map(|entry| entry.dial.clone()).collect()
     }
 
     /// Nothing that happens under this lock can panic half-way.

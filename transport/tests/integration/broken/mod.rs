@@ -47,6 +47,8 @@ pub(crate) enum Fault {
     DeliversGarbledBytes,
     NeverReports,
     BlamesTheWrongAddress,
+    LimitsRefusals,
+    TakesALivePeerForRefused,
     ReceivesNothingAfterGarbage,
     EndsAfterGarbage,
 }
@@ -77,6 +79,16 @@ impl ConformanceFactory for Factory {
 
     fn reports_unreachable(&self) -> bool {
         true
+    }
+
+    fn reports_refusals(&self) -> bool {
+        true
+    }
+
+    fn dead_addr(&self) -> Option<(SocketAddr, Box<dyn std::any::Any + Send>)> {
+        let addr = "127.0.0.1:7".parse().unwrap();
+        self.network.refuse_at(addr);
+        Some((addr, Box::new(())))
     }
 
     async fn inject_garbage(&self, to: SocketAddr, bytes: &[u8]) -> bool {
@@ -278,6 +290,12 @@ impl BrokenReceiver {
             ) => {
                 addr.set_port(9);
                 Some(Inbound::Report(Report::Unreachable { node_id, addr, reason }))
+            }
+            (Fault::LimitsRefusals, refusal @ Inbound::Refused { .. }) => {
+                (!std::mem::replace(&mut self.is_dead, true)).then_some(refusal)
+            }
+            (Fault::TakesALivePeerForRefused, Inbound::Refused { addr, .. }) => {
+                Some(Inbound::Refused { node_id: "node-2".into(), addr })
             }
             (Fault::NamesTheWrongPeer, Inbound::Message(message)) => {
                 Some(Inbound::Message(message.with_peer("somebody".into())))
