@@ -169,6 +169,10 @@ pub(crate) struct Detect {
     /// Message loss after the cluster has converged, from 0 to 0.9.
     #[arg(long, default_value_t = 0.0, value_parser = share)]
     pub(crate) loss: f64,
+
+    /// Measure the CPU time of each second after the deaths, instead of the time to notice them.
+    #[arg(long)]
+    pub(crate) cpu: bool,
 }
 
 #[derive(Clone, Debug, Args)]
