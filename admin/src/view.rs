@@ -83,6 +83,10 @@ pub(crate) fn certificate(state: &NodeState) -> Option<api::Certificate> {
 pub(crate) fn reason(state: &NodeState, health: Option<NodeHealth>) -> Option<String> {
     match state.status() {
         NodeStatus::Alive => None,
+        NodeStatus::Dead if health.is_some_and(|health| health.port_closed) => {
+            // The page looks for the first words.
+            Some("its port is closed: the process has ended".to_owned())
+        }
         NodeStatus::Dead => Some(health.map_or_else(
             || "silent for too long".to_owned(),
             |health| {

@@ -160,8 +160,9 @@ impl ChitchatConfigBuilder {
         self
     }
 
-    /// Above this level of suspicion, a node is marked dead. Default: 8; 1 to 1,000. Detection
-    /// time is proportional to it.
+    /// Above this level of suspicion, a node is marked dead. Default: 8; 1 to 1,000. The time to
+    /// notice a silent node is proportional to it. A [closed port](Self::detect_closed_ports) is
+    /// noticed at once, whatever this is.
     pub fn phi_threshold(mut self, phi: f64) -> Self {
         self.protocol.phi_threshold = phi;
         self
@@ -181,6 +182,14 @@ impl ChitchatConfigBuilder {
     /// is noticed as fast as that of one, and so is a short outage of a link.
     pub fn shared_silence_grace_period(mut self, period: Duration) -> Self {
         self.protocol.shared_silence_grace_period = Some(period);
+        self
+    }
+
+    /// Whether a node is marked dead at once when its host answers that nobody listens at its port,
+    /// and a peer has found the same. Default: true. With false, a crash takes as long as any
+    /// silence, so a quick restart goes unseen. Each node decides for itself, so set it on all.
+    pub fn detect_closed_ports(mut self, detect: bool) -> Self {
+        self.protocol.detect_closed_ports = detect;
         self
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chitchat_protocol::{
-    Counters, Event, Node, NodeId, Notary, Origin, Path, Target, Timestamp, Transmit,
+    Counters, Event, Node, NodeHealth, NodeId, Notary, Origin, Path, Target, Timestamp, Transmit,
 };
 use chitchat_transport::{
     CredentialsReport, Destination, FailureLog, Inbound, InboundMessage, ReplyPath, Report,
@@ -167,6 +167,14 @@ impl Driver {
             match inbound {
                 Inbound::Message(message) => self.take_message(message)?,
                 Inbound::Report(report) => self.take_report(report)?,
+                Inbound::Refused { node_id, addr } => {
+                    let now = self.shared.clock.now();
+                    self.shared.core()?.node.handle_refusal(&node_id, addr, now);
+                }
+                Inbound::ConnectionLost { node_id } => {
+                    let now = self.shared.clock.now();
+                    self.shared.core()?.node.handle_connection_loss(&node_id, now);
+                }
                 _ => tracing::debug!("unknown item from the transport"),
             }
             let goes_on = taken < BATCH && self.shared.clock.now().since(begin) < BATCH_TIME;
@@ -223,7 +231,7 @@ impl Driver {
         let now = self.shared.clock.now();
         let mut transmits = Vec::new();
         let mut notices = Vec::new();
-        let (claim, rejected, silences);
+        let (claim, rejected, deaths);
         let Publication { member_events, before } = {
             let mut core = self.shared.core()?;
             if self.wall_clock_due.is_some_and(|due| due <= now) {
@@ -242,7 +250,7 @@ impl Driver {
             self.tell_progress(&core);
             rejected = core.node.counters().suspicious();
             claim = core.node.poll_claim();
-            silences = silences_of_dead(&core.node, &publication.member_events, now);
+            deaths = health_of_dead(&core.node, &publication.member_events, now);
             publication
         };
         if let Some(claim) = claim
@@ -258,7 +266,7 @@ impl Driver {
         for transmit in transmits {
             self.send(transmit);
         }
-        logging::write_events(&member_events, silences, |line| self.limiter.allow(line, now));
+        logging::write_events(&member_events, deaths, |line| self.limiter.allow(line, now));
         for notice in notices {
             if let Some(suppressed) = self.limiter.allow(logging::notice_line(&notice), now) {
                 logging::write_notice(&notice, suppressed);
@@ -324,16 +332,13 @@ impl Driver {
     }
 }
 
-/// For each node that was marked dead: how long it was silent, in the order of the events.
-fn silences_of_dead(node: &Node, events: &[Event], now: Timestamp) -> Vec<Duration> {
-    let silence = |event: &Event| match event {
-        Event::Failed { id } => {
-            let health = node.node_health(id.node_id.as_str(), now);
-            Some(health.map_or(Duration::ZERO, |health| health.silence))
-        }
+/// The health of each node that was marked dead, in the order of the events.
+fn health_of_dead(node: &Node, events: &[Event], now: Timestamp) -> Vec<Option<NodeHealth>> {
+    let health = |event: &Event| match event {
+        Event::Failed { id } => Some(node.node_health(id.node_id.as_str(), now)),
         _ => None,
     };
-    events.iter().filter_map(silence).collect()
+    events.iter().filter_map(health).collect()
 }
 
 /// Takes all messages that are ready, and those of one more piece of a long reply.

@@ -6,7 +6,7 @@ use std::fmt;
 use std::time::{Duration, SystemTime};
 
 use chitchat_protocol::message::Rejection;
-use chitchat_protocol::{Event, NodeId, Notice};
+use chitchat_protocol::{Event, NodeHealth, NodeId, Notice};
 use chitchat_transport::{CredentialsReport, Report};
 
 use crate::error::CloseReason;
@@ -63,20 +63,20 @@ impl Line {
     }
 }
 
-/// Writes events. `silences` has, for each node that was marked dead, how long it was silent, in
+/// Writes events. `deaths` has the health of each node that was marked dead, in
 /// the order of the events. `allow` is that of the [`LogLimiter`](crate::log_limit::LogLimiter).
 ///
 /// Never call this with a lock held, because log subscribers are code of the application.
 pub(crate) fn write_events(
     events: &[Event],
-    silences: impl IntoIterator<Item = Duration>,
+    deaths: impl IntoIterator<Item = Option<NodeHealth>>,
     mut allow: impl FnMut(Line) -> Option<u64>,
 ) {
-    let mut silences = silences.into_iter();
+    let mut deaths = deaths.into_iter();
     let (mut joined, mut recovered, mut failed, mut left, mut forgotten) = (0, 0, 0, 0, 0);
     for event in events {
-        let silence = match event {
-            Event::Failed { .. } => silences.next(),
+        let health = match event {
+            Event::Failed { .. } => deaths.next().flatten(),
             _ => None,
         };
         let count = match event {
@@ -94,7 +94,7 @@ pub(crate) fn write_events(
             }
         }
         if let Some(suppressed) = Line::member(event).and_then(&mut allow) {
-            write_event(event, silence.unwrap_or_default(), suppressed);
+            write_event(event, health, suppressed);
         }
     }
     let beyond = |count: usize| count.saturating_sub(MAX_LINES);
@@ -108,7 +108,7 @@ pub(crate) fn write_events(
     }
 }
 
-fn write_event(event: &Event, silence: Duration, suppressed: u64) {
+fn write_event(event: &Event, health: Option<NodeHealth>, suppressed: u64) {
     // Usually there are none, and the line does not mention them.
     let suppressed = (suppressed > 0).then_some(suppressed);
     match event {
@@ -122,11 +122,18 @@ fn write_event(event: &Event, silence: Duration, suppressed: u64) {
         Event::Recovered { id } => {
             tracing::info!(node = %id.node_id, suppressed, "node is alive again");
         }
+        Event::Failed { id } if health.is_some_and(|health| health.port_closed) => tracing::warn!(
+            node = %id.node_id,
+            generation_id = id.generation_id,
+            suppressed,
+            "marked dead: its port is closed"
+        ),
         Event::Failed { id } => tracing::warn!(
             node = %id.node_id,
             generation_id = id.generation_id,
             suppressed,
-            "marked dead: no heartbeat for {}", Span(silence)
+            "marked dead: no heartbeat for {}",
+            Span(health.map_or(Duration::ZERO, |health| health.silence))
         ),
         Event::Left { id } => tracing::info!(node = %id.node_id, suppressed, "node left"),
         Event::ScheduledForDeletion { id } => {

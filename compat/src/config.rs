@@ -161,6 +161,7 @@ impl Settings {
         let builder = chitchat::ChitchatConfig::builder(&self.cluster_id, &*self.id.node_id)
             .generation_id(self.id.generation_id)
             .reject_future_generations(false)
+            .detect_closed_ports(false)
             .listen([*listen].into_iter().chain(ipv4))
             .advertise(can_be_dialled.then_some(advertise))
             .seeds(seeds.iter().filter_map(|seed| usable_seed(seed)))

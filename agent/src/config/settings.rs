@@ -50,6 +50,7 @@ const TUNING: &[(&str, &str, &str)] = &[
     ("phi_threshold", "NUMBER", "Suspicion above which a node is marked dead"),
     ("max_interval", "TIME", "Longest time between heartbeats that the detector learns"),
     ("shared_silence_grace_period", "TIME", "Most extra time if many nodes are silent at once"),
+    ("detect_closed_ports", "BOOL", "Mark a node dead at once if its port is closed"),
     ("fanout", "COUNT", "Most peers to gossip with in a round"),
     ("push_fanout", "COUNT", "Most peers that get a write at once"),
     ("push_delay", "TIME", "Least time to collect writes before a push"),

@@ -26,6 +26,7 @@ pub(super) fn node(values: &Values, mut builder: Builder) -> Result<Builder, Con
         phi_threshold: number,
         max_interval: duration,
         shared_silence_grace_period: duration,
+        detect_closed_ports: boolean,
         fanout: count,
         push_fanout: count,
         push_delay: duration,

@@ -52,9 +52,9 @@ pub(super) fn new_token() -> Result<String, Failure> {
 impl Action {
     fn describe(self) -> api::Action {
         let (action, label, title) = match self {
-            Self::Kill => ("kill", "Kill", "Kill its process without notice"),
+            Self::Kill => ("kill", "Kill", "Kill its process: its port closes"),
             Self::Pause => ("pause", "Pause", "Suspend its process, as on an overloaded machine"),
-            Self::CutOff => ("cut_off", "Cut off", "Drop all its network traffic"),
+            Self::CutOff => ("cut_off", "Cut off", "Drop all its traffic: it falls silent"),
             Self::BringBack => ("bring_back", "Bring back", "Restart, resume and reconnect it"),
         };
         api::Action { action: action.into(), label: label.into(), title: title.into() }

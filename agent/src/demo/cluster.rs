@@ -141,6 +141,9 @@ role = "{role}"
                 if let Some(mut process) = self.processes[node].take() {
                     process.child.kill().await.map_err(Failure::failed)?;
                 }
+                if !self.links.is_cut_off(node) {
+                    self.links.close(node).await;
+                }
             }
             Action::Pause => self.set_paused(node, true)?,
             Action::CutOff => self.links.cut_off(node, true),
@@ -172,6 +175,9 @@ role = "{role}"
         struct Started {
             listen: Vec<SocketAddr>,
         }
+        self.links.open(node).await.map_err(|error| {
+            Failure::failed(format!("cannot open the port of {} again: {error}", name(node)))
+        })?;
         let folder = self.folder().join(name(node));
         let log = std::fs::File::create(folder.join("log")).map_err(Failure::failed)?;
         let program = std::env::current_exe().map_err(Failure::failed)?;

@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use chitchat::{ChitchatHandle, Event};
-use chitchat_admin::api::Health;
 
 use crate::exit::Failure;
 use crate::output::{self, Style};
@@ -32,11 +31,14 @@ impl Story {
             let Ok(event) = event else { continue };
             let (style, text) = match &event {
                 Event::Failed { id } => {
-                    let health =
-                        observer.node_health(&*id.node_id).ok().flatten().map(Health::from);
-                    let silence = Duration::from_millis(health.map_or(0, |it| it.silence_ms));
-                    let silence = output::brief(silence);
-                    (Style::Bad, format!("{} is dead: no heartbeat for {silence}", id.node_id))
+                    let reason = match observer.node_health(&*id.node_id).ok().flatten() {
+                        Some(health) if health.port_closed => "its port is closed".to_owned(),
+                        health => {
+                            let silence = health.map_or(Duration::ZERO, |health| health.silence);
+                            format!("no heartbeat for {}", output::brief(silence))
+                        }
+                    };
+                    (Style::Bad, format!("{} is dead: {reason}", id.node_id))
                 }
                 Event::Recovered { id } => (Style::Good, format!("{} is alive again", id.node_id)),
                 Event::Joined { state } => {

@@ -10,7 +10,7 @@ use chitchat_transport::memory::{Conditions, MemoryNetwork};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::builder::{ClusterBuilder, mix, node_id, wall_clock_ms};
+use super::builder::{ClusterBuilder, addr_of, mix, node_id, wall_clock_ms};
 use super::history::{History, HistoryEntry};
 use super::node::TestNode;
 use super::process::Process;
@@ -132,11 +132,25 @@ impl<A> Cluster<A> {
     /// Kills a node's process. The node and its [tasks](TestNode::spawn) end immediately, without
     /// leaving the cluster. Messages in transit still arrive. You can also call this during a
     /// [pause](Self::pause).
+    ///
+    /// Its host falls silent, so the others wait for their timeout. For a host that stays up, see
+    /// [`crash_process`](Self::crash_process).
     #[track_caller]
     pub fn crash(&mut self, node: usize) {
         self.expect_run(node);
         self.history.done(format!("{} crashes", node_id(node)));
         self.end(node, "crashed");
+    }
+
+    /// Like [`crash`](Self::crash), but the host stays up and answers that nobody listens, as after a
+    /// panic or `kill -9`. The others [notice](crate::ChitchatConfigBuilder::detect_closed_ports)
+    /// that within about two gossip intervals, unless the node has run for less than a round.
+    #[track_caller]
+    pub fn crash_process(&mut self, node: usize) {
+        self.expect_run(node);
+        self.history.done(format!("{} crashes, and its host refuses", node_id(node)));
+        self.end(node, "crashed");
+        self.network.refuse_at(addr_of(node));
     }
 
     /// Restarts a node that has crashed or left, with its application, as a new process with the

@@ -128,6 +128,7 @@ fn a_killed_peer_is_one_warning_with_the_true_cause(transport: &'static str) {
     expect_live(&[&a, &b], "a b");
     // They keep trying to reach it.
     rounds_pass(&a, 10);
+    let mut closed = 0;
     for node in [&a, &b] {
         let mut warnings = node.warnings();
         // By now, a node of another test may have got one of the ports.
@@ -136,8 +137,12 @@ fn a_killed_peer_is_one_warning_with_the_true_cause(transport: &'static str) {
                 && !warning.contains("peer authentication failed")
         });
         assert_eq!(warnings.len(), 1, "{}", node.transcript());
-        assert!(warnings[0].contains("marked dead: no heartbeat for"), "{}", node.transcript());
+        // Only Linux tells a UDP socket of a closed port.
+        let causes = ["marked dead: its port is closed", "marked dead: no heartbeat for"];
+        assert!(causes.iter().any(|cause| warnings[0].contains(cause)), "{}", node.transcript());
+        closed += usize::from(warnings[0].contains(causes[0]));
     }
+    assert!(closed > 0 || !cfg!(target_os = "linux"), "{}", a.transcript());
 }
 
 #[track_caller]

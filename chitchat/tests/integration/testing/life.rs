@@ -29,6 +29,35 @@ fn seen(cluster: &Cluster, observer: usize, about: &str) -> Vec<&'static str> {
 }
 
 #[test]
+fn a_crashed_process_is_noticed_before_any_timeout_unless_that_is_switched_off() {
+    for_each_seed(10, async |seed| {
+        let mut cluster = ClusterBuilder::new(seed, 6)
+            .configure(|index, node| node.phi_threshold(40.0).detect_closed_ports(index != 1))
+            .start()
+            .await;
+        cluster.until_converged().await;
+        // A witness is a node that has heard the member directly, in a round.
+        tokio::time::sleep(2 * cluster.gossip_interval()).await;
+        let is_port_closed = |cluster: &Cluster, node| {
+            cluster.node(node).node_health("node-5").unwrap().unwrap().port_closed
+        };
+        cluster.crash_process(5);
+        let taken = cluster.until_live(0, &[0, 1, 2, 3, 4]).await;
+        assert!(taken < 15 * cluster.gossip_interval(), "{taken:?}");
+        assert!(is_port_closed(&cluster, 0));
+        assert_eq!(cluster.live(1).len(), 6);
+
+        // The host of the next crash is silent again.
+        cluster.restart(5).await;
+        cluster.until_converged().await;
+        cluster.crash(5);
+        let taken = cluster.until_live(0, &[0, 1, 2, 3, 4]).await;
+        assert!(taken > 15 * cluster.gossip_interval(), "{taken:?}");
+        assert!(!is_port_closed(&cluster, 0));
+    });
+}
+
+#[test]
 fn a_crash_is_without_a_goodbye_and_a_leave_with_one() {
     for_each_seed(10, async |seed| {
         let mut cluster = converged(seed, 5).await;
