@@ -180,3 +180,19 @@ fn a_node_that_has_left_does_not_take_the_others_for_dead() {
         assert_eq!(live, count - 1, "{}", sim.describe());
     }
 }
+
+/// Its peers answer, but it has nothing to give them.
+#[test]
+fn a_silenced_duplicate_leaves_soon_and_claims_no_confirmation() {
+    let mut sim = Sim::cluster(3, 4);
+    let twin = sim.add_host(Sim::config("node-3"), &[0]);
+    sim.run_rounds(20);
+    sim.start(twin);
+    sim.expect_within(10, "the older process is silenced", |sim| {
+        sim.host(3).status_of("node-3") == Some(NodeStatus::Duplicate)
+    });
+    leave(&mut sim, 3);
+    sim.expect_within(3, "it is over", |sim| sim.host(3).running().leave_outcome().is_some());
+    assert_eq!(sim.host(3).running().leave_outcome().map(|outcome| outcome.confirmed), Some(0));
+    assert!(sim.host(0).lists_live("node-3"));
+}

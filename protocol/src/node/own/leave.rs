@@ -100,6 +100,10 @@ impl Node {
             return;
         };
         let (peer, reply) = (&header.sender, gossip.have.as_ref().filter(|_| gossip.is_reply));
+        // An observer sends nothing of its log, so no peer lacks anything, and none has its leave.
+        if self.own.is_observer() {
+            return;
+        }
         if reply.is_some() || proven && matches!(annex, Some(Annex::Pull(_))) {
             leave.record_answer(&self.members, &peer.node_id, self.now);
         }

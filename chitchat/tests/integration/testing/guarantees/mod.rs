@@ -14,7 +14,7 @@ use proptest::test_runner::{Config, RngSeed, TestCaseError, TestRunner};
 use schedule::Schedule;
 
 /// About 20 s in a debug build.
-const SEEDS: u64 = 100;
+const SEEDS: u64 = 200;
 
 #[test]
 fn random_schedules_keep_the_guarantees() {
@@ -25,11 +25,12 @@ fn random_schedules_keep_the_guarantees() {
     };
     let failures: Vec<_> = seeds.filter_map(|seed| Some((seed, run(seed, 0).err()?))).collect();
     let Some((first, _)) = failures.first() else { return };
-    for (seed, failure) in &failures {
-        println!("seed {seed}: {}", failure.lines().next().unwrap_or_default());
-    }
+    let first_line = |(seed, failure): &(u64, String)| {
+        format!("seed {seed}: {}\n", failure.lines().next().unwrap_or_default())
+    };
+    let list: String = failures.iter().map(first_line).collect();
     let shrunk = run(*first, 200).expect_err("a seed gives the same run each time");
-    panic!("{} seeds fail; the first, with CHITCHAT_TEST_SEED={first}: {shrunk}", failures.len());
+    panic!("{list}\nCHITCHAT_TEST_SEED={first}, shrunk: {shrunk}");
 }
 
 /// Runs the schedule of a seed. After a failure, tries up to `shrinks` simpler ones.
