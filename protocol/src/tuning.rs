@@ -74,6 +74,13 @@ pub(crate) const LONGEST_BACK_OFF: Intervals = Intervals(4);
 pub(crate) const FIRST_REST: Intervals = Intervals(8);
 pub(crate) const LONGEST_REST: Intervals = Intervals(1_200);
 
+/// The pause between two tries of a member that has been silent for this long. With a twelfth, the
+/// halves of a cluster merge within 5 s of a cut of a minute. At the limit, 30 s by default, the
+/// handshakes cost about a quarter of a node's idle traffic.
+pub(crate) fn retry_pause(silence: Duration, interval: Duration) -> Duration {
+    (silence / 12).clamp(interval, Intervals(60).of(interval))
+}
+
 /// Most gateways keep an unused mapping for at least this long, and transports a connection.
 pub(crate) const CONNECTION_LIFETIME: Duration = Duration::from_secs(30);
 

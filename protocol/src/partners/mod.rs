@@ -4,7 +4,8 @@
 //! they did not answer (`reach.rs`). If many do not, the network is *restricted* (`census.rs`), and a
 //! draw only explores: the node gossips with peers that it has heard directly, first with those
 //! that bring most of the heartbeats. If the transport cannot hold connections with all peers, they
-//! are drawn from a set that changes slowly (`active_set.rs`).
+//! are drawn from a set that changes slowly (`active_set.rs`). Dead members are tried less and less
+//! often (`retries.rs`).
 //!
 //! [`Partners`] reads a [`Network`], takes replies and the time, and returns whom to ask. It sends
 //! nothing.
@@ -13,6 +14,7 @@ mod active_set;
 mod census;
 mod peers;
 mod reach;
+mod retries;
 mod round;
 
 use std::collections::VecDeque;
@@ -30,6 +32,7 @@ use active_set::ActiveSet;
 use census::Census;
 use peers::Peers;
 pub(crate) use reach::Reach;
+pub(crate) use retries::Retries;
 pub(crate) use round::Demand;
 
 /// While the active set is provisional, so many connections are enough, with that to the seed.
@@ -54,6 +57,7 @@ pub(crate) struct Partners {
     max_peers: Option<usize>,
     census: Census,
     active: ActiveSet,
+    retries: Retries,
     /// The live peers of this round that have not been asked yet.
     waiting: VecDeque<NodeId>,
     /// The peer of this round whose reply is awaited.
@@ -68,6 +72,7 @@ impl Partners {
             max_peers,
             census: Census::default(),
             active: ActiveSet::default(),
+            retries: Retries::default(),
             waiting: VecDeque::new(),
             awaited: None,
         }

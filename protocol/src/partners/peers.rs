@@ -9,7 +9,6 @@ use rand::seq::{IteratorRandom, SliceRandom};
 use crate::id::NodeId;
 use crate::members::{Member, Members};
 use crate::partners::Network;
-use crate::snapshot::NodeStatus;
 use crate::time::Timestamp;
 
 /// How many random members to try per peer that is needed, before visiting all. Some are
@@ -57,8 +56,15 @@ impl<'a, N: Network<'a>> Peers<'a, N> {
         })
     }
 
-    pub(super) fn dead(self) -> impl Iterator<Item = &'a NodeId> {
-        self.all(move |it| it.status == NodeStatus::Dead && self.network.is_within_reach(it))
+    /// The members that may only be cut off, also those that are no longer gossiped, each with the
+    /// time since its last heartbeat.
+    pub(super) fn dead(self) -> impl Iterator<Item = (&'a NodeId, Duration)> {
+        let dead = self.members.iter().filter(move |(_, member)| {
+            !member.is_live() && !member.has_left() && self.network.is_within_reach(member)
+        });
+        dead.map(move |(node_id, member)| {
+            (node_id, self.now.since(member.vitals.last_heartbeat_at()))
+        })
     }
 
     /// Up to `count` eligible peers in random order. Visits only a few members, if most are eligible.

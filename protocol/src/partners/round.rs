@@ -69,14 +69,14 @@ impl Partners {
         };
         let (mut live, mut others, is_cut_off) =
             self.choose_live(peers, at_once + self.fanout, rng);
-        let dead: Vec<&NodeId> = peers.dead().collect();
-        if rng.random_bool(ratio(dead.len(), self.census.live + 1).min(1.0)) {
-            others.extend(dead.choose(rng));
-        }
+        let dead: Vec<_> = peers.dead().collect();
+        others.extend(self.retries.choose(&dead, self.census.live, self.interval, rng));
         let mut seeds = demand.seeds;
         seeds.retain(|(_, is_live)| is_cut_off || !is_live);
-        let chance =
-            if is_cut_off { 1.0 } else { ratio(seeds.len(), self.census.live + dead.len()) };
+        // Seeds have no pause, because one that restarts knows nobody. Those that may be dead
+        // members count twice, in place of the tries that the pause saves.
+        let weight = seeds.len() + seeds.len().min(dead.len());
+        let chance = if is_cut_off { 1.0 } else { ratio(weight, self.census.live) };
         let is_chosen = rng.random_bool(chance.clamp(SEED_PROBABILITY, 1.0));
         let seed = seeds.choose(rng).filter(|_| is_chosen).map(|(addr, _)| *addr);
         if let Some(teacher) = demand.teacher {

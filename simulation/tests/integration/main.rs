@@ -6,6 +6,7 @@ mod busy;
 mod capacity;
 mod checker;
 mod convergence;
+mod dead;
 mod deletion;
 mod families;
 mod forget;

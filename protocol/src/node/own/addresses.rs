@@ -313,7 +313,7 @@ impl Node {
         let same_family = |bound: &&SocketAddr| bound.is_ipv4() == canonical(addr).is_ipv4();
         if let Some(bound) = self.own.addresses.bound.iter().find(same_family)
             && bound.port() != addr.port()
-            && self.may_use_temporary_ports()
+            && self.may_see_temporary_port(reporter)
         {
             addr.set_port(bound.port());
         }

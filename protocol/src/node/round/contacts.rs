@@ -5,13 +5,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use rand::RngExt;
-use rand::seq::IndexedRandom;
-
 use crate::id::NodeId;
 use crate::members::Member;
 use crate::node::exchange::Purpose;
 use crate::node::{Node, Target};
+use crate::partners::Retries;
 use crate::time::Timestamp;
 use crate::tuning::CONTACT_LIFETIME;
 
@@ -21,6 +19,7 @@ pub(in crate::node) struct Contacts {
     recent: BTreeMap<SocketAddr, Contact>,
     /// Where the members were that a reload has removed, and when it did (rule A2).
     untrusted: BTreeMap<NodeId, (Arc<[SocketAddr]>, Timestamp)>,
+    retries: Retries,
 }
 
 #[derive(Debug)]
@@ -80,13 +79,17 @@ impl Node {
             self.now.since(*since) < grace
                 && !self.members.get(node_id).is_some_and(Member::is_shown)
         });
-        if untrusted.is_empty() || self.rng.random_range(0..=self.members.live()) >= untrusted.len()
-        {
+        if untrusted.is_empty() {
             return;
         }
-        let addrs = untrusted.values().flat_map(|(addrs, _)| addrs.iter().copied());
-        let usable: Vec<_> = addrs.filter(|addr| self.own.addresses.can_use(addr)).collect();
-        if let Some(addr) = usable.choose(&mut self.rng) {
+        let mut gone = Vec::new();
+        for (addrs, since) in untrusted.values() {
+            let usable = addrs.iter().filter(|addr| self.own.addresses.can_use(addr));
+            gone.extend(usable.map(|addr| (*addr, self.now.since(*since))));
+        }
+        let (live_count, interval) = (self.members.live(), self.config.gossip_interval);
+        if let Some(addr) = self.contacts.retries.choose(&gone, live_count, interval, &mut self.rng)
+        {
             self.gossip_with(Target::addr(*addr), Purpose::Round);
         }
     }

@@ -9,7 +9,7 @@ use crate::members::{Member, Members};
 use crate::node::exchange::Purpose;
 use crate::node::timers::Timer;
 use crate::node::view::Machines;
-use crate::node::{Node, Target, View};
+use crate::node::{Node, View};
 use crate::partners::{Demand, Network};
 use crate::time::Timestamp;
 
@@ -102,7 +102,7 @@ impl Node {
             self.ask(&peer, Purpose::Round);
         }
         if let Some(seed) = plan.seed {
-            self.gossip_with(Target::addr(seed), Purpose::Round);
+            self.ask_seed(seed);
         }
         for peer in plan.suspects {
             let Some(target) = self.view().proved_target(&peer) else { continue };
@@ -137,7 +137,7 @@ impl Node {
         self.timers.set(Timer::Join, self.now + self.config.gossip_interval / 4);
         let seeds = self.view().usable_seeds(&self.seeds).collect();
         for seed in self.seeds.search.step(seeds, self.config.fanout, &mut self.rng) {
-            self.gossip_with(Target::addr(seed), Purpose::Round);
+            self.ask_seed(seed);
         }
     }
 }

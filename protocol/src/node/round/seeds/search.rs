@@ -7,9 +7,13 @@
 //!   again now and then, over a new connection.
 //! - In a small group, a node that was only ever reached through a balancer may advertise the
 //!   balancer's address. Such groups form at the start, so a young node treats all seeds as aliases.
+//! - A seed may be **silent** only for this node's port: a gateway that has seen datagrams while the
+//!   seed was down keeps sending that flow nowhere, for as long as the tries renew it. So half of the
+//!   tries take a new connection, from a new port.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use rand::RngExt;
 use rand::seq::IndexedRandom;
@@ -17,6 +21,8 @@ use rand::seq::IndexedRandom;
 use crate::id::NodeId;
 use crate::node::exchange::Purpose;
 use crate::node::{Node, Target};
+use crate::time::Timestamp;
+use crate::tuning::CONNECTION_LIFETIME;
 
 /// A search goes through all addresses in this many steps, of which an interval has four ...
 const STEPS_PER_PASS: usize = 8;
@@ -32,6 +38,8 @@ const ROUNDS_PER_GROWTH: u64 = 30;
 const LEAST_NODES: u64 = 6;
 /// For how many rounds a node is young.
 const YOUNG_ROUNDS: u64 = 240;
+/// A seed is silent after this long without a reply. The transports give up a dial after that time.
+const SILENT_AFTER: Duration = Duration::from_secs(3);
 
 /// What this node has learned by asking its seeds.
 #[derive(Clone, Debug, Default)]
@@ -48,6 +56,10 @@ pub(crate) struct SeedSearch {
     first: BTreeMap<SocketAddr, NodeId>,
     /// Whether an address has led to another node since.
     met_balancer: bool,
+    /// When each address got the first request that it has not replied to.
+    unanswered_since: BTreeMap<SocketAddr, Timestamp>,
+    /// When each address was last asked while it was silent, if that connection may still be open.
+    silent_at: BTreeMap<SocketAddr, Timestamp>,
 }
 
 impl SeedSearch {
@@ -56,6 +68,11 @@ impl SeedSearch {
         for addrs in [&mut self.asked, &mut self.advertised, &mut self.looped] {
             addrs.retain(&keep);
         }
+        self.unanswered_since.retain(|addr, _| keep(addr));
+    }
+
+    fn is_silent(&self, addr: &SocketAddr, now: Timestamp) -> bool {
+        self.unanswered_since.get(addr).is_some_and(|since| now.since(*since) >= SILENT_AFTER)
     }
 
     /// Whether the node that replied at this address has never advertised it.
@@ -92,15 +109,28 @@ impl SeedSearch {
 }
 
 impl Node {
+    /// Starts an exchange with whichever node is at a seed address.
+    pub(in crate::node) fn ask_seed(&mut self, addr: SocketAddr) {
+        let search = &mut self.seeds.search;
+        search.unanswered_since.entry(addr).or_insert(self.now);
+        if search.is_silent(&addr, self.now) {
+            search.silent_at.insert(addr, self.now);
+        }
+        self.gossip_with(Target::addr(addr), Purpose::Round);
+    }
+
     /// Whether a message to this target should take a new connection, even if there is one to its
-    /// address. True for seeds that may be load balancers. A driver may ignore this; then parts of
-    /// a cluster that share only such a seed may not find each other.
+    /// address. True for seeds that may be load balancers, and at times for those that do not reply. A
+    /// driver may ignore this; then parts of a cluster that share only such a seed may not find each
+    /// other.
     pub fn wants_fresh_dial(&self, target: &Target) -> bool {
         let (None, None, [addr]) = (&target.node_id, target.last_path, &*target.addrs) else {
             return false;
         };
         self.seeds.search.looped.contains(addr) && !self.own.addresses.advertised().contains(addr)
             || self.may_hide_others(addr)
+            // Not always, because a firewall may let only the listening port pass.
+            || self.seeds.search.is_silent(addr, self.now) && self.out.counters.rounds % 2 == 1
     }
 
     /// Whether a live member has replied at this seed address, and other nodes may be there too.
@@ -115,10 +145,12 @@ impl Node {
         (is_alias || may_be_mistaken) && self.seeds.is_live(addr, &self.members)
     }
 
-    /// Whether peers may see this node at the temporary port of a fresh dial.
-    pub(crate) fn may_use_temporary_ports(&self) -> bool {
-        let search = &self.seeds.search;
-        self.link.max_peers.is_some() && search.has_met_balancer(&self.seeds.replied)
+    /// Whether a peer may see this node at the temporary port of a fresh dial.
+    pub(crate) fn may_see_temporary_port(&self, peer: &str) -> bool {
+        let (search, replied) = (&self.seeds.search, &self.seeds.replied);
+        let leads_to_peer = |addr| replied.get(addr).is_some_and(|seed| **seed == *peer);
+        self.link.max_peers.is_some()
+            && (search.has_met_balancer(replied) || search.silent_at.keys().any(leads_to_peer))
     }
 
     /// Notes where each seed address has led.
@@ -127,6 +159,7 @@ impl Node {
         if self.members.live() > 0 {
             search.unanswered = 0;
         }
+        search.silent_at.retain(|_, at| self.now.since(*at) < CONNECTION_LIFETIME);
         search.met_balancer = search.has_met_balancer(&self.seeds.replied);
         search.first.retain(|addr, _| self.seeds.addrs.binary_search(addr).is_ok());
         for addr in self.seeds.addrs.iter().filter(|addr| self.own.addresses.is_own(addr)) {

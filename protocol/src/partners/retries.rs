@@ -1,0 +1,81 @@
+//! How often to try peers that are gone (rule P2).
+//!
+//! A dead member may only be cut off, so it is tried until it is removed. But each try may be a
+//! handshake that is repeated for seconds, and the longer a member is silent, the less a few more
+//! seconds matter. So it has a *pause* that grows with its silence. The live nodes together try it
+//! about once per pause, and one node makes at most one try per pause of its latest loss.
+
+use std::time::Duration;
+
+use rand::RngExt;
+use rand::seq::IndexedRandom;
+
+use crate::tuning::retry_pause;
+
+/// Spreads the tries of one node evenly. A random draw in each round would leave long gaps.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Retries {
+    /// The fraction of the next try that has been earned. It begins at random, so that nodes which
+    /// have lost the same peers take turns.
+    credit: Option<f64>,
+}
+
+impl Retries {
+    /// Called in each round, with the peers that are gone and the time since each was last heard of.
+    /// Returns the one to try now, if any.
+    pub(crate) fn choose<'a, T>(
+        &mut self,
+        gone: &'a [(T, Duration)],
+        live_count: usize,
+        interval: Duration,
+        rng: &mut impl RngExt,
+    ) -> Option<&'a T> {
+        let credit = self.credit.get_or_insert(rng.random());
+        let per_round = |silence| interval.div_duration_f64(retry_pause(silence, interval));
+        let rates = gone.iter().map(|(_, silence)| per_round(*silence));
+        let highest = rates.clone().reduce(f64::max)?;
+        let share = rates.sum::<f64>() / (live_count + 1) as f64;
+        *credit += share.min(highest);
+        if *credit < 1.0 {
+            return None;
+        }
+        *credit -= 1.0;
+        let (peer, _) = gone.choose_weighted(rng, |(_, silence)| per_round(*silence)).ok()?;
+        Some(peer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::SeedableRng;
+    use rand::rngs::StdRng;
+
+    use super::*;
+
+    const INTERVAL: Duration = Duration::from_millis(500);
+
+    /// How often each of the peers is tried in 6,000 rounds, by the seconds of its silence.
+    fn tries<const N: usize>(silences: [u64; N], live_count: usize) -> [usize; N] {
+        let gone: Vec<_> = silences.into_iter().map(Duration::from_secs).enumerate().collect();
+        let (mut retries, mut rng) = (Retries::default(), StdRng::seed_from_u64(1));
+        let mut tries = [0; N];
+        for _ in 0..6_000 {
+            if let Some(peer) = retries.choose(&gone, live_count, INTERVAL, &mut rng) {
+                tries[*peer] += 1;
+            }
+        }
+        tries
+    }
+
+    #[test]
+    fn the_live_nodes_share_the_tries_of_a_member() {
+        assert_eq!([0, 9].map(|live_count| tries([60], live_count)), [[600], [60]]);
+    }
+
+    #[test]
+    fn a_recent_loss_comes_first_and_does_not_displace_an_old_one() {
+        let [recent, old] = tries([0, 72_000], 0);
+        assert_eq!(recent + old, 6_000);
+        assert!((70..130).contains(&old), "{old}");
+    }
+}
