@@ -1,5 +1,6 @@
 //! The sending side of transfers: whom to serve, and how much (rules T4, T5 and T7).
 
+mod pins;
 mod reply;
 mod slots;
 
@@ -11,10 +12,13 @@ use crate::message::{Header, Part};
 use crate::path::Target;
 use crate::time::Timestamp;
 use crate::transfers::{LogToSend, PendingLog, Settings};
-use crate::tuning::{LEAST_CREDIT, LONGEST_CREDITED_TRIP, SLICE, TOTAL_CREDIT, stream_patience};
+use crate::tuning::{
+    LEAST_CREDIT, LONGEST_CREDITED_TRIP, SLICE, STALL, TOTAL_CREDIT, stream_patience,
+};
 use crate::wire::Held;
 
-use reply::{Cursor, Pin, Reply};
+use pins::Pins;
+use reply::{Cursor, Reply};
 use slots::{HandOuts, Slots};
 
 /// What a source reads of its node.
@@ -65,8 +69,8 @@ pub(crate) struct Source {
     own_id: NodeId,
     slots: Slots,
     hand_outs: HandOuts,
-    /// By reader, while it has a slot.
-    pins: BTreeMap<NodeId, Pin>,
+    /// By reader. They outlast its slot, which a few lost messages can cost it.
+    pins: BTreeMap<NodeId, Pins>,
     /// Replies of which not all messages have been created; one per reader.
     replies: VecDeque<Reply>,
 }
@@ -91,7 +95,10 @@ impl Source {
     /// Forgets the readers that no longer pull.
     pub(crate) fn expire(&mut self, now: Timestamp) {
         self.slots.expire(now);
-        self.pins.retain(|reader, _| self.slots.is_held_by(reader));
+        let patience = STALL.of(self.settings.interval);
+        self.pins.retain(|reader, pins| {
+            self.slots.is_held_by(reader) || now.since(pins.used_at) < patience
+        });
         let since = now - stream_patience(LONGEST_CREDITED_TRIP);
         self.replies.retain(|reply| reply.heard_at > since);
     }
@@ -123,15 +130,18 @@ impl Source {
         if is_closed {
             self.slots.release(reader);
         }
-        let Some(first) = first else { return Some(reply.end(logs)) };
+        if first.is_none() {
+            return Some(reply.end(logs));
+        }
         let kind = (request.round_trip, is_stream);
         if is_closed || !request.is_proven || !self.slots.admit(reader, kind, now) {
             reply.has_more = true;
             return Some(reply.end(logs));
         }
-        if had_slot {
-            let pin = self.pins.remove(reader).filter(|pin| pin.fits(&first));
-            self.pins.extend(pin.or_else(|| Pin::new(&first)).map(|pin| (reader.clone(), pin)));
+        // Most replies end with their first train, and need no pin.
+        if had_slot || self.pins.contains_key(reader) {
+            let wanted = reply.logs.iter().filter_map(|cursor| logs.still_to_send(&cursor.log));
+            self.pins.entry(reader.clone()).or_insert_with(|| Pins::new(now)).update(wanted, now);
         }
         reply.is_stream = is_stream;
         let most = if is_stream { self.most_credit() } else { self.settings.max_train };

@@ -5,51 +5,16 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::id::{Incarnation, NodeId};
 use crate::limits::LinkLimits;
-use crate::log::LogCopy;
 use crate::message::{Content, Gossip, Header, Message, Part};
 use crate::path::Target;
 use crate::time::Timestamp;
 use crate::transfers::pieces::{Cutter, Room};
-use crate::transfers::{LogToSend, Logs, PendingLog, Planned};
+use crate::transfers::source::pins::Pins;
+use crate::transfers::{Logs, PendingLog, Planned};
 use crate::wire::{Annex, EncodeOptions, Held, Piece, Version, size};
-
-/// The rest of a state is pinned when it has at most so many entries.
-const MAX_PINNED: usize = 1_024;
 
 /// A stream's credit suffices for at least so many parts, so that it never waits for a single one.
 const PARTS_PER_CREDIT: usize = 4;
-
-/// The rest of a state, kept for one reader. Without it, a value that is replaced faster than the
-/// link carries it would never arrive.
-#[derive(Debug)]
-pub(super) struct Pin {
-    owner: (NodeId, Incarnation),
-    /// Only entries above this version are in `rest`.
-    from: u64,
-    rest: LogCopy,
-    credential: Option<Vec<u8>>,
-}
-
-impl Pin {
-    pub(super) fn new(log: &LogToSend<'_>) -> Option<Pin> {
-        let from = log.peer.start(log.copy).to;
-        Some(Pin {
-            rest: log.copy.rest(from, MAX_PINNED)?,
-            owner: (log.node_id.clone(), log.incarnation),
-            from,
-            credential: log.credential.map(<[u8]>::to_vec),
-        })
-    }
-
-    /// Whether it completes what the reader has of this log.
-    pub(super) fn fits(&self, log: &LogToSend<'_>) -> bool {
-        let start = log.peer.start(&self.rest);
-        (&self.owner.0, self.owner.1) == (log.node_id, log.incarnation)
-            && log.peer.is_behind(&self.rest)
-            && start.to >= self.from
-            && start.head <= self.rest.version()
-    }
-}
 
 /// How far a reply has come with one log.
 #[derive(Clone, Debug)]
@@ -173,7 +138,7 @@ impl Reply {
     pub(super) fn next_message<'a>(
         &mut self,
         (logs, link): (impl Logs<'a>, LinkLimits),
-        pin: Option<&'a Pin>,
+        pins: Option<&'a Pins>,
         too_large: &mut Vec<(NodeId, u64)>,
         now: Timestamp,
     ) -> Sent {
@@ -191,8 +156,8 @@ impl Reply {
                 continue;
             };
             let latest = log.copy.version();
-            if let Some(pin) = pin.filter(|pin| pin.fits(&log)) {
-                (log.copy, log.credential) = (&pin.rest, pin.credential.as_deref());
+            if let Some(pin) = pins.and_then(|pins| pins.of(&log)) {
+                (log.copy, log.credential) = (&pin.state, pin.credential.as_deref());
             }
             match cursor.cutter.plan(&mut log, room, now) {
                 (Planned::Part { delta, len: more }, cut) => {
