@@ -48,7 +48,7 @@ pub(crate) struct Fetch {
     /// Parts that arrived before their predecessors, by the version at which they start. All have
     /// the watermark `watermark`, and the copy has all entries that they keep, so that they fit when
     /// their turn comes.
-    early: BTreeMap<u64, LogDelta<'static>>,
+    early: BTreeMap<u64, EarlyPart>,
     early_bytes: usize,
     /// Size in bytes of the largest state to which a part belongs.
     largest: u64,
@@ -56,6 +56,14 @@ pub(crate) struct Fetch {
     newest: u64,
     /// Highest watermark of one.
     watermark: u64,
+}
+
+/// A part that waits for its predecessors.
+#[derive(Clone, Debug)]
+struct EarlyPart {
+    delta: LogDelta<'static>,
+    /// The times to live of its entries run from here.
+    arrived_at: Timestamp,
 }
 
 /// Allowance for what early parts contain besides entries, in bytes.
@@ -181,12 +189,12 @@ impl Fetch {
             self.early_bytes = 0;
         }
         if delta.from > self.to {
-            return self.add_early(delta).map(|()| 0);
+            return self.add_early(delta, now).map(|()| 0);
         }
-        self.append(copy, delta, limits, now).map(|()| delta.len())
+        self.append(copy, delta, now, limits, now).map(|()| delta.len())
     }
 
-    fn add_early(&mut self, delta: &LogDelta<'_>) -> Result<(), DropReason> {
+    fn add_early(&mut self, delta: &LogDelta<'_>, now: Timestamp) -> Result<(), DropReason> {
         if self.has_early(delta) {
             return Err(DropReason::Stale);
         }
@@ -195,12 +203,13 @@ impl Fetch {
             // Parts that are needed sooner take the place of later ones.
             let last = self.early.last_entry().filter(|last| *last.key() > delta.from);
             let Some(last) = last else { return Err(DropReason::Stale) };
-            self.early_bytes -= last.remove().payload_len();
+            self.early_bytes -= last.remove().delta.payload_len();
         }
         self.early_bytes += len;
         let kept = LogDelta { credential: None, ..delta.clone() }.into_owned();
-        if let Some(old) = self.early.insert(delta.from, kept) {
-            self.early_bytes -= old.payload_len();
+        if let Some(old) = self.early.insert(delta.from, EarlyPart { delta: kept, arrived_at: now })
+        {
+            self.early_bytes -= old.delta.payload_len();
         }
         Ok(())
     }
@@ -215,13 +224,13 @@ impl Fetch {
     ) -> Result<(), DropReason> {
         while let Some(next) = self.early.first_entry()
             && *next.key() <= self.to
-            && (merged == 0 || merged + next.get().len() <= SLICE)
+            && (merged == 0 || merged + next.get().delta.len() <= SLICE)
         {
-            let next = next.remove();
+            let EarlyPart { delta: next, arrived_at } = next.remove();
             merged += next.len();
             self.early_bytes -= next.payload_len();
             if next.to > self.to {
-                self.append(copy, &next, limits, now)?;
+                self.append(copy, &next, arrived_at, limits, now)?;
             }
         }
         Ok(())
@@ -229,7 +238,7 @@ impl Fetch {
 
     /// The copy has changed, and may lack entries that early parts keep.
     pub(super) fn copy_changed(&mut self) {
-        self.early.retain(|_, part| {
+        self.early.retain(|_, EarlyPart { delta: part, .. }| {
             let stays = part.kept.is_empty();
             self.early_bytes -= if stays { 0 } else { part.payload_len() };
             stays
@@ -240,6 +249,7 @@ impl Fetch {
         &mut self,
         copy: &LogCopy,
         delta: &LogDelta<'_>,
+        arrived_at: Timestamp,
         limits: &Limits,
         now: Timestamp,
     ) -> Result<(), DropReason> {
@@ -250,12 +260,13 @@ impl Fetch {
         new.extend(delta.entries.iter().filter(|entry| is_new(&entry.version)).map(|entry| {
             let known = (entry.version <= copy.version()).then(|| copy.entries.at(entry.version));
             let known = known.flatten().filter(|(key, _)| key.as_str() == entry.key);
-            NewEntry::of_delta(entry, known.map(|(_, known)| known), now)
+            NewEntry::of_delta(entry, known.map(|(_, known)| known), arrived_at)
         }));
         if let Some(&(until, written_before)) = copy.lease_limit.as_deref() {
             let old = new.iter_mut().filter(|it| it.entry.version() <= until);
-            old.for_each(|it| it.limit_lease(written_before, now));
+            old.for_each(|it| it.limit_lease(written_before));
         }
+        new.iter_mut().for_each(|entry| entry.expire(now));
         if self.len == 0 {
             self.next.bin = copy.entries.bin.clone();
         }
@@ -314,9 +325,9 @@ impl Fetch {
         numbers.extend([self.newest, self.watermark]);
         numbers.extend([u64::from(self.is_whole), u64::from(self.starts_over)]);
         numbers.extend(self.next.keys(self.base, u64::MAX).map(|(version, _)| version));
-        for it in self.early.values() {
-            numbers.extend([u64::MAX, it.from, it.to, it.head.version]);
-            numbers.extend(&it.kept);
+        for EarlyPart { delta, .. } in self.early.values() {
+            numbers.extend([u64::MAX, delta.from, delta.to, delta.head.version]);
+            numbers.extend(&delta.kept);
         }
         numbers
     }
@@ -333,7 +344,7 @@ impl Fetch {
 
     /// The versions `(from, to]` of adjacent early parts, ascending.
     pub(crate) fn early_ranges(&self) -> impl Iterator<Item = (u64, u64)> {
-        let mut parts = self.early.values().take(MAX_NAMED).peekable();
+        let mut parts = self.early.values().map(|part| &part.delta).take(MAX_NAMED).peekable();
         std::iter::from_fn(move || {
             let LogDelta { from, mut to, .. } = *parts.next()?;
             while let Some(next) = parts.next_if(|next| next.from <= to) {
@@ -350,7 +361,7 @@ impl Fetch {
 
     fn has_early(&self, delta: &LogDelta<'_>) -> bool {
         let before = self.early.range(..=delta.from).next_back();
-        before.is_some_and(|(_, early)| early.to >= delta.to)
+        before.is_some_and(|(_, early)| early.delta.to >= delta.to)
     }
 
     /// Whether it replaces the copy instead of updating it.
@@ -375,7 +386,7 @@ impl Fetch {
 
     /// Whether a part belongs to a state that was signed with this credential.
     pub(crate) fn uses_credential(&self, version: u64) -> bool {
-        let early = self.early.values().map(|part| &part.head);
+        let early = self.early.values().map(|part| &part.delta.head);
         early.chain([&self.head]).any(|head| head.credential_version == version)
     }
 

@@ -97,9 +97,27 @@ impl Node {
     ///
     /// To see what happened between two snapshots, use [`diff`](crate::diff).
     pub fn publish(&mut self) -> Option<&ClusterStateSnapshot> {
-        self.review_catch_up();
-        let dirty = std::mem::take(&mut self.out.dirty);
+        let mut dirty = std::mem::take(&mut self.out.dirty);
+        dirty.retain(|node_id| {
+            let is_ready = self.hide_expired(node_id);
+            self.out.dirty.extend((!is_ready).then(|| node_id.clone()));
+            is_ready
+        });
+        // A state that is held back may be one that this node is catching up with.
+        if self.out.dirty.is_empty() {
+            self.review_catch_up();
+        }
         self.publish_these(dirty)
+    }
+
+    /// Hides a slice of a member's expired keys. False if more are left: its state is published when
+    /// the next steps have hidden them all (rule E1).
+    fn hide_expired(&mut self, node_id: &str) -> bool {
+        let Some(member) = self.members.get_mut(node_id) else { return true };
+        if member.copy.store().has_due(self.now) {
+            member.copy.expire(member.fetch.as_deref_mut(), self.now);
+        }
+        !member.copy.store().has_due(self.now)
     }
 
     /// Like [`Node::publish`], but only for this node's own state. For use after a write, which

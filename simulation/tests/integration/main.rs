@@ -8,6 +8,7 @@ mod checker;
 mod convergence;
 mod dead;
 mod deletion;
+mod expiry;
 mod families;
 mod forget;
 mod hostile;

@@ -57,14 +57,14 @@ impl NewEntry {
     pub(crate) fn of_delta(
         entry: &DeltaEntry<'_>,
         known: Option<&VersionedValue>,
-        now: Timestamp,
+        arrived_at: Timestamp,
     ) -> NewEntry {
         let (value, lease) = match &entry.op {
             DeltaOp::Set { value, lease } => (Some((&**value).into()), *lease),
             DeltaOp::Delete => (None, None),
         };
         let deadline = lease.map_or(Timestamp::MAX, |lease| {
-            now + Duration::from_millis(lease.left_ms.min(lease.ttl_ms))
+            arrived_at + Duration::from_millis(lease.left_ms.min(lease.ttl_ms))
         });
         let value = match known.filter(|known| known.stored() == value.as_ref()) {
             Some(known) => known.clone(),
@@ -74,10 +74,14 @@ impl NewEntry {
     }
 
     /// It was written before this time, so its time to live ends accordingly.
-    pub(in crate::log) fn limit_lease(&mut self, written_before: Timestamp, now: Timestamp) {
+    pub(in crate::log) fn limit_lease(&mut self, written_before: Timestamp) {
         let Some(ttl) = self.ttl_ms.map(Duration::from_millis) else { return };
         self.entry.set_deadline(self.entry.raw_deadline().min(written_before + ttl));
-        if !self.entry.is_readable_at(now) {
+    }
+
+    /// Hides it from readers if its time is over.
+    pub(in crate::log) fn expire(&mut self, now: Timestamp) {
+        if self.entry.raw_deadline() <= now {
             self.entry.set_expired();
         }
     }
@@ -193,6 +197,11 @@ impl Entries {
             return Some(Timestamp::MIN);
         }
         self.deadlines.first().map(|((deadline, _), ())| *deadline)
+    }
+
+    /// Whether a value is still readable although its time is over.
+    pub(crate) fn has_due(&self, now: Timestamp) -> bool {
+        self.deadlines.first().is_some_and(|((deadline, _), ())| *deadline <= now)
     }
 
     /// The time to live in milliseconds that the owner set.

@@ -355,3 +355,18 @@ fn limited_leases_end_as_their_parts_arrive_so_the_last_part_leaves_no_work() {
     assert_eq!(copy.entries().filter(|(_, entry)| entry.is_readable()).count(), 1);
     assert_eq!(copy.next_deadline(), Some(Timestamp::from_millis(30_000)));
 }
+
+#[test]
+fn the_time_to_live_of_an_early_part_runs_from_its_arrival() {
+    let (mut copy, mut fetch, limits) = (LogCopy::new(), None, Limits::default());
+    let state = [set("a", 1, None), set("ended", 2, Some(1_000)), set("held", 3, Some(5_000))];
+    let part = |from: u64, to: u64| {
+        let entries = state[from as usize..to as usize].to_vec();
+        LogDelta { from, to, entries, ..whole(3, 0, state.to_vec()) }
+    };
+    assert_eq!(copy.take(&mut fetch, &part(1, 3), &limits, Timestamp::ZERO), Ok(Taken::Staged));
+    let later = Timestamp::from_millis(2_000);
+    assert_eq!(copy.take(&mut fetch, &part(0, 1), &limits, later), Ok(Taken::Advanced));
+    assert_eq!(copy.get("ended").map(|entry| entry.value()), Some(None));
+    assert_eq!(copy.next_deadline(), Some(Timestamp::from_millis(5_000)));
+}

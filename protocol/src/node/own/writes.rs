@@ -134,7 +134,8 @@ impl Node {
         let before = self.own.log.version();
         let expired = self.own.log.expire(self.now);
         let collected = self.own.log.collect_garbage(self.now, grace);
-        if expired || collected {
+        // Readers get no state in which only some of the expired keys are gone.
+        if (expired || collected) && !self.own.log.state().store().has_due(self.now) {
             self.out.dirty.insert(self.config.node_id.clone());
         }
         self.push_own(before);
