@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 use std::task::Poll;
 
 use chitchat_protocol::{
@@ -27,10 +27,15 @@ use crate::stats::{Stats, Tallies};
 /// Maximum number of notices kept for slow readers.
 const NOTICE_CAPACITY: usize = 1_024;
 
-/// How many slices of events are computed under the lock. They take about a millisecond.
+/// How many slices of events are computed under the lock. Each takes up to a millisecond.
 const EVENT_SLICES: usize = 4;
 
-/// After so many attempts of a large write, other writes wait for it.
+/// A change that takes longer counts as at least this many events, which are one slice. It holds two
+/// snapshots, so a slow reader must not keep thousands of such changes.
+const LEAST_LARGE_CHANGE: usize = 1_024;
+
+/// After this many attempts of a large write, small writes wait for it. The first prepares it, and
+/// the second catches up with the writes of that time.
 const ATTEMPTS_BESIDE_WRITES: usize = 2;
 
 /// Requests to the driver, in ascending order of urgency.
@@ -73,8 +78,10 @@ pub(crate) struct Shared {
     /// Held by the next thread that wants the core. The driver takes the core again immediately
     /// after releasing it. Without this mutex it would always be faster than a waiting thread.
     next: Mutex<()>,
-    /// Held by a large write that smaller ones keep overtaking.
-    writes: Mutex<()>,
+    /// Held by the large write that is being prepared. Each would spoil the preparation of the others.
+    large_writes: Mutex<()>,
+    /// Locked by a large write that small ones keep overtaking, while it catches up with them.
+    writes: RwLock<()>,
     pub(crate) published: Arc<Published>,
     pub(crate) clock: Clock,
     pub(crate) wake: Notify,
@@ -115,7 +122,8 @@ impl Shared {
         Shared {
             core: Mutex::new(core),
             next: Mutex::new(()),
-            writes: Mutex::new(()),
+            large_writes: Mutex::new(()),
+            writes: RwLock::new(()),
             published: Arc::new(Published::new(snapshot)),
             clock,
             wake: Notify::new(),
@@ -162,14 +170,15 @@ impl Shared {
         &self,
         action: impl FnOnce(&mut Node, Timestamp) -> T,
     ) -> Result<T, CloseReason> {
-        drop(self.writes.lock());
+        drop(self.writes.read());
         self.with_core(|core, now| (action(&mut core.node, now), core.publish_own(self)))
     }
 
     /// Applies writes together. Many are prepared without the lock, so the node goes on gossiping.
     pub(crate) fn write_all(&self, writes: Writes<'_>) -> Result<u64, Error> {
-        let (mut draft, mut attempts, mut turn) = (Draft::new(writes), 0, None);
-        drop(self.writes.lock());
+        let (mut draft, mut attempts) = (Draft::new(writes), 0);
+        let (mut turn, mut precedence) = (None, None);
+        drop(self.writes.read());
         loop {
             let committed = self.with_core(|core, now| {
                 let committed = core.node.commit(&mut draft, now);
@@ -177,16 +186,21 @@ impl Shared {
                     return (committed, Publication::default());
                 }
                 // The log is written next, by code that may write.
-                turn = None;
+                (precedence, turn) = (None, None);
                 (committed, core.publish_own(self))
             });
             if let Some(changed) = committed?? {
                 return Ok(changed);
             }
+            if turn.is_none() {
+                turn = Some(self.large_writes.lock());
+                // The draft has seen the log as it was before the wait.
+                continue;
+            }
             draft.prepare()?;
             attempts += 1;
             if attempts == ATTEMPTS_BESIDE_WRITES {
-                turn = Some(self.writes.lock());
+                precedence = Some(self.writes.write());
             }
         }
     }
@@ -351,12 +365,16 @@ fn events_between(
         }
     }
     let changes = Changes::new(before, after);
-    (usize::try_from(changes.estimated_len()).unwrap_or(1), vec![Events::Many(changes)])
+    // Keys that expire take no versions, so the estimate misses them.
+    let len = usize::try_from(changes.estimated_len()).unwrap_or(1).max(LEAST_LARGE_CHANGE);
+    (len, vec![Events::Many(changes)])
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::AtomicBool;
+    use std::sync::{Barrier, mpsc};
+    use std::time::Duration;
 
     use chitchat_protocol::{Config, LinkLimits};
     use chitchat_transport::memory::MemorySender;
@@ -398,6 +416,29 @@ mod tests {
             let _: Result<_, Error> = writer.join().unwrap();
             assert_eq!(shared.published.newest().ended, Some(CloseReason::Shutdown));
         }
+    }
+
+    #[test]
+    fn large_writes_of_several_threads_never_make_small_ones_wait() {
+        let (shared, handle) = node();
+        // A large write that makes others wait would block on this.
+        let small_write = shared.writes.read();
+        let (done, results) = mpsc::channel();
+        let start = Arc::new(Barrier::new(4));
+        for thread in 0..4 {
+            let (handle, done, start) = (handle.clone(), done.clone(), Arc::clone(&start));
+            std::thread::spawn(move || {
+                start.wait();
+                for round in 0..3 {
+                    let entries = (0..10_000).map(|key| (format!("{thread}/{round}/{key}"), ""));
+                    done.send(handle.set_many(entries)).unwrap();
+                }
+            });
+        }
+        for _ in 0..12 {
+            assert_eq!(results.recv_timeout(Duration::from_secs(60)), Ok(Ok(10_000)));
+        }
+        drop(small_write);
     }
 
     #[test]

@@ -13,6 +13,10 @@ use crate::event::Event;
 use crate::log::{Difference, Key, SLICE, VersionedValue};
 use crate::snapshot::{ClusterStateSnapshot, NodeState, NodeStatus};
 
+/// A key that has not changed is only compared, which costs far less than an event. With this
+/// ratio, the leaves from which a slice of tombstones was swept are one slice of work.
+const UNCHANGED_PER_EVENT: usize = 32;
+
 /// The changes between two snapshots.
 ///
 /// The cost depends on the changes: parts that both snapshots share are skipped.
@@ -41,7 +45,7 @@ pub struct Changes {
     items: VecDeque<Item>,
     /// Of the keys that count; `None` if none does.
     prefix: Option<Arc<str>>,
-    /// Keys compared or reported since the last pause.
+    /// The work since the last pause, in events.
     work: usize,
 }
 
@@ -218,7 +222,7 @@ impl Iterator for Changes {
 }
 
 impl Keys {
-    /// Compares a slice of the keys, and returns their number.
+    /// Compares a slice of the keys, and returns the work, in events.
     fn compare(&mut self, start: &Key, prefix: &str) -> usize {
         let empty = Default::default();
         let [old, new] =
@@ -227,7 +231,9 @@ impl Keys {
         let pairs = old.unshared(new, start.as_str());
         let mut pairs = pairs.take_while(|it| it.key.as_bytes().starts_with(prefix.as_bytes()));
         let (mut compared, mut run) = (0, Vec::new());
-        for Difference { key, before, after } in pairs.by_ref().take(SLICE) {
+        while run.len() + compared / UNCHANGED_PER_EVENT < SLICE
+            && let Some(Difference { key, before, after }) = pairs.next()
+        {
             compared += 1;
             let was = before.filter(|entry| entry.is_readable()).map(VersionedValue::version);
             let is = after.filter(|entry| entry.is_readable()).map(VersionedValue::version);
@@ -244,15 +250,16 @@ impl Keys {
             let value = after.and_then(VersionedValue::value_arc).cloned();
             run.push((place, key.clone(), value.zip(is)));
         }
+        let work = run.len() + compared / UNCHANGED_PER_EVENT;
         run.sort_by_key(|(place, ..)| *place);
         if let Some((place, ..)) = run.first() {
             self.heads.push(Reverse((*place, self.runs.len())));
             self.runs.push(run.into());
         }
-        if compared == SLICE {
-            self.next = pairs.next().map(|it| it.key.clone());
+        if work >= SLICE {
+            self.next = pairs.next().map(|pair| pair.key.clone());
         }
-        compared
+        work + 1
     }
 
     /// The next event, once no earlier one can be found.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
 
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat::{Event, KeyEvent};
@@ -72,4 +73,23 @@ async fn a_large_write_ends_and_loses_nothing_beside_a_thread_that_writes_all_th
         assert_eq!(changed, Ok(KEYS as u64));
     });
     assert_eq!(node.snapshot().num_key_values(), KEYS + written.into_inner());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unread_stream_keeps_no_old_state_while_tombstones_are_dropped() {
+    let grace = Duration::from_secs(30);
+    let config = virtual_node("a").marked_for_deletion_grace_period(grace);
+    let node = spawn_at(&MemoryNetwork::new(1), "10.0.0.1", config).await;
+    node.set_many(entries("1")).unwrap();
+    // One batch would delete them in key order.
+    for (key, _) in entries("1") {
+        node.delete(&key).unwrap();
+    }
+    let (snapshot, mut events) = node.events();
+    let old_state = Arc::downgrade(snapshot.self_state().unwrap());
+    drop(snapshot);
+    tokio::time::sleep(2 * grace).await;
+    assert!(node.snapshot().self_state().unwrap().last_gc_version() >= 2 * KEYS as u64);
+    assert!(old_state.upgrade().is_none());
+    assert_eq!(events.try_next(), None);
 }
