@@ -333,3 +333,23 @@ fn a_member_whose_clock_falls_behind_keeps_its_generation() {
     sim.run_rounds(4);
     assert_eq!(sim.host(1).running().id(), id);
 }
+
+/// Only a direct exchange tells a node of its earlier run. Hearsay of the lower generation could be
+/// a replay.
+#[test]
+fn a_lower_generation_stays_hidden_from_the_only_node_that_remembers_it_until_they_meet() {
+    let mut sim = Sim::cluster_with(1, 3, LinkLimits::default(), |config| {
+        config.dead_node_grace_period = Some(Duration::from_secs(60));
+    });
+    sim.expect_within(20, "all see all", Sim::all_see_all);
+    sim.links.partition(&[1], &[2]);
+    sim.kill(0);
+    sim.kill(1);
+    sim.expect_within(140, "both are removed", |sim| sim.host(2).snapshot().len() == 1);
+    sim.start(0);
+    sim.start_as(1, 1);
+    sim.run_rounds(40);
+    assert_eq!([0, 1, 2].map(|host| sim.host(host).live()), [3, 3, 2]);
+    sim.links.heal();
+    sim.expect_within(240, "all see all", |sim| sim.all_see_all() && sim.all_equal());
+}
