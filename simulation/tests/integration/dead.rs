@@ -96,10 +96,15 @@ fn halves_without_seeds_merge_soon_after_a_partition_of_any_length() {
 }
 
 #[test]
-#[ignore = "about a minute"]
+#[ignore = "minutes"]
 fn larger_halves_without_seeds_merge() {
     check_merges(100, 3, MINUTE);
     check_merges(3, 50, MINUTE);
+}
+
+#[test]
+#[ignore = "minutes"]
+fn halves_merge_after_all_rounds_of_a_long_partition() {
     check_merges(1, 3, 20 * HOUR);
 }
 
