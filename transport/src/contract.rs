@@ -13,7 +13,7 @@ use crate::error::{OpenError, SendError};
 use crate::inbound::Inbound;
 use crate::stats::TransportStats;
 
-/// As many as a node can advertise.
+/// A node cannot advertise more addresses than this.
 const MAX_LISTEN_ADDRS: usize = 8;
 
 /// What the node tells a transport when it opens it.
@@ -48,7 +48,7 @@ impl OpenOptions {
         }
     }
 
-    /// Checks that there are as many listen addresses as a node can have.
+    /// Checks that there is at least one listen address, and no more than a node can advertise.
     ///
     /// # Errors
     ///
@@ -66,8 +66,8 @@ impl OpenOptions {
     /// The [`local_addrs`](TransportSender::local_addrs) of a transport that reaches nodes by their
     /// [id](Destination::node_id), for example through a proxy.
     ///
-    /// Each node needs an address that no other has: it never sends to its own, and failures are
-    /// tracked by address. These are derived from the node id, one for each family in
+    /// Each node needs a unique address, because it never sends to its own, and failures are
+    /// tracked by address. The placeholders are derived from the node id, one for each family in
     /// [`listen`](Self::listen). They lie in `240.0.0.0/8` and `100::/64`, which are not routed, so
     /// never dial them. They may differ between builds.
     ///
@@ -108,12 +108,12 @@ pub trait Transport: Send + 'static {
     /// The receiver.
     type Receiver: TransportReceiver;
 
-    /// Binds all of [`OpenOptions::listen`], and starts. A transport that is a part of the
-    /// application's server binds nothing, and takes them for the addresses of that server.
+    /// Binds all of [`OpenOptions::listen`], and starts. A transport that is part of the
+    /// application's server binds nothing, and treats them as the addresses of that server.
     ///
     /// # Errors
     ///
-    /// If one listen address cannot be bound. Then none is, and nothing stays open.
+    /// If any listen address cannot be bound. Nothing stays open then.
     fn open(
         self,
         options: OpenOptions,
@@ -151,8 +151,8 @@ pub trait TransportSender: Send + Sync + 'static {
     /// How many peers the node should hold connections with; `None`, the default, if connections
     /// cost nothing.
     ///
-    /// With more live peers, the node gossips only with a slowly changing set of half as many,
-    /// because other nodes connect to it too. Constant.
+    /// With more live peers than this, the node gossips only with a slowly changing set of half as
+    /// many, because other nodes connect to it too. Constant.
     ///
     /// With `Some`, the node also relies on the transport to repair loss and to set the speed of
     /// large transfers, and queues up to 3 MiB for a peer. With `None`, it paces them itself.
@@ -168,8 +168,8 @@ pub trait TransportSender: Send + Sync + 'static {
     fn local_addrs(&self) -> Vec<SocketAddr>;
 
     /// Whether the [bound addresses](Self::local_addrs) are sockets of this host's own network
-    /// stack. The node then looks at the host's routes, to find its address in a family over which
-    /// no peer has reached it yet. Default: false. Constant.
+    /// stack. The node then consults the host's routing table, to find its address in a family over
+    /// which no peer has reached it yet. Default: false. Constant.
     fn uses_host_network(&self) -> bool {
         false
     }

@@ -59,7 +59,7 @@ pub struct TransportCounters {
     pub connections_opened: Counter,
     /// See [`TransportStats::identities_rejected`].
     identities_rejected: Mutex<BTreeMap<Cow<'static, str>, u64>>,
-    /// See [`TransportStats::failures`]. Names come from the source, so their number is limited.
+    /// See [`TransportStats::failures`]. Names are string literals, so the map is bounded.
     failures: Mutex<BTreeMap<Cow<'static, str>, u64>>,
     small_mtu: LatestSmallMtu,
 }
@@ -77,7 +77,7 @@ impl TransportCounters {
         self.small_mtu.record(found)
     }
 
-    /// Counts a peer that was rejected because of its identity. `reason` is a name from the source.
+    /// Counts a peer that was rejected because of its identity, under the name `reason`.
     pub fn identity_rejected(&self, reason: &'static str) {
         *lock(&self.identities_rejected).entry(reason.into()).or_default() += 1;
     }

@@ -52,8 +52,8 @@ impl Destination {
         Self { reply: Some(path), ..self }
     }
 
-    /// This destination, with or without the wish for a [fresh dial](Self::wants_fresh_dial). Has
-    /// no effect on a known node or a reply.
+    /// Sets or clears the hint for a [fresh dial](Self::wants_fresh_dial). Has no effect on a known
+    /// node or a reply.
     #[must_use]
     pub fn with_fresh_dial(self, fresh: bool) -> Self {
         Self { fresh_dial: fresh && self.node_id.is_none() && self.reply.is_none(), ..self }

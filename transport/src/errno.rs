@@ -47,11 +47,11 @@ pub fn classify(error: &io::Error) -> Failure {
     let (name, class) = match error.kind() {
         io::ErrorKind::WouldBlock => ("EAGAIN", Class::WouldBlock),
         io::ErrorKind::Interrupted => ("EINTR", Class::Interrupted),
-        io::ErrorKind::ConnectionRefused => ("ECONNREFUSED", rejected()),
+        io::ErrorKind::ConnectionRefused => ("ECONNREFUSED", refused()),
         // What Windows returns from recv for an ICMP port unreachable.
-        io::ErrorKind::ConnectionReset => ("ECONNRESET", rejected()),
+        io::ErrorKind::ConnectionReset => ("ECONNRESET", refused()),
         // The file of a Unix socket does not exist.
-        io::ErrorKind::NotFound => ("ENOENT", rejected()),
+        io::ErrorKind::NotFound => ("ENOENT", refused()),
         io::ErrorKind::HostUnreachable => ("EHOSTUNREACH", host_unreachable()),
         io::ErrorKind::NetworkUnreachable => ("ENETUNREACH", Class::Route),
         io::ErrorKind::AddrNotAvailable => ("EADDRNOTAVAIL", Class::Route),
@@ -63,7 +63,7 @@ pub fn classify(error: &io::Error) -> Failure {
     Failure { name, class }
 }
 
-fn rejected() -> Class {
+fn refused() -> Class {
     Class::Peer(UnreachableReason::Rejected)
 }
 
@@ -80,7 +80,7 @@ fn by_number(number: i32) -> Option<Failure> {
     by_winsock_number(number).filter(|_| cfg!(windows))
 }
 
-/// The errors of Windows sockets that do not concern the socket, and that their kind does not tell.
+/// Winsock errors that do not mean a broken socket, and that their `ErrorKind` does not identify.
 #[cfg(any(test, not(unix)))]
 fn by_winsock_number(number: i32) -> Option<Failure> {
     let (name, class) = match number {
@@ -100,7 +100,7 @@ fn by_winsock_number(number: i32) -> Option<Failure> {
     Some(Failure { name, class })
 }
 
-/// The same for the bare number; `None` if it is not one that is known.
+/// Like [`classify`], for a raw error number. `None` if the number is unknown.
 // The standard library cannot name most of these, hence rustix. A test goes through all of them.
 #[cfg(unix)]
 #[must_use]
@@ -115,12 +115,12 @@ pub fn by_number(number: i32) -> Option<Failure> {
         Errno::AGAIN => ("EAGAIN", Class::WouldBlock),
         Errno::INTR => ("EINTR", Class::Interrupted),
         Errno::MSGSIZE => ("EMSGSIZE", Class::TooLong),
-        Errno::CONNREFUSED => ("ECONNREFUSED", rejected()),
+        Errno::CONNREFUSED => ("ECONNREFUSED", refused()),
         // The file of a Unix socket does not exist.
-        Errno::NOENT => ("ENOENT", rejected()),
-        Errno::CONNRESET => ("ECONNRESET", rejected()),
-        Errno::NOPROTOOPT => ("ENOPROTOOPT", rejected()),
-        Errno::PROTO => ("EPROTO", rejected()),
+        Errno::NOENT => ("ENOENT", refused()),
+        Errno::CONNRESET => ("ECONNRESET", refused()),
+        Errno::NOPROTOOPT => ("ENOPROTOOPT", refused()),
+        Errno::PROTO => ("EPROTO", refused()),
         Errno::HOSTUNREACH => ("EHOSTUNREACH", host_unreachable()),
         Errno::HOSTDOWN => ("EHOSTDOWN", host_unreachable()),
         // EPERM comes from a local firewall, EACCES from one on the path. Either may change at any

@@ -15,7 +15,7 @@ pub use system::{READ, enable, next};
 pub struct LateError {
     /// The destination of the datagram.
     pub addr: SocketAddr,
-    /// What became of it.
+    /// The error that the ICMP message stands for.
     pub error: io::Error,
 }
 
@@ -131,7 +131,7 @@ mod system {
         Ok(())
     }
 
-    /// There is none.
+    /// Always `None`: this system has no error queue.
     pub fn next(_socket: &UdpSocket) -> Option<LateError> {
         None
     }

@@ -1,4 +1,4 @@
-//! Reports to the node, the operator and the log.
+//! A transport's way to deliver messages and reports, and to count and log failures.
 
 use std::io;
 use std::net::SocketAddr;
@@ -89,7 +89,7 @@ impl EventSink {
         self.try_tell(report);
     }
 
-    /// The same. Returns whether the report was delivered.
+    /// Like [`tell`](Self::tell), but returns whether the report was delivered.
     pub(crate) fn try_tell(&self, report: Report) -> bool {
         let inbox = self.inbox();
         inbox.as_ref().is_some_and(|inbox| self.reports.tell(report, inbox, &self.counters))
@@ -116,8 +116,8 @@ impl EventSink {
         self.hint(Inbound::ConnectionLost { node_id });
     }
 
-    /// Strangers can cause these at any rate. So they get the share of one peer, under a name that no
-    /// node has, and leave room for messages.
+    /// Delivers a refusal or a lost connection. Strangers can cause these at any rate, so together
+    /// they get only one peer's share of the inbox, under a name that no node has.
     fn hint(&self, hint: Inbound) {
         let share = self.share_of_inbox(&Arc::from(""));
         if share.is_none_or(|share| share.push(hint).is_err()) {
@@ -148,9 +148,9 @@ impl EventSink {
         len: usize,
         mut attempt: impl FnMut(SocketAddr) -> io::Result<()>,
     ) -> Result<(), SendError> {
-        let back = to.reply_path().map(|path| path.remote());
+        let reply_addr = to.reply_path().map(|path| path.remote());
         let mut outcome = Err(SendError::NoUsableAddress);
-        for addr in back.into_iter().chain(to.addrs().iter().copied()) {
+        for addr in reply_addr.into_iter().chain(to.addrs().iter().copied()) {
             let Err(error) = attempt(addr) else {
                 self.counters.sent(len);
                 return Ok(());
@@ -174,7 +174,7 @@ impl EventSink {
     }
 
     /// Counts a failure of this host, or a limit of this transport that was reached, for the stats
-    /// and the log. Names come from the source, so their number is limited.
+    /// and the log. Use a fixed set of names, because each keeps its own counter.
     ///
     /// For failures of a peer or the path to it, use [`TransportCounters::failure`]: the node
     /// already logs when a peer dies.

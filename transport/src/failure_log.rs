@@ -16,7 +16,7 @@ pub struct FailureLog {
 }
 
 impl FailureLog {
-    /// Counts a failure. Names come from the source, so their number is limited.
+    /// Counts a failure. Use a fixed set of names, because each keeps its own counter.
     pub fn record(&mut self, name: &'static str) {
         self.record_many(name, 1);
     }
@@ -28,8 +28,8 @@ impl FailureLog {
         }
     }
 
-    /// The summary, if there is one and the last is at least a minute ago. The first failure is
-    /// reported at once.
+    /// The summary, if anything has failed and the last summary is at least a minute old. The first
+    /// failure is reported at once.
     #[must_use]
     pub fn due(&mut self, now: Instant) -> Option<String> {
         if self.since_last.is_empty()

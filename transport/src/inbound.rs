@@ -94,8 +94,8 @@ pub enum Report {
         /// The peer's explanation, truncated and escaped by the transport. Do not trust it.
         reason: Arc<str>,
     },
-    /// A client that did not identify itself rejected this node's certificate. It may have no
-    /// business here.
+    /// An unauthenticated client rejected this node's certificate. It may not belong to the cluster
+    /// at all.
     RejectedByUnauthenticatedClient {
         /// The client's address.
         addr: SocketAddr,
@@ -132,9 +132,9 @@ impl Report {
         Self::IdentityRejected { addr, expected, presented, reason }
     }
 
-    /// Whether this is an [`IdentityRejected`](Self::IdentityRejected) that is no fault of a
-    /// certificate: the peer is a node of this cluster, but not the one that was dialled. That is
-    /// normal when the address of an ended node is given to a new one.
+    /// Whether this is an [`IdentityRejected`](Self::IdentityRejected) with a valid certificate:
+    /// the peer is a node of this cluster, but not the one that was dialled. That is normal when a
+    /// new node gets the address of one that has stopped.
     #[must_use]
     pub fn is_another_node(&self) -> bool {
         matches!(self, Self::IdentityRejected { reason, .. } if reason.starts_with(ANOTHER_NODE))

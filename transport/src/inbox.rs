@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::contract::TransportReceiver;
 use crate::inbound::Inbound;
 
-/// What an entry counts besides its bytes, so that empty messages are not free.
+/// Bytes charged for each entry on top of its length, so that empty messages fill the queue too.
 const ENTRY_OVERHEAD: usize = 64;
 
 /// Limits of the queue.
@@ -33,36 +33,41 @@ impl Default for InboxLimits {
 /// Creates a bounded queue from the tasks of a transport to its node. [`Inbox`] implements
 /// [`TransportReceiver`].
 ///
-/// Entries of one peer come in order. If several peers have entries, the next one is from the peer
-/// that has taken the least of the node's time. So a peer that sends too much, or messages that take
-/// long, delays only itself.
+/// The entries of each peer stay in order. Among peers, the next entry comes from the one on which
+/// the node has spent the least time. So a peer that sends too many or too expensive messages
+/// delays only itself.
 #[must_use]
 pub fn inbox(limits: InboxLimits) -> (InboxSender, Inbox) {
     let (permits, queued) = mpsc::channel(limits.entries.max(1));
-    let lines = Arc::new(Mutex::new(Lines::default()));
-    (InboxSender { permits, lines: Arc::clone(&lines), limits }, Inbox { queued, lines })
+    let fair_queue = Arc::new(Mutex::new(FairQueue::default()));
+    (
+        InboxSender { permits, fair_queue: Arc::clone(&fair_queue), limits },
+        Inbox { queued, fair_queue },
+    )
 }
 
 /// The name of a peer; `None` for reports, and for peers that have no share.
 type Peer = Option<Arc<str>>;
 
-/// What is queued, by peer.
+/// A fair queue: one queue per peer, served in the order of the time spent on each.
 #[derive(Debug, Default)]
-struct Lines {
-    lines: BTreeMap<Peer, Line>,
+struct FairQueue {
+    queues: BTreeMap<Peer, PeerQueue>,
     bytes: usize,
     /// The peer whose entry the node is handling, and since when.
-    served: Option<(Peer, Instant)>,
-    /// The time that the peer which was served last had taken before. New peers start from there.
-    least_taken: Duration,
+    serving: Option<(Peer, Instant)>,
+    /// The `time_spent` of the peer that was picked last, which was the lowest of all waiting
+    /// peers. A new or idle peer starts from here, so that it cannot save up time and then starve
+    /// others.
+    min_time_spent: Duration,
 }
 
 #[derive(Debug, Default)]
-struct Line {
+struct PeerQueue {
     entries: VecDeque<Inbound>,
     bytes: usize,
     /// How long the node has been busy with this peer's entries.
-    taken: Duration,
+    time_spent: Duration,
 }
 
 /// The queue is full, or the node no longer reads it. The entry was dropped: count it.
@@ -74,9 +79,9 @@ pub struct InboxFull;
 /// The sending end of an [`inbox`]. The queue ends when the last clone is dropped.
 #[derive(Debug, Clone)]
 pub struct InboxSender {
-    /// Has a place for each entry.
+    /// Holds one item per entry. It limits their number, and wakes the receiver.
     permits: mpsc::Sender<()>,
-    lines: Arc<Mutex<Lines>>,
+    fair_queue: Arc<Mutex<FairQueue>>,
     limits: InboxLimits,
 }
 
@@ -88,8 +93,8 @@ pub struct InboxShare {
     peer: Arc<str>,
 }
 
-/// A share is at most this fraction of the queue.
-const SHARES: usize = 4;
+/// A share is the queue's limit divided by this, so that a flooding peer leaves room for others.
+const SHARE_DIVISOR: usize = 4;
 
 impl InboxShare {
     /// Queues an entry, or drops it if this share or the whole queue is full.
@@ -121,7 +126,7 @@ impl InboxSender {
 
     fn queue(&self, inbound: Inbound, peer: Option<&Arc<str>>) -> Result<(), InboxFull> {
         let permit = self.permits.try_reserve().map_err(|_| InboxFull)?;
-        lock(&self.lines).add(inbound, peer, self.limits)?;
+        lock(&self.fair_queue).add(inbound, peer, self.limits)?;
         permit.send(());
         Ok(())
     }
@@ -129,11 +134,11 @@ impl InboxSender {
     /// Returns a gauge for the length of the queue, which does not keep it open.
     #[must_use]
     pub fn gauge(&self) -> InboxGauge {
-        InboxGauge { lines: Arc::clone(&self.lines) }
+        InboxGauge { fair_queue: Arc::clone(&self.fair_queue) }
     }
 }
 
-impl Lines {
+impl FairQueue {
     fn add(
         &mut self,
         inbound: Inbound,
@@ -141,46 +146,48 @@ impl Lines {
         limits: InboxLimits,
     ) -> Result<(), InboxFull> {
         let cost = cost(&inbound);
-        let line = self.lines.entry(peer.cloned()).or_default();
+        let queue = self.queues.entry(peer.cloned()).or_default();
         // A single entry always fits, however small the queue and its shares are.
         let is_share_full = peer.is_some()
-            && !line.entries.is_empty()
-            && (line.bytes + cost > limits.bytes / SHARES
-                || line.entries.len() >= (limits.entries / SHARES).max(1));
+            && !queue.entries.is_empty()
+            && (queue.bytes + cost > limits.bytes / SHARE_DIVISOR
+                || queue.entries.len() >= (limits.entries / SHARE_DIVISOR).max(1));
         let is_full = self.bytes > 0 && self.bytes + cost > limits.bytes;
         if is_share_full || is_full {
             return Err(InboxFull);
         }
-        if line.entries.is_empty() {
-            line.taken = line.taken.max(self.least_taken);
+        if queue.entries.is_empty() {
+            queue.time_spent = queue.time_spent.max(self.min_time_spent);
         }
-        line.entries.push_back(inbound);
-        line.bytes += cost;
+        queue.entries.push_back(inbound);
+        queue.bytes += cost;
         self.bytes += cost;
         Ok(())
     }
 
-    /// The node has handled the last entry.
-    fn note_served(&mut self) {
-        let Some((peer, since)) = self.served.take() else { return };
-        if let Some(line) = self.lines.get_mut(&peer) {
-            // At least a little, so that peers take turns even if no time passes.
-            line.taken += since.elapsed().max(Duration::from_micros(1));
+    /// Charges the time since the last entry was taken to the peer that sent it.
+    fn charge_last_entry(&mut self) {
+        let Some((peer, since)) = self.serving.take() else { return };
+        if let Some(queue) = self.queues.get_mut(&peer) {
+            // Charge at least a microsecond, so that peers take turns even with a paused clock.
+            queue.time_spent += since.elapsed().max(Duration::from_micros(1));
         }
     }
 
     fn next(&mut self) -> Option<Inbound> {
-        let waiting = self.lines.iter_mut().filter(|(_, line)| !line.entries.is_empty());
-        let (peer, line) = waiting.min_by_key(|(_, line)| line.taken)?;
-        let inbound = line.entries.pop_front()?;
+        let waiting = self.queues.iter_mut().filter(|(_, queue)| !queue.entries.is_empty());
+        let (peer, queue) = waiting.min_by_key(|(_, queue)| queue.time_spent)?;
+        let inbound = queue.entries.pop_front()?;
         let cost = cost(&inbound);
-        line.bytes -= cost;
+        queue.bytes -= cost;
         self.bytes -= cost;
-        let (peer, least) = (peer.clone(), line.taken);
-        // A peer that has taken no more than this starts from here anyway.
-        self.lines.retain(|it, line| !line.entries.is_empty() || line.taken > least || *it == peer);
-        self.least_taken = least;
-        self.served = Some((peer, Instant::now()));
+        let (peer, min_time_spent) = (peer.clone(), queue.time_spent);
+        // Forget idle peers at or below the minimum. They would restart from it anyway.
+        self.queues.retain(|other, queue| {
+            !queue.entries.is_empty() || queue.time_spent > min_time_spent || *other == peer
+        });
+        self.min_time_spent = min_time_spent;
+        self.serving = Some((peer, Instant::now()));
         Some(inbound)
     }
 }
@@ -188,14 +195,14 @@ impl Lines {
 /// Reads the length of an [`inbox`], even after both its ends are gone.
 #[derive(Debug, Clone)]
 pub struct InboxGauge {
-    lines: Arc<Mutex<Lines>>,
+    fair_queue: Arc<Mutex<FairQueue>>,
 }
 
 impl InboxGauge {
     /// Bytes in the queue, including 64 for each entry.
     #[must_use]
     pub fn queued_bytes(&self) -> usize {
-        lock(&self.lines).bytes
+        lock(&self.fair_queue).bytes
     }
 }
 
@@ -204,34 +211,34 @@ impl InboxGauge {
 pub struct Inbox {
     /// Has an item for each entry.
     queued: mpsc::Receiver<()>,
-    lines: Arc<Mutex<Lines>>,
+    fair_queue: Arc<Mutex<FairQueue>>,
 }
 
 impl TransportReceiver for Inbox {
     async fn recv(&mut self) -> Option<Inbound> {
-        lock(&self.lines).note_served();
+        lock(&self.fair_queue).charge_last_entry();
         self.queued.recv().await?;
-        lock(&self.lines).next()
+        lock(&self.fair_queue).next()
     }
 
     fn try_recv(&mut self) -> Option<Inbound> {
-        let mut lines = lock(&self.lines);
-        lines.note_served();
+        let mut fair_queue = lock(&self.fair_queue);
+        fair_queue.charge_last_entry();
         self.queued.try_recv().ok()?;
-        lines.next()
+        fair_queue.next()
     }
 }
 
 impl Drop for Inbox {
-    /// Nobody reads the rest.
+    /// Frees the unread entries.
     fn drop(&mut self) {
-        *lock(&self.lines) = Lines::default();
+        *lock(&self.fair_queue) = FairQueue::default();
     }
 }
 
-fn lock(lines: &Mutex<Lines>) -> MutexGuard<'_, Lines> {
+fn lock(fair_queue: &Mutex<FairQueue>) -> MutexGuard<'_, FairQueue> {
     // Nothing that happens under this lock can panic half-way.
-    lines.lock().unwrap_or_else(PoisonError::into_inner)
+    fair_queue.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn cost(inbound: &Inbound) -> usize {
@@ -288,7 +295,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_single_message_has_room_in_the_smallest_queue() {
-        // The least that transports accept, and the longest datagram.
+        // The smallest queue that transports allow, and the longest datagram.
         let (sender, mut inbox) = inbox(InboxLimits { entries: 16, bytes: 64 << 10 });
         let share = sender.share(&"peer".into());
         assert_eq!(share.push(message(65_507)), Ok(()));

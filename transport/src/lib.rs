@@ -35,7 +35,7 @@
 //! # Writing a transport
 //!
 //! For a transport with connections, implement `connections::Protocol` (feature `connections`, or
-//! `tls` with certificates). It brings dialling, queues, limits and the renewal of certificates.
+//! `tls` with certificates). That provides dialling, queues, limits and certificate renewal.
 //!
 //! For any other, implement the three traits. [`inbox()`] is a ready-made queue to the node, and
 //! [`EventSink`] adds counters, rate-limited reports and a summary for the log. [`errno`] classifies

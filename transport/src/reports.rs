@@ -17,18 +17,18 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const REMEMBERED: usize = 1_024;
 const KINDS: usize = 5;
 
-/// Delivers reports to the node: of each kind, at most one per address in ten seconds, and 1,024 in
-/// all. So clients, who may have any number of addresses, cannot suppress reports about the peers
-/// that this node dials.
+/// Delivers reports to the node, with a rate limit for each kind: in ten seconds, at most one per
+/// address, and 1,024 in all. The kinds are limited separately, so clients, who may have any number
+/// of addresses, cannot suppress reports about the peers that this node dials.
 #[derive(Debug, Default)]
 pub struct Reports {
     /// For each kind, when an address was last reported.
     told: Mutex<[HashMap<SocketAddr, Instant>; KINDS]>,
 }
 
-/// The kind of a report, and what it is about.
+/// The index of a report's kind, and the address that it is about. `None` if it has no rate limit.
 fn subject(report: &Report) -> Option<(usize, SocketAddr)> {
-    // A client connects from another port each time.
+    // Ignore the port of a client, because it changes with each connection.
     let client = |addr: &SocketAddr| SocketAddr::new(addr.ip(), 0);
     match report {
         Report::Unreachable { addr, .. } => Some((0, *addr)),
@@ -64,7 +64,7 @@ impl Reports {
 
 fn is_new(recent: &mut HashMap<SocketAddr, Instant>, addr: SocketAddr, now: Instant) -> bool {
     let is_recent = |at: &Instant| now.saturating_duration_since(*at) < INTERVAL;
-    // Before the table grows, so that it has room only for the addresses of one interval.
+    // Prune before the table would grow, so that it only ever holds one interval's addresses.
     if recent.len() >= REMEMBERED.min(recent.capacity()) {
         recent.retain(|_, at| is_recent(at));
     }

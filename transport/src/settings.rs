@@ -26,7 +26,7 @@ impl fmt::Debug for SettingError {
     }
 }
 
-/// Checks settings in this order: the name of each, its value, and the values allowed.
+/// Checks settings in order. Each is given as its name, its value, and the allowed range.
 ///
 /// ```
 /// use chitchat_transport::check_settings;

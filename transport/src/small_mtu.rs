@@ -8,12 +8,13 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-/// A finding is replaced, and logged again, after this time at the earliest.
+/// Minimum time before a finding is replaced and logged again.
 const REPEAT_AFTER: Duration = Duration::from_secs(60);
 /// A finding that is not repeated within this time counts as repaired.
 const VALID_FOR: Duration = Duration::from_secs(300);
 
-/// A path on which long packets are lost while short ones arrive. Its text names the remedy.
+/// A path on which long packets are lost while short ones arrive. Its `Display` text names the
+/// remedy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SmallMtu {

@@ -5,10 +5,10 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 pub(crate) fn serialize<S: Serializer>(
-    moment: &SystemTime,
+    time: &SystemTime,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
-    let since = moment.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     since.as_secs().serialize(serializer)
 }
 
@@ -29,15 +29,15 @@ pub(crate) mod option {
     struct Moment(#[serde(with = "super")] SystemTime);
 
     pub(crate) fn serialize<S: Serializer>(
-        moment: &Option<SystemTime>,
+        time: &Option<SystemTime>,
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
-        moment.map(Moment).serialize(serializer)
+        time.map(Moment).serialize(serializer)
     }
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<Option<SystemTime>, D::Error> {
-        Ok(Option::<Moment>::deserialize(deserializer)?.map(|Moment(moment)| moment))
+        Ok(Option::<Moment>::deserialize(deserializer)?.map(|Moment(time)| time))
     }
 }

@@ -52,17 +52,17 @@ pub async fn answers_by_the_reply_path<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
     let mut stage = Stage::new(factory);
-    let (mut asks, mut answers) = (stage.open("node-1").await?, stage.open("node-2").await?);
+    let (mut initiator, mut responder) = (stage.open("node-1").await?, stage.open("node-2").await?);
     // An address without a known node, like a seed's.
-    let seed = Destination::addr(answers.addr()?);
-    let question = stage.deliver(&asks, &seed, &mut answers, pattern(64, 1)).await?;
-    if question.from.remote() != canonical(question.from.remote()) {
+    let seed = Destination::addr(responder.addr()?);
+    let request = stage.deliver(&initiator, &seed, &mut responder, pattern(64, 1)).await?;
+    if request.from.remote() != canonical(request.from.remote()) {
         return Err(ConformanceFailure::new(
             "the sender's address is not canonical: make the reply path with ReplyPath::new",
         ));
     }
-    let back = Destination::reply(question.from);
-    stage.deliver(&answers, &back, &mut asks, pattern(64, 2)).await?;
+    let reply_to = Destination::reply(request.from);
+    stage.deliver(&responder, &reply_to, &mut initiator, pattern(64, 2)).await?;
     Ok(Outcome::Passed)
 }
 

@@ -97,8 +97,8 @@ pub fn inject_datagram(to: SocketAddr, bytes: &[u8]) -> bool {
     UdpSocket::bind(from).and_then(|socket| socket.send_to(bytes, to)).is_ok()
 }
 
-/// A loopback address of this process alone where the host has more than one, so that a port that
-/// was just closed is not taken by another copy of these tests.
+/// A loopback address that is unique to this process, if the host has more than one. Otherwise
+/// another run of these tests could take a port that was just closed.
 fn own_loopback() -> Ipv4Addr {
     if cfg!(target_os = "linux") {
         let [_, high, middle, low] = std::process::id().to_be_bytes();

@@ -66,7 +66,7 @@ pub async fn ends_when_the_sender_is_dropped<F: ConformanceFactory>(
 pub async fn releases_its_port_when_closed<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
-    // Another process may take the port in between, but hardly three times.
+    // Another process may take the port in between, but hardly three times in a row.
     let mut attempts = 0;
     loop {
         let mut stage = Stage::new(factory);
@@ -126,7 +126,7 @@ pub async fn releases_its_port_when_dropped<F: ConformanceFactory>(
 pub async fn opens_all_addresses_or_none<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
-    // Another process may take the port in between, but hardly three times.
+    // Another process may take the port in between, but hardly three times in a row.
     let mut attempts = 0;
     loop {
         let mut stage = Stage::new(factory);

@@ -154,7 +154,7 @@ pub async fn bounds_its_queues<F: ConformanceFactory>(
              answer QueueFull, or count dropped_receive_queue_full",
         ));
     }
-    // The flood took some of the time.
+    // The flood has used up part of the deadline, so start a new one.
     stage.deadline = Instant::now() + factory.patience();
     stage.exchange(&mut from, &mut to).await?;
     Ok(Outcome::Passed)

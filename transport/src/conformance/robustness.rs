@@ -25,9 +25,9 @@ pub async fn is_not_blocked_by_a_dead_peer<F: ConformanceFactory>(
     let black_hole = factory.black_hole().map(|addr| Destination::node("node-4", [addr]));
     let live_destination = live.destination();
     for salt in 0..10 {
-        for nobody in [Some(&dead), black_hole.as_ref()].into_iter().flatten() {
+        for unresponsive in [Some(&dead), black_hole.as_ref()].into_iter().flatten() {
             for _ in 0..20 {
-                stage.send_off_thread(&from, nobody, &pattern(1_000, salt)).await?;
+                stage.send_off_thread(&from, unresponsive, &pattern(1_000, salt)).await?;
             }
         }
         stage.deliver(&from, &live_destination, &mut live, pattern(200, salt)).await?;

@@ -94,7 +94,7 @@ impl<'a, F: ConformanceFactory> Stage<'a, F> {
         Ok(Node { id, sender: Arc::new(sender), receiver, owns_port: server.is_none() })
     }
 
-    /// An address where nobody listens, reserved for as long as you keep the second value.
+    /// An address where nobody listens. It stays reserved for as long as you keep the second value.
     pub(super) async fn dead_addr(
         &self,
         id: &str,
@@ -236,7 +236,7 @@ pub(super) fn ended_early() -> ConformanceFailure {
     )
 }
 
-/// A verified peer must be the actual sender. Without verification there must be none.
+/// If a message names a verified peer, that must be its actual sender.
 fn check_peer(message: &InboundMessage, sender: &str) -> Result<(), ConformanceFailure> {
     match message.peer.as_deref() {
         Some(peer) if peer != sender => Err(ConformanceFailure::new(format_args!(

@@ -11,16 +11,18 @@ use crate::connections::admission::{Place, Verdict};
 use crate::connections::hub::Hub;
 use crate::connections::protocol::{ConnectError, Established, Protocol};
 
-/// How long a client may take for its handshake.
+/// How long a client may take for its handshake. Without a limit, a client that stalls would keep
+/// its socket and its place until another client evicts it.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// New clients are rejected at this multiple of the configured number of connections.
-const CROWD: usize = 3;
+/// New clients are rejected when the open connections reach this multiple of `max_connections`.
+const HARD_LIMIT_FACTOR: usize = 3;
 
 impl<P: Protocol> Hub<P> {
-    /// Decides about a new client. `proven`: it has shown that it receives packets at its address.
+    /// Decides whether a new client may start its handshake. `proven` is true if the client has
+    /// shown that it receives packets at its address.
     pub fn judge(&self, addr: SocketAddr, proven: bool) -> Verdict {
-        // The janitor closes surplus connections, but may be too slow for a crowd.
-        if self.connections().len() >= self.config.max_connections * CROWD {
+        // The janitor closes surplus connections, but may be too slow for a flood.
+        if self.connections().len() >= self.config.max_connections * HARD_LIMIT_FACTOR {
             self.sink.failure("too many connections");
             return Verdict::Ignore;
         }
@@ -31,8 +33,8 @@ impl<P: Protocol> Hub<P> {
         verdict
     }
 
-    /// Runs the handshake of a new client, and adds the connection. If that fails, `place` stays
-    /// taken for a while, so that failing at once does not get around the limits.
+    /// Runs the handshake of a new client, and adds the connection. If the handshake fails, `place`
+    /// stays taken for a while, so that a client cannot evade the limits by failing fast.
     pub fn welcome(
         self: &Arc<Self>,
         addr: SocketAddr,

@@ -10,12 +10,12 @@ use lru::LruCache;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// A handshake takes one or two round trips. A client that needs longer may lose its place to a new
-/// one. This also limits the CPU time that clients can cause.
-const TENURE: Duration = Duration::from_secs(1);
+/// A handshake cannot be evicted before it is this old. An honest one takes one or two round trips.
+/// This also limits the rate of handshakes, and so the CPU time that clients can cause.
+const EVICTABLE_AFTER: Duration = Duration::from_secs(1);
 
-/// Maximum number of nodes whose address is known.
-const MAX_KNOWN: NonZeroUsize = NonZeroUsize::new(1_024).expect("it is not zero");
+/// Maximum number of nodes whose last address is remembered.
+const MAX_KNOWN_NODES: NonZeroUsize = NonZeroUsize::new(1_024).expect("it is not zero");
 
 /// What to do with a new client.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ const MAX_KNOWN: NonZeroUsize = NonZeroUsize::new(1_024).expect("it is not zero"
 pub enum Verdict {
     /// Start the handshake. The place is taken until this is dropped.
     Accept(Place),
-    /// Ask it to prove its address first, which stores nothing.
+    /// Ask the client to prove its address first. This stores nothing.
     Retry,
     /// Do not reply. A reply costs work, and may go to a forged address.
     Ignore,
@@ -36,19 +36,19 @@ pub(crate) struct AdmissionLimits {
     pub(crate) unproven: usize,
     /// Above this number, a new client replaces the oldest handshake.
     pub(crate) total: usize,
-    /// The same for one IPv4 address or IPv6 /64.
+    /// The same limit for one IPv4 address or IPv6 /64.
     pub(crate) per_network: usize,
 }
 
-/// The places for concurrent handshakes.
+/// Admits new clients to a limited number of concurrent handshakes. Each holds a [`Place`].
 ///
 /// An attacker with many addresses can start handshakes without finishing them. So when all places
 /// are taken, a new client replaces the oldest handshake. Honest clients have finished theirs long
 /// before that. A failed handshake still counts for a while, because it has cost CPU time.
 ///
-/// With enough new handshakes per second, an attacker could take every place again before an honest
-/// client gets it. So a node that has connected before has places of its own for its last address,
-/// and goes first.
+/// With enough new handshakes per second, an attacker could still win every free place before an
+/// honest client. So a node that has connected before, and comes from the same address, has its own
+/// quota, and may evict an unknown client at once.
 #[derive(Debug)]
 pub(crate) struct Admission {
     limits: AdmissionLimits,
@@ -58,42 +58,43 @@ pub(crate) struct Admission {
 #[derive(Debug)]
 struct Places {
     /// In the order in which they were taken.
-    taken: BTreeMap<u64, Taken>,
+    taken: BTreeMap<u64, Occupant>,
     next: u64,
     /// The address from which each node with a certificate has connected last.
     known: LruCache<Arc<str>, IpAddr>,
 }
 
-/// Whose handshakes count together.
+/// The unit to which the per-network limit applies.
 #[derive(Debug, PartialEq, Eq)]
 enum Client {
-    /// A node with a certificate, even if it connects from one address after another.
+    /// A node with a certificate. It has one quota, however often it changes its address.
     Known(Arc<str>),
     /// What one owner usually has: an IPv4 address, or an IPv6 /64.
     Network(IpAddr),
 }
 
 #[derive(Debug)]
-struct Taken {
+struct Occupant {
     client: Client,
     since: Instant,
-    /// Dropped when the place goes to another client.
-    _holds: oneshot::Sender<()>,
+    /// Dropping this tells the [`Place`] that it was evicted.
+    _evict_on_drop: oneshot::Sender<()>,
 }
 
 /// A handshake in progress, or one that has failed recently.
 #[derive(Debug)]
 pub struct Place {
     number: u64,
-    held: oneshot::Receiver<()>,
+    evicted: oneshot::Receiver<()>,
     places: Arc<Mutex<Places>>,
 }
 
 impl Places {
     fn client(&self, ip: IpAddr) -> Client {
-        let here = self.known.iter().filter(|(_, known)| **known == ip);
-        // The order changes with each connection, so take the first name if several nodes are there.
-        match here.map(|(node_id, _)| node_id).min() {
+        let nodes_at_ip = self.known.iter().filter(|(_, known)| **known == ip);
+        // If several nodes share the address, take the smallest id. The order of the cache would
+        // change with each connection.
+        match nodes_at_ip.map(|(node_id, _)| node_id).min() {
             Some(node_id) => Client::Known(Arc::clone(node_id)),
             None => Client::Network(match ip {
                 IpAddr::V6(ip) => IpAddr::V6((u128::from(ip) & !u128::from(u64::MAX)).into()),
@@ -106,9 +107,9 @@ impl Places {
 impl Admission {
     /// Starts without any handshake.
     pub(crate) fn new(limits: AdmissionLimits) -> Self {
-        // Created with this capacity, it would allocate all of it.
+        // `LruCache::new` would allocate the whole capacity up front.
         let mut known = LruCache::unbounded();
-        known.resize(MAX_KNOWN);
+        known.resize(MAX_KNOWN_NODES);
         let places = Places { taken: BTreeMap::new(), next: 0, known };
         Self { limits, places: Arc::new(Mutex::new(places)) }
     }
@@ -122,46 +123,47 @@ impl Admission {
     pub(crate) fn judge(&self, addr: SocketAddr, proven: bool) -> Verdict {
         let (ip, now) = (addr.ip().to_canonical(), Instant::now());
         let mut places = lock(&self.places);
-        // Before counting networks, because a flood of forged addresses costs this much work.
+        // Check this first. Counting per network scans all places, which a flood of forged
+        // addresses would make expensive.
         if !proven && places.taken.len() >= self.limits.unproven {
             return Verdict::Retry;
         }
         let client = places.client(ip);
         let is_known = |client: &Client| matches!(client, Client::Known(_));
-        let own = places.taken.values().filter(|taken| taken.client == client);
-        let crowded = own.count() >= self.limits.per_network;
-        // A forged address must not use up the places of its owner.
-        if !proven && crowded {
+        let same_client = places.taken.values().filter(|taken| taken.client == client);
+        let client_is_full = same_client.count() >= self.limits.per_network;
+        // A forged source address must not evict the handshakes of its real owner.
+        if !proven && client_is_full {
             return Verdict::Retry;
         }
-        if crowded || places.taken.len() >= self.limits.total {
-            let gives_way = |taken: &Taken| {
-                let is_old = now - taken.since >= TENURE;
-                if crowded {
+        if client_is_full || places.taken.len() >= self.limits.total {
+            let is_evictable = |taken: &Occupant| {
+                let is_old = now - taken.since >= EVICTABLE_AFTER;
+                if client_is_full {
                     is_old && taken.client == client
                 } else {
                     is_old || is_known(&client) && !is_known(&taken.client)
                 }
             };
-            // The oldest one.
-            let found = places.taken.iter().find(|(_, taken)| gives_way(taken));
+            // Evict the oldest that qualifies.
+            let found = places.taken.iter().find(|(_, taken)| is_evictable(taken));
             let Some(number) = found.map(|(number, _)| *number) else { return Verdict::Ignore };
             places.taken.remove(&number);
         }
         let number = places.next;
         places.next += 1;
-        let (holds, held) = oneshot::channel();
-        places.taken.insert(number, Taken { client, since: now, _holds: holds });
+        let (evict_on_drop, evicted) = oneshot::channel();
+        places.taken.insert(number, Occupant { client, since: now, _evict_on_drop: evict_on_drop });
         drop(places);
-        Verdict::Accept(Place { number, held, places: Arc::clone(&self.places) })
+        Verdict::Accept(Place { number, evicted, places: Arc::clone(&self.places) })
     }
 }
 
 impl Place {
-    /// Returns when another client has taken the place: give up the handshake.
+    /// Returns when another client has taken the place. The caller must then abandon its handshake.
     pub(crate) async fn lost(&mut self) {
         // Nothing is sent. This returns when the other end is dropped.
-        let _ = (&mut self.held).await;
+        let _ = (&mut self.evicted).await;
     }
 }
 
@@ -233,12 +235,12 @@ mod tests {
             advance(Duration::from_millis(100)).await;
         }
         assert!(matches!(admission.judge(addr("198.51.100.1:1"), true), Verdict::Ignore));
-        advance(TENURE / 2).await;
+        advance(EVICTABLE_AFTER / 2).await;
         let mut newcomer = accept(&admission, "198.51.100.1:1", true);
         assert!(is_lost(&mut stalled[0]).await && !is_lost(&mut stalled[1]).await);
         // A client that has not proved its address replaces no other.
         assert!(matches!(admission.judge(addr("198.51.100.2:1"), false), Verdict::Retry));
-        advance(TENURE).await;
+        advance(EVICTABLE_AFTER).await;
         let next = |host| accept(&admission, &format!("198.51.100.{host}:1"), true);
         let _next: Vec<Place> = (2..=5).map(next).collect();
         assert!(!is_lost(&mut newcomer).await, "those before it gave way");
@@ -250,7 +252,7 @@ mod tests {
         let mut other = accept(&admission, "192.0.2.1:1", true);
         let mut stalled = accept(&admission, "192.0.2.9:1", true);
         let _later = accept(&admission, "192.0.2.9:2", true);
-        advance(TENURE).await;
+        advance(EVICTABLE_AFTER).await;
         accept(&admission, "192.0.2.9:3", true);
         assert!(is_lost(&mut stalled).await && !is_lost(&mut other).await);
     }
@@ -260,9 +262,9 @@ mod tests {
         let admission = admission();
         admission.remember(&"node".into(), addr("[2001:db8::1]:1"));
         let neighbours = ["[2001:db8::2]:1", "[2001:db8::3]:1"];
-        let mut neighbours = neighbours.map(|it| accept(&admission, it, true));
+        let mut neighbours = neighbours.map(|addr| accept(&admission, addr, true));
         let mut node = accept(&admission, "[2001:db8::1]:2", true);
-        let mut flood = ["192.0.2.1:1", "192.0.2.2:1"].map(|it| accept(&admission, it, true));
+        let mut flood = ["192.0.2.1:1", "192.0.2.2:1"].map(|addr| accept(&admission, addr, true));
         assert!(matches!(admission.judge(addr("192.0.2.3:1"), true), Verdict::Ignore));
         let _again = accept(&admission, "[2001:db8::1]:3", true);
         assert!(is_lost(&mut neighbours[0]).await && !is_lost(&mut flood[0]).await);

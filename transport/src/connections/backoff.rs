@@ -9,37 +9,39 @@ use lru::LruCache;
 use rand::RngExt;
 use tokio::time::Instant;
 
-const FIRST: Duration = Duration::from_millis(100);
-/// A node that starts is found within this time and one gossip interval.
-const LONGEST: Duration = Duration::from_secs(1);
-/// After a rejection, someone must change something first.
-pub(crate) const LONGEST_REJECTED: Duration = Duration::from_secs(5);
-/// Where another node has proved itself, the missing one seldom returns. If it does, it dials.
-const FIRST_TAKEN: Duration = Duration::from_secs(1);
-const LONGEST_TAKEN: Duration = Duration::from_secs(120);
+const FIRST_DELAY: Duration = Duration::from_millis(100);
+/// Short, so that a node that starts is found within this time plus one gossip interval.
+const LONGEST_DELAY: Duration = Duration::from_secs(1);
+/// Longer, because a rejection lasts until someone changes a certificate or a setting.
+pub(crate) const LONGEST_DELAY_IF_REJECTED: Duration = Duration::from_secs(5);
+/// For an address that another node has taken over. The missing node seldom returns there, and if
+/// it does, it dials us.
+const FIRST_DELAY_IF_TAKEN: Duration = Duration::from_secs(1);
+const LONGEST_DELAY_IF_TAKEN: Duration = Duration::from_secs(120);
+/// Bounds the table. An address that is evicted is only dialled again sooner.
 const MAX_ADDRS: NonZeroUsize = NonZeroUsize::new(4_096).expect("it is not zero");
 
 #[derive(Debug, Clone, Copy)]
-struct Failing {
+struct Backoff {
     in_a_row: u32,
     not_before: Instant,
     is_taken: bool,
 }
 
-/// An address, with a node id if only that node was not found there.
-type Subject = (SocketAddr, Option<Arc<str>>);
+/// What a backoff applies to: an address, or with a node id only dials to that node there.
+type Target = (SocketAddr, Option<Arc<str>>);
 
-/// Jittered exponential backoff for each address. If another node than expected answers, the
-/// missing one has its own backoff, so that dialling the other one is not delayed. The number of
-/// entries is limited: the oldest are forgotten, which costs an additional dial.
+/// Jittered exponential backoff for each address. If the wrong node answers, the missing node gets
+/// its own backoff, so that dials to the node that is there are not delayed. The table is bounded:
+/// evicting the oldest entry only costs an extra dial.
 #[derive(Debug)]
 pub struct Backoffs {
-    failing: LruCache<Subject, Failing>,
+    failing: LruCache<Target, Backoff>,
 }
 
 impl Default for Backoffs {
     fn default() -> Self {
-        // Created with this capacity, it would allocate all of it.
+        // `LruCache::new` would allocate the whole capacity up front.
         let mut failing = LruCache::unbounded();
         failing.resize(MAX_ADDRS);
         Self { failing }
@@ -47,8 +49,8 @@ impl Default for Backoffs {
 }
 
 impl Backoffs {
-    /// A dial has failed. `rejected`: one side rejected the other. `absent`: the expected node, if
-    /// another one answered; only dials to this node are then delayed.
+    /// Records a failed dial. `rejected` is true if one side rejected the other. If another node
+    /// answered, `absent` is the expected one, and only dials to that node are delayed.
     pub fn failed(
         &mut self,
         addr: SocketAddr,
@@ -56,47 +58,51 @@ impl Backoffs {
         rejected: bool,
         now: Instant,
     ) {
-        let longest = if rejected { LONGEST_REJECTED } else { LONGEST };
-        self.put_off((addr, absent.cloned()), (FIRST, longest), now);
+        let longest = if rejected { LONGEST_DELAY_IF_REJECTED } else { LONGEST_DELAY };
+        self.back_off((addr, absent.cloned()), FIRST_DELAY, longest, now);
     }
 
     /// Another node of the cluster has answered where `absent` was expected.
     pub(crate) fn taken(&mut self, addr: SocketAddr, absent: Option<&Arc<str>>, now: Instant) {
-        self.put_off((addr, absent.cloned()), (FIRST_TAKEN, LONGEST_TAKEN), now);
+        self.back_off((addr, absent.cloned()), FIRST_DELAY_IF_TAKEN, LONGEST_DELAY_IF_TAKEN, now);
     }
 
-    /// A node has connected from this address, so the address is no longer taken by another one.
+    /// Records that `node` has connected from `addr`, so no other node has taken that address.
     pub(crate) fn found(&mut self, addr: SocketAddr, node: &Arc<str>) {
-        let subject = (addr, Some(Arc::clone(node)));
-        if self.failing.peek(&subject).is_some_and(|failing| failing.is_taken) {
-            self.failing.pop(&subject);
+        let target = (addr, Some(Arc::clone(node)));
+        if self.failing.peek(&target).is_some_and(|failing| failing.is_taken) {
+            self.failing.pop(&target);
         }
     }
 
-    fn put_off(&mut self, subject: Subject, (first, longest): (Duration, Duration), now: Instant) {
-        let in_a_row = self.failing.peek(&subject).map_or(0, |failing| failing.in_a_row);
+    fn back_off(&mut self, target: Target, first: Duration, longest: Duration, now: Instant) {
+        let in_a_row = self.failing.peek(&target).map_or(0, |failing| failing.in_a_row);
         let wait = first.saturating_mul(1 << in_a_row.min(10)).min(longest);
         // One half is fixed and the other random, so that nodes do not dial at the same time.
         let wait = wait / 2 + wait.mul_f64(rand::rng().random_range(0.0..0.5));
-        let (in_a_row, is_taken) = (in_a_row.saturating_add(1), longest == LONGEST_TAKEN);
-        let failing = Failing { in_a_row, not_before: now + wait, is_taken };
-        self.failing.put(subject, failing);
+        let (in_a_row, is_taken) = (in_a_row.saturating_add(1), longest == LONGEST_DELAY_IF_TAKEN);
+        let failing = Backoff { in_a_row, not_before: now + wait, is_taken };
+        self.failing.put(target, failing);
     }
 
-    /// Forgets the addresses that nobody dials any more.
+    /// Drops the backoffs that ended long ago. Nothing dials those addresses any more.
     pub(crate) fn forget_unused(&mut self, now: Instant) {
-        while self.failing.peek_lru().is_some_and(|(_, it)| it.not_before + LONGEST_TAKEN <= now) {
+        while self
+            .failing
+            .peek_lru()
+            .is_some_and(|(_, failing)| failing.not_before + LONGEST_DELAY_IF_TAKEN <= now)
+        {
             self.failing.pop_lru();
         }
     }
 
-    /// A node was found, and has accepted this one.
+    /// Resets the backoff of `addr`, where `node` has answered and accepted this node.
     pub fn succeeded(&mut self, addr: SocketAddr, node: &Arc<str>) {
         self.failing.pop(&(addr, None));
         self.failing.pop(&(addr, Some(Arc::clone(node))));
     }
 
-    /// When to dial the address again, for this node if it is known; `None` means now.
+    /// The earliest time to dial `addr`, or to dial `node` there if given. `None` means now.
     #[must_use]
     pub fn not_before(
         &self,
@@ -132,8 +138,10 @@ mod tests {
             backoffs.failed(addr, None, false, now);
             waits.push(backoffs.not_before(addr, None, now).unwrap() - now);
         }
-        assert!(waits[0] >= FIRST / 2 && waits[0] <= FIRST);
-        assert!(waits.iter().skip(5).all(|wait| *wait >= LONGEST / 2 && *wait <= LONGEST));
+        assert!(waits[0] >= FIRST_DELAY / 2 && waits[0] <= FIRST_DELAY);
+        assert!(
+            waits.iter().skip(5).all(|wait| *wait >= LONGEST_DELAY / 2 && *wait <= LONGEST_DELAY)
+        );
         let distinct: std::collections::BTreeSet<_> = waits.iter().skip(5).collect();
         assert!(distinct.len() > 10, "no jitter: {waits:?}");
         backoffs.succeeded(addr, &"n".into());

@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-/// As much of a peer's reason as gets into a log line.
+/// Maximum length of a peer's reason in a log line.
 #[cfg(feature = "tls")]
-const MAX_REASON: usize = 200;
+const MAX_REASON_LEN: usize = 200;
 
 /// Why a connection is closed. Sent to the peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,20 +86,20 @@ impl CloseCode {
         }
     }
 
-    /// The code with the peer's reason, which is truncated and escaped because it may contain
-    /// anything. Without the feature `tls`, peers are not verified, and their reason is left out.
+    /// Formats the code with the peer's reason, which is untrusted, and so truncated and escaped.
+    /// Without the feature `tls`, peers are not verified, and their reason is left out.
     #[must_use]
     #[cfg_attr(not(feature = "tls"), allow(unused_variables))]
     pub fn with_reason(self, reason: &[u8]) -> std::sync::Arc<str> {
         #[cfg(feature = "tls")]
         if !reason.is_empty() {
-            let reason = chitchat_tls::escape_untrusted(reason, MAX_REASON);
+            let reason = chitchat_tls::escape_untrusted(reason, MAX_REASON_LEN);
             return format!("{self}: {reason}").into();
         }
         self.to_string().into()
     }
 
-    /// Whether the peer rejects this node, as long as nothing changes.
+    /// Whether the peer rejects this node, and will do so again until something changes.
     #[must_use]
     pub fn is_rejection(self) -> bool {
         matches!(

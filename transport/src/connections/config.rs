@@ -35,8 +35,8 @@ pub struct ConnectionConfig {
     /// Number of messages and reports in the queue for the node. Default: 8,192. Limits: 16 to
     /// 1,048,576.
     pub receive_queue_messages: usize,
-    /// Connections that gossip needs. With more live peers, the node gossips with a slowly changing
-    /// set of half as many, and others gossip with it. Default: 12. Limits: 8 to
+    /// Connections that gossip aims to use. With more live peers than this, the node dials a slowly
+    /// changing set of half as many, and other nodes dial it. Default: 12. Limits: 8 to
     /// [`max_connections`](Self::max_connections).
     pub gossip_connections: usize,
     /// Maximum number of open connections: those of gossip, and others that are used for a while,
@@ -46,17 +46,17 @@ pub struct ConnectionConfig {
     /// Time after which a connection that carried no message is closed. Default: 60 s. Limits:
     /// 10 s to 1 day.
     pub idle_timeout: Duration,
-    /// How often idle connections are probed, for nodes behind a NAT or a firewall that forgets:
-    /// over TCP all of them, over QUIC those that this node has dialled. Default: `None`, never: an
+    /// How often idle connections are probed, to keep the mapping of a NAT or firewall alive. TCP
+    /// probes all connections, and QUIC those that this node has dialled. Default: `None`, so an
     /// idle connection sends nothing. Limits: 1 s to half of [`idle_timeout`](Self::idle_timeout);
     /// 20 s suits most networks.
     pub keep_alive: Option<Duration>,
-    /// Concurrent handshakes above which a new client replaces the oldest one, if that is at least
-    /// a second old, and is rejected otherwise. Default: 1,024. Limits: 1 to 65,536. Over TCP, at
-    /// most an eighth of the files that the process may open (`ulimit -n`). As many dials may be in
-    /// progress besides, and at least 64.
+    /// Maximum concurrent handshakes with clients. At the limit, a new client replaces the oldest
+    /// handshake if that is at least a second old, and is rejected otherwise. Default: 1,024.
+    /// Limits: 1 to 65,536. Over TCP, at most an eighth of the files that the process may open
+    /// (`ulimit -n`). Outgoing dials have a separate limit of the same size, but at least 64.
     pub max_handshakes: usize,
-    /// The same for one IPv4 address or IPv6 /64. Default: 32. Limits: 1 to
+    /// The same limit for one IPv4 address or IPv6 /64. Default: 32. Limits: 1 to
     /// [`max_handshakes`](Self::max_handshakes).
     pub max_handshakes_per_network: usize,
 }

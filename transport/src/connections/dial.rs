@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::connections::code::CloseCode;
 use crate::connections::hub::Hub;
-use crate::connections::link::Ending;
+use crate::connections::link::PlannedClose;
 use crate::connections::protocol::{ConnectError, Established, Protocol};
 use crate::connections::race::race;
 use crate::connections::waiting::Peer;
@@ -23,8 +23,9 @@ use crate::{Report, UnreachableReason};
 pub(crate) use attempts::Attempts;
 use attempts::{NodeDial, Prospect};
 
-/// How long a connection from [`explore`] lasts: enough for both ends to learn each other's
-/// addresses. It must not stay, because the peer may see this node at a port where nobody listens.
+/// How long a connection from [`explore`] stays open: long enough for both ends to learn each
+/// other's addresses. It must then close, because it may come from a port where this node does not
+/// listen.
 const EXPLORE_FOR: Duration = Duration::from_secs(10);
 
 /// Dials a peer for which messages are waiting, until it is reached or all its addresses have
@@ -49,7 +50,7 @@ pub(crate) async fn explore<P: Protocol>(hub: Arc<Hub<P>>, addr: SocketAddr) {
     let established = match attempt(Arc::clone(&hub), addr, None, dial).await {
         Ok(established) => established,
         Err(error) => {
-            note(&hub, addr, None, error);
+            record_failure(&hub, addr, None, error);
             return hub.give_up(&peer);
         }
     };
@@ -59,7 +60,7 @@ pub(crate) async fn explore<P: Protocol>(hub: Arc<Hub<P>>, addr: SocketAddr) {
         hub.sink.counters.dropped_sending.add(dropped as u64);
     } else if let Some(link) = hub.add_link(established, Some(&peer), begun.elapsed()) {
         let deadline = Instant::now() + EXPLORE_FOR;
-        link.end_with(Ending { code: CloseCode::Normal, by_us: false, deadline });
+        link.plan_close(PlannedClose { code: CloseCode::Normal, by_us: false, deadline });
     }
 }
 
@@ -80,7 +81,7 @@ pub async fn connect<P: Protocol>(
             let dial = P::dial(Arc::clone(hub), addr, expected.cloned());
             attempt(Arc::clone(hub), addr, of_node.clone(), dial)
         },
-        |addr, error| note(hub, addr, expected, error),
+        |addr, error| record_failure(hub, addr, expected, error),
     )
     .await?;
     if let Some(addr) = established.dialled {
@@ -106,7 +107,7 @@ async fn attempt<P: Protocol>(
     }
 }
 
-fn note<P: Protocol>(
+fn record_failure<P: Protocol>(
     hub: &Hub<P>,
     addr: SocketAddr,
     expected: Option<&Arc<str>>,
@@ -114,7 +115,7 @@ fn note<P: Protocol>(
 ) {
     tracing::debug!(%addr, ?expected, ?error, "{}: not reached", P::NAME);
     let sink = &hub.sink;
-    let put_off = |absent: Option<&Arc<str>>, rejected| {
+    let back_off = |absent: Option<&Arc<str>>, rejected| {
         hub.connections().backoffs.failed(addr, absent, rejected, Instant::now());
     };
     let unreachable = |reason| {
@@ -128,15 +129,15 @@ fn note<P: Protocol>(
     };
     match error {
         ConnectError::Unreachable(reason) => {
-            put_off(None, false);
+            back_off(None, false);
             unreachable(reason);
         }
         ConnectError::Gone => {
-            put_off(None, false);
+            back_off(None, false);
             unreachable(UnreachableReason::ConnectionLost);
         }
         ConnectError::Malformed => {
-            put_off(None, true);
+            back_off(None, true);
             unreachable(UnreachableReason::Other("what answers is not a node".into()));
         }
         ConnectError::RejectedByPeer(reason) => hub.rejected(addr, true, expected, reason),
@@ -146,7 +147,7 @@ fn note<P: Protocol>(
         }
         #[cfg(feature = "tls")]
         ConnectError::Identity(error) => {
-            put_off(None, true);
+            back_off(None, true);
             crate::connections::trust::report_rejected(sink, addr, expected.cloned(), &error);
         }
         ConnectError::AnotherNode(node_id) => {

@@ -1,12 +1,13 @@
-//! Replaces a connection whose path has broken by one to another address of its peer.
+//! Replaces a connection whose path has broken with one to another address of the same peer.
 //!
 //! ```text
 //! request ── step ──► ping ── step ──► dial the other addresses ──► send the request again
 //! ```
 //!
-//! Silence does not tell a broken path from a slow one. So the old connection stays open, and any
-//! sign of life on it wins: it ends the dial, or closes the replacement, and doubles the step. A
-//! transfer that fills a slow link thus keeps its connection.
+//! A step is a short wait. Silence does not distinguish a broken path from a slow one, so the old
+//! connection stays open, and wins if anything arrives on it. That cancels the dial or closes the
+//! replacement, and the next step is twice as long. A transfer that saturates a slow link therefore
+//! keeps its connection.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -26,24 +27,24 @@ use crate::connections::link::Link;
 use crate::connections::protocol::{Protocol, Wire};
 use crate::connections::queue::BULK_FROM;
 
-/// A step takes this long, plus the usual wait for an answer. QUIC may delay an acknowledgement by
-/// 25 ms.
-const LEAST_STEP: Duration = Duration::from_millis(150);
-/// After two such steps, a silent connection is closed anyway.
-const LONGEST_STEP: Duration = Duration::from_millis(1_500);
+/// The shortest step. The usual wait for an answer is added to it. It must allow for QUIC, which
+/// may delay an acknowledgement by 25 ms.
+const MIN_STEP: Duration = Duration::from_millis(150);
+/// A longer step would be useless: after two of these, a silent connection is closed anyway.
+const MAX_STEP: Duration = Duration::from_millis(1_500);
 /// The step returns to its first length after this time without a dial.
-const ALARMS_COUNT_FOR: Duration = Duration::from_secs(60);
-/// How often a silent connection is checked for a sign of life.
-const CHECK_EVERY: Duration = Duration::from_millis(50);
+const FORGET_DIALS_AFTER: Duration = Duration::from_secs(60);
+/// How often a silent connection is checked for an answer.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How many of the latest unanswered messages are sent again.
-const REPEATED: usize = 4;
+const MAX_RESENT: usize = 4;
 
 /// What a connection remembers while it waits for an answer.
 #[derive(Debug, Default)]
 pub(crate) struct Failover {
     state: Mutex<State>,
     received: Notify,
-    /// The peer's address seems to refuse.
+    /// Notified when the peer's port seems to be closed.
     refused: Notify,
     is_overdue: AtomicBool,
 }
@@ -59,12 +60,12 @@ struct State {
     asked_at: Option<Instant>,
     /// How long an answer usually takes; at first, as long as the handshake.
     usual_wait: Duration,
-    /// Recent dials, and the time of the last one.
-    alarms: Option<(u32, Instant)>,
+    /// The number of recent failover dials, and the time of the last one. Each doubles the step.
+    recent_dials: Option<(u32, Instant)>,
 }
 
-/// The addresses to try if a message on a connection to `remote` stays unanswered. There are none
-/// for a reply from an advertised address, because the peer watches its own request.
+/// The addresses to try if a message on a connection to `remote` stays unanswered. Empty for a
+/// reply to an advertised address, because the peer watches its own request.
 pub(crate) fn alternatives(
     to: &Destination,
     message: &Bytes,
@@ -75,15 +76,16 @@ pub(crate) fn alternatives(
     if is_reply || to.node_id().is_none() || message.len() > BULK_FROM {
         return Vec::new();
     }
-    let has_socket = |addr: &SocketAddr| locals.iter().any(|it| it.is_ipv4() == addr.is_ipv4());
+    let has_socket =
+        |addr: &SocketAddr| locals.iter().any(|local| local.is_ipv4() == addr.is_ipv4());
     to.addrs().iter().copied().filter(|addr| *addr != remote && has_socket(addr)).collect()
 }
 
 impl Failover {
-    /// A message has been queued. True if the caller has to start [`watch`].
+    /// Remembers a queued message until it is answered. True if the caller has to start [`watch`].
     pub(crate) fn expect_answer(&self, message: Bytes, alternatives: Vec<SocketAddr>) -> bool {
         let mut state = self.lock();
-        if state.unanswered.len() == REPEATED {
+        if state.unanswered.len() == MAX_RESENT {
             state.unanswered.pop_front();
         }
         state.unanswered.push_back(message);
@@ -96,8 +98,8 @@ impl Failover {
     pub(crate) fn note_received(&self) {
         let mut state = self.lock();
         if let Some(asked_at) = state.asked_at.take() {
-            // It falls fast and rises slowly: a handshake on a busy machine, or a pause of the peer,
-            // says little about the path.
+            // The average falls fast and rises slowly, because a slow handshake on a busy machine,
+            // or a pause of the peer, says little about the path.
             let (usual, wait) = (state.usual_wait, asked_at.elapsed().min(state.step() * 2));
             state.usual_wait =
                 if wait < usual { (usual + wait) / 2 } else { (usual * 7 + wait) / 8 };
@@ -107,8 +109,8 @@ impl Failover {
         self.received.notify_waiters();
     }
 
-    /// The network says that nobody listens at the other end. That may be forged, so it only saves
-    /// the two steps.
+    /// Records that the peer's port seems to be closed. That may be forged, so it closes nothing:
+    /// it only starts the failover without waiting for the two steps.
     pub(crate) fn note_refused(&self) {
         if self.lock().is_watched {
             self.refused.notify_one();
@@ -116,7 +118,7 @@ impl Failover {
     }
 
     pub(crate) fn set_handshake(&self, took: Duration) {
-        self.lock().usual_wait = took.min(LONGEST_STEP);
+        self.lock().usual_wait = took.min(MAX_STEP);
     }
 
     pub(crate) fn is_overdue(&self) -> bool {
@@ -129,7 +131,7 @@ impl Failover {
         std::mem::take(&mut state.unanswered)
     }
 
-    /// Whether the task has anything left to watch. If not, it must end.
+    /// Whether any message is still unanswered. If not, the [`watch`] task must end.
     fn keep_watching(&self) -> bool {
         let mut state = self.lock();
         state.is_watched = !state.unanswered.is_empty();
@@ -137,9 +139,9 @@ impl Failover {
     }
 
     /// Counts a dial, and returns its addresses.
-    fn raise_alarm(&self) -> Vec<SocketAddr> {
+    fn begin_dial(&self) -> Vec<SocketAddr> {
         let mut state = self.lock();
-        state.alarms = Some(((state.alarms() + 1).min(4), Instant::now()));
+        state.recent_dials = Some(((state.recent_dials() + 1).min(4), Instant::now()));
         state.alternatives.clone()
     }
 
@@ -151,11 +153,13 @@ impl Failover {
 
 impl State {
     fn step(&self) -> Duration {
-        (LEAST_STEP + self.usual_wait).saturating_mul(1 << self.alarms()).min(LONGEST_STEP)
+        (MIN_STEP + self.usual_wait).saturating_mul(1 << self.recent_dials()).min(MAX_STEP)
     }
 
-    fn alarms(&self) -> u32 {
-        self.alarms.filter(|(_, at)| at.elapsed() < ALARMS_COUNT_FOR).map_or(0, |(count, _)| count)
+    fn recent_dials(&self) -> u32 {
+        self.recent_dials
+            .filter(|(_, at)| at.elapsed() < FORGET_DIALS_AFTER)
+            .map_or(0, |(count, _)| count)
     }
 }
 
@@ -163,7 +167,8 @@ impl State {
 pub(crate) async fn watch<P: Protocol>(hub: Arc<Hub<P>>, link: Arc<Link<P::Wire>>) {
     while link.failover.keep_watching() {
         let silence = tokio::select! {
-            // Ends the sleep, which would wake an idle process once more in each round.
+            // Cancels the sleep, which would otherwise wake an idle process once more in each
+            // round.
             () = link.failover.received.notified() => continue,
             silence = long_silence(&hub, &link) => silence,
             () = link.failover.refused.notified() => silent_since(&hub, &link),
@@ -177,7 +182,7 @@ pub(crate) async fn watch<P: Protocol>(hub: Arc<Hub<P>>, link: Arc<Link<P::Wire>
     }
 }
 
-/// Waits for two steps. Returns when the connection fell silent, if it has stayed so.
+/// Waits for two steps. If the connection stayed silent throughout, returns when its silence began.
 async fn long_silence<P: Protocol>(hub: &Hub<P>, link: &Link<P::Wire>) -> Option<Instant> {
     let step = link.failover.lock().step();
     sleep(step).await;
@@ -186,7 +191,8 @@ async fn long_silence<P: Protocol>(hub: &Hub<P>, link: &Link<P::Wire>) -> Option
     silent_since(hub, link).filter(|start| *start == since && is_open(link))
 }
 
-/// Lets the protocol look for acknowledgements, or send a ping.
+/// When the connection's silence began, if it is still silent. First lets the protocol check for
+/// acknowledgements, or send a ping.
 fn silent_since<P: Protocol>(hub: &Hub<P>, link: &Link<P::Wire>) -> Option<Instant> {
     link.unanswered.start()?;
     let links = hub.connections().open();
@@ -196,17 +202,17 @@ fn silent_since<P: Protocol>(hub: &Hub<P>, link: &Link<P::Wire>) -> Option<Insta
     link.unanswered.start()
 }
 
-/// Moves the traffic of a connection that is silent `since` then to another one. Returns when the
-/// old connection has ended or answered.
+/// Moves the traffic of `old`, which has been silent since `since`, to another connection. Returns
+/// when `old` has ended or answered.
 async fn replace<P: Protocol>(hub: &Arc<Hub<P>>, old: &Link<P::Wire>, since: Instant) {
     let node_id = old.node_id();
     let is_silent = || old.unanswered.start() == Some(since);
     let mut dialled = None;
-    // The peer may have been faster.
+    // Dial, unless the peer has already opened a replacement.
     if hub.connections().of_node(node_id).is_none_or(|link| link.token == old.token) {
         let begun = Instant::now();
         let established = tokio::select! {
-            established = connect(hub, old.failover.raise_alarm(), Some(node_id)) => established,
+            established = connect(hub, old.failover.begin_dial(), Some(node_id)) => established,
             () = wait_while(is_silent) => return,
         };
         if silent_since(hub, old) != Some(since) {
@@ -217,19 +223,20 @@ async fn replace<P: Protocol>(hub: &Arc<Hub<P>>, old: &Link<P::Wire>, since: Ins
             dialled = hub.add_link(established, None, begun.elapsed());
         }
     }
-    let serving = hub.connections().of_node(node_id).filter(|it| it.token != old.token).cloned();
+    let serving =
+        hub.connections().of_node(node_id).filter(|link| link.token != old.token).cloned();
     if let Some(new) = serving {
         let (from, to) = (old.remote(), new.remote());
         tracing::debug!(peer = %node_id, %from, %to, "{}: another path to a peer", P::NAME);
         for message in old.failover.take_unanswered() {
-            // A full queue is a loss like any other.
+            // A full queue counts as a lost message.
             let _ = new.queue.push(message);
         }
     }
     wait_while(|| is_silent() && is_open(old)).await;
     if let Some(new) = dialled.filter(|_| is_open(old)) {
-        // Both ends return to the old connection. Otherwise it would be closed within seconds,
-        // whatever it still carries.
+        // The old connection has answered, so move both ends back to it. Otherwise it would be
+        // closed within seconds, even in the middle of a transfer.
         new.close(CloseCode::Duplicate, "");
     }
 }
@@ -240,6 +247,6 @@ fn is_open<W: Wire>(link: &Link<W>) -> bool {
 
 async fn wait_while(holds: impl Fn() -> bool) {
     while holds() {
-        sleep(CHECK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }

@@ -1,4 +1,4 @@
-//! The centre of a transport: state shared by the sender, the receiver and their tasks.
+//! The state that a transport's sender, receiver and tasks share.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,14 +10,14 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::connections::admission::{Admission, AdmissionLimits};
-use crate::connections::allowance::Allowances;
+use crate::connections::allowance::RateLimits;
 use crate::connections::code::CloseCode;
 use crate::connections::config::ConnectionConfig;
 use crate::connections::link::{Link, LinkParts};
 use crate::connections::protocol::{End, Established, Protocol, Wire as _};
 use crate::connections::pulse::Pulse;
 use crate::connections::queue::{SendQueue, TotalBytes};
-use crate::connections::table::{Connections, HandOver, NextDial};
+use crate::connections::table::{Connections, Enqueued, NextDial};
 use crate::connections::tasks::Tasks;
 use crate::connections::waiting::Peer;
 use crate::connections::{dial, failover};
@@ -56,7 +56,7 @@ pub struct Hub<P: Protocol> {
     pub(crate) sockets: OpenSockets,
     pub(crate) admission: Admission,
     pub(crate) pulse: Pulse,
-    allowances: Allowances,
+    rate_limits: RateLimits,
     phase: watch::Sender<Phase>,
     connections: Mutex<Connections<P::Wire>>,
     tasks: Tasks,
@@ -66,8 +66,9 @@ pub struct Hub<P: Protocol> {
 }
 
 impl<P: Protocol> Hub<P> {
-    /// Opens a transport without connections. Call this within a runtime. From
-    /// `unproven_handshakes` concurrent handshakes on, new clients must prove their address first.
+    /// Opens a transport without connections. Call this within a runtime. While
+    /// `unproven_handshakes` or more handshakes are running, new clients must prove their address
+    /// first.
     #[must_use]
     pub fn new(
         protocol: P,
@@ -98,7 +99,7 @@ impl<P: Protocol> Hub<P> {
             attempts: dial::Attempts::new(config.max_handshakes),
             config,
             pulse: Pulse::new(),
-            allowances: Allowances::default(),
+            rate_limits: RateLimits::default(),
             phase: watch::Sender::new(Phase::Open),
             connections: Mutex::new(connections),
             tasks: Tasks::new(),
@@ -114,9 +115,9 @@ impl<P: Protocol> Hub<P> {
         self.connections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Frees what is no longer needed of peers that have gone.
+    /// Frees the rate limits and backoffs of peers that are gone.
     pub(crate) fn forget_unused(&self, now: Instant) {
-        self.allowances.forget_unused(now);
+        self.rate_limits.forget_unused(now);
         self.connections().backoffs.forget_unused(now);
     }
 
@@ -130,12 +131,12 @@ impl<P: Protocol> Hub<P> {
     #[must_use]
     pub fn local_for(&self, addr: SocketAddr) -> Option<SocketAddr> {
         let family = AddressFamily::of(addr);
-        let fits = |local: &SocketAddr| {
+        let preference = |local: &SocketAddr| {
             let (local, addr) = (local.ip(), addr.ip());
             (local.is_unspecified() || local.is_loopback() == addr.is_loopback(), local == addr)
         };
         let locals = self.locals.iter().copied();
-        locals.filter(|local| AddressFamily::of(*local) == family).max_by_key(fits)
+        locals.filter(|local| AddressFamily::of(*local) == family).max_by_key(preference)
     }
 
     /// Queues a message, and dials its peer if there is no connection.
@@ -164,14 +165,14 @@ impl<P: Protocol> Hub<P> {
         if len > limit {
             return Err(SendError::TooLarge { len, limit });
         }
-        let handed_over = self.connections().hand_over(to, message, &self.locals)?;
-        match handed_over {
-            HandOver::Dial(Peer::Addr(addr)) if to.wants_fresh_dial() => {
+        let enqueued = self.connections().enqueue(to, message, &self.locals)?;
+        match enqueued {
+            Enqueued::Dial(Peer::Addr(addr)) if to.wants_fresh_dial() => {
                 self.spawn(dial::explore(Arc::clone(self), addr));
             }
-            HandOver::Dial(peer) => self.spawn(dial::reach(Arc::clone(self), peer)),
-            HandOver::Watch(link) => self.spawn(failover::watch(Arc::clone(self), link)),
-            HandOver::Queued => {}
+            Enqueued::Dial(peer) => self.spawn(dial::reach(Arc::clone(self), peer)),
+            Enqueued::Watch(link) => self.spawn(failover::watch(Arc::clone(self), link)),
+            Enqueued::Queued => {}
         }
         Ok(())
     }
@@ -193,7 +194,8 @@ impl<P: Protocol> Hub<P> {
         }
     }
 
-    /// Notes a sign of life from an address. If it is being dialled, the handshake gets more time.
+    /// Records that a packet has arrived from `addr`. If it is being dialled, the handshake gets
+    /// more time.
     pub fn dial_answered(&self, addr: SocketAddr) {
         self.attempts.answered(addr);
     }
@@ -219,9 +221,9 @@ impl<P: Protocol> Hub<P> {
         self.sink.counters.dropped_sending.add(dropped as u64);
     }
 
-    /// Handles a rejection by a peer: delays the next dial of its address, and reports it.
-    /// `dialled`: we have dialled this address. Otherwise the peer has named it, and other nodes may
-    /// be there, so only dials to the peer itself are delayed.
+    /// Handles a rejection by a peer: reports it, and delays the next dial. If we have `dialled`
+    /// `addr`, all dials to it are delayed. Otherwise the peer has only claimed that address, and
+    /// other nodes may be there, so only dials to the peer itself are delayed.
     pub(crate) fn rejected(
         &self,
         addr: SocketAddr,
@@ -229,8 +231,8 @@ impl<P: Protocol> Hub<P> {
         node_id: Option<&Arc<str>>,
         reason: Arc<str>,
     ) {
-        let only = node_id.filter(|_| !dialled);
-        self.connections().backoffs.failed(addr, only, true, Instant::now());
+        let only_for = node_id.filter(|_| !dialled);
+        self.connections().backoffs.failed(addr, only_for, true, Instant::now());
         self.sink.rejected(addr, node_id.cloned(), reason);
     }
 
@@ -240,7 +242,8 @@ impl<P: Protocol> Hub<P> {
         self.add_link(established, reached, Duration::ZERO).is_some()
     }
 
-    /// The same, after a handshake that took this long. Returns the connection.
+    /// Like [`admit`](Self::admit), but takes the duration of the handshake, and returns the
+    /// connection.
     pub(crate) fn add_link(
         self: &Arc<Self>,
         established: Established<P>,
@@ -248,8 +251,8 @@ impl<P: Protocol> Hub<P> {
         handshake: Duration,
     ) -> Option<Arc<Link<P::Wire>>> {
         let Established { node, dialled, wire, stream } = established;
-        let allowance = self.allowances.of(node.node_id());
-        if dialled.is_none() && allowance.connections.take(Instant::now()).is_err() {
+        let buckets = self.rate_limits.of(node.node_id());
+        if dialled.is_none() && buckets.connections.take(Instant::now()).is_err() {
             // Dropping the connection closes it.
             self.sink.counters.failure("peer connects too often");
             return None;
@@ -263,14 +266,14 @@ impl<P: Protocol> Hub<P> {
             token: self.next_token.fetch_add(1, Ordering::Relaxed),
             queue: SendQueue::new(self.config.send_queue_bytes, Arc::clone(&self.queued)),
             inbox: self.sink.share_of_inbox(node.node_id()),
-            bucket: allowance.bucket,
+            bucket: buckets.bucket,
         };
         let link = Arc::new(Link::new(parts, node, dialled, wire));
         link.failover.set_handshake(handshake);
         if dialled.is_some() {
             link.round_trip.took(handshake);
         }
-        if !self.take_in(&link, reached) {
+        if !self.register(&link, reached) {
             return None;
         }
         tracing::debug!(
@@ -285,13 +288,14 @@ impl<P: Protocol> Hub<P> {
         Some(added)
     }
 
-    /// False if the connection was closed instead, because the transport is closing.
-    fn take_in(&self, link: &Arc<Link<P::Wire>>, reached: Option<&Peer>) -> bool {
+    /// Adds a connection to the table. Closes it instead, and returns false, if the transport is
+    /// closing.
+    fn register(&self, link: &Arc<Link<P::Wire>>, reached: Option<&Peer>) -> bool {
         self.sink.counters.connections_opened.add(1);
         let mut connections = self.connections();
         let is_wanted = match *self.phase.borrow() {
             Phase::Open => true,
-            // Messages for it are still sent.
+            // Keep a connection that we dialled, to flush the messages that wait for it.
             Phase::Closing => reached.is_some(),
             Phase::Closed => false,
         };
@@ -323,7 +327,7 @@ impl<P: Protocol> Hub<P> {
         self.connections().remove(link.token);
         let (node_id, remote) = (link.node_id(), link.remote());
         tracing::debug!(peer = %node_id, %remote, ?end, token = link.token, "{}: connection ended", P::NAME);
-        self.note_end(link, &end);
+        self.update_backoff(link, &end);
         match end {
             End::Orderly => {}
             End::RejectedByPeer(reason) => {
@@ -355,7 +359,7 @@ impl<P: Protocol> Hub<P> {
 
     /// Updates the backoff of the dialled address. Without this, a peer that closes each connection
     /// after one message would be dialled without a pause.
-    fn note_end(&self, link: &Link<P::Wire>, end: &End) {
+    fn update_backoff(&self, link: &Link<P::Wire>, end: &End) {
         let Some(addr) = link.dialled else { return };
         let now = Instant::now();
         if matches!(end, End::RejectedByPeer(_)) {
@@ -370,8 +374,8 @@ impl<P: Protocol> Hub<P> {
         }
     }
 
-    /// Accepts no more messages, and sends the queued ones within this time. True if the caller
-    /// should now [end](Self::end) the transport, false if it has already ended.
+    /// Stops accepting messages, and waits up to `within` for the queued ones to be sent. True if
+    /// the caller should now [end](Self::end) the transport, false if it has already ended.
     pub(crate) async fn flush(&self, within: Duration) -> bool {
         self.phase.send_if_modified(|phase| {
             let open = *phase == Phase::Open;
@@ -380,7 +384,7 @@ impl<P: Protocol> Hub<P> {
             }
             open
         });
-        // Check this for every caller, because the first one may have given up waiting.
+        // Every caller flushes, because an earlier one may have been cancelled.
         let closing = *self.phase.borrow() == Phase::Closing;
         if closing {
             let flushed = async {

@@ -10,22 +10,24 @@ use crate::connections::hub::Hub;
 use crate::connections::link::Link;
 use crate::connections::protocol::{Links, Protocol, Wire};
 
-/// The longest time between two checks. Short compared with the times that it watches.
-const EVERY: Duration = Duration::from_millis(700);
-/// If the last check is older than this, the process was paused, and replies may wait to be read.
-const STALLED: Duration = Duration::from_millis(1_500);
-/// After this time without a message, none is on its way any more.
-const QUIET_FOR: Duration = Duration::from_secs(1);
+/// The longest time between two checks. It is short compared with the timeouts that they enforce,
+/// and longer than the default gossip interval, so that a round usually triggers the check.
+const MAX_CHECK_INTERVAL: Duration = Duration::from_millis(700);
+/// If the last check is older than this, the process was paused. Replies may then be waiting
+/// unread, so the timeouts restart.
+const PAUSE_THRESHOLD: Duration = Duration::from_millis(1_500);
+/// A connection without a message for this long is assumed to have none in flight.
+const QUIET_AFTER: Duration = Duration::from_secs(1);
 
 /// Checks the connections until the transport closes.
-pub(crate) async fn tend<P: Protocol>(hub: Arc<Hub<P>>) {
-    let mut looked = Instant::now();
+pub(crate) async fn run<P: Protocol>(hub: Arc<Hub<P>>) {
+    let mut last_check = Instant::now();
     loop {
-        hub.pulse.next(EVERY).await;
+        hub.pulse.next(MAX_CHECK_INTERVAL).await;
         let now = Instant::now();
-        let stalled = now - std::mem::replace(&mut looked, now) >= STALLED;
+        let was_paused = now - std::mem::replace(&mut last_check, now) >= PAUSE_THRESHOLD;
         let links = hub.connections().open();
-        if stalled {
+        if was_paused {
             links.iter().for_each(|(link, _)| link.restart_waits(now));
         }
         P::look_after(&hub, &links, now);
@@ -33,7 +35,7 @@ pub(crate) async fn tend<P: Protocol>(hub: Arc<Hub<P>>) {
             if link.is_lost(now) {
                 hub.sink.counters.failure("unanswered");
                 link.close(CloseCode::Unanswered, "");
-            } else if link.quiet(now) >= hub.config.idle_timeout && link.is_flushed() {
+            } else if link.idle_time(now) >= hub.config.idle_timeout && link.is_flushed() {
                 link.close(CloseCode::Idle, "");
             } else {
                 close_if_due(link, now);
@@ -54,26 +56,27 @@ pub(crate) async fn tend<P: Protocol>(hub: Arc<Hub<P>>) {
 /// Closes a draining connection when everything is sent and it has been quiet for a while, or when
 /// its deadline has passed.
 fn close_if_due<W: Wire>(link: &Link<W>, now: Instant) {
-    let Some(ending) = link.ending() else { return };
-    let is_quiet = link.quiet(now) >= QUIET_FOR + link.round_trip.get() && link.is_flushed();
-    if now >= ending.deadline || ending.by_us && is_quiet {
-        link.close(ending.code, "");
+    let Some(planned_close) = link.planned_close() else { return };
+    let is_quiet = link.idle_time(now) >= QUIET_AFTER + link.round_trip.get() && link.is_flushed();
+    if now >= planned_close.deadline || planned_close.by_us && is_quiet {
+        link.close(planned_close.code, "");
     }
 }
 
-/// Limits the number of connections by closing the least recently used. A connection in use is
-/// closed only at twice the limit. Those that end soon anyway do not count.
+/// Closes the least recently used connections above `limit`. A busy connection is closed only above
+/// twice the limit. Draining connections do not count, because they end soon anyway.
 fn evict<W: Wire>(links: &Links<W>, limit: usize, now: Instant) {
     let links: Vec<_> = links.iter().filter(|(link, _)| !link.is_ending()).collect();
     let surplus = links.len().saturating_sub(limit);
     if surplus == 0 {
         return;
     }
-    let mut by_quiet: Vec<_> = links.iter().map(|(link, _)| (link.quiet(now), link)).collect();
-    by_quiet.sort_by_key(|(quiet, _)| std::cmp::Reverse(*quiet));
-    for (index, (quiet, link)) in by_quiet.into_iter().take(surplus).enumerate() {
+    let mut by_idle_time: Vec<_> =
+        links.iter().map(|(link, _)| (link.idle_time(now), link)).collect();
+    by_idle_time.sort_by_key(|(idle_time, _)| std::cmp::Reverse(*idle_time));
+    for (index, (idle_time, link)) in by_idle_time.into_iter().take(surplus).enumerate() {
         let too_many = links.len() - index > limit * 2;
-        if too_many || quiet >= QUIET_FOR && link.is_flushed() {
+        if too_many || idle_time >= QUIET_AFTER && link.is_flushed() {
             link.close(CloseCode::Idle, "");
         }
     }

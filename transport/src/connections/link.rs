@@ -17,12 +17,12 @@ use crate::connections::round_trip::RoundTrip;
 use crate::connections::trust::Proof;
 use crate::{InboxShare, ReplyPath};
 
-/// A connection is closed if the peer has not replied for this long. Its transport replies within
-/// milliseconds, even if its application is busy.
-const UNANSWERED_FOR: Duration = Duration::from_secs(3);
-/// The same if the peer has not read for this long, even if it sends. Its queue would take room
-/// from others.
-const STUCK_FOR: Duration = Duration::from_secs(10);
+/// A connection is closed if the peer has not answered for this long, plus a round trip. A peer's
+/// transport answers within milliseconds, even if its application is busy.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+/// A connection is also closed if the peer has not read for this long, even if it still sends. Its
+/// queue would use up the memory that all peers share.
+const STUCK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The node at the other end of a connection.
 #[derive(Debug)]
@@ -72,9 +72,9 @@ pub struct Link<W> {
     pub queue: SendQueue,
     /// Limits the messages of the peer.
     pub bucket: SharedBucket,
-    /// Since when a sent message has no reply.
+    /// When the oldest unanswered message was sent.
     pub unanswered: Since,
-    /// Since when the peer does not read, in protocols that notice it.
+    /// When the peer stopped reading, in protocols that can tell.
     pub stuck: Since,
     pub(crate) inbox: Option<InboxShare>,
     pub(crate) round_trip: RoundTrip,
@@ -83,12 +83,12 @@ pub struct Link<W> {
     last_message: Mutex<Instant>,
     confirmed: AtomicBool,
     closing: AtomicBool,
-    ending: Mutex<Option<Ending>>,
+    planned_close: Mutex<Option<PlannedClose>>,
 }
 
 /// When and how to close a connection that is no longer used for sending.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Ending {
+pub(crate) struct PlannedClose {
     /// The code that is sent to the peer.
     pub(crate) code: CloseCode,
     /// Whether this node closes it when it is quiet; otherwise the peer does.
@@ -131,7 +131,7 @@ impl<W: Wire> Link<W> {
             last_message: Mutex::new(now),
             confirmed: AtomicBool::new(false),
             closing: AtomicBool::new(false),
-            ending: Mutex::default(),
+            planned_close: Mutex::default(),
         }
     }
 
@@ -173,7 +173,7 @@ impl<W: Wire> Link<W> {
         *lock(&self.last_message) = Instant::now();
     }
 
-    /// Notes a sign that the peer has accepted this node.
+    /// Records that the peer has accepted this node.
     pub fn confirm(&self) {
         if !self.confirmed.swap(true, Ordering::Relaxed) {
             self.round_trip.took(self.established.elapsed());
@@ -192,12 +192,12 @@ impl<W: Wire> Link<W> {
     }
 
     /// Time since the last message in either direction.
-    pub(crate) fn quiet(&self, now: Instant) -> Duration {
+    pub(crate) fn idle_time(&self, now: Instant) -> Duration {
         now.saturating_duration_since(*lock(&self.last_message))
     }
 
     /// Whether other addresses of the peer will be dialled unless it answers soon. A protocol that
-    /// sees no acknowledgements should send a ping then.
+    /// has no acknowledgements should then send a ping.
     #[must_use]
     pub fn is_overdue(&self) -> bool {
         self.failover.is_overdue() && self.unanswered.holds()
@@ -206,9 +206,10 @@ impl<W: Wire> Link<W> {
     /// Whether the peer is unreachable.
     #[must_use]
     pub fn is_lost(&self, now: Instant) -> bool {
-        let exceeds = |since: &Since, limit| since.elapsed(now).is_some_and(|it| it >= limit);
-        exceeds(&self.unanswered, UNANSWERED_FOR + self.round_trip.get())
-            || exceeds(&self.stuck, STUCK_FOR)
+        let exceeds =
+            |since: &Since, limit| since.elapsed(now).is_some_and(|elapsed| elapsed >= limit);
+        exceeds(&self.unanswered, ANSWER_TIMEOUT + self.round_trip.get())
+            || exceeds(&self.stuck, STUCK_TIMEOUT)
     }
 
     /// Restarts the time that the peer has for a reply.
@@ -231,28 +232,28 @@ impl<W: Wire> Link<W> {
     }
 
     /// When and how the connection will be closed, if that is planned.
-    pub(crate) fn ending(&self) -> Option<Ending> {
-        *lock(&self.ending)
+    pub(crate) fn planned_close(&self) -> Option<PlannedClose> {
+        *lock(&self.planned_close)
     }
 
     /// Whether it will be closed as soon as it is quiet.
     #[must_use]
     pub fn is_ending(&self) -> bool {
-        self.ending().is_some()
+        self.planned_close().is_some()
     }
 
-    /// Schedules its end, unless it is scheduled already.
-    pub(crate) fn end_with(&self, ending: Ending) {
-        lock(&self.ending).get_or_insert(ending);
+    /// Schedules its close, unless one is scheduled already.
+    pub(crate) fn plan_close(&self, planned_close: PlannedClose) {
+        lock(&self.planned_close).get_or_insert(planned_close);
     }
 
-    /// Cancels its end, because it is used again.
-    pub(crate) fn keep(&self) {
-        *lock(&self.ending) = None;
+    /// Cancels its scheduled close, because it is in use again.
+    pub(crate) fn cancel_close(&self) {
+        *lock(&self.planned_close) = None;
     }
 }
 
-/// Since when a condition holds, if it does.
+/// The time at which a condition began, for as long as it holds.
 #[derive(Debug, Default)]
 pub struct Since(Mutex<Option<Instant>>);
 
@@ -280,7 +281,7 @@ impl Since {
         lock(&self.0).is_some()
     }
 
-    /// Since when it holds.
+    /// When it began.
     pub(crate) fn start(&self) -> Option<Instant> {
         *lock(&self.0)
     }

@@ -1,7 +1,7 @@
-//! What transports share that hold connections, whatever protocol carries the bytes.
+//! The shared parts of all transports with connections, whichever protocol carries the bytes.
 //!
-//! A transport implements [`Protocol`]: how a connection is made, and the task that sends and
-//! receives by it. Everything else is here, around one [`Hub`]:
+//! A transport implements [`Protocol`]: how to open a connection, and the task that sends and
+//! receives on it. Everything else is here, around one [`Hub`]:
 //!
 //! ```text
 //!   node ── send ──► ConnectionSender ──► connected? ── yes ──► its queue ──► Protocol::carry
@@ -11,14 +11,13 @@
 //!   node ◄── Inbox ◄────────── Hub::deliver ◄──────────────────────── Protocol::carry
 //! ```
 //!
-//! - One connection serves for each node, whichever end has dialled it; a second one drains.
-//! - Addresses are tried one after the other (Happy Eyeballs, RFC 8305), and less and less often
-//!   after failures.
+//! - One connection is in use for each node, whichever end has dialled it. A second one drains.
+//! - Addresses are dialled in parallel, with staggered starts (Happy Eyeballs, RFC 8305), and with
+//!   a backoff after failures.
 //! - If a request stays unanswered, the peer's other addresses are dialled beside its connection.
 //! - Gossip overtakes bulk in the queue of each peer, and all queues are bounded.
-//! - Connections that are broken, idle or one too many are closed; with feature `tls` also those
-//!   whose certificates are no longer trusted, and those that know a former certificate of this
-//!   node.
+//! - Broken, idle and surplus connections are closed. With the feature `tls`, so are those whose
+//!   peer is no longer trusted, or has seen an outdated certificate of this node.
 //!
 //! QUIC and TCP are built on it, and so is the WebSocket transport that `docs/custom-transports.md`
 //! in the repository explains. Transports without connections need only [the rest of this

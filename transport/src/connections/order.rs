@@ -6,27 +6,28 @@ use std::sync::Arc;
 
 use lru::LruCache;
 
-const REMEMBERED: NonZeroUsize = NonZeroUsize::new(1_024).expect("it is not zero");
+/// Bounds `by_node`. A node that is evicted is dialled in the default order.
+const MAX_NODES: NonZeroUsize = NonZeroUsize::new(1_024).expect("it is not zero");
 
 /// Where the latest dials have succeeded.
 #[derive(Debug)]
 pub(crate) struct DialOrder {
     latest: Option<SocketAddr>,
-    /// Only for nodes with several addresses.
+    /// The address at which each node was last reached. Only for nodes with several addresses.
     by_node: LruCache<Arc<str>, SocketAddr>,
 }
 
 impl Default for DialOrder {
     fn default() -> Self {
-        // Created with this capacity, it would allocate all of it.
+        // `LruCache::new` would allocate the whole capacity up front.
         let mut by_node = LruCache::unbounded();
-        by_node.resize(REMEMBERED);
+        by_node.resize(MAX_NODES);
         Self { latest: None, by_node }
     }
 }
 
 impl DialOrder {
-    /// First the address at which this node was last reached. The others alternate between the
+    /// Puts the address at which `node` was last reached first. The others alternate between the
     /// families (RFC 8305, section 4), beginning with the one that last worked, or with IPv6.
     pub(crate) fn sort(&self, addrs: Vec<SocketAddr>, node: Option<&Arc<str>>) -> Vec<SocketAddr> {
         let (count, ipv4_first) = (addrs.len(), self.latest.is_some_and(|addr| addr.is_ipv4()));
@@ -39,9 +40,10 @@ impl DialOrder {
         order
     }
 
-    /// A dial has succeeded at `addr`. `node` is the one that was looked for.
+    /// Records a successful dial to `addr`. `node` is the expected node, if there was one.
     pub(crate) fn reached(&mut self, addr: SocketAddr, node: Option<&Arc<str>>, had_choice: bool) {
-        // After the first seed, a bare address may be the test of a family that few peers have.
+        // Except for the first seed, a dial without a node id does not change the preferred family.
+        // It may only be testing a family that few peers have.
         if node.is_some() || self.latest.is_none() {
             self.latest = Some(addr);
         }

@@ -30,16 +30,17 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     type Stream: Send + 'static;
 
     /// Connects to an address. `expected` is the node that must be there, if known. The future is
-    /// dropped when another address was faster, or after three seconds. If the address shows a sign
-    /// of life, call [`Hub::dial_answered`], which extends that to ten.
+    /// dropped when another address was faster, or after three seconds. When anything arrives from
+    /// the address, call [`Hub::dial_answered`], which extends that to ten.
     fn dial(
         hub: Arc<Hub<Self>>,
         addr: SocketAddr,
         expected: Option<Arc<str>>,
     ) -> impl Future<Output = Result<Established<Self>, ConnectError>> + Send + 'static;
 
-    /// Connects to any node at an address, so that a load balancer there sees a new flow. The
-    /// default is [`dial`](Self::dial), which is right if each connection has a port of its own.
+    /// Connects to any node at an address, from a new source port, so that a load balancer sees a
+    /// new flow. The default is [`dial`](Self::dial), which is right if each connection has a port
+    /// of its own.
     fn dial_afresh(
         hub: Arc<Hub<Self>>,
         addr: SocketAddr,
@@ -79,14 +80,13 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     }
 
     /// Closes the sockets that connections share, if there are any. The returned future waits until
-    /// all peers know.
+    /// all peers are notified.
     fn close(&self, code: CloseCode) -> impl Future<Output = ()> + Send {
         let _ = code;
         async {}
     }
 
-    /// Ends the protocol's own tasks, if it has any. Peers that do not know by now will not be
-    /// notified.
+    /// Aborts the protocol's own tasks, if it has any. Peers that are not notified yet will not be.
     fn abort(&self) {}
 
     /// This node's certificates; `None`, the default, without TLS.
@@ -135,17 +135,17 @@ pub struct Established<P: Protocol> {
 pub enum ConnectError {
     /// There was no reply, or the connection broke.
     Unreachable(UnreachableReason),
-    /// The peer rejected this node, in its own words, escaped.
+    /// The peer rejected this node. Holds the peer's reason, escaped.
     RejectedByPeer(Arc<str>),
     /// The peer's certificate does not prove that it is the expected node.
     #[cfg(feature = "tls")]
     Identity(chitchat_tls::IdentityError),
     /// The peer claims to be another node than the expected one, without proof.
     AnotherNode(Arc<str>),
-    /// The peer disconnected before it said anything: a dial that another address won, or a port
-    /// scan.
+    /// The peer disconnected before it sent anything. It may have reached another of our addresses
+    /// first, or be a port scanner.
     Gone,
-    /// What is there does not speak the protocol.
+    /// The other end does not speak the protocol.
     Malformed,
 }
 
@@ -155,16 +155,17 @@ pub enum ConnectError {
 pub enum End {
     /// One side has closed it, and nothing is wrong.
     Orderly,
-    /// The peer rejected this node, in its own words, escaped.
+    /// The peer rejected this node. Holds the peer's reason, escaped.
     RejectedByPeer(Arc<str>),
-    /// It broke. The name is for the counters.
+    /// The connection broke. Holds the name for the failure counters.
     Lost(&'static str),
-    /// The peer violated the protocol. The name is the one in the failure counters.
+    /// The peer violated the protocol. Holds the name for the failure counters.
     Malformed(&'static str),
 }
 
 impl End {
-    /// The meaning of the peer's close code and reason. `dialled_by_us`: this node has dialled.
+    /// Interprets the peer's close code and reason. `dialled_by_us` is true if this node opened the
+    /// connection.
     #[must_use]
     pub fn closed_by_peer(code: Option<CloseCode>, reason: &[u8], dialled_by_us: bool) -> End {
         match code {

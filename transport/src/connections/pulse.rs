@@ -1,5 +1,5 @@
-//! Lets periodic checks run while the process is awake anyway. To wake it costs more CPU time than
-//! the checks do.
+//! Runs periodic checks when the process is awake anyway, because it is sending a message. Waking
+//! an idle process costs more CPU time than the checks do.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -7,8 +7,9 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
-/// A little less than the default gossip interval, so that each round gives a beat.
-const LEAST_PAUSE: Duration = Duration::from_millis(400);
+/// Minimum time between two beats. A little less than the default gossip interval, so that each
+/// round causes one.
+const MIN_BEAT_INTERVAL: Duration = Duration::from_millis(400);
 
 #[derive(Debug)]
 pub(crate) struct Pulse {
@@ -21,11 +22,11 @@ impl Pulse {
         Self { beaten_at: Mutex::new(Instant::now()), beats: Notify::new() }
     }
 
-    /// The process is awake.
+    /// Wakes the waiting checks, unless they have just run. Called for each message that is sent.
     pub(crate) fn beat(&self) {
         let now = Instant::now();
         let mut beaten_at = self.beaten_at.lock().unwrap_or_else(PoisonError::into_inner);
-        if now.duration_since(*beaten_at) >= LEAST_PAUSE {
+        if now.duration_since(*beaten_at) >= MIN_BEAT_INTERVAL {
             *beaten_at = now;
             self.beats.notify_waiters();
         }

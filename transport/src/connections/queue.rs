@@ -8,7 +8,7 @@ use crate::SendError;
 use bytes::Bytes;
 use tokio::sync::Notify;
 
-/// What a message counts besides its bytes, so that empty messages are not free.
+/// Bytes charged for each message on top of its length, so that empty ones fill the queue too.
 const ENTRY_OVERHEAD: usize = 64;
 /// Longer messages have their own lane, so that gossip overtakes them.
 pub const BULK_FROM: usize = 16 << 10;
@@ -33,16 +33,16 @@ impl TotalBytes {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    fn take(&self, cost: usize) -> bool {
+    fn reserve(&self, cost: usize) -> bool {
         let before = self.bytes.fetch_add(cost, Ordering::Relaxed);
         if before.saturating_add(cost) > self.limit {
-            self.give_back(cost);
+            self.release(cost);
             return false;
         }
         true
     }
 
-    fn give_back(&self, cost: usize) {
+    fn release(&self, cost: usize) {
         self.bytes.fetch_sub(cost, Ordering::Relaxed);
     }
 }
@@ -102,7 +102,7 @@ impl SendQueue {
         let lane = if bulk { &mut lanes.bulk } else { &mut lanes.small };
         // A single message always fits, however small the queue is.
         let has_room = lane.waiting.is_empty() || lane.bytes + cost <= limit;
-        if !has_room || !self.total.take(cost) {
+        if !has_room || !self.total.reserve(cost) {
             return Err((SendError::QueueFull, message));
         }
         lane.bytes += cost;
@@ -125,14 +125,14 @@ impl SendQueue {
     /// The next message of up to 16 KiB.
     pub fn pop_small(&self) -> Option<Bytes> {
         let message = self.lock().small.pop()?;
-        self.total.give_back(cost(&message));
+        self.total.release(cost(&message));
         Some(message)
     }
 
     /// The next longer message.
     pub fn pop_bulk(&self) -> Option<Bytes> {
         let message = self.lock().bulk.pop()?;
-        self.total.give_back(cost(&message));
+        self.total.release(cost(&message));
         Some(message)
     }
 

@@ -10,10 +10,10 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 /// The delay between two addresses, as recommended in RFC 8305, section 8.
-const NEXT_AFTER: Duration = Duration::from_millis(250);
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
-/// Tries addresses in this order until one succeeds. The other attempts are dropped. Calls `failed` for each
-/// address that fails. `hurry` starts the next attempt at once.
+/// Tries addresses in this order until one succeeds, and drops the other attempts. Calls `failed`
+/// for each address that fails. A notification on `hurry` starts the next attempt at once.
 pub(crate) async fn race<T, E, F>(
     addrs: Vec<SocketAddr>,
     hurry: Option<&Notify>,
@@ -40,7 +40,7 @@ where
         };
         let ended = tokio::select! {
             ended = attempts.join_next() => ended?,
-            () = sleep(NEXT_AFTER), if !left.is_empty() => continue,
+            () = sleep(ATTEMPT_DELAY), if !left.is_empty() => continue,
             () = hurried, if !left.is_empty() => continue,
         };
         match ended {
@@ -78,7 +78,7 @@ mod tests {
         };
         let reached = race(addrs(&[V6, V4]), None, attempt, |addr, ()| panic!("{addr}")).await;
         assert_eq!(reached, Some(V4.parse().unwrap()));
-        assert_eq!(start.elapsed(), NEXT_AFTER);
+        assert_eq!(start.elapsed(), ATTEMPT_DELAY);
     }
 
     #[tokio::test(start_paused = true)]

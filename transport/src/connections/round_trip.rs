@@ -1,20 +1,20 @@
-//! A generous estimate of a connection's round trip, by which waits for its peer are extended.
+//! A generous estimate of a connection's round trip. Timeouts for its peer are extended by it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// The longest round trip that is supported, in milliseconds.
-const LONGEST: u64 = 2_000;
+const MAX_MILLIS: u64 = 2_000;
 
-/// The longer of the times that the dial and the peer's first message took.
+/// The longer of two samples: the duration of the dial, and the wait for the peer's first message.
 #[derive(Debug, Default)]
 pub(crate) struct RoundTrip(AtomicU64);
 
 impl RoundTrip {
-    /// A step that may need a round trip has taken this long.
+    /// Adds a sample: the duration of a step that may have needed a round trip.
     pub(crate) fn took(&self, time: Duration) {
-        let millis = u64::try_from(time.as_millis()).unwrap_or(LONGEST);
-        self.0.fetch_max(millis.min(LONGEST), Ordering::Relaxed);
+        let millis = u64::try_from(time.as_millis()).unwrap_or(MAX_MILLIS);
+        self.0.fetch_max(millis.min(MAX_MILLIS), Ordering::Relaxed);
     }
 
     pub(crate) fn get(&self) -> Duration {

@@ -18,11 +18,11 @@ use crate::connections::protocol::Protocol;
 use crate::{Destination, OpenError, SendError, TransportSender, TransportStats};
 
 /// How long to send queued messages when the transport closes.
-const FLUSH_FOR: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to wait for peers to receive a goodbye, which takes one round trip.
-const TELL_FOR: Duration = Duration::from_millis(300);
+const GOODBYE_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long to wait for the runtime to close the sockets.
-const RELEASE_FOR: Duration = Duration::from_secs(5);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The sending half of a transport with connections.
 #[derive(Debug)]
@@ -42,11 +42,11 @@ impl ConnectionSender {
         let mut notary = None;
         #[cfg(feature = "tls")]
         if let Some(tls) = hub.protocol.tls() {
-            let signs = tls.notary().map_err(|error| OpenError::Config(Box::new(error)))?;
-            notary = Some(signs);
+            let tls_notary = tls.notary().map_err(|error| OpenError::Config(Box::new(error)))?;
+            notary = Some(tls_notary);
             crate::connections::trust::start(&hub, tls);
         }
-        hub.spawn(janitor::tend(Arc::clone(&hub)));
+        hub.spawn(janitor::run(Arc::clone(&hub)));
         Ok(Self { hub, notary })
     }
 }
@@ -95,8 +95,8 @@ impl Drop for ConnectionSender {
     }
 }
 
-/// A [`Hub`] of any protocol. So the code behind it is compiled with its transport, and not again in
-/// each application.
+/// A [`Hub`] with its protocol erased. Behind a trait object, the hub's code is compiled once with
+/// its transport, and not again in each application.
 trait AnyHub: Debug + Send + Sync {
     fn send(self: Arc<Self>, to: &Destination, message: Bytes) -> Result<(), SendError>;
     fn config(&self) -> &ConnectionConfig;
@@ -126,22 +126,22 @@ impl<P: Protocol> AnyHub for Hub<P> {
 
     fn close(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         Box::pin(async {
-            if self.flush(FLUSH_FOR).await {
+            if self.flush(FLUSH_TIMEOUT).await {
                 self.end(CloseCode::ShuttingDown);
                 let closed = self.protocol.close(CloseCode::ShuttingDown);
-                let told = async {
+                let notified = async {
                     while !self.connections().is_empty() {
                         sleep(Duration::from_millis(2)).await;
                     }
                     closed.await;
                 };
-                // Unreachable peers will not know.
-                let _ = timeout(TELL_FOR, told).await;
+                // Give up on peers that are unreachable.
+                let _ = timeout(GOODBYE_TIMEOUT, notified).await;
                 self.end_tasks();
                 self.protocol.abort();
             }
             // Returns immediately if the sockets are already closed.
-            let _ = timeout(RELEASE_FOR, self.sockets.all_closed()).await;
+            let _ = timeout(RELEASE_TIMEOUT, self.sockets.all_closed()).await;
         })
     }
 

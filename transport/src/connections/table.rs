@@ -8,10 +8,10 @@ use crate::{AddressFamily, Destination, SendError};
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::connections::backoff::{Backoffs, LONGEST_REJECTED};
+use crate::connections::backoff::{Backoffs, LONGEST_DELAY_IF_REJECTED};
 use crate::connections::code::CloseCode;
 use crate::connections::failover::alternatives;
-use crate::connections::link::{Ending, Link};
+use crate::connections::link::{Link, PlannedClose};
 use crate::connections::order::DialOrder;
 use crate::connections::protocol::Wire;
 use crate::connections::queue::TotalBytes;
@@ -19,18 +19,18 @@ use crate::connections::registry::{Registry, Surplus};
 use crate::connections::waiting::{Peer, WaitingRoom};
 
 /// A draining connection is closed after this time at the latest.
-const DRAIN_FOR: Duration = Duration::from_secs(10);
-/// The same for the side that did not dial it, because the dialler should have closed it by then.
-/// After simultaneous dials, the two ends may disagree about which one is newer, and must not close
-/// both.
-const PEER_DRAINS_FOR: Duration = Duration::from_secs(15);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same for a connection that the peer has dialled. It is longer, so that the dialler closes
+/// first. After simultaneous dials, the two ends may disagree about which connection is newer, and
+/// must not close one each.
+const ACCEPTED_DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A connection that another one is to replace is closed after this at the latest.
-const RETIRE_WITHIN: Duration = Duration::from_secs(5);
+/// A retired connection is closed after this time at the latest.
+const RETIRE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What happened to a message.
+/// Where a message was queued, and which task the caller has to start for it.
 #[derive(Debug)]
-pub(crate) enum HandOver<W> {
+pub(crate) enum Enqueued<W> {
     /// It is queued, and will be sent.
     Queued,
     /// It is queued for this peer, which the caller has to dial.
@@ -46,7 +46,7 @@ pub(crate) enum NextDial {
     Now(Vec<SocketAddr>),
     /// All addresses have just failed: try again at this time.
     At(Instant),
-    /// All addresses rest for longer than a message is of use.
+    /// All addresses are backed off for so long that the messages would be stale.
     GiveUp,
 }
 
@@ -77,11 +77,11 @@ impl<W: Wire> Connections<W> {
         self.registry.iter()
     }
 
-    /// The connections that this node has not closed, and whether each drains, to be looked at
-    /// without holding a lock.
+    /// The connections that this node has not closed, and whether each is draining. Returns clones,
+    /// so that the caller can release the lock.
     pub(crate) fn open(&self) -> Vec<(Arc<Link<W>>, bool)> {
         let open = self.iter().filter(|(link, _)| !link.is_closing());
-        open.map(|(link, drains)| (Arc::clone(link), drains)).collect()
+        open.map(|(link, is_draining)| (Arc::clone(link), is_draining)).collect()
     }
 
     /// The connection in use for a node.
@@ -113,40 +113,42 @@ impl<W: Wire> Connections<W> {
     /// # Errors
     ///
     /// [`SendError::QueueFull`], and [`SendError::NoUsableAddress`].
-    pub(crate) fn hand_over(
+    pub(crate) fn enqueue(
         &mut self,
         to: &Destination,
         message: Bytes,
         locals: &[SocketAddr],
-    ) -> Result<HandOver<W>, SendError> {
+    ) -> Result<Enqueued<W>, SendError> {
         let mut message = message;
         while let Some(link) = self.serving(to).map(Arc::clone) {
             let others = alternatives(to, &message, link.remote(), locals);
             let copy = (!others.is_empty()).then(|| message.clone());
             match link.queue.push(message) {
                 Ok(()) => {
-                    let is_first = copy.is_some_and(|it| link.failover.expect_answer(it, others));
-                    return Ok(if is_first { HandOver::Watch(link) } else { HandOver::Queued });
+                    let is_first =
+                        copy.is_some_and(|copy| link.failover.expect_answer(copy, others));
+                    return Ok(if is_first { Enqueued::Watch(link) } else { Enqueued::Queued });
                 }
-                Err((SendError::Closed, back)) => {
+                Err((SendError::Closed, returned)) => {
                     // It has just ended, and its task has not reported that yet.
                     self.remove(link.token);
-                    message = back;
+                    message = returned;
                 }
                 Err((error, _)) => return Err(error),
             }
         }
         let (peer, addrs) = peer_and_addrs(to, locals).ok_or(SendError::NoUsableAddress)?;
         let is_new = self.waiting.push(&peer, addrs, message)?;
-        Ok(if is_new { HandOver::Dial(peer) } else { HandOver::Queued })
+        Ok(if is_new { Enqueued::Dial(peer) } else { Enqueued::Queued })
     }
 
     /// The connection in use for a destination.
     fn serving(&self, to: &Destination) -> Option<&Arc<Link<W>>> {
-        // Use this path even if the connection is draining: it has just worked.
+        // Reply on the request's connection even if it is draining: it has just worked.
         let by_path = to.reply_path().and_then(|path| self.registry.get(path.token()));
-        let meant = |link: &&Arc<Link<W>>| to.node_id().is_none_or(|id| id == link.node_id());
-        if let Some(link) = by_path.filter(meant) {
+        let is_right_node =
+            |link: &&Arc<Link<W>>| to.node_id().is_none_or(|id| id == link.node_id());
+        if let Some(link) = by_path.filter(is_right_node) {
             return Some(link);
         }
         match to.node_id() {
@@ -163,7 +165,9 @@ impl<W: Wire> Connections<W> {
         let resumes = addrs.iter().filter_map(not_before).min();
         let ready: Vec<_> = addrs.into_iter().filter(|addr| not_before(addr).is_none()).collect();
         Some(match resumes {
-            Some(at) if ready.is_empty() && at > now + LONGEST_REJECTED => NextDial::GiveUp,
+            Some(at) if ready.is_empty() && at > now + LONGEST_DELAY_IF_REJECTED => {
+                NextDial::GiveUp
+            }
             Some(at) if ready.is_empty() => NextDial::At(at),
             _ => NextDial::Now(ready),
         })
@@ -189,8 +193,13 @@ impl<W: Wire> Connections<W> {
                 Surplus::Drain(token) => {
                     if let Some(link) = self.registry.get(token) {
                         let by_us = link.dialled.is_some();
-                        let deadline = now + if by_us { DRAIN_FOR } else { PEER_DRAINS_FOR };
-                        link.end_with(Ending { code: CloseCode::Duplicate, by_us, deadline });
+                        let deadline =
+                            now + if by_us { DRAIN_TIMEOUT } else { ACCEPTED_DRAIN_TIMEOUT };
+                        link.plan_close(PlannedClose {
+                            code: CloseCode::Duplicate,
+                            by_us,
+                            deadline,
+                        });
                     }
                 }
                 Surplus::Close(token) => {
@@ -201,8 +210,8 @@ impl<W: Wire> Connections<W> {
             }
         }
         self.backoffs.found(link.remote(), link.node_id());
-        // Messages for an address go to that address, even if this connection drains. That is how
-        // a node tests an address family.
+        // Messages for a bare address use this connection, even if it is draining. A node relies on
+        // that to test an address family.
         let serving = match reached {
             Some(Peer::Addr(_)) => Arc::clone(link),
             _ => Arc::clone(self.registry.of_token(link.token).unwrap_or(link)),
@@ -222,27 +231,27 @@ impl<W: Wire> Connections<W> {
         Some(messages.filter_map(|message| link.queue.push(message).err()).count())
     }
 
-    /// The next connection to the same node is used instead of this one, whoever has dialled them.
+    /// Lets the next connection to the same node replace this one, whichever side dials it.
     pub(crate) fn supersede(&mut self, link: &Link<W>, now: Instant) {
         self.registry.supersede(link.token);
-        link.end_with(Ending {
+        link.plan_close(PlannedClose {
             code: CloseCode::Duplicate,
             by_us: false,
-            deadline: now + DRAIN_FOR,
+            deadline: now + DRAIN_TIMEOUT,
         });
     }
 
-    /// A connection is to end when everything is sent. The next message dials another one.
+    /// Closes a connection once everything is sent. The next message dials a new one.
     pub fn retire(&mut self, link: &Link<W>, now: Instant) {
-        self.registry.drain(link.token);
-        let deadline = now + RETIRE_WITHIN;
-        link.end_with(Ending { code: CloseCode::Normal, by_us: true, deadline });
+        self.registry.retire(link.token);
+        let deadline = now + RETIRE_TIMEOUT;
+        link.plan_close(PlannedClose { code: CloseCode::Normal, by_us: true, deadline });
     }
 
     /// Handles the end of a connection.
     pub(crate) fn remove(&mut self, token: u64) {
         if let Some(link) = self.registry.remove(token) {
-            link.keep();
+            link.cancel_close();
         }
     }
 

@@ -7,7 +7,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tracing::Instrument as _;
 
-/// Boxed, because for each type of task, a lot of the runtime's code is compiled again.
+/// Boxed, because each distinct task type makes rustc compile much of the runtime's code again.
 pub(crate) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Runs tasks in the runtime and the log span in which the transport was opened.

@@ -19,11 +19,12 @@ use crate::connections::protocol::{Links, Protocol, Wire};
 use crate::{CredentialsReport, EventSink, Report};
 
 /// How often to check for expired certificates and connections to replace.
-const EVERY: Duration = Duration::from_secs(1);
-/// After a new certificate, connections are replaced within this time, not all at once.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// After our certificate has changed, each connection is replaced at a random time within this
+/// span, so that the handshakes do not all happen at once.
 const REPLACE_WITHIN: Duration = Duration::from_secs(5);
 /// When to repeat a report for which the node's queue had no room.
-const REPORT_AGAIN_AFTER: Duration = Duration::from_millis(100);
+const REPORT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// How the peer of a connection has proved its identity.
 #[derive(Debug)]
@@ -34,7 +35,7 @@ pub struct Proof {
     /// Its certificate chain, to verify it again.
     chain: Vec<CertificateDer<'static>>,
     /// The version of the credentials with which it was last verified.
-    verified: AtomicU64,
+    verified_epoch: AtomicU64,
     /// The version of this node's certificate that the peer has seen.
     leaf_epoch: u64,
 }
@@ -55,8 +56,8 @@ impl Proof {
         leaf_epoch: u64,
     ) -> Result<Self, IdentityError> {
         let identity = credentials.authorize(&chain, role, SystemTime::now(), expected)?;
-        let verified = AtomicU64::new(credentials.epoch());
-        Ok(Self { identity, role, chain, verified, leaf_epoch })
+        let verified_epoch = AtomicU64::new(credentials.epoch());
+        Ok(Self { identity, role, chain, verified_epoch, leaf_epoch })
     }
 
     /// The version of this node's certificate that the peer has seen.
@@ -112,29 +113,30 @@ pub(crate) fn report_rejected(
 
 /// Starts to watch the certificates, and to close connections that they no longer allow.
 pub(crate) fn start<P: Protocol>(hub: &Arc<Hub<P>>, tls: &NodeTls) {
-    let (watched, reported) = (tls.clone(), Arc::clone(hub));
+    let (watched_tls, report_hub) = (tls.clone(), Arc::clone(hub));
     hub.spawn(async move {
         let report = |event| {
             let Some(report) = credentials_report(event) else { return };
-            let hub = Arc::clone(&reported);
+            let hub = Arc::clone(&report_hub);
             // After a reload, the node verifies its members again, so this report must not be lost.
-            reported.spawn(async move {
+            report_hub.spawn(async move {
                 while !hub.sink.try_tell(Report::Credentials(report.clone())) {
-                    sleep(REPORT_AGAIN_AFTER).await;
+                    sleep(REPORT_RETRY_DELAY).await;
                 }
             });
         };
-        watched.run(report).await;
+        watched_tls.run(report).await;
     });
-    hub.spawn(keep(Arc::clone(hub), tls.clone()));
+    hub.spawn(enforce(Arc::clone(hub), tls.clone()));
 }
 
-async fn keep<P: Protocol>(hub: Arc<Hub<P>>, tls: NodeTls) {
+/// Closes connections whose peer is no longer trusted, and retires those with our old certificate.
+async fn enforce<P: Protocol>(hub: Arc<Hub<P>>, tls: NodeTls) {
     let mut epochs = tls.subscribe();
     let mut replacements = Replacements::default();
     loop {
         tokio::select! {
-            () = hub.pulse.next(EVERY) => {}
+            () = hub.pulse.next(CHECK_INTERVAL) => {}
             // Disconnect revoked peers at once.
             Ok(()) = epochs.changed() => {}
         }
@@ -149,9 +151,9 @@ async fn keep<P: Protocol>(hub: Arc<Hub<P>>, tls: NodeTls) {
     }
 }
 
-/// Verifies peers again that were verified with older credentials, and those whose certificates
-/// have expired. Each connection knows its own version, because it may have been verified before a
-/// reload and added after it.
+/// Verifies a peer again if the credentials have changed, or its certificate has expired. Each
+/// connection records its own epoch, because it may have been verified before a reload, and added
+/// after it.
 fn verify_again<W: Wire>(
     links: &Links<W>,
     credentials: &Credentials,
@@ -161,8 +163,8 @@ fn verify_again<W: Wire>(
     let epoch = credentials.epoch();
     for (link, _) in links {
         let Some(proof) = link.proof() else { continue };
-        let former = proof.verified.swap(epoch, Ordering::Relaxed);
-        if former == epoch && proof.identity.not_after >= now {
+        let previous_epoch = proof.verified_epoch.swap(epoch, Ordering::Relaxed);
+        if previous_epoch == epoch && proof.identity.not_after >= now {
             continue;
         }
         let node_id = Some(&**link.node_id());
@@ -174,8 +176,8 @@ fn verify_again<W: Wire>(
     }
 }
 
-/// Schedules the replacement of connections on which the peer knows an old certificate of this
-/// node. Peers should see the new one before the old one expires.
+/// Schedules the replacement of connections whose peer has seen an old certificate of this node.
+/// Peers should see the new one before the old one expires.
 #[derive(Debug, Default)]
 struct Replacements(HashMap<u64, Instant>);
 
@@ -187,12 +189,12 @@ impl Replacements {
         now: Instant,
     ) -> Vec<Arc<Link<W>>> {
         let epoch = credentials.leaf_epoch();
-        let outdated = |link: &Link<W>| link.proof().is_some_and(|it| it.leaf_epoch != epoch);
+        let outdated = |link: &Link<W>| link.proof().is_some_and(|proof| proof.leaf_epoch != epoch);
         let mut due = Vec::new();
-        for (link, drains) in links.iter().filter(|(link, _)| outdated(link)) {
+        for (link, is_draining) in links.iter().filter(|(link, _)| outdated(link)) {
             let soon = || now + REPLACE_WITHIN.mul_f64(rand::rng().random_range(0.0..1.0));
             let at = *self.0.entry(link.token).or_insert_with(soon);
-            if at <= now && !drains {
+            if at <= now && !is_draining {
                 due.push(Arc::clone(link));
             }
         }

@@ -62,8 +62,8 @@ impl WaitingRoom {
         message: Bytes,
     ) -> Result<bool, SendError> {
         if let Some(waiting) = self.peers.get_mut(peer) {
-            // A destination with fewer addresses, from a connection that has ended, must not remove
-            // any.
+            // Keep the known addresses if the new ones are a subset. Messages that are requeued
+            // from an ended connection name only its one address.
             if !addrs.iter().all(|addr| waiting.addrs.contains(addr)) {
                 waiting.addrs = addrs;
             }
@@ -78,8 +78,8 @@ impl WaitingRoom {
         Ok(true)
     }
 
-    /// The addresses to dial. `None` if no messages wait. The peer is then forgotten, and the next
-    /// message starts again.
+    /// The addresses to dial. If no messages wait, forgets the peer and returns `None`, so that the
+    /// next message starts a new dial.
     pub(crate) fn addrs(&mut self, peer: &Peer) -> Option<Vec<SocketAddr>> {
         let waiting = self.peers.get(peer)?;
         if waiting.queue.is_empty() {

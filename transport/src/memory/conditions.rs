@@ -28,8 +28,8 @@ pub struct Conditions {
     /// Bytes per second that reach a receiver, from all senders with a limited rate together.
     /// Default: no limit.
     pub rate: Option<u64>,
-    /// A message is lost if it would wait for longer behind others, because of the
-    /// [rate](Self::rate). Default: 300 ms.
+    /// A message is lost if the [rate](Self::rate) would make it wait behind others for longer than
+    /// this. Default: 300 ms.
     pub max_queue_delay: Duration,
 }
 

@@ -1,4 +1,4 @@
-//! Delivery as over TCP and QUIC: what a datagram would lose arrives later, and in order.
+//! Simulates connections: as over TCP, lost messages arrive late, and all arrive in order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -30,8 +30,8 @@ impl Connections {
         self.arrivals.retain(|(from, to), _| *from != id && *to != id);
     }
 
-    /// When a message arrives that would arrive `at` as a datagram. It waits for the handshake of a
-    /// new connection, and for the messages before it.
+    /// When a message arrives over a connection, if as a datagram it would arrive `at`. It waits
+    /// for the handshake of a new connection, and for the messages before it.
     pub(super) fn arrival(
         &mut self,
         from: EndpointId,
@@ -46,7 +46,8 @@ impl Connections {
     }
 }
 
-/// What is left of the conditions inside a connection. Only a link that loses everything stays lossy.
+/// The conditions as seen through a connection, which hides loss, duplicates and reordering. Only a
+/// link that loses everything stays lossy.
 pub(super) fn repaired(conditions: &Conditions) -> Conditions {
     Conditions {
         loss: conditions.loss.floor(),

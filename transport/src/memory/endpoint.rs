@@ -12,12 +12,12 @@ use crate::inbound::Inbound;
 use crate::inbox::InboxLimits;
 use crate::stats::TransportStats;
 
-/// What an entry costs besides its bytes.
+/// Bytes charged for each entry on top of its length.
 const ENTRY_OVERHEAD: usize = 64;
 
 /// A message on its way, or waiting to be read.
 #[derive(Debug)]
-struct Due {
+struct Scheduled {
     at: Instant,
     /// Keeps the order of messages that arrive at the same time.
     sequence: u64,
@@ -25,21 +25,21 @@ struct Due {
     inbound: Inbound,
 }
 
-impl PartialEq for Due {
+impl PartialEq for Scheduled {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other) == Ordering::Equal
     }
 }
 
-impl Eq for Due {}
+impl Eq for Scheduled {}
 
-impl PartialOrd for Due {
+impl PartialOrd for Scheduled {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Ord for Due {
+impl Ord for Scheduled {
     fn cmp(&self, other: &Self) -> Ordering {
         (self.at, self.sequence).cmp(&(other.at, other.sequence))
     }
@@ -66,9 +66,9 @@ pub(super) struct Endpoint {
     /// The sender was closed or dropped.
     pub(super) closed: bool,
     /// The receiver was dropped.
-    pub(super) unread: bool,
+    pub(super) receiver_dropped: bool,
     pub(super) wake: Arc<Notify>,
-    queue: BinaryHeap<Reverse<Due>>,
+    queue: BinaryHeap<Reverse<Scheduled>>,
     queued_bytes: usize,
     limits: InboxLimits,
 }
@@ -86,7 +86,7 @@ impl Endpoint {
             max_message_len,
             stats: TransportStats::default(),
             closed: false,
-            unread: false,
+            receiver_dropped: false,
             wake: Arc::new(Notify::new()),
             queue: BinaryHeap::new(),
             queued_bytes: 0,
@@ -102,7 +102,7 @@ impl Endpoint {
         };
         let cost = len + ENTRY_OVERHEAD;
         let is_message = matches!(inbound, Inbound::Message(_));
-        if self.unread
+        if self.receiver_dropped
             || self.queue.len() >= self.limits.entries
             || self.queued_bytes + cost > self.limits.bytes
         {
@@ -114,25 +114,25 @@ impl Endpoint {
             return false;
         }
         self.queued_bytes += cost;
-        self.queue.push(Reverse(Due { at, sequence, cost, inbound }));
+        self.queue.push(Reverse(Scheduled { at, sequence, cost, inbound }));
         self.wake.notify_one();
         true
     }
 
     pub(super) fn next(&mut self, now: Instant) -> Next {
         match self.queue.peek() {
-            Some(Reverse(due)) if due.at <= now => {}
+            Some(Reverse(scheduled)) if scheduled.at <= now => {}
             _ if self.closed => return Next::Closed,
-            Some(Reverse(due)) => return Next::Later(due.at),
+            Some(Reverse(scheduled)) => return Next::Later(scheduled.at),
             None => return Next::Empty,
         }
-        let Some(Reverse(due)) = self.queue.pop() else { return Next::Empty };
-        self.queued_bytes -= due.cost;
-        if let Inbound::Message(message) = &due.inbound {
+        let Some(Reverse(scheduled)) = self.queue.pop() else { return Next::Empty };
+        self.queued_bytes -= scheduled.cost;
+        if let Inbound::Message(message) = &scheduled.inbound {
             self.stats.messages_received += 1;
             self.stats.bytes_received += message.bytes.len() as u64;
         }
-        Next::Ready(due.inbound)
+        Next::Ready(scheduled.inbound)
     }
 
     pub(super) fn queued_bytes(&self) -> usize {

@@ -97,12 +97,12 @@ impl NetworkState {
             } else {
                 addr.port()
             };
-            let seen = SocketAddr::new(ip, port);
-            if self.listeners.contains_key(&seen) || network.contains(&seen) {
+            let network_addr = SocketAddr::new(ip, port);
+            if self.listeners.contains_key(&network_addr) || network.contains(&network_addr) {
                 return Err(bind_error(io::ErrorKind::AddrInUse));
             }
             bound.push(SocketAddr::new(addr.ip(), port));
-            network.push(seen);
+            network.push(network_addr);
         }
         let id = EndpointId(self.next_endpoint);
         self.next_endpoint += 1;
@@ -140,18 +140,22 @@ impl NetworkState {
         endpoint.wake.notify_one();
         self.listeners.retain(|_, (listener, _)| *listener != id);
         self.connections.close(id);
-        self.forget(id);
+        self.remove_if_unused(id);
     }
 
     /// The receiver is gone.
     pub(super) fn stop_reading(&mut self, id: EndpointId) {
         let Some(endpoint) = self.endpoints.get_mut(&id) else { return };
-        endpoint.unread = true;
-        self.forget(id);
+        endpoint.receiver_dropped = true;
+        self.remove_if_unused(id);
     }
 
-    fn forget(&mut self, id: EndpointId) {
-        if self.endpoints.get(&id).is_some_and(|endpoint| endpoint.closed && endpoint.unread) {
+    fn remove_if_unused(&mut self, id: EndpointId) {
+        if self
+            .endpoints
+            .get(&id)
+            .is_some_and(|endpoint| endpoint.closed && endpoint.receiver_dropped)
+        {
             self.endpoints.remove(&id);
             self.busy_until.remove(&id);
         }
@@ -188,8 +192,8 @@ impl NetworkState {
         Ok(())
     }
 
-    /// The source and target address. Always chooses well: the first address to which the network
-    /// would deliver now, otherwise the first of a supported family.
+    /// Picks the source and target address with perfect knowledge: the first target to which the
+    /// network would deliver now, otherwise the first of a supported family.
     fn route(&self, id: EndpointId, to: &Destination) -> Option<(SocketAddr, SocketAddr)> {
         let own = &self.endpoints.get(&id)?.network;
         if let Some(path) = to.reply_path() {
@@ -227,8 +231,8 @@ impl NetworkState {
             self.stats.dropped_mtu += 1;
             return;
         }
-        let lacks_way_back = is_connected && self.blocked.contains(&(target, source));
-        if self.blocked.contains(&(source, target)) || lacks_way_back {
+        let is_reverse_blocked = is_connected && self.blocked.contains(&(target, source));
+        if self.blocked.contains(&(source, target)) || is_reverse_blocked {
             self.stats.dropped_partition += 1;
             return;
         }
@@ -274,7 +278,8 @@ impl NetworkState {
         }
     }
 
-    /// When a message has passed the link to its receiver; `None` if the link's queue is full.
+    /// When a message has passed the rate-limited link to its receiver; `None` if the link's queue
+    /// is full.
     fn pass_link(
         &mut self,
         to: EndpointId,

@@ -98,7 +98,7 @@ impl Transport for MemoryTransport {
     }
 }
 
-/// The sender.
+/// The sending half of a [`MemoryTransport`].
 #[derive(Debug)]
 pub struct MemorySender {
     network: MemoryNetwork,
@@ -160,7 +160,7 @@ impl Drop for MemorySender {
     }
 }
 
-/// The receiver.
+/// The receiving half of a [`MemoryTransport`].
 #[derive(Debug)]
 pub struct MemoryReceiver {
     network: MemoryNetwork,
@@ -176,8 +176,8 @@ impl TransportReceiver for MemoryReceiver {
                 Next::Ready(inbound) => return Some(inbound),
                 Next::Closed => return None,
                 Next::Empty => self.wake.notified().await,
-                // In both cases there may be something to read, because a message that arrives
-                // earlier ends the wait too.
+                // Wake when the message is due, or when a new one is queued, which may be due
+                // earlier.
                 Next::Later(at) => {
                     let _ = timeout_at(at, self.wake.notified()).await;
                 }

@@ -1,7 +1,8 @@
-//! The attempts to connect that are in progress: how many there may be, and how long each may take.
+//! Limits the number and the duration of concurrent dial attempts.
 //!
-//! No attempt waits for another, because nothing tells in advance which ones are hopeless. Instead,
-//! an attempt whose address stays silent ends early, and is the first to go if there are too many.
+//! Attempts are never queued, because a hopeless one would delay good ones, and nothing tells them
+//! apart in advance. Instead, an attempt whose address stays silent times out early, and is evicted
+//! first if there are too many.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -11,15 +12,16 @@ use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::sleep;
 
-/// For the first sign of life: a round trip of up to 2 s, and a lost packet, which costs a second.
-const ANSWER_WITHIN: Duration = Duration::from_secs(3);
-/// For the whole handshake, which takes up to four such round trips.
-const FINISH_WITHIN: Duration = Duration::from_secs(10);
-/// These times pass in steps. An overloaded process is late for each step, so it waits longer,
-/// instead of adding repeated handshakes to its load.
+/// Timeout for the first packet from the address. It allows for a round trip of 2 s, plus a second
+/// for one lost packet.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout for the whole handshake, which takes up to four such round trips.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeouts count sleeps of this length, not elapsed time. An overloaded process wakes late
+/// from each sleep, so it waits longer instead of adding repeated handshakes to its load.
 const STEP: Duration = Duration::from_millis(250);
-/// A node may dial this many addresses at once, however few clients it admits.
-const LEAST_LIMIT: usize = 64;
+/// A node may dial at least this many addresses at once, however low `max_handshakes` is.
+const MIN_LIMIT: usize = 64;
 
 /// How likely an attempt is to succeed, worst first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,7 +38,8 @@ type Key = (SocketAddr, u64);
 #[derive(Debug)]
 pub(crate) struct NodeDial {
     pub(crate) node_id: Arc<str>,
-    /// One of the addresses seems to refuse, so the next need not wait.
+    /// Notified when one of the addresses seems to have a closed port, so that the next is dialled
+    /// at once.
     pub(crate) refused: Notify,
 }
 
@@ -44,8 +47,8 @@ pub(crate) struct NodeDial {
 struct Entry {
     prospect: Prospect,
     dial: Option<Arc<NodeDial>>,
-    /// Dropped when the attempt has to make room.
-    _holds: oneshot::Sender<()>,
+    /// Dropping this tells the [`Attempt`] that it was evicted.
+    _evict_on_drop: oneshot::Sender<()>,
 }
 
 #[derive(Debug, Default)]
@@ -65,12 +68,12 @@ pub(crate) struct Attempts {
 pub(super) struct Attempt<'a> {
     attempts: &'a Attempts,
     key: Key,
-    held: oneshot::Receiver<()>,
+    evicted: oneshot::Receiver<()>,
 }
 
 impl Attempts {
     pub(crate) fn new(limit: usize) -> Self {
-        Self { limit: limit.max(LEAST_LIMIT), state: Mutex::default() }
+        Self { limit: limit.max(MIN_LIMIT), state: Mutex::default() }
     }
 
     /// Adds an attempt. Above the limit, the oldest of those with the worst prospect expires.
@@ -80,18 +83,18 @@ impl Attempts {
         prospect: Prospect,
         dial: Option<Arc<NodeDial>>,
     ) -> Attempt<'_> {
-        let (holds, held) = oneshot::channel();
+        let (evict_on_drop, evicted) = oneshot::channel();
         let mut state = self.lock();
         let key = (addr, state.next);
         state.next += 1;
-        state.entries.insert(key, Entry { prospect, dial, _holds: holds });
+        state.entries.insert(key, Entry { prospect, dial, _evict_on_drop: evict_on_drop });
         if state.entries.len() > self.limit
             && let Some((&worst, _)) =
                 state.entries.iter().min_by_key(|((_, number), entry)| (entry.prospect, *number))
         {
             state.entries.remove(&worst);
         }
-        Attempt { attempts: self, key, held }
+        Attempt { attempts: self, key, evicted }
     }
 
     /// Something has arrived from this address.
@@ -101,7 +104,7 @@ impl Attempts {
         }
     }
 
-    /// The dials of nodes that wait for the first sign of life from this address.
+    /// The dials of known nodes that still wait for the first packet from this address.
     pub(crate) fn waiting_for(&self, addr: SocketAddr) -> Vec<Arc<NodeDial>> {
         let state = self.lock();
         let entries = state.entries.range((addr, 0)..=(addr, u64::MAX)).map(|(_, entry)| entry);
@@ -119,18 +122,18 @@ impl Attempt<'_> {
     /// Returns when the attempt has to be given up.
     pub(super) async fn expired(&mut self) {
         let mut waited = Duration::ZERO;
-        while waited < self.patience() {
+        while waited < self.timeout() {
             tokio::select! {
                 () = sleep(STEP) => waited += STEP,
-                _ = &mut self.held => return,
+                _ = &mut self.evicted => return,
             }
         }
     }
 
-    fn patience(&self) -> Duration {
+    fn timeout(&self) -> Duration {
         match self.attempts.lock().entries.get(&self.key).map(|entry| entry.prospect) {
-            Some(Prospect::Answered) => FINISH_WITHIN,
-            _ => ANSWER_WITHIN,
+            Some(Prospect::Answered) => HANDSHAKE_TIMEOUT,
+            _ => ANSWER_TIMEOUT,
         }
     }
 }

@@ -87,7 +87,7 @@ impl Stage {
         let sockets = OpenSockets::default();
         let (hub, _inbox) =
             Hub::new(Scripted::default(), config, "us".into(), vec![addr(1)], sockets, 64);
-        hub.spawn(janitor::tend(Arc::clone(&hub)));
+        hub.spawn(janitor::run(Arc::clone(&hub)));
         Stage { hub, _inbox }
     }
 
@@ -143,7 +143,7 @@ async fn hopeless_dials_do_not_displace_a_slow_one() {
     stage.dial(1_000..1_200).await;
     sleep(SECOND * 5).await;
     stage.dial([7]).await;
-    // Those that have failed before give way to it, and once it has answered, all do.
+    // The new attempt evicts those that have failed before. Once it has an answer, it evicts any.
     stage.dial(1_000..1_200).await;
     sleep(SECOND * 2).await;
     stage.dial(2_000..2_200).await;
@@ -211,7 +211,7 @@ async fn a_fresh_dial_finds_another_node_and_replaces_no_connection() {
 
 #[tokio::test(start_paused = true)]
 async fn an_unanswered_request_is_repeated_at_another_address_whoever_has_dialled() {
-    // Of two connections in opposite directions, that of the smaller id would usually serve.
+    // Of two connections in opposite directions, the one dialled by the smaller id usually wins.
     for (node_id, dialled) in [("a", None), ("a", Some(addr(7))), ("z", None)] {
         let stage = Stage::new();
         stage.place(8, node_id, MOMENT);

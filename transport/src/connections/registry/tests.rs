@@ -1,5 +1,5 @@
 use super::*;
-use crate::connections::allowance::Allowances;
+use crate::connections::allowance::RateLimits;
 use crate::connections::code::CloseCode;
 use crate::connections::link::{LinkParts, RemoteNode};
 use crate::connections::queue::{SendQueue, TotalBytes};
@@ -25,7 +25,7 @@ fn addr() -> SocketAddr {
 
 fn link(token: u64, node_id: &str, by_us: bool) -> Arc<Link<NoWire>> {
     let queue = SendQueue::new(1_000, TotalBytes::new(1_000));
-    let bucket = Allowances::default().of(&node_id.into()).bucket;
+    let bucket = RateLimits::default().of(&node_id.into()).bucket;
     let parts = LinkParts { token, queue, bucket, inbox: None };
     let node = RemoteNode::Claimed(node_id.into());
     Arc::new(Link::new(parts, node, by_us.then(addr), NoWire))
@@ -74,7 +74,7 @@ fn one_that_was_superseded_serves_again_if_it_outlives_the_other() {
     assert_eq!(registry.admit(link(3, "a", false)), [Surplus::Drain(1)]);
     assert!(registry.remove(1).is_none(), "the other one serves");
     assert_eq!(registry.admit(link(4, "a", false)), [Surplus::Drain(3)]);
-    registry.drain(3);
+    registry.retire(3);
     assert!(registry.remove(4).is_none(), "it is to end");
     assert_eq!(serves(&registry, "a"), None);
 }
@@ -96,7 +96,7 @@ fn a_seed_is_reached_by_the_connection_that_serves_for_whoever_is_there() {
 fn a_connection_that_drains_without_another_serves_nobody() {
     let mut registry = Registry::new("a".into());
     registry.admit(link(1, "b", true));
-    registry.drain(1);
+    registry.retire(1);
     assert_eq!(serves(&registry, "b"), None, "so that a new one is dialled");
     assert!(registry.of_token(1).is_none());
     assert_eq!(registry.admit(link(2, "b", true)), []);
