@@ -1,4 +1,5 @@
-//! Sends the probes and the repeated messages with which the path table moves to another address.
+//! The task that sends what [`PathTable`](crate::paths::PathTable) asks for during a failover:
+//! probes, and unanswered messages for the new address.
 
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         let probes = shared.paths().take_probes(Instant::now());
         for path in probes {
             let to = Destination::reply(ReplyPath::new(path.addr, path.socket as u64));
-            // A full queue is a loss like any other.
+            // A full queue counts as a lost probe.
             let _ = shared.enqueue(path, to, Probe::PATH_REQUEST.encode(0));
         }
     }
@@ -32,7 +33,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 pub(crate) fn receive_echo(shared: &Shared, path: Path) {
     let repeated = shared.paths().echoed(path.addr, Instant::now());
     for (to, message) in repeated {
-        // A rejection is counted.
+        // `send` counts its own errors.
         let _ = shared.send(&to, message);
     }
 }

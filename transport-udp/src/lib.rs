@@ -32,7 +32,7 @@
 //!   fragment loses all of it. The default preferred length of 1,400 bytes avoids this.
 //! - A path that silently drops long datagrams is found with probes, and named in a warning and in
 //!   [`TransportStats::small_mtu`](chitchat_transport::TransportStats::small_mtu).
-//! - On Linux, a reply leaves from the address that was asked.
+//! - On Linux, a reply leaves from the address at which its request arrived.
 //! - Of a destination's addresses, those with a supported family are used: first the one last heard
 //!   from, and the next one when that is silent.
 //! - No operating system error ends the transport. Errors are counted by name in

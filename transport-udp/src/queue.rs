@@ -8,7 +8,7 @@ use bytes::Bytes;
 use chitchat_transport::{Destination, SendError};
 use tokio::sync::Notify;
 
-/// What a datagram counts besides its bytes, so that empty ones are not free.
+/// Bytes charged for each datagram on top of its length, so that empty ones fill the queue too.
 const ENTRY_OVERHEAD: usize = 64;
 
 /// A queued datagram.

@@ -37,7 +37,7 @@ pub(crate) struct Shared {
     /// Number of tasks with a socket.
     pub(crate) running: watch::Sender<usize>,
     pub(crate) mtu: MtuWatch,
-    /// The path table awaits another answer, or one less.
+    /// Wakes the failover task when a wait for an answer starts or ends.
     pub(crate) watches_changed: Notify,
     paths: Mutex<PathTable>,
     log: Mutex<FailureLog>,
@@ -115,8 +115,8 @@ impl Shared {
         self.queues.get(path.socket).is_some_and(|queue| queue.push(outgoing).is_ok())
     }
 
-    /// Counts an error. Errors of this host also go to the summary in the log. Dead peers are
-    /// already logged by the node.
+    /// Counts an error. Only errors of this host or socket also go into the logged summary, because
+    /// the node already logs dead peers.
     pub(crate) fn failure(&self, failure: &Failure) {
         self.counters.failure(failure.name);
         if matches!(failure.class, Class::Local | Class::Socket) {

@@ -17,7 +17,8 @@ use tokio::net::UdpSocket;
 pub(crate) struct Arrival {
     pub(crate) len: usize,
     pub(crate) from: SocketAddr,
-    /// The address that it was sent to, if the socket listens on all and the system tells.
+    /// The local address that it was sent to. Known only on Linux, for a socket bound to a
+    /// wildcard.
     pub(crate) at: Option<IpAddr>,
 }
 
@@ -58,7 +59,7 @@ impl OpenSocket for RealSockets {
             socket.set_only_v6(true)?;
         }
         if self.buffer_bytes > 0 {
-            // The host may allow only less.
+            // Best effort: the host may not allow this size.
             for granted in [
                 socket.set_recv_buffer_size(self.buffer_bytes),
                 socket.set_send_buffer_size(self.buffer_bytes),

@@ -19,7 +19,7 @@ use crate::socket::{OpenSocket, RealSockets};
 use crate::{failover, mtu};
 
 /// How long to send queued messages when the transport closes.
-const FLUSH_FOR: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Plain UDP, without authentication and encryption. The [crate's documentation](crate) says where
 /// that is acceptable.
@@ -93,7 +93,7 @@ impl Transport for PlainUdpTransport {
     }
 }
 
-/// The sender.
+/// The sending half of a [`PlainUdpTransport`].
 #[derive(Debug)]
 pub struct PlainUdpSender {
     shared: Arc<Shared>,
@@ -125,7 +125,7 @@ impl TransportSender for PlainUdpSender {
     }
 
     async fn close(&self) {
-        let flushing = Phase::Flushing(Instant::now() + FLUSH_FOR);
+        let flushing = Phase::Flushing(Instant::now() + FLUSH_TIMEOUT);
         self.shared.phase.send_if_modified(|phase| {
             let open = *phase == Phase::Open;
             if open {

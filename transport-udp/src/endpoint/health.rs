@@ -1,24 +1,26 @@
-//! The health of a socket in one direction: when to pause, and when to reopen it.
+//! Tracks the errors of a socket in one direction, and decides when to pause and when to reopen it.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A socket is reopened when its errors have this weight without a success in between: eight of the
-/// socket's own, or 64 of the host's.
-const BROKEN_AT: u32 = 64;
-/// The first pause, which doubles with every error in a row.
-const FIRST_WAIT: Duration = Duration::from_millis(1);
-const LONGEST_WAIT: Duration = Duration::from_millis(250);
-/// Errors that concern only a peer cause a pause only after this many in a row.
-const HARMLESS_IN_A_ROW: u32 = 32;
+/// A socket is reopened when the weights of its consecutive errors reach this sum. That takes 8
+/// errors of the socket itself, or 64 of the host, such as a lack of buffers.
+const BROKEN_WEIGHT: u32 = 64;
+/// The pause after the first error. It doubles with each consecutive one, so that a lasting error
+/// does not make the task spin.
+const FIRST_PAUSE: Duration = Duration::from_millis(1);
+const LONGEST_PAUSE: Duration = Duration::from_millis(250);
+/// Errors that concern only a peer cause a short pause after this many in a row, so that an endless
+/// series of them cannot make the task spin.
+const HARMLESS_ERRORS_PER_PAUSE: u32 = 32;
 
 #[derive(Debug, Default)]
 pub(super) struct Health {
-    in_a_row: u32,
-    harmless_in_a_row: u32,
+    consecutive_errors: u32,
+    consecutive_harmless: u32,
     weight: u32,
-    not_before: Option<Instant>,
+    paused_until: Option<Instant>,
 }
 
 impl Health {
@@ -26,36 +28,37 @@ impl Health {
         *self = Self::default();
     }
 
-    /// Counts an error. A weight of 0 means that it does not concern the socket.
+    /// Counts an error. A weight of 0 means that the error says nothing about the socket.
     pub(super) fn failed(&mut self, weight: u32, now: Instant) {
         if weight == 0 {
-            self.harmless_in_a_row += 1;
-            if self.harmless_in_a_row >= HARMLESS_IN_A_ROW {
-                self.harmless_in_a_row = 0;
-                self.pause(now + FIRST_WAIT);
+            self.consecutive_harmless += 1;
+            if self.consecutive_harmless >= HARMLESS_ERRORS_PER_PAUSE {
+                self.consecutive_harmless = 0;
+                self.pause(now + FIRST_PAUSE);
             }
             return;
         }
         self.weight = self.weight.saturating_add(weight);
-        let wait = FIRST_WAIT.saturating_mul(1 << self.in_a_row.min(10)).min(LONGEST_WAIT);
-        self.in_a_row = self.in_a_row.saturating_add(1);
+        let wait =
+            FIRST_PAUSE.saturating_mul(1 << self.consecutive_errors.min(10)).min(LONGEST_PAUSE);
+        self.consecutive_errors = self.consecutive_errors.saturating_add(1);
         self.pause(now + wait);
     }
 
     pub(super) fn pause(&mut self, until: Instant) {
-        self.not_before = Some(until);
+        self.paused_until = Some(until);
     }
 
     pub(super) fn is_broken(&self) -> bool {
-        self.weight >= BROKEN_AT
+        self.weight >= BROKEN_WEIGHT
     }
 
-    pub(super) fn may_go(&self, now: Instant) -> bool {
-        self.resumes(now).is_none()
+    pub(super) fn is_ready(&self, now: Instant) -> bool {
+        self.resumes_at(now).is_none()
     }
 
     /// When the pause is over; `None` if there is none.
-    pub(super) fn resumes(&self, now: Instant) -> Option<Instant> {
-        self.not_before.filter(|at| now < *at)
+    pub(super) fn resumes_at(&self, now: Instant) -> Option<Instant> {
+        self.paused_until.filter(|at| now < *at)
     }
 }

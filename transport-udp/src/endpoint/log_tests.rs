@@ -83,8 +83,8 @@ async fn many_failures_are_one_line_and_no_line_names_an_unknown_family() {
         (1..=50).map(|n| SocketAddr::from(([192, 0, 2, n], 9))).collect();
     faults.send.lock().unwrap().push_back(Errno::AFNOSUPPORT.raw_os_error());
     for addr in &unusable {
-        // After the first, the transport rejects the others itself, because it knows that the
-        // family does not work.
+        // After the first failure, the transport knows that the family does not work, and rejects
+        // the other messages itself.
         let _ = node.0.send(&Destination::addr(*addr), Bytes::new());
         tokio::task::yield_now().await;
     }

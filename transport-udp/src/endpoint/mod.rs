@@ -27,21 +27,21 @@ use crate::shared::{Phase, Shared};
 use crate::socket::{Arrival, Datagrams, OpenSocket};
 use chitchat_transport::errno::{Class, Failure, classify};
 
-/// Number of datagrams to handle in one direction before it is the other one's turn.
-const BATCH: usize = 64;
-/// After this many failures, a datagram is given up.
+/// Datagrams to handle in one direction before switching, so that neither starves the other.
+const BATCH_LEN: usize = 64;
+/// A datagram is dropped after this many failures of the host or the socket.
 const MAX_ATTEMPTS: u8 = 4;
 /// Longer than any datagram, so a datagram that fills it was truncated.
-const BUFFER: usize = 65_536;
+const RECEIVE_BUFFER_LEN: usize = 65_536;
 
 /// The result of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Batch {
+enum BatchOutcome {
     /// There is nothing left to do.
     Drained,
     /// The socket is not ready.
     Blocked,
-    /// There is more.
+    /// The batch was full, so more datagrams may be waiting.
     More,
 }
 
@@ -58,7 +58,7 @@ pub(crate) struct Endpoint<O: OpenSocket> {
     opening: Health,
 }
 
-/// Counts the task as ended when dropped.
+/// Decrements `Shared::running` when the task ends, however it ends.
 struct Running(Arc<Shared>);
 
 impl Drop for Running {
@@ -84,7 +84,7 @@ impl<O: OpenSocket> Endpoint<O> {
             shared,
             inbox,
             opener,
-            buffer: vec![0; BUFFER],
+            buffer: vec![0; RECEIVE_BUFFER_LEN],
             sending: Health::default(),
             receiving: Health::default(),
             opening: Health::default(),
@@ -125,29 +125,31 @@ impl<O: OpenSocket> Endpoint<O> {
                 Phase::Flushing(_) | Phase::Closed => return,
             };
             self.learn_late_errors(socket, now);
-            let mut read = Batch::Drained;
-            if self.receiving.may_go(now) {
+            let mut read = BatchOutcome::Drained;
+            if self.receiving.is_ready(now) {
                 read = self.read_batch(socket, now);
             }
-            let mut written = Batch::Drained;
-            if self.sending.may_go(now) {
+            let mut written = BatchOutcome::Drained;
+            if self.sending.is_ready(now) {
                 written = self.write_batch(socket, queue, now);
             }
             if self.receiving.is_broken() || self.sending.is_broken() {
                 return;
             }
             self.shared.log_failures(now);
-            blocked_writes = if written == Batch::Blocked { blocked_writes + 1 } else { 0 };
+            blocked_writes = if written == BatchOutcome::Blocked { blocked_writes + 1 } else { 0 };
             if blocked_writes > 2 {
-                // After an ICMP error, the runtime may believe that the socket is writable.
+                // After an ICMP error, the runtime may wrongly report the socket as writable. Pause
+                // instead of spinning.
                 self.sending.pause(now + Duration::from_millis(2));
             }
-            if read == Batch::More || written == Batch::More {
+            if read == BatchOutcome::More || written == BatchOutcome::More {
                 tokio::task::yield_now().await;
                 continue;
             }
-            let (read_at, write_at) = (self.receiving.resumes(now), self.sending.resumes(now));
-            let write = written == Batch::Blocked && write_at.is_none();
+            let (read_at, write_at) =
+                (self.receiving.resumes_at(now), self.sending.resumes_at(now));
+            let write = written == BatchOutcome::Blocked && write_at.is_none();
             let timer = [read_at, write_at, deadline].into_iter().flatten().min();
             tokio::select! {
                 ready = socket.ready(read_at.is_none(), write), if read_at.is_none() || write => {
@@ -163,14 +165,14 @@ impl<O: OpenSocket> Endpoint<O> {
         }
     }
 
-    /// Binds the same port again, for as long as that takes. `None` if the transport closes.
+    /// Binds the same port again, and retries until that works. `None` if the transport closes.
     async fn reopen(&mut self, phase: &mut watch::Receiver<Phase>) -> Option<O::Socket> {
         loop {
             if *phase.borrow_and_update() != Phase::Open {
                 return None;
             }
             let now = Instant::now();
-            match self.opening.resumes(now) {
+            match self.opening.resumes_at(now) {
                 Some(at) => {
                     tokio::select! {
                         () = sleep_until(at) => {}
@@ -178,7 +180,8 @@ impl<O: OpenSocket> Endpoint<O> {
                     }
                 }
                 None => {
-                    // Even if this works, do not reopen a socket in a loop that keeps breaking.
+                    // Count a failure even if opening works, so that a socket that keeps breaking
+                    // is reopened with a backoff. The first received datagram resets it.
                     self.opening.failed(1, now);
                     match self.opener.open(self.local) {
                         Ok((socket, _)) => {
@@ -198,18 +201,18 @@ impl<O: OpenSocket> Endpoint<O> {
         }
     }
 
-    fn read_batch(&mut self, socket: &O::Socket, now: Instant) -> Batch {
-        for _ in 0..BATCH {
+    fn read_batch(&mut self, socket: &O::Socket, now: Instant) -> BatchOutcome {
+        for _ in 0..BATCH_LEN {
             match socket.try_recv_from(&mut self.buffer) {
                 Ok(arrival) => {
                     self.receiving.succeeded();
                     self.opening.succeeded();
-                    self.take_in(arrival, now);
+                    self.handle_datagram(arrival, now);
                 }
                 Err(error) => {
                     let failure = classify(&error);
                     match failure.class {
-                        Class::WouldBlock => return Batch::Drained,
+                        Class::WouldBlock => return BatchOutcome::Drained,
                         Class::Interrupted => self.shared.counters.failure(failure.name),
                         _ => {
                             self.shared.failure(&failure);
@@ -217,18 +220,18 @@ impl<O: OpenSocket> Endpoint<O> {
                             tracing::trace!(local = %self.local, ?class, "udp: cannot receive");
                             self.learn_late_errors(socket, now);
                             self.receiving.failed(weight(&failure.class), now);
-                            if !self.receiving.may_go(now) {
-                                return Batch::Drained;
+                            if !self.receiving.is_ready(now) {
+                                return BatchOutcome::Drained;
                             }
                         }
                     }
                 }
             }
         }
-        Batch::More
+        BatchOutcome::More
     }
 
-    fn take_in(&self, Arrival { len, from, at }: Arrival, now: Instant) {
+    fn handle_datagram(&self, Arrival { len, from, at }: Arrival, now: Instant) {
         let counters = &self.shared.counters;
         let Some(datagram) = self.buffer.get(..len).filter(|bytes| bytes.len() <= MAX_DATAGRAM)
         else {
@@ -245,7 +248,8 @@ impl<O: OpenSocket> Endpoint<O> {
         let path = {
             let mut paths = self.shared.paths();
             if paths.heard(canonical(from), now) {
-                // Otherwise its timer would wake an idle process once more in each round.
+                // Let the failover task cancel its timer, which would otherwise wake an idle
+                // process once more in each round.
                 self.shared.watches_changed.notify_one();
             }
             ReplyPath::new(from, paths.arrivals.token(self.index, at))
@@ -254,9 +258,9 @@ impl<O: OpenSocket> Endpoint<O> {
         counters.arrived(len, self.inbox.push(Inbound::Message(message)));
     }
 
-    fn write_batch(&mut self, socket: &O::Socket, queue: &SendQueue, now: Instant) -> Batch {
-        for _ in 0..BATCH {
-            let Some(outgoing) = queue.pop() else { return Batch::Drained };
+    fn write_batch(&mut self, socket: &O::Socket, queue: &SendQueue, now: Instant) -> BatchOutcome {
+        for _ in 0..BATCH_LEN {
+            let Some(outgoing) = queue.pop() else { return BatchOutcome::Drained };
             match socket.try_send_to(&outgoing.bytes, outgoing.to, outgoing.source) {
                 Ok(_) => {
                     self.sending.succeeded();
@@ -270,7 +274,7 @@ impl<O: OpenSocket> Endpoint<O> {
                     match failure.class {
                         Class::WouldBlock => {
                             queue.put_back(outgoing);
-                            return Batch::Blocked;
+                            return BatchOutcome::Blocked;
                         }
                         Class::Interrupted => {
                             self.shared.counters.failure(failure.name);
@@ -278,13 +282,13 @@ impl<O: OpenSocket> Endpoint<O> {
                         }
                         _ => self.send_failed(socket, queue, outgoing, failure, now),
                     }
-                    if !self.sending.may_go(now) {
-                        return Batch::Drained;
+                    if !self.sending.is_ready(now) {
+                        return BatchOutcome::Drained;
                     }
                 }
             }
         }
-        Batch::More
+        BatchOutcome::More
     }
 
     fn send_failed(
@@ -301,18 +305,20 @@ impl<O: OpenSocket> Endpoint<O> {
         self.learn_late_errors(socket, now);
         self.sending.failed(weight(&class), now);
         if class == Class::Route && outgoing.source.take().is_some() {
-            // This host may have lost the address at which it was asked.
+            // This host may have lost the address at which the request arrived. Retry from the
+            // default source address.
             return queue.put_back(outgoing);
         }
         outgoing.attempts += 1;
-        // The first error may concern an earlier datagram to another peer, because the kernel
-        // reports ICMP errors with the next call. An unsupported family is certain.
-        let again = match class {
+        // Retry once after any error: the kernel reports an ICMP error with the next call, so the
+        // first one may concern an earlier datagram to another peer. Only an unsupported family is
+        // certain at once.
+        let should_retry = match class {
             Class::Local | Class::Socket => outgoing.attempts < MAX_ATTEMPTS,
             Class::Family => false,
             _ => outgoing.attempts == 1,
         };
-        if again {
+        if should_retry {
             queue.put_back(outgoing);
             return;
         }
@@ -326,24 +332,24 @@ impl<O: OpenSocket> Endpoint<O> {
             }
         };
         let addr = outgoing.to;
-        let trouble = {
+        let unreachable = {
             let mut paths = self.shared.paths();
             match reason {
                 UnreachableReason::NetworkUnreachable => paths.rejected(addr, whole_family, now),
                 _ => paths.failed(addr, now),
             }
         };
-        let other_path = usize::from(outgoing.attempts) <= 2 * outgoing.destination.addrs().len()
+        let rerouted = usize::from(outgoing.attempts) <= 2 * outgoing.destination.addrs().len()
             && self.shared.reroute(outgoing);
-        if !other_path {
+        if !rerouted {
             self.shared.counters.dropped_sending.add(1);
         }
-        self.report(trouble, addr, reason);
+        self.report(unreachable, addr, reason);
     }
 
     /// Handles ICMP errors about datagrams that were sent earlier.
     fn learn_late_errors(&self, socket: &O::Socket, now: Instant) {
-        for _ in 0..BATCH {
+        for _ in 0..BATCH_LEN {
             let Some(late) = socket.try_late_error() else { return };
             let failure = classify(&late.error);
             self.shared.failure(&failure);
@@ -354,9 +360,9 @@ impl<O: OpenSocket> Endpoint<O> {
                 Class::Route => UnreachableReason::NetworkUnreachable,
                 _ => continue,
             };
-            let trouble = self.shared.paths().failed(late.addr, now);
-            let refused = trouble.node_id.clone().filter(|_| late.is_refusal());
-            self.report(trouble, late.addr, reason);
+            let unreachable = self.shared.paths().failed(late.addr, now);
+            let refused = unreachable.node_id.clone().filter(|_| late.is_refusal());
+            self.report(unreachable, late.addr, reason);
             if let Some(node_id) = refused
                 && self.inbox.push(Inbound::Refused { node_id, addr: late.addr }).is_err()
             {
@@ -365,15 +371,20 @@ impl<O: OpenSocket> Endpoint<O> {
         }
     }
 
-    fn report(&self, trouble: crate::paths::Trouble, addr: SocketAddr, reason: UnreachableReason) {
-        let report = Report::Unreachable { node_id: trouble.node_id, addr, reason };
-        if !trouble.report || self.inbox.push(Inbound::Report(report)).is_err() {
+    fn report(
+        &self,
+        unreachable: crate::paths::Unreachable,
+        addr: SocketAddr,
+        reason: UnreachableReason,
+    ) {
+        let report = Report::Unreachable { node_id: unreachable.node_id, addr, reason };
+        if !unreachable.report || self.inbox.push(Inbound::Report(report)).is_err() {
             self.shared.counters.reports_suppressed.add(1);
         }
     }
 }
 
-/// How much an error says about the socket itself.
+/// How strongly an error suggests that the socket itself is broken. See [`Health::failed`].
 fn weight(class: &Class) -> u32 {
     match class {
         Class::WouldBlock | Class::Interrupted => 0,

@@ -164,7 +164,7 @@ async fn survives(errno: i32, times: usize) {
 
     let left = faults.send.lock().unwrap().len() + faults.recv.lock().unwrap().len();
     assert_eq!(left, 0, "errno {errno}: not all errors were met");
-    // All are counted, except the one that is no error.
+    // All are counted, except the one that is not really an error.
     let would_block = Errno::AGAIN.raw_os_error();
     let expected = if errno == would_block { 0 } else { 2 * times as u64 };
     let stats = node.0.stats();

@@ -1,8 +1,8 @@
 //! Notices paths that silently drop long datagrams.
 //!
-//! On such a path, heartbeats pass and the same long reply is lost again and again. So when long
+//! On such a path, heartbeats pass, but the same long reply is lost again and again. So when long
 //! datagrams keep going to one address, a task checks with probes that they arrive. It examines one
-//! path at a time, and less and less often.
+//! path at a time, with growing pauses in between.
 
 mod probe;
 mod search;
@@ -19,25 +19,25 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::paths::Path;
 use crate::shared::{Phase, Shared};
 pub(crate) use probe::Probe;
-use probe::{Kind, LEAST_LEN};
+use probe::{Kind, MIN_PROBE_LEN};
 
-/// Every path carries datagrams of this length.
+/// Every path carries datagrams of this length: 576 bytes, minus the IPv4 and UDP headers.
 const SAFE_LEN: usize = 548;
-/// Ethernet fragments this, so it stands for all longer datagrams.
+/// The longest probe. Ethernet fragments it, so it stands for all longer datagrams.
 const FRAGMENTED_LEN: usize = 1_600;
-/// A path is examined when it has carried long datagrams for this long ...
+/// A path is examined when long datagrams have gone to it for this long.
 const SUSPECT_AFTER: Duration = Duration::from_secs(2);
-/// ... without a gap of this length.
+/// A gap of this length between two long datagrams starts a new streak.
 const STREAK_GAP: Duration = Duration::from_secs(10);
-const REMEMBERED: usize = 256;
-/// The pause between examinations doubles from the first to the last.
+const MAX_STREAKS: usize = 256;
+/// The pause after an examination. It doubles each time, up to [`LONGEST_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
-const LAST_PAUSE: Duration = Duration::from_secs(60);
+const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 /// How long to wait for the first echo, and then for each further one.
-const FIRST_ECHO: Duration = Duration::from_millis(2_500);
-const NEXT_ECHO: Duration = Duration::from_millis(300);
+const FIRST_ECHO_TIMEOUT: Duration = Duration::from_millis(2_500);
+const NEXT_ECHO_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Long datagrams to one address.
+/// An unbroken series of long datagrams to one address.
 #[derive(Debug, Clone, Copy)]
 struct Streak {
     first: Instant,
@@ -45,12 +45,22 @@ struct Streak {
     longest: usize,
 }
 
-/// What the sockets tell the task.
+/// A path to examine.
+#[derive(Clone, Copy, Debug)]
+struct Suspect {
+    path: Path,
+    /// The longest datagram to try.
+    longest: usize,
+    /// Whether to ask the peer to examine its direction too, if the MTU is too small.
+    tell_peer: bool,
+}
+
+/// The state that the sockets' tasks share with the examining task.
 #[derive(Debug)]
 pub(crate) struct MtuWatch {
     streaks: Mutex<LruCache<SocketAddr, Streak>>,
-    /// The path to examine next, the length to try, and whether to tell the peer of a finding.
-    suspect: watch::Sender<Option<(Path, usize, bool)>>,
+    /// The path to examine next. A newer suspect replaces one that is still waiting.
+    suspect: watch::Sender<Option<Suspect>>,
     /// The nonces of echoes.
     echoes: broadcast::Sender<u64>,
 }
@@ -64,7 +74,7 @@ impl MtuWatch {
         }
     }
 
-    /// A message of `len` bytes is being sent.
+    /// Records that a message of `len` bytes is being sent. A long streak makes its path a suspect.
     pub(crate) fn note_sent(&self, path: Path, len: usize, now: Instant) {
         if len <= SAFE_LEN || path.addr.ip().is_loopback() {
             return;
@@ -74,11 +84,12 @@ impl MtuWatch {
         let (first, longest) =
             before.map_or((now, len), |streak| (streak.first, streak.longest.max(len)));
         if now - first >= SUSPECT_AFTER {
-            self.suspect.send_replace(Some((path, longest.min(FRAGMENTED_LEN), true)));
+            let longest = longest.min(FRAGMENTED_LEN);
+            self.suspect.send_replace(Some(Suspect { path, longest, tell_peer: true }));
             return;
         }
         streaks.put(path.addr, Streak { first, last: now, longest });
-        if streaks.len() > REMEMBERED {
+        if streaks.len() > MAX_STREAKS {
             streaks.pop_lru();
         }
     }
@@ -91,11 +102,12 @@ impl MtuWatch {
 /// Handles a probe that has arrived over `path`.
 pub(crate) fn receive(shared: &Shared, probe: Probe, path: Path) {
     match probe.kind {
-        Kind::Request => send(shared, path, Probe { kind: Kind::Echo, ..probe }, LEAST_LEN),
+        Kind::Request => send(shared, path, Probe { kind: Kind::Echo, ..probe }, MIN_PROBE_LEN),
         // Fails if no echo is awaited.
         Kind::Echo => drop(shared.mtu.echoes.send(probe.nonce)),
         Kind::Suspicion => {
-            shared.mtu.suspect.send_replace(Some((path, FRAGMENTED_LEN, false)));
+            let suspect = Suspect { path, longest: FRAGMENTED_LEN, tell_peer: false };
+            shared.mtu.suspect.send_replace(Some(suspect));
         }
     }
 }
@@ -113,19 +125,21 @@ async fn examine_suspects(shared: &Shared) {
     let mut suspects = shared.mtu.suspect.subscribe();
     let mut pause = FIRST_PAUSE;
     while suspects.changed().await.is_ok() {
-        let Some((path, longest, tell_peer)) = *suspects.borrow_and_update() else { continue };
+        let Some(Suspect { path, longest, tell_peer }) = *suspects.borrow_and_update() else {
+            continue;
+        };
         let probe = |lengths| echoed(shared, path, lengths);
         if let Some(found) = search::search(path.addr, longest, probe).await {
             if shared.counters.small_mtu(found) {
                 tracing::warn!("udp: {found}");
             }
             if tell_peer {
-                // The peer is the one that lacks data, so its operator will look there.
-                send(shared, path, Probe { kind: Kind::Suspicion, nonce: 0 }, LEAST_LEN);
+                // The peer is the node that misses data, so its operator will look there first.
+                send(shared, path, Probe { kind: Kind::Suspicion, nonce: 0 }, MIN_PROBE_LEN);
             }
         }
         sleep(pause).await;
-        pause = (pause * 2).min(LAST_PAUSE);
+        pause = (pause * 2).min(LONGEST_PAUSE);
     }
 }
 
@@ -133,17 +147,17 @@ async fn examine_suspects(shared: &Shared) {
 async fn echoed(shared: &Shared, path: Path, lengths: Vec<usize>) -> Vec<usize> {
     let Ok(random) = getrandom::u64() else { return Vec::new() };
     let mut echoes = shared.mtu.echoes.subscribe();
-    let mut open: Vec<_> = (0..).map(|index| random ^ index).zip(lengths).collect();
-    for &(nonce, len) in &open {
+    let mut pending: Vec<_> = (0..).map(|index| random ^ index).zip(lengths).collect();
+    for &(nonce, len) in &pending {
         send(shared, path, Probe { kind: Kind::Request, nonce }, len);
     }
-    let (mut echoed, mut deadline) = (Vec::new(), Instant::now() + FIRST_ECHO);
-    while !open.is_empty()
+    let (mut echoed, mut deadline) = (Vec::new(), Instant::now() + FIRST_ECHO_TIMEOUT);
+    while !pending.is_empty()
         && let Ok(Ok(echo)) = timeout_at(deadline, echoes.recv()).await
     {
-        if let Some(index) = open.iter().position(|(nonce, _)| *nonce == echo) {
-            echoed.push(open.swap_remove(index).1);
-            deadline = Instant::now() + NEXT_ECHO;
+        if let Some(index) = pending.iter().position(|(nonce, _)| *nonce == echo) {
+            echoed.push(pending.swap_remove(index).1);
+            deadline = Instant::now() + NEXT_ECHO_TIMEOUT;
         }
     }
     echoed
@@ -151,6 +165,6 @@ async fn echoed(shared: &Shared, path: Path, lengths: Vec<usize>) -> Vec<usize> 
 
 fn send(shared: &Shared, path: Path, probe: Probe, len: usize) {
     let to = Destination::reply(ReplyPath::new(path.addr, path.socket as u64));
-    // A full queue is a loss like any other.
+    // A full queue counts as a lost probe.
     let _ = shared.enqueue(path, to, probe.encode(len));
 }

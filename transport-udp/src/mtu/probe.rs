@@ -1,17 +1,17 @@
-//! The datagrams with which two transports measure their path. They never reach a node.
+//! The probes with which two transports test their path. They are never delivered to the node.
 
 use bytes::{BufMut, Bytes};
 
-/// No message starts with this.
+/// No gossip message starts with these bytes.
 const MAGIC: &[u8] = b"\xc8\x18mtu";
 /// Length without padding.
-pub(super) const LEAST_LEN: usize = MAGIC.len() + 1 + 8;
+pub(super) const MIN_PROBE_LEN: usize = MAGIC.len() + 1 + 8;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     /// Asks for an echo.
     Request = 0,
-    /// Never has padding, so it amplifies nothing.
+    /// Answers a request. It is never padded, so it cannot amplify traffic.
     Echo = 1,
     /// Asks the peer to examine the other direction.
     Suspicion = 2,
@@ -38,7 +38,7 @@ impl Probe {
         let mut datagram = MAGIC.to_vec();
         datagram.put_u8(self.kind as u8);
         datagram.put_u64_le(self.nonce);
-        datagram.resize(len.max(LEAST_LEN), 0);
+        datagram.resize(len.max(MIN_PROBE_LEN), 0);
         datagram.into()
     }
 }
@@ -53,6 +53,6 @@ mod tests {
         let bytes = probe.encode(16);
         assert_eq!(*bytes, *b"\xc8\x18mtu\x02\x07\0\0\0\0\0\0\0\0\0");
         assert_eq!(Probe::decode(&bytes), Some(probe));
-        assert!((0..LEAST_LEN).all(|len| Probe::decode(&bytes[..len]).is_none()));
+        assert!((0..MIN_PROBE_LEN).all(|len| Probe::decode(&bytes[..len]).is_none()));
     }
 }

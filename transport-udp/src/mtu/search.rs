@@ -1,14 +1,14 @@
-//! Tells loss by size from other loss.
+//! Distinguishes a small MTU from other causes of loss.
 
 use std::net::SocketAddr;
 
 use chitchat_transport::SmallMtu;
 
-use super::probe::LEAST_LEN;
+use super::probe::MIN_PROBE_LEN;
 
 /// Common MTUs, descending.
-const LADDER: [usize; 8] = [1_500, 1_450, 1_400, 1_350, 1_280, 1_200, 1_000, 576];
-/// How often a length must be lost while shorter ones pass.
+const COMMON_MTUS: [usize; 8] = [1_500, 1_450, 1_400, 1_350, 1_280, 1_200, 1_000, 576];
+/// A length is blamed only if it is lost this many times in a row, while shorter ones pass.
 const ROUNDS: usize = 10;
 
 /// Examines whether datagrams of `longest` bytes reach `addr`. `probe` sends datagrams of the given
@@ -18,20 +18,21 @@ pub(super) async fn search<F: Future<Output = Vec<usize>>>(
     longest: usize,
     mut probe: impl FnMut(Vec<usize>) -> F,
 ) -> Option<SmallMtu> {
-    // Only a peer that knows probes, and has proved its address, gets long ones.
-    if probe(vec![LEAST_LEN; 2]).await.is_empty() || !probe(vec![longest]).await.is_empty() {
+    // Send short probes first. Their echo proves that the peer understands probes, and is really at
+    // this address. If a long probe is then echoed too, the path is fine.
+    if probe(vec![MIN_PROBE_LEN; 2]).await.is_empty() || !probe(vec![longest]).await.is_empty() {
         return None;
     }
-    let rungs = LADDER.map(|mtu| mtu - SmallMtu::headers(addr));
+    let common_lens = COMMON_MTUS.map(|mtu| mtu - SmallMtu::headers(addr));
     let mut lengths = vec![longest];
-    lengths.extend(rungs.into_iter().filter(|len| *len < longest));
-    // Together longer than the longest.
-    lengths.extend([rungs[LADDER.len() - 1]; 3]);
+    lengths.extend(common_lens.into_iter().filter(|len| *len < longest));
+    // Add three short probes, which together are longer than `longest`. See below.
+    lengths.extend([common_lens[COMMON_MTUS.len() - 1]; 3]);
     let mut echoed = Vec::new();
     for _ in 0..ROUNDS {
         let round = probe(lengths.clone()).await;
-        // A full queue also drops long datagrams first, but then has no room for as many bytes
-        // right behind them.
+        // A full queue also drops long datagrams first. But it would not then pass as many bytes in
+        // short probes right behind them, as a path with a small MTU does.
         if round.contains(&longest) || round.iter().sum::<usize>() < longest {
             return None;
         }
@@ -39,7 +40,8 @@ pub(super) async fn search<F: Future<Output = Vec<usize>>>(
     }
     let works = *echoed.iter().max()?;
     let lost = *lengths.iter().rfind(|len| **len > works)?;
-    // On a path that loses much of everything, so many losses prove nothing.
+    // On a very lossy path, these losses prove nothing. So four in five of the probes that fit must
+    // have been echoed.
     let expected = ROUNDS * lengths.iter().filter(|len| **len <= works).count();
     (echoed.len() * 5 >= expected * 4).then(|| SmallMtu::of_datagrams(addr, lost, Some(works)))
 }

@@ -1,16 +1,17 @@
-//! The token of a reply path: at which socket and local address a datagram arrived.
+//! Encodes the socket and the local address at which a datagram arrived in its reply path's token.
 //!
-//! A reply must leave from the address that was asked, or firewalls and gateways do not recognise
-//! it. An IPv6 address does not fit into a token, so local addresses are numbered.
+//! A reply must leave from the address at which its request arrived, or firewalls and gateways do
+//! not match the two. An IPv6 address does not fit into a token, so local addresses are numbered.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
 
-/// The low bits of a token are the socket. The others are the address's number, or 0 without one.
+/// The low bits of a token hold the socket's index. The others hold the number of the local
+/// address, or 0 if that is unknown.
 const SOCKET_BITS: u32 = 16;
-/// A host may accept datagrams for a whole network. Replies for a forgotten address leave from the
-/// default one.
-const REMEMBERED: usize = 256;
+/// Bounds the table, because a host may accept datagrams for a whole network. Replies for a
+/// forgotten address leave from the default one.
+const MAX_LOCAL_ADDRS: usize = 256;
 
 /// The local addresses at which datagrams have arrived, with their numbers, oldest first.
 #[derive(Debug, Default)]
@@ -32,7 +33,7 @@ impl Arrivals {
             return *number;
         }
         let number = self.0.back().map_or(1, |(last, _)| last + 1);
-        if self.0.len() == REMEMBERED {
+        if self.0.len() == MAX_LOCAL_ADDRS {
             self.0.pop_front();
         }
         self.0.push_back((number, ip));

@@ -4,8 +4,8 @@
 //! message ── step ──► probe its address ── step ──► probe the others ── echo ──► send it again
 //! ```
 //!
-//! Anything from the first address ends this. It was probed first, so on a path that is only slow,
-//! its echo comes first too.
+//! A step is a short wait. Any datagram from the first address cancels the failover. That address
+//! is probed first, so if the path is only slow, its echo also arrives first.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -17,14 +17,15 @@ use tokio::time::Instant;
 
 use super::{Path, PathTable};
 
-/// A step takes this long, plus twice the round trip of the address's last probe.
-const LEAST_STEP: Duration = Duration::from_millis(150);
-/// How long an echo may take.
+/// The shortest step. Twice the round trip of the address's last probe is added to it.
+const MIN_STEP: Duration = Duration::from_millis(150);
+/// How long to wait for an echo: the longest round trip that is supported.
 const LONGEST_ROUND_TRIP: Duration = Duration::from_secs(2);
 /// How many of the latest unanswered messages are sent again, and up to which length in bytes.
-const REPEATED: usize = 4;
-const REPEATED_LEN: usize = 4_096;
-/// How many addresses are watched at a time.
+const MAX_RESENT: usize = 4;
+const MAX_RESENT_LEN: usize = 4_096;
+/// How many addresses are watched at a time. With the two limits above, this bounds the messages
+/// that are kept for resending to 4 MiB.
 const MAX_WATCHES: usize = 256;
 
 /// The wait for an answer from one address.
@@ -40,13 +41,17 @@ pub(super) struct Watch {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
+    /// A message was sent, and has no answer yet.
     Sent,
+    /// Its address was probed.
     Probed,
+    /// The peer's other addresses were probed.
     Searching,
 }
 
 impl PathTable {
-    /// A message is being sent. True if that has changed [`next_due`](Self::next_due).
+    /// Starts or extends the wait for an answer to a message that is being sent. Returns true if
+    /// that has changed [`next_due`](Self::next_due).
     pub(crate) fn expect_answer(
         &mut self,
         path: Path,
@@ -54,8 +59,8 @@ impl PathTable {
         message: &Bytes,
         now: Instant,
     ) -> bool {
-        // The peer watches its own request.
-        let is_reply = to.reply_path().is_some_and(|it| to.addrs().contains(&it.remote()));
+        // A reply needs no watch, because the peer watches its own request.
+        let is_reply = to.reply_path().is_some_and(|reply| to.addrs().contains(&reply.remote()));
         if is_reply || self.alternatives(to, path.addr, now).next().is_none() {
             return false;
         }
@@ -71,9 +76,9 @@ impl PathTable {
             let (to, unanswered) = (to.clone(), VecDeque::new());
             Watch { path, to, unanswered, since: now, stage: Stage::Sent, due }
         });
-        // All messages of a watch are for one node, even if an address changes hands.
-        if message.len() <= REPEATED_LEN && watch.to.node_id() == to.node_id() {
-            if watch.unanswered.len() == REPEATED {
+        // Keep only messages for the watch's node. The address may have passed to another one.
+        if message.len() <= MAX_RESENT_LEN && watch.to.node_id() == to.node_id() {
+            if watch.unanswered.len() == MAX_RESENT {
                 watch.unanswered.pop_front();
             }
             watch.unanswered.push_back(message.clone());
@@ -111,14 +116,14 @@ impl PathTable {
         probes
     }
 
-    /// A probe to `addr` was answered. Returns the messages to send again, which now go there.
+    /// Handles an echo from `addr`. Returns the unanswered messages, which are now resent there.
     pub(crate) fn echoed(&mut self, addr: SocketAddr, now: Instant) -> Vec<(Destination, Bytes)> {
         let Some(state) = self.addrs.get_mut(&addr) else { return Vec::new() };
         let Some(probed) = state.probed.take() else { return Vec::new() };
         state.round_trip = now.saturating_duration_since(probed).min(LONGEST_ROUND_TRIP);
         self.heard(addr, now);
         let is_waiting =
-            |it: &&Watch| it.stage == Stage::Searching && it.to.addrs().contains(&addr);
+            |watch: &&Watch| watch.stage == Stage::Searching && watch.to.addrs().contains(&addr);
         let silent = self.watches.values().find(is_waiting).map(|watch| watch.path.addr);
         let Some(watch) = silent.and_then(|silent| self.watches.remove(&silent)) else {
             return Vec::new();
@@ -130,8 +135,9 @@ impl PathTable {
         watch.unanswered.into_iter().map(|message| (watch.to.clone(), message)).collect()
     }
 
-    /// A push gets no reply. So one unanswered message is worth a probe only if its address has
-    /// never been heard from, or if its whole family has been silent since.
+    /// Whether the silence is worth a probe. A push gets no reply, so a single unanswered message
+    /// counts only if its address has never been heard from, or its whole family has been silent
+    /// since.
     fn is_suspicious(&self, watch: &Watch) -> bool {
         let addr = watch.path.addr;
         self.addrs.peek(&addr).is_none_or(|state| state.heard.is_none() || state.unanswered > 1)
@@ -139,7 +145,7 @@ impl PathTable {
     }
 
     fn step(&self, addr: SocketAddr) -> Duration {
-        LEAST_STEP + self.addrs.peek(&addr).map_or(Duration::ZERO, |state| state.round_trip * 2)
+        MIN_STEP + self.addrs.peek(&addr).map_or(Duration::ZERO, |state| state.round_trip * 2)
     }
 
     fn alternatives(
@@ -149,7 +155,7 @@ impl PathTable {
         now: Instant,
     ) -> impl Iterator<Item = Path> {
         let others = to.addrs().iter().copied().filter(move |addr| {
-            *addr != current && self.family_may_try(*addr, now) && !self.is_rejected(*addr, now)
+            *addr != current && self.family_may_try(*addr, now) && !self.is_unroutable(*addr, now)
         });
         others.filter_map(|addr| Some(Path { socket: self.local_for(addr)?, addr, source: None }))
     }

@@ -5,20 +5,20 @@ use std::net::SocketAddr;
 use chitchat_transport::AddressFamily;
 use tokio::time::Instant;
 
-use super::RETRY_REJECTED_AFTER;
+use super::RETRY_UNROUTABLE_AFTER;
 
-/// If this many different addresses in a row are unreachable and none works, the family has no
-/// route.
-const PROVEN_BY: usize = 3;
+/// A family counts as unroutable when this many different addresses in a row have no route.
+const UNROUTABLE_ADDRS_TO_BLOCK: usize = 3;
 
 #[derive(Debug, Default)]
 struct Family {
-    /// Different addresses that were rejected since the family last worked.
-    rejected: Vec<SocketAddr>,
+    /// The distinct addresses that had no route since the family last worked.
+    unroutable: Vec<SocketAddr>,
     /// The family does not work. One datagram may be tried after this time.
     blocked_until: Option<Instant>,
     heard: Option<Instant>,
-    /// Nothing has arrived since a message that had to be repeated at another address.
+    /// A message had to be resent to another address, and nothing has arrived over this family
+    /// since it was first sent.
     is_silent: bool,
 }
 
@@ -57,7 +57,8 @@ impl Families {
         self.get(addr).heard
     }
 
-    /// `addr` has not answered `since` then, although another address of its node has.
+    /// Records that `addr` has not answered since `since`, although another address of its node
+    /// has.
     pub(super) fn fell_silent(&mut self, addr: SocketAddr, since: Instant) {
         let family = self.of(addr);
         family.is_silent = family.heard < Some(since);
@@ -67,12 +68,12 @@ impl Families {
         self.get(addr).is_silent
     }
 
-    /// Call this before sending to `addr`. If the family is suspended, this is the datagram that
-    /// tries it.
+    /// Call this before sending to `addr`. If the family is blocked, this datagram is its one
+    /// retry, and the block is renewed.
     pub(super) fn tried(&mut self, addr: SocketAddr, now: Instant) {
         let family = self.of(addr);
         if !addr.ip().is_loopback() && family.blocked_until.is_some() {
-            family.blocked_until = Some(now + RETRY_REJECTED_AFTER);
+            family.blocked_until = Some(now + RETRY_UNROUTABLE_AFTER);
         }
     }
 
@@ -81,23 +82,25 @@ impl Families {
             return;
         }
         let family = self.of(addr);
-        family.rejected.clear();
+        family.unroutable.clear();
         if family.blocked_until.take().is_some() {
             tracing::info!(family = %AddressFamily::of(addr), "udp: address family works again");
         }
     }
 
+    /// Records that the operating system has no route to `addr`, or none for its `whole_family`.
     pub(super) fn rejected(&mut self, addr: SocketAddr, whole_family: bool, now: Instant) {
         if addr.ip().is_loopback() {
             return;
         }
         let family = self.of(addr);
-        if family.rejected.len() < PROVEN_BY && !family.rejected.contains(&addr) {
-            family.rejected.push(addr);
+        if family.unroutable.len() < UNROUTABLE_ADDRS_TO_BLOCK && !family.unroutable.contains(&addr)
+        {
+            family.unroutable.push(addr);
         }
-        if whole_family || family.rejected.len() >= PROVEN_BY {
-            let known = family.blocked_until.replace(now + RETRY_REJECTED_AFTER).is_some();
-            if !known {
+        if whole_family || family.unroutable.len() >= UNROUTABLE_ADDRS_TO_BLOCK {
+            let was_blocked = family.blocked_until.replace(now + RETRY_UNROUTABLE_AFTER).is_some();
+            if !was_blocked {
                 tracing::info!(
                     family = %AddressFamily::of(addr),
                     "udp: this host cannot reach addresses of this family: trying again twice a \

@@ -1,9 +1,9 @@
 //! Chooses an address of a destination for each datagram.
 //!
-//! UDP does not say whether a peer is there. So the choice depends on which addresses have sent
-//! something, how long they have been silent, and what the operating system rejects. This is
-//! remembered for a limited number of addresses, and only for those to which this node has sent
-//! something, so that strangers cannot push peers out.
+//! UDP does not say whether a peer is reachable. So the choice depends on which addresses have sent
+//! something, how long they have been silent, and which ones have no route. The table is bounded.
+//! It holds only addresses to which this node has sent something, so that strangers cannot evict
+//! peers.
 
 mod arrivals;
 mod failover;
@@ -24,18 +24,18 @@ use lru::LruCache;
 use tokio::time::Instant;
 
 /// Enough for the largest clusters with several addresses per node. About 2 MiB when full.
-const REMEMBERED_ADDRS: usize = 16_384;
-const REMEMBERED_PEERS: usize = 8_192;
+const MAX_ADDRS: usize = 16_384;
+const MAX_PEERS: usize = 8_192;
 
-/// For peers that answer no probes, an address counts as silent after this many messages without a reply ...
-const QUIET_AFTER_SENDS: u32 = 3;
-/// ... if the first of them was sent this long ago. Gossip is answered within a round trip, and a
-/// restart takes about this long.
-const QUIET_AFTER: Duration = Duration::from_secs(3);
-/// How long a received message counts for its address.
-const HEARD_COUNTS_FOR: Duration = Duration::from_secs(60);
-/// How long to wait before trying an address again that the operating system has rejected.
-const RETRY_REJECTED_AFTER: Duration = Duration::from_secs(30);
+/// The fallback for peers that answer no probes: an address counts as silent after this many
+/// unanswered messages, if the first of them is [`SILENT_AFTER`] old.
+const SILENT_AFTER_SENDS: u32 = 3;
+/// Gossip is answered within a round trip, but a restart of the peer takes about this long.
+const SILENT_AFTER: Duration = Duration::from_secs(3);
+/// How long an address counts as working after a message has arrived from it.
+const HEARD_LATELY_FOR: Duration = Duration::from_secs(60);
+/// How long to avoid an address for which the operating system has no route.
+const RETRY_UNROUTABLE_AFTER: Duration = Duration::from_secs(30);
 /// Minimum time between two reports about an address, unless it was heard from in between.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -50,7 +50,7 @@ pub(crate) struct Path {
 
 /// What to do about an unreachable address.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Trouble {
+pub(crate) struct Unreachable {
     /// The node that should be there.
     pub(crate) node_id: Option<Arc<str>>,
     /// Whether to report it to the node now.
@@ -63,13 +63,13 @@ struct AddrState {
     heard: Option<Instant>,
     /// It was unreachable, and has sent nothing since.
     failed: bool,
-    rejected_until: Option<Instant>,
+    unroutable_until: Option<Instant>,
     reported: Option<Instant>,
-    /// Watched messages since it was last heard from.
+    /// Messages with a [`Watch`] that were sent since it was last heard from.
     unanswered: u8,
     /// When the probe was sent whose echo is awaited.
     probed: Option<Instant>,
-    /// Of the last probe.
+    /// The round trip of the last echoed probe.
     round_trip: Duration,
 }
 
@@ -112,8 +112,9 @@ impl PathTable {
 
     /// The address for a message that is sent now; `None` if no address can be used.
     pub(crate) fn choose(&mut self, to: &Destination, now: Instant) -> Option<Path> {
-        if let Some(path) = self.way_back(to) {
-            // A plain reply goes to any source address, even a forged one. Do not remember it.
+        if let Some(path) = self.reply_path(to) {
+            // A destination without addresses is a plain reply, which may go to a forged source. Do
+            // not remember that address.
             if !to.addrs().is_empty() {
                 self.note_sent(path.addr, to);
             }
@@ -125,11 +126,11 @@ impl PathTable {
             .copied()
             .filter(|addr| self.local_for(*addr).is_some() && self.family_may_try(*addr, now))
             .collect();
-        // Use recently rejected addresses only if there are no others.
-        if usable.iter().any(|addr| !self.is_rejected(*addr, now)) {
-            usable.retain(|addr| !self.is_rejected(*addr, now));
+        // Use addresses that recently had no route only if there are no others.
+        if usable.iter().any(|addr| !self.is_unroutable(*addr, now)) {
+            usable.retain(|addr| !self.is_unroutable(*addr, now));
         }
-        // What has broken the path to one peer has probably broken others of its family.
+        // Avoid a silent family: what broke the path to one peer has probably broken others too.
         if usable.iter().any(|addr| !self.families.is_silent(*addr) && !self.has_failed(*addr)) {
             usable.retain(|addr| !self.families.is_silent(*addr));
         }
@@ -150,7 +151,7 @@ impl PathTable {
         if let Some(state) = self.addrs.get_mut(&addr) {
             state.heard = Some(now);
             state.failed = false;
-            state.rejected_until = None;
+            state.unroutable_until = None;
             state.reported = None;
             state.unanswered = 0;
         }
@@ -162,26 +163,26 @@ impl PathTable {
         self.families.works(addr);
     }
 
-    /// The operating system rejects `addr`. `whole_family` says whether it does not support the
-    /// address family at all.
+    /// Records that the operating system has no route to `addr`. With `whole_family`, it does not
+    /// support the address family at all.
     pub(crate) fn rejected(
         &mut self,
         addr: SocketAddr,
         whole_family: bool,
         now: Instant,
-    ) -> Trouble {
+    ) -> Unreachable {
         self.families.rejected(addr, whole_family, now);
         if let Some(state) = self.addrs.get_mut(&addr) {
-            state.rejected_until = Some(now + RETRY_REJECTED_AFTER);
+            state.unroutable_until = Some(now + RETRY_UNROUTABLE_AFTER);
         }
         self.failed(addr, now)
     }
 
     /// `addr` was unreachable.
-    pub(crate) fn failed(&mut self, addr: SocketAddr, now: Instant) -> Trouble {
+    pub(crate) fn failed(&mut self, addr: SocketAddr, now: Instant) -> Unreachable {
         let Some(state) = self.addrs.get_mut(&addr) else {
-            // It has been forgotten, or this node has never sent to it, and the error is forged.
-            return Trouble { node_id: None, report: false };
+            // Either the address was evicted, or the error is forged: this node never sent there.
+            return Unreachable { node_id: None, report: false };
         };
         state.failed = true;
         let report = state
@@ -190,10 +191,10 @@ impl PathTable {
         if report {
             state.reported = Some(now);
         }
-        Trouble { node_id: state.node_id.clone(), report }
+        Unreachable { node_id: state.node_id.clone(), report }
     }
 
-    fn way_back(&self, to: &Destination) -> Option<Path> {
+    fn reply_path(&self, to: &Destination) -> Option<Path> {
         let path = to.reply_path()?;
         let (socket, source) = self.arrivals.resolve(path.token());
         let local = self.locals.get(socket)?;
@@ -202,8 +203,8 @@ impl PathTable {
         (local.is_ipv4() == addr.is_ipv4() && !gone).then_some(Path { socket, addr, source })
     }
 
-    /// The socket for an address: of the same family, and bound to loopback only if the address is
-    /// loopback, if there is such a socket.
+    /// Picks a socket of the same family as `addr`. Prefers one that is bound to a wildcard, or to
+    /// loopback exactly if `addr` is loopback.
     fn local_for(&self, addr: SocketAddr) -> Option<usize> {
         let suits = |local: &SocketAddr| {
             local.ip().is_unspecified() || local.ip().is_loopback() == addr.ip().is_loopback()
@@ -219,9 +220,9 @@ impl PathTable {
         self.families.may_try(addr, now) || self.heard_lately(addr, now)
     }
 
-    fn is_rejected(&self, addr: SocketAddr, now: Instant) -> bool {
+    fn is_unroutable(&self, addr: SocketAddr, now: Instant) -> bool {
         let state = self.addrs.peek(&addr);
-        state.and_then(|state| state.rejected_until).is_some_and(|until| now < until)
+        state.and_then(|state| state.unroutable_until).is_some_and(|until| now < until)
     }
 
     fn choose_among(
@@ -247,12 +248,16 @@ impl PathTable {
             peer.unanswered = 0;
             peer.waiting_since = None;
         }
-        let quiet = peer.unanswered >= QUIET_AFTER_SENDS
+        let is_silent = peer.unanswered >= SILENT_AFTER_SENDS
             && peer
                 .waiting_since
-                .is_some_and(|since| now.saturating_duration_since(since) >= QUIET_AFTER);
-        let better_known = heard.is_none() && usable.iter().any(|a| self.heard_lately(*a, now));
-        if quiet || better_known || self.has_failed(peer.current) || !usable.contains(&peer.current)
+                .is_some_and(|since| now.saturating_duration_since(since) >= SILENT_AFTER);
+        let heard_from_another =
+            heard.is_none() && usable.iter().any(|addr| self.heard_lately(*addr, now));
+        if is_silent
+            || heard_from_another
+            || self.has_failed(peer.current)
+            || !usable.contains(&peer.current)
         {
             let next = self.next_choice(usable, &peer, to, now);
             if let Some(next) = next.filter(|next| *next != peer.current) {
@@ -264,7 +269,7 @@ impl PathTable {
         peer.waiting_since.get_or_insert(now);
         let current = peer.current;
         self.peers.put(key, peer);
-        if self.peers.len() > REMEMBERED_PEERS {
+        if self.peers.len() > MAX_PEERS {
             self.peers.pop_lru();
         }
         usable.contains(&current).then_some(current)
@@ -320,7 +325,7 @@ impl PathTable {
 
     fn heard_lately(&self, addr: SocketAddr, now: Instant) -> bool {
         self.heard_at(addr)
-            .is_some_and(|heard| now.saturating_duration_since(heard) < HEARD_COUNTS_FOR)
+            .is_some_and(|heard| now.saturating_duration_since(heard) < HEARD_LATELY_FOR)
     }
 
     fn has_failed(&self, addr: SocketAddr) -> bool {
@@ -334,7 +339,7 @@ impl PathTable {
         {
             state.node_id = Some(Arc::clone(node_id));
         }
-        if self.addrs.len() > REMEMBERED_ADDRS {
+        if self.addrs.len() > MAX_ADDRS {
             self.addrs.pop_lru();
         }
     }

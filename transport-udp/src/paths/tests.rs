@@ -126,14 +126,14 @@ fn an_unreachable_address_gives_way_at_once_and_is_reported_once() {
     let now = Instant::now();
     assert_eq!(table.pick(&peer(), now), Some(addr(V4)));
     let node_id = Some("peer".into());
-    assert_eq!(table.failed(addr(V4), now), Trouble { node_id: node_id.clone(), report: true });
+    assert_eq!(table.failed(addr(V4), now), Unreachable { node_id: node_id.clone(), report: true });
     assert!(!table.failed(addr(V4), now + secs(9)).report);
     assert!(table.failed(addr(V4), now + secs(10)).report);
     assert_eq!(table.pick(&peer(), now), Some(addr(V6)));
     table.heard(addr(V4), now + secs(11));
     assert!(table.failed(addr(V4), now + secs(12)).report, "it was back in between");
     let stranger = table.failed(addr("203.0.113.1:1"), now);
-    assert_eq!(stranger, Trouble { node_id: None, report: false });
+    assert_eq!(stranger, Unreachable { node_id: None, report: false });
 }
 
 #[test]
@@ -219,7 +219,7 @@ fn what_is_remembered_is_bounded() {
             [1, 2].map(|port| SocketAddr::new(Ipv4Addr::from(n | 0x0a00_0000).into(), port));
         table.choose(&Destination::node(n.to_string(), addrs), now);
     }
-    assert_eq!((table.addrs.len(), table.peers.len()), (REMEMBERED_ADDRS, REMEMBERED_PEERS));
+    assert_eq!((table.addrs.len(), table.peers.len()), (MAX_ADDRS, MAX_PEERS));
 }
 
 const MILLI: Duration = Duration::from_millis(1);

@@ -1,5 +1,5 @@
-//! Learns at which local address a datagram arrived, and chooses from which one a datagram leaves
-//! (`IP_PKTINFO` in ip(7), and RFC 3542, section 6).
+//! Reads the local address at which a datagram arrived, and sets the one from which a datagram
+//! leaves (`IP_PKTINFO` in ip(7), and RFC 3542, section 6).
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{IpAddr, SocketAddr};
