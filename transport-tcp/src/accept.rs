@@ -11,27 +11,28 @@ use chitchat_transport::errno::{Class, classify};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 
-use crate::greeting::welcome;
+use crate::greeting::greet_client;
 use crate::socket::{self, prepare};
 use crate::transport::Tcp;
 
-/// How long to wait after an error that prevents accepting connections.
-const PAUSE: Duration = Duration::from_millis(100);
+/// The wait after the second `accept` error in a row. It doubles up to [`LONGEST_PAUSE`], so that a
+/// lasting error does not make the loop spin.
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// After this many errors in a row, the socket is reopened.
-const REOPEN_AFTER: u32 = 5;
+const REOPEN_AFTER_ERRORS: u32 = 5;
 
 /// A socket that is listened on.
 #[derive(Debug)]
 pub(crate) struct Listener {
     pub(crate) local: SocketAddr,
     socket: TcpListener,
-    // Dropped after the socket.
+    // Declared last, so that the socket counts as open until it is really closed.
     open: OpenSocket,
 }
 
 impl Listener {
-    /// Listens on an address of the configuration. Port 0 becomes one that is free.
+    /// Listens on a configured address. With port 0, the system picks a free port.
     pub(crate) fn open(addr: SocketAddr, sockets: &OpenSockets) -> io::Result<Self> {
         let socket = socket::listen(addr)?;
         let local = canonical(socket.local_addr()?);
@@ -41,14 +42,14 @@ impl Listener {
 
 /// Accepts connections on one socket until the transport closes.
 pub(crate) async fn listen(hub: Arc<Hub<Tcp>>, listener: Listener) {
-    // Fields are dropped in reverse order.
+    // Locals are dropped in reverse order, so `socket` closes before `_open` reports that.
     let Listener { local, open: _open, mut socket } = listener;
-    let mut in_a_row = 0;
+    let mut consecutive_errors = 0;
     loop {
         let error = match socket.accept().await {
             Ok((stream, addr)) => {
-                in_a_row = 0;
-                take_in(&hub, stream, canonical(addr), local);
+                consecutive_errors = 0;
+                admit(&hub, stream, canonical(addr), local);
                 continue;
             }
             Err(error) => error,
@@ -58,27 +59,27 @@ pub(crate) async fn listen(hub: Arc<Hub<Tcp>>, listener: Listener) {
             continue;
         }
         hub.sink.os_failure(&failure);
-        // An error of one connection says nothing about the next one.
-        in_a_row += 1;
-        if in_a_row > 1 {
-            sleep(pause(in_a_row)).await;
+        // Do not wait after the first error: it may concern only that one connection.
+        consecutive_errors += 1;
+        if consecutive_errors > 1 {
+            sleep(pause(consecutive_errors)).await;
         }
-        if failure.class != Class::Local && in_a_row >= REOPEN_AFTER {
-            socket = reopened(&hub, socket, local).await;
-            in_a_row = 0;
+        if failure.class != Class::Local && consecutive_errors >= REOPEN_AFTER_ERRORS {
+            socket = reopen(&hub, socket, local).await;
+            consecutive_errors = 0;
         }
     }
 }
 
-fn pause(in_a_row: u32) -> Duration {
-    PAUSE.saturating_mul(1 << in_a_row.saturating_sub(2).min(10)).min(LONGEST_PAUSE)
+fn pause(consecutive_errors: u32) -> Duration {
+    FIRST_PAUSE.saturating_mul(1 << consecutive_errors.saturating_sub(2).min(10)).min(LONGEST_PAUSE)
 }
 
-/// Listens on the same address with another socket, as soon as that is possible.
-async fn reopened(hub: &Hub<Tcp>, broken: TcpListener, local: SocketAddr) -> TcpListener {
-    // It keeps the address until it is dropped.
+/// Replaces a broken listening socket, and retries until the address can be bound.
+async fn reopen(hub: &Hub<Tcp>, broken: TcpListener, local: SocketAddr) -> TcpListener {
+    // The old socket occupies the address until it is dropped.
     drop(broken);
-    let mut in_a_row = 1;
+    let mut consecutive_errors = 1;
     loop {
         match socket::listen(local) {
             Ok(socket) => {
@@ -88,12 +89,13 @@ async fn reopened(hub: &Hub<Tcp>, broken: TcpListener, local: SocketAddr) -> Tcp
             }
             Err(error) => hub.sink.os_failure(&classify(&error)),
         }
-        in_a_row += 1;
-        sleep(pause(in_a_row)).await;
+        consecutive_errors += 1;
+        sleep(pause(consecutive_errors)).await;
     }
 }
 
-fn take_in(hub: &Arc<Hub<Tcp>>, stream: TcpStream, addr: SocketAddr, local: SocketAddr) {
+/// Starts the handshake with a new client, unless the limits on handshakes reject it.
+fn admit(hub: &Arc<Hub<Tcp>>, stream: TcpStream, addr: SocketAddr, local: SocketAddr) {
     // A TCP client has proved its address by connecting.
     let Verdict::Accept(place) = hub.judge(addr, true) else { return };
     if let Err(error) = prepare(&stream, hub.config.keep_alive) {
@@ -101,7 +103,8 @@ fn take_in(hub: &Arc<Hub<Tcp>>, stream: TcpStream, addr: SocketAddr, local: Sock
     }
     let shared = Arc::clone(hub);
     hub.welcome(addr, place, async move {
-        welcome(stream, &shared.protocol.security, &Tcp::preface(&shared.own_id, local), addr).await
+        greet_client(stream, &shared.protocol.security, &Tcp::preface(&shared.own_id, local), addr)
+            .await
     });
 }
 

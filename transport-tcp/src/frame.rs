@@ -9,13 +9,13 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use chitchat_transport::connections::{CloseCode, MESSAGE_LIMIT};
 
-/// Maximum length of a frame's content.
+/// Maximum length of a frame's content. It bounds how long a short message waits for a long one.
 pub(crate) const FRAME_LIMIT: usize = 16 << 10;
 /// Kind and length.
 pub(crate) const HEADER: usize = 3;
-/// Length of a whole long message, in its first frame.
-const WHOLE_LEN: usize = 4;
-/// Maximum length of an explanation, in both directions.
+/// Size of the field that gives a long message's total length, in its first frame.
+const TOTAL_LEN_SIZE: usize = 4;
+/// Maximum length of the reason in a goodbye frame, sent or received.
 pub(crate) const REASON_LIMIT: usize = 512;
 
 const MESSAGE: u8 = 0;
@@ -32,15 +32,15 @@ pub(crate) enum Received {
     Message(Bytes),
     /// A part of a long message that is still incomplete. `first` is true for its first part.
     Part { first: bool },
-    /// The peer closes the connection. The explanation is from the peer, and may be anything.
+    /// The peer closes the connection. `reason` is untrusted, and may hold any bytes.
     Goodbye { code: Option<CloseCode>, reason: Bytes },
-    /// The peer wants to know whether we are there.
+    /// The peer asks whether this node is still reachable.
     Ping,
     /// The answer to a ping.
     Pong,
 }
 
-/// The bytes are not frames. What follows cannot be decoded either.
+/// The bytes are not valid frames. The rest of the stream cannot be decoded either.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Malformed {
     #[error("a frame of an unknown kind")]
@@ -83,11 +83,11 @@ impl Decoder {
         }
         input.advance(HEADER);
         let content = input.split_to(len);
-        self.take(kind, &content).map(Some)
+        self.decode(kind, &content).map(Some)
     }
 
-    /// Copies the content. A slice would keep the whole receive buffer in memory.
-    fn take(&mut self, kind: u8, mut content: &[u8]) -> Result<Received, Malformed> {
+    /// Decodes one frame. Copies the content, because a slice would pin the whole receive buffer.
+    fn decode(&mut self, kind: u8, mut content: &[u8]) -> Result<Received, Malformed> {
         match kind {
             MESSAGE => Ok(Received::Message(Bytes::copy_from_slice(content))),
             BEGIN => {
@@ -189,9 +189,9 @@ impl LongMessage {
     /// Writes the next frame. True if it was the last one.
     pub(crate) fn put_next(&mut self, out: &mut BytesMut) -> bool {
         if self.rest.len() == self.whole.len() {
-            // No message is that long.
+            // Messages are far shorter than 4 GiB, so the length always fits.
             let len = u32::try_from(self.whole.len()).unwrap_or(u32::MAX).to_be_bytes();
-            let part = self.rest.split_to((FRAME_LIMIT - WHOLE_LEN).min(self.rest.len()));
+            let part = self.rest.split_to((FRAME_LIMIT - TOTAL_LEN_SIZE).min(self.rest.len()));
             put(out, BEGIN, &[&len, &part]);
         } else {
             let part = self.rest.split_to(FRAME_LIMIT.min(self.rest.len()));

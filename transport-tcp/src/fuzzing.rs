@@ -27,7 +27,7 @@ pub enum Frame {
         /// The peer's explanation.
         reason: Bytes,
     },
-    /// The peer wants to know whether we are there.
+    /// The peer asks whether this node is still reachable.
     Ping,
     /// The answer to a ping.
     Pong,
@@ -42,7 +42,7 @@ impl Frames {
     ///
     /// # Errors
     ///
-    /// Why the bytes are no frames.
+    /// Why the bytes are not valid frames.
     pub fn next(&mut self, input: &mut BytesMut) -> Result<Option<Frame>, String> {
         let received = self.0.next(input).map_err(|malformed| malformed.to_string())?;
         Ok(received.map(|received| match received {
@@ -87,11 +87,11 @@ pub fn write_other(out: &mut BytesMut, frame: &Frame) {
     }
 }
 
-/// Takes a preface off what has come, if it is there: the node id and the port.
+/// Removes a preface from `input` if it is complete, and returns its node id and port.
 ///
 /// # Errors
 ///
-/// If it is no preface.
+/// If the bytes are not a preface.
 pub fn read_preface(input: &mut BytesMut) -> Result<Option<(Arc<str>, u16)>, String> {
     let preface = Preface::decode(input).map_err(|error| error.to_string())?;
     Ok(preface.map(|preface| (preface.node_id, preface.listens_on)))

@@ -20,10 +20,11 @@ use crate::security::{Security, alert};
 use crate::stream::Stream;
 use crate::transport::Tcp;
 
-/// How long to read on after a rejection, so that no reset discards the explanation.
+/// How long to keep reading after we have rejected a peer. Closing with unread bytes would send a
+/// reset, which discards our explanation.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// The connection itself failed.
+/// Converts an I/O error during the dial or the greeting.
 pub(crate) fn broken(error: &io::Error) -> ConnectError {
     if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) {
         return ConnectError::Gone;
@@ -48,8 +49,8 @@ pub(crate) async fn greet(
     // be read.
     let sent = write(&mut secured.stream, &own.encode()).await;
     let mut input = BytesMut::new();
-    let theirs = match read_preface(&mut secured.stream, &mut input, true).await {
-        Ok(theirs) => theirs,
+    let peer_preface = match read_preface(&mut secured.stream, &mut input, true).await {
+        Ok(peer_preface) => peer_preface,
         Err(failed) => {
             return Err(match sent {
                 Err(error) if matches!(failed, ConnectError::Gone) => broken(&error),
@@ -57,7 +58,7 @@ pub(crate) async fn greet(
             });
         }
     };
-    let (mut stream, node) = secured.introduce(theirs.node_id)?;
+    let (mut stream, node) = secured.verify_claim(peer_preface.node_id)?;
     if let Some(expected) = expected
         && expected != node.node_id()
     {
@@ -68,7 +69,7 @@ pub(crate) async fn greet(
 }
 
 /// Greets a peer that has dialled us.
-pub(crate) async fn welcome(
+pub(crate) async fn greet_client(
     stream: TcpStream,
     security: &Security,
     own: &Preface,
@@ -76,13 +77,13 @@ pub(crate) async fn welcome(
 ) -> Result<Established<Tcp>, ConnectError> {
     let mut secured = security.accept(stream).await?;
     let mut input = BytesMut::new();
-    let theirs = read_preface(&mut secured.stream, &mut input, false).await?;
-    let (mut stream, node) = secured.introduce(theirs.node_id)?;
+    let peer_preface = read_preface(&mut secured.stream, &mut input, false).await?;
+    let (mut stream, node) = secured.verify_claim(peer_preface.node_id)?;
     write(&mut stream, &own.encode()).await.map_err(|error| broken(&error))?;
     let mut remote = addr;
-    if theirs.listens_on != 0 {
-        // Its listening address. The connection comes from another port.
-        remote.set_port(theirs.listens_on);
+    if peer_preface.listens_on != 0 {
+        // Record the peer's listening port. The connection comes from an ephemeral one.
+        remote.set_port(peer_preface.listens_on);
     }
     Ok(Established { node, dialled: None, wire: TcpWire::new(remote), stream: (stream, input) })
 }
@@ -152,25 +153,26 @@ pub(crate) async fn send_goodbye(stream: &mut Stream, code: CloseCode, reason: &
         stream.shutdown().await?;
         drain(stream).await
     };
-    // It may not be listening.
+    // Best effort: the peer may not be reading.
     let _ = timeout(LINGER, sending).await;
 }
 
-/// Reads until the other end closes. Closing earlier would send a reset, which discards data on its
-/// way to the other end.
+/// Reads and discards until the peer closes. Closing earlier would send a reset, which discards the
+/// data that the peer has not read yet.
 pub(crate) async fn drain(stream: &mut (impl AsyncReadExt + Unpin)) -> io::Result<()> {
     let mut sink = [0; 1_024];
     while stream.read(&mut sink).await? > 0 {}
     Ok(())
 }
 
-/// The same for a connection on which TLS has failed.
+/// Shuts down and [drains](drain) a connection whose TLS handshake has failed, so that the alert
+/// arrives.
 #[cfg(feature = "tls")]
 pub(crate) async fn linger(mut stream: TcpStream) {
     let closed = async {
         stream.shutdown().await?;
         drain(&mut stream).await
     };
-    // It may not be listening.
+    // Best effort: the peer may not be reading.
     let _ = timeout(LINGER, closed).await;
 }

@@ -17,7 +17,7 @@ use bytes::{BufMut, BytesMut};
 
 const MAGIC: [u8; 6] = [0xc8, 0x17, b'T', b'C', b'P', 1];
 /// Length without the node id.
-const FIXED: usize = 9;
+const FIXED_LEN: usize = 9;
 /// The length is sent in one byte.
 pub(crate) const MAX_NODE_ID_LEN: usize = 255;
 
@@ -26,7 +26,7 @@ pub(crate) const MAX_NODE_ID_LEN: usize = 255;
 pub(crate) struct Preface {
     /// Without TLS, this is only a claim.
     pub(crate) node_id: Arc<str>,
-    /// The listening port. An outgoing connection has another one.
+    /// The sender's listening port. The source port of an outgoing connection is a different one.
     pub(crate) listens_on: u16,
 }
 
@@ -37,7 +37,7 @@ pub(crate) struct NoPreface;
 
 impl Preface {
     pub(crate) fn encode(&self) -> BytesMut {
-        let mut out = BytesMut::with_capacity(FIXED + self.node_id.len());
+        let mut out = BytesMut::with_capacity(FIXED_LEN + self.node_id.len());
         out.put_slice(&MAGIC);
         out.put_u16(self.listens_on);
         // Longer ids were rejected when the transport was opened.
@@ -53,13 +53,13 @@ impl Preface {
         if input[..known] != MAGIC[..known] {
             return Err(NoPreface);
         }
-        let Some(fixed) = input.first_chunk::<FIXED>() else { return Ok(None) };
+        let Some(fixed) = input.first_chunk::<FIXED_LEN>() else { return Ok(None) };
         let [.., high, low, len] = *fixed;
         if len == 0 {
             return Err(NoPreface);
         }
-        let end = FIXED + usize::from(len);
-        let Some(id) = input.get(FIXED..end) else { return Ok(None) };
+        let end = FIXED_LEN + usize::from(len);
+        let Some(id) = input.get(FIXED_LEN..end) else { return Ok(None) };
         let node_id = std::str::from_utf8(id).map_err(|_| NoPreface)?.into();
         let listens_on = u16::from_be_bytes([high, low]);
         let _ = input.split_to(end);

@@ -46,8 +46,12 @@ impl Secured {
         }
     }
 
-    /// The node at the other end, which says that it is `claimed`. What it has proved has to agree.
-    pub(crate) fn introduce(self, claimed: Arc<str>) -> Result<(Stream, RemoteNode), ConnectError> {
+    /// Identifies the peer, whose preface has the node id `claimed`. With TLS, its certificate must
+    /// name the same node.
+    pub(crate) fn verify_claim(
+        self,
+        claimed: Arc<str>,
+    ) -> Result<(Stream, RemoteNode), ConnectError> {
         #[cfg(feature = "tls")]
         if let Some(proof) = self.proof {
             if proof.identity.node_id != claimed {
@@ -96,9 +100,9 @@ impl Security {
                     Ok(stream) => {
                         let role = PeerRole::Listener;
                         let expected = expected.map(|node_id| &**node_id);
-                        check(tls, stream.into(), role, expected, leaf_epoch).await
+                        verify_peer(tls, stream.into(), role, expected, leaf_epoch).await
                     }
-                    Err((error, stream)) => Err(failed(&error, stream, &rejection).await),
+                    Err((error, stream)) => Err(handshake_failed(&error, stream, &rejection).await),
                 }
             }
         }
@@ -120,19 +124,19 @@ impl Security {
                 let accepting = TlsAcceptor::from(Arc::new(config)).accept(stream);
                 match accepting.into_fallible().await {
                     Ok(stream) => {
-                        check(tls, stream.into(), PeerRole::Dialler, None, leaf_epoch).await
+                        verify_peer(tls, stream.into(), PeerRole::Dialler, None, leaf_epoch).await
                     }
-                    Err((error, stream)) => Err(failed(&error, stream, &rejection).await),
+                    Err((error, stream)) => Err(handshake_failed(&error, stream, &rejection).await),
                 }
             }
         }
     }
 }
 
-/// Accepts the other end if its certificate names a node of this cluster. Otherwise tells it the
-/// reason.
+/// Accepts the peer if its certificate names a node of this cluster. Otherwise sends it a goodbye
+/// with the reason.
 #[cfg(feature = "tls")]
-async fn check(
+async fn verify_peer(
     tls: &NodeTls,
     stream: TlsStream<TcpStream>,
     role: PeerRole,
@@ -153,13 +157,17 @@ async fn check(
 
 /// Handles a failed handshake. TLS has already sent an alert if necessary.
 #[cfg(feature = "tls")]
-async fn failed(error: &io::Error, stream: TcpStream, rejection: &RejectionSlot) -> ConnectError {
+async fn handshake_failed(
+    error: &io::Error,
+    stream: TcpStream,
+    rejection: &RejectionSlot,
+) -> ConnectError {
     linger(stream).await;
     if let Some(error) = rejection.take() {
         return ConnectError::Identity(error);
     }
     alert(error).unwrap_or_else(|| match tls_error(error) {
-        // This error does not reach a verifier.
+        // rustls calls no verifier if there is no certificate, so `rejection` is empty.
         Some(rustls::Error::NoCertificatesPresented) => {
             ConnectError::Identity(IdentityError::NoCertificate)
         }

@@ -35,7 +35,8 @@ pub(crate) fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
     TcpListener::from_std(socket.into())
 }
 
-/// Connects to `addr`, from the address that peers know if there is one.
+/// Connects to `addr`. Binds to the IP address of `local` unless that is a wildcard, so that the
+/// peer sees the address that we listen on.
 pub(crate) async fn connect(
     addr: SocketAddr,
     local: SocketAddr,
@@ -90,8 +91,8 @@ fn limit_unsent(socket: &SockRef<'_>) -> io::Result<()> {
     limit_buffer(socket)
 }
 
-/// Without that option, a small buffer limits what is ahead of a short message. It also limits the
-/// throughput of long links to 128 KiB per round trip.
+/// The fallback without `TCP_NOTSENT_LOWAT`: a small send buffer limits the bytes ahead of a short
+/// message. It also limits the throughput of long links to 128 KiB per round trip.
 fn limit_buffer(socket: &SockRef<'_>) -> io::Result<()> {
     socket.set_send_buffer_size(UNSENT_LIMIT as usize * 4)
 }

@@ -1,4 +1,4 @@
-//! The two transports, and what TCP implements for their connections.
+//! The plain and the TLS transport, and their implementation of [`Protocol`].
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -127,15 +127,15 @@ fn open_files() -> Option<u64> {
     None
 }
 
-/// Handshakes may take an eighth of all file descriptors. If clients could take all of them, the
-/// node would accept nobody any more, and would not even see the new client for which an old
-/// handshake should make room.
+/// Caps concurrent handshakes at an eighth of the process's file descriptors. If clients could use
+/// up all of them, `accept` would fail, and the node could not even see the new client for which it
+/// should evict an old handshake.
 fn max_handshakes(configured: usize, open_files: Option<u64>) -> usize {
     let limit = open_files.and_then(|files| usize::try_from(files / 8).ok());
     configured.min(limit.unwrap_or(usize::MAX).max(1))
 }
 
-/// What TCP implements for connections.
+/// The TCP state that all connections of a transport share.
 #[derive(Debug)]
 pub(crate) struct Tcp {
     pub(crate) security: Security,
@@ -202,8 +202,8 @@ impl Protocol for Tcp {
             broken(&error)
         })?;
         if stream.local_addr().is_ok_and(|own| own == addr) {
-            // Nobody listens there, and the connection ended up at our own port: a simultaneous
-            // open with ourselves (RFC 9293, section 3.5).
+            // Nothing listens there, and the system chose that same port as our source port. So we
+            // are connected to ourselves, by a simultaneous open (RFC 9293, section 3.5).
             return unreachable(UnreachableReason::Rejected);
         }
         hub.dial_answered(addr);

@@ -17,9 +17,9 @@ use crate::transport::Tcp;
 
 /// How long to wait for the peer to close after we have. Messages that it has already sent are
 /// still accepted.
-const CLOSES_WITHIN: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Runs until the connection ends. Returns the reason, and a message that could not be sent.
+/// Runs until the connection ends. Returns the reason, and the messages that were not sent.
 pub(crate) async fn drive(
     hub: Arc<Hub<Tcp>>,
     link: Arc<TcpLink>,
@@ -33,8 +33,8 @@ pub(crate) async fn drive(
         end = reader.run(&link, &hub) => Some(end),
         error = writer.run(&link, &hub) => {
             // The peer may have sent a goodbye before it closed.
-            let heard = timeout(CLOSES_WITHIN, reader.run(&link, &hub)).await;
-            Some(heard.unwrap_or(End::Lost(classify(&error).name)))
+            let peer_end = timeout(CLOSE_TIMEOUT, reader.run(&link, &hub)).await;
+            Some(peer_end.unwrap_or(End::Lost(classify(&error).name)))
         }
         () = link.wire.close_now.notified() => None,
     };
@@ -46,14 +46,14 @@ pub(crate) async fn drive(
     };
     if !matches!(end, End::Lost(_)) {
         let closed = async {
-            // The peer receives what was started, learns that nothing more follows, and closes its
-            // own end in order.
+            // Flush the frames that have left the queue, and shut down our direction, so that the
+            // peer can close cleanly.
             let _ = writer.end(None).await;
             if matches!(end, End::Orderly | End::RejectedByPeer(_)) {
                 reader.drain().await;
             }
         };
-        let _ = timeout(CLOSES_WITHIN, closed).await;
+        let _ = timeout(CLOSE_TIMEOUT, closed).await;
     }
     (end, unsent)
 }
@@ -81,5 +81,5 @@ where
             reader.drain().await;
         }
     };
-    let _ = timeout(CLOSES_WITHIN, closed).await;
+    let _ = timeout(CLOSE_TIMEOUT, closed).await;
 }

@@ -1,4 +1,4 @@
-//! One connection over TCP: what all tasks see of it, and its own task.
+//! One TCP connection: the state that tasks share, and the task that drives it.
 
 mod drive;
 mod read;
@@ -15,8 +15,8 @@ use tokio::time::Instant;
 
 pub(crate) use drive::drive;
 
-/// When nothing has come back for this long after something was sent, the peer is asked whether it
-/// is there (ping): not every message has an answer.
+/// A peer that is silent for this long after we have sent something gets a ping, because not every
+/// message has an answer. It is half of the 3 s after which a silent connection is closed.
 const PING_AFTER: Duration = Duration::from_millis(1_500);
 
 const PING_NONE: u8 = 0;
@@ -30,9 +30,9 @@ pub(crate) type TcpLink = Link<TcpWire>;
 #[derive(Debug)]
 pub(crate) struct TcpWire {
     remote: SocketAddr,
-    /// Something has left the queue but is not with the operating system yet.
+    /// Bytes have left the queue, but have not reached the operating system yet.
     writing: AtomicBool,
-    /// Whether a ping is to be sent, or was sent.
+    /// `PING_NONE`, `PING_DUE` or `PING_SENT`.
     ping: AtomicU8,
     pong_due: AtomicBool,
     /// The close code and explanation, if the connection is being closed.
@@ -53,8 +53,8 @@ impl TcpWire {
         }
     }
 
-    /// Whether a ping is to be sent now. True only once.
-    fn takes_ping(&self) -> bool {
+    /// Returns true if a ping is due, and marks it as sent.
+    fn take_due_ping(&self) -> bool {
         self.swap_ping(PING_DUE, PING_SENT)
     }
 
@@ -91,16 +91,17 @@ pub(crate) fn ping_if_silent(link: &TcpLink, now: Instant) {
     }
 }
 
-/// Any bytes have arrived.
+/// Records that bytes have arrived. Any bytes count as an answer.
 fn note_heard(link: &TcpLink) {
     link.confirm();
     link.unanswered.end();
     link.wire.ping.store(PING_NONE, Ordering::Relaxed);
 }
 
-/// The peer is gone without a goodbye.
-fn broken_off(link: &TcpLink, name: &'static str) -> End {
-    // It has dialled two addresses of this node at once, and this one has lost.
+/// Classifies a connection that the peer has closed without a goodbye.
+fn ended_abruptly(link: &TcpLink, name: &'static str) -> End {
+    // An accepted connection that never carried data is no failure: the peer has dialled two of our
+    // addresses at once, and dropped the slower one.
     let has_lost_race = link.dialled.is_none() && !link.is_confirmed();
     if has_lost_race { End::Orderly } else { End::Lost(name) }
 }

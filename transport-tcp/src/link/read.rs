@@ -16,11 +16,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::frame::{Decoder, FRAME_LIMIT, HEADER, Malformed, Received};
 use crate::greeting::drain;
-use crate::link::{TcpLink, broken_off, note_heard};
+use crate::link::{TcpLink, ended_abruptly, note_heard};
 use crate::transport::Tcp;
 
-/// A peer that is silent for this long in the middle of a message is given up.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// The connection is closed if the peer is silent for this long in the middle of a message.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The receiving side of a connection.
 #[derive(Debug)]
@@ -39,13 +39,13 @@ impl<R: AsyncRead + Unpin> Reader<R> {
     /// Receives messages until the connection ends. Dropping the future loses nothing.
     pub(super) async fn run(&mut self, link: &TcpLink, hub: &Hub<Tcp>) -> End {
         loop {
-            if let Err(end) = self.take_frames(link, hub).await {
+            if let Err(end) = self.handle_frames(link, hub).await {
                 return end;
             }
             match self.read().await {
                 Err(end) => return end,
-                Ok(Err(error)) => return broken_off(link, lost(&error)),
-                Ok(Ok(0)) => return broken_off(link, "closed without a word"),
+                Ok(Err(error)) => return ended_abruptly(link, failure_name(&error)),
+                Ok(Ok(0)) => return ended_abruptly(link, "closed without a word"),
                 Ok(Ok(_)) => note_heard(link),
             }
         }
@@ -65,14 +65,14 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         if is_idle {
             return Ok(reading.await);
         }
-        timeout(PATIENCE, reading).await.map_err(|_| End::Malformed("too slow"))
+        timeout(STALL_TIMEOUT, reading).await.map_err(|_| End::Malformed("too slow"))
     }
 
-    async fn take_frames(&mut self, link: &TcpLink, hub: &Hub<Tcp>) -> Result<(), End> {
+    async fn handle_frames(&mut self, link: &TcpLink, hub: &Hub<Tcp>) -> Result<(), End> {
         while let Some(received) = self.decoder.next(&mut self.input).map_err(malformed)? {
             match received {
                 Received::Message(message) => hub.deliver(link, message),
-                // Count it when it is complete.
+                // A long message counts against the rate once, when it is complete.
                 Received::Part { .. } => continue,
                 Received::Goodbye { code, reason } => {
                     return Err(End::closed_by_peer(code, &reason, link.dialled.is_some()));
@@ -83,7 +83,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
                 }
                 Received::Pong => {}
             }
-            spend(&link.bucket).await;
+            charge_rate_limit(&link.bucket).await;
         }
         if self.input.is_empty() {
             // An idle connection has no buffer.
@@ -93,14 +93,15 @@ impl<R: AsyncRead + Unpin> Reader<R> {
     }
 }
 
-/// Counts a message of the peer. If there are too many, reading pauses, and TCP slows the peer down.
-async fn spend(bucket: &SharedBucket) {
+/// Counts a message against the peer's rate. Above the rate, reading pauses, and TCP's flow control
+/// slows the peer down.
+async fn charge_rate_limit(bucket: &SharedBucket) {
     while let Err(wait) = bucket.take(Instant::now()) {
         sleep(wait.max(Duration::from_millis(1))).await;
     }
 }
 
-/// Reads into a buffer on the stack, so that a waiting connection has none.
+/// Reads through a buffer on the stack, so that an idle connection needs no buffer of its own.
 async fn read_some(half: &mut (impl AsyncRead + Unpin), input: &mut BytesMut) -> io::Result<usize> {
     poll_fn(|cx| {
         let mut buffer = [const { MaybeUninit::uninit() }; FRAME_LIMIT + HEADER];
@@ -117,7 +118,7 @@ fn malformed(error: Malformed) -> End {
     End::Malformed("malformed frames")
 }
 
-fn lost(error: &io::Error) -> &'static str {
+fn failure_name(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::ConnectionReset => "reset by the peer",
         io::ErrorKind::UnexpectedEof => "closed without a word",

@@ -18,7 +18,7 @@ use crate::transport::Tcp;
 
 /// Bytes passed to the operating system at a time. A new short message waits for at most this and
 /// one frame, besides what the operating system buffers.
-const BATCH: usize = FRAME_LIMIT;
+const BATCH_LEN: usize = FRAME_LIMIT;
 
 /// The sending side of a connection.
 #[derive(Debug)]
@@ -38,7 +38,8 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
     /// Sends queued messages while the connection lasts. Dropping the future loses nothing.
     pub(super) async fn run(&mut self, link: &TcpLink, hub: &Hub<Tcp>) -> io::Error {
         loop {
-            // Set this before a message leaves the queue, so that it is always accounted for.
+            // Set this before a message leaves the queue. Otherwise the connection would look
+            // flushed while that message is unsent.
             link.wire.writing.store(true, Ordering::Release);
             if self.out.is_empty() {
                 self.fill(link, hub);
@@ -50,28 +51,29 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
                 link.queue.filled.notified().await;
                 continue;
             }
-            if let Err(error) = self.hand_over(link).await {
+            if let Err(error) = self.write_out(link).await {
                 return error;
             }
         }
     }
 
+    /// Fills `out` with due pongs and pings, then short messages, then one frame of a long one.
     fn fill(&mut self, link: &TcpLink, hub: &Hub<Tcp>) {
         let counters = &hub.sink.counters;
         let count = |message_len| counters.sent(message_len);
         if link.wire.pong_due.swap(false, Ordering::Relaxed) {
             put_pong(&mut self.out);
         }
-        if link.wire.takes_ping() {
+        if link.wire.take_due_ping() {
             put_ping(&mut self.out);
         }
         let before = self.out.len();
-        while self.out.len() < BATCH {
+        while self.out.len() < BATCH_LEN {
             let Some(message) = link.queue.pop_small() else { break };
             put_message(&mut self.out, &message);
             count(message.len());
         }
-        if self.out.len() < BATCH {
+        if self.out.len() < BATCH_LEN {
             if self.long.is_none() {
                 self.long = link.queue.pop_bulk().map(LongMessage::new);
             }
@@ -87,10 +89,11 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
         }
     }
 
-    async fn hand_over(&mut self, link: &TcpLink) -> io::Result<()> {
+    async fn write_out(&mut self, link: &TcpLink) -> io::Result<()> {
         while !self.out.is_empty() {
             let (half, out) = (&mut self.half, &self.out);
-            let written = patiently(link, |cx| Pin::new(&mut *half).poll_write(cx, out)).await?;
+            let written =
+                track_blocking(link, |cx| Pin::new(&mut *half).poll_write(cx, out)).await?;
             if written == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
             }
@@ -98,7 +101,7 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
         }
         let half = &mut self.half;
         // TLS may still buffer a part.
-        patiently(link, |cx| Pin::new(&mut *half).poll_flush(cx)).await
+        track_blocking(link, |cx| Pin::new(&mut *half).poll_flush(cx)).await
     }
 
     /// Sends the frames that have left the queue, followed by a goodbye if there is one. Nothing
@@ -118,8 +121,8 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
     }
 }
 
-/// Waits for the operating system, and records that.
-async fn patiently<T>(
+/// Polls a write until it completes, and marks the link as stuck while it blocks.
+async fn track_blocking<T>(
     link: &TcpLink,
     mut poll: impl FnMut(&mut std::task::Context<'_>) -> Poll<io::Result<T>>,
 ) -> io::Result<T> {
@@ -132,7 +135,7 @@ async fn patiently<T>(
     })
     .await;
     if result.is_ok() && link.stuck.end() {
-        // So the peer has taken something, and has all its time again.
+        // The write was blocked and has progressed, so the peer is reading. Restart its timeouts.
         link.restart_waits(Instant::now());
     }
     result

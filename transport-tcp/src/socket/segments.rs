@@ -1,8 +1,8 @@
-//! Chooses the segment size of outgoing connections, which holds for both directions.
+//! Chooses the maximum segment size (MSS) of outgoing connections. It applies in both directions.
 //!
-//! Tunnels often drop long packets without telling the sender, and TCP then repeats them for ever.
-//! So segments are as short as QUIC's packets, which costs 1 % of an Ethernet link. After a
-//! connection has stalled, the next ones to that address use the size that every path carries.
+//! Tunnels often drop long packets without telling the sender, and TCP then retransmits them for
+//! ever. So our segments are as short as QUIC's packets, which costs 1 % of an Ethernet link. After
+//! a connection has stalled, new connections to that address use the size that every path carries.
 
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
@@ -13,12 +13,13 @@ use lru::LruCache;
 use tokio::time::Instant;
 
 /// Makes packets of 1,228 bytes over IPv4, and 1,248 over IPv6.
-const USUAL: u32 = 1_188;
+const USUAL_MSS: u32 = 1_188;
 /// Makes IPv4 packets of 576 bytes (RFC 9293, section 3.7.1). Costs 8 % of an Ethernet link.
-const SAFE: u32 = 536;
-/// Most stalls have other causes, so the usual size gets another chance.
-const SAFE_FOR: Duration = Duration::from_secs(3_600);
-const REMEMBERED: NonZeroUsize = NonZeroUsize::new(4_096).expect("it is not zero");
+const SAFE_MSS: u32 = 536;
+/// How long an address keeps the safe size. Most stalls have other causes than the MTU, so the
+/// usual size is then tried again.
+const SAFE_MSS_DURATION: Duration = Duration::from_secs(3_600);
+const MAX_STALLED_ADDRS: NonZeroUsize = NonZeroUsize::new(4_096).expect("it is not zero");
 
 /// When a connection to each address last stalled.
 #[derive(Debug)]
@@ -26,9 +27,9 @@ pub(crate) struct Segments(Mutex<LruCache<SocketAddr, Instant>>);
 
 impl Default for Segments {
     fn default() -> Self {
-        // Created with this capacity, it would allocate all of it.
+        // `LruCache::new` would allocate the whole capacity up front.
         let mut stalls = LruCache::unbounded();
-        stalls.resize(REMEMBERED);
+        stalls.resize(MAX_STALLED_ADDRS);
         Self(Mutex::new(stalls))
     }
 }
@@ -36,27 +37,27 @@ impl Default for Segments {
 impl Segments {
     /// The maximum segment size for a new connection, in bytes. `None` if it needs no limit.
     pub(crate) fn size_for(&self, addr: SocketAddr) -> Option<u32> {
-        let has_stalled = self.lock().get(&addr).is_some_and(|at| at.elapsed() < SAFE_FOR);
-        (!addr.ip().is_loopback()).then_some(if has_stalled { SAFE } else { USUAL })
+        let has_stalled = self.lock().get(&addr).is_some_and(|at| at.elapsed() < SAFE_MSS_DURATION);
+        (!addr.ip().is_loopback()).then_some(if has_stalled { SAFE_MSS } else { USUAL_MSS })
     }
 
     pub(crate) fn stalled(&self, addr: SocketAddr) {
         self.lock().put(addr, Instant::now());
     }
 
-    /// Runs a handshake. If it is given up or cut off by the peer, that counts as a stall.
+    /// Runs a handshake, and records a stall unless it succeeds.
     pub(crate) async fn watch<T, E>(
         &self,
         addr: SocketAddr,
         handshake: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
-        let is_new = self.size_for(addr) == Some(USUAL);
-        if is_new {
-            // In advance, because this future may be dropped.
+        let uses_usual_mss = self.size_for(addr) == Some(USUAL_MSS);
+        if uses_usual_mss {
+            // Record the stall in advance, because a timeout drops this future.
             self.stalled(addr);
         }
         let ended = handshake.await;
-        if is_new && ended.is_ok() {
+        if uses_usual_mss && ended.is_ok() {
             self.lock().pop(&addr);
         }
         ended

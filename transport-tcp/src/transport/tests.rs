@@ -14,7 +14,7 @@ use tokio::time::{advance, pause, resume, sleep, timeout};
 use super::*;
 use crate::frame::{Decoder, FRAME_LIMIT, Received, put_goodbye, put_message, put_pong};
 #[cfg(target_os = "linux")]
-use crate::greeting::welcome;
+use crate::greeting::greet_client;
 use crate::preface::Preface;
 #[cfg(target_os = "linux")]
 use crate::stream::Stream;
@@ -109,7 +109,8 @@ async fn poll(what: &str, holds: impl Fn() -> bool, pause: impl AsyncFn()) {
 
 const STEP: Duration = Duration::from_millis(50);
 
-/// Lets time pass ten times as fast as outside. In each step, the sockets get a moment of real time.
+/// Runs the virtual clock at ten times real time. In each step, the sockets get a moment of real
+/// time.
 async fn pass(time: Duration) {
     let end = Instant::now() + time;
     while Instant::now() < end {
@@ -232,7 +233,7 @@ async fn peers_see_the_port_that_is_listened_on_and_a_connection_at_rest_is_flus
     .await;
 }
 
-/// Simultaneous dials are rare, and their order is random, so many pairs try.
+/// Simultaneous dials are rare, and their order is random, so the test tries many pairs.
 #[tokio::test]
 async fn two_that_dial_each_other_at_once_end_up_with_one_connection_and_lose_nothing() {
     let mut pairs = tokio::task::JoinSet::new();
@@ -392,7 +393,7 @@ fn handshakes_leave_most_file_descriptors_to_others() {
     assert_eq!(handshakes, [1_024, 1_024, 128, 1]);
 }
 
-/// It may have cost as much CPU time as one that succeeds.
+/// A failed handshake may have cost as much CPU time as one that succeeds.
 #[tokio::test]
 async fn a_failed_handshake_keeps_its_place_for_a_second() {
     let mut config = ConnectionConfig::default();
@@ -461,7 +462,7 @@ async fn a_flood_is_held_up_and_those_beside_it_are_not() {
         }
         sleep(Duration::from_millis(20)).await;
     }
-    // The burst, and the rate; the rest waits in the sender's kernel.
+    // The allowed burst, plus what the rate allows. The rest waits in the sender's kernel.
     let most = 2_048 + 4_096 * (begin.elapsed().as_millis() as u64 + 1_000) / 1_000;
     let received = a.sender.stats().messages_received + a.sender.stats().dropped_receive_queue_full;
     assert!(received <= most + 20, "{received} messages, at most {most} are right");
@@ -580,7 +581,7 @@ async fn a_peer_that_takes_us_in_and_hangs_up_is_not_dialled_again_without_a_pau
 
 #[tokio::test]
 async fn nor_is_a_peer_that_says_one_word_before_it_hangs_up() {
-    // The pause does not grow: such a connection was good for something.
+    // The backoff does not grow, because each connection has carried a message.
     let taken = five_dials_of_a_rude_peer(Some(b"word")).await;
     assert!(taken >= Duration::from_millis(180), "{taken:?}");
 }
@@ -597,7 +598,7 @@ impl Slow {
     async fn accept(listener: &TcpListener, security: &Security) -> Slow {
         let own = Preface { node_id: "slow".into(), listens_on: 0 };
         let (stream, from) = timeout(GUARD, listener.accept()).await.unwrap().unwrap();
-        let (stream, input) = welcome(stream, security, &own, from).await.unwrap().stream;
+        let (stream, input) = greet_client(stream, security, &own, from).await.unwrap().stream;
         Slow { stream, input }
     }
 
