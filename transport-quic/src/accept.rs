@@ -17,7 +17,7 @@ pub(crate) async fn listen(hub: Arc<Hub<Quic>>, listener: Listener, config: Arc<
         let addr = canonical(incoming.remote_address());
         match hub.judge(addr, incoming.remote_address_validated()) {
             Verdict::Accept(place) => {
-                let handshake = shake_hands(Arc::clone(&hub), incoming, Arc::clone(&config));
+                let handshake = accept_handshake(Arc::clone(&hub), incoming, Arc::clone(&config));
                 hub.welcome(addr, place, handshake);
             }
             Verdict::Retry => {
@@ -30,7 +30,7 @@ pub(crate) async fn listen(hub: Arc<Hub<Quic>>, listener: Listener, config: Arc<
     }
 }
 
-async fn shake_hands(
+async fn accept_handshake(
     hub: Arc<Hub<Quic>>,
     incoming: Incoming,
     config: Arc<ServerConfig>,
@@ -46,5 +46,5 @@ async fn shake_hands(
     let handshake = async { connecting?.await };
     let connection =
         handshake.await.map_err(|error| handshake_failed(&error, &rejection, false))?;
-    verify(quic, (connection, guard), PeerRole::Dialler, None, None, credentials.leaf_epoch())
+    verify(quic, connection, guard, PeerRole::Dialler, None, None, credentials.leaf_epoch())
 }

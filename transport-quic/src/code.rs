@@ -12,7 +12,7 @@ pub(crate) fn from_varint(code: VarInt) -> Option<CloseCode> {
     CloseCode::from_number(code.into_inner())
 }
 
-/// The sender has given up this message.
+/// The sender has abandoned this message.
 pub(crate) const STREAM_CUT: VarInt = VarInt::from_u32(1);
 /// The receiver does not want this message: it is too long, too slow, or invalid.
 pub(crate) const STREAM_REJECTED: VarInt = VarInt::from_u32(2);

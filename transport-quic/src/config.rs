@@ -1,4 +1,4 @@
-//! What can be configured beside the settings of all transports with connections.
+//! The settings of the QUIC transport.
 
 use chitchat_transport::connections::ConnectionConfig;
 use chitchat_transport::{SettingError, check_settings};

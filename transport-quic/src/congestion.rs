@@ -1,7 +1,13 @@
-//! Cubic, which does not take the losses of a handshake for congestion.
+//! Cubic congestion control that ignores losses in a connection's first window.
 //!
-//! quinn drops a packet that overtakes the one with its keys. Cubic would then end its slow start at
-//! the first window, and a transfer over a long link would take ten seconds to reach its speed.
+//! quinn drops a packet that arrives before the keys to decrypt it, so reordering during the
+//! handshake looks like loss. Cubic would then leave slow start in its first window, and a transfer
+//! over a long link would need ten seconds to reach full speed.
+//!
+//! This departs from RFC 9002, section 7.4, once per connection. That section lets a sender ignore
+//! the loss of packets for which the peer may have had no keys yet, but not of packets sent after
+//! the earliest acknowledged one. We ignore any loss in the first window, except persistent
+//! congestion.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -17,23 +23,29 @@ pub(crate) struct Congestion(Arc<CubicConfig>);
 impl ControllerFactory for Congestion {
     fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
         let cubic = Arc::clone(&self.0).build(now, mtu);
-        Box::new(Lenient { unsent: cubic.initial_window(), first_window_until: now, cubic })
+        Box::new(LenientCubic {
+            first_window_left: cubic.initial_window(),
+            first_window_until: now,
+            cubic,
+        })
     }
 }
 
-/// Ignores losses within the first window, which every connection may send in any case.
-struct Lenient {
+/// Passes everything on to Cubic, except losses in the initial window. Every connection may send
+/// that window regardless of congestion.
+struct LenientCubic {
     cubic: Box<dyn Controller>,
-    /// Bytes that are left of the first window.
-    unsent: u64,
-    /// When its last packet so far was sent.
+    /// Bytes of the initial window that are not sent yet.
+    first_window_left: u64,
+    /// When the latest packet of the initial window was sent.
     first_window_until: Instant,
 }
 
-impl Controller for Lenient {
+impl Controller for LenientCubic {
     fn on_sent(&mut self, now: Instant, bytes: u64, packet: u64) {
-        if self.unsent > 0 {
-            (self.unsent, self.first_window_until) = (self.unsent.saturating_sub(bytes), now);
+        if self.first_window_left > 0 {
+            (self.first_window_left, self.first_window_until) =
+                (self.first_window_left.saturating_sub(bytes), now);
         }
         self.cubic.on_sent(now, bytes, packet);
     }
@@ -65,7 +77,7 @@ impl Controller for Lenient {
     }
 
     fn clone_box(&self) -> Box<dyn Controller> {
-        Box::new(Lenient { cubic: self.cubic.clone_box(), ..*self })
+        Box::new(LenientCubic { cubic: self.cubic.clone_box(), ..*self })
     }
 
     fn initial_window(&self) -> u64 {

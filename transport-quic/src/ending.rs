@@ -1,4 +1,4 @@
-//! What quinn's errors mean.
+//! Translates quinn's errors into those of `chitchat_transport::connections`.
 
 use chitchat_tls::IdentityError;
 use chitchat_transport::UnreachableReason;
@@ -10,11 +10,11 @@ use crate::code::from_varint;
 /// The TLS alert for a peer without a certificate (RFC 8446, section 6).
 const CERTIFICATE_REQUIRED: u8 = 116;
 
-/// Why a connection has ended. `confirmed`: the peer had accepted this node before. `dialled`: this
-/// node had dialled.
+/// Why a connection has ended. `confirmed` is true if the peer had accepted this node, and
+/// `dialled` if this node opened the connection.
 pub(crate) fn end_of(error: &ConnectionError, confirmed: bool, dialled: bool) -> End {
     match error {
-        // What closed it on our side has said why.
+        // The code that closed it here has already reported the reason.
         ConnectionError::LocallyClosed => End::Orderly,
         ConnectionError::TimedOut if confirmed => End::Orderly,
         ConnectionError::TimedOut => End::Lost("timed out"),
@@ -40,7 +40,8 @@ pub(crate) fn end_of(error: &ConnectionError, confirmed: bool, dialled: bool) ->
     }
 }
 
-/// Why a handshake has failed. `rejection` has what the peer's certificate was rejected for.
+/// Why a handshake has failed. If our verifier rejected the peer's certificate, `rejection` has the
+/// reason.
 pub(crate) fn handshake_failed(
     error: &ConnectionError,
     rejection: &RejectionSlot,
@@ -51,7 +52,7 @@ pub(crate) fn handshake_failed(
     }
     let required = TransportErrorCode::crypto(CERTIFICATE_REQUIRED);
     if matches!(error, ConnectionError::TransportError(error) if error.code == required) {
-        // This error does not reach a verifier.
+        // rustls calls no verifier if there is no certificate, so `rejection` is empty.
         return ConnectError::Identity(IdentityError::NoCertificate);
     }
     match end_of(error, false, dialled) {

@@ -1,4 +1,4 @@
-//! What QUIC brings to connections.
+//! Implements [`Protocol`] for QUIC.
 
 mod dial;
 mod mtu;
@@ -26,7 +26,7 @@ use crate::quinn_tasks::{ConnectionGuard, QuinnTasks};
 use crate::setup::Setup;
 use crate::socket::SocketObserver;
 
-/// More addresses without a route are not remembered between two looks.
+/// Bounds the set `unroutable`, which the janitor empties at each tick.
 const MAX_UNROUTABLE: usize = 1_024;
 
 /// A socket that is listened on.
@@ -36,21 +36,22 @@ pub(crate) struct Listener {
     pub(crate) endpoint: Endpoint,
 }
 
-/// What QUIC implements for connections.
+/// The QUIC state that all connections of a transport share.
 #[derive(Debug)]
 pub(crate) struct Quic {
     pub(crate) tls: NodeTls,
     pub(crate) setup: Setup,
     pub(crate) quinn_tasks: Arc<QuinnTasks>,
     pub(crate) sockets: OpenSockets,
-    /// Has a clone for each long message that is being sent.
+    /// A counter: each long message holds a clone while it is being sent.
     pub(crate) long_messages: Arc<()>,
+    /// An MTU probe is running, or has just run. There is only one at a time.
     examines_mtu: AtomicBool,
     /// Empty when the transport has closed.
     listeners: Mutex<Vec<Listener>>,
-    /// Changes when a datagram could not be sent, for dials that wait for an answer to it.
+    /// The last failed send. A dial watches it, so that it fails at once instead of timing out.
     send_failures: watch::Sender<Option<(SocketAddr, UnreachableReason)>>,
-    /// Peers to which there is no route from the address that datagrams to them have to come from.
+    /// Peers that have no route from the source address which their connection must use.
     unroutable: Mutex<HashSet<SocketAddr>>,
 }
 
@@ -80,12 +81,15 @@ impl Quic {
 
     pub(crate) fn endpoint(&self, local: SocketAddr) -> Option<Endpoint> {
         let listeners = lock(&self.listeners);
-        listeners.iter().find(|it| it.local == local).map(|it| it.endpoint.clone())
+        listeners
+            .iter()
+            .find(|listener| listener.local == local)
+            .map(|listener| listener.endpoint.clone())
     }
 
-    /// The future ends when a datagram to this address cannot be sent from now on.
+    /// Resolves when the next send to `addr` fails.
     fn send_failure(&self, addr: SocketAddr) -> impl Future<Output = UnreachableReason> + use<> {
-        // The last failure stays to be seen for good, and does not count.
+        // The channel keeps the last failure for ever. Subscribing marks it as seen.
         let mut failures = self.send_failures.subscribe();
         async move {
             while failures.changed().await.is_ok() {
@@ -98,7 +102,7 @@ impl Quic {
         }
     }
 
-    /// A datagram could not be sent.
+    /// Reports a failed send to the dials that wait for `to`, and to `look_after`.
     fn note_send_failure(&self, to: SocketAddr, class: Class) {
         let reason = match class {
             Class::Peer(reason) => reason,
@@ -115,7 +119,7 @@ impl Quic {
     }
 }
 
-/// Tells the hub what happens to a socket. Does not keep the transport alive.
+/// Reports a socket's events to the hub, without keeping the transport alive.
 pub(crate) struct Observer(pub(crate) Weak<Hub<Quic>>);
 
 impl SocketObserver for Observer {
@@ -150,18 +154,20 @@ impl SocketObserver for Observer {
     }
 }
 
-/// Accepts the peer of a new connection if its certificate names a node of this cluster, and
-/// `expected` if that is given. `leaf_epoch` is that of the certificate that it was shown.
+/// Accepts the peer of a new connection if its certificate names a node of this cluster, and that
+/// node is `expected`, if given. `leaf_epoch` identifies the certificate that we presented.
 pub(crate) fn verify(
     quic: &Quic,
-    (connection, guard): (Connection, ConnectionGuard),
+    connection: Connection,
+    guard: ConnectionGuard,
     role: PeerRole,
     dialled: Option<SocketAddr>,
     expected: Option<&str>,
     leaf_epoch: u64,
 ) -> Result<Established<Quic>, ConnectError> {
-    let shown = connection.peer_identity();
-    let chain = shown.and_then(|it| it.downcast::<Vec<CertificateDer<'static>>>().ok());
+    let identity = connection.peer_identity();
+    let chain =
+        identity.and_then(|identity| identity.downcast::<Vec<CertificateDer<'static>>>().ok());
     let chain = chain.map(|chain| *chain).unwrap_or_default();
     // The credentials may have been replaced since the handshake started.
     match Proof::of(&quic.tls.current(), chain, role, expected, leaf_epoch) {
@@ -194,7 +200,7 @@ impl Protocol for Quic {
         if hub.connections().backoffs.in_a_row(addr) > 0 {
             mtu::examine(&hub, local, addr);
         }
-        dial::through(&hub.protocol, &endpoint, addr, expected).await
+        dial::connect(&hub.protocol, &endpoint, addr, expected).await
     }
 
     async fn dial_afresh(
@@ -202,7 +208,7 @@ impl Protocol for Quic {
         addr: SocketAddr,
     ) -> Result<Established<Self>, ConnectError> {
         let endpoint = dial::spare_endpoint(&hub, addr)?;
-        dial::through(&hub.protocol, &endpoint, addr, None).await
+        dial::connect(&hub.protocol, &endpoint, addr, None).await
     }
 
     async fn carry(
@@ -215,11 +221,12 @@ impl Protocol for Quic {
 
     fn look_after(hub: &Hub<Self>, links: &Links<QuicWire>, now: Instant) {
         links.iter().for_each(|(link, _)| note_answers(link));
-        // A connection that a peer has dialled is answered from the address that it dialled. When
-        // that is no longer ours, we dial the peer, from whatever address we have now.
+        // On an accepted connection, we must send from the address that the peer dialled. If this
+        // host has lost that address, retire the connection. The next message then dials the peer
+        // from an address that we still have.
         let unroutable = std::mem::take(&mut *lock(&hub.protocol.unroutable));
-        for (link, drains) in links {
-            if !drains && link.dialled.is_none() && unroutable.contains(&link.remote()) {
+        for (link, is_draining) in links {
+            if !is_draining && link.dialled.is_none() && unroutable.contains(&link.remote()) {
                 hub.connections().retire(link, now);
             }
         }

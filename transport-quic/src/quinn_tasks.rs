@@ -21,8 +21,8 @@ use tracing::{Dispatch, Level};
 
 use crate::timer::Timer;
 
-/// How long quinn may keep a connection that has ended. Afterwards, a peer that has not heard of
-/// the end gets a stateless reset.
+/// How long quinn may keep a connection that has ended. After that, a peer that missed the close
+/// gets a stateless reset.
 const LINGER: Duration = Duration::from_secs(1);
 
 thread_local! {
@@ -54,7 +54,7 @@ pub(crate) fn guarded<T>(connect: impl FnOnce() -> T) -> (T, ConnectionGuard) {
 pub(crate) struct QuinnTasks(Mutex<JoinSet<()>>);
 
 impl QuinnTasks {
-    /// Ends all tasks. Peers that have not been told by now will not be.
+    /// Aborts all tasks. Close frames that are not sent yet are lost.
     pub(crate) fn abort(&self) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).abort_all();
     }
@@ -66,8 +66,8 @@ impl Runtime for QuinnTasks {
     }
 
     fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
-        // quinn writes a warning for each packet of certain kinds, which anybody can send. So its log
-        // is only written if its debug messages are wanted too.
+        // quinn logs a warning for each packet of certain kinds, so anyone could flood the log.
+        // Silence it unless its debug level is enabled.
         let future = if tracing::enabled!(target: "quinn_proto", Level::DEBUG) {
             future
         } else {

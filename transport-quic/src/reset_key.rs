@@ -12,10 +12,11 @@ use subtle::ConstantTimeEq as _;
 /// Label for deriving the key from the node's private key.
 const LABEL: &str = "chitchat quic stateless reset v2";
 
-/// HMAC with a key that is derived from the node's private key, and therefore the same in every
-/// run. Each socket has its own. Otherwise, an eavesdropper could send the connection id of one
-/// socket to another one, which does not know it, and would get the reset that ends the connection
-/// (RFC 9000, section 21.11).
+/// An HMAC key that is derived from the node's private key, and is therefore the same in every run.
+///
+/// Each socket has its own key. With a shared key, an eavesdropper could send a connection id of
+/// one socket to another socket. That socket does not know the id, so it would answer with the
+/// reset that ends the connection (RFC 9000, section 21.11).
 pub(crate) struct ResetKey {
     hkdf: &'static dyn Hkdf,
     key: OkmBlock,
@@ -40,7 +41,7 @@ impl fmt::Debug for ResetKey {
 }
 
 /// Minimum output length of the HMACs in TLS 1.3. A reset token uses 16 bytes of it.
-const LEN: usize = 32;
+const SIGNATURE_LEN: usize = 32;
 
 impl HmacKey for ResetKey {
     fn sign(&self, data: &[u8], signature_out: &mut [u8]) {
@@ -51,11 +52,11 @@ impl HmacKey for ResetKey {
     }
 
     fn signature_len(&self) -> usize {
-        LEN
+        SIGNATURE_LEN
     }
 
     fn verify(&self, data: &[u8], signature: &[u8]) -> Result<(), CryptoError> {
-        let mut expected = [0; LEN];
+        let mut expected = [0; SIGNATURE_LEN];
         self.sign(data, &mut expected);
         // Compares in constant time, so that timing does not reveal how much of a guess was right.
         if expected.ct_eq(signature).into() { Ok(()) } else { Err(CryptoError) }
@@ -71,7 +72,7 @@ mod tests {
         let node = chitchat_tls::ClusterCa::generate("c").unwrap().issue("a").unwrap();
         let token = |local: &str| {
             let tls = node.tls_config().unwrap().bind("c", "a").unwrap();
-            let mut token = [0; LEN];
+            let mut token = [0; SIGNATURE_LEN];
             ResetKey::new(&tls, local.parse().unwrap()).unwrap().sign(b"id", &mut token);
             token
         };

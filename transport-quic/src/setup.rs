@@ -18,7 +18,8 @@ use crate::reset_key::ResetKey;
 const ALPN: &[u8] = b"chitchat/1";
 /// Number of streams that a peer may have open. Each carries one message.
 pub(crate) const MAX_STREAMS: u32 = 64;
-/// Shared by all streams of a connection. The limit on bulk keeps half of it free for gossip.
+/// The flow control window, in bytes, shared by all streams of a connection. The limit on bulk
+/// keeps half of it free for gossip.
 const WINDOW: u32 = 8 << 20;
 const STREAM_WINDOW: u32 = 1 << 20;
 /// Buffer for datagrams that wait to be sent.
@@ -30,13 +31,15 @@ const DATAGRAM_RECEIVE_BUFFER: usize = 128 << 10;
 /// Round-trip time before the first measurement. With quinn's default, the first retransmission
 /// would take a second, which is longer than a gossip interval.
 const INITIAL_RTT: Duration = Duration::from_millis(100);
-/// An overtaken packet counts as lost so many round trips after it was sent, and not already when
-/// three later ones are acknowledged. Some paths reorder packets, and each false loss would cut the
-/// congestion window. With 1.25, a jitter of 10 ms still does that.
+/// An overtaken packet counts as lost this many round trips after it was sent. This replaces the
+/// usual rule of three later acknowledged packets. Some paths reorder packets, and each false loss
+/// cuts the congestion window. With 1.25 round trips, a jitter of 10 ms still causes false losses.
 const LOST_AFTER_ROUND_TRIPS: f32 = 2.0;
-/// Number of connections that wait to be accepted. They are accepted immediately, so more than this
-/// is an attack.
+/// Maximum connections that wait to be accepted. The accept loop takes them immediately, so only an
+/// attack reaches this number.
 const MAX_INCOMING: usize = 512;
+/// Bytes of packets that quinn buffers for a connection that is not accepted yet, and for all such
+/// connections of a socket. Anyone can send these packets, so their memory needs a bound.
 const INCOMING_BUFFER: u64 = 16 << 10;
 const INCOMING_BUFFER_TOTAL: u64 = 4 << 20;
 

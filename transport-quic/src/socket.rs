@@ -23,14 +23,15 @@ use crate::train::{datagrams_per_buffer, receive};
 /// After this many errors in a row, receiving pauses briefly. A single error can concern one
 /// datagram, but this many concern the socket.
 const ERRORS_IN_A_ROW: u32 = 32;
+/// Without the pause, a lasting error would make quinn's task spin.
 const PAUSE: Duration = Duration::from_millis(20);
-/// An ICMP error about any peer fails the socket's next call. So only an error that stays for this
-/// many attempts concerns the datagram that is being sent.
+/// How often to try sending a datagram. An ICMP error about any peer fails the socket's next call,
+/// so an error concerns this datagram only if it persists.
 const SEND_ATTEMPTS: u32 = 4;
-/// How many ICMP errors to handle before it is the turn of the datagrams.
+/// How many ICMP errors to handle before reading datagrams again.
 const ERRORS_AT_ONCE: usize = 64;
 
-/// Is notified of what happens to a socket. Must not block.
+/// Receives the events of a socket. Its methods must not block.
 pub(crate) trait SocketObserver: Send + Sync + 'static {
     /// Datagrams have arrived.
     fn received(&self, from: SocketAddr);
@@ -40,11 +41,11 @@ pub(crate) trait SocketObserver: Send + Sync + 'static {
     fn refused(&self, addr: SocketAddr);
     /// Receiving failed, and will continue.
     fn recv_failed(&self, failure: Failure);
-    /// Whether so much is being sent that datagrams should go to the kernel in trains.
+    /// Whether there is enough bulk to pass several datagrams to the kernel at once (GSO).
     fn sends_trains(&self) -> bool;
 }
 
-/// A bound socket without a runtime.
+/// A bound socket that is not registered with a runtime yet.
 #[derive(Debug)]
 pub(crate) struct BoundSocket {
     socket: std::net::UdpSocket,
@@ -60,7 +61,7 @@ impl BoundSocket {
             socket.set_only_v6(true)?;
         }
         if buffer_bytes > 0 {
-            // The host may allow only less.
+            // Best effort: the host may not allow this size.
             for granted in [
                 socket.set_recv_buffer_size(buffer_bytes),
                 socket.set_send_buffer_size(buffer_bytes),
@@ -84,7 +85,7 @@ pub(crate) struct SteadySocket {
     state: UdpSocketState,
     observer: Arc<dyn SocketObserver>,
     receiving: Mutex<Receiving>,
-    // Dropped after the socket.
+    // Declared last, so that the socket counts as open until it is really closed.
     _open: OpenSocket,
 }
 
@@ -97,7 +98,7 @@ struct Receiving {
 }
 
 impl SteadySocket {
-    /// `sockets` counts it.
+    /// Registers the socket with the runtime, and counts it in `sockets`.
     pub(crate) fn new(
         bound: BoundSocket,
         observer: Arc<dyn SocketObserver>,
@@ -133,8 +134,8 @@ impl SteadySocket {
         self.io.try_io(Interest::WRITABLE, || self.state.try_send((&*self.io).into(), transmit))
     }
 
-    /// Whether the runtime takes the socket for writable. After an ICMP error that has met a full
-    /// send buffer, it does so for good.
+    /// Whether the runtime believes that the socket is writable. If an ICMP error arrives while the
+    /// send buffer is full, it believes that for ever.
     fn seems_writable(&self) -> bool {
         self.io.try_io(Interest::WRITABLE, || Ok(())).is_ok()
     }
@@ -168,8 +169,9 @@ impl AsyncUdpSocket for SteadySocket {
         let failure = classify(&error);
         match failure.class {
             Class::WouldBlock if !self.seems_writable() => Err(error),
-            // There is no way to wait for room, and quinn would try again without a pause. A full
-            // queue of the interface is reported only with ICMP errors on. Both are plain loss.
+            // Treat the next two cases as a lost datagram. In the first, we cannot wait for room,
+            // so quinn would retry in a busy loop. The second is a full queue of the interface,
+            // which Linux reports only because we have enabled ICMP errors.
             Class::WouldBlock => Ok(()),
             Class::Local if cfg!(target_os = "linux") && failure.name == "ENOBUFS" => Ok(()),
             // Mostly path MTU probes. QUIC handles their loss.
@@ -232,7 +234,8 @@ impl AsyncUdpSocket for SteadySocket {
     }
 
     fn max_transmit_segments(&self) -> usize {
-        // A connection keeps a buffer for so many datagrams, even if it only ever sends one.
+        // quinn keeps a buffer for this many datagrams per connection, even if it only ever sends
+        // one. So allow more than one only while there is bulk.
         if self.observer.sends_trains() { self.state.max_gso_segments() } else { 1 }
     }
 

@@ -7,7 +7,7 @@ use std::time::Instant;
 use quinn::AsyncTimer;
 use tokio::time::{Sleep, sleep_until};
 
-/// A timer that forgets its old deadline.
+/// A timer that replaces its `Sleep` instead of resetting it.
 ///
 /// When a `Sleep` is postponed, tokio still wakes its thread at the old time. quinn postpones its
 /// timer after each acknowledgement, so each message would wake an idle process once more.

@@ -1,7 +1,8 @@
 //! Receives datagrams into a buffer that all sockets of a thread share.
 //!
-//! The kernel may deliver a train of 64 datagrams at once. quinn therefore gives each endpoint room
-//! for 32 trains, which is 3 MB, and a burst of messages uses most of it. Here it has room for one.
+//! With GRO, the kernel may deliver up to 64 datagrams at once, called a train here. quinn
+//! therefore gives each endpoint room for 32 trains, which is 3 MB, and a burst of messages touches
+//! most of it. With the shared buffer, an endpoint needs room for only one train.
 
 use std::cell::RefCell;
 use std::io::{self, IoSliceMut};
@@ -71,7 +72,7 @@ mod tests {
         let mut memory = vec![vec![0; buffer_len]; BATCH_SIZE];
         let mut metas = vec![RecvMeta::default(); BATCH_SIZE];
         let meta = RecvMeta { len: train.len(), stride, ..RecvMeta::default() };
-        let mut buffers: Vec<_> = memory.iter_mut().map(|it| IoSliceMut::new(it)).collect();
+        let mut buffers: Vec<_> = memory.iter_mut().map(|buffer| IoSliceMut::new(buffer)).collect();
         let filled = distribute(train, meta, &mut buffers, &mut metas);
         let parts = memory.iter().zip(&metas).take(filled);
         parts.flat_map(|(part, meta)| part[..meta.len].chunks(meta.stride)).map(Vec::from).collect()

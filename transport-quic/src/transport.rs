@@ -1,4 +1,4 @@
-//! The transport.
+//! The public transport type, and how it opens its sockets.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! The task of a connection: receives messages, and sends queued ones.
 //!
-//! It polls all its streams itself, in the order in which they become ready. With a task for each,
-//! tokio would run the latest first, and every other part of a log would have to wait as an early one.
+//! One task polls all streams, in the order in which they become ready. With a task per stream,
+//! tokio would run the latest first. The parts of a log would then be delivered out of order, and
+//! the node would have to buffer every other one.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,13 +26,14 @@ use crate::setup::MAX_STREAMS;
 /// Maximum bytes of unacknowledged bulk. All streams share one send window. Without this limit, a
 /// short message would wait for all earlier bulk, whatever its priority.
 const BULK_IN_FLIGHT: usize = 4 << 20;
-/// A quarter of the peer's streams stay free for other messages. The rest hold the 3 MiB that a
-/// node has on their way on a long link.
+/// Maximum streams with bulk. A quarter of the streams stay free for short messages. The rest are
+/// enough for the 3 MiB that a node keeps in flight on a long link.
 const BULK_STREAMS: usize = MAX_STREAMS as usize / 4 * 3;
+/// The first priority of each kind. Later streams count down from it, so the two are far apart.
 const SHORT_PRIORITY: i32 = i32::MAX;
 const BULK_PRIORITY: i32 = -1;
 
-/// What happened to a message.
+/// The outcome of sending a message.
 enum Sent {
     Datagram { len: usize, sent: bool },
     Stream { len: usize, acknowledged: bool },
@@ -42,21 +44,21 @@ struct Driver {
     link: Arc<QuicLink>,
     connection: Connection,
     sending: FuturesUnordered<BoxFuture<'static, Sent>>,
-    /// Streams that were opened since none was being sent.
+    /// Streams opened since `sending` was last empty. Each gets a lower priority than the last.
     streams_in_a_row: i32,
     bulk_streams: usize,
     bulk_in_flight: usize,
-    /// A datagram is waiting for room, and all others behind it.
+    /// A datagram is waiting for room in quinn's buffer. Later short messages stay in the queue.
     datagram_waits: bool,
-    /// A message that is waiting for a stream.
-    held: Option<Bytes>,
+    /// A short message that has left the queue, and waits for a free stream.
+    awaiting_stream: Option<Bytes>,
     reading: FuturesUnordered<BoxFuture<'static, Result<Bytes, NoMessage>>>,
     inflow: Arc<Inflow>,
-    /// Until when to read nothing, because the peer has sent too many messages.
+    /// Reading is paused until then, because the peer has exceeded its message rate.
     paused_until: Option<Instant>,
 }
 
-/// Runs until the connection ends. Returns the reason, and what could not be sent.
+/// Runs until the connection ends. Returns the reason, and the messages that were not sent.
 pub(crate) async fn drive(
     hub: Arc<Hub<Quic>>,
     link: Arc<QuicLink>,
@@ -71,20 +73,20 @@ pub(crate) async fn drive(
         bulk_streams: 0,
         bulk_in_flight: 0,
         datagram_waits: false,
-        held: None,
+        awaiting_stream: None,
         reading: FuturesUnordered::new(),
         inflow: Arc::new(Inflow::new()),
         paused_until: None,
     };
     let error = driver.run().await;
-    // A peer that was cut off by us is not listened to any more.
+    // If we have closed the connection, drop the peer's unread messages.
     if error != ConnectionError::LocallyClosed {
-        driver.take_what_has_arrived().await;
+        driver.deliver_buffered().await;
     }
     let link = &driver.link;
     let end = end_of(&error, link.is_confirmed(), link.dialled.is_some());
     let mut unsent = link.queue.close();
-    unsent.extend(driver.held.take());
+    unsent.extend(driver.awaiting_stream.take());
     (end, unsent)
 }
 
@@ -92,30 +94,30 @@ impl Driver {
     async fn run(&mut self) -> ConnectionError {
         let connection = self.connection.clone();
         loop {
-            self.send_what_waits();
+            self.send_queued();
             let paused = self.paused_until;
-            let takes_streams = paused.is_none() && self.reading.len() < MAX_STREAMS as usize;
-            // Gossip in datagrams goes before bulk that is ready at the same time. The limit on the
-            // peer's rate keeps it from starving the rest.
+            let accepts_streams = paused.is_none() && self.reading.len() < MAX_STREAMS as usize;
+            // Read datagrams (gossip) before streams (bulk) if both are ready. Datagrams cannot
+            // starve the streams, because the peer's message rate is limited.
             tokio::select! {
                 biased;
                 error = connection.closed() => return error,
                 datagram = connection.read_datagram(), if paused.is_none() => match datagram {
                     Ok(message) => {
-                        self.spend();
+                        self.charge_rate_limit();
                         self.hub.deliver(&self.link, message);
                     }
                     Err(error) => return error,
                 },
-                stream = connection.accept_uni(), if takes_streams => match stream {
+                stream = connection.accept_uni(), if accepts_streams => match stream {
                     Ok(stream) => {
-                        self.spend();
+                        self.charge_rate_limit();
                         self.reading.push(Box::pin(read_message(stream, Arc::clone(&self.inflow))));
                     }
                     Err(error) => return error,
                 },
-                Some(read) = self.reading.next() => self.take(read),
-                Some(sent) = self.sending.next() => self.note(&sent),
+                Some(read) = self.reading.next() => self.finish_read(read),
+                Some(sent) = self.sending.next() => self.finish_send(&sent),
                 () = self.link.queue.filled.notified() => {}
                 () = sleep_until(paused.unwrap_or_else(Instant::now)), if paused.is_some() => {
                     self.paused_until = None;
@@ -124,30 +126,30 @@ impl Driver {
         }
     }
 
-    /// Counts a message of the peer. If there are too many, reading pauses, and quinn's own limits
-    /// slow the peer down.
-    fn spend(&mut self) {
+    /// Counts a message against the peer's rate. Above the rate, reading pauses, and quinn's own
+    /// limits slow the peer down.
+    fn charge_rate_limit(&mut self) {
         let now = Instant::now();
         if let Err(wait) = self.link.bucket.take(now) {
             self.paused_until = Some(now + wait.max(Duration::from_millis(1)));
         }
     }
 
-    fn take(&mut self, read: Result<Bytes, NoMessage>) {
+    fn finish_read(&mut self, read: Result<Bytes, NoMessage>) {
         match read {
             Ok(message) => self.hub.deliver(&self.link, message),
             Err(NoMessage::Malformed | NoMessage::TooSlow) => {
                 self.hub.sink.counters.dropped_malformed.add(1);
             }
-            // The peer gave it up.
+            // The peer has abandoned the message.
             Err(NoMessage::Cut) => {}
         }
     }
 
-    /// Reads the last messages of a peer that has closed the connection. They are already in
-    /// quinn's buffers, so this does not wait for the network. Drops what exceeds the peer's rate:
-    /// there is nothing left to slow down.
-    async fn take_what_has_arrived(&mut self) {
+    /// Delivers the last messages of a peer that has closed the connection. They are already in
+    /// quinn's buffers, so this does not wait for the network. Messages above the peer's rate are
+    /// dropped, because pausing would no longer slow anyone down.
+    async fn deliver_buffered(&mut self) {
         let connection = self.connection.clone();
         let may_read = || self.link.bucket.take(Instant::now()).is_ok();
         while may_read()
@@ -161,15 +163,17 @@ impl Driver {
             self.reading.push(Box::pin(read_message(stream, Arc::clone(&self.inflow))));
         }
         while let Some(read) = self.reading.next().await {
-            self.take(read);
+            self.finish_read(read);
         }
     }
 
-    fn send_what_waits(&mut self) {
-        // A message that has left the queue is not flushed until quinn has it.
+    fn send_queued(&mut self) {
+        // Count this function as in flight. Otherwise `is_flushed` would miss a message that has
+        // left the queue, but has not reached quinn.
         self.link.wire.in_flight.fetch_add(1, Ordering::Relaxed);
         while !self.datagram_waits {
-            let Some(message) = self.held.take().or_else(|| self.link.queue.pop_small()) else {
+            let Some(message) = self.awaiting_stream.take().or_else(|| self.link.queue.pop_small())
+            else {
                 break;
             };
             if !self.send_small(message) {
@@ -185,12 +189,12 @@ impl Driver {
         self.link.wire.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Returns false if the message has to wait, and others with it.
+    /// Returns false if the message has to wait. The caller must then send no more short ones.
     fn send_small(&mut self, message: Bytes) -> bool {
         let connection = &self.connection;
         if connection.max_datagram_size().is_none_or(|limit| message.len() > limit) {
             if self.sending.len() >= MAX_STREAMS as usize {
-                self.held = Some(message);
+                self.awaiting_stream = Some(message);
                 return false;
             }
             self.send_on_stream(message, SHORT_PRIORITY);
@@ -200,10 +204,10 @@ impl Driver {
         note_sent(&self.link);
         if connection.datagram_send_buffer_space() >= len {
             let sent = connection.send_datagram(message);
-            self.note_datagram(len, sent.is_ok());
+            self.count_datagram(len, sent.is_ok());
             return true;
         }
-        // Otherwise quinn would drop an older one to make room.
+        // Wait for room. `send_datagram` would drop an older datagram instead.
         let connection = connection.clone();
         self.datagram_waits = true;
         self.sending.push(Box::pin(async move {
@@ -214,8 +218,8 @@ impl Driver {
     }
 
     fn send_on_stream(&mut self, message: Bytes, priority: i32) {
-        // Each stream ranks below the earlier ones of its kind, so that they are sent one after the
-        // other: a complete message is of use, and two halves are not.
+        // Each stream gets a lower priority than the earlier ones of its kind, so that quinn sends
+        // them one after the other. The peer can use one complete message, but not two halves.
         self.streams_in_a_row =
             if self.sending.is_empty() { 0 } else { self.streams_in_a_row.saturating_add(1) };
         let priority = priority - self.streams_in_a_row;
@@ -224,15 +228,16 @@ impl Driver {
         self.link.wire.in_flight.fetch_add(1, Ordering::Relaxed);
         self.hub.sink.counters.sent(len);
         let connection = self.connection.clone();
-        let long = (len > BULK_FROM).then(|| Arc::clone(&self.hub.protocol.long_messages));
+        let long_message_guard =
+            (len > BULK_FROM).then(|| Arc::clone(&self.hub.protocol.long_messages));
         self.sending.push(Box::pin(async move {
             let acknowledged = send_message(connection, message, priority).await;
-            drop(long);
+            drop(long_message_guard);
             Sent::Stream { len, acknowledged }
         }));
     }
 
-    fn note_datagram(&self, len: usize, sent: bool) {
+    fn count_datagram(&self, len: usize, sent: bool) {
         if sent {
             self.hub.sink.counters.sent(len);
         } else {
@@ -240,11 +245,11 @@ impl Driver {
         }
     }
 
-    fn note(&mut self, sent: &Sent) {
+    fn finish_send(&mut self, sent: &Sent) {
         match *sent {
             Sent::Datagram { len, sent } => {
                 self.datagram_waits = false;
-                self.note_datagram(len, sent);
+                self.count_datagram(len, sent);
             }
             Sent::Stream { len, acknowledged } => {
                 self.link.wire.in_flight.fetch_sub(1, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! One connection over QUIC: what all tasks see of it, and its own task.
+//! One QUIC connection: the state that tasks share, and the task that drives it.
 
 mod drive;
 mod read;
@@ -26,15 +26,15 @@ pub(crate) struct QuicWire {
     in_flight: AtomicUsize,
     /// Number of UDP datagrams that had arrived when the first unanswered message was sent.
     received_before: AtomicU64,
-    /// Room for datagrams when none is waiting.
-    datagram_room: usize,
+    /// Free space in quinn's datagram buffer when it is empty.
+    empty_buffer_space: usize,
 }
 
 impl QuicWire {
     pub(crate) fn new(connection: Connection) -> Self {
         Self {
             // Less than configured, because quinn also counts overhead.
-            datagram_room: connection.datagram_send_buffer_space(),
+            empty_buffer_space: connection.datagram_send_buffer_space(),
             connection,
             in_flight: AtomicUsize::new(0),
             received_before: AtomicU64::new(0),
@@ -59,7 +59,7 @@ impl Wire for QuicWire {
     /// Everything has been sent, and all streams have been acknowledged.
     fn is_flushed(&self) -> bool {
         self.in_flight.load(Ordering::Relaxed) == 0
-            && self.connection.datagram_send_buffer_space() >= self.datagram_room
+            && self.connection.datagram_send_buffer_space() >= self.empty_buffer_space
     }
 
     fn close(&self, code: CloseCode, reason: &str) {
@@ -67,9 +67,9 @@ impl Wire for QuicWire {
     }
 }
 
-/// A message is being sent.
+/// Starts the wait for an answer, unless one is running already.
 fn note_sent(link: &QuicLink) {
-    // Otherwise the answer to an earlier message would count for this one.
+    // End an answered wait first. Otherwise its answer would count for this message too.
     note_answers(link);
     if !link.unanswered.holds() {
         link.wire.received_before.store(link.wire.received(), Ordering::Relaxed);
@@ -77,7 +77,8 @@ fn note_sent(link: &QuicLink) {
     link.note_sent();
 }
 
-/// Any datagram of the peer is an answer, since it acknowledges what it gets.
+/// Ends the wait for an answer if any UDP datagram has arrived since it began. QUIC acknowledges
+/// every message, so a reachable peer always sends one.
 pub(crate) fn note_answers(link: &QuicLink) {
     let received_before = link.wire.received_before.load(Ordering::Relaxed);
     if link.unanswered.holds() && link.wire.received() != received_before {

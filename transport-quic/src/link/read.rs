@@ -13,18 +13,20 @@ use tokio::time::timeout;
 
 use crate::code::STREAM_REJECTED;
 
-/// A stream is given up if no stream of its connection advances for this long. Its own bytes do not
-/// decide, because the peer sends one message after the other.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// Allocate memory as bytes arrive, not as they are announced.
-const CHUNK: usize = 64 << 10;
+/// A stream is abandoned if no stream of its connection receives bytes for this long. A timeout per
+/// stream would be wrong: the peer sends one message after the other, so a stream may wait for
+/// long.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// A message's buffer starts at no more than this, and grows as bytes arrive. So announcing a long
+/// message costs little memory.
+const MAX_INITIAL_CAPACITY: usize = 64 << 10;
 
 /// Why a stream contained no message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NoMessage {
-    /// The peer has given it up, or the connection has ended.
+    /// The peer has abandoned the message, or the connection has ended.
     Cut,
-    /// It is too long, or has another length than it says.
+    /// The message is too long, or its length differs from its prefix.
     Malformed,
     /// It has stopped arriving.
     TooSlow,
@@ -35,7 +37,7 @@ pub(super) enum NoMessage {
 pub(super) struct Inflow {
     /// Limits the bytes of long messages that are received at the same time.
     room: Semaphore,
-    /// Bytes so far. Wraps around.
+    /// Bytes received on all streams so far. Wraps around.
     arrived: AtomicUsize,
 }
 
@@ -44,12 +46,12 @@ impl Inflow {
         Self { room: Semaphore::new(MESSAGE_LIMIT), arrived: AtomicUsize::new(0) }
     }
 
-    /// Runs `reading` for as long as bytes keep arriving.
+    /// Runs `reading`. Returns `None` if the connection receives nothing for [`STALL_TIMEOUT`].
     async fn while_flowing<T>(&self, reading: impl Future<Output = T>) -> Option<T> {
         let mut reading = pin!(reading);
         loop {
             let before = self.arrived.load(Ordering::Relaxed);
-            let read = timeout(PATIENCE, &mut reading).await.ok();
+            let read = timeout(STALL_TIMEOUT, &mut reading).await.ok();
             if read.is_some() || self.arrived.load(Ordering::Relaxed) == before {
                 return read;
             }
@@ -77,10 +79,11 @@ async fn read(stream: &mut RecvStream, inflow: &Inflow) -> Result<Bytes, NoMessa
     if len > MESSAGE_LIMIT {
         return Err(NoMessage::Malformed);
     }
-    // Short messages do not wait for long ones. Their number is limited by that of the streams.
+    // Short messages need no permits, so they never wait for long ones. The limit on streams bounds
+    // their memory.
     let permits = if len > BULK_FROM { u32::try_from(len).unwrap_or(u32::MAX) } else { 0 };
     let _room = inflow.room.acquire_many(permits).await.map_err(|_| NoMessage::Cut)?;
-    let mut message = BytesMut::with_capacity(len.min(CHUNK));
+    let mut message = BytesMut::with_capacity(len.min(MAX_INITIAL_CAPACITY));
     while message.len() < len {
         let chunk = stream.read_chunk(len - message.len(), true).await;
         let chunk = chunk.map_err(|_| NoMessage::Cut)?.ok_or(NoMessage::Malformed)?;

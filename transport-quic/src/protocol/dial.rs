@@ -20,12 +20,12 @@ use crate::socket::{BoundSocket, SteadySocket};
 pub(crate) const NO_SOCKET: ConnectError =
     ConnectError::Unreachable(UnreachableReason::NetworkUnreachable);
 
-fn failed(error: impl Error) -> ConnectError {
+fn dial_error(error: impl Error) -> ConnectError {
     ConnectError::Unreachable(UnreachableReason::Other(error.to_string().into()))
 }
 
 /// Connects to `addr`. `expected` is the node that must be there, if known.
-pub(crate) async fn through(
+pub(crate) async fn connect(
     quic: &Quic,
     endpoint: &Endpoint,
     addr: SocketAddr,
@@ -33,23 +33,25 @@ pub(crate) async fn through(
 ) -> Result<Established<Quic>, ConnectError> {
     let credentials = quic.tls.current();
     let rejection = RejectionSlot::default();
-    let config = quic.setup.client(&credentials, &rejection).map_err(failed)?;
+    let config = quic.setup.client(&credentials, &rejection).map_err(dial_error)?;
     let failure = quic.send_failure(addr);
     let server_name = credentials.server_name();
     let (connecting, guard) =
         guarded(|| endpoint.connect_with(config, addr, &server_name.to_str()));
-    let connecting = connecting.map_err(failed)?;
+    let connecting = connecting.map_err(dial_error)?;
     let connected = tokio::select! {
         connected = connecting => connected,
         reason = failure => return Err(ConnectError::Unreachable(reason)),
     };
     let connection = connected.map_err(|error| handshake_failed(&error, &rejection, true))?;
     let (role, leaf_epoch) = (PeerRole::Listener, credentials.leaf_epoch());
-    verify(quic, (connection, guard), role, Some(addr), expected.as_deref(), leaf_epoch)
+    verify(quic, connection, guard, role, Some(addr), expected.as_deref(), leaf_epoch)
 }
 
-/// An endpoint at a free port, for one connection to `addr`, with which it ends. To a load balancer,
-/// all connections from the listening port are one flow.
+/// Opens an endpoint on a free port, for one connection to `addr`. It closes with that connection.
+///
+/// A load balancer treats all connections from our listening port as one flow, and sends them to
+/// the same node. From a new port, we can reach another.
 pub(crate) fn spare_endpoint(
     hub: &Arc<Hub<Quic>>,
     addr: SocketAddr,
@@ -57,11 +59,12 @@ pub(crate) fn spare_endpoint(
     let quic = &hub.protocol;
     let mut local = hub.local_for(addr).ok_or(NO_SOCKET)?;
     local.set_port(0);
-    let bound = BoundSocket::bind(local, 0).map_err(failed)?;
-    let reset_key = ResetKey::new(&quic.tls, bound.local).ok_or(NoCipherSuite).map_err(failed)?;
+    let bound = BoundSocket::bind(local, 0).map_err(dial_error)?;
+    let reset_key =
+        ResetKey::new(&quic.tls, bound.local).ok_or(NoCipherSuite).map_err(dial_error)?;
     let observer = Arc::new(Observer(Arc::downgrade(hub)));
-    let socket = SteadySocket::new(bound, observer, &quic.sockets).map_err(failed)?;
+    let socket = SteadySocket::new(bound, observer, &quic.sockets).map_err(dial_error)?;
     let config = quic.setup.endpoint(Arc::new(reset_key));
     Endpoint::new_with_abstract_socket(config, None, Arc::new(socket), quic.quinn_tasks.clone())
-        .map_err(failed)
+        .map_err(dial_error)
 }

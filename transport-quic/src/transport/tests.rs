@@ -280,7 +280,7 @@ async fn streams_are_waited_for_while_one_of_them_advances() {
     assert_eq!(b.sender.stats().dropped_malformed, 1);
 }
 
-/// Replies that arrived meanwhile are still unread, so the time limit restarts.
+/// Replies that arrived during a pause are still unread, so the time limit restarts.
 #[test]
 fn a_peer_is_not_given_up_because_we_were_stopped() {
     let stops = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -309,8 +309,8 @@ fn a_peer_is_not_given_up_because_we_were_stopped() {
     });
 }
 
-/// Two nodes, each with the runtime that it is on. The tasks of the first one always run. Those of
-/// the second run only while the test waits for them, so it receives everything at once.
+/// Two nodes, each with its own runtime. The tasks of the first always run. Those of the second run
+/// only while the test waits for them, so it receives everything at once.
 fn pair_apart() -> (Runtime, Runtime, End, End) {
     let runs = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
     let stands = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -342,7 +342,8 @@ const CONNECTION_CLOSE: u8 = 0x1c;
 fn initial(
     provider: &CryptoProvider,
     connection: u8,
-    (number, token): (u8, &[u8]),
+    number: u8,
+    token: &[u8],
     frame: u8,
 ) -> Vec<u8> {
     const LEN: usize = 1_200;
@@ -381,7 +382,7 @@ async fn a_forged_packet_that_closes_its_connection_at_once_leaves_nothing_behin
     let client = a.hub.protocol.tls.current().client_config(b"");
     let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
     for number in 0..10 {
-        let packet = initial(client.crypto_provider(), number, (0, b""), CONNECTION_CLOSE);
+        let packet = initial(client.crypto_provider(), number, 0, b"", CONNECTION_CLOSE);
         socket.send_to(&packet, b.addr()).await.unwrap();
     }
     until("all have arrived", || held(&b) == 10).await;
@@ -412,7 +413,7 @@ impl Subscriber for Warnings {
     fn exit(&self, _span: &Id) {}
 }
 
-/// quinn warns of each packet whose token is another than that of the first one.
+/// quinn logs a warning for each packet whose token differs from that of the first packet.
 #[tokio::test]
 async fn no_stranger_can_fill_the_log() {
     let warnings = Arc::new(AtomicUsize::new(0));
@@ -420,11 +421,11 @@ async fn no_stranger_can_fill_the_log() {
     let (a, b) = pair().await;
     let client = a.hub.protocol.tls.current().client_config(b"");
     let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    let first = initial(client.crypto_provider(), 1, (0, b""), PING);
+    let first = initial(client.crypto_provider(), 1, 0, b"", PING);
     socket.send_to(&first, b.addr()).await.unwrap();
     until("it has arrived", || held(&b) == 1).await;
     for number in 1..100 {
-        let packet = initial(client.crypto_provider(), 1, (number, b"token"), PING);
+        let packet = initial(client.crypto_provider(), 1, number, b"token", PING);
         socket.send_to(&packet, b.addr()).await.unwrap();
         sleep(Duration::from_millis(1)).await;
     }
@@ -473,7 +474,7 @@ fn a_peer_that_closes_gets_no_more_messages_through_than_its_rate_allows() {
     stands.block_on(until("the connection has ended", || b.hub.connections().is_empty()));
     let stats = b.sender.stats();
     let received = stats.messages_received + stats.dropped_receive_queue_full;
-    // The burst, and the rate.
+    // The allowed burst, plus what the rate allows.
     let allowed = 2_048 + 4_096 * u64::try_from(begin.elapsed().as_millis()).unwrap() / 1_000;
     assert!(received > 1_000, "{received}");
     assert!(received <= allowed + 10, "{received} messages instead of {allowed}");
