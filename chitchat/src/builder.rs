@@ -26,6 +26,7 @@ pub struct ChitchatConfigBuilder {
     tokio_clock: bool,
 }
 
+/// Converts each item to a string.
 pub(crate) fn texts<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<String> {
     items.into_iter().map(|item| item.to_string()).collect()
 }
@@ -121,15 +122,15 @@ impl ChitchatConfigBuilder {
         self
     }
 
-    /// How many live peers get each write at once, and what other pushes have brought. Default: 3;
-    /// 0 to 16. With 0, writes spread by rounds only: they take a few gossip intervals to reach all
-    /// nodes, and cause no messages of their own.
+    /// How many live peers each write is pushed to, both a node's own writes and those that it
+    /// forwards. Default: 3; 0 to 16. With 0, writes spread by rounds only: they take a few gossip
+    /// intervals to reach all nodes, and cause no messages of their own.
     pub fn push_fanout(mut self, peers: usize) -> Self {
         self.protocol.push_fanout = peers;
         self
     }
 
-    /// The least time to collect changes before they are pushed. Default: 20 ms; 1 ms to 1 s.
+    /// The minimum time to collect changes before they are pushed. Default: 20 ms; 1 ms to 1 s.
     pub fn push_delay(mut self, delay: Duration) -> Self {
         self.protocol.push_delay = delay;
         self
@@ -175,8 +176,10 @@ impl ChitchatConfigBuilder {
         self
     }
 
-    /// The most extra time that a silent node gets because others are silent too: then the network
-    /// has probably failed. A lone crash gets none, and a quarter of the cluster all of it.
+    /// The maximum extra time that a silent node gets when others are silent too, because then the
+    /// network has probably failed. A single silent node gets no extra time. If a quarter of the
+    /// cluster is silent, each gets all of it.
+    ///
     /// Default: 14 gossip intervals; at most half of the
     /// [`dead_node_grace_period`](Self::dead_node_grace_period). With zero, the loss of many nodes
     /// is noticed as fast as that of one, and so is a short outage of a link.
@@ -193,8 +196,8 @@ impl ChitchatConfigBuilder {
         self
     }
 
-    /// How long tombstones of deleted keys are kept. Default: 2 h; at least one gossip interval. To
-    /// bring a node up to date that was cut off for longer costs more traffic, but loses nothing.
+    /// How long tombstones of deleted keys are kept. Default: 2 h; at least one gossip interval. A
+    /// node that was cut off for longer needs more traffic to catch up, but loses nothing.
     pub fn marked_for_deletion_grace_period(mut self, period: Duration) -> Self {
         self.protocol.marked_for_deletion_grace_period = period;
         self
@@ -220,9 +223,9 @@ impl ChitchatConfigBuilder {
     /// Whether to reject generations that are more than a day ahead of the wall clock, because no
     /// later start could supersede them. Default: true.
     ///
-    /// A generation may be a time since 1970 in seconds, milliseconds, microseconds or nanoseconds,
-    /// which its magnitude tells, or a small counter. If yours are large numbers of another kind,
-    /// switch this off on every node.
+    /// A generation may be a small counter, or a time since 1970 in seconds, milliseconds,
+    /// microseconds or nanoseconds. The unit is inferred from its magnitude. If yours are large
+    /// numbers of another kind, switch this off on every node.
     pub fn reject_future_generations(mut self, reject: bool) -> Self {
         self.protocol.reject_future_generations = reject;
         self
@@ -243,8 +246,8 @@ impl ChitchatConfigBuilder {
 
     /// How many events are kept for slow readers of [`events`](crate::ChitchatHandle::events). A
     /// reader that falls further behind misses some, and gets an error. Default: 4,096; 1 to
-    /// 1,048,576. All readers share them, at about 100 bytes each, and with them the values that
-    /// have been replaced since.
+    /// 1,048,576. All readers share one buffer. Each event takes about 100 bytes, and keeps its
+    /// value in memory even if the key has changed since.
     pub fn event_capacity(mut self, events: usize) -> Self {
         self.event_capacity = events;
         self
@@ -328,7 +331,7 @@ pub(crate) fn check_seed(seed: &str) -> Result<(), ConfigError> {
             Ok(())
         };
     }
-    // The interface is looked up like a name, because it may appear later.
+    // Do not look the interface up yet: like a DNS name, it may appear later.
     if let Some(zone) = NamedZone::parse(seed) {
         return if zone.port == 0 { bad("port 0 cannot be dialled") } else { Ok(()) };
     }

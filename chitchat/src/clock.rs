@@ -60,8 +60,8 @@ impl Clock {
         Instant::now() + due.since(self.now()).min(LONGEST_WAIT)
     }
 
-    /// Milliseconds since 1970, or 0 if the host's clock is earlier. With paused time, it advances
-    /// with that.
+    /// Milliseconds since 1970, or 0 if the host's clock is earlier. With tokio's clock, it
+    /// includes the time that a paused runtime has skipped.
     pub(crate) fn wall_clock_ms(&self) -> u64 {
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let skipped = match self {

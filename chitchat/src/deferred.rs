@@ -16,8 +16,8 @@ use crate::handle::ChitchatHandle;
 pub(crate) type Flush = Box<dyn Fn(&ChitchatHandle, &dyn Fn(&str) -> bool) + Send + Sync>;
 
 impl ChitchatHandle {
-    /// Calls `flush` before each write and before a leave. Only the first call has an effect. Not
-    /// part of the API.
+    /// Registers `flush`, which is then called before each write and before a leave. Only the first
+    /// registration has an effect. Not part of the API.
     #[doc(hidden)]
     pub fn set_deferred_writer(&self, flush: Flush) {
         self.deferred().get_or_init(|| flush);

@@ -14,13 +14,15 @@ use crate::handle::ChitchatHandle;
 use crate::readers::stream::{NoticeStream, OperatorNotice};
 use crate::seeds;
 
-/// Together ten seconds, which is enough for a handshake on a slow link.
-const REQUESTS: u32 = 20;
+/// A contact sends up to this many requests, one per [`REQUEST_INTERVAL`]. That takes ten seconds,
+/// which is enough for a handshake on a slow link.
+const MAX_REQUESTS: u32 = 20;
 const REQUEST_INTERVAL: Duration = Duration::from_millis(500);
-/// Contacts are rare and short, so they poll for the reply and cost the driver nothing.
+/// A contact polls for its reply. Contacts are rare and short, and polling needs no bookkeeping in
+/// the driver.
 const POLLS_PER_REQUEST: u32 = 20;
 
-fn check(address: &str) -> Result<(), Error> {
+fn check_address(address: &str) -> Result<(), Error> {
     check_seed(address).map_err(|error| Error::BadSeed(Box::new(error)))
 }
 
@@ -45,7 +47,7 @@ impl ChitchatHandle {
     /// [`Error::BadSeed`], [`Error::Closed`]. The seeds stay as they were.
     pub fn set_seeds<T: ToString>(&self, seeds: impl IntoIterator<Item = T>) -> Result<(), Error> {
         let names = texts(seeds);
-        names.iter().try_for_each(|name| check(name))?;
+        names.iter().try_for_each(|name| check_address(name))?;
         Ok(seeds::set(self.shared(), names)?)
     }
 
@@ -62,7 +64,7 @@ impl ChitchatHandle {
     /// [`Error::BadSeed`], [`Error::Unreachable`], [`Error::Closed`].
     pub async fn contact(&self, address: impl ToString) -> Result<NodeId, Error> {
         let address = address.to_string();
-        check(&address)?;
+        check_address(&address)?;
         let reason = match seeds::look_up(&address).await {
             Ok(addrs) => match self.request_until_reply(&addrs).await? {
                 Ok(node_id) => return Ok(node_id),
@@ -82,12 +84,12 @@ impl ChitchatHandle {
         let begin = shared.clock.now();
         let mut peer = None;
         let mut rejections = Rejections::new(self.notices(), addrs);
-        for _ in 0..REQUESTS {
+        for _ in 0..MAX_REQUESTS {
             shared.with_node(|node, now| addrs.iter().for_each(|addr| node.contact(*addr, now)))?;
             shared.wake.notify_one();
             for _ in 0..POLLS_PER_REQUEST {
                 sleep(REQUEST_INTERVAL / POLLS_PER_REQUEST).await;
-                if rejections.are_final() && peer.is_none() {
+                if rejections.all_untrusted() && peer.is_none() {
                     return Ok(Err(rejections.reason));
                 }
                 let core = shared.core()?;
@@ -96,7 +98,8 @@ impl ChitchatHandle {
                     return Ok(Ok(own_id));
                 }
                 peer = responders.flatten().find(|node_id| **node_id != own_id).cloned().or(peer);
-                // The rest of the exchange may be lost. Rounds take over once the peer is a member.
+                // Keep asking until the peer is a live member, because the rest of the exchange may
+                // be lost. From then on, the gossip rounds take over.
                 let state = peer.as_ref().and_then(|peer| core.node.snapshot().node(peer));
                 if state.is_some_and(|state| state.status() == NodeStatus::Alive) {
                     return Ok(peer.ok_or(rejections.reason));
@@ -110,8 +113,8 @@ impl ChitchatHandle {
 /// What the transport reports about the addresses of a contact.
 struct Rejections {
     notices: NoticeStream,
-    /// The addresses at which no untrusted node has been found.
-    open: BTreeSet<SocketAddr>,
+    /// The addresses that may still reply: all but those where an untrusted node has answered.
+    remaining: BTreeSet<SocketAddr>,
     /// Why no node has replied.
     reason: String,
 }
@@ -119,25 +122,25 @@ struct Rejections {
 impl Rejections {
     fn new(notices: NoticeStream, addrs: &BTreeSet<SocketAddr>) -> Rejections {
         let reason = "no node of this cluster has replied".to_owned();
-        Rejections { notices, open: addrs.clone(), reason }
+        Rejections { notices, remaining: addrs.clone(), reason }
     }
 
-    /// Reads the new reports. True if it is useless to wait.
-    fn are_final(&mut self) -> bool {
+    /// Reads the new reports. True if every address has an untrusted node, so waiting is useless.
+    fn all_untrusted(&mut self) -> bool {
         while let Some(notice) = self.notices.try_next() {
             let Ok(OperatorNotice::Transport(report)) = notice else { continue };
             match report {
-                Report::IdentityRejected { addr, reason, .. } if self.open.remove(&addr) => {
+                Report::IdentityRejected { addr, reason, .. } if self.remaining.remove(&addr) => {
                     self.reason = format!("the node there is not trusted: {reason}");
                 }
-                // It may only be busy.
-                Report::RejectedByPeer { addr, reason, .. } if self.open.contains(&addr) => {
+                // Keep trying this address, because the peer may only be overloaded.
+                Report::RejectedByPeer { addr, reason, .. } if self.remaining.contains(&addr) => {
                     self.reason =
                         format!("the node there rejected this one: {reason}; see its log");
                 }
                 _ => {}
             }
         }
-        self.open.is_empty()
+        self.remaining.is_empty()
     }
 }

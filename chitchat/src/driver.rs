@@ -24,9 +24,10 @@ use crate::seeds::Resolver;
 use crate::shared::{Core, Progress, Publication, Shared};
 
 /// Waiting messages are handled in batches, and their effects are published once per batch. A batch
-/// ends after this many messages or this time, so that a busy node still runs its rounds in time.
-/// After working for this time, the driver also lets other tasks run.
-const BATCH: usize = 64;
+/// ends after this many messages or after [`BATCH_TIME`], so that a busy node still runs its rounds
+/// on time.
+const BATCH_LEN: usize = 64;
+/// After working for this long, the driver ends its batch and yields to other tasks.
 const BATCH_TIME: Duration = Duration::from_millis(2);
 /// How often to read the wall clock, which may have been corrected.
 const WALL_CLOCK_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,10 +40,10 @@ pub(crate) struct Driver {
     shared: Arc<Shared>,
     sender: Arc<dyn Sender>,
     receiving: Receiving,
-    /// Dropped with the driver.
-    _resolver: JoinSet<()>,
+    /// The resolver and the watcher of the host's addresses. Dropping the driver aborts them.
+    _tasks: JoinSet<()>,
     limiter: LogLimiter,
-    /// The node has to create more pieces of long replies.
+    /// A long reply is unfinished, so the driver must not sleep before it polls the node again.
     is_replying: bool,
     send_failures: FailureLog,
     rejections: FailureLog,
@@ -50,8 +51,8 @@ pub(crate) struct Driver {
     rejected: [(&'static str, u64); 7],
     #[cfg(feature = "metrics")]
     meter: crate::metrics::Meter,
-    /// When to read the wall clock again. `None` if the node continues from the time that it was
-    /// given at the start.
+    /// When to read the wall clock again. `None` in repeatable tests, where the node counts on from
+    /// the time that it was given at the start.
     wall_clock_due: Option<Timestamp>,
 }
 
@@ -82,7 +83,7 @@ impl Driver {
             shared,
             sender,
             receiving: receiver.recv(),
-            _resolver: tasks,
+            _tasks: tasks,
             limiter: LogLimiter::default(),
             is_replying: false,
             send_failures: FailureLog::default(),
@@ -111,7 +112,8 @@ impl Driver {
             if let Some(reason) = self.shared.stop_requested() {
                 return Ok(reason);
             }
-            // If the transport always has something ready, nothing else would stop this loop.
+            // Yield from time to time. If the transport always has something ready, this loop would
+            // never suspend otherwise.
             worked += self.shared.clock.now().since(woken_at);
             if worked >= BATCH_TIME {
                 worked = Duration::ZERO;
@@ -125,18 +127,18 @@ impl Driver {
                     let stopped = self.shared.stop_requested();
                     return Ok(stopped.unwrap_or(CloseReason::TransportClosed));
                 }
-                Woken::Inbound(receiver, Some(inbound)) => self.take_batch(receiver, inbound)?,
+                Woken::Inbound(receiver, Some(inbound)) => self.handle_batch(receiver, inbound)?,
                 Woken::TimerOrWake => {}
             }
-            // With paused time, no time passes.
+            // With a paused clock, `worked` stays zero. tokio's budget still forces a yield.
             tokio::task::consume_budget().await;
         }
     }
 
     /// Waits for the next input. All branches are cancel-safe.
     ///
-    /// It is biased, so that tests with paused time are repeatable. This starves nothing: after
-    /// each wait everything that is due is done.
+    /// The `select!` is biased, so that tests with paused time are repeatable. No branch starves,
+    /// because everything that is due is done after each wait.
     async fn wait(&mut self) -> Result<Woken, CloseReason> {
         let due = {
             let mut core = self.shared.core()?;
@@ -155,18 +157,18 @@ impl Driver {
 
     /// Handles a message and those that are waiting behind it. Releases the lock after each one, so
     /// that writes do not have to wait for all.
-    fn take_batch(
+    fn handle_batch(
         &mut self,
         mut receiver: Box<dyn Receiver>,
         first: Inbound,
     ) -> Result<(), CloseReason> {
         let begin = self.shared.clock.now();
         let mut next = Some(first);
-        for taken in 1..=BATCH {
+        for taken in 1..=BATCH_LEN {
             let Some(inbound) = next else { break };
             match inbound {
-                Inbound::Message(message) => self.take_message(message)?,
-                Inbound::Report(report) => self.take_report(report)?,
+                Inbound::Message(message) => self.deliver_message(message)?,
+                Inbound::Report(report) => self.handle_report(report)?,
                 Inbound::Refused { node_id, addr } => {
                     let now = self.shared.clock.now();
                     self.shared.core()?.node.handle_refusal(&node_id, addr, now);
@@ -177,14 +179,14 @@ impl Driver {
                 }
                 _ => tracing::debug!("unknown item from the transport"),
             }
-            let goes_on = taken < BATCH && self.shared.clock.now().since(begin) < BATCH_TIME;
-            next = if goes_on { receiver.try_recv() } else { None };
+            let has_room = taken < BATCH_LEN && self.shared.clock.now().since(begin) < BATCH_TIME;
+            next = if has_room { receiver.try_recv() } else { None };
         }
         self.receiving = receiver.recv();
         Ok(())
     }
 
-    fn take_message(&mut self, message: InboundMessage) -> Result<(), CloseReason> {
+    fn deliver_message(&mut self, message: InboundMessage) -> Result<(), CloseReason> {
         let path = Path { remote: message.from.remote(), handle: message.from.token() };
         let origin = Origin { path, peer: message.peer.map(NodeId::new) };
         tracing::trace!(remote = %path.remote, len = message.bytes.len(), "received");
@@ -194,7 +196,7 @@ impl Driver {
         Ok(())
     }
 
-    fn take_report(&mut self, report: Report) -> Result<(), CloseReason> {
+    fn handle_report(&mut self, report: Report) -> Result<(), CloseReason> {
         let report = crate::taken_address::reclassify(report, &self.shared, &mut self.limiter);
         self.shared.tallies.report(&report);
         tracing::debug!(?report, "report of the transport");
@@ -225,8 +227,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Does what is due, publishes, sends, and writes the log. Transports and log subscribers are
-    /// foreign code, and run without the lock.
+    /// Runs the node's timers, publishes its changes, sends its messages, and writes log lines. The
+    /// transport and `tracing` subscribers are foreign code, so they run without the lock.
     fn settle(&mut self) -> Result<(), CloseReason> {
         let now = self.shared.clock.now();
         let mut transmits = Vec::new();
@@ -247,7 +249,7 @@ impl Driver {
             let publication = core.publish(&self.shared);
             core.publish_notices(notices.iter().cloned().map(OperatorNotice::Node).collect());
             self.shared.broadcasts.losses.observe_notices(&notices);
-            self.tell_progress(&core);
+            self.publish_progress(&core);
             rejected = core.node.counters().suspicious();
             claim = core.node.poll_claim();
             deaths = health_of_dead(&core.node, &publication.member_events, now);
@@ -259,8 +261,8 @@ impl Driver {
             self.issue(claim, notary);
         }
         drop(before);
-        let former = std::mem::replace(&mut self.rejected, rejected);
-        for ((kind, count), (_, before)) in rejected.into_iter().zip(former) {
+        let previous = std::mem::replace(&mut self.rejected, rejected);
+        for ((kind, count), (_, before)) in rejected.into_iter().zip(previous) {
             self.rejections.record_many(kind, count - before);
         }
         for transmit in transmits {
@@ -302,7 +304,7 @@ impl Driver {
 
     fn send(&mut self, transmit: Transmit) {
         let target = transmit.target;
-        // Only requests to seeds need the lock.
+        // Only a request to a seed can want a fresh dial, so take the lock only for those.
         let fresh = target.node_id.is_none()
             && target.last_path.is_none()
             && self.shared.core().is_ok_and(|core| core.node.wants_fresh_dial(&target));
@@ -312,7 +314,7 @@ impl Driver {
         if let Err(error) = self.sender.send(&destination, Bytes::from(transmit.bytes)) {
             let kind = self.shared.tallies.send_error(&error);
             tracing::debug!(?destination, len, %error, "a message could not be sent");
-            // If the transport is closed, the node ends and says so.
+            // Do not log a closed transport here: the node is about to end, and logs that.
             if error != SendError::Closed {
                 self.send_failures.record(kind);
             }
@@ -320,7 +322,7 @@ impl Driver {
     }
 
     /// Notifies callers that wait for joining or leaving. Called with the lock held.
-    fn tell_progress(&self, core: &Core) {
+    fn publish_progress(&self, core: &Core) {
         let last = *self.shared.progress.borrow();
         let joined = last.joined || core.has_joined();
         let left = last.left.or_else(|| core.node.leave_outcome());
@@ -341,10 +343,10 @@ fn health_of_dead(node: &Node, events: &[Event], now: Timestamp) -> Vec<Option<N
     events.iter().filter_map(health).collect()
 }
 
-/// Takes all messages that are ready, and those of one more piece of a long reply.
+/// Takes all messages that are ready, plus those of the next piece of a long reply.
 fn take_transmits(node: &mut Node, transmits: &mut Vec<Transmit>) {
     for _ in 0..2 {
-        // The first call may have to create them.
+        // `has_transmit` is false for a piece that is not encoded yet. This call encodes it.
         transmits.extend(node.poll_transmit());
         while node.has_transmit() {
             transmits.extend(node.poll_transmit());

@@ -38,7 +38,8 @@ pub enum Error {
     Broadcast(#[from] crate::BroadcastError),
 }
 
-/// What to do about an unreachable address, unless the reason says it.
+/// What to do about an unreachable address. Empty if `reason` has its own advice, after a
+/// semicolon.
 fn advice(reason: &str) -> &'static str {
     if reason.contains("; ") {
         ""
@@ -118,7 +119,7 @@ pub enum ConfigError {
         /// The text.
         text: String,
     },
-    /// The zone of a link-local address is no interface of this host.
+    /// The zone of a link-local address does not name an interface of this host.
     #[error(
         "{option}: the zone of {text:?} is no interface of this host; write the name or the number \
          of one, such as [fe80::1%eth0]:7280"

@@ -14,7 +14,7 @@ use crate::error::{CloseReason, Error};
 use crate::readers::stream::{EventStream, NoticeStream};
 use crate::readers::subscribe::PrefixSubscription;
 use crate::readers::value_watcher::ValueWatcher;
-use crate::readers::watch::{Changes, Watcher};
+use crate::readers::watch::{Scope, Watcher};
 use crate::shared::{Progress, Shared};
 use crate::stats::Stats;
 
@@ -168,7 +168,7 @@ impl ChitchatHandle {
     /// # Errors
     ///
     /// [`Error::Rejected`] if the key or value exceeds a limit, including the transport's message
-    /// length. [`Error::Closed`]. Nothing changes in both cases.
+    /// length. [`Error::Closed`]. Nothing changes in either case.
     pub fn set(&self, key: impl AsRef<str>, value: impl AsRef<str>) -> Result<Option<u64>, Error> {
         let (key, value) = (key.as_ref(), value.as_ref());
         self.flush_deferred(|deferred| deferred == key);
@@ -347,7 +347,7 @@ impl ChitchatHandle {
     /// as one.
     #[must_use]
     pub fn watcher(&self) -> Watcher {
-        Watcher::new(&self.shared().published, Changes::All)
+        Watcher::new(&self.shared().published, Scope::All)
     }
 
     /// Wakes up when a value that you derive from the snapshot changes.
@@ -380,7 +380,7 @@ impl ChitchatHandle {
     /// Wakes up when nodes join, leave, die, recover, are removed or change their addresses.
     #[must_use]
     pub fn live_nodes_watcher(&self) -> Watcher {
-        Watcher::new(&self.shared().published, Changes::Members)
+        Watcher::new(&self.shared().published, Scope::Members)
     }
 
     /// The current snapshot and all later changes, including this node's own. If you apply the
@@ -516,8 +516,9 @@ impl ChitchatHandle {
     /// for ten gossip intervals. Otherwise it disappears after the
     /// [`dead_node_grace_period`](crate::ChitchatConfigBuilder::dead_node_grace_period).
     ///
-    /// Nodes that still hear it keep it. If it restarts, or can be reached again, it is back
-    /// immediately. [`Event::Removed`](crate::Event::Removed) says which node was asked.
+    /// Nodes that still receive its heartbeats keep it. If it restarts, or can be reached again, it
+    /// is back immediately. [`Event::Removed`](crate::Event::Removed) names the node on which
+    /// `forget` was called.
     ///
     /// ```
     /// # use chitchat::{ChitchatConfig, Error, ForgetError};
@@ -631,17 +632,17 @@ impl ChitchatHandle {
         Ok(core.node.health(self.shared().clock.now()))
     }
 
-    /// Waits until the driver has made this progress, or has ended.
+    /// Waits until `check` returns `Some` for the driver's progress, or until the node has ended.
     pub(crate) async fn wait_for<T>(
         &self,
-        step: impl Fn(&Progress) -> Option<T>,
+        check: impl Fn(&Progress) -> Option<T>,
     ) -> Result<T, Error> {
         let mut progress = self.shared().progress.subscribe();
-        let reached = progress.wait_for(|progress| step(progress).is_some());
+        let reached = progress.wait_for(|progress| check(progress).is_some());
         tokio::select! {
             biased;
             reached = reached => {
-                let reached = reached.ok().and_then(|progress| step(&progress));
+                let reached = reached.ok().and_then(|progress| check(&progress));
                 reached.ok_or(Error::Closed { reason: CloseReason::RuntimeStopped })
             }
             reason = self.closed() => Err(Error::Closed { reason }),

@@ -11,9 +11,10 @@ use tokio::time::{Instant, sleep};
 
 pub(crate) use routes::follow;
 
-/// Duplicate address detection takes a second or two, once the link is up.
-const TENTATIVE_FOR: Duration = Duration::from_secs(30);
-const TENTATIVE_POLL: Duration = Duration::from_millis(100);
+/// How long to wait for a tentative address. Duplicate address detection takes only a second or
+/// two, but does not start until the link is up.
+const TENTATIVE_TIMEOUT: Duration = Duration::from_secs(30);
+const TENTATIVE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Flags of an IPv6 address, from `linux/if_addr.h`.
 const TEMPORARY: u32 = 0x01;
@@ -44,7 +45,8 @@ impl Ipv6Table {
         self.0.iter().any(|(other, flags)| *other == ip && flags & flag != 0)
     }
 
-    /// What to advertise if connections leave from `source`.
+    /// The address to advertise if connections leave from `source`. If that is a temporary privacy
+    /// address, prefers a stable one of the same /64.
     fn host_addr(&self, source: Ipv6Addr) -> HostAddr {
         let subnet =
             || self.0.iter().filter(|(ip, _)| ip.to_bits() >> 64 == source.to_bits() >> 64);
@@ -68,15 +70,15 @@ impl Ipv6Table {
 /// Until then, they cannot be bound.
 pub(crate) fn wait_until_usable(listen: &[SocketAddr]) -> BoxFuture<'_, ()> {
     Box::pin(async move {
-        let deadline = Instant::now() + TENTATIVE_FOR;
+        let deadline = Instant::now() + TENTATIVE_TIMEOUT;
         let is_specific = |addr: &&SocketAddr| addr.is_ipv6() && !addr.ip().is_unspecified();
         for addr in listen.iter().filter(is_specific) {
             let is_tentative = || Ipv6Table::read().is_tentative(addr);
             if is_tentative() {
-                tracing::info!(%addr, "listen address is tentative: waiting for up to {TENTATIVE_FOR:?}");
+                tracing::info!(%addr, "listen address is tentative: waiting for up to {TENTATIVE_TIMEOUT:?}");
             }
             while is_tentative() && Instant::now() < deadline {
-                sleep(TENTATIVE_POLL).await;
+                sleep(TENTATIVE_POLL_INTERVAL).await;
             }
         }
     })
@@ -96,7 +98,8 @@ impl<'a> NamedZone<'a> {
         Some(NamedZone { host, port: port.parse().ok()? }).filter(|_| is_valid)
     }
 
-    /// The address with the interface's number. The system's resolver asks no server for this.
+    /// Resolves the interface's name to its number. The system's resolver sends no DNS query for
+    /// this.
     pub(crate) fn resolve(&self) -> Option<SocketAddr> {
         (self.host, self.port).to_socket_addrs().ok()?.next()
     }

@@ -1,6 +1,6 @@
-//! An open transport of any type.
+//! An open transport with its type erased.
 //!
-//! Everything behind these two traits is compiled once, and not again in each application for each
+//! Behind these two traits, the driver is compiled once, and not again in each application for each
 //! transport that it uses.
 
 use std::net::SocketAddr;
@@ -13,7 +13,7 @@ use chitchat_transport::{
 };
 use futures_core::future::BoxFuture;
 
-/// A [`TransportSender`].
+/// A dyn-compatible [`TransportSender`].
 pub(crate) trait Sender: Send + Sync {
     fn send(&self, to: &Destination, message: Bytes) -> Result<(), SendError>;
     fn limits(&self) -> LinkLimits;
@@ -62,12 +62,13 @@ impl<S: TransportSender> Sender for S {
     }
 }
 
-/// A wait for the next message or report. It returns the receiver too.
+/// A wait for the next message or report. The future owns the receiver, and hands it back.
 pub(crate) type Receiving = BoxFuture<'static, (Box<dyn Receiver>, Option<Inbound>)>;
 
-/// A [`TransportReceiver`].
+/// A dyn-compatible [`TransportReceiver`].
 pub(crate) trait Receiver: Send {
-    /// The driver can interrupt this wait and continue it later, without another allocation.
+    /// Takes ownership, so that the driver can keep the future across iterations of its loop,
+    /// instead of allocating a new one for each.
     fn recv(self: Box<Self>) -> Receiving;
     fn try_recv(&mut self) -> Option<Inbound>;
 }

@@ -1,4 +1,5 @@
-//! Limits the log: a state is reported once, and repeated problems once a minute.
+//! Rate-limits log lines. A lasting condition is logged once, and each kind of line only a few
+//! times a minute.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -7,32 +8,31 @@ use chitchat_protocol::{NodeId, Timestamp};
 
 use crate::logging::Line;
 
-/// The period for which each kind of line has a maximum number.
-const INTERVAL: Duration = Duration::from_secs(60);
-/// If a state is not reported for this long, it is over. When it returns, it is written again.
-const OVER_AFTER: Duration = Duration::from_secs(60 * 60);
-/// Maximum number of states that are remembered. Peers can cause them, limited by the rate of their
-/// kind.
+/// The window within which each kind of line is counted against its burst.
+const WINDOW: Duration = Duration::from_secs(60);
+/// A state that is not reported for this long has ended. If it returns, it is logged again.
+const STATE_EXPIRY: Duration = Duration::from_secs(60 * 60);
+/// Maximum number of remembered states. Peers can cause new ones, so the map needs a bound.
 const MAX_STATES: usize = 1_024;
-/// Maximum number of kinds, those of each member included.
+/// Maximum number of entries in `kinds`, which has one per member for some kinds.
 const MAX_KINDS: usize = 1_024;
 
-/// Lets a line pass once while its state lasts, and a few lines of each kind per minute. Counts the
-/// others.
+/// Decides which lines to log: one per state while that lasts, and a few of each kind per minute.
+/// Counts the suppressed ones.
 #[derive(Debug, Default)]
 pub(crate) struct LogLimiter {
-    /// Some kinds are limited for each member.
-    kinds: BTreeMap<(&'static str, Option<NodeId>), Kind>,
+    /// The current window of each kind, and for some kinds of each member.
+    kinds: BTreeMap<(&'static str, Option<NodeId>), KindWindow>,
     /// When each state was last reported.
     states: HashMap<String, Timestamp>,
     /// When to forget members and states that no longer matter.
-    tidy_at: Timestamp,
+    prune_at: Timestamp,
 }
 
 #[derive(Debug)]
-struct Kind {
+struct KindWindow {
     since: Timestamp,
-    /// The causes of the lines since then.
+    /// For each line logged in this window, the peer that caused it.
     written: Vec<Option<NodeId>>,
     suppressed: u64,
 }
@@ -41,29 +41,29 @@ impl LogLimiter {
     /// Whether to write this line now. `Some` has the number of lines of its kind that were
     /// suppressed since the last one.
     pub(crate) fn allow(&mut self, line: Line, now: Timestamp) -> Option<u64> {
-        if now >= self.tidy_at {
-            self.tidy(now);
+        if now >= self.prune_at {
+            self.prune(now);
         }
         if let Some(last) = line.state.as_ref().and_then(|state| self.states.get_mut(state))
-            && now.since(std::mem::replace(last, now)) < OVER_AFTER
+            && now.since(std::mem::replace(last, now)) < STATE_EXPIRY
         {
             return None;
         }
         if self.kinds.len() >= MAX_KINDS {
-            // Without certificates, a peer can invent any number of members. To forget them all
-            // allows each a few more lines.
+            // Without certificates, a peer can invent any number of members. Forgetting them all
+            // only allows each a few more lines.
             self.kinds.retain(|(_, member), _| member.is_none());
         }
-        let fresh = Kind { since: now, written: Vec::new(), suppressed: 0 };
+        let fresh = KindWindow { since: now, written: Vec::new(), suppressed: 0 };
         let kind = self.kinds.entry((line.kind, line.member)).or_insert(fresh);
-        if now.since(kind.since) >= INTERVAL {
+        if now.since(kind.since) >= WINDOW {
             kind.since = now;
             kind.written.clear();
         }
         let same_cause = kind.written.iter().filter(|cause| **cause == line.cause).count();
-        // One peer must not use up the lines about others.
-        let is_greedy = line.cause.is_some() && same_cause >= line.burst / 2;
-        if is_greedy || kind.written.len() >= line.burst {
+        // One peer gets at most half of the burst, so that it cannot crowd out lines about others.
+        let cause_used_its_half = line.cause.is_some() && same_cause >= line.burst / 2;
+        if cause_used_its_half || kind.written.len() >= line.burst {
             kind.suppressed += 1;
             return None;
         }
@@ -75,13 +75,13 @@ impl LogLimiter {
         Some(suppressed)
     }
 
-    fn tidy(&mut self, now: Timestamp) {
-        self.tidy_at = now + INTERVAL;
+    fn prune(&mut self, now: Timestamp) {
+        self.prune_at = now + WINDOW;
         self.kinds.retain(|(_, member), kind| {
-            let kept_for = if kind.suppressed > 0 { OVER_AFTER } else { INTERVAL };
+            let kept_for = if kind.suppressed > 0 { STATE_EXPIRY } else { WINDOW };
             member.is_none() || now.since(kind.since) < kept_for
         });
-        self.states.retain(|_, last| now.since(*last) < OVER_AFTER);
+        self.states.retain(|_, last| now.since(*last) < STATE_EXPIRY);
     }
 
     fn remember(&mut self, state: String, now: Timestamp) {

@@ -1,4 +1,4 @@
-//! Writes the log: one line per change of state, and rate-limited lines for the rest.
+//! Writes log lines: one per change of state, and rate-limited ones for everything else.
 //!
 //! Operators search for these texts and build alerts on them, so do not change them.
 
@@ -17,13 +17,14 @@ const MAX_LINES: usize = 16;
 /// Maximum number of similar lines per member and minute. A member can restart ten times a second.
 const MEMBER_BURST: usize = 16;
 
-/// Decides whether a line is written.
+/// Describes a log line to the [`LogLimiter`](crate::log_limit::LogLimiter), which decides whether
+/// it is written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Line {
     pub(crate) kind: &'static str,
     /// The member that the line is about, if each has a limit of its own.
     pub(crate) member: Option<NodeId>,
-    /// The peer that has caused the line, if one has. It gets half of the lines of this kind.
+    /// The peer that has caused the line, if any. One peer gets at most half of `burst`.
     pub(crate) cause: Option<NodeId>,
     /// Maximum number of lines of this kind per minute.
     pub(crate) burst: usize,
@@ -36,7 +37,8 @@ impl Line {
         Line { kind, member: None, cause: None, burst, state: None }
     }
 
-    /// Peers can cause these, so their number is limited too.
+    /// A line about a lasting state. Peers can cause any number of distinct states, so these lines
+    /// have a burst too.
     pub(crate) fn state(kind: &'static str, state: impl fmt::Debug) -> Line {
         Line { kind, member: None, cause: None, burst: 8, state: Some(format!("{state:?}")) }
     }
@@ -63,8 +65,8 @@ impl Line {
     }
 }
 
-/// Writes events. `deaths` has the health of each node that was marked dead, in
-/// the order of the events. `allow` is that of the [`LogLimiter`](crate::log_limit::LogLimiter).
+/// Writes events. `deaths` has the health of each node that was marked dead, in the order of the
+/// events. `allow` is that of the [`LogLimiter`](crate::log_limit::LogLimiter).
 ///
 /// Never call this with a lock held, because log subscribers are code of the application.
 pub(crate) fn write_events(
@@ -109,7 +111,7 @@ pub(crate) fn write_events(
 }
 
 fn write_event(event: &Event, health: Option<NodeHealth>, suppressed: u64) {
-    // Usually there are none, and the line does not mention them.
+    // Omit the field if nothing was suppressed, which is the usual case.
     let suppressed = (suppressed > 0).then_some(suppressed);
     match event {
         Event::Joined { state } => {
@@ -157,7 +159,7 @@ fn write_event(event: &Event, health: Option<NodeHealth>, suppressed: u64) {
 
 /// Writes why the node has ended.
 pub(crate) fn write_end(reason: &CloseReason) {
-    // A program that returns from `main` stops its runtime.
+    // A stopped runtime is no error: it happens whenever a program returns from `main`.
     if reason.is_orderly() || *reason == CloseReason::RuntimeStopped {
         tracing::info!(%reason, "node stopped");
     } else {
@@ -325,8 +327,8 @@ fn rejection(reason: Rejection) -> &'static str {
     }
 }
 
-/// `None` means no line. Before the node has `joined`, unreachable seeds are reported. Later, an
-/// unreachable peer shows in the log when it is marked dead.
+/// How to rate-limit a report; `None` if it is not logged. Unreachable seeds are logged only until
+/// the node has `joined`. Later, an unreachable peer shows in the log when it is marked dead.
 pub(crate) fn report_line(report: &Report, joined: bool) -> Option<Line> {
     match report {
         Report::Unreachable { node_id: None, addr, reason } if !joined => {
@@ -343,9 +345,9 @@ pub(crate) fn report_line(report: &Report, joined: bool) -> Option<Line> {
             Some(Line::state("rejected by unauthenticated client", (addr.ip(), reason)))
         }
         Report::IdentityRejected { addr, expected, presented, reason } => {
-            // Strangers must not use up the lines about nodes that this one has looked for.
+            // Use separate kinds, so that strangers cannot crowd out lines about known nodes.
             Some(match expected {
-                // It has announced this address.
+                // That node has advertised this address, so it counts as the cause.
                 Some(node_id) => {
                     Line::state("authentication of a known node failed", report).by(node_id)
                 }
@@ -402,7 +404,7 @@ fn write_credentials(report: &CredentialsReport, suppressed: u64) {
     }
 }
 
-/// A time relative to now, because the standard library has no calendar.
+/// Displays a time relative to now, because the standard library cannot format dates.
 struct Moment(SystemTime);
 
 impl fmt::Display for Moment {
@@ -414,7 +416,7 @@ impl fmt::Display for Moment {
     }
 }
 
-/// A duration in the largest unit of which there are at least two.
+/// Displays a duration in the largest unit of which there are at least two.
 struct Span(Duration);
 
 impl fmt::Display for Span {

@@ -197,6 +197,7 @@ pub(crate) struct Meter {
     due: Timestamp,
     /// In the order of the first report, which later ones usually keep.
     series: Vec<Series>,
+    /// Where the next search in `series` starts. It usually hits at once.
     next: usize,
     /// The last snapshot and the statuses of its nodes. It stays the same while the cluster is idle.
     snapshot: Weak<ClusterStateSnapshot>,
@@ -232,7 +233,8 @@ impl Meter {
     /// Reports all metrics. Do not hold a lock, because this calls code of the application.
     pub(crate) fn update(&mut self, shared: &Shared, next: Timestamp) {
         (self.due, self.next) = (next, 0);
-        // Repeat this, because the recorder may be installed after the node has started.
+        // Describe them each time, because the recorder may be installed after the node has
+        // started.
         ALL.iter().for_each(Metric::describe);
         let stats = shared.stats();
         let snapshot = shared.snapshot();
@@ -240,18 +242,18 @@ impl Meter {
             self.statuses = snapshot.nodes().map(|node| node.status()).collect();
             self.snapshot = Arc::downgrade(&snapshot);
         }
-        for sample in samples(&self.statuses, &stats) {
-            self.report(sample);
+        for (metric, label, value) in samples(&self.statuses, &stats) {
+            self.report(metric, label, value);
         }
         for (error, times) in &stats.transport.failures {
-            self.report((TRANSPORT_FAILURES, label_value(error), *times));
+            self.report(TRANSPORT_FAILURES, label_value(error), *times);
         }
         for (reason, times) in &stats.transport.identities_rejected {
-            self.report((IDENTITIES_REJECTED, label_value(reason), *times));
+            self.report(IDENTITIES_REJECTED, label_value(reason), *times);
         }
     }
 
-    fn report(&mut self, (metric, label, value): Sample) {
+    fn report(&mut self, metric: Metric, label: Cow<'static, str>, value: u64) {
         const METADATA: Metadata<'_> =
             Metadata::new(module_path!(), Level::INFO, Some(module_path!()));
         let mut indexes = (self.next..self.series.len()).chain(0..self.next);
@@ -374,5 +376,5 @@ fn samples(statuses: &[NodeStatus], stats: &Stats) -> impl Iterator<Item = Sampl
 
 /// Converts a name from a transport to the format of labels.
 fn label_value(name: &str) -> Cow<'static, str> {
-    name.replace(|it: char| !it.is_alphanumeric(), "_").into()
+    name.replace(|character: char| !character.is_alphanumeric(), "_").into()
 }

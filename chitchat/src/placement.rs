@@ -1,7 +1,7 @@
 //! Placement by weighted rendezvous hashing.
 //!
 //! For each key, every node draws a number from an exponential distribution whose rate is its
-//! weight, and the least number wins. Only integers are used, because `f64::ln` differs between
+//! weight, and the smallest number wins. Only integers are used, because `f64::ln` differs between
 //! platforms. Nodes of different versions must agree, so no result here may ever change.
 
 use std::cmp::Ordering;
@@ -67,7 +67,7 @@ pub fn rank<C: Candidate>(
             draw.distance = negative_log2(draw.hash);
         }
     }
-    // Most callers take only the first few.
+    // A heap instead of a sort, because most callers take only the first few.
     let mut draws = BinaryHeap::from(draws);
     std::iter::from_fn(move || Some(draws.pop()?.candidate))
 }
@@ -87,7 +87,8 @@ fn negative_log2(hash: u64) -> u64 {
     (64 << FRACTION_BITS) - log
 }
 
-/// The better of two draws is the greater: it has the lower `distance / weight`.
+/// One candidate's draw. A lower `distance / weight` compares as greater, so the heap pops it
+/// first.
 struct Draw<C> {
     hash: u64,
     weight: u64,

@@ -15,8 +15,8 @@ use crate::host::NamedZone;
 use crate::readers::stream::OperatorNotice;
 use crate::shared::{Core, Publication, Shared};
 
-/// The first pause between lookups while a name does not resolve or no node is known. It doubles
-/// each time.
+/// The first pause between lookups while a name does not resolve, or no other node is alive. It
+/// doubles each time, up to the configured interval.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 /// Maximum time for a lookup. Resolvers give up after 5 or 10 s, and trying again is better than
 /// waiting.
@@ -51,12 +51,13 @@ impl Seeds {
         self.0.values().all(|seed| !seed.addrs.is_empty())
     }
 
-    /// The family of all seeds, if there are some and none of these sockets has it.
+    /// The address family of the seeds, if all have the same and no address in `locals` has it.
     fn missing_family(&self, locals: &[SocketAddr]) -> Option<AddressFamily> {
         let mut families =
-            self.0.values().flat_map(|seed| &seed.addrs).map(|it| AddressFamily::of(*it));
-        let has_socket =
-            |family| locals.is_empty() || locals.iter().any(|it| AddressFamily::of(*it) == family);
+            self.0.values().flat_map(|seed| &seed.addrs).map(|addr| AddressFamily::of(*addr));
+        let has_socket = |family| {
+            locals.is_empty() || locals.iter().any(|local| AddressFamily::of(*local) == family)
+        };
         families.clone().next().filter(|_| !families.any(has_socket))
     }
 
@@ -115,7 +116,8 @@ impl Resolver {
         loop {
             let names = self.shared.core_even_if_closed().seeds.dns_names();
             let has_names = !names.is_empty();
-            // New seeds do not cancel lookups: the threads of those would go on, without a bound.
+            // A change of the seeds does not cancel running lookups. Their threads cannot be
+            // stopped, and would pile up.
             let all_resolved = self.look_up_all(names).await;
             let missing =
                 self.shared.core_even_if_closed().seeds.missing_family(&self.shared.local_addrs);
@@ -128,7 +130,7 @@ impl Resolver {
                 );
             }
             reported = missing;
-            // Whether no other node is alive. This node itself is, too.
+            // `live_nodes` includes this node.
             let is_alone = self.shared.snapshot().live_nodes().nth(1).is_none();
             let (wait, next_pause) = if all_resolved && !is_alone {
                 (self.interval, FIRST_PAUSE)

@@ -30,15 +30,15 @@ const NOTICE_CAPACITY: usize = 1_024;
 /// How many slices of events are computed under the lock. Each takes up to a millisecond.
 const EVENT_SLICES: usize = 4;
 
-/// A change that takes longer counts as at least this many events, which are one slice. It holds two
-/// snapshots, so a slow reader must not keep thousands of such changes.
-const LEAST_LARGE_CHANGE: usize = 1_024;
+/// A change that needs more slices counts as at least this many events, which is one slice. Such a
+/// change pins two snapshots, so the ring must not keep thousands of them for a slow reader.
+const MIN_LARGE_CHANGE_LEN: usize = 1_024;
 
-/// After this many attempts of a large write, small writes wait for it. The first prepares it, and
-/// the second catches up with the writes of that time.
+/// After this many attempts of a large write, small writes wait for it. The first attempt prepares
+/// the write, and the second catches up with the small writes that overtook it.
 const ATTEMPTS_BESIDE_WRITES: usize = 2;
 
-/// Requests to the driver, in ascending order of urgency.
+/// The values of `Shared::stop`. A higher one overrides a lower one.
 const RUN: u8 = 0;
 const STOP_DROPPED: u8 = 1;
 const STOP_SHUTDOWN: u8 = 2;
@@ -48,22 +48,22 @@ const STOP_SHUTDOWN: u8 = 2;
 pub(crate) struct Progress {
     /// This node has received the state of its cluster, or is the only one.
     pub(crate) joined: bool,
-    /// It also has the states that stopped arriving while it joined.
+    /// Like `joined`, but no state is missing because its transfer stalled.
     pub(crate) synced: bool,
     pub(crate) left: Option<LeaveOutcome>,
 }
 
-/// What to do after a publication, without the lock.
+/// The work that is left after a publication, and must be done without the lock.
 #[derive(Default)]
 pub(crate) struct Publication {
     /// Changes to members, for the log.
     pub(crate) member_events: Vec<Event>,
-    /// The previous snapshot. The last one to drop it frees what has changed since.
+    /// The previous snapshot. Dropping it may free everything that has changed since.
     pub(crate) before: Option<Arc<ClusterStateSnapshot>>,
 }
 
-/// The state behind the lock. Nothing waits while it is held, and of foreign code only the
-/// transport's notary runs.
+/// The state behind the lock. No holder of the lock waits for anything, and the transport's notary
+/// is the only foreign code that runs under it.
 pub(crate) struct Core {
     pub(crate) node: Node,
     pub(crate) seeds: Seeds,
@@ -75,10 +75,11 @@ pub(crate) struct Core {
 
 pub(crate) struct Shared {
     core: Mutex<Core>,
-    /// Held by the next thread that wants the core. The driver takes the core again immediately
-    /// after releasing it. Without this mutex it would always be faster than a waiting thread.
+    /// Makes the lock on `core` fair: a thread holds this while it waits for `core`. The driver
+    /// locks `core` again right after releasing it, and would otherwise always beat a waiting
+    /// thread.
     next: Mutex<()>,
-    /// Held by the large write that is being prepared. Each would spoil the preparation of the others.
+    /// Lets one large write be prepared at a time. Committing one would outdate the others' drafts.
     large_writes: Mutex<()>,
     /// Locked by a large write that small ones keep overtaking, while it catches up with them.
     writes: RwLock<()>,
@@ -144,7 +145,8 @@ impl Shared {
     pub(crate) fn core(&self) -> Result<MutexGuard<'_, Core>, CloseReason> {
         let _next = self.next();
         let core = self.core.lock();
-        // Under the lock, because what is published after the end would hide it from readers.
+        // Check under the lock. A snapshot published after the end would overwrite the end marker,
+        // and readers would wait for ever.
         if let Some(reason) = self.closed.borrow().clone() {
             return Err(reason);
         }
@@ -185,7 +187,8 @@ impl Shared {
                 if committed == Ok(None) {
                     return (committed, Publication::default());
                 }
-                // The log is written next, by code that may write.
+                // Unlock now: log lines are written next, and a `tracing` subscriber may write
+                // keys.
                 (precedence, turn) = (None, None);
                 (committed, core.publish_own(self))
             });
@@ -205,8 +208,8 @@ impl Shared {
         }
     }
 
-    /// Calls `action`, which publishes the changes. Then releases the lock, wakes the driver if it
-    /// would sleep too long, and writes the log.
+    /// Calls `action` under the lock; it has to publish its own changes. Then releases the lock,
+    /// wakes the driver if a timer is now due sooner, and logs the member events.
     pub(crate) fn with_core<T>(
         &self,
         action: impl FnOnce(&mut Core, Timestamp) -> (T, Publication),
@@ -219,7 +222,7 @@ impl Shared {
         if wake {
             self.wake.notify_one();
         }
-        // The application has caused these events, so they are not limited.
+        // The application has caused these events, so they are not rate-limited.
         self.span.in_scope(|| logging::write_events(&publication.member_events, [], |_| Some(0)));
         Ok(outcome)
     }
@@ -308,7 +311,7 @@ impl Core {
         after.map(|after| self.replace(shared, after)).unwrap_or_default()
     }
 
-    /// The same for this node's own state only, after a write.
+    /// Like [`publish`](Self::publish), but only for this node's own state, after a write.
     #[must_use = "log its events, and drop it without the lock"]
     pub(crate) fn publish_own(&mut self, shared: &Shared) -> Publication {
         let after = self.node.publish_own().map(|snapshot| Arc::new(snapshot.clone()));
@@ -351,7 +354,8 @@ impl Core {
     }
 }
 
-/// The events of a publication, and their number. If they take long, readers compute them.
+/// The number of events of a publication, and those events. If they take more than [`EVENT_SLICES`]
+/// to compute, returns one [`Events::Many`] and an estimate instead.
 fn events_between(
     before: &ClusterStateSnapshot,
     after: &ClusterStateSnapshot,
@@ -366,7 +370,7 @@ fn events_between(
     }
     let changes = Changes::new(before, after);
     // Keys that expire take no versions, so the estimate misses them.
-    let len = usize::try_from(changes.estimated_len()).unwrap_or(1).max(LEAST_LARGE_CHANGE);
+    let len = usize::try_from(changes.estimated_len()).unwrap_or(1).max(MIN_LARGE_CHANGE_LEN);
     (len, vec![Events::Many(changes)])
 }
 
@@ -409,7 +413,7 @@ mod tests {
             while !started.load(Ordering::Acquire) {
                 std::thread::yield_now();
             }
-            // Let the writer begin to wait. To wake it takes longer than to end the node.
+            // Let the writer start waiting. Waking it takes longer than ending the node does.
             std::thread::yield_now();
             drop(turn);
             shared.close(CloseReason::Shutdown);

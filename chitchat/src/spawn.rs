@@ -66,7 +66,7 @@ pub(crate) async fn prepare<T: Transport>(
         return Err(SpawnError::NoRuntime);
     }
     let ChitchatConfig { protocol, listen, .. } = &config;
-    // The span has the highest level, so that it is present on every line.
+    // Use the level `error`, so that no log filter disables the span.
     let span = tracing::error_span!("chitchat", node_id = %protocol.node_id);
     let node_id = Arc::clone(protocol.node_id.as_arc());
     let mut options = OpenOptions::new(Arc::clone(&protocol.cluster_id), node_id, listen.clone());
@@ -110,9 +110,15 @@ fn create(
             let generation_id = node.id().generation_id;
             tracing::info!(generation_id, listening = ?local_addrs, ?seeds, "node started");
         });
-        let gauge = Arc::downgrade(&sender);
-        let shared =
-            Arc::new(Shared::new(node, clock, event_capacity, local_addrs, gauge, span.clone()));
+        let weak_sender = Arc::downgrade(&sender);
+        let shared = Arc::new(Shared::new(
+            node,
+            clock,
+            event_capacity,
+            local_addrs,
+            weak_sender,
+            span.clone(),
+        ));
         let has_wall_clock = config.wall_clock_ms.is_none();
         let driver = Driver::new(
             Arc::clone(&shared),
@@ -156,7 +162,7 @@ async fn supervise(close_on_drop: CloseOnDrop, driver: Driver) {
         })
     })
     .await;
-    // Close the transport before anybody learns that the node has ended.
+    // Close the transport before announcing that the node has ended.
     drop(driver);
     close_on_drop.0.close(reason);
 }

@@ -224,7 +224,7 @@ mod tests {
         assert_eq!(json["transport"]["credentials_expire_at"], 1_800_000_000);
         assert_eq!(json["protocol"]["rounds"], 0);
         assert_eq!(serde_json::from_value::<Stats>(json).unwrap(), stats);
-        // From another build, with an unknown field, and without others.
+        // JSON from another version: it has an unknown field, and lacks some known ones.
         let json = serde_json::json!({ "events": 7, "something": { "new": 1 } });
         assert_eq!(serde_json::from_value::<Stats>(json).unwrap().events, 7);
 

@@ -7,12 +7,14 @@ impl ChitchatHandle {
     /// Waits until this node has seen its cluster, so that it can decide which work is its own.
     /// Returns at once if this node is the only seed. Cancel-safe.
     ///
-    /// It returns when a peer that is synced itself has nothing that this node lacks.
-    /// [`joined`](Self::joined) gives up on a state that stops arriving, so a node that is cut off
-    /// during its first transfer has joined and sees only itself. This call goes on waiting.
+    /// It returns when this node has everything that a peer has which is itself synced. In
+    /// contrast, [`joined`](Self::joined) gives up on a state that stops arriving: a node that is
+    /// cut off during its first transfer has joined, but sees only itself. This call goes on
+    /// waiting.
     ///
-    /// A new cluster has no such peer. Seeds that have all just started wait six gossip intervals for
-    /// a running member to dial them, or ten if a seed is silent, and then take the cluster for new.
+    /// A new cluster has no synced peer. Seeds that have all just started wait six gossip intervals
+    /// for a running member to dial them, or ten if a seed is silent, and then assume that the
+    /// cluster is new.
     ///
     /// It waits for ever if nobody replies, or if the state of a live node exceeds the
     /// [limits](crate::Limits) of this one. Once it has returned it no longer waits, even during a

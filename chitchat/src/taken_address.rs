@@ -1,7 +1,7 @@
-//! A member's address at which another node of the cluster answers.
+//! Handles a different node answering at a member's address.
 //!
-//! That is routine where addresses are reused, as those of pods are. The transport has rejected an
-//! identity, but no certificate is at fault, and no alert about certificates should fire.
+//! That is routine where addresses are reused, as those of pods are. The transport reports a
+//! rejected identity, but no certificate is at fault, so no alert about certificates should fire.
 
 use chitchat_protocol::NodeStatus;
 use chitchat_transport::{Report, UnreachableReason};
@@ -10,8 +10,8 @@ use crate::log_limit::LogLimiter;
 use crate::logging::Line;
 use crate::shared::Shared;
 
-/// Logs such a report, and turns it into one that the member is unreachable there. Returns others
-/// as they are.
+/// If `report` says that another node answers at a member's address, logs that, and converts it to
+/// [`Report::Unreachable`]. Returns other reports unchanged.
 pub(crate) fn reclassify(report: Report, shared: &Shared, limiter: &mut LogLimiter) -> Report {
     let is_taken = report.is_another_node();
     match report {

@@ -1,8 +1,9 @@
 //! The expiring keys of nodes that run `chitchat-compat`.
 //!
-//! In chitchat 0.13, such keys outlast a restart of their owner. So when a state of that crate is
-//! replaced, each of them becomes an orphaned broadcast, which the crate reads like any other. The
-//! owner writes nothing extra, so this also covers the keys of its earlier releases.
+//! In chitchat 0.13, such keys outlast a restart of their owner. So when the state of such a node
+//! is replaced, each expiring key becomes an orphaned broadcast, and `chitchat-compat` reads it
+//! back from its topic. The owner writes nothing extra, so this also works for owners on earlier
+//! releases.
 
 use std::sync::Arc;
 
@@ -14,15 +15,20 @@ use super::record::{PREFIX, Record};
 const ID_KEY: &str = "chitchat-compat:id";
 const TOPIC: &str = "chitchat-compat:key";
 
-/// The announced id of a lost state whose keys are to be relayed. A dead node that is about to be
-/// removed takes its keys along, as in 0.13, and a run that goes on has them itself.
-pub(super) fn ended_run<'a>(lost: &'a NodeState, now: &ClusterStateSnapshot) -> Option<&'a str> {
-    let successor = now.node(&lost.id().node_id).and_then(|state| state.get(ID_KEY));
+/// Returns the announced id of a lost state, if its keys should be relayed. They are not relayed if
+/// the node is about to be removed, because in 0.13 its keys disappear with it. Nor are they if the
+/// current state has the same announced id, because that state has the keys itself.
+pub(super) fn ended_run<'a>(
+    lost: &'a NodeState,
+    current: &ClusterStateSnapshot,
+) -> Option<&'a str> {
+    let successor = current.node(&lost.id().node_id).and_then(|state| state.get(ID_KEY));
     let is_removed = lost.status() == NodeStatus::ScheduledForDeletion;
     lost.get(ID_KEY).filter(|run| !is_removed && successor != Some(run))
 }
 
-/// A key of that run as the value of a broadcast, if it expires and is no broadcast already.
+/// Encodes a key of that run as a broadcast. `None` if it does not expire, or is a broadcast
+/// already.
 pub(super) fn as_broadcast(
     lost: &NodeState,
     run: &str,

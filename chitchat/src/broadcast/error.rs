@@ -40,8 +40,8 @@ pub enum BroadcastError {
         /// The limit.
         limit: Duration,
     },
-    /// The node has as many unexpired broadcasts as another node would relay for it: 4,096, with
-    /// 4 MiB in all. Low [limits](crate::Limits) of keys and bytes per node reduce both.
+    /// The node has as many unexpired broadcasts as another node would relay for it: 4,096, or 4
+    /// MiB in all. Low [limits](crate::Limits) on keys and bytes per node reduce both.
     #[error(
         "the node has reached its limit of {max_count} unexpired broadcasts or {max_bytes} bytes; \
          wait until some expire, or choose a shorter time to live"

@@ -1,10 +1,13 @@
 //! Publishes the broadcasts of states that are no longer gossiped.
 //!
-//! A node *loses* a state when its owner restarts, or has been dead for too long. The unexpired
-//! broadcasts in it, sent or relayed, are *orphans*, and the owner is their *source*. All nodes that
-//! hold orphans take turns. In its turn, a node drops those that it sees in any state, and writes the
-//! rest into its own. If that other state is lost later, they are orphans again. So a broadcast that
-//! a running node has seen is always in one of its copies, or among its orphans.
+//! A node *loses* a state when the state's owner restarts, or has been dead for too long. The
+//! unexpired broadcasts in that state, sent or relayed, become *orphans*, and its owner is their
+//! *source*.
+//!
+//! All nodes that hold orphans take turns. In its turn, a node drops the orphans that it sees in
+//! any state, and writes the rest into its own. If the state that had them is lost later, they
+//! become orphans again. So a broadcast that a running node has seen is always in one of its
+//! copies, or among its orphans.
 //!
 //! The relay runs in the driver's task, but outside the node's lock, and in slices.
 
@@ -29,16 +32,16 @@ use crate::shared::Shared;
 
 /// Gossip intervals before the first turn: a node that returns from an outage should first receive
 /// what others have relayed.
-const FIRST_TURN: u32 = 1;
+const INTERVALS_BEFORE_FIRST_TURN: u32 = 1;
 /// Gossip intervals between two turns: one for the restart to reach all holders, and one for the
 /// relayed keys.
-const TURN: u32 = 2;
-/// Gossip intervals after which orphans that found no room are tried again.
-const RETRY: u32 = 10;
+const INTERVALS_PER_TURN: u32 = 2;
+/// Gossip intervals after which orphans that did not fit are tried again.
+const INTERVALS_BEFORE_RETRY: u32 = 10;
 /// Entries that are read or written before the driver runs again: about a millisecond of writes.
-const SLICE: usize = 256;
+const ENTRIES_PER_SLICE: usize = 256;
 
-/// What the node tells its relay.
+/// The queue of lost states and expelled nodes, from the node to its relay.
 #[derive(Default)]
 pub(crate) struct Losses {
     queue: Mutex<VecDeque<Loss>>,
@@ -53,8 +56,8 @@ enum Loss {
 }
 
 impl Losses {
-    /// Looks at the changes of members in a publication. A watcher would not do: it can skip a
-    /// snapshot from which a reader has taken a broadcast.
+    /// Queues the losses among the member events of a publication. A watcher would not do: it can
+    /// skip a snapshot, and a reader may already have returned a broadcast from that snapshot.
     pub(crate) fn observe(
         &self,
         before: &ClusterStateSnapshot,
@@ -67,7 +70,8 @@ impl Losses {
                     self.push(Loss::Expelled(id.node_id.clone()));
                     continue;
                 }
-                // This node keeps its keys when it takes another generation.
+                // Our own state is not lost: this node keeps its keys when it raises its
+                // generation.
                 Event::Removed { id, .. } if !after.is_self(id) => before.node(&id.node_id),
                 Event::ScheduledForDeletion { id } => after.node(&id.node_id),
                 _ => None,
@@ -81,7 +85,8 @@ impl Losses {
         }
     }
 
-    /// Looks for revocations. Call it after the publication that has removed the revoked nodes.
+    /// Queues the revocations among `notices`. Call it after the publication that removes the
+    /// revoked nodes.
     pub(crate) fn observe_notices(&self, notices: &[Notice]) {
         for notice in notices {
             if let Notice::NoLongerTrusted { node_id, .. } = notice {
@@ -148,8 +153,8 @@ struct Orphans {
     by_value: BTreeMap<Arc<str>, Orphan>,
 }
 
-/// For whom a slot is used.
-struct Label {
+/// Where a relayed broadcast came from, so that it can be withdrawn, and counted per source.
+struct Origin {
     sender: NodeId,
     source: NodeId,
 }
@@ -159,9 +164,10 @@ struct Relay<'a> {
     interval: Duration,
     /// The longest time for which anything is relayed, whatever its owner has claimed.
     max_ttl: Duration,
+    /// How much this node relays at most.
     share: Size,
     waiting: BTreeMap<NodeId, Orphans>,
-    slots: Slots<Label>,
+    slots: Slots<Origin>,
     /// Revoked and forgotten nodes, until their last broadcast must have expired.
     expelled: BTreeMap<NodeId, Timestamp>,
 }
@@ -192,7 +198,8 @@ impl<'a> Relay<'a> {
         });
         let values = orphans.by_value.keys();
         let mut size = values.fold(Size::default(), |size, value| size.with(value.len()));
-        // More than the broadcasts of an honest state: a full share, and the owner's quota.
+        // Bounds the memory for one source. An honest state holds less: a full relay share, plus
+        // its owner's quota.
         let limit = self.share.scaled(2, 1);
         let mut keep = |key: &str, value: &Arc<str>, entry: &VersionedValue| {
             let Some(record) = Record::read(source, key, value) else { return };
@@ -230,14 +237,15 @@ impl<'a> Relay<'a> {
         }
     }
 
-    /// Drops and withdraws all that a node has sent, or that this node has only from it.
+    /// Drops and withdraws all broadcasts that `node_id` has sent, or that came from its state.
     fn expel(&mut self, node_id: NodeId) {
         self.waiting.remove(&node_id);
         for orphans in self.waiting.values_mut() {
             orphans.by_value.retain(|_, orphan| orphan.sender != node_id);
         }
         let mut batch = Batch::new();
-        for key in self.slots.release(|label| label.sender == node_id || label.source == node_id) {
+        for key in self.slots.release(|origin| origin.sender == node_id || origin.source == node_id)
+        {
             batch.delete(key);
         }
         // This fails only if the node has left or ended, and can write nothing any more.
@@ -260,8 +268,8 @@ impl<'a> Relay<'a> {
         turns.chain(self.expelled.values().copied()).chain(self.slots.last_deadline()).min()
     }
 
-    /// Publishes the orphans that no other state has. Those that find no room wait on, so the
-    /// holders with later turns take them.
+    /// Publishes the orphans that no other state has. Those that do not fit keep waiting, and a
+    /// holder with a later turn may publish them instead.
     async fn take_turn(&mut self, source: NodeId, mut orphans: Orphans) {
         drop_published(&self.shared.snapshot(), &source, &mut orphans).await;
         let now = self.shared.clock.now();
@@ -272,11 +280,11 @@ impl<'a> Relay<'a> {
             .map(|(value, orphan)| (orphan.order, Arc::clone(value)))
             .collect();
         values.sort_by_key(|(order, _)| *order);
-        let mut used = self.slots.used_by(|label| label.source == source);
+        let mut used = self.slots.used_by(|origin| origin.source == source);
         // One source must leave room for the others.
         let limit = self.share.scaled(1, 2);
-        orphans.due = now + self.interval * RETRY;
-        for slice in values.chunks(SLICE) {
+        orphans.due = now + self.interval * INTERVALS_BEFORE_RETRY;
+        for slice in values.chunks(ENTRIES_PER_SLICE) {
             if self.shared.broadcasts.losses.has_expulsion() {
                 orphans.due = now;
                 break;
@@ -289,8 +297,8 @@ impl<'a> Relay<'a> {
                     {
                         continue;
                     }
-                    let label = Label { sender: orphan.sender.clone(), source: source.clone() };
-                    match self.slots.write(node, value, orphan.deadline.since(now), label, now) {
+                    let origin = Origin { sender: orphan.sender.clone(), source: source.clone() };
+                    match self.slots.write(node, value, orphan.deadline.since(now), origin, now) {
                         Ok(()) => used = used.with(len),
                         Err(WriteError::TooManyKeys { .. } | WriteError::StateTooLarge { .. }) => {
                             continue;
@@ -317,23 +325,23 @@ fn write<T>(shared: &Shared, action: impl FnOnce(&mut Node, Timestamp) -> T) -> 
     shared.with_core(|core, now| (action(&mut core.node, now), core.publish_own(shared))).ok()
 }
 
-/// Each turn has twice as many nodes as the one before. So the wait is short even if the only holder
-/// ranks last, and few nodes relay if most are holders.
+/// The wait for this node's turn. Each turn has twice as many nodes as the one before. So the wait
+/// is short even if the only holder ranks last, and few nodes relay if most are holders.
 fn intervals_before_turn(snapshot: &ClusterStateSnapshot, lost: &NodeState) -> u32 {
     let others = snapshot.live_nodes().filter(|state| state.id().node_id != lost.id().node_id);
     let ahead =
         rank(lost.id().to_string(), others).take_while(|state| !snapshot.is_self(state.id()));
-    FIRST_TURN + TURN * (ahead.count() + 1).ilog2()
+    INTERVALS_BEFORE_FIRST_TURN + INTERVALS_PER_TURN * (ahead.count() + 1).ilog2()
 }
 
-/// Drops the orphans that are in a state that is gossiped.
+/// Drops the orphans that another gossiped state already has.
 async fn drop_published(snapshot: &ClusterStateSnapshot, source: &NodeId, orphans: &mut Orphans) {
     let mut index = 0;
     for state in snapshot.nodes() {
         if state.status() == NodeStatus::ScheduledForDeletion {
             continue;
         }
-        // A source that has only taken another generation still has its own broadcasts.
+        // A source that has only raised its generation still has its own broadcasts.
         let prefix = if state.id().node_id == *source { PREFIX } else { RELAYED_PREFIX };
         for (_, entry) in state.iter_prefix(prefix) {
             pause_between_slices(index).await;
@@ -346,7 +354,7 @@ async fn drop_published(snapshot: &ClusterStateSnapshot, source: &NodeId, orphan
 }
 
 async fn pause_between_slices(index: usize) {
-    if index % SLICE == SLICE - 1 {
+    if index % ENTRIES_PER_SLICE == ENTRIES_PER_SLICE - 1 {
         yield_now().await;
     }
 }

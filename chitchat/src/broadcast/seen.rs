@@ -15,9 +15,9 @@ const MAX_PER_OWNER: usize = 65_536;
 
 #[derive(Debug, Default)]
 pub(super) struct Seen {
-    /// Hashes of the values. The set's own hasher has a random key, so nobody can aim at one.
+    /// Hashes of the values. The hasher has a random key, so no member can craft a collision.
     hashes: HashSet<u64>,
-    /// The same with their deadlines, by the node in whose state they were first seen.
+    /// The same hashes with their deadlines, by the node in whose state they were first seen.
     by_owner: BTreeMap<NodeId, BTreeSet<(Timestamp, u64)>>,
 }
 

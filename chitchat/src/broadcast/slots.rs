@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use chitchat_protocol::{Limits, Node, Timestamp, VersionedValue, WriteError};
 
-/// Relays take at most this fraction of a node's limits, so the application keeps nearly all.
-const LIMITS_PER_SHARE: usize = 8;
-/// The share under high limits. A restart should not make all nodes fetch more than this.
+/// Relayed broadcasts may use the node's limits divided by this, so the application keeps most.
+const SHARE_DIVISOR: usize = 8;
+/// Caps the share if the limits are high. A restart should not make all nodes fetch more than this.
 const MAX_SHARE: Size = Size { count: 16_384, bytes: 16 << 20 };
 /// One relay has room for this many senders that have used up their quota.
 const QUOTAS_PER_SHARE: usize = 4;
-/// What a slot counts against `max_bytes_per_node` besides its value, rounded up: its key, and 64.
+/// What a slot counts against `max_bytes_per_node` besides its value, rounded up: the length of its
+/// key, plus 64 bytes.
 const SLOT_OVERHEAD: usize = 128;
 
 /// A number of broadcasts, and the bytes of their values.
@@ -28,13 +29,13 @@ pub(super) struct Size {
 impl Size {
     /// What a node relays at most.
     pub(super) fn relay_share(limits: &Limits) -> Size {
-        // Half of the bytes are for the values, and half for the slots.
-        let bytes = limits.max_bytes_per_node / LIMITS_PER_SHARE / 2;
-        let count = (limits.max_keys_per_node / LIMITS_PER_SHARE).min(bytes / SLOT_OVERHEAD);
+        // Half of the bytes are for the values, and half for the overhead of their slots.
+        let bytes = limits.max_bytes_per_node / SHARE_DIVISOR / 2;
+        let count = (limits.max_keys_per_node / SHARE_DIVISOR).min(bytes / SLOT_OVERHEAD);
         Size { count: count.min(MAX_SHARE.count), bytes: bytes.min(MAX_SHARE.bytes) }
     }
 
-    /// What a node may have sent that has not expired.
+    /// The limit on a node's own unexpired broadcasts.
     pub(super) fn sender_quota(limits: &Limits) -> Size {
         Size::relay_share(limits).scaled(1, QUOTAS_PER_SHARE)
     }
@@ -44,7 +45,7 @@ impl Size {
         Size { count: scale(self.count), bytes: scale(self.bytes) }
     }
 
-    /// With one more value of `len` bytes.
+    /// This size, plus one value of `len` bytes.
     pub(super) fn with(self, len: usize) -> Size {
         Size { count: self.count + 1, bytes: self.bytes + len }
     }
@@ -54,7 +55,7 @@ impl Size {
     }
 }
 
-/// The keys `prefix0`, `prefix1` and so on of this node. Each one in use has a label.
+/// This node's keys `prefix0`, `prefix1` and so on. Each one in use has a caller-defined label.
 pub(super) struct Slots<Label> {
     prefix: &'static str,
     /// The length of the value and the label, by deadline and number.

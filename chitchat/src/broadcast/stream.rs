@@ -45,7 +45,8 @@ struct Arrival {
 }
 
 impl Arrival {
-    /// Earlier runs come first. A running sender can change its generation, but not its sequence.
+    /// The sort key. Relayed broadcasts come first, by generation. Those of the running sender are
+    /// ordered by sequence alone, because it may raise its generation while it runs.
     fn order(&self) -> (u64, u64) {
         let Broadcast { relay, sender, .. } = &self.broadcast;
         (if relay.is_some() { sender.generation_id } else { u64::MAX }, self.sequence)
@@ -73,7 +74,7 @@ impl BroadcastStream {
         }
         while let Some(changes) = &mut self.changes {
             let event = changes.next();
-            self.take(event);
+            self.handle_change(event);
         }
         self.pop()
     }
@@ -83,8 +84,8 @@ impl BroadcastStream {
         self.snapshot = Some(snapshot);
     }
 
-    /// Takes the next change, or their end.
-    fn take(&mut self, event: Option<Event>) {
+    /// Handles the next change. `None` means that all are read, so the arrivals can be sorted.
+    fn handle_change(&mut self, event: Option<Event>) {
         match event {
             Some(Event::KeySet { id, key, value, .. }) => {
                 let arrival = self.arrival(&id, &key, &value);
@@ -133,7 +134,7 @@ impl Stream for BroadcastStream {
         loop {
             while let Some(changes) = &mut self.changes {
                 let event = ready!(poll_changes(changes, cx));
-                self.take(event);
+                self.handle_change(event);
             }
             if let Some(broadcast) = self.pop() {
                 return Poll::Ready(Some(broadcast));

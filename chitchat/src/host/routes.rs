@@ -13,11 +13,11 @@ use super::Ipv6Table;
 use crate::shared::Shared;
 
 /// How often the host's addresses are read again, and cached routes are dropped.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// Members choose their addresses, so the cache needs a limit. This holds 8,000 dual-stack members.
 const MAX_CACHED: usize = 16_384;
 /// Addresses for documentation (RFC 5737, RFC 3849), to which only a default route leads.
-const ELSEWHERE: [IpAddr; 2] = [
+const DEFAULT_ROUTE_TARGETS: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(198, 51, 100, 1)),
     IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
 ];
@@ -36,9 +36,10 @@ struct Tables {
 }
 
 impl Tables {
-    /// `sources` are addresses from which the host has sent, for systems that list no interfaces.
+    /// Reads the host's tables. `sources` are addresses from which the host has sent before. They
+    /// are the fallback on systems where we cannot list interfaces.
     fn read(sources: Vec<IpAddr>) -> Tables {
-        let defaults = ELSEWHERE.map(|ip| route_source((ip, 9).into()));
+        let defaults = DEFAULT_ROUTE_TARGETS.map(|ip| route_source((ip, 9).into()));
         let defaults: Vec<IpAddr> = defaults.into_iter().flatten().collect();
         let mut interfaces = list_interfaces().unwrap_or_else(|| {
             let is_present = |ip: &IpAddr| UdpSocket::bind((*ip, 0)).is_ok();
@@ -58,7 +59,8 @@ impl Tables {
             IpAddr::V6(ip) => self.ipv6.host_addr(ip),
             IpAddr::V4(_) => HostAddr::new(ip, false),
         };
-        // The name, because a VPN's interface gets a new index each time that it comes up.
+        // Identify the interface by name, because a VPN's gets a new index each time that it comes
+        // up.
         let mut hasher = DefaultHasher::new();
         interface.hash(&mut hasher);
         (addr.interface, addr.is_local_bridge) = (hasher.finish(), is_local_bridge(interface));
@@ -77,7 +79,7 @@ impl HostRoutes {
     }
 
     /// Reads the host's addresses again, and returns them.
-    fn look(&self) -> Vec<HostAddr> {
+    fn refresh(&self) -> Vec<HostAddr> {
         let known = self.tables().ips();
         let tables = Tables::read(known);
         let addrs = tables.interfaces.iter().map(|(ip, name)| tables.describe(*ip, name)).collect();
@@ -91,7 +93,7 @@ impl Routes for HostRoutes {
         let source = route_source(peer)?;
         let mut tables = self.tables();
         tables.find(source).or_else(|| {
-            // The address is newer than the last look.
+            // The address has appeared since the last refresh.
             *tables = Tables::read([tables.ips(), vec![source]].concat());
             tables.find(source)
         })
@@ -110,7 +112,8 @@ impl Routes for HostRoutes {
     }
 }
 
-/// The source address of a route, unless it is loopback. To connect a UDP socket sends nothing.
+/// The source address of the route to `peer`, unless it is loopback. Connecting a UDP socket only
+/// looks up the route, and sends nothing.
 fn route_source(peer: SocketAddr) -> Option<IpAddr> {
     let any: IpAddr = match peer {
         _ if peer.ip().is_loopback() => return None,
@@ -140,7 +143,8 @@ fn list_interfaces() -> Option<Vec<(IpAddr, String)>> {
     None
 }
 
-/// Without a list, the default routes count as one interface, and each other source as its own.
+/// The fallback without a list of interfaces: assumes that the default routes share one interface,
+/// and that each other source address has its own.
 fn guess_interfaces(
     defaults: &[IpAddr],
     sources: impl Iterator<Item = IpAddr>,
@@ -157,14 +161,14 @@ fn is_local_bridge(interface: &str) -> bool {
         || interface.strip_prefix("br-").is_some_and(is_network_id)
 }
 
-/// Keeps the node informed of its host's addresses, until it ends. The first time is before this
-/// returns, so that no message of the node precedes it.
+/// Returns a task that keeps the node informed of its host's addresses, until the node ends. The
+/// first update happens before this function returns, and so before the node's first message.
 pub(crate) fn follow(shared: Arc<Shared>) -> impl Future<Output = ()> {
     let routes = Arc::new(HostRoutes::default());
     // Specific listen addresses leave nothing to choose.
     let has_wildcard = shared.local_addrs.iter().any(|addr| addr.ip().is_unspecified());
     let addrs = if has_wildcard {
-        routes.look()
+        routes.refresh()
     } else {
         shared.local_addrs.iter().map(|addr| HostAddr::new(addr.ip(), false)).collect()
     };
@@ -179,8 +183,8 @@ pub(crate) fn follow(shared: Arc<Shared>) -> impl Future<Output = ()> {
             return;
         }
         loop {
-            sleep(LOOK_EVERY).await;
-            let addrs = routes.look();
+            sleep(REFRESH_INTERVAL).await;
+            let addrs = routes.refresh();
             let Ok(mut core) = shared.core() else { return };
             core.node.set_host_addrs(&addrs);
         }
@@ -194,7 +198,7 @@ mod tests {
     #[test]
     fn loopback_is_no_address_of_the_host() {
         let routes = HostRoutes::default();
-        assert!(routes.look().iter().all(|addr| !addr.ip.is_loopback()));
+        assert!(routes.refresh().iter().all(|addr| !addr.ip.is_loopback()));
         assert_eq!(routes.source_for("127.0.0.1:1".parse().unwrap()), None);
     }
 

@@ -1,4 +1,4 @@
-//! The latest snapshot, for readers and for those who wait for the next one.
+//! The latest snapshot, and notifications for readers that wait for the next one.
 
 use std::sync::Arc;
 

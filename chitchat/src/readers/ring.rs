@@ -33,7 +33,8 @@ impl fmt::Debug for Lagged {
     }
 }
 
-/// The items that some reader has not taken yet: up to `capacity`, or one batch.
+/// The items that some reader has not taken yet: at most `capacity`, unless one batch alone is
+/// larger.
 #[derive(Debug)]
 struct Ring<T> {
     batches: VecDeque<Batch<T>>,
@@ -47,14 +48,15 @@ struct Batch<T> {
     /// The number of its first item.
     start: u64,
     items: Arc<[T]>,
-    /// How many items they stand for.
+    /// How many items the batch counts as. One element of `items` may stand for many events.
     len: usize,
-    /// How many readers have not taken it yet: of a later batch at least as many.
+    /// How many readers have not taken it yet. This never decreases from one batch to the next.
     awaited_by: usize,
 }
 
 impl<T> Ring<T> {
-    /// Removes the oldest batches. To drop many can take a while, so do it without the lock.
+    /// Removes and returns the oldest batches. Dropping many is slow, so the caller should unlock
+    /// first.
     fn remove(&mut self, count: usize) -> Vec<Batch<T>> {
         let removed: Vec<Batch<T>> = self.batches.drain(..count).collect();
         self.len -= removed.iter().map(|batch| batch.len).sum::<usize>();
@@ -64,13 +66,13 @@ impl<T> Ring<T> {
 
 /// Shared by the writer and its readers.
 #[derive(Debug)]
-struct Log<T> {
+struct Channel<T> {
     ring: Mutex<Ring<T>>,
     changed: Arc<Notify>,
     missed: Arc<AtomicU64>,
 }
 
-impl<T> Log<T> {
+impl<T> Channel<T> {
     /// Nothing that happens under this lock can panic.
     fn ring(&self) -> MutexGuard<'_, Ring<T>> {
         self.ring.lock().unwrap_or_else(PoisonError::into_inner)
@@ -80,7 +82,7 @@ impl<T> Log<T> {
 /// The writer. When it is closed or dropped, readers end after they have read everything.
 #[derive(Debug)]
 pub(crate) struct RingWriter<T> {
-    log: Arc<Log<T>>,
+    channel: Arc<Channel<T>>,
     capacity: usize,
     /// The number of the next item.
     next: u64,
@@ -89,12 +91,12 @@ pub(crate) struct RingWriter<T> {
 impl<T> RingWriter<T> {
     pub(crate) fn new(capacity: usize, missed: Arc<AtomicU64>) -> Self {
         let ring = Ring { batches: VecDeque::new(), len: 0, readers: 0, closed: false };
-        let log = Log { ring: Mutex::new(ring), changed: Arc::default(), missed };
-        Self { log: Arc::new(log), capacity, next: 0 }
+        let channel = Channel { ring: Mutex::new(ring), changed: Arc::default(), missed };
+        Self { channel: Arc::new(channel), capacity, next: 0 }
     }
 
     pub(crate) fn has_readers(&self) -> bool {
-        self.log.ring().readers > 0
+        self.channel.ring().readers > 0
     }
 
     /// Sends a batch to all current readers.
@@ -102,14 +104,14 @@ impl<T> RingWriter<T> {
         self.push_as(batch.len(), batch);
     }
 
-    /// The same for a batch that counts as `len` items.
+    /// Like [`push`](Self::push), for a batch that counts as `len` items.
     pub(crate) fn push_as(&mut self, len: usize, batch: Vec<T>) {
         if len == 0 {
             return;
         }
         let start = self.next;
         self.next += len as u64;
-        let mut ring = self.log.ring();
+        let mut ring = self.channel.ring();
         if ring.readers == 0 {
             return;
         }
@@ -120,20 +122,21 @@ impl<T> RingWriter<T> {
             ring.remove(1);
         }
         drop(ring);
-        self.log.changed.notify_waiters();
+        self.channel.changed.notify_waiters();
     }
 
     /// A reader of everything that is sent from now on.
     pub(crate) fn subscribe(&self) -> RingReader<T> {
-        self.log.ring().readers += 1;
-        let position = Position { log: Arc::clone(&self.log), next: self.next, batch: None };
-        RingReader { position, waiter: Waiter::new(&self.log.changed) }
+        self.channel.ring().readers += 1;
+        let position =
+            Position { channel: Arc::clone(&self.channel), next: self.next, batch: None };
+        RingReader { position, waiter: Waiter::new(&self.channel.changed) }
     }
 
     /// Ends all readers after they have read everything.
     pub(crate) fn close(&mut self) {
-        self.log.ring().closed = true;
-        self.log.changed.notify_waiters();
+        self.channel.ring().closed = true;
+        self.channel.changed.notify_waiters();
     }
 }
 
@@ -153,16 +156,16 @@ pub(crate) struct RingReader<T> {
 /// The position of a reader.
 #[derive(Debug)]
 struct Position<T> {
-    log: Arc<Log<T>>,
+    channel: Arc<Channel<T>>,
     /// The number of the first item of the next batch.
     next: u64,
-    /// The batch that it has taken, and how many of its items have been read.
+    /// How many items of the current batch have been read, and that batch.
     batch: Option<(usize, Arc<[T]>)>,
 }
 
 impl<T> Drop for Position<T> {
     fn drop(&mut self) {
-        let mut ring = self.log.ring();
+        let mut ring = self.channel.ring();
         ring.readers -= 1;
         for batch in ring.batches.iter_mut().filter(|batch| batch.start >= self.next) {
             batch.awaited_by -= 1;
@@ -180,7 +183,7 @@ impl<T: Clone> RingReader<T> {
         let Self { position, waiter } = self;
         waiter.poll(cx, || {
             // Items that were sent before the end are still available.
-            let closed = position.log.ring().closed;
+            let closed = position.channel.ring().closed;
             let item = position.try_next();
             if item.is_some() || closed { Some(item) } else { None }
         })
@@ -204,12 +207,12 @@ impl<T: Clone> Position<T> {
         }
         self.batch = None;
         {
-            let mut ring = self.log.ring();
+            let mut ring = self.channel.ring();
             let oldest = ring.batches.front()?.start;
             if self.next < oldest {
                 let missed = oldest - self.next;
                 self.next = oldest;
-                self.log.missed.fetch_add(missed, Ordering::Relaxed);
+                self.channel.missed.fetch_add(missed, Ordering::Relaxed);
                 return Some(Err(Lagged { missed }));
             }
             // Readers take whole batches, so the next item is the first of one.
@@ -219,7 +222,8 @@ impl<T: Clone> Position<T> {
             self.batch = Some((0, Arc::clone(&batch.items)));
             self.next = batch.start + batch.len as u64;
             if batch.awaited_by == 0 {
-                // Then it is the oldest. An event can be the last owner of a long value.
+                // All readers have taken this batch, so it is the oldest. Free it now, because an
+                // event can be the last owner of a long value.
                 ring.remove(1);
             }
         }
@@ -339,7 +343,7 @@ mod tests {
         writer.push(vec![3]);
         let late = writer.subscribe();
         writer.push(vec![4]);
-        let kept = || writer.log.ring().len;
+        let kept = || writer.channel.ring().len;
         while fast.try_next().is_some() {}
         assert_eq!((slow.next().await, gone.next().await), (Some(Ok(1)), Some(Ok(1))));
         assert_eq!(kept(), 2, "all have taken the first two");
@@ -358,7 +362,7 @@ mod tests {
         let reader = writer.subscribe();
         writer.push(vec![1, 2, 3]);
         drop(reader);
-        assert_eq!(writer.log.ring().len, 0);
+        assert_eq!(writer.channel.ring().len, 0);
         writer.push(vec![4]);
         let mut reader = writer.subscribe();
         writer.push(vec![5]);

@@ -33,7 +33,7 @@ pub(crate) enum Events {
     Many(Changes),
 }
 
-/// Polls a change, and lets other tasks run after each slice of work.
+/// Polls for the next event of a change, and yields to other tasks after each slice of work.
 pub(crate) fn poll_changes(changes: &mut Changes, cx: &mut Context<'_>) -> Poll<Option<Event>> {
     let poll = changes.poll();
     if poll.is_pending() {

@@ -69,7 +69,7 @@ struct Position {
     published: Arc<Published>,
     /// The snapshot that the changes so far lead to; `None` before the first read.
     seen: Option<Arc<ClusterStateSnapshot>>,
-    /// What has not been read of the changes up to it.
+    /// The changes that lead to `seen`, and have not been read yet.
     changes: Changes,
 }
 
@@ -136,8 +136,8 @@ impl Stream for PrefixSubscription {
 }
 
 impl Position {
-    /// Moves on to the latest snapshot: `Some(true)` if that is a new one, and `Some(false)` if there
-    /// will be no more.
+    /// Moves on to the latest snapshot. Returns `Some(true)` if that is a new one, `Some(false)` if
+    /// the node has ended, and `None` if the caller has to wait.
     fn advance(&mut self, prefix: &Arc<str>) -> Option<bool> {
         let newest = self.published.newest();
         let before = self.seen.replace(Arc::clone(&newest.snapshot));

@@ -63,7 +63,7 @@ impl<T: Clone + PartialEq> ValueWatcher<T> {
     }
 
     fn poll_changed(&mut self, cx: &mut Context<'_>) -> Poll<Result<T, CloseReason>> {
-        // Twice, because the second call usually just registers the waker.
+        // Poll twice, because the second call usually just registers the waker.
         for _ in 0..2 {
             let snapshot = ready!(self.snapshots.poll_changed(cx))?;
             let value = (self.derive)(&snapshot);

@@ -23,14 +23,14 @@ impl Waiter {
         Waiter { notified: Box::pin(Arc::clone(&notify).notified_owned()), notify }
     }
 
-    /// Ready as soon as `look` returns something. It is called now and after every notification.
+    /// Ready as soon as `check` returns `Some`. It is called now and after every notification.
     pub(crate) fn poll<T>(
         &mut self,
         cx: &mut Context<'_>,
-        mut look: impl FnMut() -> Option<T>,
+        mut check: impl FnMut() -> Option<T>,
     ) -> Poll<T> {
         loop {
-            if let Some(found) = look() {
+            if let Some(found) = check() {
                 return Poll::Ready(found);
             }
             ready!(self.notified.as_mut().poll(cx));

@@ -23,24 +23,24 @@ use crate::readers::waiter::Waiter;
 #[derive(Clone, Debug)]
 pub struct Watcher {
     published: Arc<Published>,
-    changes: Changes,
+    scope: Scope,
     /// The number of changes at the last read.
     seen: u64,
     waiter: Waiter,
 }
 
-/// The changes that a watcher reports.
+/// Which changes a watcher reports.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Changes {
+pub(crate) enum Scope {
     All,
     Members,
 }
 
-impl Changes {
-    fn until(self, newest: &Newest) -> u64 {
+impl Scope {
+    fn count_in(self, newest: &Newest) -> u64 {
         match self {
-            Changes::All => newest.changes,
-            Changes::Members => newest.member_changes,
+            Scope::All => newest.changes,
+            Scope::Members => newest.member_changes,
         }
     }
 }
@@ -52,19 +52,19 @@ pub(crate) fn is_about_members(event: &Event) -> bool {
 
 impl Watcher {
     /// A watcher that has seen the latest state.
-    pub(crate) fn new(published: &Arc<Published>, changes: Changes) -> Watcher {
-        let waiter = Waiter::new(match changes {
-            Changes::All => &published.changed,
-            Changes::Members => &published.members_changed,
+    pub(crate) fn new(published: &Arc<Published>, scope: Scope) -> Watcher {
+        let waiter = Waiter::new(match scope {
+            Scope::All => &published.changed,
+            Scope::Members => &published.members_changed,
         });
-        let seen = changes.until(&published.newest());
-        Watcher { published: Arc::clone(published), changes, seen, waiter }
+        let seen = scope.count_in(&published.newest());
+        Watcher { published: Arc::clone(published), scope, seen, waiter }
     }
 
     /// The latest snapshot. Marks it as seen.
     pub fn current(&mut self) -> Arc<ClusterStateSnapshot> {
         let newest = self.published.newest();
-        self.seen = self.changes.until(&newest);
+        self.seen = self.scope.count_in(&newest);
         Arc::clone(&newest.snapshot)
     }
 
@@ -101,7 +101,7 @@ impl Watcher {
     ) -> Poll<Result<Arc<ClusterStateSnapshot>, CloseReason>> {
         self.waiter.poll(cx, || {
             let newest = self.published.newest();
-            let changes = self.changes.until(&newest);
+            let changes = self.scope.count_in(&newest);
             if self.seen == changes {
                 return newest.ended.clone().map(Err);
             }
@@ -133,7 +133,7 @@ impl Watcher {
     ) -> Result<Arc<ClusterStateSnapshot>, Error> {
         let mut snapshot = self.current();
         while !condition(&snapshot) {
-            // Otherwise it would keep what is replaced in memory, for as long as this waits.
+            // Do not pin an old snapshot in memory while waiting.
             drop(snapshot);
             snapshot = self.changed().await?;
         }

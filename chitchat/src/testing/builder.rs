@@ -18,10 +18,10 @@ const START_MS: u64 = 1_800_000_000_000;
 const SEED_NODES: usize = 3;
 const PORT: u16 = 7280;
 /// With more nodes, a test takes minutes.
-const MOST_NODES: usize = 1_000;
+const MAX_NODES: usize = 1_000;
 
 type Configure = dyn Fn(usize, ChitchatConfigBuilder) -> ChitchatConfigBuilder;
-type Equip = dyn Fn(usize, MemoryTransport) -> MemoryTransport;
+type ConfigureTransport = dyn Fn(usize, MemoryTransport) -> MemoryTransport;
 
 /// Configures a [`Cluster`]. Start it with [`start`](Self::start) or
 /// [`start_with`](Self::start_with).
@@ -51,7 +51,7 @@ pub struct ClusterBuilder {
     pub(super) pace: Duration,
     pub(super) conditions: Conditions,
     configure: Box<Configure>,
-    equip: Box<Equip>,
+    configure_transport: Box<ConfigureTransport>,
 }
 
 impl ClusterBuilder {
@@ -66,8 +66,8 @@ impl ClusterBuilder {
     #[track_caller]
     pub fn new(seed: u64, nodes: usize) -> Self {
         assert!(
-            (1..=MOST_NODES).contains(&nodes),
-            "a test cluster has 1 to {MOST_NODES} nodes, not {nodes}"
+            (1..=MAX_NODES).contains(&nodes),
+            "a test cluster has 1 to {MAX_NODES} nodes, not {nodes}"
         );
         Self {
             seed,
@@ -76,7 +76,7 @@ impl ClusterBuilder {
             pace: Duration::from_millis(10),
             conditions: default_conditions(),
             configure: Box::new(|_, builder| builder),
-            equip: Box::new(|_, transport| transport),
+            configure_transport: Box::new(|_, transport| transport),
         }
     }
 
@@ -97,9 +97,9 @@ impl ClusterBuilder {
     /// and latency, see [`Conditions`].
     pub fn transport(
         mut self,
-        equip: impl Fn(usize, MemoryTransport) -> MemoryTransport + 'static,
+        configure_transport: impl Fn(usize, MemoryTransport) -> MemoryTransport + 'static,
     ) -> Self {
-        self.equip = Box::new(equip);
+        self.configure_transport = Box::new(configure_transport);
         self
     }
 
@@ -112,9 +112,10 @@ impl ClusterBuilder {
 
     /// The maximum time for each `until…`, in virtual time. Default: 120 s.
     ///
-    /// The waits add the
-    /// [`shared_silence_grace_period`](ChitchatConfigBuilder::shared_silence_grace_period) of node 0,
-    /// by which a partition is noticed later than a crash. [`Cluster::until_within`] does not.
+    /// Each wait adds the
+    /// [`shared_silence_grace_period`](ChitchatConfigBuilder::shared_silence_grace_period) of node
+    /// 0, because a partition is noticed that much later than a crash. [`Cluster::until_within`]
+    /// does not add it.
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.deadline = deadline;
         self
@@ -206,7 +207,7 @@ impl ClusterBuilder {
     }
 
     pub(super) fn transport_of(&self, index: usize, network: &MemoryNetwork) -> MemoryTransport {
-        (self.equip)(index, network.transport())
+        (self.configure_transport)(index, network.transport())
     }
 }
 

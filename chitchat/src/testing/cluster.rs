@@ -230,7 +230,7 @@ impl<A> Cluster<A> {
             let app_listens = run.stopping.receiver_count() > 0;
             run.stopping.send_replace(true);
             let deadline = Instant::now() + STOP_GRACE;
-            // The driver is a task too, unless the application has shut it down.
+            // The driver counts as one task, unless the application has shut the node down.
             let busy = || run.process.tasks() > usize::from(!run.handle.is_closed());
             while app_listens && busy() && Instant::now() < deadline {
                 self.step(Instant::now() + self.setup.pace).await;

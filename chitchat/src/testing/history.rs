@@ -11,9 +11,9 @@ use tokio::time::Instant;
 use crate::readers::stream::EventStream;
 
 /// Maximum number of entries. The oldest are dropped.
-const MOST: usize = 20_000;
+const MAX_ENTRIES: usize = 20_000;
 /// Maximum number of characters of a value that are shown.
-const SHOWN: usize = 40;
+const MAX_VALUE_CHARS: usize = 40;
 
 /// An entry in the history of a [`Cluster`](super::Cluster).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,7 +74,7 @@ fn write_event(f: &mut fmt::Formatter<'_>, event: &Event) -> fmt::Result {
             write!(f, "{id} has a new certificate or trusts other CAs")
         }
         Event::KeySet { id, key, value, .. } => {
-            let shown: String = value.chars().take(SHOWN).collect();
+            let shown: String = value.chars().take(MAX_VALUE_CHARS).collect();
             let rest = if shown.len() < value.len() { "…" } else { "" };
             write!(f, "{}: {key} = {shown}{rest}", id.node_id)
         }
@@ -105,7 +105,7 @@ impl History {
 
     fn push(&self, what: Occurrence) {
         let mut entries = self.entries();
-        if entries.len() == MOST {
+        if entries.len() == MAX_ENTRIES {
             entries.pop_front();
         }
         entries.push_back(HistoryEntry { at: self.elapsed(), what });

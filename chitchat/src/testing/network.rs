@@ -35,8 +35,9 @@ impl<A> Cluster<A> {
                 None => self.links.remove(&pair),
             };
         }
-        let words = conditions.map_or("default".to_owned(), |it| format!("{it:?}"));
-        self.history.done(format!("network conditions from {from:?} to {to:?}: {words}"));
+        let description =
+            conditions.map_or("default".to_owned(), |conditions| format!("{conditions:?}"));
+        self.history.done(format!("network conditions from {from:?} to {to:?}: {description}"));
     }
 
     /// Drops all messages between two groups of nodes, in both directions. Nodes in neither group

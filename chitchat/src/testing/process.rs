@@ -60,7 +60,7 @@ impl Process {
             state.tasks.insert(id, TaskEntry { task: Some(Box::pin(task)), waker: None });
             id
         };
-        tokio::spawn(Shell { process: self.clone(), id });
+        tokio::spawn(TaskRunner { process: self.clone(), id });
     }
 
     /// Stops polling the tasks. Their timers continue, and messages are queued.
@@ -78,8 +78,8 @@ impl Process {
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    /// Drops all tasks immediately, the driver first, so that nothing that other tasks do while
-    /// they are dropped is sent any more.
+    /// Drops all tasks immediately. The driver goes first, so that writes in the destructors of
+    /// other tasks are not sent.
     pub(super) fn end(&self) {
         let tasks = {
             let mut state = self.state();
@@ -106,12 +106,12 @@ impl Process {
 }
 
 /// The future that tokio runs. It polls the task while the process runs.
-struct Shell {
+struct TaskRunner {
     process: Process,
     id: u64,
 }
 
-impl Future for Shell {
+impl Future for TaskRunner {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {

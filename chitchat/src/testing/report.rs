@@ -8,7 +8,7 @@ use super::builder::node_id;
 use super::cluster::Cluster;
 
 /// Number of history entries that are shown.
-const LAST: usize = 60;
+const SHOWN_ENTRIES: usize = 60;
 
 impl<A> Cluster<A> {
     /// The seed, the network's conditions, what each node sees, and what has happened last.
@@ -52,7 +52,7 @@ impl<A> Cluster<A> {
                 }
             }
         }
-        let last = self.history.last(LAST);
+        let last = self.history.last(SHOWN_ENTRIES);
         writeln!(text, "the last {} events:", last.len())?;
         last.iter().try_for_each(|entry| writeln!(text, "{entry}"))
     }

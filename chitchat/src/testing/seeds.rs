@@ -9,10 +9,10 @@ use tokio::runtime::{Builder, Handle};
 
 use super::process::panic_text;
 
-/// Runs only this seed.
-const SEED: &str = "CHITCHAT_TEST_SEED";
-/// Runs this many seeds instead of the number in the test.
-const SEEDS: &str = "CHITCHAT_TEST_SEEDS";
+/// The environment variable that selects a single seed.
+const SEED_VAR: &str = "CHITCHAT_TEST_SEED";
+/// The environment variable that overrides the test's number of seeds.
+const SEED_COUNT_VAR: &str = "CHITCHAT_TEST_SEEDS";
 
 /// Runs a test with each seed from 0 to `seeds - 1`, each time on a new single-threaded runtime
 /// with paused time.
@@ -38,8 +38,8 @@ const SEEDS: &str = "CHITCHAT_TEST_SEEDS";
 #[track_caller]
 pub fn for_each_seed(seeds: u64, test: impl AsyncFn(u64)) {
     require_no_runtime("for_each_seed");
-    let plan = plan(seeds, variable(SEED).as_deref(), variable(SEEDS).as_deref());
-    let plan = plan.unwrap_or_else(|complaint| panic!("{complaint}"));
+    let plan = plan(seeds, variable(SEED_VAR).as_deref(), variable(SEED_COUNT_VAR).as_deref());
+    let plan = plan.unwrap_or_else(|error| panic!("{error}"));
     for seed in plan {
         if let Err(payload) = run(seed, &test) {
             print_seed(seed);
@@ -69,7 +69,7 @@ pub fn for_each_seed(seeds: u64, test: impl AsyncFn(u64)) {
 #[track_caller]
 pub fn find_failure(seeds: u64, test: impl AsyncFn(u64)) -> Option<SeedFailure> {
     require_no_runtime("find_failure");
-    let plan = plan(seeds, None, None).unwrap_or_else(|complaint| panic!("{complaint}"));
+    let plan = plan(seeds, None, None).unwrap_or_else(|error| panic!("{error}"));
     plan.into_iter().find_map(|seed| {
         let payload = run(seed, &test).err()?;
         Some(SeedFailure { seed, message: panic_text(&*payload).to_owned() })
@@ -94,7 +94,7 @@ impl fmt::Display for SeedFailure {
 
 #[expect(clippy::print_stderr, reason = "it explains a failed test")]
 fn print_seed(seed: u64) {
-    eprintln!("failed with seed {seed}; to run only this one, set {SEED}={seed}");
+    eprintln!("failed with seed {seed}; to run only this one, set {SEED_VAR}={seed}");
 }
 
 #[track_caller]
@@ -117,7 +117,7 @@ fn variable(name: &str) -> Option<String> {
     match env::var(name) {
         Ok(text) => Some(text),
         Err(VarError::NotPresent) => None,
-        // Not a number either.
+        // Passed on, so that it is reported as not a number.
         Err(VarError::NotUnicode(text)) => Some(text.to_string_lossy().into_owned()),
     }
 }
@@ -128,11 +128,11 @@ fn plan(seeds: u64, one: Option<&str>, count: Option<&str>) -> Result<Range<u64>
         text.parse::<u64>().map_err(|_| format!("{name} is {text:?}; set it to a whole number"))
     };
     if let Some(text) = one {
-        let seed = number(SEED, text)?;
-        let end = seed.checked_add(1).ok_or(format!("{SEED} is {text}, which is too large"))?;
+        let seed = number(SEED_VAR, text)?;
+        let end = seed.checked_add(1).ok_or(format!("{SEED_VAR} is {text}, which is too large"))?;
         return Ok(seed..end);
     }
-    let seeds = count.map_or(Ok(seeds), |text| number(SEEDS, text))?;
+    let seeds = count.map_or(Ok(seeds), |text| number(SEED_COUNT_VAR, text))?;
     if seeds == 0 {
         return Err("the number of seeds is 0; use at least 1".to_owned());
     }

@@ -129,7 +129,7 @@ pub fn snapshot(nodes: impl IntoIterator<Item = NodeState>) -> ClusterStateSnaps
     read(json!({ "cluster_id": "test", "self_id": self_id, "seeds": [], "node_states": nodes }))
 }
 
-/// Through deserialization, which checks the state.
+/// Builds the value by deserializing it, which also validates it.
 #[track_caller]
 fn read<T: DeserializeOwned>(state: Value) -> T {
     serde_json::from_value(state).unwrap_or_else(|error| panic!("invalid state: {error}"))

@@ -225,7 +225,7 @@ impl<A> Cluster<A> {
         }
     }
 
-    /// Lets a moment pass, but not beyond `end`, and checks invariants and tasks.
+    /// Advances virtual time by one `pace`, but not beyond `end`, and checks invariants and tasks.
     pub(super) async fn step(&mut self, end: Instant) {
         sleep_until(end.min(Instant::now() + self.setup.pace)).await;
         self.check();
@@ -265,10 +265,10 @@ impl<A> Cluster<A> {
             for index in 0..self.hosts.len() {
                 let name = node_id(index);
                 let seen = snapshot.node(&name);
-                let lives = seen.is_some_and(|state| state.status() == NodeStatus::Alive);
+                let is_live = seen.is_some_and(|state| state.status() == NodeStatus::Alive);
                 if !nodes.contains(&index) {
                     let paused = self.hosts[index].run.as_ref().is_some_and(|run| run.paused);
-                    if lives && !paused {
+                    if is_live && !paused {
                         return Err(format!("{} sees {name} as live", node_id(*observer)));
                     }
                     continue;
@@ -278,7 +278,7 @@ impl<A> Cluster<A> {
                     (Some(seen), Some(own)) if seen.id() != own.id() => {
                         "sees another generation of"
                     }
-                    (Some(_), _) if !lives => "does not list as live",
+                    (Some(_), _) if !is_live => "does not list as live",
                     (Some(seen), Some(own)) if seen.max_version() < own.max_version() => {
                         "does not have all key-values of"
                     }
