@@ -1,13 +1,17 @@
-//! A node of 0.13 beside the native one.
+//! Runs a 0.13 node (the old node) beside the native one.
 //!
-//! The old node follows the native one: it gets each change of the own state, whichever handle made
-//! it. Its copies of other nodes join the native copies, and the view picks the best of each node.
+//! Every change to our own keys is copied to the old node, whichever handle made it. In the other
+//! direction, the old node's copies of other nodes are added to the native copies, and the view
+//! picks the best copy of each node.
 //!
-//! Programs such as Quickwit pass the states of a view to `reset_node_state_if_update` of 0.13, which
-//! ignores all later writes up to their version. So no state in the view may be ahead of the old
-//! cluster. A node of 0.13 is shown with exactly its numbers. A bridge is shown with numbers below
-//! [`OLD_VERSION_BASE`], where its old node begins: a node of 0.13 rejects such a state if it has
-//! the real one, and otherwise replaces it completely at its next gossip.
+//! Version numbers need care. Programs such as Quickwit pass the states of a view to
+//! `reset_node_state_if_update` of 0.13, which then ignores all writes up to the state's version.
+//! So no state in the view may have a higher version than it has in the old cluster:
+//!
+//! - A 0.13 node is shown with exactly its own versions.
+//! - A bridge is shown with versions below [`OLD_VERSION_BASE`], where its old node starts
+//!   counting. A 0.13 node rejects such a state if it has the real one, and otherwise replaces it
+//!   completely in its next round.
 
 use std::collections::{BTreeMap, HashSet};
 use std::net::SocketAddr;
@@ -19,7 +23,7 @@ use futures_core::future::BoxFuture;
 use tokio::sync::{Mutex, Notify};
 
 use crate::config::{Addresses, Settings};
-use crate::copies::{Member, Standing, Status};
+use crate::copies::{Member, MemberInfo, Status};
 use crate::state::Entries;
 use crate::transport::Transport;
 use crate::transport::start::{Nodes, Plan};
@@ -27,8 +31,8 @@ use crate::{
     ChitchatId, DeletionStatus, Heartbeat, NodeState, ProtocolVersion, Version, VersionedValue,
 };
 
-/// The longest key and value, together, for the old cluster. An entry that does not fit into a
-/// datagram would block all later writes there. The rest is room for ids and headers.
+/// Maximum length of key plus value in the old cluster, in bytes. An entry that does not fit into a
+/// datagram would block all later writes there. The rest of the datagram is for ids and headers.
 const MAX_OLD_ENTRY_LEN: usize = 65_000;
 
 /// The first version and watermark of a bridge's old node. A native node would need years at a
@@ -39,8 +43,8 @@ const OLD_VERSION_BASE: Version = 1 << 48;
 ///
 /// A real node of 0.13 runs on UDP, with the addresses and seeds of the configuration. The native
 /// node runs on another port. Writes go to both, and the view shows a node as live if either
-/// cluster does. **So while a bridge runs, the view trusts plain UDP**: whoever reaches the old port
-/// can invent nodes and keys.
+/// cluster does. **So while a bridge runs, the view trusts plain UDP**: anyone who reaches the old
+/// port can invent nodes and keys.
 ///
 /// ```no_run
 /// # use chitchat_compat as chitchat;
@@ -63,8 +67,8 @@ pub struct Bridge {
 }
 
 impl Bridge {
-    /// The new cluster runs on `transport`. It has the hosts of the configuration, with this port
-    /// in the listen address, the advertised address and all seeds.
+    /// The new cluster runs on `transport`. It uses the configured listen address, advertised
+    /// address and seeds, each with its port replaced by `port`.
     pub fn new(transport: impl Transport, port: u16) -> Bridge {
         Bridge { transport: Box::new(transport), port, advertise_addr: None, seed_nodes: None }
     }
@@ -82,15 +86,15 @@ impl Bridge {
     }
 
     fn new_addresses(&self, old: &Addresses) -> Addresses {
-        let moved = |mut addr: SocketAddr| {
+        let with_new_port = |mut addr: SocketAddr| {
             addr.set_port(self.port);
             addr
         };
         let hosts = old.seeds.iter().filter_map(|seed| seed.rsplit_once(':'));
         let seeds = hosts.map(|(host, _)| format!("{host}:{}", self.port));
         Addresses {
-            listen: moved(old.listen),
-            advertise: self.advertise_addr.unwrap_or_else(|| moved(old.advertise)),
+            listen: with_new_port(old.listen),
+            advertise: self.advertise_addr.unwrap_or_else(|| with_new_port(old.advertise)),
             seeds: self.seed_nodes.clone().unwrap_or_else(|| seeds.collect()),
         }
     }
@@ -140,7 +144,7 @@ async fn start_old(settings: Settings) -> anyhow::Result<original::ChitchatHandl
             ProtocolVersion::V1 => original::ProtocolVersion::V1,
         },
     };
-    // The first update of the view writes the keys.
+    // The old node starts empty. The first update of the view copies our keys to it.
     let start = original::spawn_chitchat(config, Vec::new(), &original::transport::UdpTransport);
     let old = start.await.with_context(|| {
         format!(
@@ -153,14 +157,14 @@ async fn start_old(settings: Settings) -> anyhow::Result<original::ChitchatHandl
     Ok(old)
 }
 
-fn fits(key: &str, value: &str) -> bool {
+fn fits_old_cluster(key: &str, value: &str) -> bool {
     key.len() + value.len() <= MAX_OLD_ENTRY_LEN
 }
 
-/// Writes to the old node, and converts its states, each only when it has changed.
+/// Keeps the old node in step with the native one, and caches its states in the view's form.
 pub(crate) struct OldCopies {
     node: Arc<Mutex<original::Chitchat>>,
-    /// The own entries that the old node has.
+    /// Our own entries as they were last copied to the old node.
     written: Arc<Entries>,
     /// Each converted state, with the watermark and version that it had in the old cluster.
     states: BTreeMap<original::ChitchatId, ((Version, Version), NodeState)>,
@@ -171,6 +175,7 @@ impl OldCopies {
         OldCopies { node: node.chitchat(), written: Arc::default(), states: BTreeMap::new() }
     }
 
+    /// Notifies `changed` whenever a key is set in the old cluster.
     pub(crate) async fn notify_of_writes(&self, changed: Arc<Notify>) {
         self.node.lock().await.subscribe_event("", move |_| changed.notify_one()).forever();
     }
@@ -180,29 +185,31 @@ impl OldCopies {
         let node = Arc::clone(&self.node);
         let mut node = node.lock().await;
         let name = &node.self_chitchat_id().node_id;
-        if let Some(own) = members.iter().find(|it| it.state.chitchat_id.node_id == *name) {
-            self.write(&own.state, node.self_node_state());
+        if let Some(own) = members.iter().find(|member| member.state.chitchat_id.node_id == *name) {
+            self.copy_own_keys(&own.state, node.self_node_state());
         }
-        self.read(&node, &mut members);
+        self.add_old_members(&node, &mut members);
         members
     }
 
-    fn write(&mut self, own: &NodeState, old: &mut original::NodeState) {
+    fn copy_own_keys(&mut self, own: &NodeState, old: &mut original::NodeState) {
         if Arc::ptr_eq(&own.key_values, &self.written) {
             return;
         }
-        // Sets come first. If the changes need several datagrams, a renamed key is not missing.
+        // Set before deleting. If the changes need several datagrams, a renamed key is then never
+        // missing under both names.
         let mut too_long = Vec::new();
         for (key, entry) in own.entries_since(&self.written) {
             match entry.readable() {
                 None => {}
-                Some(value) if !fits(key, value) => {
+                Some(value) if !fits_old_cluster(key, value) => {
                     let key_start: String = key.chars().take(100).collect();
                     tracing::error!(key = ?key_start, "value too long for 0.13; only the new cluster has it");
                     too_long.push(key);
                 }
                 Some(value) => {
-                    // 0.13 would skip the same value, but this is a newer version of it.
+                    // 0.13 ignores a write of the same value. Delete first, so that it gets a new
+                    // version.
                     if old.get(key) == Some(value) {
                         old.delete(key);
                     }
@@ -219,17 +226,17 @@ impl OldCopies {
         self.written = Arc::clone(&own.key_values);
     }
 
-    fn read(&mut self, node: &original::Chitchat, members: &mut Vec<Member>) {
+    fn add_old_members(&mut self, node: &original::Chitchat, members: &mut Vec<Member>) {
         let live: HashSet<_> = node.live_nodes().collect();
         let scheduled: HashSet<_> = node.scheduled_for_deletion_nodes().collect();
-        let mut earlier = std::mem::take(&mut self.states);
+        let mut previous = std::mem::take(&mut self.states);
         for (id, old) in node.node_states() {
             if id.node_id == node.self_chitchat_id().node_id {
                 continue;
             }
             let progress = old.monotonic_property();
-            let mut state = match earlier.remove(id) {
-                Some((seen, state)) if seen == progress => state,
+            let mut state = match previous.remove(id) {
+                Some((converted_at, state)) if converted_at == progress => state,
                 _ => convert(old),
             };
             state.heartbeat = Heartbeat(old.heartbeat().into());
@@ -240,13 +247,14 @@ impl OldCopies {
             };
             let timeout = node.failure_detection_timeout(id);
             self.states.insert(id.clone(), (progress, state.clone()));
-            let standing =
-                Standing { status, timeout, is_native: false, has_old_versions: !is_bridge(old) };
-            members.push(Member { state, standing });
+            let info =
+                MemberInfo { status, timeout, is_native: false, has_old_versions: !is_bridge(old) };
+            members.push(Member { state, info });
         }
     }
 }
 
+/// Whether this state belongs to the old node of a bridge, and not to a program on 0.13.
 fn is_bridge(old: &original::NodeState) -> bool {
     old.last_gc_version() >= OLD_VERSION_BASE
 }

@@ -1,6 +1,7 @@
-//! The configuration of 0.13, and what it means for a native node.
+//! The 0.13 configuration, and its translation into the native one.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use chitchat::{ChitchatConfigBuilder, ConfigError, Limits, protocol};
@@ -112,7 +113,7 @@ pub(crate) struct Addresses {
     pub(crate) seeds: Vec<String>,
 }
 
-/// A [`ChitchatConfig`] without its callbacks, and the first key-values.
+/// A [`ChitchatConfig`] without its callbacks, plus the initial key-values.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) id: ChitchatId,
@@ -151,13 +152,13 @@ impl Settings {
     /// The native configuration. It accepts what 0.13 accepts, as far as that is possible.
     pub(crate) fn native(&self) -> ChitchatConfigBuilder {
         let Addresses { listen, advertise, seeds } = &self.addresses;
-        // The one socket of 0.13 serves both families there.
+        // 0.13 serves both families with one socket on `[::]`. The library needs a socket for each.
         let both_families = listen.ip() == Ipv6Addr::UNSPECIFIED;
         let ipv4 =
             both_families.then_some(SocketAddr::from((Ipv4Addr::UNSPECIFIED, listen.port())));
         let can_be_dialled = !advertise.ip().is_unspecified() && advertise.port() != 0;
         let id = (ID_KEY.to_owned(), self.id.announcement());
-        let interval = (protocol::Config::MIN_INTERVAL, protocol::Config::MAX_INTERVAL);
+        let intervals = protocol::Config::MIN_INTERVAL..=protocol::Config::MAX_INTERVAL;
         let builder = chitchat::ChitchatConfig::builder(&self.cluster_id, &*self.id.node_id)
             .generation_id(self.id.generation_id)
             .reject_future_generations(false)
@@ -165,8 +166,8 @@ impl Settings {
             .listen([*listen].into_iter().chain(ipv4))
             .advertise(can_be_dialled.then_some(advertise))
             .seeds(seeds.iter().filter_map(|seed| usable_seed(seed)))
-            .gossip_interval(clamped("gossip_interval", self.gossip_interval, interval))
-            .phi_threshold(clamped("phi_threshold", self.detector.phi_threshold, (1.0, 1_000.0)))
+            .gossip_interval(clamped("gossip_interval", self.gossip_interval, intervals))
+            .phi_threshold(clamped("phi_threshold", self.detector.phi_threshold, 1.0..=1_000.0))
             .max_interval(self.detector.max_interval)
             .dead_node_grace_period(self.detector.dead_node_grace_period)
             .marked_for_deletion_grace_period(self.grace_period)
@@ -175,7 +176,8 @@ impl Settings {
     }
 }
 
-/// The highest limits for a node's state: 0.13 has none, so its `set` cannot report them.
+/// Raises the limits on a node's state as far as possible. 0.13 has no limits, so its `set` has no
+/// way to report that one is exceeded.
 fn limits() -> Limits {
     let mut limits = Limits::default();
     limits.max_key_len = 32 << 10;
@@ -185,17 +187,23 @@ fn limits() -> Limits {
     limits
 }
 
-fn clamped<T: PartialOrd + std::fmt::Debug>(setting: &str, value: T, (least, most): (T, T)) -> T {
+fn clamped<T: PartialOrd + std::fmt::Debug>(
+    setting: &str,
+    value: T,
+    range: RangeInclusive<T>,
+) -> T {
+    let (min, max) = range.into_inner();
     let used = match value {
-        _ if value < least => least,
-        _ if value > most => most,
+        _ if value < min => min,
+        _ if value > max => max,
         _ => return value,
     };
     warn!(configured = ?value, ?used, "{setting} is out of range");
     used
 }
 
-/// Some times have a minimum that follows from other settings. The library's error names it.
+/// Raises each time that is too short to its minimum, with a warning. The minimum depends on other
+/// settings, so it is read from the library's validation error.
 fn raise_short_times(mut builder: ChitchatConfigBuilder) -> ChitchatConfigBuilder {
     use protocol::ConfigError::TooShort;
     while let Err(ConfigError::Protocol(TooShort { field, value, needed, .. })) =
@@ -212,10 +220,11 @@ fn raise_short_times(mut builder: ChitchatConfigBuilder) -> ChitchatConfigBuilde
     builder
 }
 
-/// The seed as the library takes it. A malformed one does not keep 0.13 from starting.
+/// Converts a seed for the library. Skips a malformed one with a warning, because 0.13 starts in
+/// spite of it.
 fn usable_seed(seed: &str) -> Option<String> {
     let seed = match seed.parse::<SocketAddr>() {
-        // The kernel delivers what 0.13 sends there to this host.
+        // 0.13 accepts `0.0.0.0` and `[::]` as seeds, and the kernel delivers to localhost.
         Ok(addr) if addr.ip().is_unspecified() => {
             let ip: IpAddr = if addr.is_ipv4() {
                 Ipv4Addr::LOCALHOST.into()
@@ -226,6 +235,7 @@ fn usable_seed(seed: &str) -> Option<String> {
         }
         _ => seed.to_owned(),
     };
-    let trial = chitchat::ChitchatConfig::builder("c", "n").listen(["0.0.0.0:0"]).seeds([&seed]);
-    trial.build().inspect_err(|error| warn!(%error, "seed skipped")).ok().map(|_| seed)
+    let test_config =
+        chitchat::ChitchatConfig::builder("c", "n").listen(["0.0.0.0:0"]).seeds([&seed]);
+    test_config.build().inspect_err(|error| warn!(%error, "seed skipped")).ok().map(|_| seed)
 }

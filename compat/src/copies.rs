@@ -1,4 +1,4 @@
-//! The states of a native node, in the form of 0.13.
+//! Converts the states of the native node into the 0.13 form.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -23,48 +23,48 @@ pub(crate) enum Status {
     Live,
 }
 
-/// What one cluster says about a node, apart from its state.
+/// What one cluster knows about a member, besides its keys.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Standing {
+pub(crate) struct MemberInfo {
     pub(crate) status: Status,
     pub(crate) timeout: Option<Duration>,
     /// False for the old cluster of a bridge.
     pub(crate) is_native: bool,
-    /// The state has the version numbers of a node of 0.13. The view must not raise them, because
+    /// The state has the version numbers of a 0.13 node. The view must not raise them, because
     /// programs pass them on to such nodes.
     pub(crate) has_old_versions: bool,
 }
 
-/// A node as one cluster has it.
+/// A member as one cluster sees it.
 pub(crate) struct Member {
     pub(crate) state: NodeState,
-    pub(crate) standing: Standing,
+    pub(crate) info: MemberInfo,
 }
 
-/// Converts the states of a native node, each only when it has changed.
+/// Caches each native state with its converted form, so that only changed states are converted.
 #[derive(Default)]
 pub(crate) struct NativeCopies(BTreeMap<NodeId, (Arc<chitchat::NodeState>, NodeState)>);
 
 impl NativeCopies {
-    /// All members, including the node itself. Tells `runs` which states are gone.
+    /// Returns all members, including this node. Reports restarted and removed members to `runs`.
     pub(crate) fn read(
         &mut self,
         node: &chitchat::ChitchatHandle,
         runs: &mut EarlierRuns,
     ) -> Vec<Member> {
         let (snapshot, health) = (node.snapshot(), node.health().unwrap_or_default());
-        let mut earlier = std::mem::take(&mut self.0);
+        let mut previous = std::mem::take(&mut self.0);
         let mut members = Vec::with_capacity(snapshot.len());
         for native in snapshot.nodes() {
             let node_id = &native.id().node_id;
-            let mut state = match earlier.remove(node_id) {
-                Some((seen, state)) if Arc::ptr_eq(&seen, native) => state,
-                Some((seen, state)) if seen.incarnation() == native.incarnation() => {
+            let mut state = match previous.remove(node_id) {
+                Some((last_native, state)) if Arc::ptr_eq(&last_native, native) => state,
+                Some((last_native, state)) if last_native.incarnation() == native.incarnation() => {
                     convert(native, &state)
                 }
                 replaced => {
-                    if let Some((seen, last)) = replaced {
-                        retire(&seen, &last, runs);
+                    if let Some((last_native, last)) = replaced {
+                        retire(&last_native, &last, runs);
                     }
                     convert(native, &NodeState::empty(ChitchatId::of(native)))
                 }
@@ -76,15 +76,16 @@ impl NativeCopies {
             };
             let health = health.get(node_id);
             state.heartbeat = Heartbeat(health.map_or(0, |health| health.heartbeat));
-            let timeout = health.filter(|_| status == Status::Live).map(|it| it.tolerated_silence);
+            let timeout =
+                health.filter(|_| status == Status::Live).map(|health| health.tolerated_silence);
             self.0.insert(node_id.clone(), (Arc::clone(native), state.clone()));
-            let standing = Standing { status, timeout, is_native: true, has_old_versions: false };
-            members.push(Member { state, standing });
+            let info = MemberInfo { status, timeout, is_native: true, has_old_versions: false };
+            members.push(Member { state, info });
         }
-        for (node_id, (seen, last)) in earlier {
-            // A member has no state while the first one of its new run is arriving.
+        for (node_id, (last_native, last)) in previous {
+            // A member that has restarted has no state until that of its new run has arrived.
             if health.contains_key(&node_id) {
-                retire(&seen, &last, runs)
+                retire(&last_native, &last, runs)
             } else {
                 runs.forget(&node_id)
             }
@@ -93,20 +94,25 @@ impl NativeCopies {
     }
 }
 
-/// Only the keys of this crate's nodes outlast their run.
+/// Keeps the expiring keys of a run that has ended, if that node used this crate.
 fn retire(native: &chitchat::NodeState, converted: &NodeState, runs: &mut EarlierRuns) {
     if native.get(ID_KEY).is_some() {
         runs.retire(converted);
     }
 }
 
-/// The state that follows `earlier`. Native states hide their tombstones, so a key that has gone
-/// gets one here, which lasts until the owner's watermark has passed it.
-fn convert(native: &chitchat::NodeState, earlier: &NodeState) -> NodeState {
+/// Converts a native state, and shares unchanged entries with `previous`, its last conversion.
+///
+/// Native states hide their tombstones. So each key that has disappeared since `previous` gets a
+/// tombstone here, which is kept until the owner's watermark passes it.
+fn convert(native: &chitchat::NodeState, previous: &NodeState) -> NodeState {
     let now = Instant::now();
     let is_shown = |key: &str| key != ID_KEY && !key.starts_with(BROADCAST_PREFIX);
-    let set = native.iter_prefix("").filter(|(key, _)| is_shown(key)).map(|(key, entry)| {
-        match earlier.key_values.get_key_value(key) {
+    let values =
+        native.iter_prefix("").filter(|(key, _)| is_shown(key)).map(|(key, entry)| match previous
+            .key_values
+            .get_key_value(key)
+        {
             Some((key, same)) if same.version == entry.version() && !same.is_deleted() => {
                 (Arc::clone(key), Arc::clone(same))
             }
@@ -115,17 +121,18 @@ fn convert(native: &chitchat::NodeState, earlier: &NodeState) -> NodeState {
                 let status = DeletionStatus::of_value(entry.deadline().is_some());
                 (key.into(), Arc::new(VersionedValue { value, version: entry.version(), status }))
             }
-        }
-    });
-    let mut entries: Entries = set.collect();
-    // A node of 0.13 that has copied this state panics if two entries have the same version. So a
-    // tombstone takes a new version that no value has, or after an expiry the version of its value.
-    let is_new = |version: &u64| *version > earlier.max_version;
-    let taken: HashSet<_> = entries.values().map(|entry| entry.version).filter(is_new).collect();
-    let mut free = (earlier.max_version..=native.max_version())
+        });
+    let mut entries: Entries = values.collect();
+    // A 0.13 node that copies this state panics if two entries have the same version. So a
+    // tombstone takes a new version that no value uses. If there is none, as after an expiry, it
+    // takes the version of the value that it replaces.
+    let is_new = |version: &u64| *version > previous.max_version;
+    let used_versions: HashSet<_> =
+        entries.values().map(|entry| entry.version).filter(is_new).collect();
+    let mut free_versions = (previous.max_version..=native.max_version())
         .skip(1)
-        .filter(|version| !taken.contains(version));
-    for (key, entry) in earlier.key_values.iter() {
+        .filter(|version| !used_versions.contains(version));
+    for (key, entry) in previous.key_values.iter() {
         if entries.contains_key(key) {
             continue;
         }
@@ -133,7 +140,7 @@ fn convert(native: &chitchat::NodeState, earlier: &NodeState) -> NodeState {
             Arc::clone(entry)
         } else {
             let (version, status) =
-                (free.next().unwrap_or(entry.version), DeletionStatus::Deleted(now));
+                (free_versions.next().unwrap_or(entry.version), DeletionStatus::Deleted(now));
             Arc::new(VersionedValue { value: String::new(), version, status })
         };
         if tombstone.version > native.last_gc_version() {
@@ -144,6 +151,6 @@ fn convert(native: &chitchat::NodeState, earlier: &NodeState) -> NodeState {
         key_values: Arc::new(entries),
         max_version: native.max_version(),
         last_gc_version: native.last_gc_version(),
-        ..NodeState::empty(earlier.chitchat_id.clone())
+        ..NodeState::empty(previous.chitchat_id.clone())
     }
 }

@@ -1,8 +1,9 @@
 //! Shows the expiring keys of a node's earlier runs, as dead nodes under their old ids.
 //!
-//! The native state has only the current run of a node. When that is replaced, the library relays
-//! each expiring key as a broadcast (`chitchat/src/broadcast/compat_keys.rs`). Until those arrive, a
-//! node shows its own last copy, so that no key disappears and is reported a second time.
+//! The native state has only the current run of a node. After a restart, the library relays each
+//! expiring key of the ended run as a broadcast (`chitchat/src/broadcast/compat_keys.rs`). Until
+//! those broadcasts arrive, each node shows its own last copy of that run. Otherwise a key would
+//! disappear briefly, and listeners would report it a second time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,24 +12,24 @@ use std::time::Duration;
 use chitchat::{Broadcast, BroadcastStream};
 use tokio::time::Instant;
 
-use crate::copies::{Member, Standing, Status};
+use crate::copies::{Member, MemberInfo, Status};
 use crate::{ChitchatId, DeletionStatus, NodeState, Version, VersionedValue};
 
 const TOPIC: &str = "chitchat-compat:key";
-/// Gossip intervals for which the last copy is shown. In the largest cluster, the last turn to relay
-/// comes after 29.
-const RELAY_WAIT: u32 = 40;
-/// Bounds what members can make this node keep: four times what one node relays.
+/// Gossip intervals for which a key of the last copy is shown without a relay. Even in the largest
+/// cluster, the last holder relays after 29 intervals.
+const RELAY_WAIT_INTERVALS: u32 = 40;
+/// Bounds the memory that members can make this node use. It is four times what one node relays.
 const MAX_BYTES: usize = 64 << 20;
-/// What a key or a run counts against [`MAX_BYTES`] besides its text: about its memory.
-const OVERHEAD: usize = 512;
+/// Approximate memory of a key or a run besides its text. Counts against [`MAX_BYTES`].
+const OVERHEAD_BYTES: usize = 512;
 /// Keeps deadlines within the range of the clock.
-const LONGEST: Duration = Duration::from_secs(365 * 86_400);
+const LONGEST_TTL: Duration = Duration::from_secs(365 * 86_400);
 
 pub(crate) struct EarlierRuns {
     relayed: BroadcastStream,
     runs: BTreeMap<ChitchatId, Run>,
-    /// At least what `runs` holds; exact after a sweep.
+    /// An upper bound on the size of `runs`. Exact after a sweep.
     bytes: usize,
     interval: Duration,
     /// For how long a dead node is kept.
@@ -39,10 +40,10 @@ pub(crate) struct EarlierRuns {
 struct Run {
     state: NodeState,
     deadlines: BTreeMap<Arc<str>, Instant>,
-    /// The version up to which this node has seen the run itself, if at all. A relay with an
-    /// older copy may offer keys that were deleted since.
+    /// The highest version of this run that this node has received by gossip, if any. Relayed keys
+    /// up to it are ignored: a relay with an older copy may offer keys that were deleted since.
     seen_version: Option<Version>,
-    /// Until when `seen_version` is needed.
+    /// The run is kept until then even without keys, so that `seen_version` is not forgotten.
     keep_until: Instant,
     /// This node has seen the run end, or has seen a higher generation.
     is_earlier: bool,
@@ -55,7 +56,7 @@ impl EarlierRuns {
             runs: BTreeMap::new(),
             bytes: 0,
             interval: node.gossip_interval(),
-            max_ttl: max_ttl.min(LONGEST),
+            max_ttl: max_ttl.min(LONGEST_TTL),
             next_sweep: Instant::now(),
         })
     }
@@ -63,8 +64,9 @@ impl EarlierRuns {
     /// Keeps the expiring keys of a state that was replaced.
     pub(crate) fn retire(&mut self, last: &NodeState) {
         let now = Instant::now();
-        let (deadline, keep_until) = (now + self.interval * RELAY_WAIT, now + self.max_ttl);
-        let Some(run) = self.run(&last.chitchat_id) else { return };
+        let (deadline, keep_until) =
+            (now + self.interval * RELAY_WAIT_INTERVALS, now + self.max_ttl);
+        let Some(run) = self.get_or_add_run(&last.chitchat_id) else { return };
         let is_current = |key: &str, relayed: &VersionedValue| {
             relayed.version > last.max_version
                 || last
@@ -86,11 +88,11 @@ impl EarlierRuns {
         self.runs.retain(|id, _| *id.node_id != *node_id);
     }
 
-    /// The runs that have keys. Any member can relay, so a run that this node has not seen itself
-    /// must be older than the node's `current` one.
+    /// Returns the earlier runs that still have keys. Any member can relay, so a run that this node
+    /// has not seen end is shown only if its owner has a higher generation in `current`.
     pub(crate) fn read(&mut self, current: &[Member]) -> Vec<Member> {
         while let Some(broadcast) = self.relayed.try_next() {
-            self.take(&broadcast);
+            self.apply_relayed(&broadcast);
         }
         self.sweep();
         if self.runs.values().any(|run| !run.is_earlier) {
@@ -102,19 +104,19 @@ impl EarlierRuns {
             }
         }
         let shown = self.runs.values().filter(|run| run.is_earlier && !run.deadlines.is_empty());
-        let standing = Standing {
+        let info = MemberInfo {
             status: Status::Dead,
             timeout: None,
             is_native: true,
             has_old_versions: false,
         };
-        shown.map(|run| Member { state: run.state.clone(), standing }).collect()
+        shown.map(|run| Member { state: run.state.clone(), info }).collect()
     }
 
-    fn take(&mut self, broadcast: &Broadcast) {
+    fn apply_relayed(&mut self, broadcast: &Broadcast) {
         let Some((id, key, entry)) = parse(broadcast) else { return };
         let deadline = Instant::now() + broadcast.time_left.min(self.max_ttl);
-        let Some(run) = self.run(&id) else { return };
+        let Some(run) = self.get_or_add_run(&id) else { return };
         let known = run.state.get_versioned(key).map(|known| known.version);
         if known == Some(entry.version) {
             run.deadlines.insert(key.into(), deadline);
@@ -123,9 +125,9 @@ impl EarlierRuns {
         }
     }
 
-    /// `None` if there is no room for a new one.
-    fn run(&mut self, id: &ChitchatId) -> Option<&mut Run> {
-        if !self.runs.contains_key(id) && self.reserve(OVERHEAD) {
+    /// `None` if the run is new and would exceed [`MAX_BYTES`].
+    fn get_or_add_run(&mut self, id: &ChitchatId) -> Option<&mut Run> {
+        if !self.runs.contains_key(id) && self.reserve(OVERHEAD_BYTES) {
             let state = NodeState::empty(id.clone());
             let (deadlines, keep_until) = (BTreeMap::new(), Instant::now());
             self.runs.insert(
@@ -173,12 +175,13 @@ impl EarlierRuns {
         });
         let entries = self.runs.values().flat_map(|run| run.state.key_values.iter());
         let bytes: usize = entries.map(|(key, entry)| size(key, entry)).sum();
-        self.bytes = bytes + self.runs.len() * OVERHEAD;
+        self.bytes = bytes + self.runs.len() * OVERHEAD_BYTES;
     }
 }
 
 impl Run {
-    /// Copies the entries only if one goes, because the view recognises unchanged ones by address.
+    /// Keeps the entries that `keeps` accepts. Clones the map only if one is removed, because the
+    /// view detects changes by pointer comparison.
     fn retain(&mut self, keeps: impl Fn(&str, &VersionedValue, Instant) -> bool) {
         let entries = &mut self.state.key_values;
         self.deadlines.retain(|key, deadline| {
@@ -192,7 +195,7 @@ impl Run {
 }
 
 fn size(key: &str, entry: &VersionedValue) -> usize {
-    key.len() + entry.value.len() + OVERHEAD
+    key.len() + entry.value.len() + OVERHEAD_BYTES
 }
 
 /// Reads `ANNOUNCEMENT \n VERSION KEY_LEN \n KEY VALUE`.

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 use crate::copies::NativeCopies;
 use crate::earlier_runs::EarlierRuns;
-use crate::task::{Follower, Writer, keep_resolving, resolve};
+use crate::task::{ViewUpdater, Writer, keep_resolving, resolve};
 use crate::transport::Transport;
 use crate::transport::start::{Nodes, Plan};
 use crate::{Chitchat, ChitchatConfig, ChitchatId};
@@ -36,7 +36,7 @@ pub async fn spawn_chitchat(
 
     view.lock().await.writes.connect(&nodes.native);
     let writer = Writer { node: nodes.native.clone() };
-    let mut follower = Follower {
+    let mut updater = ViewUpdater {
         view: Arc::clone(&view),
         writer: writer.clone(),
         copies: NativeCopies::default(),
@@ -44,9 +44,9 @@ pub async fn spawn_chitchat(
         #[cfg(feature = "bridge")]
         old: nodes.old.as_ref().map(crate::bridge::OldCopies::new),
     };
-    follower.update().await;
+    updater.update().await;
     let mut tasks = JoinSet::new();
-    tasks.spawn(follower.run());
+    tasks.spawn(updater.run());
     tasks.spawn(async move { keep_resolving(&seeds, seed_addrs).await });
 
     let (commands, received) = mpsc::unbounded_channel();
@@ -65,8 +65,8 @@ enum Command {
     Abort,
 }
 
-/// Returns when the node must stop. A panic in a callback of the program stops it too, because its
-/// view would stand still.
+/// Returns when the node must stop. A panic in one of the program's callbacks stops it too, because
+/// the view would no longer be updated.
 async fn supervise(
     nodes: &Nodes,
     mut commands: mpsc::UnboundedReceiver<Command>,
@@ -120,8 +120,8 @@ impl ChitchatHandle {
 
     /// The node that runs behind this handle, to port a program step by step. Writes through either
     /// handle show in both, and the later write of a key wins. A
-    /// [leave](chitchat::ChitchatHandle::leave) takes all earlier writes along. On a bridge,
-    /// its snapshots have only the new cluster.
+    /// [leave](chitchat::ChitchatHandle::leave) first applies all earlier writes. On a bridge, the
+    /// native snapshots have only the new cluster.
     pub fn native(&self) -> &chitchat::ChitchatHandle {
         &self.writer.node
     }
@@ -161,14 +161,15 @@ impl ChitchatHandle {
         self.send(Command::Abort).ok();
     }
 
-    /// Waits until the node has stopped. Gives an error if it failed, or was aborted.
+    /// Waits until the node has stopped. Returns an error if it failed, or was aborted.
     pub fn termination_watcher(&self) -> impl Future<Output = anyhow::Result<()>> + use<> {
         let mut ended = self.ended.clone();
         async move {
-            let outcome = ended.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+            let outcome =
+                ended.wait_for(Option::is_some).await.ok().and_then(|outcome| outcome.clone());
             outcome
                 .ok_or_else(|| anyhow!("the node's runtime has stopped"))?
-                .map_err(|it| anyhow!(it))
+                .map_err(|message| anyhow!(message))
         }
     }
 

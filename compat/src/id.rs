@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// The native key in which a node announces its configured generation and address. The native ones
-/// cannot stand in for them: a node may raise its generation while it runs, and on a bridge it has
-/// another port. Programs do not see this key.
+/// The native key in which a node announces its configured generation and address. The native
+/// generation and address can differ from those: a node may raise its generation while it runs, and
+/// on a bridge it has another port. Programs do not see this key.
 pub(crate) const ID_KEY: &str = "chitchat-compat:id";
 
 /// One run of a node. All nodes of this crate see it exactly as it was configured.
@@ -49,8 +49,8 @@ impl ChitchatId {
         format!("{} {}", self.generation_id, self.gossip_advertise_addr)
     }
 
-    /// Reads an [announcement](Self::announcement). The name is always the native one, which a
-    /// certificate can prove.
+    /// Parses an [announcement](Self::announcement). The node id is not part of it: the native one
+    /// is used, which a certificate can prove.
     pub(crate) fn announced(node_id: &chitchat::NodeId, announcement: &str) -> Option<ChitchatId> {
         let (generation, addr) = announcement.split_once(' ')?;
         Some(ChitchatId::new(
@@ -60,7 +60,8 @@ impl ChitchatId {
         ))
     }
 
-    /// The id of a native node.
+    /// The id that a member has announced. Falls back on its native id and first address if it does
+    /// not use this crate.
     pub(crate) fn of(state: &chitchat::NodeState) -> ChitchatId {
         let chitchat::ChitchatId { node_id, generation_id } = state.id();
         state.get(ID_KEY).and_then(|text| ChitchatId::announced(node_id, text)).unwrap_or_else(

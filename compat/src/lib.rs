@@ -3,8 +3,8 @@
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 // A program for 0.13 reads and writes a `Chitchat` behind a lock. Here that is a view of the native
-// node, which a task keeps in step. The task needs the lock too, so it finds all writes of the
-// program's last turn, and applies them as one batch.
+// node, which a task keeps up to date. The task takes the same lock, so it sees all the writes that
+// the program made under one lock, and applies them as one batch.
 //
 //   program ── set ──► Chitchat ── batch ──► native node ── own keys ──► node of 0.13 (bridge)
 //           ◄── get ──          ◄── copies ──────┴──────────────────────────┘
@@ -38,7 +38,7 @@ pub use state::{ClusterStateSnapshot, NodeState};
 pub use value::{DeletionStatus, Heartbeat, Version, VersionedValue};
 pub use view::Chitchat;
 
-/// Sends the log to the output of the test that is running, unless a subscriber is set already.
+/// Sends log lines to the output of the running test, unless a subscriber is set already.
 #[cfg(feature = "testsuite")]
 pub fn setup_tracing_for_tests() {
     tracing_subscriber::fmt().with_test_writer().try_init().ok();

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use crate::ChitchatId;
 
-/// A key has got a new value.
+/// A key has a new value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyChangeEvent<'a> {
     /// The rest of the key, after the subscribed prefix.
@@ -39,7 +39,7 @@ impl Listeners {
     }
 
     pub(crate) fn call(&self, node: &ChitchatId, key: &str, value: &str) {
-        // Without the lock, so that a callback can drop a handle.
+        // Call them without the lock, so that a callback can drop a handle.
         let listeners = self.lock().clone();
         for listener in listeners {
             if let Some(key) = key.strip_prefix(&listener.prefix) {
@@ -68,7 +68,8 @@ impl ListenerHandle {
 
 impl Drop for ListenerHandle {
     fn drop(&mut self) {
-        // `own` frees the callback after the lock is released, because it may hold other handles.
+        // `own` keeps the callback alive until the lock is released. The callback may hold other
+        // handles, and dropping those takes the lock again.
         if let Some((listeners, own)) = self.listeners.upgrade().zip(self.listener.upgrade()) {
             listeners.lock().retain(|listener| !Arc::ptr_eq(listener, &own));
         }

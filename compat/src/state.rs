@@ -31,7 +31,7 @@ pub struct NodeState {
     pub(crate) owner: Option<Owner>,
 }
 
-/// What connects a node's own state to the node.
+/// Connects this node's own state to the write queue and the listeners. Clones have none.
 pub(crate) struct Owner {
     pub(crate) writes: Arc<WriteQueue>,
     pub(crate) listeners: Arc<Listeners>,
@@ -174,8 +174,8 @@ impl NodeState {
         }
     }
 
-    /// Takes this key from the native node. A write through the native handle shows in the view
-    /// only later, and the next write must not be compared with what it has replaced.
+    /// Reads this key from the native node again. A write through the native handle reaches the
+    /// view only later, so `set` would compare with a stale value, and might skip its write.
     fn refresh(&mut self, key: &str) {
         let snapshot = self.owner.as_ref().and_then(|owner| owner.writes.snapshot_for(key));
         let Some(own) = snapshot.as_ref().and_then(|snapshot| snapshot.self_state()) else {
@@ -219,10 +219,10 @@ impl NodeState {
         }
     }
 
-    /// The entries that this state does not share with an earlier one, in the order of writing.
-    pub(crate) fn entries_since(&self, earlier: &Entries) -> Vec<(&str, &VersionedValue)> {
+    /// The entries that this state does not share with `previous`, in the order of writing.
+    pub(crate) fn entries_since(&self, previous: &Entries) -> Vec<(&str, &VersionedValue)> {
         let is_shared =
-            |key: &str, entry| earlier.get(key).is_some_and(|old| Arc::ptr_eq(old, entry));
+            |key: &str, entry| previous.get(key).is_some_and(|old| Arc::ptr_eq(old, entry));
         let new = self.key_values.iter().filter(|(key, entry)| !is_shared(key, entry));
         let mut new: Vec<_> = new.map(|(key, entry)| (&**key, &**entry)).collect();
         new.sort_by_key(|(_, entry)| entry.version);

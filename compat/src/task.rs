@@ -1,4 +1,4 @@
-//! The task that keeps a view in step with its node.
+//! The task that passes the program's writes to the node, and keeps the view up to date.
 
 use std::collections::HashSet;
 use std::convert::Infallible;
@@ -13,21 +13,24 @@ use crate::Chitchat;
 use crate::copies::NativeCopies;
 use crate::earlier_runs::EarlierRuns;
 
-/// After an update of the view, further changes are collected for at least this long.
-const LEAST_PAUSE: Duration = Duration::from_millis(10);
-/// An update takes time for each key of a changed node. The pause is this many times as long, up to
-/// a gossip interval, so that large states leave the lock to the program.
-const PAUSE_PER_UPDATE: u32 = 10;
-const SEED_INTERVAL: Duration = Duration::from_secs(60);
+/// The shortest pause after an update of the view. Changes within it share the next update.
+const MIN_PAUSE: Duration = Duration::from_millis(10);
+/// The pause after an update is this many times as long as the update took, up to a gossip
+/// interval. An update holds the lock and visits each key of a changed node, so without the pause
+/// large states would lock the program out.
+const PAUSE_FACTOR: u32 = 10;
+/// How often the seeds are resolved again for [`Chitchat::seed_nodes`].
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The native node, as the target of a view's writes.
+/// Applies the view's queued writes to the native node.
 #[derive(Clone)]
 pub(crate) struct Writer {
     pub(crate) node: chitchat::ChitchatHandle,
 }
 
 impl Writer {
-    /// Takes the locked view, so that the program is not in the middle of its writes.
+    /// Applies all queued writes. The caller holds the view's lock, so the program is not in the
+    /// middle of a batch.
     pub(crate) fn flush(&self, view: &Chitchat) {
         view.writes.flush(&self.node, &|_| true);
     }
@@ -36,13 +39,14 @@ impl Writer {
         loop {
             on_write.notified().await;
             self.flush(&*view.lock().await);
-            // The view must show what the node made of the writes, even if that is nothing.
+            // Update the view even if the node has rejected all writes: that undoes them there.
             changed.notify_one();
         }
     }
 }
 
-pub(crate) struct Follower {
+/// Copies the node's state into the view.
+pub(crate) struct ViewUpdater {
     pub(crate) view: Arc<Mutex<Chitchat>>,
     pub(crate) writer: Writer,
     pub(crate) copies: NativeCopies,
@@ -51,8 +55,8 @@ pub(crate) struct Follower {
     pub(crate) old: Option<crate::bridge::OldCopies>,
 }
 
-impl Follower {
-    /// Passes waiting writes to the node, and shows its current state.
+impl ViewUpdater {
+    /// Applies queued writes, and copies the node's state into the view. Returns the time taken.
     pub(crate) async fn update(&mut self) -> Duration {
         let mut view = self.view.lock().await;
         let start = Instant::now();
@@ -86,7 +90,8 @@ impl Follower {
     async fn follow(&mut self, changed: &Notify) -> Infallible {
         let gossip_interval = self.writer.node.gossip_interval();
         let mut watcher = self.writer.node.watcher();
-        // Heartbeats wake no watcher, and neither does the old node of a bridge for deaths.
+        // Also update once per round: neither heartbeats nor deaths in the old cluster of a bridge
+        // wake the watcher.
         let mut rounds = interval(gossip_interval);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -98,13 +103,13 @@ impl Follower {
             }
             watcher.current();
             let took = self.update().await;
-            sleep((took * PAUSE_PER_UPDATE).min(gossip_interval).max(LEAST_PAUSE)).await;
+            sleep((took * PAUSE_FACTOR).min(gossip_interval).max(MIN_PAUSE)).await;
         }
     }
 }
 
-/// The addresses of these seeds, for [`Chitchat::seed_nodes`]. The native node resolves them itself,
-/// and logs failures.
+/// Resolves the seeds for [`Chitchat::seed_nodes`] only. Failures are ignored here, because the
+/// native node resolves the seeds too, and logs them.
 pub(crate) async fn resolve(seeds: &[String]) -> HashSet<SocketAddr> {
     let mut addrs = HashSet::new();
     for seed in seeds {
@@ -118,7 +123,7 @@ pub(crate) async fn keep_resolving(
     addrs: watch::Sender<HashSet<SocketAddr>>,
 ) -> Infallible {
     loop {
-        sleep(SEED_INTERVAL).await;
+        sleep(RESOLVE_INTERVAL).await;
         addrs.send_replace(resolve(seeds).await);
     }
 }

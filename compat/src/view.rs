@@ -1,4 +1,4 @@
-//! What a program finds behind the lock.
+//! The view of the cluster that a program reads and writes behind the lock.
 
 use std::collections::{BTreeMap, HashSet};
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio_stream::wrappers::WatchStream;
 
 use crate::config::{Predicate, Settings};
-use crate::copies::{Member, Standing, Status};
+use crate::copies::{Member, MemberInfo, Status};
 use crate::listeners::Listeners;
 use crate::state::{Entries, Owner};
 use crate::writes::WriteQueue;
@@ -27,12 +27,13 @@ pub struct Chitchat {
     cluster_id: String,
     /// The current run of each node, including this one, and earlier runs with expiring keys.
     states: States,
-    peers: BTreeMap<ChitchatId, Standing>,
+    peers: BTreeMap<ChitchatId, MemberInfo>,
     seed_addrs: watch::Receiver<HashSet<SocketAddr>>,
     listeners: Arc<Listeners>,
     predicate: Option<Predicate>,
     live: watch::Sender<States>,
-    /// The live nodes when the watchers were last woken, before the predicate.
+    /// The live nodes and their versions when the watchers were last woken, including those that
+    /// the predicate hides.
     live_versions: Vec<(ChitchatId, Version)>,
     pub(crate) writes: Arc<WriteQueue>,
 }
@@ -107,17 +108,17 @@ impl Chitchat {
 
     /// This node, and then the other live ones.
     pub fn live_nodes(&self) -> impl Iterator<Item = &ChitchatId> {
-        [&self.id].into_iter().chain(self.peers_with(|it| it.status == Status::Live))
+        [&self.id].into_iter().chain(self.peers_with(|info| info.status == Status::Live))
     }
 
     /// All nodes that are dead or have left, including those scheduled for deletion.
     pub fn dead_nodes(&self) -> impl Iterator<Item = &ChitchatId> {
-        self.peers_with(|it| it.status != Status::Live)
+        self.peers_with(|info| info.status != Status::Live)
     }
 
     /// The nodes that have been dead for half of `dead_node_grace_period`.
     pub fn scheduled_for_deletion_nodes(&self) -> impl Iterator<Item = &ChitchatId> {
-        self.peers_with(|it| it.status == Status::ScheduledForDeletion)
+        self.peers_with(|info| info.status == Status::ScheduledForDeletion)
     }
 
     /// The live nodes that this node sees only through the old node of its
@@ -125,11 +126,11 @@ impl Chitchat {
     /// them to this node. Remove the bridge only when this is empty on every node.
     #[cfg(feature = "bridge")]
     pub fn nodes_only_in_old_cluster(&self) -> impl Iterator<Item = &ChitchatId> {
-        self.peers_with(|it| it.status == Status::Live && !it.is_native)
+        self.peers_with(|info| info.status == Status::Live && !info.is_native)
     }
 
-    fn peers_with(&self, wanted: fn(&Standing) -> bool) -> impl Iterator<Item = &ChitchatId> {
-        self.peers.iter().filter(move |(_, standing)| wanted(standing)).map(|(id, _)| id)
+    fn peers_with(&self, wanted: fn(&MemberInfo) -> bool) -> impl Iterator<Item = &ChitchatId> {
+        self.peers.iter().filter(move |(_, info)| wanted(info)).map(|(id, _)| id)
     }
 
     /// How long another live node may be silent before it is marked dead.
@@ -152,7 +153,8 @@ impl Chitchat {
     /// goes, and when a key of a live node changes.
     pub fn live_nodes_watcher(&self) -> watch::Receiver<BTreeMap<ChitchatId, NodeState>> {
         let mut watcher = self.live.subscribe();
-        // Programs that only loop over `changed` rely on this for the nodes that are there already.
+        // Programs that only loop over `changed` rely on this to see the nodes that are live
+        // already.
         watcher.mark_changed();
         watcher
     }
@@ -188,25 +190,25 @@ impl Chitchat {
         tracing::warn!(node = ?chitchat_id, "reset_node_state_if_update has no effect");
     }
 
-    /// Shows these members, and tells listeners and watchers. No write may be waiting for the
-    /// native node.
+    /// Replaces the view's states with these members, and notifies listeners and watchers. The
+    /// write queue must be empty, or its writes would disappear from the view.
     pub(crate) fn show(&mut self, members: Vec<Member>, earlier_runs: Vec<Member>) {
-        let mut earlier = std::mem::take(&mut self.states);
+        let mut previous = std::mem::take(&mut self.states);
         let mut changed = Vec::new();
-        let earlier_peers = std::mem::take(&mut self.peers);
+        let previous_peers = std::mem::take(&mut self.peers);
         let mut must_wake = false;
         let members = best_of_each_node(members);
         let current_runs = members.len();
-        for (index, Member { mut state, standing }) in
+        for (index, Member { mut state, info }) in
             members.into_iter().chain(earlier_runs).enumerate()
         {
             let is_own = index < current_runs && state.chitchat_id.node_id == self.id.node_id;
             let id = if is_own { self.id.clone() } else { state.chitchat_id.clone() };
-            // A node may have restarted with the same id.
+            // After a restart with the same id, the current run hides the earlier one.
             if self.states.contains_key(&id) {
                 continue;
             }
-            let before = earlier.remove(&id).unwrap_or_else(|| NodeState::empty(id.clone()));
+            let before = previous.remove(&id).unwrap_or_else(|| NodeState::empty(id.clone()));
             let has_changed = !Arc::ptr_eq(&before.key_values, &state.key_values);
             if is_own {
                 (state.chitchat_id, state.heartbeat) = (id.clone(), before.heartbeat);
@@ -214,16 +216,16 @@ impl Chitchat {
                 // A state can change without a higher version: when a key expires, when it comes
                 // from the other cluster of a bridge, or after a restart with the same id.
                 let differs = has_changed && !state.key_values().eq(before.key_values());
-                must_wake |= differs && standing.status == Status::Live;
-                if !standing.has_old_versions {
-                    let least = before.max_version.saturating_add(differs.into());
-                    state.max_version = state.max_version.max(least);
+                must_wake |= differs && info.status == Status::Live;
+                if !info.has_old_versions {
+                    let min_version = before.max_version.saturating_add(differs.into());
+                    state.max_version = state.max_version.max(min_version);
                 }
-                self.peers.insert(id.clone(), standing);
+                self.peers.insert(id.clone(), info);
             }
             if has_changed && !self.listeners.is_empty() {
-                let is_same_cluster = |earlier: &Standing| earlier.is_native == standing.is_native;
-                let by_version = earlier_peers.get(&id).is_some_and(is_same_cluster);
+                let is_same_cluster = |previous: &MemberInfo| previous.is_native == info.is_native;
+                let by_version = previous_peers.get(&id).is_some_and(is_same_cluster);
                 changed.push((state.clone(), before.key_values, by_version));
             }
             self.states.insert(id, state);
@@ -234,13 +236,15 @@ impl Chitchat {
         }
     }
 
-    /// Reports new values, and with `by_version` new versions too. Versions do not count in the
-    /// node's own state, whose writes were reported when they were made, nor if a bridge has changed
-    /// to the copy of its other cluster, which has other numbers.
+    /// Calls the listeners for each changed value, and with `by_version` also for the same value in
+    /// a new version. `by_version` is false in two cases. Our own writes were reported when they
+    /// were made. And if a bridge switches to a member's copy in its other cluster, all versions
+    /// differ.
     fn call_listeners(&self, state: &NodeState, before: &Entries, by_version: bool) {
         for (key, entry) in state.entries_since(before) {
-            let is_known = before.get(key).is_some_and(|old| {
-                old.readable() == entry.readable() && (!by_version || old.version == entry.version)
+            let is_known = before.get(key).is_some_and(|previous| {
+                previous.readable() == entry.readable()
+                    && (!by_version || previous.version == entry.version)
             });
             if let Some(value) = entry.readable().filter(|_| !is_known) {
                 self.listeners.call(&state.chitchat_id, key, value);
@@ -252,20 +256,21 @@ impl Chitchat {
         let live = || self.live_nodes().filter_map(|id| self.states.get_key_value(id));
         let versions: Vec<_> = live().map(|(id, state)| (id.clone(), state.max_version)).collect();
         if must_wake || versions != self.live_versions {
-            let shown =
-                live().filter(|(_, state)| self.predicate.as_ref().is_none_or(|p| p(state)));
+            let shown = live().filter(|(_, state)| {
+                self.predicate.as_ref().is_none_or(|predicate| predicate(state))
+            });
             self.live.send_replace(shown.map(|(id, state)| (id.clone(), state.clone())).collect());
             self.live_versions = versions;
         }
     }
 }
 
-/// On a bridge, both clusters can have a node, and the old one several runs of it. A live copy is
-/// better than a dead one, then a later run, then the native copy.
+/// Keeps one copy of each node. On a bridge, a node can be in both clusters, and in the old one
+/// with several runs. Prefers a live copy, then the higher generation, then the native copy.
 fn best_of_each_node(mut members: Vec<Member>) -> Vec<Member> {
-    members.sort_by_cached_key(|Member { state: NodeState { chitchat_id: id, .. }, standing }| {
-        let merit = (standing.status == Status::Live, id.generation_id, standing.is_native);
-        (Arc::clone(&id.node_id), std::cmp::Reverse(merit))
+    members.sort_by_cached_key(|Member { state: NodeState { chitchat_id: id, .. }, info }| {
+        let preference = (info.status == Status::Live, id.generation_id, info.is_native);
+        (Arc::clone(&id.node_id), std::cmp::Reverse(preference))
     });
     members.dedup_by(|a, b| a.state.chitchat_id.node_id == b.state.chitchat_id.node_id);
     members

@@ -1,8 +1,11 @@
 //! Passes a program's writes to the native node.
 //!
 //! Writes wait in a queue until the program releases the view's lock, and are then applied together
-//! and in their order. Each takes a version, as in 0.13. The native handle does not know that lock,
-//! so it takes a key's writes out of the queue before it writes that key, and all before it leaves.
+//! and in order. Each gets its own version, as in 0.13.
+//!
+//! The native handle does not take that lock, so its writes could overtake queued ones. To prevent
+//! that, it applies the queued writes of a key before it writes that key, and all queued writes
+//! before it leaves.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,7 +21,7 @@ use crate::id::ID_KEY;
 /// A key, its value or `None` to delete it, and its time to live.
 type Write = (String, Option<String>, Option<Duration>);
 
-/// The writes that the native node has not got yet.
+/// The writes that are not yet applied to the native node.
 pub(crate) struct WriteQueue {
     ttl: Duration,
     /// Held while writes are applied, so that no later write overtakes them.
@@ -53,7 +56,7 @@ impl WriteQueue {
         node.set_deferred_writer(Box::new(move |node, selects| queue.flush(node, selects)));
     }
 
-    /// Queues a write, unless no node would take it.
+    /// Queues a write, unless the key is reserved or no node is running.
     pub(crate) fn push(&self, key: &str, entry: &VersionedValue) {
         self.on_write.notify_one();
         if key == ID_KEY {
@@ -68,15 +71,15 @@ impl WriteQueue {
         }
     }
 
-    /// The node's snapshot, if that has the last write of this key.
+    /// The native node's snapshot, unless it is stale for this key because a write is still queued.
     pub(crate) fn snapshot_for(&self, key: &str) -> Option<Arc<ClusterStateSnapshot>> {
         let waiting = self.lock();
         let is_current = key != ID_KEY && !waiting.keys.contains(key);
         Some(waiting.running_node().filter(|_| is_current)?.snapshot())
     }
 
-    /// Applies the writes of the selected keys as one batch. The program cannot get an error, so a
-    /// write that the node rejects is logged, and the others go on.
+    /// Applies the queued writes of the selected keys as one batch. The 0.13 API cannot return an
+    /// error, so rejected writes are logged, and the others are still applied.
     pub(crate) fn flush(&self, node: &ChitchatHandle, selects: &dyn Fn(&str) -> bool) {
         let mut waiting = self.lock();
         let due: HashSet<String> = waiting.keys.extract_if(|key| selects(key)).collect();
@@ -85,7 +88,7 @@ impl WriteQueue {
         }
         let writes = waiting.writes.extract_if(.., |write| due.contains(&write.0)).collect();
         let rejected = apply(node, writes);
-        // A subscriber of the log may write too.
+        // Unlock before logging, because a `tracing` subscriber may write keys too.
         drop(waiting);
         for (error, writes) in rejected {
             let key = writes.first().map(|write| write.0.chars().take(100).collect::<String>());
@@ -98,7 +101,7 @@ impl WriteQueue {
     }
 }
 
-/// Applies all writes that the node accepts. Returns each error with the writes that it concerns.
+/// Applies all writes that the node accepts. Returns each error with the writes that caused it.
 fn apply(node: &ChitchatHandle, mut writes: Vec<Write>) -> Vec<(Error, Vec<Write>)> {
     let mut rejected = Vec::new();
     while !writes.is_empty()

@@ -27,7 +27,8 @@ use crate::ChitchatEnvelope;
 
 /// What a socket may add to the longest message: enough for a nonce, a tag and a signature.
 const SOCKET_OVERHEAD: usize = 256;
-/// Holds the bursts of a large transfer, which the node paces. Beyond it, gossip repeats the rest.
+/// Length of the send queue. It holds the bursts of a large transfer, which the node paces.
+/// Messages beyond it are dropped, and later rounds repair the loss.
 const QUEUED_MESSAGES: usize = 1_024;
 /// A socket that hangs in `send` delays a shutdown by no more than this.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -44,9 +45,9 @@ impl native::Transport for Adapter {
         let (inbox_sender, inbox) = native::inbox(InboxLimits::default());
         let (sink, closing) = (Arc::new(EventSink::new(inbox_sender)), Arc::new(Notify::new()));
         let (queue, queued) = mpsc::channel(QUEUED_MESSAGES);
-        let carrier = Carrier { socket: self.0, sink: Arc::clone(&sink) };
+        let socket_task = SocketTask { socket: self.0, sink: Arc::clone(&sink) };
         let mut task = JoinSet::new();
-        task.spawn(carrier.run(queued, Arc::clone(&closing)).in_current_span());
+        task.spawn(socket_task.run(queued, Arc::clone(&closing)).in_current_span());
         Ok((Sender { bound, sink, queue, closing, task: Mutex::new(task) }, inbox))
     }
 }
@@ -65,7 +66,8 @@ impl Sender {
         self.bound.ip() == Ipv6Addr::UNSPECIFIED
     }
 
-    /// A socket gets one address: the one that a request came from, or the first that it can reach.
+    /// A socket sends to a single address: the source of the request for a reply, and otherwise the
+    /// first address of a family that the socket serves.
     fn addr_of(&self, to: &Destination) -> Option<SocketAddr> {
         let is_usable = |addr: &SocketAddr| {
             self.serves_both_families() || addr.is_ipv4() == self.bound.is_ipv4()
@@ -74,8 +76,9 @@ impl Sender {
     }
 }
 
-/// A path has its address in canonical form. The token says whether the socket reported IPv6.
-fn path_to(source: SocketAddr) -> ReplyPath {
+/// A reply path turns an IPv4-mapped address into IPv4. Its token records whether the socket
+/// reported IPv6, so that `source_of` can restore that form.
+fn reply_path_to(source: SocketAddr) -> ReplyPath {
     ReplyPath::new(source, source.is_ipv6().into())
 }
 
@@ -125,12 +128,12 @@ impl TransportSender for Sender {
 }
 
 /// The task that owns the socket.
-struct Carrier {
+struct SocketTask {
     socket: Box<dyn Socket>,
     sink: Arc<EventSink>,
 }
 
-impl Carrier {
+impl SocketTask {
     async fn run(mut self, mut queued: mpsc::Receiver<(SocketAddr, Bytes)>, closing: Arc<Notify>) {
         loop {
             tokio::select! {
@@ -141,7 +144,8 @@ impl Carrier {
                 },
                 received = self.socket.recv() => match received {
                     Ok(RecvOutcome { from_addr, envelope, .. }) => {
-                        self.sink.deliver(InboundMessage::new(envelope.message.0, path_to(from_addr)));
+                        let path = reply_path_to(from_addr);
+                        self.sink.deliver(InboundMessage::new(envelope.message.0, path));
                     }
                     Err(error) => {
                         error!(error = format!("{error:#}"), "the socket cannot receive; the node stops");
@@ -165,8 +169,8 @@ impl Carrier {
     }
 }
 
-impl Drop for Carrier {
-    /// Ends the node, also after a panic in the socket.
+impl Drop for SocketTask {
+    /// Stops the node, even if the socket has panicked.
     fn drop(&mut self) {
         self.sink.close();
     }

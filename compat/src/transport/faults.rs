@@ -18,10 +18,10 @@ use tokio::time::{Instant, timeout_at};
 use super::{Nodes, Plan, RecvOutcome, SendOutcome, Socket, Transport};
 use crate::{ChitchatEnvelope, Serializable};
 
-/// Decides about one message: its delay, or `None` to drop it.
+/// Called for each message. Returns its delay, or `None` to drop it.
 pub(super) type Fault = Arc<dyn Fn() -> Option<Duration> + Send + Sync>;
 
-/// Makes a transport worse, for tests. On a bridge, this affects only the new cluster.
+/// Adds loss or delay to a transport, for tests. On a bridge, this affects only the new cluster.
 pub trait TransportExt {
     /// Drops each message with this probability.
     ///
@@ -95,8 +95,8 @@ impl Socket for FaultySocket {
             return self.inner.send(to, envelope).await;
         }
         if let Some(due) = delay.and_then(|delay| Instant::now().checked_add(delay)) {
-            let place = self.delayed.partition_point(|earlier| earlier.0 <= due);
-            self.delayed.insert(place, (due, to, envelope));
+            let index = self.delayed.partition_point(|(other_due, ..)| *other_due <= due);
+            self.delayed.insert(index, (due, to, envelope));
         }
         Ok(SendOutcome { num_bytes_sent })
     }
@@ -106,7 +106,7 @@ impl Socket for FaultySocket {
             if let Ok(received) = timeout_at(due, self.inner.recv()).await {
                 return received;
             }
-            // An error counts as loss, because the sender has long had its result.
+            // `send` has already returned `Ok` for this message, so an error counts as loss.
             self.inner.send(to, envelope).await.ok();
             self.delayed.pop_front();
         }

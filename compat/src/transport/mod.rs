@@ -22,7 +22,8 @@ use start::{Nodes, Plan};
 /// Something that a node can run on.
 ///
 /// Implement [`open`](Self::open), as in 0.13. A [transport of the
-/// library](chitchat::transport::Transport) that is `Clone` and `Sync` has this trait already.
+/// library](chitchat::transport::Transport) that is `Clone` and `Sync` implements this trait
+/// already.
 #[async_trait]
 pub trait Transport: Send + Sync + 'static {
     /// Opens a socket on this address.
@@ -41,7 +42,8 @@ pub trait Transport: Send + Sync + 'static {
 
     #[doc(hidden)]
     fn start(&self, mut plan: Plan) -> BoxFuture<'_, anyhow::Result<Nodes>> {
-        // As in 0.13, because the socket may be part of a test with paused time.
+        // Use tokio's clock, as 0.13 does, because the socket may be part of a test with paused
+        // time.
         plan.tokio_clock = true;
         Box::pin(async move {
             let socket = self.open(plan.settings.addresses.listen).await?;

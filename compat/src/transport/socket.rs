@@ -27,8 +27,8 @@ pub trait Socket: Send + Sync + 'static {
         envelope: ChitchatEnvelope,
     ) -> anyhow::Result<SendOutcome>;
 
-    /// Waits for a message. Must be cancel-safe, because each `send` interrupts it. An error ends
-    /// the node, so skip bytes that are no message.
+    /// Waits for a message. Must be cancel-safe, because each `send` interrupts it. An error stops
+    /// the node, so skip bytes that are not a message.
     async fn recv(&mut self) -> anyhow::Result<RecvOutcome>;
 }
 
@@ -92,7 +92,7 @@ impl Socket for UdpSocket {
             let (len, from_addr) = match self.socket.recv_from(&mut self.buffer).await {
                 Ok(received) => received,
                 Err(error) => match error.kind() {
-                    // These concern one peer or one moment, and the socket still works.
+                    // These errors are transient or concern one peer. The socket still works.
                     ConnectionRefused | ConnectionReset | OutOfMemory => continue,
                     _ => return Err(error).context("cannot receive from the UDP socket"),
                 },

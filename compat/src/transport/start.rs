@@ -7,7 +7,7 @@ use chitchat::transport::Transport;
 use super::faults::{Fault, Faulty};
 use crate::config::Settings;
 
-/// A node that is about to start. Each wrapper of a transport adds its part.
+/// How to start a node. A transport that wraps another adjusts the plan, and passes it on.
 pub struct Plan {
     pub(crate) settings: Settings,
     pub(super) faults: Vec<Fault>,
@@ -35,7 +35,7 @@ impl Plan {
     }
 }
 
-/// What runs behind a handle.
+/// The native node of a handle and, on a bridge, the old one.
 pub struct Nodes {
     pub(crate) native: chitchat::ChitchatHandle,
     #[cfg(feature = "bridge")]
@@ -74,7 +74,7 @@ impl Nodes {
         native.await
     }
 
-    /// Stops the nodes. If one has failed, `ended` has said why.
+    /// Stops the nodes. Ignores their errors, which `ended` reports.
     pub(crate) async fn stop(self) {
         #[cfg(feature = "bridge")]
         if let Some(old) = self.old {
