@@ -87,6 +87,7 @@ pub mod message;
 mod node;
 mod partners;
 mod path;
+mod pushes;
 mod snapshot;
 mod time;
 mod transfers;

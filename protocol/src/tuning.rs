@@ -135,26 +135,38 @@ pub(crate) const DISPROVED: Intervals = Intervals(120);
 
 // Pushes and load (rules N1 to N5 and D12).
 
-/// Changes are listed in pushes for this many push delays.
-pub(crate) const LISTED_DELAYS: u32 = 15;
+/// A list names the changes of this many push delays. A change takes a delay or more for each hop,
+/// and must stay listed until it has crossed the cluster. A longer time makes every push longer.
+pub(crate) const DELAYS_IN_LIST: u32 = 15;
 
-/// The list is sent once more after this many push delays.
-pub(crate) const LIST_DELAYS: u32 = 3;
+/// The list follows a change after this many push delays. An earlier list would race the pushes,
+/// and its recipients would request what is already on its way.
+pub(crate) const DELAYS_BEFORE_LIST: u32 = 3;
 
-/// Minimum time between two requests for a log after a push, in halves of the push delay.
+/// The number of peers that get a list. If every node lists a change, one node in 400 (e^-6) gets
+/// no list; with the default fanout of three, one in 20 gets no push.
+pub(crate) const LIST_FANOUT: usize = 6;
+
+/// Minimum time between two requests for a log after a push, in halves of the push delay. Several
+/// peers list the same change at about the same time, and each would get a request.
 pub(crate) const REQUEST_HALF_DELAYS: u32 = 5;
 
-/// Changes count for about so many push delays.
+/// The count of changes decays with a time constant of this many push delays. That is longer than a
+/// change takes to spread, so the nodes see about the same load.
 pub(crate) const LOAD_MEMORY: u32 = 50;
 
-/// With more changes than this in that time, the cluster is busy.
-pub(crate) const BUSY: f64 = 8.0;
+/// Above this count of changes, the cluster is busy. Every node forwards every change to several
+/// peers, which is cheap only while changes are rare. `load` is the count divided by this.
+pub(crate) const BUSY_CHANGES: f64 = 8.0;
 
-/// A busy node collects for so many push delays, and for so many more for each multiple of that load.
+/// A busy node waits `push_delay * (5 + load / 8)` before an exchange. An exchange has a digest and
+/// several messages, so it must be rarer than a push. The more is written, the more each exchange
+/// then carries, and the number of messages falls instead of rising.
 pub(crate) const BUSY_DELAYS: f64 = 5.0;
 pub(crate) const DELAYS_PER_LOAD: f64 = 0.125;
 
-/// A busy node also collects for so many times as long as its timers are late.
+/// A busy node also waits this many times the lateness of its timers. Late timers show a machine
+/// that is short of CPU time, where more exchanges would delay the heartbeats.
 pub(crate) const LATENESS_FACTOR: u32 = 16;
 
 /// A node is strained if its timers are late by this fraction of an interval. One pause is not enough.

@@ -15,6 +15,7 @@ use crate::node::replication::ledger::Account;
 use crate::node::timers::Timer;
 use crate::node::view::Machines;
 use crate::node::{Node, View};
+use crate::pushes::PushEvent;
 use crate::time::Timestamp;
 use crate::transfers::{
     Arrival, Collected, LogToSend, Logs, Order, PeerView, PendingLog, PulledPart, Request,
@@ -68,7 +69,8 @@ impl Node {
         let collected = self.reader.collect(&mut self.members, delta, from, &self.config.limits);
         self.out.counters.deltas_staged += u64::from(collected == Collected::Staged);
         if collected == Collected::Advanced {
-            self.note_changes(if delta.from == 0 { 1 } else { delta.entries.len().max(1) as u64 });
+            let versions = if delta.from == 0 { 1 } else { delta.entries.len().max(1) as u64 };
+            self.notify_pushes(PushEvent::Applied { versions });
         }
         self.record_collected((owner, peer), collected, is_pulled)
     }
@@ -106,7 +108,7 @@ impl Node {
                 let has_left = self.members.get(owner).is_some_and(Member::has_left);
                 if owner == peer && (is_first || has_left) {
                     let since = if is_first { 0 } else { version.saturating_sub(1) };
-                    self.push_announcement(owner.into(), incarnation, since);
+                    self.notify_pushes(PushEvent::Announcement { owner, incarnation, since });
                 }
             }
             Collected::Offered { is_news } => return is_news,

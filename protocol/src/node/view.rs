@@ -19,6 +19,7 @@ use crate::node::replication::verify::proof;
 use crate::node::round::seeds::Seeds;
 use crate::node::{Node, Origin};
 use crate::partners::Partners;
+use crate::pushes::Pushes;
 use crate::time::Timestamp;
 use crate::transfers::{LogToSend, PeerView, PendingLog, Source};
 
@@ -199,6 +200,7 @@ fn report_of_removed<'a>(
 pub(super) struct Machines<'a> {
     pub(super) liveness: &'a mut Liveness,
     pub(super) partners: &'a mut Partners,
+    pub(super) pushes: &'a mut Pushes,
     pub(super) source: &'a mut Source,
     pub(super) leave: Option<&'a mut Leave>,
     pub(super) seeds: &'a Seeds,
@@ -213,8 +215,8 @@ impl Node {
             config, link, now, own, members, liveness, partners, source, seeds, rng, ..
         } = self;
         let view = View { config, link: *link, now: *now, own, members };
-        let (leave, catch_up) = (self.leaving.as_mut(), &self.catch_up);
-        (view, Machines { liveness, partners, source, leave, seeds, catch_up, rng })
+        let (leave, catch_up, pushes) = (self.leaving.as_mut(), &self.catch_up, &mut self.pushes);
+        (view, Machines { liveness, partners, pushes, source, leave, seeds, catch_up, rng })
     }
 
     /// Everything that digests, deltas and replies are made from.

@@ -18,6 +18,7 @@ use crate::node::receive::Context;
 use crate::node::replication::ledger::Account;
 use crate::node::replication::verify::ProofError;
 use crate::node::timers::Timer;
+use crate::pushes::PushEvent;
 use crate::snapshot::NodeStatus;
 use crate::tuning::PRICE_OF_RESTART;
 use crate::wire::{Annex, Piece, Version};
@@ -265,7 +266,7 @@ impl Node {
         }
         self.members.insert(delta.owner(), member);
         self.partners.record_newcomer(self.now);
-        self.note_newcomer();
+        self.pushes.record_newcomer();
         true
     }
 
@@ -301,7 +302,7 @@ impl Node {
         let Some(node_id) = self.members.get_key_value(node_id).map(|(id, _)| id.clone()) else {
             return;
         };
-        self.note_growth(&node_id, is_pulled);
+        self.notify_pushes(PushEvent::CopyChanged { owner: &node_id, is_pulled });
         self.out.dirty.insert(node_id);
     }
 }

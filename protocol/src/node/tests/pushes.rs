@@ -137,7 +137,7 @@ fn no_node_spends_more_on_pushes_than_it_may() {
         let node = host.node.as_mut().unwrap();
         node.config.push_bytes_per_second = 4_096;
         node.config.max_push_delay = Some(node.config.push_delay);
-        node.pushes = crate::node::push::Pushes::new(&node.config, net.now);
+        node.pushes = crate::pushes::Pushes::new(&node.config, net.now);
     }
     let text = "x".repeat(100);
     for number in 0..seconds * 100 {

@@ -8,7 +8,7 @@ use crate::time::Timestamp;
 /// Members whose copies have changed recently, and some whose last change is longer ago.
 #[derive(Clone, Debug)]
 pub(super) struct RecentChanges {
-    /// When each has last changed.
+    /// When each member's copy last changed.
     changed_at: BTreeMap<NodeId, Timestamp>,
     /// When old changes were last forgotten.
     trimmed_at: Timestamp,
@@ -19,9 +19,9 @@ impl RecentChanges {
         RecentChanges { changed_at: BTreeMap::new(), trimmed_at: now }
     }
 
-    /// A copy has changed. Changes from before `since` no longer matter.
-    pub(super) fn note(&mut self, node_id: &NodeId, since: Timestamp, now: Timestamp) {
-        // This visits all of them, so not with every change.
+    /// Records a change of a copy. Changes from before `since` may be forgotten.
+    pub(super) fn record(&mut self, node_id: &NodeId, since: Timestamp, now: Timestamp) {
+        // Trimming visits every entry, so it waits until the last trim is itself that old.
         if self.trimmed_at < since {
             self.changed_at.retain(|_, at| *at >= since);
             self.trimmed_at = now;
@@ -47,9 +47,9 @@ mod tests {
         let at = |seconds: i64| Timestamp::from_millis(seconds * 1_000);
         let [quiet, busy] = ["quiet", "busy"].map(NodeId::from);
         let mut recent = RecentChanges::new(at(0));
-        recent.note(&quiet, at(-2), at(1));
+        recent.record(&quiet, at(-2), at(1));
         for second in 1..100 {
-            recent.note(&busy, at(second - 3), at(second));
+            recent.record(&busy, at(second - 3), at(second));
             assert!(recent.len() <= 2, "{recent:?}");
         }
         assert_eq!(recent.owners().collect::<Vec<_>>(), [&busy]);

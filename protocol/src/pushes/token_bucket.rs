@@ -8,24 +8,28 @@ pub(super) struct TokenBucket {
     per_second: u64,
     /// What is left, in millionths of a byte: as many accrue per microsecond as bytes per second.
     left_millionths: u128,
-    /// When that was last updated.
-    at: Timestamp,
+    /// When `left_millionths` was last updated.
+    updated_at: Timestamp,
 }
 
 const MILLION: u128 = 1_000_000;
 
 impl TokenBucket {
     pub(super) fn new(per_second: u64, now: Timestamp) -> TokenBucket {
-        TokenBucket { per_second, left_millionths: u128::from(per_second) * MILLION, at: now }
+        TokenBucket {
+            per_second,
+            left_millionths: u128::from(per_second) * MILLION,
+            updated_at: now,
+        }
     }
 
     /// The bytes that may be spent now.
     pub(super) fn left(&mut self, now: Timestamp) -> u64 {
         let per_second = u128::from(self.per_second);
-        let gained = now.since(self.at).as_micros().saturating_mul(per_second);
+        let gained = now.since(self.updated_at).as_micros().saturating_mul(per_second);
         let left = self.left_millionths.saturating_add(gained);
         self.left_millionths = left.min(per_second * MILLION);
-        self.at = now;
+        self.updated_at = now;
         u64::try_from(self.left_millionths / MILLION).unwrap_or(u64::MAX)
     }
 
