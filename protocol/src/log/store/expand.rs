@@ -4,6 +4,9 @@
 //! counter (section 2.6 of the BLAKE3 specification). The blake3 crate computes them side by side
 //! only with AVX-512, and otherwise one by one, which was a third of the time of a join. Here they
 //! are computed in a loop that the compiler turns into vector instructions. The result is the same.
+//!
+//! Every build and every processor uses this loop, so that the tests run the code that ships. The
+//! rounds avoid closures and iterators, which are slow in a build without optimization.
 
 #![allow(clippy::indexing_slicing, reason = "arrays of fixed sizes")]
 
@@ -17,7 +20,6 @@ const LEN: usize = 2_048;
 const BLOCKS: usize = LEN / BLOCK_LEN;
 
 const IV: [u32; 4] = [0x6a09_e667, 0xbb67_ae85, 0x3c6e_f372, 0xa54f_f53a];
-const PERMUTATION: [usize; 16] = [2, 6, 3, 10, 7, 0, 4, 13, 1, 11, 12, 5, 9, 14, 15, 8];
 
 const CHUNK_START: u32 = 1;
 const CHUNK_END: u32 = 2;
@@ -25,29 +27,11 @@ const PARENT: u32 = 4;
 const ROOT: u32 = 8;
 const KEYED_HASH: u32 = 16;
 
-/// The beginning of the keyed hash of `input`.
-pub(super) fn expand(key: &[u8; 32], input: &[u8]) -> [u8; LEN] {
-    if is_loop_faster() { by_loop(key, input) } else { by_crate(key, input) }
-}
-
-/// Only an optimized build has vector instructions, and only where all processors have some.
-fn is_loop_faster() -> bool {
-    #[cfg(all(unix, target_arch = "x86_64"))]
-    if std::is_x86_feature_detected!("avx512vl") {
-        return false;
-    }
-    cfg!(all(not(debug_assertions), any(target_feature = "sse2", target_feature = "neon")))
-}
-
-fn by_crate(key: &[u8; 32], input: &[u8]) -> [u8; LEN] {
-    let mut output = [0; LEN];
-    Hasher::new_keyed(key).update(input).finalize_xof().fill(&mut output);
-    output
-}
-
+/// The first 2 KB of the keyed hash of `input`.
+///
 /// Compiled a second time for processors with AVX2, where that is twice as fast.
 #[multiversion::multiversion(targets("x86_64+avx2"))]
-fn by_loop(key: &[u8; 32], input: &[u8]) -> [u8; LEN] {
+pub(super) fn expand(key: &[u8; 32], input: &[u8]) -> [u8; LEN] {
     let root = Compression::root(key, input);
     // Word by word, so that neighbouring blocks are neighbours in memory.
     let mut words = [[0; BLOCKS]; 16];
@@ -134,20 +118,23 @@ fn round(state: &mut [u32; 16], block: &mut [u32; 16]) {
     mix(state, [1, 6, 11, 12], block[10], block[11]);
     mix(state, [2, 7, 8, 13], block[12], block[13]);
     mix(state, [3, 4, 9, 14], block[14], block[15]);
-    *block = from_fn(|at| block[PERMUTATION[at]]);
+    let [m0, m1, m2, m3, m4, m5, m6, m7, m8, m9, m10, m11, m12, m13, m14, m15] = *block;
+    *block = [m2, m6, m3, m10, m7, m0, m4, m13, m1, m11, m12, m5, m9, m14, m15, m8];
 }
 
 /// The function G of the specification.
 #[inline(always)]
-fn mix(state: &mut [u32; 16], [a, b, c, d]: [usize; 4], x: u32, y: u32) {
-    state[a] = state[a].wrapping_add(state[b]).wrapping_add(x);
-    state[d] = (state[d] ^ state[a]).rotate_right(16);
-    state[c] = state[c].wrapping_add(state[d]);
-    state[b] = (state[b] ^ state[c]).rotate_right(12);
-    state[a] = state[a].wrapping_add(state[b]).wrapping_add(y);
-    state[d] = (state[d] ^ state[a]).rotate_right(8);
-    state[c] = state[c].wrapping_add(state[d]);
-    state[b] = (state[b] ^ state[c]).rotate_right(7);
+fn mix(state: &mut [u32; 16], [i, j, k, l]: [usize; 4], x: u32, y: u32) {
+    let (mut a, mut b, mut c, mut d) = (state[i], state[j], state[k], state[l]);
+    a = a.wrapping_add(b).wrapping_add(x);
+    d = (d ^ a).rotate_right(16);
+    c = c.wrapping_add(d);
+    b = (b ^ c).rotate_right(12);
+    a = a.wrapping_add(b).wrapping_add(y);
+    d = (d ^ a).rotate_right(8);
+    c = c.wrapping_add(d);
+    b = (b ^ c).rotate_right(7);
+    (state[i], state[j], state[k], state[l]) = (a, b, c, d);
 }
 
 fn words<const N: usize>(bytes: &[u8]) -> [u32; N] {
@@ -161,6 +148,12 @@ mod tests {
 
     use super::*;
 
+    fn by_crate(key: &[u8; 32], input: &[u8]) -> [u8; LEN] {
+        let mut output = [0; LEN];
+        Hasher::new_keyed(key).update(input).finalize_xof().fill(&mut output);
+        output
+    }
+
     #[test]
     fn the_loop_gives_what_the_crate_gives_for_any_key_and_input() {
         let mut rng = SmallRng::seed_from_u64(0);
@@ -168,7 +161,7 @@ mod tests {
         for len in (0..=2 * CHUNK_LEN + BLOCK_LEN).chain(longer) {
             let (key, mut input) = (rng.random(), vec![0; len]);
             rng.fill(&mut input[..]);
-            assert!(by_loop(&key, &input) == by_crate(&key, &input), "{len} bytes");
+            assert!(expand(&key, &input) == by_crate(&key, &input), "{len} bytes");
         }
     }
 }

@@ -166,6 +166,22 @@ mod tests {
         assert_eq!(one, all);
     }
 
+    /// The root was computed from docs/wire-format.md with the Python package `blake3`. The entries
+    /// have tombstones, times to live and hashed values, and from one block to more than a chunk.
+    #[test]
+    fn the_root_of_forty_entries_is_the_golden_one() {
+        let mut sum = Sum::default();
+        for version in 1..=40_u64 {
+            let (key, text) = (format!("key-{version}"), "x".repeat((version * version) as usize));
+            let value = (version % 7 != 0).then_some(text.as_str());
+            let (value_hash, ttl_ms) =
+                (value_hash(value), (version % 5 == 0).then_some(version * 1_000));
+            sum.add(SignedEntry { version, key: key.as_bytes(), value, value_hash, ttl_ms });
+        }
+        let golden = "bf22c774f04143912a666e0dca7f4123f7fd963e8e1dd1cc2d88ec0f9e29f121";
+        assert_eq!(blake3::Hash::from(sum.root()).to_hex().as_str(), golden);
+    }
+
     #[test]
     fn every_field_of_an_entry_counts() {
         let base = entry(1, "k", Some("v"));
