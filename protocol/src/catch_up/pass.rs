@@ -148,7 +148,7 @@ impl Pass {
         self.progressed_at = now;
         // A peer with wire version 1 says nothing of logs that other peers are sending.
         for (owner, member) in members.gossiped() {
-            let version = member.transfer.as_ref().map_or(1, |transfer| transfer.version());
+            let version = member.incoming.transfer().map_or(1, |transfer| transfer.version());
             let awaited = Awaited { incarnation: member.incarnation, version, at_peer: 0 };
             self.awaited.entry(owner.clone()).or_insert(awaited);
         }
@@ -178,8 +178,8 @@ impl Pass {
             let least = awaited.least_version(member);
             if member.version() < least {
                 let is_arriving = member.incarnation == awaited.incarnation
-                    && member.fetch.as_ref().map_or(0, |fetch| fetch.to()) < awaited.at_peer
-                    && member.transfer.as_deref().is_some_and(|transfer| !has_stalled(transfer));
+                    && member.incoming.fetch().map_or(0, |fetch| fetch.to()) < awaited.at_peer
+                    && member.incoming.transfer().is_some_and(|transfer| !has_stalled(transfer));
                 if may_begin || is_arriving {
                     return None;
                 }

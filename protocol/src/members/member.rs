@@ -8,18 +8,17 @@ use chitchat_notary::PublicKey;
 
 use crate::digest::{FullHash, LogState};
 use crate::id::Incarnation;
-use crate::limits::Exceeded;
 use crate::liveness::{Check, Vitals};
 use crate::log::{
-    Fetch, ForgetRequest, KEY_ADDRS, KEY_INTERVAL, KEY_PROTOCOL, KEY_STATUS, LogCopy, LogDelta,
-    Progress, STATUS_LEFT, decode_addrs, decode_candidates,
+    Fetch, ForgetRequest, KEY_ADDRS, KEY_INTERVAL, KEY_PROTOCOL, KEY_STATUS, LogCopy, Progress,
+    STATUS_LEFT, decode_addrs, decode_candidates,
 };
 use crate::members::LeastState;
 use crate::partners::Reach;
 use crate::path::Path;
 use crate::snapshot::NodeStatus;
 use crate::time::Timestamp;
-use crate::transfers::{PeerView, Transfer};
+use crate::transfers::{Incoming, PeerView};
 use crate::wire::VersionRange;
 
 /// The latest incarnation of another node.
@@ -36,20 +35,11 @@ pub(crate) struct Member {
     pub(crate) relay: Option<u32>,
     pub(crate) status: NodeStatus,
     pub(crate) copy: LogCopy,
-    /// A later state that is being fetched.
-    pub(crate) fetch: Option<Box<Fetch>>,
-    /// Where a later state comes from.
-    pub(crate) transfer: Option<Box<Transfer>>,
-    /// Since when no part has matched, and how long to wait before fetching the whole log (rule K5).
-    pub(crate) mismatches: Option<Box<(Timestamp, Duration)>>,
+    /// A later state of the log that is on its way.
+    pub(crate) incoming: Incoming,
     /// The credentials of the copy, of parts that are being fetched, and of later states, if members
     /// have credentials. If the owner issues two with the same version, the first counts.
     pub(crate) credentials: Vec<Arc<Credential>>,
-    /// Version of a state that exceeds the limits, or 0. Digests claim it as present, so that peers
-    /// stop sending it.
-    pub(crate) oversized: u64,
-    /// The limit that the last such state exceeded.
-    pub(crate) exceeded: Option<Exceeded>,
     /// The state that this node had before it removed the member, if members have credentials.
     /// Earlier ones are rejected: heartbeats are not signed, so a liar could otherwise bring a
     /// removed node back in an old state, for example from before it left.
@@ -90,12 +80,8 @@ impl Member {
             relay: None,
             status,
             copy: LogCopy::new(),
-            fetch: None,
-            transfer: None,
-            mismatches: None,
+            incoming: Incoming::default(),
             credentials: Vec::new(),
-            oversized: 0,
-            exceeded: None,
             least: LeastState::default(),
             contact: Box::default(),
             left: false,
@@ -156,35 +142,11 @@ impl Member {
         is_full.then(|| self.credentials.remove(earliest).version)
     }
 
-    /// The version that digests claim.
-    pub(crate) fn version(&self) -> u64 {
-        if self.fetch.as_ref().is_some_and(|fetch| fetch.starts_over()) {
-            return 0;
-        }
-        self.copy.version().max(self.oversized)
-    }
-
     /// What digests say about this log.
     pub(crate) fn log_state(&self, position: u32) -> LogState {
-        let fetched = || self.fetch.as_ref().map(|fetch| fetch.progress());
+        let fetched = || self.incoming.fetch().map(Fetch::progress);
         let progress = self.has_source().then_some(Progress::ELSEWHERE).or_else(fetched);
         LogState { position, version: self.version(), progress: progress.map(Box::new) }
-    }
-
-    /// Whether a peer is sending this log.
-    pub(crate) fn has_source(&self) -> bool {
-        self.transfer.as_ref().is_some_and(|transfer| transfer.source().is_some())
-    }
-
-    /// Whether the copy or the fetch has the entries of a delta.
-    pub(crate) fn has_entries_of(&self, delta: &LogDelta<'_>) -> bool {
-        delta.to <= self.version() || self.fetch.as_ref().is_some_and(|fetch| fetch.contains(delta))
-    }
-
-    /// The bytes of a later state that have arrived.
-    pub(crate) fn received_bytes(&self) -> usize {
-        let pieces = self.transfer.as_ref().map_or(0, |transfer| transfer.piece_bytes());
-        pieces + self.fetch.as_ref().map_or(0, |fetch| fetch.bytes())
     }
 
     /// Whether [`Member::copy_changed`] has ever been called.
@@ -194,9 +156,10 @@ impl Member {
 
     /// Updates everything that depends on the copy.
     pub(crate) fn copy_changed(&mut self, now: Timestamp) {
-        (self.changed_at, self.mismatches) = (now, None);
+        self.changed_at = now;
+        self.incoming.record_copy_change();
         let version = self.copy.head().credential_version;
-        let fetch = self.fetch.as_ref();
+        let fetch = self.incoming.fetch();
         // Another credential of the same version must not take the place of one with which parts of
         // a fetch were verified. This node would look like a liar when it passes the state on.
         let is_used = |version: u64| fetch.is_some_and(|fetch| fetch.uses_credential(version));
@@ -216,11 +179,6 @@ impl Member {
         contact.versions = contact.versions.or(versions);
         contact.set_addrs(addrs);
         contact.candidates = value(KEY_ADDRS).map(decode_candidates).unwrap_or_default().into();
-    }
-
-    /// Bytes of parts that arrived before their predecessors.
-    pub(crate) fn early_bytes(&self) -> usize {
-        self.fetch.as_ref().map_or(0, |fetch| fetch.early_bytes())
     }
 }
 

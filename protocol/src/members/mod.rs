@@ -10,10 +10,11 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::digest::{FullHash, MemberHash, MemberSet};
 use crate::id::{ChitchatId, Incarnation, NodeId};
-use crate::log::{Fetch, Key, LogCopy, LogDelta, Probe};
+use crate::log::{Key, LogCopy, Probe};
 use crate::message::SenderEntry;
 use crate::snapshot::NodeStatus;
 use crate::time::Timestamp;
+use crate::transfers::Incoming;
 
 use current_set::CurrentSet;
 pub(crate) use member::{Credential, Member};
@@ -141,16 +142,17 @@ impl Members {
         self.early_bytes
     }
 
-    /// Changes the copy of a log or its fetch, and keeps the total of early bytes.
-    pub(crate) fn with_fetch<T>(
+    /// Lets the reader change a member's copy and its later state, and updates the total of early
+    /// bytes.
+    pub(crate) fn update_log<T>(
         &mut self,
         node_id: &str,
-        change: impl FnOnce(&mut LogCopy, &mut Option<Box<Fetch>>) -> T,
+        change: impl FnOnce(&mut LogCopy, &mut Incoming) -> T,
     ) -> Option<T> {
         let member = self.get_mut(node_id)?;
-        let before = member.early_bytes();
-        let outcome = change(&mut member.copy, &mut member.fetch);
-        let after = member.early_bytes();
+        let before = member.incoming.early_bytes();
+        let outcome = change(&mut member.copy, &mut member.incoming);
+        let after = member.incoming.early_bytes();
         self.adjust_early(before, after);
         Some(outcome)
     }
@@ -160,22 +162,9 @@ impl Members {
         self.early_bytes = self.early_bytes.saturating_sub(before).saturating_add(after);
     }
 
-    /// Whether there is room for a part of a log, if it has to wait for its predecessors. The parts
-    /// of one log may use at most half of what the other logs leave free of `max_early_bytes`, so
-    /// that no member can use up the room for all others (rule K4).
-    pub(crate) fn has_room_for(&self, delta: &LogDelta<'_>, max_early_bytes: usize) -> bool {
-        let Some(member) = self.get(&delta.node_id) else { return true };
-        let to = member.fetch.as_ref().map(|fetch| fetch.to());
-        let is_early = delta.from > to.unwrap_or(member.copy.version());
-        let free = max_early_bytes.saturating_sub(self.early_bytes);
-        !is_early || member.early_bytes() + delta.payload_len() <= free
-    }
-
-    /// Drops the parts of a log.
+    /// Drops the parts of a member's later state.
     pub(crate) fn drop_fetch(&mut self, node_id: &str) {
-        self.with_fetch(node_id, |_, fetch| *fetch = None);
-        let transfer = self.get_mut(node_id).and_then(|member| member.transfer.as_mut());
-        transfer.into_iter().for_each(|transfer| transfer.drop_parts());
+        self.update_log(node_id, |_, incoming| incoming.drop_parts());
     }
 
     /// The index of a node, or where to insert it.
@@ -301,7 +290,7 @@ impl Members {
     /// Updates the totals after a member was removed or replaced.
     fn subtract_from_totals(&mut self, old: &Member) {
         self.live -= usize::from(old.is_live());
-        self.adjust_early(old.early_bytes(), 0);
+        self.adjust_early(old.incoming.early_bytes(), 0);
     }
 
     /// Removes a node, and remembers it if it had a state.

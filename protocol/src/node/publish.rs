@@ -115,7 +115,7 @@ impl Node {
     fn hide_expired(&mut self, node_id: &str) -> bool {
         let Some(member) = self.members.get_mut(node_id) else { return true };
         if member.copy.store().has_due(self.now) {
-            member.copy.expire(member.fetch.as_deref_mut(), self.now);
+            member.incoming.expire_with(&mut member.copy, self.now);
         }
         !member.copy.store().has_due(self.now)
     }

@@ -149,10 +149,10 @@ impl Node {
         let own = self.own.log.state();
         let copies = || {
             let sizes = |(_, member): (_, &Member)| {
-                let (copy, fetch) = (&member.copy, member.fetch.as_ref());
+                let (copy, fetch) = (&member.copy, member.incoming.fetch());
                 (
                     copy.len() + fetch.map_or(0, |fetch| fetch.len()),
-                    copy.bytes() + member.received_bytes(),
+                    copy.bytes() + member.incoming.received_bytes(),
                 )
             };
             self.members.iter().map(sizes).chain([(own.len(), own.bytes())])
@@ -235,7 +235,7 @@ impl Node {
             bytes_sent: contact.bytes_sent,
             bytes_received: contact.bytes_received,
             gossip_interval: contact.interval,
-            exceeded_limit: member.exceeded.filter(|_| member.oversized > 0).map(Exceeded::name),
+            exceeded_limit: member.incoming.exceeded_limit().map(Exceeded::name),
             has_left: member.has_left(),
             port_closed: is_refused(member),
         }

@@ -18,8 +18,8 @@ use crate::node::{Node, View};
 use crate::pushes::PushEvent;
 use crate::time::Timestamp;
 use crate::transfers::{
-    Arrival, Collected, LogToSend, Logs, Order, PeerView, PendingLog, PulledPart, Request,
-    Transfer, TransferStatus,
+    Arrival, Collected, LogToSend, Logs, PeerView, PendingLog, Pull, PulledPart, Request, Transfer,
+    TransferStatus,
 };
 use crate::tuning::{PRICE_OF_MISMATCH, PRICE_OF_OLD_ENTRY, STALL};
 use crate::wire::{Annex, Held, Piece, Version};
@@ -65,33 +65,35 @@ impl Node {
     ) -> bool {
         let (owner, peer, now) = (&*delta.node_id, &*context.header.sender.node_id, self.now);
         let (in_exchange, is_pulled) = (context.in_exchange, context.is_pulled());
-        let from = (Arrival { peer, piece, in_exchange, is_pulled, now }, || context.peer());
-        let collected = self.reader.collect(&mut self.members, delta, from, &self.config.limits);
+        let arrival = Arrival { peer, piece, in_exchange, is_pulled, now };
+        let (sender, limits) = (|| context.peer(), &self.config.limits);
+        let collected = self.reader.collect(&mut self.members, delta, arrival, sender, limits);
         self.out.counters.deltas_staged += u64::from(collected == Collected::Staged);
         if collected == Collected::Advanced {
             let versions = if delta.from == 0 { 1 } else { delta.entries.len().max(1) as u64 };
             self.notify_pushes(PushEvent::Applied { versions });
         }
-        self.record_collected((owner, peer), collected, is_pulled)
+        self.record_collected(owner, peer, collected, is_pulled)
     }
 
     /// Merges a slice of the parts that have waited for a predecessor.
     pub(super) fn merge_backlog(&mut self) {
         let merged = self.reader.merge_backlog(&mut self.members, &self.config.limits, self.now);
         if let Some((owner, peer, collected)) = merged {
-            self.record_collected((&owner, &peer), collected, true);
+            self.record_collected(&owner, &peer, collected, true);
         }
     }
 
     /// Counts what has become of a peer's delta, and charges the work. True if it made progress.
     fn record_collected(
         &mut self,
-        (owner, peer): (&str, &str),
+        owner: &str,
+        peer: &str,
         collected: Collected,
         is_pulled: bool,
     ) -> bool {
         let Some(member) = self.members.get_mut(owner) else { return false };
-        let (is_first, incarnation) = (!member.has_changed(), member.incarnation);
+        let (is_first_copy, incarnation) = (!member.has_changed(), member.incarnation);
         let version = member.copy.version();
         let old_entries = u32::try_from(member.copy.take_old_entries()).unwrap_or(u32::MAX);
         let mut price = PRICE_OF_OLD_ENTRY * old_entries;
@@ -101,17 +103,17 @@ impl Node {
             Collected::Advanced => {
                 counters.deltas_applied += 1;
                 // The peer may have added entries to a first copy that the owner has dropped.
-                if !is_first {
+                if !is_first_copy {
                     account = Account::Log { owner };
                 }
                 self.after_change(owner, is_pulled);
                 let has_left = self.members.get(owner).is_some_and(Member::has_left);
-                if owner == peer && (is_first || has_left) {
-                    let since = if is_first { 0 } else { version.saturating_sub(1) };
+                if owner == peer && (is_first_copy || has_left) {
+                    let since = if is_first_copy { 0 } else { version.saturating_sub(1) };
                     self.notify_pushes(PushEvent::Announcement { owner, incarnation, since });
                 }
             }
-            Collected::Offered { is_news } => return is_news,
+            Collected::Offered { is_first } => return is_first,
             Collected::Staged | Collected::Unwanted => {}
             Collected::Stale => counters.deltas_stale += 1,
             Collected::Gap => counters.deltas_with_gap += 1,
@@ -144,20 +146,22 @@ impl Node {
         let (sender, peer) = (&context.header.sender, context.peer());
         let is_known = |member: &Member| member.incarnation == sender.incarnation;
         if !context.header.observer && members.get(&sender.node_id).is_some_and(is_known) {
-            reader.add_source(members, (&sender.node_id, sender.version), &peer, *now);
+            reader.add_source(members, &sender.node_id, sender.version, &peer, *now);
         }
         let (Some(layout), Some(have)) = (layout, &context.gossip.have) else { return };
         for state in &have.versions.listed {
             if let Some(owner) = layout.member(state.position) {
-                reader.add_source(members, (&owner.node_id, state.version), &peer, *now);
+                reader.add_source(members, &owner.node_id, state.version, &peer, *now);
             }
         }
         if context.version == Version::V1 {
-            // Such a peer does not list a log that it is told not to send.
+            // A peer with wire version 1 does not list a log that it is told not to send, so assume
+            // that it has each.
             for owner in reader.owners().clone() {
                 let member = members.get(&owner).filter(|member| member.has_source());
-                if let Some(version) = member.and_then(|it| Some(it.transfer.as_ref()?.version())) {
-                    reader.add_source(members, (&owner, version), &peer, *now);
+                let transfer = member.and_then(|member| member.incoming.transfer());
+                if let Some(version) = transfer.map(Transfer::version) {
+                    reader.add_source(members, &owner, version, &peer, *now);
                 }
             }
         }
@@ -171,7 +175,7 @@ impl Node {
             part: gossip.part,
             bytes: gossip.give.iter().map(LogDelta::wire_len).sum(),
             // A reply in version 1 is ordinary gossip, which may want deltas in return.
-            most_credit: if context.version >= Version::V2 { gossip.wants } else { 0 },
+            max_credit: if context.version >= Version::V2 { gossip.wants } else { 0 },
             progressed,
             is_busy: context.annex == Some(&Annex::Busy),
         };
@@ -180,7 +184,7 @@ impl Node {
 
     /// Sends the pulls and the credits that are due after a message.
     pub(super) fn continue_pulling(&mut self, ends_reply: bool) {
-        if self.reader.due() <= self.now || ends_reply && self.reader.has_news() {
+        if self.reader.due() <= self.now || ends_reply && self.reader.has_new_source() {
             self.pull_logs();
         }
         self.timers.set(Timer::Pull, self.reader.due());
@@ -189,18 +193,20 @@ impl Node {
     pub(super) fn pull_logs(&mut self) {
         let Node { reader, members, ledger, exchanges, rng, now, .. } = self;
         let accepts_at = |owner: &str, peer: &str| ledger.accepts_log_at(owner, peer);
-        for order in reader.poll(members, accepts_at, (exchanges.round_trip_to(None), rng), *now) {
-            self.send_order(&order);
+        for pull in reader.poll(members, accepts_at, exchanges.round_trip_to(None), rng, *now) {
+            self.send_pull(&pull);
         }
         self.timers.set(Timer::Pull, self.reader.due());
     }
 
-    fn send_order(&mut self, order: &Order) {
-        let (view, peer) = (self.view(), &order.peer);
-        let format = (view.version_towards(peer.versions), self.link.preferred_message_len);
-        let bytes = order.encode(view.header(order.terms.nonce, peer.token), view.members, format);
+    fn send_pull(&mut self, pull: &Pull) {
+        let (view, peer) = (self.view(), &pull.peer);
+        let (version, room) =
+            (view.version_towards(peer.versions), self.link.preferred_message_len);
+        let header = view.header(pull.params.nonce, peer.token);
+        let bytes = pull.encode(header, view.members, version, room);
         let target = view.target_of(peer);
-        if order.is_pull() {
+        if pull.is_first() {
             self.out.counters.pulls += 1;
             self.record_request(&peer.node_id);
         }
@@ -208,10 +214,10 @@ impl Node {
     }
 
     /// In each round: gives up lost sources and readers, and reports stalls.
-    pub(super) fn tend_transfers(&mut self) {
+    pub(super) fn tick_transfers(&mut self) {
         self.source.expire(self.now);
         let statuses = self.transfers(self.now);
-        for transfer in self.reader.tend(&mut self.members, statuses, self.now) {
+        for transfer in self.reader.tick(&mut self.members, statuses, self.now) {
             self.out.notify(Notice::TransferStalled { transfer });
         }
         self.pull_logs();

@@ -149,6 +149,6 @@ fn find_missing(
 
 /// Whether the reader already pulls the owner's log from this peer, or has it as a next source.
 fn is_source(peer: &str, owner: &str, members: &Members) -> bool {
-    let transfer = members.get(owner).and_then(|member| member.transfer.as_ref());
+    let transfer = members.get(owner).and_then(|member| member.incoming.transfer());
     transfer.is_some_and(|transfer| transfer.sources().any(|source| *source.node_id == *peer))
 }

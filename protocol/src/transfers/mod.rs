@@ -41,7 +41,7 @@ pub(crate) use arrivals::Arrivals;
 pub(crate) use pace::Pace;
 pub(crate) use plan::{LogToSend, PeerView, PendingLog, Planned};
 pub use reader::TransferStatus;
-pub(crate) use reader::{Arrival, Collected, Order, PulledPart, Reader, Transfer};
+pub(crate) use reader::{Arrival, Collected, Incoming, Pull, PulledPart, Reader, Transfer};
 pub(crate) use source::{Logs, Request, Source};
 pub(crate) use train::{Train, TrainBudget};
 

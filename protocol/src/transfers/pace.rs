@@ -90,13 +90,14 @@ impl Pace {
 }
 
 impl Settings {
-    /// When to stop waiting for the next part of a train with this window. The last one `took` so
-    /// long.
+    /// When to stop waiting for the next part of a train with this window. `took` is the
+    /// duration of the previous train.
     pub(crate) fn end_of_train(
         &self,
         train: &Arrivals,
         window: usize,
-        (round_trip, took): (Duration, Duration),
+        round_trip: Duration,
+        took: Duration,
     ) -> Timestamp {
         let (short, took) = ((round_trip * 2).max(LEAST_PATIENCE), took.min(MAX_ROUND_TRIP));
         let long = RETRANSMISSION + (round_trip + took) * 2;

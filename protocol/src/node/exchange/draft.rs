@@ -125,7 +125,8 @@ impl View<'_> {
 
     fn member_digest(self, member: &Member, is_peer: bool) -> MemberDigest {
         let since = self.now - VERSION_LISTED.of(self.config.gossip_interval);
-        let lists_log = member.changed_at >= since || is_peer || member.transfer.is_some();
+        let lists_log =
+            member.changed_at >= since || is_peer || member.incoming.transfer().is_some();
         let cell = self.cell_of(member);
         MemberDigest {
             cell: member.check.as_ref().map_or(cell, |check| check.cell(cell)),

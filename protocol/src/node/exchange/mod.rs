@@ -216,8 +216,8 @@ impl Exchanges {
             return pending.reply.started + patience;
         }
         let pace = pending.paced_peer().and_then(|peer| self.paces.get(peer));
-        let times = (round_trip, pace.map_or(Duration::ZERO, |pace| pace.took));
-        self.settings.end_of_train(&pending.reply, pending.options.window, times)
+        let took = pace.map_or(Duration::ZERO, |pace| pace.took);
+        self.settings.end_of_train(&pending.reply, pending.options.window, round_trip, took)
     }
 
     /// When to check this request next.

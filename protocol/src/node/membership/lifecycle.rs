@@ -17,9 +17,10 @@ impl Node {
         let has_caught_up = self.has_caught_up();
         let is_stub = |member: &Member| {
             // Peers would go on to send a log that exceeds the limits if digests did not name it.
-            let is_named = member.oversized > 0 && (member.is_live() || member.is_passed_on);
+            let is_named = member.incoming.exceeded_limit().is_some()
+                && (member.is_live() || member.is_passed_on);
             let is_arriving =
-                member.transfer.as_ref().is_some_and(|transfer| !transfer.is_abandoned(self.now));
+                member.incoming.transfer().is_some_and(|transfer| !transfer.is_abandoned(self.now));
             has_caught_up && !member.is_shown() && !is_named && !is_arriving
         };
         let mut stubs = Vec::new();

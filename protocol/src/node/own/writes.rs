@@ -147,7 +147,7 @@ impl Node {
         let mut next = Timestamp::MAX;
         for (node_id, member) in self.members.iter_mut() {
             if member.copy.next_deadline().is_some_and(|due| due <= self.now) {
-                member.copy.expire(member.fetch.as_deref_mut(), self.now);
+                member.incoming.expire_with(&mut member.copy, self.now);
                 self.out.dirty.insert(node_id.clone());
             }
             next = next.min(member.copy.next_deadline().unwrap_or(Timestamp::MAX));

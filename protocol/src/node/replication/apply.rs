@@ -122,7 +122,7 @@ impl Node {
             if removed == delta.head.credential_version {
                 return Err(Rejected::Stale);
             }
-            if member.fetch.as_ref().is_some_and(|fetch| fetch.uses_credential(removed)) {
+            if member.incoming.fetch().is_some_and(|fetch| fetch.uses_credential(removed)) {
                 // The owner may have another credential of the same version. With that one, this
                 // node would look like a liar when it passes the state on.
                 self.members.drop_fetch(&delta.node_id);
@@ -173,7 +173,7 @@ impl Node {
             is_other_history: self.own.credentials.is_on()
                 && ours.version == head.version
                 && ours.root != head.root,
-            is_being_fetched: member.fetch.as_ref().is_some_and(|fetch| fetch.head() == head),
+            is_being_fetched: member.incoming.fetch().is_some_and(|fetch| fetch.head() == head),
         }
     }
 

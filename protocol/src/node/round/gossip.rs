@@ -61,7 +61,7 @@ impl Node {
         self.timers.set(Timer::Round, next);
         self.ledger.settle(self.now);
         self.exchanges.forget_old(self.now);
-        self.tend_transfers();
+        self.tick_transfers();
         self.advance_members();
         self.own.addresses.forget_loops(self.config.gossip_interval, self.now);
         self.own.credentials.retry();

@@ -1,5 +1,5 @@
-//! Takes a delta whose head is verified: into the copy, into the transfer, or as an offer (rules K3
-//! to K6 and T1).
+//! Handles a delta whose head is verified (rules K3 to K6 and T1). It either completes the copy,
+//! waits with the other parts of its state, or only offers the log.
 
 use crate::id::NodeId;
 use crate::limits::{Exceeded, Limits};
@@ -8,6 +8,7 @@ use crate::members::Members;
 use crate::path::Peer;
 use crate::time::Timestamp;
 use crate::transfers::Reader;
+use crate::transfers::reader::incoming::Mismatches;
 use crate::tuning::{BAN, MISMATCHES};
 use crate::wire::Piece;
 
@@ -17,7 +18,8 @@ pub(crate) struct Arrival<'a> {
     pub(crate) peer: &'a str,
     /// The delta has only this piece of its value.
     pub(crate) piece: Option<Piece>,
-    /// Only then may it be a part of a state. Otherwise it must complete the copy.
+    /// It came in an exchange, and so may be a part of a state. A pushed delta must complete the
+    /// copy.
     pub(crate) in_exchange: bool,
     pub(crate) is_pulled: bool,
     pub(crate) now: Timestamp,
@@ -30,9 +32,10 @@ pub(crate) enum Collected {
     Advanced,
     /// It waits for the other parts of its state.
     Staged,
-    /// It has no entries. It is news if no other peer is sending the log.
+    /// It has no entries, and only says that the peer has the log. `is_first`: no other peer is
+    /// sending it.
     Offered {
-        is_news: bool,
+        is_first: bool,
     },
     /// A piece that was not requested.
     Unwanted,
@@ -49,20 +52,28 @@ pub(crate) enum Collected {
     },
 }
 
+/// The result of giving a delta to the log.
+struct Outcome {
+    result: Result<Taken, DropReason>,
+    /// The delta went into the fetch, instead of being tried on its own like a push.
+    is_in_fetch: bool,
+}
+
 impl Reader {
-    /// Takes a delta of a later state of a member's log. If the copy is still behind it, its sender
+    /// Handles a delta of a later state of a member's log. If the copy is still behind it, its sender
     /// is a source of the rest.
     pub(crate) fn collect(
         &mut self,
         members: &mut Members,
         delta: &LogDelta<'_>,
-        (arrival, sender): (Arrival<'_>, impl FnOnce() -> Peer),
+        arrival: Arrival<'_>,
+        sender: impl FnOnce() -> Peer,
         limits: &Limits,
     ) -> Collected {
         let (owner, head) = (&*delta.node_id, &delta.head);
         members.record_part(owner, arrival.peer);
         if let Some(limit) = exceeded_limit(limits, head) {
-            return freeze(members, (owner, head.version), limit);
+            return freeze(members, owner, head.version, limit);
         }
         let collected = self.add(members, delta, arrival, limits);
         if arrival.in_exchange
@@ -72,7 +83,7 @@ impl Reader {
             if head.version > transfer.head.version {
                 transfer.head = head.clone();
             }
-            self.add_source(members, (owner, head.version), &sender(), arrival.now);
+            self.add_source(members, owner, head.version, &sender(), arrival.now);
         }
         collected
     }
@@ -87,27 +98,30 @@ impl Reader {
         let (owner, Arrival { peer, now, .. }) = (&*delta.node_id, arrival);
         let Some(member) = members.get_mut(owner) else { return Collected::Unwanted };
         // The size of this state is within the limits, so the log is fetched again.
-        member.oversized = 0;
+        member.incoming.oversized = 0;
         let is_stale = arrival.piece.is_some() && member.has_entries_of(delta);
-        let transfer = member.transfer.as_mut();
-        let is_wanted = arrival.in_exchange && transfer.as_ref().is_none_or(|it| it.accepts(peer));
-        let taken = match (arrival.piece, transfer) {
+        let transfer = member.incoming.transfer_mut();
+        let is_wanted =
+            arrival.in_exchange && transfer.as_ref().is_none_or(|transfer| transfer.accepts(peer));
+        let outcome = match (arrival.piece, transfer) {
             (None, _) if delta.is_offer() => {
-                return Collected::Offered { is_news: arrival.in_exchange && !member.has_source() };
+                return Collected::Offered {
+                    is_first: arrival.in_exchange && !member.has_source(),
+                };
             }
-            (None, _) => take(members, delta, is_wanted, limits, now),
+            (None, _) => apply_part(members, delta, is_wanted, limits, now),
             (Some(piece), Some(transfer)) if is_wanted && arrival.is_pulled => {
                 if is_stale {
                     return Collected::Stale;
                 }
                 match transfer.pieces.add(delta, piece) {
-                    Ok(Some(whole)) => take(members, &whole, true, limits, now),
-                    added => (added.map(|_| Taken::Staged), true),
+                    Ok(Some(whole)) => apply_part(members, &whole, true, limits, now),
+                    added => Outcome { result: added.map(|_| Taken::Staged), is_in_fetch: true },
                 }
             }
             (Some(_), _) => return Collected::Unwanted,
         };
-        self.record_taken(members, owner, taken, arrival)
+        self.record_outcome(members, owner, outcome, arrival)
     }
 
     /// Whether parts wait for [`Reader::merge_backlog`].
@@ -124,58 +138,62 @@ impl Reader {
         now: Timestamp,
     ) -> Option<(NodeId, NodeId, Collected)> {
         let (owner, peer) = self.backlogs.pop_first()?;
-        members.get(&owner)?.fetch.as_ref().filter(|fetch| fetch.has_backlog())?;
-        let taken =
-            members.with_fetch(&owner, |copy, fetch| copy.take_backlog(fetch, limits, now))?;
+        members.get(&owner)?.incoming.fetch().filter(|fetch| fetch.has_backlog())?;
+        let result = members.update_log(&owner, |copy, incoming| {
+            copy.take_backlog(&mut incoming.fetch, limits, now)
+        })?;
         let arrival = Arrival { peer: &peer, piece: None, in_exchange: true, is_pulled: true, now };
-        let collected = self.record_taken(members, &owner, (taken, true), arrival);
+        let outcome = Outcome { result, is_in_fetch: true };
+        let collected = self.record_outcome(members, &owner, outcome, arrival);
         Some((owner, peer, collected))
     }
 
     /// Records what has become of a part.
-    fn record_taken(
+    fn record_outcome(
         &mut self,
         members: &mut Members,
         owner: &str,
-        (taken, is_collected): (Result<Taken, DropReason>, bool),
+        outcome: Outcome,
         arrival: Arrival<'_>,
     ) -> Collected {
         let now = arrival.now;
-        match taken {
+        match outcome.result {
             Ok(Taken::Advanced) => {
-                let member = members.get_mut(owner).filter(|member| member.fetch.is_none());
-                if let Some(transfer) = member.and_then(|member| member.transfer.as_mut()) {
-                    transfer.record_state(now);
+                let member =
+                    members.get_mut(owner).filter(|member| member.incoming.fetch.is_none());
+                if let Some(transfer) = member.and_then(|member| member.incoming.transfer_mut()) {
+                    transfer.record_completion(now);
                 }
                 Collected::Advanced
             }
             Ok(Taken::Staged) => {
-                self.record_collected(members, owner, arrival);
+                self.record_staged(members, owner, arrival);
                 Collected::Staged
             }
             Err(DropReason::Stale) => Collected::Stale,
             Err(DropReason::Gap) => Collected::Gap,
             Err(DropReason::TooLarge(version)) => {
-                if is_collected {
-                    self.record_collected(members, owner, arrival);
+                if outcome.is_in_fetch {
+                    self.record_staged(members, owner, arrival);
                 }
-                freeze(members, (owner, version), Exceeded::EntryLen)
+                freeze(members, owner, version, Exceeded::EntryLen)
             }
             Err(DropReason::Mismatch) => {
-                let is_blameless = is_collected && self.drop_wrong_parts(members, owner, arrival);
+                let is_blameless =
+                    outcome.is_in_fetch && self.drop_wrong_parts(members, owner, arrival);
                 self.distrust_copy(members, owner, now);
                 Collected::Mismatch { is_blameless }
             }
         }
     }
 
-    fn record_collected(&mut self, members: &mut Members, owner: &str, arrival: Arrival<'_>) {
+    fn record_staged(&mut self, members: &mut Members, owner: &str, arrival: Arrival<'_>) {
         let Arrival { peer, is_pulled, now, .. } = arrival;
         let Some((id, member)) = members.get_key_value(owner) else { return };
-        if member.fetch.as_ref().is_some_and(|fetch| fetch.has_backlog()) {
+        if member.incoming.fetch().is_some_and(|fetch| fetch.has_backlog()) {
             self.backlogs.insert(id.clone(), peer.into());
         }
-        let bytes = member.received_bytes();
+        let bytes = member.incoming.received_bytes();
         if let Some(transfer) = self.begin(members, owner, now) {
             transfer.record_part(&peer.into(), is_pulled, bytes, now);
         }
@@ -201,8 +219,9 @@ impl Reader {
         let Some(member) = members.get_mut(owner).filter(|member| member.is_shown()) else {
             return;
         };
-        let (since, wait) =
-            &mut **member.mismatches.get_or_insert_with(|| Box::new((now, first_wait)));
+        let first = || Box::new(Mismatches { since: now, wait: first_wait });
+        let Mismatches { since, wait } =
+            &mut **member.incoming.mismatches.get_or_insert_with(first);
         if now.since(*since) < *wait {
             return;
         }
@@ -210,7 +229,7 @@ impl Reader {
         (*since, *wait) = (now, (*wait * 4).min(BAN));
         members.drop_fetch(owner);
         if let Some(member) = members.get_mut(owner) {
-            member.fetch = Some(Box::new(Fetch::start_over()));
+            member.incoming.fetch = Some(Box::new(Fetch::start_over()));
         }
         if let Some(transfer) = self.begin(members, owner, now) {
             transfer.record_wait(now);
@@ -218,51 +237,61 @@ impl Reader {
     }
 }
 
-/// Adds a part to the fetch if it `is_wanted` there and has room, and returns whether it was.
-/// Otherwise it must complete the copy on its own (rule K3).
-fn take(
+/// Adds a part to the fetch if it `is_wanted` there and has room. Otherwise it must complete the
+/// copy on its own (rule K3).
+fn apply_part(
     members: &mut Members,
     delta: &LogDelta<'_>,
     is_wanted: bool,
     limits: &Limits,
     now: Timestamp,
-) -> (Result<Taken, DropReason>, bool) {
-    let is_collected = is_wanted && members.has_room_for(delta, limits.max_early_bytes);
-    let taken = members.with_fetch(&delta.node_id, |copy, fetch| {
-        if is_collected {
-            copy.take(fetch, delta, limits, now)
+) -> Outcome {
+    let is_in_fetch = is_wanted && has_room_for(members, delta, limits.max_early_bytes);
+    let result = members.update_log(&delta.node_id, |copy, incoming| {
+        let result = if is_in_fetch {
+            copy.take(&mut incoming.fetch, delta, limits, now)
         } else {
-            copy.take_pushed(fetch, delta, limits, now)
+            copy.take_pushed(&mut incoming.fetch, delta, limits, now)
+        };
+        if let Some(transfer) = incoming.transfer_mut().filter(|_| result.is_ok()) {
+            transfer.pieces.remove(delta.from + 1..delta.to + 1);
         }
+        result
     });
-    let transfer = members.get_mut(&delta.node_id).and_then(|member| member.transfer.as_mut());
-    if let (Some(Ok(_)), Some(transfer)) = (taken, transfer) {
-        transfer.pieces.remove(delta.from + 1..delta.to + 1);
-    }
-    (taken.unwrap_or(Err(DropReason::Stale)), is_collected)
+    Outcome { result: result.unwrap_or(Err(DropReason::Stale)), is_in_fetch }
+}
+
+/// Whether there is room for a part, if it has to wait for its predecessors. The parts of one log
+/// may use at most half of what the other logs leave free of `max_early_bytes`, so that no member
+/// can use up the room for all others (rule K4).
+fn has_room_for(members: &Members, delta: &LogDelta<'_>, max_early_bytes: usize) -> bool {
+    let Some(member) = members.get(&delta.node_id) else { return true };
+    let is_early = delta.from > member.incoming.fetch().map_or(member.copy.version(), Fetch::to);
+    let free = max_early_bytes.saturating_sub(members.early_bytes());
+    !is_early || member.incoming.early_bytes() + delta.payload_len() <= free
 }
 
 /// Skips the state with this version, which exceeds the limits (rule K6).
-fn freeze(members: &mut Members, (owner, version): (&str, u64), limit: Exceeded) -> Collected {
-    let fetch = members.get(owner).and_then(|member| member.fetch.as_ref());
-    if fetch.is_some_and(|it| it.newest() > version) {
+fn freeze(members: &mut Members, owner: &str, version: u64, limit: Exceeded) -> Collected {
+    let fetch = members.get(owner).and_then(|member| member.incoming.fetch());
+    if fetch.is_some_and(|fetch| fetch.newest() > version) {
         // The log has become smaller since. A liar can repeat the old state for ever.
         return Collected::Stale;
     }
-    if fetch.is_some_and(|it| it.to() < version) {
+    if fetch.is_some_and(|fetch| fetch.to() < version) {
         // Peers will no longer send what is missing.
         members.drop_fetch(owner);
     }
     let Some(member) = members.get_mut(owner) else { return Collected::Unwanted };
-    let is_first = member.oversized == 0;
-    (member.oversized, member.exceeded) = (version, Some(limit));
+    let is_first = member.incoming.oversized == 0;
+    (member.incoming.oversized, member.incoming.exceeded) = (version, Some(limit));
     Collected::Frozen { is_first }
 }
 
 fn exceeded_limit(limits: &Limits, head: &Head) -> Option<Exceeded> {
-    let over = |size: u64, limit: usize, reserved| size > limit.saturating_add(reserved) as u64;
-    if over(head.entries, limits.max_keys_per_node, RESERVED_ENTRIES) {
+    let exceeds = |size: u64, limit: usize, reserved| size > limit.saturating_add(reserved) as u64;
+    if exceeds(head.entries, limits.max_keys_per_node, RESERVED_ENTRIES) {
         return Some(Exceeded::Keys);
     }
-    over(head.bytes, limits.max_bytes_per_node, RESERVED_BYTES).then_some(Exceeded::Bytes)
+    exceeds(head.bytes, limits.max_bytes_per_node, RESERVED_BYTES).then_some(Exceeded::Bytes)
 }

@@ -1,12 +1,14 @@
 //! The reading side of transfers: which log to pull from whom, and when (rules T1 to T3, T6 and T7).
 //!
-//! Each member's [`Transfer`] knows the peers that have its log. The logs of one source share its
-//! [`Pulls`].
+//! The reader has state per log and per peer. Each member's [`Incoming`] has the parts of its log so
+//! far, and the [`Transfer`] that knows which peers have the rest. [`PeerPulls`] has the one open
+//! pull to a peer, which names all logs that are wanted from it.
 
 mod collect;
 mod credit;
-mod order;
-mod pulls;
+mod incoming;
+mod peer_pulls;
+mod pull;
 mod status;
 mod transfer;
 
@@ -23,19 +25,21 @@ use crate::transfers::Settings;
 use crate::tuning::{FIRST_WINDOW, LOSSY_WINDOW, STALL, TRIAL_LEAD, TRIAL_SHARE, train_time};
 
 pub(crate) use collect::{Arrival, Collected};
-pub(crate) use order::Order;
-pub(crate) use pulls::PulledPart;
-use pulls::{Expected, Pulls};
+pub(crate) use incoming::Incoming;
+pub(crate) use peer_pulls::PulledPart;
+use peer_pulls::{Expected, Flow, PeerPulls};
+pub(crate) use pull::Pull;
 pub use status::TransferStatus;
-use transfer::Candidate;
+use transfer::Provider;
 pub(crate) use transfer::Transfer;
 
-/// Maximum number of open pulls, besides a trial. Their least windows together must not fill a slow
-/// link's queue, and their largest not the node's inbox.
+/// Maximum number of open pulls, besides a trial. With more, even the smallest windows together
+/// would fill a slow link's queue, and the largest would overflow the node's inbox.
 const MAX_PULLS: usize = 4;
 
-/// A source that is not alive is given up after so many pulls in vain.
-const LAST_TRIES: u32 = 3;
+/// A source that is not alive is given up after more than this many failed pulls in a row. Its
+/// status alone is not enough: the transfer itself may be delaying its heartbeats.
+const MAX_FAILURES: u32 = 3;
 
 /// The transfers to this node.
 #[derive(Debug)]
@@ -43,12 +47,12 @@ pub(crate) struct Reader {
     settings: Settings,
     /// The owners of logs that have a transfer, or had one until recently.
     owners: BTreeSet<NodeId>,
-    /// By the peers that have recently been pulled from.
-    pulls: BTreeMap<NodeId, Pulls>,
+    /// The pulls to each peer that has recently been a source, or had a trial.
+    pulls: BTreeMap<NodeId, PeerPulls>,
     /// The owners of logs whose fetch may have a backlog, and who has sent the latest part of each.
     backlogs: BTreeMap<NodeId, NodeId>,
     /// A log has a new source since the last [`Reader::poll`].
-    has_news: bool,
+    has_new_source: bool,
     due: Timestamp,
 }
 
@@ -65,7 +69,7 @@ struct Trial {
 impl Reader {
     pub(crate) fn new(settings: Settings) -> Reader {
         let (owners, pulls, backlogs) = Default::default();
-        Reader { settings, owners, pulls, backlogs, has_news: false, due: Timestamp::MAX }
+        Reader { settings, owners, pulls, backlogs, has_new_source: false, due: Timestamp::MAX }
     }
 
     /// When to call [`Reader::poll`] next.
@@ -74,8 +78,8 @@ impl Reader {
     }
 
     /// Whether a log has a new source, which can be pulled from before it is due.
-    pub(crate) fn has_news(&self) -> bool {
-        self.has_news
+    pub(crate) fn has_new_source(&self) -> bool {
+        self.has_new_source
     }
 
     /// The owners of the logs that may be on their way, in order.
@@ -90,7 +94,9 @@ impl Reader {
         now: Timestamp,
     ) -> Vec<TransferStatus> {
         let members = self.owners.iter().filter_map(|owner| members.get_key_value(owner));
-        members.filter_map(|member| TransferStatus::of(member, &has_stalled, now)).collect()
+        members
+            .filter_map(|(owner, member)| TransferStatus::of(owner, member, &has_stalled, now))
+            .collect()
     }
 
     /// The transfer of a member's log, which begins now if there is none.
@@ -101,28 +107,31 @@ impl Reader {
         now: Timestamp,
     ) -> Option<&'m mut Transfer> {
         let (owner, member) = members.nth_mut(members.index(owner)?)?;
-        Some(member.transfer.get_or_insert_with(|| {
+        Some(member.incoming.transfer.get_or_insert_with(|| {
             self.owners.insert(owner.clone());
             Box::new(Transfer::new(self.settings.interval, now))
         }))
     }
 
-    /// A peer says that it has this version of a log, which may be on its way.
+    /// A peer says that it has this version of a log. If that log has a transfer, the peer becomes
+    /// its source, or waits for its turn.
     pub(crate) fn add_source(
         &mut self,
         members: &mut Members,
-        (owner, version): (&str, u64),
+        owner: &str,
+        version: u64,
         peer: &Peer,
         now: Timestamp,
     ) {
         let round_trip = round_trip_to(members, peer);
         let member = members.get_mut(owner).filter(|member| member.version() < version);
-        if let Some(transfer) = member.and_then(|member| member.transfer.as_mut())
-            && transfer.add_source(Candidate::new(peer.clone(), version, round_trip), now)
+        if let Some(transfer) = member.and_then(|member| member.incoming.transfer_mut())
+            && transfer.add_source(Provider::new(peer.clone(), version, round_trip), now)
         {
-            // The first pull follows the last part of this message, which may be lost.
+            // The first pull waits for the last part of this reply, which may name more logs. The
+            // timer is for the case that the last part is lost.
             self.due = self.due.min(now + train_time(self.settings.interval));
-            self.has_news = true;
+            self.has_new_source = true;
         }
     }
 
@@ -140,8 +149,8 @@ impl Reader {
         now: Timestamp,
     ) {
         let Some(pulls) = self.pulls.get_mut(&peer.node_id) else { return };
-        let acts = pulls.record(peer, part, &self.settings, now);
-        self.due = self.due.min(if acts { now } else { pulls.due(&self.settings) });
+        let is_due = pulls.record(peer, part, &self.settings, now);
+        self.due = self.due.min(if is_due { now } else { pulls.due(&self.settings) });
         if part.is_busy {
             for_each_transfer(&self.owners, members, |transfer| {
                 // The pull may only have lacked a token.
@@ -154,57 +163,61 @@ impl Reader {
     }
 
     /// Does what is due, and returns what to send. `accepts_at` says from when this node accepts the
-    /// log of an owner from a peer. `usual` is the round trip to peers of which none is known.
+    /// log of an owner from a peer. `default_round_trip` is for peers without a measurement.
     pub(crate) fn poll(
         &mut self,
         members: &mut Members,
         accepts_at: impl Fn(&str, &str) -> Timestamp,
-        (usual, rng): (Duration, &mut impl RngExt),
+        default_round_trip: Duration,
+        rng: &mut impl RngExt,
         now: Timestamp,
-    ) -> Vec<Order> {
-        (self.due, self.has_news) = (Timestamp::MAX, false);
+    ) -> Vec<Pull> {
+        (self.due, self.has_new_source) = (Timestamp::MAX, false);
         self.end_pulls(members, now);
         let (mut wanted, trial) = self.choose_sources(members, accepts_at, now);
-        let mut orders = Vec::new();
+        let mut to_send = Vec::new();
         let settings = self.settings;
-        let mut begin = |all: &mut BTreeMap<NodeId, Pulls>, peer: Peer, owners, trial| {
-            let known = round_trip_to(members, &peer);
-            let pulls = all.entry(peer.node_id.clone());
-            let pulls = pulls.or_insert_with(|| Pulls::new(known, &settings, now));
-            let to = (peer.clone(), known.unwrap_or(usual));
-            Order { terms: pulls.begin(to, (rng.random(), trial), &settings, now), peer, owners }
+        let mut begin = |by_peer: &mut BTreeMap<NodeId, PeerPulls>, peer: Peer, owners, flow| {
+            let measured = round_trip_to(members, &peer);
+            let pulls = by_peer.entry(peer.node_id.clone());
+            let pulls = pulls.or_insert_with(|| PeerPulls::new(measured, &settings, now));
+            let round_trip = measured.unwrap_or(default_round_trip);
+            let params = pulls.begin(peer.clone(), round_trip, rng.random(), flow, &settings, now);
+            Pull { peer, params, owners }
         };
         if let Some((owner, Trial { peer, bytes })) = trial {
             // A longer burst of datagrams would overflow a queue.
-            let most = if settings.link.paces() { usize::MAX } else { LOSSY_WINDOW };
+            let max_window = if settings.link.paces() { usize::MAX } else { LOSSY_WINDOW };
             let share = usize::try_from(bytes / TRIAL_SHARE).unwrap_or(usize::MAX);
-            let window = share.clamp(FIRST_WINDOW, most).min(settings.max_train);
-            orders.push(begin(&mut self.pulls, peer, vec![owner], Some(window)));
+            let window = share.clamp(FIRST_WINDOW, max_window).min(settings.max_train);
+            to_send.push(begin(&mut self.pulls, peer, vec![owner], Flow::Trial { window }));
         }
         let mut ready: Vec<NodeId> =
             wanted.keys().filter(|peer| self.is_free(peer)).cloned().collect();
         // The source that has waited longest comes first.
         ready.sort_by_key(|peer| self.ready_at(peer));
-        let open = self.pulls.values().filter_map(Pulls::open).filter(|pull| !pull.is_trial);
+        let open = self.pulls.values().filter_map(PeerPulls::open).filter(|pull| !pull.is_trial);
         let room = MAX_PULLS.saturating_sub(open.count());
         for (peer, owners) in ready.iter().take(room).filter_map(|peer| wanted.remove(peer)) {
-            orders.push(begin(&mut self.pulls, peer, owners, None));
+            to_send.push(begin(&mut self.pulls, peer, owners, Flow::Train));
         }
         let is_crowded = ready.len() > room;
         for (source, pulls) in &mut self.pulls {
             let owners = wanted.remove(source).map(|(_, owners)| owners).unwrap_or_default();
-            let has_had_its_time =
-                pulls.open().is_some_and(|it| now.since(it.started) > STALL.of(settings.interval));
-            let closes = owners.is_empty() || is_crowded && has_had_its_time;
-            orders.extend(pulls.renew(closes, now).map(|(peer, terms)| Order {
+            let is_long_running = pulls
+                .open()
+                .is_some_and(|pull| now.since(pull.started) > STALL.of(settings.interval));
+            // Other sources wait for an open pull, so a stream must not keep its place for ever.
+            let closes = owners.is_empty() || is_crowded && is_long_running;
+            to_send.extend(pulls.renew(closes, now).map(|(peer, params)| Pull {
                 peer,
-                terms,
+                params,
                 owners,
             }));
             self.due = self.due.min(pulls.due(&settings));
         }
-        debug_assert!(self.pulls.values().filter_map(Pulls::open).count() <= MAX_PULLS + 1);
-        orders
+        debug_assert!(self.pulls.values().filter_map(PeerPulls::open).count() <= MAX_PULLS + 1);
+        to_send
     }
 
     /// Whether no pull to this peer is open.
@@ -216,7 +229,7 @@ impl Reader {
         self.pulls.get(peer).map_or(Timestamp::MIN, |pulls| pulls.ready_at)
     }
 
-    /// Credits the transfers with what their sources have delivered, and ends the pulls that are
+    /// Adds what each source has delivered to the turns of its transfers, and ends the pulls that are
     /// complete or overdue.
     fn end_pulls(&mut self, members: &mut Members, now: Timestamp) {
         for (source, pulls) in &mut self.pulls {
@@ -232,7 +245,10 @@ impl Reader {
                 if transfer.is_from(source) {
                     transfer.record_delivery(delivered);
                     has_grown |= transfer.take_growth();
-                    transfer.remove_sources(|it| has_nothing && it.peer.node_id == *source, now);
+                    transfer.remove_sources(
+                        |provider| has_nothing && provider.peer.node_id == *source,
+                        now,
+                    );
                 }
             });
             for_each_transfer(&self.owners, members, |transfer| {
@@ -251,15 +267,15 @@ impl Reader {
         accepts_at: impl Fn(&str, &str) -> Timestamp,
         now: Timestamp,
     ) -> (Wanted, Option<(NodeId, Trial)>) {
-        let (mut wanted, mut trial, count) = (Wanted::new(), None, members.len());
+        let (mut wanted, mut trial, member_count) = (Wanted::new(), None, members.len());
         let mut owners = std::mem::take(&mut self.owners);
         owners.retain(|owner| {
-            let transfer = members.get_mut(owner).and_then(|member| unfinished(member, now));
+            let transfer = members.get_mut(owner).and_then(|member| prune_transfer(member, now));
             let Some(transfer) = transfer else { return false };
             let ready_at =
                 |peer: &Peer| self.ready_at(&peer.node_id).max(accepts_at(owner, &peer.node_id));
-            let wish = self.review(transfer, |peer| ready_at(peer) <= now, count, now);
-            trial = trial.take().or(wish.map(|wish| (owner.clone(), wish)));
+            let proposed = self.review(transfer, |peer| ready_at(peer) <= now, member_count, now);
+            trial = trial.take().or(proposed.map(|trial| (owner.clone(), trial)));
             let Some(source) = transfer.source() else { return true };
             if ready_at(source) <= now {
                 let logs = wanted.entry(source.node_id.clone());
@@ -275,7 +291,7 @@ impl Reader {
             true
         });
         self.owners = owners;
-        let is_trying = self.pulls.values().filter_map(Pulls::open).any(|pull| pull.is_trial);
+        let is_trying = self.pulls.values().filter_map(PeerPulls::open).any(|pull| pull.is_trial);
         (wanted, trial.filter(|_| !is_trying))
     }
 
@@ -285,15 +301,15 @@ impl Reader {
         &self,
         transfer: &mut Transfer,
         is_ready: impl Fn(&Peer) -> bool,
-        members: usize,
+        member_count: usize,
         now: Timestamp,
     ) -> Option<Trial> {
         let pulls = self.pulls.get(&transfer.source()?.node_id);
-        if pulls.is_some_and(Pulls::is_undecided) {
+        if pulls.is_some_and(PeerPulls::is_undecided) {
             return None;
         }
-        let has_failed = pulls.is_some_and(|it| it.failures > 0 && it.open().is_none());
-        let result = transfer.result_of_turn(members, now);
+        let has_failed = pulls.is_some_and(|pulls| pulls.failures > 0 && pulls.open().is_none());
+        let result = transfer.result_of_turn(member_count, now);
         if has_failed && transfer.is_idle(now) || result == Some(0) {
             let next = transfer.next_source(is_ready)?.node_id.clone();
             tracing::debug!(%next, "the source of a log delivers nothing; the next one follows");
@@ -302,8 +318,8 @@ impl Reader {
         }
         let (bytes, began_at) = (result?, transfer.turn_began_at());
         let rate_of = |peer: &Peer| {
-            let (ended_at, rate) = self.pulls.get(&peer.node_id)?.trial?;
-            (ended_at > began_at).then_some(rate)
+            let trial = self.pulls.get(&peer.node_id)?.last_trial?;
+            (trial.ended_at > began_at).then_some(trial.bytes_per_second)
         };
         let Some(next) = transfer.next_source(|peer| rate_of(peer).is_some()).cloned() else {
             let peer =
@@ -322,21 +338,23 @@ impl Reader {
 
     /// In each round: gives up lost sources and abandoned parts. Returns those of the `statuses` that
     /// have stalled since the last call.
-    pub(crate) fn tend(
+    pub(crate) fn tick(
         &mut self,
         members: &mut Members,
         statuses: Vec<TransferStatus>,
         now: Timestamp,
     ) -> Vec<TransferStatus> {
         let lost: Vec<&NodeId> = (self.pulls.iter())
-            .filter(|(_, pulls)| pulls.failures > LAST_TRIES)
+            .filter(|(_, pulls)| pulls.failures > MAX_FAILURES)
             .map(|(peer, _)| peer)
             .filter(|peer| !members.get(peer).is_some_and(Member::is_live))
             .collect();
         let mut statuses = statuses.into_iter().filter(|status| status.is_stalled).peekable();
         let mut stalled = Vec::new();
         for owner in &self.owners {
-            let Some(transfer) = members.get_mut(owner).and_then(|it| it.transfer.as_mut()) else {
+            let Some(transfer) =
+                members.get_mut(owner).and_then(|member| member.incoming.transfer_mut())
+            else {
                 continue;
             };
             transfer.remove_sources(|source| lost.contains(&&source.peer.node_id), now);
@@ -362,21 +380,24 @@ fn for_each_transfer(
     mut visit: impl FnMut(&mut Transfer),
 ) {
     for owner in owners {
-        if let Some(transfer) = members.get_mut(owner).and_then(|it| it.transfer.as_mut()) {
+        if let Some(transfer) =
+            members.get_mut(owner).and_then(|member| member.incoming.transfer_mut())
+        {
             visit(transfer);
         }
     }
 }
 
-/// A member's transfer, without the sources that have no more than this node. It ends if neither a
-/// source nor a part is left.
-fn unfinished(member: &mut Member, now: Timestamp) -> Option<&mut Transfer> {
+/// Removes the sources that have no more of a member's log than this node, and ends the transfer if
+/// neither a source nor a part is left. Returns it otherwise.
+fn prune_transfer(member: &mut Member, now: Timestamp) -> Option<&mut Transfer> {
     let version = member.version();
-    let transfer = member.transfer.as_mut()?;
+    let incoming = &mut member.incoming;
+    let transfer = incoming.transfer.as_mut()?;
     transfer.remove_sources(|source| source.version <= version, now);
     transfer.pieces.remove(0..version + 1);
-    if transfer.source().is_none() && transfer.pieces.bytes() == 0 && member.fetch.is_none() {
-        member.transfer = None;
+    if transfer.source().is_none() && transfer.pieces.bytes() == 0 && incoming.fetch.is_none() {
+        incoming.transfer = None;
     }
-    member.transfer.as_deref_mut()
+    incoming.transfer_mut()
 }

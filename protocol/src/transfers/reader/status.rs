@@ -31,27 +31,28 @@ pub struct TransferStatus {
 impl TransferStatus {
     /// `None` if this node has all that has been offered of the log.
     pub(super) fn of(
-        (owner, member): (&NodeId, &Member),
+        owner: &NodeId,
+        member: &Member,
         has_stalled: impl Fn(&Transfer) -> bool,
         now: Timestamp,
     ) -> Option<TransferStatus> {
-        let transfer = member.transfer.as_ref()?;
+        let transfer = member.incoming.transfer()?;
         (transfer.version() > member.version()).then(|| TransferStatus {
             owner: owner.clone(),
             source: transfer.source().map(|source| source.node_id.clone()),
-            received_bytes: member.received_bytes() as u64,
-            total_bytes: member.received_bytes() as u64 + missing_bytes(member),
+            received_bytes: member.incoming.received_bytes() as u64,
+            total_bytes: member.incoming.received_bytes() as u64 + missing_bytes(member),
             idle: transfer.idle_for(now),
             is_stalled: has_stalled(transfer),
         })
     }
 }
 
-/// How many more bytes the transfer of a member's log takes at least.
+/// A lower bound of the bytes that the transfer of a member's log still needs.
 pub(super) fn missing_bytes(member: &Member) -> u64 {
-    let Some(transfer) = &member.transfer else { return 0 };
-    let is_whole = member.fetch.as_ref().is_some_and(|fetch| fetch.is_whole());
+    let Some(transfer) = member.incoming.transfer() else { return 0 };
+    let is_whole = member.incoming.fetch().is_some_and(|fetch| fetch.is_whole());
     let present = if is_whole { 0 } else { member.copy.head().bytes };
     let growth = transfer.head.bytes.saturating_sub(present);
-    growth.saturating_sub(member.received_bytes() as u64).max(transfer.pieces.missing())
+    growth.saturating_sub(member.incoming.received_bytes() as u64).max(transfer.pieces.missing())
 }

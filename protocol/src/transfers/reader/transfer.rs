@@ -20,12 +20,12 @@ use crate::time::Timestamp;
 use crate::transfers::pieces::Pieces;
 use crate::tuning::{FIRST_TURN, LONGEST_BUSY, ORPHAN, STALL};
 
-/// Maximum number of peers that wait for their turn.
+/// Maximum number of peers that wait for their turn. Gossip offers further ones when these are gone.
 const MAX_WAITING: usize = 8;
 
-/// A peer that has a later state of the log.
+/// A peer that has a later state of the log: the source, or one that waits for its turn.
 #[derive(Clone, Debug)]
-pub(super) struct Candidate {
+pub(super) struct Provider {
     pub(super) peer: Peer,
     /// The version that it claims to have.
     pub(super) version: u64,
@@ -34,32 +34,33 @@ pub(super) struct Candidate {
     tried_at: Timestamp,
 }
 
-impl Candidate {
-    pub(super) fn new(peer: Peer, version: u64, round_trip: Option<Duration>) -> Candidate {
-        Candidate { peer, version, round_trip, tried_at: Timestamp::MIN }
+impl Provider {
+    pub(super) fn new(peer: Peer, version: u64, round_trip: Option<Duration>) -> Provider {
+        Provider { peer, version, round_trip, tried_at: Timestamp::MIN }
     }
 
-    /// The lowest is next: the nearest of those that have not been tried, or else the one that was
-    /// tried longest ago.
+    /// The provider with the lowest rank is next: the nearest that has not been tried, or else the
+    /// one that was tried longest ago.
     fn rank(&self) -> (Timestamp, Duration) {
         (self.tried_at, self.round_trip.unwrap_or(Duration::MAX))
     }
 }
 
-/// The time of the source since it took over, or since its last trial.
+/// What the source has delivered since it took over, or since its last trial.
 #[derive(Clone, Copy, Debug)]
 struct Turn {
     began_at: Timestamp,
     /// When the source last sent a part of this log.
     delivered_at: Timestamp,
-    /// By how many bytes this log has grown, and how many the source has sent of all logs.
+    /// The bytes by which this log has grown.
     grown: u64,
-    of_all_logs: u64,
+    /// The bytes that the source has sent of all logs.
+    total_delivered: u64,
 }
 
 impl Turn {
     fn new(now: Timestamp) -> Turn {
-        Turn { began_at: now, delivered_at: Timestamp::MIN, grown: 0, of_all_logs: 0 }
+        Turn { began_at: now, delivered_at: Timestamp::MIN, grown: 0, total_delivered: 0 }
     }
 }
 
@@ -74,9 +75,9 @@ enum Senders {
 /// A later state of a log that is on its way.
 #[derive(Clone, Debug)]
 pub(crate) struct Transfer {
-    /// Without one, digests ask every peer for the rest.
-    source: Option<Candidate>,
-    waiting: Vec<Candidate>,
+    /// Without a source, digests ask every peer for the rest.
+    source: Option<Provider>,
+    waiting: Vec<Provider>,
     turn: Turn,
     senders: Senders,
     pub(super) pieces: Pieces,
@@ -86,10 +87,11 @@ pub(crate) struct Transfer {
     begun_at: Timestamp,
     /// When a part last arrived, or the log last had to wait behind others.
     active_at: Timestamp,
-    /// The bytes that have arrived, and the most that there were at any time.
+    /// The bytes that have arrived. They fall when the parts are dropped.
     bytes: usize,
-    most_bytes: usize,
-    /// When that number last grew, or the log last had to wait behind others.
+    /// The highest value of `bytes` so far.
+    peak_bytes: usize,
+    /// When `peak_bytes` last grew, or the log last had to wait behind others.
     progressed_at: Timestamp,
     /// See [`Transfer::take_growth`].
     has_grown: bool,
@@ -112,7 +114,7 @@ impl Transfer {
             begun_at: now,
             active_at: now,
             bytes: 0,
-            most_bytes: 0,
+            peak_bytes: 0,
             progressed_at: now,
             has_grown: false,
             busy_since: None,
@@ -131,7 +133,7 @@ impl Transfer {
 
     /// The source, and the peers that wait for their turn.
     pub(crate) fn sources(&self) -> impl Iterator<Item = &Peer> {
-        self.source.iter().chain(&self.waiting).map(|candidate| &candidate.peer)
+        self.source.iter().chain(&self.waiting).map(|provider| &provider.peer)
     }
 
     pub(super) fn is_from(&self, peer: &str) -> bool {
@@ -139,35 +141,36 @@ impl Transfer {
     }
 
     /// Whether to collect a part from this peer.
-    pub(crate) fn accepts(&self, peer: &str) -> bool {
+    pub(super) fn accepts(&self, peer: &str) -> bool {
         self.source.is_none() || self.is_from(peer)
     }
 
-    fn candidate_mut(&mut self, peer: &str) -> Option<&mut Candidate> {
-        self.source.iter_mut().chain(&mut self.waiting).find(|it| *it.peer.node_id == *peer)
+    fn provider_mut(&mut self, peer: &str) -> Option<&mut Provider> {
+        self.source.iter_mut().chain(&mut self.waiting).find(|known| *known.peer.node_id == *peer)
     }
 
-    /// Adds a peer that has a later state, or updates what is known of it. True if that is news.
-    pub(super) fn add_source(&mut self, new: Candidate, now: Timestamp) -> bool {
-        if let Some(known) = self.candidate_mut(&new.peer.node_id) {
+    /// Adds a peer that has a later state, or updates what is known of it. True if the peer or
+    /// its version is new.
+    pub(super) fn add_source(&mut self, new: Provider, now: Timestamp) -> bool {
+        if let Some(known) = self.provider_mut(&new.peer.node_id) {
             let (is_later, version) = (new.version > known.version, known.version.max(new.version));
-            *known = Candidate { version, tried_at: known.tried_at, ..new };
+            *known = Provider { version, tried_at: known.tried_at, ..new };
             return is_later;
         }
         if self.waiting.len() >= MAX_WAITING {
-            self.waiting.sort_by_key(Candidate::rank);
+            self.waiting.sort_by_key(Provider::rank);
             self.waiting.pop();
         }
         self.waiting.push(new);
         if self.source.is_none() {
-            self.pass_on(now);
+            self.pass_to_next(now);
         }
         true
     }
 
-    /// Takes the path and the token of a peer's latest message.
+    /// Stores the path and the token of a provider's latest message.
     pub(super) fn refresh(&mut self, peer: &Peer) {
-        if let Some(known) = self.candidate_mut(&peer.node_id) {
+        if let Some(known) = self.provider_mut(&peer.node_id) {
             known.peer = peer.clone();
         }
     }
@@ -175,41 +178,41 @@ impl Transfer {
     /// Removes the peers that have nothing to send.
     pub(super) fn remove_sources(
         &mut self,
-        is_useless: impl Fn(&Candidate) -> bool,
+        is_useless: impl Fn(&Provider) -> bool,
         now: Timestamp,
     ) {
-        self.waiting.retain(|candidate| !is_useless(candidate));
+        self.waiting.retain(|provider| !is_useless(provider));
         if self.source.take_if(|source| is_useless(source)).is_some() {
-            self.pass_on(now);
+            self.pass_to_next(now);
         }
     }
 
     /// The peer whose turn is next, among those that are eligible.
     pub(super) fn next_source(&self, is_eligible: impl Fn(&Peer) -> bool) -> Option<&Peer> {
-        let eligible = self.waiting.iter().filter(|candidate| is_eligible(&candidate.peer));
-        eligible.min_by_key(|candidate| candidate.rank()).map(|candidate| &candidate.peer)
+        let eligible = self.waiting.iter().filter(|provider| is_eligible(&provider.peer));
+        eligible.min_by_key(|provider| provider.rank()).map(|provider| &provider.peer)
     }
 
-    fn pass_on(&mut self, now: Timestamp) {
+    fn pass_to_next(&mut self, now: Timestamp) {
         self.turn = Turn::new(now);
         if let Some(next) = self.next_source(|_| true).map(|peer| peer.node_id.clone()) {
             self.pass_to(&next, now);
         }
     }
 
-    /// Makes a peer that waits the source.
+    /// Makes a waiting peer the source. The former source goes to the end of the queue.
     pub(super) fn pass_to(&mut self, peer: &str, now: Timestamp) {
-        let Some(index) = self.waiting.iter().position(|it| *it.peer.node_id == *peer) else {
+        let Some(index) = self.waiting.iter().position(|known| *known.peer.node_id == *peer) else {
             return;
         };
         let former = self.source.replace(self.waiting.remove(index));
-        self.waiting.extend(former.map(|former| Candidate { tried_at: now, ..former }));
+        self.waiting.extend(former.map(|former| Provider { tried_at: now, ..former }));
         self.turn = Turn::new(now);
     }
 
     /// The source has won the trial against this peer, and gets another turn.
     pub(super) fn keep_source(&mut self, loser: &str, now: Timestamp) {
-        if let Some(loser) = self.candidate_mut(loser) {
+        if let Some(loser) = self.provider_mut(loser) {
             loser.tried_at = now;
         }
         self.turn = Turn { delivered_at: self.turn.delivered_at, ..Turn::new(now) };
@@ -231,30 +234,26 @@ impl Transfer {
         self.turn.delivered_at <= now - grace
     }
 
-    /// The source has sent so many bytes, of any log.
+    /// Records bytes that the source has sent, of any log.
     pub(super) fn record_delivery(&mut self, bytes: u64) {
-        self.turn.of_all_logs = self.turn.of_all_logs.saturating_add(bytes);
+        self.turn.total_delivered = self.turn.total_delivered.saturating_add(bytes);
     }
 
-    /// The bytes that count for the source, once its turn is over. Shorter logs come first, so
-    /// theirs count too, as long as the `members` can have so many.
-    pub(super) fn result_of_turn(&self, members: usize, now: Timestamp) -> Option<u64> {
-        let Turn { began_at, grown, of_all_logs, .. } = self.turn;
-        let is_plausible = of_all_logs <= self.head.bytes.saturating_mul(members as u64);
+    /// The bytes that count for the source, once its turn is over. It sends shorter logs first, so
+    /// their bytes count too. But a liar could send other logs for ever, so they count only up to
+    /// `member_count` logs of the size of this one.
+    pub(super) fn result_of_turn(&self, member_count: usize, now: Timestamp) -> Option<u64> {
+        let Turn { began_at, grown, total_delivered, .. } = self.turn;
+        let is_plausible = total_delivered <= self.head.bytes.saturating_mul(member_count as u64);
         (now.since(began_at) >= self.turn_length()).then_some(if is_plausible {
-            of_all_logs.max(grown)
+            total_delivered.max(grown)
         } else {
             grown
         })
     }
 
-    /// The bytes of incomplete values.
-    pub(crate) fn piece_bytes(&self) -> usize {
-        self.pieces.bytes()
-    }
-
-    /// A part or piece has been collected, and now so many bytes are there.
-    pub(crate) fn record_part(
+    /// Records a part or a piece. `bytes` is the total that has now arrived.
+    pub(super) fn record_part(
         &mut self,
         peer: &NodeId,
         is_pulled: bool,
@@ -268,12 +267,12 @@ impl Transfer {
         }
         if is_pulled && self.is_from(peer) {
             self.turn.delivered_at = now;
-            self.turn.grown += bytes.saturating_sub(self.bytes.max(self.most_bytes)) as u64;
+            self.turn.grown += bytes.saturating_sub(self.bytes.max(self.peak_bytes)) as u64;
         }
         (self.bytes, self.active_at) = (bytes, now);
         // What arrives again after a restart is no progress: a liar can cause restarts for ever.
-        if bytes > self.most_bytes {
-            (self.most_bytes, self.progressed_at, self.busy_since) = (bytes, now, None);
+        if bytes > self.peak_bytes {
+            (self.peak_bytes, self.progressed_at, self.busy_since) = (bytes, now, None);
             self.has_grown = true;
         }
     }
@@ -291,10 +290,10 @@ impl Transfer {
         }
     }
 
-    /// The source is there, but other logs come first.
-    pub(crate) fn record_wait(&mut self, now: Timestamp) {
+    /// Records that the log has to wait behind others, which is no stall.
+    pub(super) fn record_wait(&mut self, now: Timestamp) {
         self.active_at = now;
-        if self.bytes == self.most_bytes {
+        if self.bytes == self.peak_bytes {
             self.progressed_at = now;
         }
     }
@@ -310,34 +309,35 @@ impl Transfer {
 
     /// The parts do not match their head. If the source has sent them all, the next peer follows.
     /// Otherwise the source begins again, on its own, and the result is true.
-    pub(crate) fn record_mismatch(&mut self, sender: &NodeId, now: Timestamp) -> bool {
+    pub(super) fn record_mismatch(&mut self, sender: &NodeId, now: Timestamp) -> bool {
         let is_blameless = self.has_parts_of_others(sender);
         if !is_blameless && self.is_from(sender) {
-            self.pass_on(now);
+            self.pass_to_next(now);
         }
         self.turn = Turn::new(now);
         is_blameless
     }
 
     /// The fetch has been dropped.
-    pub(crate) fn drop_parts(&mut self) {
+    pub(super) fn drop_parts(&mut self) {
         (self.senders, self.pieces) = (Senders::None, Pieces::default());
     }
 
     /// The parts have become the copy. What follows belongs to a later state.
-    pub(crate) fn record_state(&mut self, now: Timestamp) {
+    pub(super) fn record_completion(&mut self, now: Timestamp) {
         if self.pieces.bytes() == 0 {
             self.senders = Senders::None;
         }
-        (self.begun_at, self.bytes, self.most_bytes) = (now, 0, 0);
+        (self.begun_at, self.bytes, self.peak_bytes) = (now, 0, 0);
         self.has_grown = true;
         self.record_wait(now);
     }
 
-    /// Whether nobody continues. Parts are kept for as long as they took to arrive.
+    /// Whether no peer continues the transfer. Parts are kept for as long as they took to arrive.
     pub(crate) fn is_abandoned(&self, now: Timestamp) -> bool {
-        let least = if self.source.is_none() { ORPHAN } else { STALL };
-        now.since(self.active_at) > self.active_at.since(self.begun_at).max(least.of(self.interval))
+        let min_wait = if self.source.is_none() { ORPHAN } else { STALL };
+        now.since(self.active_at)
+            > self.active_at.since(self.begun_at).max(min_wait.of(self.interval))
     }
 
     /// The time since the last progress.
@@ -357,8 +357,8 @@ mod tests {
             let path = crate::Path { remote: ([192, 0, 2, 1], 7_280).into(), handle: 0 };
             let versions = crate::wire::VersionRange::BUILD;
             let peer = Peer { node_id: name.into(), path, token: 0, versions };
-            let candidate = Candidate::new(peer, 1, Some(Duration::from_millis(millis)));
-            transfer.add_source(candidate, Timestamp::ZERO);
+            let provider = Provider::new(peer, 1, Some(Duration::from_millis(millis)));
+            transfer.add_source(provider, Timestamp::ZERO);
         }
         for expected in ["near", "far", "first"] {
             let next = transfer.next_source(|_| true).map(|peer| peer.node_id.clone());

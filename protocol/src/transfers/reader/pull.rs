@@ -1,28 +1,28 @@
-//! A pull or a credit that is to be sent, and its message.
+//! The message from a reader to a source: it opens a pull, or renews the credit of one.
 
 use crate::digest::{Digest, LogState, Scope, Versions};
 use crate::id::NodeId;
 use crate::members::{Member, Members};
 use crate::message::{Content, Gossip, Header, Message};
 use crate::path::Peer;
-use crate::transfers::reader::pulls::Terms;
+use crate::transfers::reader::peer_pulls::PullParams;
 use crate::transfers::reader::status::missing_bytes;
 use crate::tuning::{CREDIT_ROUND_TRIPS, SHORT_LOG};
 use crate::wire::{Annex, EncodeOptions, Held, MAX_HELD, Version, size};
 
-/// A pull, or a credit for one.
+/// A pull to send, or a renewal of its credit. Both name the wanted logs.
 #[derive(Clone, Debug)]
-pub(crate) struct Order {
+pub(crate) struct Pull {
     pub(crate) peer: Peer,
-    pub(crate) terms: Terms,
+    pub(crate) params: PullParams,
     /// The logs that are wanted from this peer.
     pub(super) owners: Vec<NodeId>,
 }
 
-impl Order {
-    /// Whether this opens a pull.
-    pub(crate) fn is_pull(&self) -> bool {
-        self.terms.part.index == 0
+impl Pull {
+    /// Whether this opens a pull, rather than renewing its credit.
+    pub(crate) fn is_first(&self) -> bool {
+        self.params.part.index == 0
     }
 
     /// The message, of at most `room` bytes unless it names only one log. The source sends the logs
@@ -31,27 +31,30 @@ impl Order {
         &self,
         header: Header<'_>,
         members: &Members,
-        (version, room): (Version, usize),
+        version: Version,
+        room: usize,
     ) -> Vec<u8> {
-        let Terms { nonce, part, window } = self.terms;
-        let mut logs: Vec<&Member> = self.owners.iter().filter_map(|it| members.get(it)).collect();
+        let PullParams { nonce, part, window } = self.params;
+        let mut logs: Vec<&Member> =
+            self.owners.iter().filter_map(|owner| members.get(owner)).collect();
         logs.sort_by_cached_key(|member| missing_bytes(member));
         let mut len = size::message_overhead(&header)
             + size::digest_base(&Digest::default())
             + size::MAX_VARINT;
-        // What is on its way, and what the next credit may allow.
-        let mut to_name = window as u64 * u64::from(1 + CREDIT_ROUND_TRIPS);
+        // Name enough logs to fill this window and the next credit. More would only lengthen the message.
+        let mut bytes_to_cover = window as u64 * u64::from(1 + CREDIT_ROUND_TRIPS);
         let (mut hashes, mut listed, mut held) = (Vec::new(), Vec::new(), Vec::new());
         for (position, member) in (0..).zip(logs) {
-            let (state, more) = state_of(member, position);
-            len += size::hashed_log_state(&state) + more.wire_len();
-            if position > 0 && (len > room || to_name == 0) {
+            let (state, extra) = state_of(member, position);
+            len += size::hashed_log_state(&state) + extra.wire_len();
+            if position > 0 && (len > room || bytes_to_cover == 0) {
                 break;
             }
-            to_name = to_name.saturating_sub(missing_bytes(member).max(SHORT_LOG as u64));
+            bytes_to_cover =
+                bytes_to_cover.saturating_sub(missing_bytes(member).max(SHORT_LOG as u64));
             hashes.push(members.hash().short(member.hash(), nonce));
             listed.push(state);
-            held.push(more);
+            held.push(extra);
         }
         let versions = Versions { hashes: Vec::new(), listed };
         let have = Digest { scope: Scope::Hashes { nonce, hashes }, versions, ..Digest::default() };
@@ -63,7 +66,7 @@ impl Order {
 
 /// What this node has of a member's log.
 fn state_of(member: &Member, position: u32) -> (LogState, Held) {
-    let (fetch, transfer) = (member.fetch.as_ref(), member.transfer.as_ref());
+    let (fetch, transfer) = (member.incoming.fetch(), member.incoming.transfer());
     let credentials = member.credentials.iter().map(|credential| credential.version);
     let held = Held {
         credential_version: credentials.max().unwrap_or_default(),

@@ -1,0 +1,335 @@
+//! The pulls to one peer: at most one is open, and its reply is a train, a stream or a trial.
+//!
+//! ```text
+//! begin ──► Train ── a part says that the source takes credit ──► Stream
+//!       └─► Trial
+//! ```
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::message::Part;
+use crate::path::Peer;
+use crate::time::Timestamp;
+use crate::transfers::reader::credit::Credit;
+use crate::transfers::{Arrivals, Pace, Settings};
+use crate::tuning::{FIRST_BACK_OFF, LONGEST_BACK_OFF, REQUEST_LIFETIME, stream_patience};
+
+/// The reader renews the credit whenever an eighth of it has arrived. A few renewals can then be
+/// lost before the source has to wait.
+const RENEWALS: u64 = 8;
+
+/// The number of ended pulls whose late parts are still accepted. On a slow link, a reply can arrive
+/// after the reader has given up on it.
+const MAX_ENDED: usize = 8;
+
+/// A part of the reply to a pull.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PulledPart {
+    /// The nonce of the pull.
+    pub(crate) nonce: u64,
+    pub(crate) part: Part,
+    /// Bytes of its deltas.
+    pub(crate) bytes: usize,
+    /// The largest credit that the source uses; 0 if it sends only trains.
+    pub(crate) max_credit: u64,
+    /// It brought something that this node lacked.
+    pub(crate) progressed: bool,
+    /// The source serves other readers first.
+    pub(crate) is_busy: bool,
+}
+
+/// A pull whose reply is awaited, or may still arrive.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Expected {
+    nonce: u64,
+    pub(super) started: Timestamp,
+    /// The reply is only measured. Its sender is not the source, and must not spoil the parts so far.
+    pub(crate) is_trial: bool,
+}
+
+/// The fields of a pull or a renewal, other than the wanted logs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PullParams {
+    pub(crate) nonce: u64,
+    /// Its index is the number of parts that have arrived. Unless it is the last, credit follows.
+    pub(crate) part: Part,
+    pub(crate) window: usize,
+}
+
+/// How the reply to a pull arrives.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Flow {
+    /// The source sends one window and stops. A pull that offers credit also starts as a train,
+    /// because the source may not take credit.
+    Train,
+    /// The source sends for as long as the reader renews its credit.
+    Stream(Stream),
+    /// A peer that is not the source sends one train of `window` bytes, which is only measured.
+    Trial { window: usize },
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Stream {
+    /// The bytes that had arrived in order at the last renewal.
+    confirmed: u64,
+    max_credit: u64,
+    progressed_at: Timestamp,
+    /// The next renewal asks the source to end the stream.
+    is_closing: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TrialResult {
+    pub(super) ended_at: Timestamp,
+    pub(super) bytes_per_second: f64,
+}
+
+/// The pull whose reply is awaited.
+#[derive(Clone, Debug)]
+struct Open {
+    nonce: u64,
+    peer: Peer,
+    flow: Flow,
+    /// Bytes of deltas that the peer may have on their way.
+    window: usize,
+    round_trip: Duration,
+    arrivals: Arrivals,
+}
+
+/// The open pull to one peer, and what earlier pulls have shown about that peer.
+#[derive(Clone, Debug)]
+pub(super) struct PeerPulls {
+    open: Option<Open>,
+    ended: VecDeque<Expected>,
+    pace: Pace,
+    /// Outlasts a stream, so that the next one starts at its rate. `None` if the transport or the
+    /// peer supports only trains.
+    credit: Option<Credit>,
+    /// PeerPulls in a row that have brought nothing, or have stalled.
+    pub(super) failures: u32,
+    /// No pull is sent before this time.
+    pub(super) ready_at: Timestamp,
+    /// Bytes of useful parts that have not been added to the turns of the transfers yet.
+    pub(super) delivered: u64,
+    pub(super) last_trial: Option<TrialResult>,
+}
+
+impl PeerPulls {
+    pub(super) fn new(
+        round_trip: Option<Duration>,
+        settings: &Settings,
+        now: Timestamp,
+    ) -> PeerPulls {
+        PeerPulls {
+            open: None,
+            ended: VecDeque::new(),
+            pace: Pace::new(round_trip, now),
+            credit: settings.link.paces().then(|| Credit::new(settings.max_credit(), now)),
+            failures: 0,
+            ready_at: Timestamp::MIN,
+            delivered: 0,
+            last_trial: None,
+        }
+    }
+
+    pub(super) fn open(&self) -> Option<Expected> {
+        self.open.as_ref().map(Open::expected)
+    }
+
+    /// Whether the open pull has brought nothing so far.
+    pub(super) fn is_undecided(&self) -> bool {
+        self.open.as_ref().is_some_and(|open| !open.arrivals.progressed)
+    }
+
+    pub(super) fn expects(&self, nonce: u64) -> Option<Expected> {
+        self.open().iter().chain(&self.ended).find(|pull| pull.nonce == nonce).copied()
+    }
+
+    /// Whether the peer has not been pulled from for so long that its pace is out of date.
+    pub(super) fn is_old(&self, settings: &Settings, now: Timestamp) -> bool {
+        self.open.is_none() && now.since(self.pace.used_at) > REQUEST_LIFETIME.of(settings.interval)
+    }
+
+    /// Opens a pull. It offers credit unless it is a trial, or only trains are possible.
+    pub(super) fn begin(
+        &mut self,
+        peer: Peer,
+        round_trip: Duration,
+        nonce: u64,
+        flow: Flow,
+        settings: &Settings,
+        now: Timestamp,
+    ) -> PullParams {
+        debug_assert!(self.open.is_none(), "one pull per peer");
+        let (window, offers_credit) = match (flow, &self.credit) {
+            (Flow::Trial { window }, _) => (window, false),
+            (_, Some(credit)) => (credit.bytes(now), true),
+            (_, None) => (self.pace.window.min(settings.max_train), false),
+        };
+        let arrivals = Arrivals::new(now);
+        self.open = Some(Open { nonce, peer, flow, window, round_trip, arrivals });
+        PullParams { nonce, part: Part { last: !offers_credit, ..Part::default() }, window }
+    }
+
+    /// Records a part. True if the pull is complete, or its credit should be renewed.
+    pub(super) fn record(
+        &mut self,
+        peer: &Peer,
+        part: &PulledPart,
+        settings: &Settings,
+        now: Timestamp,
+    ) -> bool {
+        self.delivered += if part.progressed { part.bytes as u64 } else { 0 };
+        let Some(open) = self.open.as_mut().filter(|open| open.nonce == part.nonce) else {
+            return false;
+        };
+        let elapsed = now.since(open.arrivals.started);
+        if open.arrivals.is_empty() {
+            self.pace.record_round_trip(elapsed);
+        }
+        open.peer = peer.clone();
+        let is_useful = match open.flow {
+            Flow::Trial { .. } => part.bytes > 0,
+            Flow::Train | Flow::Stream(_) => part.progressed,
+        };
+        open.arrivals.record(part.part, part.bytes, is_useful, now);
+        if let Some(credit) = self.credit.as_mut().filter(|_| part.max_credit > 0) {
+            if matches!(open.flow, Flow::Train) {
+                credit.set_round_trip(elapsed, settings.interval);
+                let stream =
+                    Stream { confirmed: 0, max_credit: 0, progressed_at: now, is_closing: false };
+                open.flow = Flow::Stream(stream);
+            }
+            if let Flow::Stream(stream) = &mut open.flow {
+                credit.record(part.bytes, now);
+                stream.max_credit = part.max_credit;
+                // A useless part shows that the source is wrong about what this node has. Only a
+                // new pull corrects that.
+                stream.is_closing |= !is_useful;
+                if !stream.is_closing {
+                    stream.progressed_at = now;
+                }
+            }
+        }
+        open.arrivals.is_complete() || open.needs_credit()
+    }
+
+    /// Renews the credit of a stream, if that is due. With `closes`, the source is asked to end it.
+    pub(super) fn renew(&mut self, closes: bool, now: Timestamp) -> Option<(Peer, PullParams)> {
+        let open = self.open.as_mut().filter(|open| open.needs_credit())?;
+        let (Flow::Stream(stream), Some(credit)) = (&mut open.flow, &self.credit) else {
+            return None;
+        };
+        let (index, bytes) = open.arrivals.in_order();
+        (stream.confirmed, open.window) = (bytes, credit.bytes(now));
+        stream.is_closing |= closes;
+        let part = Part { index, last: stream.is_closing, more: false };
+        Some((open.peer.clone(), PullParams { nonce: open.nonce, part, window: open.window }))
+    }
+
+    /// When the open pull ends, unless more of its reply arrives.
+    pub(super) fn due(&self, settings: &Settings) -> Timestamp {
+        let Some(open) = &self.open else { return Timestamp::MAX };
+        match (&open.flow, &self.credit) {
+            _ if open.arrivals.is_complete() => Timestamp::MIN,
+            (Flow::Stream(stream), Some(credit)) => {
+                stream.progressed_at + stream_patience(credit.round_trip())
+            }
+            _ => {
+                settings.end_of_train(&open.arrivals, open.window, open.round_trip, self.pace.took)
+            }
+        }
+    }
+
+    /// Ends the open pull. Returns what has arrived, unless it was a trial.
+    pub(super) fn end(&mut self, settings: &Settings, now: Timestamp) -> Option<Arrivals> {
+        let open = self.open.take()?;
+        self.ended.truncate(MAX_ENDED - 1);
+        self.ended.push_front(open.expected());
+        let Open { nonce, flow, window, arrivals, .. } = open;
+        self.pace.used_at = now;
+        if arrivals.progressed {
+            let has_stalled = matches!(flow, Flow::Stream(_)) && !arrivals.is_complete();
+            (self.failures, self.ready_at) = (u32::from(has_stalled), now);
+        } else {
+            // Wait between half of the pause and all of it. The nonce is random, so the readers of
+            // a busy peer do not come back together.
+            let pause = FIRST_BACK_OFF.saturating_mul(3_u32.saturating_pow(self.failures));
+            let pause = pause.min(LONGEST_BACK_OFF.of(settings.interval));
+            self.ready_at = arrivals.started + pause * (8 + (nonce % 8) as u32) / 16;
+            self.failures = self.failures.saturating_add(1);
+        }
+        match flow {
+            Flow::Train => {
+                // If the peer was offered credit and sent a train, it does not support streams.
+                self.credit.take_if(|_| arrivals.progressed);
+                self.pace.record_train(&arrivals, window, settings);
+            }
+            Flow::Stream(_) => {
+                if let Some(credit) = self.credit.as_mut().filter(|_| arrivals.has_gap()) {
+                    credit.record_loss();
+                }
+            }
+            Flow::Trial { .. } => {
+                let took = arrivals.active_at().since(arrivals.started);
+                let seconds = took.max(Duration::from_micros(1)).as_secs_f64();
+                let bytes_per_second = arrivals.in_order().1.min(window as u64) as f64 / seconds;
+                self.last_trial = Some(TrialResult { ended_at: now, bytes_per_second });
+                return None;
+            }
+        }
+        Some(arrivals)
+    }
+}
+
+impl Open {
+    fn expected(&self) -> Expected {
+        let is_trial = matches!(self.flow, Flow::Trial { .. });
+        Expected { nonce: self.nonce, started: self.arrivals.started, is_trial }
+    }
+
+    fn needs_credit(&self) -> bool {
+        let Flow::Stream(stream) = &self.flow else { return false };
+        let used = self.arrivals.in_order().1 - stream.confirmed;
+        let credit = stream.max_credit.min(self.window as u64);
+        used > credit / RENEWALS && !self.arrivals.has_last()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limits::{Limits, LinkLimits};
+    use crate::path::Path;
+    use crate::wire::VersionRange;
+
+    /// The window of the pull after a stream that has stalled, with or without its second part.
+    fn window_after(indexes: [u32; 2]) -> usize {
+        let link = LinkLimits::new(64 << 10, 1_100_000).with_max_peers(Some(12));
+        let settings = Settings::new(&Limits::default(), link, Duration::from_secs(1));
+        let path = Path { remote: ([192, 0, 2, 1], 7_280).into(), handle: 0 };
+        let peer = Peer { node_id: "source".into(), path, token: 0, versions: VersionRange::BUILD };
+        let (round_trip, now) = (Duration::from_millis(100), Timestamp::from_millis(100));
+        let mut pulls = PeerPulls::new(Some(round_trip), &settings, Timestamp::ZERO);
+        pulls.begin(peer.clone(), round_trip, 1, Flow::Train, &settings, Timestamp::ZERO);
+        for index in indexes {
+            let part = PulledPart {
+                nonce: 1,
+                part: Part { index, last: false, more: false },
+                bytes: 100_000,
+                max_credit: u64::MAX,
+                progressed: true,
+                is_busy: false,
+            };
+            pulls.record(&peer, &part, &settings, now);
+        }
+        pulls.end(&settings, now);
+        pulls.begin(peer, round_trip, 2, Flow::Train, &settings, now).window
+    }
+
+    #[test]
+    fn a_stream_that_has_lost_a_part_gets_less_credit() {
+        assert!(window_after([0, 2]) < window_after([0, 1]));
+    }
+}
