@@ -14,19 +14,22 @@ impl Intervals {
 
 // Exchanges (rules P1 to P4).
 
-/// How long a request is remembered for a late reply, and the pace of a peer for its next train.
+/// How long a request is remembered for a late reply, and the pace of a peer for its next train. On
+/// a slow link, a reply can wait in a queue for several intervals.
 pub(crate) const REQUEST_LIFETIME: Intervals = Intervals(10);
 
-/// The round-trip time before the first measurement.
+/// The round-trip time before the first measurement. It is that of a long path, because too low a
+/// guess would repeat requests whose replies are on their way.
 pub(crate) const FIRST_ROUND_TRIP: Duration = Duration::from_millis(100);
 
 /// A longer round trip is a stall rather than the network's latency, and counts as this.
 pub(crate) const MAX_ROUND_TRIP: Duration = Duration::from_secs(2);
 
-/// With less patience, delays by the scheduler would cause repeated requests.
+/// The shortest wait for a reply. With less, delays by the scheduler would cause repeated requests.
 pub(crate) const LEAST_PATIENCE: Duration = Duration::from_millis(20);
 
-/// How long parts may be reordered after the last one has arrived.
+/// The shortest wait for missing parts after the last part of a train. Without it, a datagram that
+/// was only overtaken would count as lost, and shrink the window.
 pub(crate) const LEAST_REORDERING: Duration = Duration::from_millis(5);
 
 /// A transport that retransmits may be silent for this long: the first timeout of RFC 6298.
@@ -42,11 +45,12 @@ pub(crate) fn train_time(interval: Duration) -> Duration {
 /// quarter of the time.
 pub(crate) const TRAIN_ROUND_TRIPS: u32 = 3;
 
-/// Even there, it lasts at most this many times as long as usual.
+/// Even on a long path, a train lasts at most this many times [`train_time`], because heartbeats
+/// wait behind it.
 pub(crate) const LONGEST_TRAIN: u32 = 5;
 
-/// How long to wait for a peer before asking the next one, as a fraction of the interval, unless
-/// the round trip is longer. With a large fanout it is less.
+/// A round waits `interval / QUEUE_PATIENCE` for a reply before it asks the next peer, so that one
+/// dead peer does not hold it up. It waits longer on a long path, and less with a large fanout.
 pub(crate) const QUEUE_PATIENCE: usize = 10;
 
 /// The first window, in bytes: about one train at 256 kbit/s.
@@ -55,16 +59,19 @@ pub(crate) const FIRST_WINDOW: usize = 8 << 10;
 /// The smallest window, in bytes. Such a train measures little more than the round trip.
 pub(crate) const LEAST_WINDOW: usize = 2 << 10;
 
-/// A request with this window gets no deltas, only the word that there are some.
+/// A request with this window gets no deltas. The reply only says whether there are any.
 pub(crate) const CLOSED_WINDOW: usize = 1;
 
-/// What gossip accepts in reply, in bytes.
+/// The window of an ordinary request, in bytes. It is small because several peers may reply at once,
+/// with the same changes. The rest follows in trains.
 pub(crate) const GOSSIP_WINDOW: usize = 16 << 10;
 
-/// Scattered loss makes no window smaller than this, in bytes.
+/// Scattered loss does not push a window below this, in bytes. Such loss is usually random, and
+/// halving the window each time would leave a lossy link idle.
 pub(crate) const LOSSY_WINDOW: usize = 48 << 10;
 
-/// The first and the longest pause after a pull that has brought nothing.
+/// The first and the longest pause after a pull that has brought nothing; each is three times the
+/// last. A busy source is often free again soon, and a dead one must not be flooded.
 pub(crate) const FIRST_BACK_OFF: Duration = Duration::from_millis(25);
 pub(crate) const LONGEST_BACK_OFF: Intervals = Intervals(4);
 
@@ -180,8 +187,8 @@ pub(crate) const PUNCTUAL: Duration = Duration::from_millis(2);
 /// Bytes of deltas that are planned and encoded at a time, which takes a fraction of a millisecond.
 pub(crate) const SLICE: usize = 64 << 10;
 
-/// A stream's credit is what has arrived in so many round trips. A transport's window doubles in
-/// each at first, and later also fills the queue of the link.
+/// A stream's credit is the bytes of this many round trips. The transport's window doubles in each
+/// round trip at first, so with two or fewer, the credit would set the speed.
 pub(crate) const CREDIT_ROUND_TRIPS: u32 = 3;
 
 /// A longer round trip counts as this, so that a late first part does not fill the source's queue.
@@ -199,9 +206,12 @@ pub(crate) fn stream_patience(round_trip: Duration) -> Duration {
     RETRANSMISSION + round_trip * CREDIT_ROUND_TRIPS * 2
 }
 
-/// A trial has this fraction of the bytes of the source's turn, and is won with so many times its
-/// rate. Two peers that share a link are about equally fast.
+/// A trial has one sixteenth of the bytes of the source's turn. They are only measured, so this is
+/// the traffic that trials waste.
 pub(crate) const TRIAL_SHARE: u64 = 16;
+
+/// A peer wins a trial with this many times the source's rate. Two peers that share a link are
+/// about equally fast, and would otherwise take the log from each other all the time.
 pub(crate) const TRIAL_LEAD: f64 = 2.0;
 
 /// Gossip carries this many bytes of a log. More is only offered, because several peers would send
@@ -218,13 +228,16 @@ pub(crate) const ORPHAN: Intervals = Intervals(4);
 /// same time.
 pub(crate) const STALL: Intervals = Intervals(10);
 
-/// A source that is busy for longer than this may be so for ever.
+/// Waiting for a busy source counts as progress for this long. Without a limit, a source that always
+/// says that it is busy would hide a stall.
 pub(crate) const LONGEST_BUSY: Intervals = Intervals(120);
 
-/// For this long after an owner has handed out its log, others get it from that reader.
+/// For this long after an owner has sent a write to one reader, it leaves the other readers to that
+/// one. Gossip needs a round or two to show them the new source.
 pub(crate) const REFERRAL: Intervals = Intervals(3);
 
-/// After mismatches for this long, the fault may be in this node's copy (rule K5).
+/// After mismatches for this long, the fault may be in this node's copy, and the whole log is fetched
+/// (rule K5). That is time for several sources, so one liar rarely causes it.
 pub(crate) const MISMATCHES: Intervals = Intervals(10);
 
 // Joining and leaving (rules P14 and E2).

@@ -1,4 +1,4 @@
-//! The current member set, and the index of each of its members.
+//! A cache of the member set, so that a digest does not sort and hash all members again.
 
 use std::sync::Arc;
 
@@ -12,11 +12,11 @@ pub(super) struct CurrentSet {
     /// This node's incarnation, which is part of the set.
     pub(super) own: Incarnation,
     pub(super) set: Arc<MemberSet>,
-    /// The index in `Members::nodes` for each place in the set, or [`ME`] for this node.
+    /// The index in `Members::nodes` for each place in the set, or [`OWN_INDEX`] for this node.
     indices: Vec<u32>,
 }
 
-const ME: u32 = u32::MAX;
+const OWN_INDEX: u32 = u32::MAX;
 
 impl CurrentSet {
     /// The set of this node and the gossiped ones of `nodes`, which are sorted by id.
@@ -32,20 +32,20 @@ impl CurrentSet {
             members.push(SetMember { node_id: node_id.clone(), incarnation, hash });
             indices.push(index);
         };
-        let mut me = Some(hash.member(own_id, &own));
-        for (index, (node_id, member)) in (0..ME).zip(nodes) {
+        let mut own_hash = Some(hash.member(own_id, &own));
+        for (index, (node_id, member)) in (0..OWN_INDEX).zip(nodes) {
             if !member.is_gossiped() {
                 continue;
             }
             if *node_id > *own_id
-                && let Some(hash) = me.take()
+                && let Some(hash) = own_hash.take()
             {
-                add(ME, own_id, own, hash);
+                add(OWN_INDEX, own_id, own, hash);
             }
             add(index, node_id, member.incarnation, member.hash());
         }
-        if let Some(hash) = me {
-            add(ME, own_id, own, hash);
+        if let Some(hash) = own_hash {
+            add(OWN_INDEX, own_id, own, hash);
         }
         CurrentSet { own, set: Arc::new(MemberSet::new(members, hash)), indices }
     }
@@ -53,6 +53,6 @@ impl CurrentSet {
     /// The index of the member at a place, unless it is this node.
     pub(super) fn index(&self, place: usize) -> Option<usize> {
         let index = *self.indices.get(place)?;
-        if index == ME { None } else { usize::try_from(index).ok() }
+        if index == OWN_INDEX { None } else { usize::try_from(index).ok() }
     }
 }

@@ -31,7 +31,7 @@ pub(crate) struct Member {
     pub(crate) vitals: Vitals,
     /// Whether its port is closed, if there has been a reason to ask.
     pub(crate) check: Option<Box<Check>>,
-    /// The [tag](super::Members::tag) of the peer that has brought the latest heartbeat.
+    /// The [tag](super::Members::tag) of the peer whose message had its latest heartbeat.
     pub(crate) relay: Option<u32>,
     pub(crate) status: NodeStatus,
     pub(crate) copy: LogCopy,
@@ -47,10 +47,12 @@ pub(crate) struct Member {
     pub(crate) contact: Box<Contact>,
     /// The node has left, which is final.
     left: bool,
+    /// See [`Member::asks_to_forget`].
     asks_to_forget: bool,
-    /// Nobody can pass this member on, because only a part of its log has arrived.
+    /// Only a part of its log has arrived, and no more is coming. It is left out of digests, because
+    /// no peer could get its state from this node.
     pub(super) is_stub: bool,
-    /// Another node has sent a part of its log, so others can pass it on.
+    /// A peer other than the member itself has sent a part of its log.
     pub(crate) is_passed_on: bool,
     /// When the copy last changed.
     pub(crate) changed_at: Timestamp,
@@ -102,7 +104,7 @@ impl Member {
         self.status != NodeStatus::ScheduledForDeletion && !self.is_stub
     }
 
-    /// Whether readers see the member: only with a whole state.
+    /// Whether snapshots have the member. They do once its first state is complete.
     pub(crate) fn is_shown(&self) -> bool {
         self.copy.version() > 0
     }
@@ -136,8 +138,9 @@ impl Member {
     pub(crate) fn add_credential(&mut self, credential: Arc<Credential>) -> Option<u64> {
         self.credentials.push(credential);
         let present = self.copy.head().credential_version;
-        let others = self.credentials.iter().enumerate().filter(|(_, it)| it.version != present);
-        let (earliest, _) = others.min_by_key(|(_, it)| it.version)?;
+        let others =
+            self.credentials.iter().enumerate().filter(|(_, other)| other.version != present);
+        let (earliest, _) = others.min_by_key(|(_, other)| other.version)?;
         let is_full = self.credentials.len() > MAX_CREDENTIALS;
         is_full.then(|| self.credentials.remove(earliest).version)
     }
@@ -163,7 +166,7 @@ impl Member {
         // Another credential of the same version must not take the place of one with which parts of
         // a fetch were verified. This node would look like a liar when it passes the state on.
         let is_used = |version: u64| fetch.is_some_and(|fetch| fetch.uses_credential(version));
-        self.credentials.retain(|it| it.version >= version || is_used(it.version));
+        self.credentials.retain(|known| known.version >= version || is_used(known.version));
         if !self.copy.has_new_reserved {
             return;
         }
@@ -192,9 +195,10 @@ impl From<&LogState> for PeerView {
 #[derive(Clone, Debug)]
 pub(crate) struct Contact {
     addrs: Arc<[SocketAddr]>,
-    /// A copy, because each round asks of every member whether it has a usable address.
+    /// The first of `addrs` again. Each round checks every member for a usable address, and this
+    /// saves following the pointer.
     first_addr: Option<SocketAddr>,
-    /// Addresses that it offers for tests (rule P15).
+    /// Addresses that it asks its peers to test, before it advertises them (rule P15).
     pub(crate) candidates: Box<[SocketAddr]>,
     /// The zone of its link-local addresses, or 0 (rule P16).
     zone: u32,
@@ -203,23 +207,23 @@ pub(crate) struct Contact {
     /// When that message came. Reset when the node announces new addresses.
     path_at: Timestamp,
     pub(crate) reach: Reach,
-    /// Its last token, which proves to it that it can reach us.
+    /// Its latest token. Echoing it proves this node's address to it.
     pub(crate) token: u64,
     /// The wire versions that it reads, according to its last message, or before the first one to
     /// its log (rule W1).
     pub(crate) versions: Option<VersionRange>,
-    /// It has no wire version in common with us, and that has been reported.
+    /// It has no wire version in common with this node, and that has been reported.
     pub(crate) reported_versions: bool,
     /// Smoothed time from request to reply, after the first one.
     pub(crate) round_trip: Option<Duration>,
-    /// The same of the latest reply alone.
+    /// The time from request to reply of the latest exchange, not smoothed.
     pub(crate) last_round_trip: Option<Duration>,
     /// Its gossip interval, if it has said so.
     pub(crate) interval: Option<Duration>,
     pub(crate) bytes_sent: u64,
     pub(crate) bytes_received: u64,
-    /// The highest heartbeat with which it has itself sent a digest, and when it emitted that. If
-    /// members have certificates, no other can change this.
+    /// The highest heartbeat in the header of its own digests, and when it emitted that. If members
+    /// have certificates, no other node can forge this.
     own_heartbeat: Option<(u64, Timestamp)>,
 }
 

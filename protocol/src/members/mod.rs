@@ -53,7 +53,7 @@ pub(crate) struct Members {
     last_found: LastFound,
     /// The current member set, until it changes.
     current_set: Option<CurrentSet>,
-    /// The last peer that was asked had the same member set (rule P10).
+    /// The peer of the last exchange had the same member set (rule P10).
     pub(crate) sets_agree: bool,
     pub(crate) removed: RemovedNodes,
     live: usize,
@@ -102,10 +102,10 @@ impl Members {
             // For the current set there is no need to compare names.
             return current_set.index(place);
         }
-        let it = set.get(place)?;
-        let index = self.find(&it.node_id).ok()?;
+        let in_set = set.get(place)?;
+        let index = self.find(&in_set.node_id).ok()?;
         let (_, member) = self.nodes.get(index)?;
-        (member.incarnation == it.incarnation).then_some(index)
+        (member.incarnation == in_set.incarnation).then_some(index)
     }
 
     /// The gossiped members, sorted by id.
@@ -170,7 +170,7 @@ impl Members {
     /// The index of a node, or where to insert it.
     fn find(&self, node_id: &str) -> Result<usize, usize> {
         let last = self.last_found.get();
-        if self.nodes.get(last).is_some_and(|(it, _)| **it == *node_id) {
+        if self.nodes.get(last).is_some_and(|(id, _)| **id == *node_id) {
             return Ok(last);
         }
         let probe = Probe::new(node_id);
@@ -201,7 +201,7 @@ impl Members {
 
     /// The public id of a member.
     pub(crate) fn public_id(&self, node_id: &str) -> ChitchatId {
-        let generation = self.get(node_id).map_or(0, |it| it.incarnation.generation_id);
+        let generation = self.get(node_id).map_or(0, |member| member.incarnation.generation_id);
         ChitchatId::new(node_id, generation)
     }
 
@@ -231,21 +231,21 @@ impl Members {
         if member.status == status {
             return false;
         }
-        let before = (member.is_gossiped(), member.is_live());
+        let (was_gossiped, was_live) = (member.is_gossiped(), member.is_live());
         member.status = status;
         if member.is_live() {
             member.contact.reach.forgive();
         }
         let (is_gossiped, is_live) = (member.is_gossiped(), member.is_live());
-        self.live -= usize::from(before.1);
+        self.live -= usize::from(was_live);
         self.live += usize::from(is_live);
-        if before.0 != is_gossiped {
+        if was_gossiped != is_gossiped {
             self.current_set = None;
         }
         true
     }
 
-    /// Records that a peer has sent a part of a member's log.
+    /// Records that a peer has sent a part of a member's log. The member is then no stub.
     pub(crate) fn record_part(&mut self, node_id: &str, peer: &str) {
         self.set_stub(node_id, false);
         if let Some(member) = self.get_mut(node_id) {
@@ -253,7 +253,7 @@ impl Members {
         }
     }
 
-    /// Leaves a member out of digests while nobody can pass it on, or includes it again.
+    /// Leaves a member without a complete state out of digests, or includes it again.
     pub(crate) fn set_stub(&mut self, node_id: &str, is_stub: bool) {
         let Some(member) = self.get_mut(node_id) else { return };
         if std::mem::replace(&mut member.is_stub, is_stub) != is_stub {
@@ -327,8 +327,8 @@ impl Members {
     /// The last state that this node had of this incarnation's log before it removed the member.
     /// Peers cannot bring back an earlier one (rule L7).
     pub(crate) fn least_state(&self, node_id: &str, incarnation: Incarnation) -> LeastState {
-        let of_member = |it: &Member| (it.incarnation, it.least.clone());
-        let of_removed = |it: &Removed| (it.incarnation, it.least.clone());
+        let of_member = |member: &Member| (member.incarnation, member.least.clone());
+        let of_removed = |removed: &Removed| (removed.incarnation, removed.least.clone());
         let known = self.get(node_id).map(of_member);
         let known = known.or_else(|| self.removed.get(node_id).map(of_removed));
         known.filter(|(of, _)| *of == incarnation).map(|(_, least)| least).unwrap_or_default()

@@ -28,8 +28,8 @@ pub(crate) struct LeastState {
     pub(crate) version: u64,
     /// When it arrived. Its entries were written before.
     pub(crate) arrived_at: Timestamp,
-    /// Proves that state to the node itself, if it returns as it was before, or as an earlier
-    /// incarnation.
+    /// The signed head and its credential. If the node returns with an earlier state or incarnation,
+    /// this proves to it that it has had a later one.
     pub(crate) proof: Option<Arc<(Arc<Credential>, Head)>>,
 }
 
@@ -60,7 +60,8 @@ impl RemovedNodes {
         if self.order.len() > 2 * self.nodes.len() + 64 {
             // Nodes that keep coming and going leave outdated entries.
             let nodes = &self.nodes;
-            self.order.retain(|(at, id)| nodes.get(id).is_some_and(|it| it.removed_at == *at));
+            self.order
+                .retain(|(at, id)| nodes.get(id).is_some_and(|removed| removed.removed_at == *at));
         }
     }
 
@@ -74,7 +75,7 @@ impl RemovedNodes {
     pub(crate) fn trim(&mut self, limit: usize, expired: Timestamp) -> u64 {
         let mut forgotten = 0;
         while let Some((at, node_id)) = self.order.front() {
-            if self.nodes.get(node_id).is_some_and(|it| it.removed_at == *at) {
+            if self.nodes.get(node_id).is_some_and(|removed| removed.removed_at == *at) {
                 if self.nodes.len() > limit {
                     forgotten += u64::from(*at >= expired);
                 } else if *at >= expired || self.nodes.len() * 2 <= limit {

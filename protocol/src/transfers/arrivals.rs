@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use crate::message::Part;
 use crate::time::Timestamp;
 
-/// Parts that are further ahead than this are not distinguished.
+/// A part that is this far ahead of the first missing one is not recorded. That bounds the memory
+/// that a peer can fill with invented indexes.
 const MAX_AHEAD: u32 = 1 << 16;
 
 /// The parts of one reply so far.
@@ -15,14 +16,14 @@ pub(crate) struct Arrivals {
     pub(crate) started: Timestamp,
     /// When the latest part arrived; `None` before the first.
     latest: Option<Timestamp>,
-    /// All parts below this index have arrived, with so many bytes.
+    /// The number of parts that have arrived without a gap, and their bytes.
     in_order: (u32, u64),
     /// The bytes of each part that has arrived before a predecessor.
     ahead: BTreeMap<u32, usize>,
     last_index: Option<u32>,
     /// The peer has more than it sends in this reply.
     more: bool,
-    /// A part has been of use.
+    /// A part has brought something that this node lacked.
     pub(crate) progressed: bool,
 }
 
@@ -39,7 +40,7 @@ impl Arrivals {
         }
     }
 
-    /// Records a part with so many bytes of deltas.
+    /// Records a part. `bytes` is the length of its deltas.
     pub(crate) fn record(&mut self, part: Part, bytes: usize, progressed: bool, now: Timestamp) {
         self.latest = Some(now);
         self.progressed |= progressed;

@@ -1,8 +1,8 @@
 //! Transfers: how a long log gets from a peer that has it to one that lacks it (rules T1 to T6).
 //!
 //! Gossip carries short changes, and only offers long ones. The [`Reader`] pulls such a log from one
-//! [`Source`], and tells all other peers not to send it. Both own their state, take events and the
-//! time, and return what to send.
+//! [`Source`], and tells all other peers not to send it. Both take events and the time, and return
+//! what to send.
 //!
 //! - **One party paces.** Over a transport with connections, the reader only renews the source's
 //!   credit, and the transport sets the speed. Over datagrams, the reader requests one train at a
@@ -59,8 +59,8 @@ impl Settings {
         Settings { link, interval, max_train: limits.max_train_bytes }
     }
 
-    /// The most bytes that a stream has on their way. By default, that is what the transports queue
-    /// for one peer.
+    /// The largest credit of a stream, in bytes. By default, that is what the transports queue for
+    /// one peer.
     fn max_credit(&self) -> usize {
         self.max_train.saturating_mul(3)
     }

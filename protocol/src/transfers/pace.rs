@@ -19,8 +19,13 @@ const GROWTH: f64 = 3.0;
 /// After a loss, a window grows by this factor, because it is near the size of a queue.
 const CAREFUL_GROWTH: f64 = 1.125;
 
-/// A train of datagrams is over if none arrives in the time that so many would take.
+/// A train of datagrams is over after a silence in which this many would have arrived. Random loss
+/// rarely takes that many in a row.
 const MISSED_DATAGRAMS: usize = 8;
+
+/// After a queue has overflowed, the window is this many eighths of what got through. The margin is
+/// for the gossip that shares the queue.
+const EIGHTHS_AFTER_OVERFLOW: usize = 7;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Pace {
@@ -28,7 +33,7 @@ pub(crate) struct Pace {
     pub(crate) window: usize,
     /// The round trip without the queue that the trains themselves cause.
     round_trip: Duration,
-    /// Up to here, the window grows fast.
+    /// The window grows fast up to this size, and carefully beyond it, like TCP's `ssthresh`.
     safe_window: usize,
     /// How long the last train took.
     pub(crate) took: Duration,
@@ -47,18 +52,18 @@ impl Pace {
         }
     }
 
-    /// The first part of a train has arrived after this time.
+    /// Records the time from a request to the first part of its train.
     pub(crate) fn record_round_trip(&mut self, sample: Duration) {
         self.round_trip = self.round_trip.min(sample);
     }
 
-    /// A train that was requested with this window has ended or stalled.
+    /// Adapts the window after a train has ended or stalled. `window` is what was requested.
     pub(crate) fn record_train(&mut self, train: &Arrivals, window: usize, settings: &Settings) {
         if train.progressed {
             self.adapt(train, window, settings);
         }
         if !train.is_complete() && settings.link.retransmits() {
-            // The train may still be in a queue, so the next request only looks for it.
+            // The train may still be in a queue, so the next request must add little to it.
             self.window = LEAST_WINDOW;
         }
     }
@@ -68,11 +73,11 @@ impl Pace {
         // If even the shortest train is slow, the path has become longer.
         self.round_trip = if window <= LEAST_WINDOW { took } else { self.round_trip.min(took) };
         self.took = took;
-        let wanted = self.round_trip
+        let target_time = self.round_trip
             + (self.round_trip * TRAIN_ROUND_TRIPS).clamp(usual, usual * LONGEST_TRAIN);
-        let fitting = (window as f64 * wanted.div_duration_f64(took).min(GROWTH)) as usize;
+        let fitting = (window as f64 * target_time.div_duration_f64(took).min(GROWTH)) as usize;
         let arrived = train.count().saturating_mul(settings.link.preferred_message_len);
-        let most = if train.is_exhaustive() {
+        let max_window = if train.is_exhaustive() {
             window.max(FIRST_WINDOW)
         } else if train.is_complete() {
             self.safe_window.max((window as f64 * CAREFUL_GROWTH) as usize)
@@ -82,10 +87,10 @@ impl Pace {
             self.safe_window
         } else {
             // The end is missing, so a queue was full.
-            self.safe_window = arrived.min(window) / 8 * 7;
+            self.safe_window = arrived.min(window) / 8 * EIGHTHS_AFTER_OVERFLOW;
             self.safe_window
         };
-        self.window = fitting.min(most).max(LEAST_WINDOW);
+        self.window = fitting.min(max_window).max(LEAST_WINDOW);
     }
 }
 
@@ -99,22 +104,22 @@ impl Settings {
         round_trip: Duration,
         took: Duration,
     ) -> Timestamp {
-        let (short, took) = ((round_trip * 2).max(LEAST_PATIENCE), took.min(MAX_ROUND_TRIP));
-        let long = RETRANSMISSION + (round_trip + took) * 2;
+        let (short_wait, took) = ((round_trip * 2).max(LEAST_PATIENCE), took.min(MAX_ROUND_TRIP));
+        let long_wait = RETRANSMISSION + (round_trip + took) * 2;
         let patience = if self.link.retransmits() {
-            long
+            long_wait
         } else if train.is_empty() {
-            short + took.max(train_time(self.interval))
+            short_wait + took.max(train_time(self.interval))
         } else if train.has_last() {
             // The missing parts may have been overtaken.
-            round_trip.clamp(LEAST_REORDERING, short / 2)
+            round_trip.clamp(LEAST_REORDERING, short_wait / 2)
         } else {
             let missed = MISSED_DATAGRAMS * self.link.preferred_message_len;
             let share = (missed as f64 / window.max(1) as f64).min(2.0);
-            short.max(train_time(self.interval).mul_f64(share))
+            short_wait.max(train_time(self.interval).mul_f64(share))
         };
-        // No peer keeps a request open by trickling.
-        (train.active_at() + patience).min(train.started + patience + long * 2)
+        // The second limit keeps a peer from holding a request open by trickling parts.
+        (train.active_at() + patience).min(train.started + patience + long_wait * 2)
     }
 }
 

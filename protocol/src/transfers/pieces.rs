@@ -12,7 +12,8 @@ use crate::time::Timestamp;
 use crate::transfers::{LogToSend, Planned};
 use crate::wire::{Held, MAX_HELD, Piece};
 
-/// What a piece counts besides its bytes, for the limit on memory.
+/// Bytes of bookkeeping per piece. They count for the limit on memory, so that tiny pieces cannot
+/// get around it.
 const PIECE_OVERHEAD: usize = 128;
 
 /// The longest character, in bytes. Values are cut between characters.
@@ -23,13 +24,13 @@ const MAX_CHAR_LEN: usize = 4;
 pub(super) struct Room {
     /// What is left in this message.
     pub(super) left: usize,
-    /// What an empty message has. Longer entries are cut.
+    /// The room in an empty message of the preferred length. Longer entries are cut.
     pub(super) usual: usize,
-    /// What the longest message has.
-    pub(super) most: usize,
+    /// The room in the longest message that the transport carries.
+    pub(super) max: usize,
 }
 
-/// How far the reply to a pull has come with one log.
+/// Cuts the long values of one log for one reply, and skips the bytes that the reader holds.
 #[derive(Clone, Debug)]
 pub(super) struct Cutter {
     held: Held,
@@ -65,7 +66,8 @@ impl Cutter {
         (log.plan(room.left, now), None)
     }
 
-    /// The next piece of the first entry, whose part has this length. `None` if it has no value.
+    /// The next piece of the first entry. `whole_len` is the length of a delta with the whole entry.
+    /// `None` if the entry has no value to cut.
     fn cut<'a>(
         &mut self,
         log: &mut LogToSend<'a>,
@@ -81,7 +83,7 @@ impl Cutter {
         let gap = self.gap(version, whole, start)?;
         let header = whole_len - whole.len() + Piece::MAX_LEN;
         // No piece consists mostly of its header, unless the transport has no room for more.
-        let needed = (header + gap.len().min(header)).min(room.most.max(header + MAX_CHAR_LEN));
+        let needed = (header + gap.len().min(header)).min(room.max.max(header + MAX_CHAR_LEN));
         if needed > room.left {
             return Some((Planned::TooSmall { needed, version }, None));
         }
@@ -96,12 +98,12 @@ impl Cutter {
         Some((Planned::Part { delta, len: header + end - gap.start }, Some(piece)))
     }
 
-    /// The first bytes of a value from `start` on that the peer lacks.
+    /// The first range of bytes at or after `start` that the peer lacks of a value.
     fn gap(&self, version: u64, value: &str, start: usize) -> Option<Range<usize>> {
         let mut gap = start..value.len();
         for (_, held) in self.held.pieces.iter().filter(|(held, _)| *held == version) {
             if value.get(held.clone()).is_none() {
-                // The peer has this from a liar.
+                // The range is not a valid part of this value, so a liar has sent it.
                 continue;
             }
             if held.contains(&gap.start) {
@@ -158,8 +160,9 @@ impl Pieces {
         // The delta says that there is no other entry in its range: these have been replaced.
         self.remove(from + 1..version);
         self.remove(version + 1..to + 1);
-        let is_other = self.values.get(&version).is_some_and(|value| value.total != total);
-        if is_other || (self.bytes + self.count * PIECE_OVERHEAD) as u64 / 2 > state_bytes {
+        let has_other_length = self.values.get(&version).is_some_and(|value| value.total != total);
+        // Pieces of twice the size of the whole state can only come from a liar.
+        if has_other_length || (self.bytes + self.count * PIECE_OVERHEAD) as u64 / 2 > state_bytes {
             *self = Pieces::default();
         }
         let (mut start, mut end) = (offset, end);

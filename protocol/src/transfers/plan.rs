@@ -29,8 +29,8 @@ impl PeerView {
         copy.version() > self.version.max(fetched)
     }
 
-    /// Where to continue for a state with this watermark, and up to which watermark that stays
-    /// valid.
+    /// The version after which to continue sending `copy`, and up to which watermark that stays
+    /// valid. A peer that may have missed a dropped tombstone starts again at 0.
     pub(crate) fn start(&self, copy: &LogCopy) -> Progress {
         let head = copy.head();
         match self.progress {
@@ -58,7 +58,7 @@ pub(crate) struct LogToSend<'a> {
     pub(crate) urgent: bool,
 }
 
-/// A log of which the peer lacks something, between two messages of a reply.
+/// A [`LogToSend`] that borrows nothing, and so can be kept between two messages of a reply.
 #[derive(Clone, Debug)]
 pub(crate) struct PendingLog {
     pub(crate) node_id: NodeId,
@@ -73,7 +73,7 @@ impl From<LogToSend<'_>> for PendingLog {
     }
 }
 
-/// A planned part.
+/// The result of [`LogToSend::plan`].
 #[allow(clippy::large_enum_variant, reason = "it lives for a moment")]
 #[derive(Debug)]
 pub(crate) enum Planned<'a> {

@@ -11,7 +11,7 @@ use crate::tuning::{CREDIT_ROUND_TRIPS, LEAST_CREDIT, LONGEST_CREDITED_TRIP, tra
 
 #[derive(Clone, Debug)]
 pub(super) struct Credit {
-    /// The bytes that have arrived. They fade within about a round trip.
+    /// The bytes that have arrived, with an exponential decay of one round trip.
     recent: f64,
     recorded_at: Timestamp,
     round_trip: Duration,
@@ -23,8 +23,8 @@ impl Credit {
         Credit { recent: 0.0, recorded_at: now, round_trip: LONGEST_CREDITED_TRIP, ceiling }
     }
 
-    /// The first part of a stream has arrived after this time. On a short path, the credit has to
-    /// bridge the pauses of both processes instead.
+    /// Records the time from a pull to its first part. It has a lower bound, because on a short path
+    /// the credit must also outlast the scheduling pauses of both processes.
     pub(super) fn set_round_trip(&mut self, sample: Duration, interval: Duration) {
         self.round_trip = sample.max(train_time(interval) / 2).min(LONGEST_CREDITED_TRIP);
     }
@@ -42,7 +42,7 @@ impl Credit {
         self.ceiling = (self.bytes(self.recorded_at) / 2).max(LEAST_CREDIT).min(self.ceiling);
     }
 
-    /// Bytes of deltas.
+    /// The credit to grant now, in bytes of deltas.
     pub(super) fn bytes(&self, now: Timestamp) -> usize {
         let wanted = self.recent(now) * f64::from(CREDIT_ROUND_TRIPS);
         (wanted as usize).max(LEAST_CREDIT).min(self.ceiling)

@@ -133,8 +133,10 @@ impl Source {
         if first.is_none() {
             return Some(reply.end(logs));
         }
-        let kind = (request.round_trip, is_stream);
-        if is_closed || !request.is_proven || !self.slots.admit(reader, kind, now) {
+        if is_closed
+            || !request.is_proven
+            || !self.slots.admit(reader, request.round_trip, is_stream, now)
+        {
             reply.has_more = true;
             return Some(reply.end(logs));
         }
@@ -182,8 +184,8 @@ impl Source {
         let (mut len, mut is_over) = (0, false);
         while !is_over && len < SLICE / 2 && reply.is_ready(link) {
             let sent = reply.next_message((logs, link), pins.get(&reader), &mut too_large, now);
-            if let Some(own) = sent.own {
-                hand_outs.record(&reader, own, settings.interval, now);
+            if let Some((version, is_complete)) = sent.own {
+                hand_outs.record(&reader, version, is_complete, settings.interval, now);
             }
             (len, is_over) = (len + sent.len, sent.is_last);
             messages.push(sent.bytes);

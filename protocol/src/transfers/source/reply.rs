@@ -147,7 +147,7 @@ impl Reply {
         let usual = link.preferred_message_len.saturating_sub(overhead).min(self.part_len());
         let most = link.max_message_len.saturating_sub(overhead);
         let left = usual.min(self.window.saturating_sub(self.unconfirmed));
-        let mut room = Room { left, usual, most };
+        let mut room = Room { left, usual, max: most };
         let (mut give, mut piece, mut is_last) = (Vec::new(), None::<Piece>, true);
         let (mut len, mut own) = (0, None);
         while let Some(cursor) = self.logs.get_mut(self.done) {

@@ -11,7 +11,10 @@ use crate::id::NodeId;
 use crate::time::Timestamp;
 use crate::tuning::{LONGEST_BACK_OFF, REFERRAL, stream_patience, train_time};
 
+/// The slots before the first measurement. Two short transfers then do not wait for each other.
 const FIRST_SLOTS: usize = 2;
+
+/// Bounds the replies and the pinned states that a source keeps.
 const MAX_SLOTS: usize = 64;
 
 /// Below this share of its best rate, the first reader has been slowed down.
@@ -21,9 +24,9 @@ const SLOWED: f64 = 0.75;
 /// still fill the link for a while.
 const FADING: f64 = 0.9;
 
-/// After the first reader has been slowed down, so many measurements pass before the next try with
-/// more slots.
-const REST: u8 = 8;
+/// After the first reader has been slowed down, this many measurements pass before the next try
+/// with more slots. Each try slows that reader down again.
+const COOLDOWN: u8 = 8;
 
 /// Maximum number of hand-outs that are remembered.
 const MAX_HAND_OUTS: usize = 256;
@@ -32,16 +35,16 @@ const MAX_HAND_OUTS: usize = 256;
 struct Slot {
     reader: NodeId,
     pulled_at: Timestamp,
-    /// Without a pull until then, the reader has gone elsewhere.
+    /// If no pull arrives until then, the reader has found another source.
     expires_at: Timestamp,
 }
 
-/// The rate of the first reader, and of all.
+/// Measures the rate of the first reader, and that of all readers together.
 #[derive(Debug, Default)]
 struct Gauge {
     since: Option<Timestamp>,
     bytes: usize,
-    of_all: usize,
+    total_bytes: usize,
     /// Bytes per second.
     best: f64,
 }
@@ -51,11 +54,13 @@ pub(super) struct Slots {
     interval: Duration,
     /// In the order of arrival.
     taken: Vec<Slot>,
-    count: usize,
+    /// How many readers may be served at once.
+    capacity: usize,
     gauge: Gauge,
     /// A first reader has had the link to itself, so there is a rate to compare with.
     is_calibrated: bool,
-    rest: u8,
+    /// Measurements until the next try with more slots.
+    cooldown: u8,
     used_at: Timestamp,
 }
 
@@ -64,10 +69,10 @@ impl Slots {
         Slots {
             interval,
             taken: Vec::new(),
-            count: FIRST_SLOTS,
+            capacity: FIRST_SLOTS,
             gauge: Gauge::default(),
             is_calibrated: false,
-            rest: 0,
+            cooldown: 0,
             used_at: Timestamp::MIN,
         }
     }
@@ -95,13 +100,14 @@ impl Slots {
     pub(super) fn admit(
         &mut self,
         reader: &NodeId,
-        (round_trip, is_stream): (Duration, bool),
+        round_trip: Duration,
+        is_stream: bool,
         now: Timestamp,
     ) -> bool {
         self.used_at = now;
         if self.is_first(reader) {
             self.measure(now);
-        } else if !self.is_held_by(reader) && self.taken.len() < self.count {
+        } else if !self.is_held_by(reader) && self.taken.len() < self.capacity {
             self.taken.push(Slot { reader: reader.clone(), pulled_at: now, expires_at: now });
         }
         let Some(slot) = self.taken.iter_mut().find(|slot| slot.reader == *reader) else {
@@ -116,13 +122,14 @@ impl Slots {
     }
 
     pub(super) fn record_sent(&mut self, reader: &str, bytes: usize) {
-        self.gauge.of_all = self.gauge.of_all.saturating_add(bytes);
+        self.gauge.total_bytes = self.gauge.total_bytes.saturating_add(bytes);
         if self.is_first(reader) {
             self.gauge.bytes = self.gauge.bytes.saturating_add(bytes);
         }
     }
 
-    /// A pull or a credit of the first reader shows that what was counted has arrived.
+    /// Adapts the number of slots. Called at a pull or a credit of the first reader, which shows that
+    /// the counted bytes have arrived.
     fn measure(&mut self, now: Timestamp) {
         let Some(elapsed) = self.gauge.since.map(|since| now.since(since)) else {
             self.gauge = Gauge { since: Some(now), ..Gauge::default() };
@@ -131,8 +138,8 @@ impl Slots {
         if elapsed < train_time(self.interval) * 2 {
             return;
         }
-        let [rate, total] =
-            [self.gauge.bytes, self.gauge.of_all].map(|bytes| bytes as f64 / elapsed.as_secs_f64());
+        let [rate, total] = [self.gauge.bytes, self.gauge.total_bytes]
+            .map(|bytes| bytes as f64 / elapsed.as_secs_f64());
         let (readers, before) = (self.taken.len(), self.gauge.best);
         // One lucky measurement must not set the standard, and one unlucky one not lower it much.
         let best = if readers == 1 || before == 0.0 {
@@ -143,22 +150,22 @@ impl Slots {
         self.gauge = Gauge { since: Some(now), best, ..Gauge::default() };
         self.is_calibrated |= readers == 1;
         if !self.is_calibrated {
-            self.count = 1;
+            self.capacity = 1;
         } else if readers > 1 && rate < best * SLOWED {
-            (self.count, self.rest) = (readers / 2, REST);
-        } else if self.rest > 0 {
-            self.rest -= 1;
+            (self.capacity, self.cooldown) = (readers / 2, COOLDOWN);
+        } else if self.cooldown > 0 {
+            self.cooldown -= 1;
         } else {
             // New readers take a while to slow the first one down. They count once the link has
             // carried them too.
             let carried = ((total / best).round() as usize).min(readers);
-            self.count = (carried * 2).clamp(readers, MAX_SLOTS);
+            self.capacity = (carried * 2).clamp(readers, MAX_SLOTS);
         }
-        tracing::debug!(rate, total, best, readers, slots = self.count, "measured the readers");
-        self.taken.truncate(self.count);
+        tracing::debug!(rate, total, best, readers, slots = self.capacity, "measured the readers");
+        self.taken.truncate(self.capacity);
     }
 
-    /// A reader has everything, or has gone.
+    /// Frees the slot of a reader that has everything, or has gone.
     pub(super) fn release(&mut self, reader: &str) {
         if self.is_first(reader) {
             self.gauge = Gauge::default();
@@ -174,7 +181,7 @@ struct HandOut {
     version: u64,
     reader: NodeId,
     is_complete: bool,
-    /// Until then, other readers are left to that one.
+    /// Until then, other readers are told that this node is busy, and pull from that one.
     until: Timestamp,
 }
 
@@ -193,11 +200,12 @@ impl HandOuts {
         (version > 0 && now < next.until && *next.reader != *reader).then_some(&next.reader)
     }
 
-    /// A reader has got a part of this version, or the last part.
+    /// Records that a reader has got a part of this version. `is_complete`: it was the last part.
     pub(super) fn record(
         &mut self,
         reader: &NodeId,
-        (version, is_complete): (u64, bool),
+        version: u64,
+        is_complete: bool,
         interval: Duration,
         now: Timestamp,
     ) {
