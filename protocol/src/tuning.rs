@@ -185,7 +185,7 @@ pub(crate) const PUNCTUAL: Duration = Duration::from_millis(2);
 // Transfers (rules T1 to T7).
 
 /// Bytes of deltas that are planned and encoded at a time, which takes a fraction of a millisecond.
-pub(crate) const SLICE: usize = 64 << 10;
+pub(crate) const BYTES_PER_STEP: usize = 64 << 10;
 
 /// A stream's credit is the bytes of this many round trips. The transport's window doubles in each
 /// round trip at first, so with two or fewer, the credit would set the speed.

@@ -228,7 +228,8 @@ impl Node {
     pub(super) fn serve(
         &mut self,
         context: &Context<'_>,
-        (layout, held): (&Layout, &[Held]),
+        layout: &Layout,
+        held: &[Held],
         conflict: bool,
     ) {
         let Context { origin, header, gossip, .. } = *context;
@@ -247,7 +248,8 @@ impl Node {
         let request = Request {
             reader: reader.clone(),
             target: self.view().reply_to(origin),
-            nonces: (self.own.tokens.issue(origin, self.now), header.nonce),
+            token: self.own.tokens.issue(origin, self.now),
+            nonce: header.nonce,
             part: gossip.part,
             wants: gossip.wants,
             logs,
@@ -264,10 +266,10 @@ impl Node {
     /// Creates some messages for the reader whose turn it is.
     pub(super) fn continue_serving(&mut self) {
         let (view, Machines { source, .. }) = self.split();
-        let Some(slice) = source.poll(view, view.now) else { return };
-        for bytes in slice.messages {
-            self.transmit(Some(&slice.reader), slice.target.clone(), bytes);
+        let Some(outgoing) = source.poll(view, view.now) else { return };
+        for bytes in outgoing.messages {
+            self.transmit(Some(&outgoing.reader), outgoing.target.clone(), bytes);
         }
-        self.report_too_large(slice.too_large);
+        self.report_too_large(outgoing.too_large);
     }
 }

@@ -12,7 +12,7 @@ use crate::id::NodeId;
 use crate::message::{Content, Gossip, Header, Message, Part, SenderEntry};
 use crate::node::{Node, Target};
 use crate::transfers::{LogToSend, PendingLog, Train, TrainBudget};
-use crate::tuning::SLICE;
+use crate::tuning::BYTES_PER_STEP;
 use crate::wire::{EncodeOptions, Version, size};
 
 /// Maximum number of unfinished replies, of which a peer gets one at a time. Further ones end after
@@ -108,7 +108,7 @@ impl Node {
         let overhead = size::message_overhead(&bare);
         let first = size::message_overhead(&header) + have.as_ref().map_or(0, size::digest);
         let least_piece = self.link.preferred_message_len;
-        let piece = budget.min(SLICE.max(least_piece));
+        let piece = budget.min(BYTES_PER_STEP.max(least_piece));
         let mut train_budget =
             TrainBudget { offers, ..TrainBudget::new(self.link, piece, first, overhead) };
         if let Some(limit) = limit {

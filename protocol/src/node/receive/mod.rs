@@ -136,7 +136,7 @@ impl Node {
         match context.kind {
             GossipKind::Request => match (context.annex, &layout) {
                 (Some(Annex::Pull(held)), Some(layout)) => {
-                    self.serve(&context, (layout, held), conflict)
+                    self.serve(&context, layout, held, conflict)
                 }
                 _ => self.reply(&context, layout, heartbeats, conflict),
             },

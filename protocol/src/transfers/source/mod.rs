@@ -1,4 +1,7 @@
 //! The sending side of transfers: whom to serve, and how much (rules T4, T5 and T7).
+//!
+//! A pull that gets one of the [`Slots`] starts a [`Reply`]. Its messages are created only when the
+//! driver asks for them, a few at a time, and the replies to different readers take turns.
 
 mod pins;
 mod reply;
@@ -13,7 +16,7 @@ use crate::path::Target;
 use crate::time::Timestamp;
 use crate::transfers::{LogToSend, PendingLog, Settings};
 use crate::tuning::{
-    LEAST_CREDIT, LONGEST_CREDITED_TRIP, SLICE, STALL, TOTAL_CREDIT, stream_patience,
+    BYTES_PER_STEP, LEAST_CREDIT, LONGEST_CREDITED_TRIP, STALL, TOTAL_CREDIT, stream_patience,
 };
 use crate::wire::Held;
 
@@ -37,8 +40,10 @@ pub(crate) trait Logs<'a>: Copy {
 pub(crate) struct Request {
     pub(crate) reader: NodeId,
     pub(crate) target: Target,
-    /// The token for the reader, and the nonce of its pull.
-    pub(crate) nonces: (u64, u64),
+    /// The token with which the reader can prove its address.
+    pub(crate) token: u64,
+    /// The nonce of the pull.
+    pub(crate) nonce: u64,
     /// Its index is the number of parts that have arrived. Unless it is the last, credit follows.
     pub(crate) part: Part,
     /// Bytes of deltas that the reader accepts.
@@ -54,7 +59,7 @@ pub(crate) struct Request {
 
 /// Some messages for one reader.
 #[derive(Debug)]
-pub(crate) struct Slice {
+pub(crate) struct Outgoing {
     pub(crate) reader: NodeId,
     pub(crate) target: Target,
     pub(crate) messages: Vec<Vec<u8>>,
@@ -69,7 +74,8 @@ pub(crate) struct Source {
     own_id: NodeId,
     slots: Slots,
     hand_outs: HandOuts,
-    /// By reader. They outlast its slot, which a few lost messages can cost it.
+    /// The pinned states of each reader. They outlast its slot, because a few lost messages can cost
+    /// a reader the slot.
     pins: BTreeMap<NodeId, Pins>,
     /// Replies of which not all messages have been created; one per reader.
     replies: VecDeque<Reply>,
@@ -115,7 +121,7 @@ impl Source {
         let mut reply = self.take_reply(&request)?;
         let (reader, part) = (&request.reader, request.part);
         let had_slot = self.slots.is_held_by(reader);
-        let count = request.logs.len();
+        let wanted_count = request.logs.len();
         let cursors = request.logs.into_iter().filter(|(log, _)| {
             let first_reader = self.hand_outs.referral(reader, log.peer.version, now);
             had_slot
@@ -123,7 +129,7 @@ impl Source {
                 || first_reader.is_none_or(|peer| logs.has_left(peer))
         });
         reply.set_logs(cursors.map(|(log, held)| Cursor::new(log, held)).collect());
-        reply.has_more = request.wants_more || reply.logs.len() < count;
+        reply.has_more = request.wants_more || reply.logs.len() < wanted_count;
         let first = reply.logs.iter().find_map(|cursor| logs.still_to_send(&cursor.log));
         let is_stream = !part.last && self.settings.link.paces();
         let is_closed = part.index > 0 && (part.last || first.is_none());
@@ -146,44 +152,45 @@ impl Source {
             self.pins.entry(reader.clone()).or_insert_with(|| Pins::new(now)).update(wanted, now);
         }
         reply.is_stream = is_stream;
-        let most = if is_stream { self.most_credit() } else { self.settings.max_train };
-        reply.window = usize::try_from(request.wants).unwrap_or(usize::MAX).min(most);
-        (reply.target, reply.token, reply.heard_at) = (request.target, request.nonces.0, now);
+        let max_window = if is_stream { self.available_credit() } else { self.settings.max_train };
+        reply.window = usize::try_from(request.wants).unwrap_or(usize::MAX).min(max_window);
+        (reply.target, reply.token, reply.heard_at) = (request.target, request.token, now);
         self.replies.push_back(reply);
         None
     }
 
     /// The stream that a credit continues, or the reply to a new pull, which replaces the last one.
     fn take_reply(&mut self, request: &Request) -> Option<Reply> {
-        let Request { reader, target, nonces, part, is_proven, .. } = request;
+        let Request { reader, target, token, nonce, part, is_proven, .. } = request;
         let known = self.replies.iter().position(|reply| *is_proven && reply.reader == *reader);
         if part.index == 0 {
             known.map(|index| self.replies.remove(index));
-            return Some(Reply::new(reader.clone(), target.clone(), *nonces));
+            return Some(Reply::new(reader.clone(), target.clone(), *token, *nonce));
         }
         let reply =
-            self.replies.get_mut(known?).filter(|it| it.is_stream && it.echo == nonces.1)?;
+            self.replies.get_mut(known?).filter(|reply| reply.is_stream && reply.echo == *nonce)?;
         self.slots.record_sent(reader, reply.confirm(part.index)?);
         self.replies.remove(known?)
     }
 
-    /// A part of what the other streams leave free, so that all together stay within the
-    /// transport's queues.
-    fn most_credit(&self) -> usize {
-        let others: usize = self.replies.iter().map(|it| it.window.max(it.unconfirmed())).sum();
+    /// The largest credit for one stream: a quarter of what the other streams leave free, so that
+    /// all together stay within the transport's queues.
+    fn available_credit(&self) -> usize {
+        let others: usize =
+            self.replies.iter().map(|reply| reply.window.max(reply.unconfirmed())).sum();
         (TOTAL_CREDIT.saturating_sub(others) / 4).max(LEAST_CREDIT).min(self.settings.max_credit())
     }
 
     /// Creates some messages of the reply whose turn it is.
-    pub(crate) fn poll<'a>(&'a mut self, logs: impl Logs<'a>, now: Timestamp) -> Option<Slice> {
+    pub(crate) fn poll<'a>(&'a mut self, logs: impl Logs<'a>, now: Timestamp) -> Option<Outgoing> {
         let Source { settings, slots, hand_outs, pins, replies, .. } = self;
         let (link, pins) = (settings.link, &*pins);
         let mut reply = replies.remove(replies.iter().position(|reply| reply.is_ready(link))?)?;
         let (reader, target) = (reply.reader.clone(), reply.target.clone());
         let (mut messages, mut too_large) = (Vec::new(), Vec::new());
         let (mut len, mut is_over) = (0, false);
-        while !is_over && len < SLICE / 2 && reply.is_ready(link) {
-            let sent = reply.next_message((logs, link), pins.get(&reader), &mut too_large, now);
+        while !is_over && len < BYTES_PER_STEP / 2 && reply.is_ready(link) {
+            let sent = reply.next_message(logs, link, pins.get(&reader), &mut too_large, now);
             if let Some((version, is_complete)) = sent.own {
                 hand_outs.record(&reader, version, is_complete, settings.interval, now);
             }
@@ -198,6 +205,6 @@ impl Source {
         } else if !reply.has_more {
             slots.release(&reader);
         }
-        Some(Slice { reader, target, messages, too_large })
+        Some(Outgoing { reader, target, messages, too_large })
     }
 }

@@ -50,7 +50,7 @@ impl Pin {
             && start.head <= self.state.version()
     }
 
-    /// Whether the reader of this log can as well go on with the newest state.
+    /// Whether the reader can continue with the newest state, and lose nothing that it has.
     fn gives_way_to(&self, log: &LogToSend<'_>) -> bool {
         self.rest_from.is_none()
             && self.fits(log)

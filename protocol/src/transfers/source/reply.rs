@@ -13,7 +13,7 @@ use crate::transfers::source::pins::Pins;
 use crate::transfers::{Logs, PendingLog, Planned};
 use crate::wire::{Annex, EncodeOptions, Held, Piece, Version, size};
 
-/// A stream's credit suffices for at least so many parts, so that it never waits for a single one.
+/// A stream's credit suffices for at least this many parts, so that it never waits for a single one.
 const PARTS_PER_CREDIT: usize = 4;
 
 /// How far a reply has come with one log.
@@ -21,7 +21,7 @@ const PARTS_PER_CREDIT: usize = 4;
 pub(super) struct Cursor {
     pub(super) log: PendingLog,
     cutter: Cutter,
-    /// The number of parts up to the last one that has contained anything of it.
+    /// Once the reader has confirmed this many parts, it has all that was sent of this log.
     parts: u32,
 }
 
@@ -54,7 +54,7 @@ pub(super) struct Reply {
     /// The number of logs at the front that have been sent completely.
     done: usize,
     /// Bytes of deltas of each part that the reader has not confirmed, and their sum.
-    on_their_way: VecDeque<usize>,
+    in_flight: VecDeque<usize>,
     unconfirmed: usize,
     next_part: u32,
 }
@@ -65,13 +65,14 @@ pub(super) struct Sent {
     /// Bytes of its deltas.
     pub(super) len: usize,
     pub(super) is_last: bool,
-    /// The version of this node's own log of which it has a part, and whether that is the last.
+    /// If it has a part of this node's own log: the version of that state, and whether the part
+    /// completes it.
     pub(super) own: Option<(u64, bool)>,
 }
 
 impl Reply {
-    /// A train without logs.
-    pub(super) fn new(reader: NodeId, target: Target, (token, echo): (u64, u64)) -> Reply {
+    /// An empty train, which the caller fills in.
+    pub(super) fn new(reader: NodeId, target: Target, token: u64, echo: u64) -> Reply {
         Reply {
             reader,
             target,
@@ -83,7 +84,7 @@ impl Reply {
             has_more: false,
             logs: Vec::new(),
             done: 0,
-            on_their_way: VecDeque::new(),
+            in_flight: VecDeque::new(),
             unconfirmed: 0,
             next_part: 0,
         }
@@ -96,14 +97,14 @@ impl Reply {
 
     /// The number of parts that the reader has confirmed.
     fn confirmed(&self) -> u32 {
-        self.next_part.wrapping_sub(self.on_their_way.len() as u32)
+        self.next_part.wrapping_sub(self.in_flight.len() as u32)
     }
 
-    /// The reader has so many parts. Returns the bytes that it has not confirmed before, or `None`
-    /// if a later credit has overtaken this one.
+    /// Records that the first `parts` parts have arrived. Returns the newly confirmed bytes, or
+    /// `None` if a later credit has overtaken this one.
     pub(super) fn confirm(&mut self, parts: u32) -> Option<usize> {
-        let count = (parts.checked_sub(self.confirmed())? as usize).min(self.on_their_way.len());
-        let bytes = self.on_their_way.drain(..count).sum();
+        let count = (parts.checked_sub(self.confirmed())? as usize).min(self.in_flight.len());
+        let bytes = self.in_flight.drain(..count).sum();
         debug_assert!(bytes <= self.unconfirmed, "bytes confirmed twice");
         self.unconfirmed -= bytes;
         Some(bytes)
@@ -114,7 +115,8 @@ impl Reply {
     pub(super) fn set_logs(&mut self, mut logs: Vec<Cursor>) {
         let confirmed = self.confirmed();
         let under_way = self.logs.drain(..).filter(|cursor| cursor.parts > confirmed);
-        let mut under_way: BTreeMap<_, _> = under_way.map(|it| (it.owner(), it)).collect();
+        let mut under_way: BTreeMap<_, _> =
+            under_way.map(|cursor| (cursor.owner(), cursor)).collect();
         for new in &mut logs {
             if let Some(cursor) = under_way.remove(&new.owner()) {
                 *new = cursor;
@@ -137,7 +139,8 @@ impl Reply {
     /// Creates the next message. Entries that fit into none are added to `too_large`.
     pub(super) fn next_message<'a>(
         &mut self,
-        (logs, link): (impl Logs<'a>, LinkLimits),
+        logs: impl Logs<'a>,
+        link: LinkLimits,
         pins: Option<&'a Pins>,
         too_large: &mut Vec<(NodeId, u64)>,
         now: Timestamp,
@@ -145,9 +148,9 @@ impl Reply {
         let header = logs.header(self.token, self.echo);
         let overhead = size::message_overhead(&header);
         let usual = link.preferred_message_len.saturating_sub(overhead).min(self.part_len());
-        let most = link.max_message_len.saturating_sub(overhead);
+        let max = link.max_message_len.saturating_sub(overhead);
         let left = usual.min(self.window.saturating_sub(self.unconfirmed));
-        let mut room = Room { left, usual, max: most };
+        let mut room = Room { left, usual, max };
         let (mut give, mut piece, mut is_last) = (Vec::new(), None::<Piece>, true);
         let (mut len, mut own) = (0, None);
         while let Some(cursor) = self.logs.get_mut(self.done) {
@@ -160,11 +163,11 @@ impl Reply {
                 (log.copy, log.credential) = (&pin.state, pin.credential.as_deref());
             }
             match cursor.cutter.plan(&mut log, room, now) {
-                (Planned::Part { delta, len: more }, cut) => {
+                (Planned::Part { delta, len: delta_len }, cut) => {
                     give.push(delta);
-                    (piece, len) = (cut, len + more);
+                    (piece, len) = (cut, len + delta_len);
                     // A piece ends its message.
-                    room.left = if cut.is_some() { 0 } else { room.left - more };
+                    room.left = if cut.is_some() { 0 } else { room.left - delta_len };
                     (cursor.log.peer, cursor.parts) = (log.peer, self.next_part.wrapping_add(1));
                     let is_complete = !log.peer.is_behind(log.copy);
                     if **log.node_id == *header.sender.node_id {
@@ -175,7 +178,7 @@ impl Reply {
                         continue;
                     }
                 }
-                (Planned::TooSmall { needed, version }, _) if needed > most => {
+                (Planned::TooSmall { needed, version }, _) if needed > max => {
                     too_large.push((cursor.log.node_id.clone(), version));
                 }
                 (Planned::TooSmall { needed, .. }, _) if give.is_empty() => {
@@ -192,7 +195,7 @@ impl Reply {
             self.done += 1;
         }
         self.has_more |= is_last && self.done < self.logs.len();
-        self.on_their_way.push_back(len);
+        self.in_flight.push_back(len);
         self.unconfirmed += len;
         let gossip = Gossip { give, ..Gossip::default() };
         let bytes = self.encode(header, gossip, is_last, piece.map(Annex::Piece));
