@@ -151,7 +151,6 @@ impl<'a> LogToSend<'a> {
         let head = self.copy.head();
         let known = self.peer.progress.map_or(self.peer.version, |progress| progress.head);
         let credential = self.credential.filter(|_| known < head.credential_version);
-        let owner = (&**self.node_id, &self.incarnation);
         let delta = LogDelta {
             node_id: Cow::Borrowed(self.node_id),
             incarnation: self.incarnation,
@@ -164,7 +163,8 @@ impl<'a> LogToSend<'a> {
             kept: Vec::new(),
             entries: Vec::new(),
         };
-        (delta, size::delta_header(owner, (self.heartbeat, self.age), head, credential))
+        let len = size::delta_header(&delta);
+        (delta, len)
     }
 
     /// Whether the peer lacks more than gossip carries.

@@ -1,4 +1,7 @@
-//! The annex: what wire version 2 appends to the gossip messages of a transfer.
+//! The annex: extra fields that wire version 2 appends to a gossip message during a transfer.
+//!
+//! An annex marks a request as a pull, marks the last value of a reply as a piece of a longer one,
+//! or says that the source is busy.
 
 use std::ops::Range;
 
@@ -15,6 +18,11 @@ const PULL: u8 = 1;
 const PIECE: u8 = 2;
 const BUSY: u8 = 3;
 
+/// Minimum encoded length of a [`Held`]: a version and two counts.
+const MIN_HELD_LEN: usize = 3;
+/// Minimum encoded length of a range: two numbers.
+const MIN_RANGE_LEN: usize = 2;
+
 /// What a message means for a transfer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -23,11 +31,11 @@ pub(crate) enum Annex {
     Pull(Vec<Held>),
     /// The last delta of the reply has one entry, whose value is a piece of the real one.
     Piece(Piece),
-    /// The responder has the logs, but serves others now.
+    /// The responder has the logs, but is serving other readers.
     Busy,
 }
 
-/// The place of a piece in its value.
+/// Where a piece belongs in its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Piece {
     pub(crate) offset: usize,
@@ -36,11 +44,12 @@ pub(crate) struct Piece {
 }
 
 impl Piece {
-    /// The longest encoding of its annex.
+    /// Maximum encoded length of an [`Annex::Piece`]: a tag, and two varints of 32 bits.
     pub(crate) const MAX_LEN: usize = 11;
 }
 
-/// What the sender of a pull has of a log, beyond what its digest says.
+/// What the sender of a pull already holds of a log, beyond what its digest says. The source skips
+/// it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Held {
     /// The version of the owner's newest credential.
@@ -85,9 +94,9 @@ pub(super) fn encode(annex: &Annex, out: &mut Vec<u8>) {
 
 pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Annex, DecodeError> {
     match reader.take()? {
-        PULL => Ok(Annex::Pull(reader.list(3, decode_held)?)),
+        PULL => Ok(Annex::Pull(reader.list(MIN_HELD_LEN, decode_held)?)),
         PIECE => {
-            let Range { start: offset, end: total } = decode_bytes(reader)?;
+            let Range { start: offset, end: total } = decode_byte_range(reader)?;
             Ok(Annex::Piece(Piece { offset, total }))
         }
         BUSY => Ok(Annex::Busy),
@@ -102,7 +111,7 @@ fn decode_held(reader: &mut Reader<'_>) -> Result<Held, DecodeError> {
         Ok((from, strictly_above(from, reader.take()?)?))
     })?;
     let pieces =
-        decode_ranges(reader, |reader| Ok((bounded(reader.take()?)?, decode_bytes(reader)?)))?;
+        decode_ranges(reader, |reader| Ok((bounded(reader.take()?)?, decode_byte_range(reader)?)))?;
     Ok(Held { credential_version, early, pieces })
 }
 
@@ -114,10 +123,10 @@ fn decode_ranges<'a, T>(
     if count > MAX_HELD as u64 {
         return Err(DecodeError::Malformed("more than 16 ranges"));
     }
-    reader.items(count, 2, element)
+    reader.items(count, MIN_RANGE_LEN, element)
 }
 
-fn decode_bytes(reader: &mut Reader<'_>) -> Result<Range<usize>, DecodeError> {
+fn decode_byte_range(reader: &mut Reader<'_>) -> Result<Range<usize>, DecodeError> {
     let (start, end): (u32, u32) = reader.take()?;
     if start >= end {
         return Err(DecodeError::Malformed("an empty range of bytes"));

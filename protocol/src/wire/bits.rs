@@ -6,9 +6,10 @@ use crate::digest::{Cell, HEARTBEAT_WRAP, MAX_CELL_AGE};
 use crate::error::DecodeError;
 use crate::wire::codec::{MAX_ELEMENTS, Reader, Writer};
 
-/// Ages up to this code take one digit of four bits. Greater ones take [`LONG`] and a second digit.
+/// An age code up to this value takes one digit of four bits. A higher code takes two digits:
+/// [`LONG_AGE`], and then the code minus [`LONG_AGE`].
 const MAX_SHORT_AGE: u8 = 13;
-const LONG: u8 = 14;
+const LONG_AGE: u8 = 14;
 const NOT_ALIVE: u8 = 15;
 
 const DIGIT_BITS: usize = 4;
@@ -28,15 +29,15 @@ pub(super) fn cell_bits(cell: &Cell) -> usize {
 /// Appends cells, padded with zeros to a whole byte.
 pub(super) fn encode_cells(cells: impl Iterator<Item = Cell>, writer: &mut Writer<'_>) {
     // Holds at most 7 bits of an incomplete byte, plus those of a cell.
-    let mut waiting = 0_u32;
+    let mut buffer = 0_u32;
     let mut count = 0_usize;
     let mut put = |bits: u8, len: usize| {
-        waiting |= u32::from(bits).wrapping_shl(u32::try_from(count).unwrap_or(0));
+        buffer |= u32::from(bits).wrapping_shl(u32::try_from(count).unwrap_or(0));
         count = count.saturating_add(len);
         while count >= 8 {
-            let [low, ..] = waiting.to_le_bytes();
+            let [low, ..] = buffer.to_le_bytes();
             writer.put_bytes(&[low]);
-            waiting >>= 8;
+            buffer >>= 8;
             count = count.saturating_sub(8);
         }
     };
@@ -47,38 +48,38 @@ pub(super) fn encode_cells(cells: impl Iterator<Item = Cell>, writer: &mut Write
                 put(heartbeat % HEARTBEAT_WRAP, HEARTBEAT_BITS);
             }
             Cell::Live { heartbeat, age } => {
-                put(LONG, DIGIT_BITS);
-                put(age.min(MAX_CELL_AGE).saturating_sub(LONG), DIGIT_BITS);
+                put(LONG_AGE, DIGIT_BITS);
+                put(age.min(MAX_CELL_AGE).saturating_sub(LONG_AGE), DIGIT_BITS);
                 put(heartbeat % HEARTBEAT_WRAP, HEARTBEAT_BITS);
             }
             Cell::NotAlive => put(NOT_ALIVE, DIGIT_BITS),
         }
     }
     if count > 0 {
-        let [low, ..] = waiting.to_le_bytes();
+        let [low, ..] = buffer.to_le_bytes();
         writer.put_bytes(&[low]);
     }
 }
 
-/// Reads this many cells.
+/// Reads `count` cells.
 pub(super) fn decode_cells(
     count: usize,
     reader: &mut Reader<'_>,
 ) -> Result<Vec<Cell>, DecodeError> {
-    check_count(count, reader)?;
+    check_cell_count(count, reader)?;
     let mut cells = Vec::with_capacity(count);
-    let mut waiting = 0_u32;
-    let mut ready = 0_usize;
+    let mut buffer = 0_u32;
+    let mut buffered = 0_usize;
     let mut take = |len: usize| {
-        if ready < len {
+        if buffered < len {
             let [byte] = *reader.array()?;
-            waiting |= u32::from(byte).wrapping_shl(u32::try_from(ready).unwrap_or(0));
-            ready = ready.saturating_add(8);
+            buffer |= u32::from(byte).wrapping_shl(u32::try_from(buffered).unwrap_or(0));
+            buffered = buffered.saturating_add(8);
         }
         let shift = u32::try_from(len).unwrap_or(0);
-        let [taken, ..] = (waiting & !u32::MAX.wrapping_shl(shift)).to_le_bytes();
-        waiting = waiting.wrapping_shr(shift);
-        ready = ready.saturating_sub(len);
+        let [taken, ..] = (buffer & !u32::MAX.wrapping_shl(shift)).to_le_bytes();
+        buffer = buffer.wrapping_shr(shift);
+        buffered = buffered.saturating_sub(len);
         Ok(taken)
     };
     for _ in 0..count {
@@ -87,16 +88,16 @@ pub(super) fn decode_cells(
                 cells.push(Cell::NotAlive);
                 continue;
             }
-            LONG => take(DIGIT_BITS)?.saturating_add(LONG),
+            LONG_AGE => take(DIGIT_BITS)?.saturating_add(LONG_AGE),
             age => age,
         };
         cells.push(Cell::Live { heartbeat: take(HEARTBEAT_BITS)?, age });
     }
-    if waiting == 0 { Ok(cells) } else { Err(padding()) }
+    if buffer == 0 { Ok(cells) } else { Err(padding_error()) }
 }
 
-/// Whether there can be this many cells in the rest of a message.
-fn check_count(count: usize, reader: &Reader<'_>) -> Result<(), DecodeError> {
+/// Checks that the rest of the message is long enough for `count` cells, before they are allocated.
+fn check_cell_count(count: usize, reader: &Reader<'_>) -> Result<(), DecodeError> {
     if count.saturating_mul(DIGIT_BITS).div_ceil(8) > reader.rest().len() {
         return Err(DecodeError::Truncated);
     }
@@ -118,8 +119,9 @@ pub(super) fn encode_bitmap(count: usize, set: impl Iterator<Item = u32>, writer
     writer.put_bytes(&bytes);
 }
 
-/// Returns the positions whose bit is 1, ascending. Each must be followed by a cell: without that,
-/// a short message could make us allocate a lot of memory for positions.
+/// Returns the positions whose bit is 1, ascending. The message must have room for one cell per
+/// position. Otherwise a short message could make the decoder allocate a lot of memory for
+/// positions.
 pub(super) fn decode_bitmap(
     count: usize,
     reader: &mut Reader<'_>,
@@ -127,7 +129,7 @@ pub(super) fn decode_bitmap(
     let bytes = reader.bytes(count.div_ceil(8))?;
     let ones: usize =
         bytes.iter().map(|byte| usize::try_from(byte.count_ones()).unwrap_or(8)).sum();
-    check_count(ones, reader)?;
+    check_cell_count(ones, reader)?;
     let mut set = Vec::with_capacity(ones);
     for (index, byte) in (0_u32..).zip(bytes) {
         for bit in (0..8_u32).filter(|bit| byte >> bit & 1 == 1) {
@@ -135,9 +137,9 @@ pub(super) fn decode_bitmap(
         }
     }
     let within = |last: &u32| usize::try_from(*last).is_ok_and(|last| last < count);
-    if set.last().is_none_or(within) { Ok(set) } else { Err(padding()) }
+    if set.last().is_none_or(within) { Ok(set) } else { Err(padding_error()) }
 }
 
-fn padding() -> DecodeError {
+fn padding_error() -> DecodeError {
     DecodeError::Malformed("extra bits at the end")
 }

@@ -19,7 +19,7 @@ pub(crate) fn deserialize<'de, T: TryFrom<Vec<u8>>, D: Deserializer<'de>>(
     Hex::deserialize(deserializer)?.convert()
 }
 
-/// The same for optional bytes.
+/// Serializes an optional byte string in the same way.
 pub(crate) mod option {
     use super::*;
 

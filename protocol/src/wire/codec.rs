@@ -1,5 +1,5 @@
-//! Reads and writes postcard values one after the other. Also incarnations, ages and intervals,
-//! which occur in all parts of a message.
+//! Reads and writes postcard values one after the other. Also encodes incarnations, ages and
+//! intervals, which occur in all parts of a message.
 //!
 //! Lists are read element by element. As a serde sequence, a list would be collected twice, and its
 //! count would be trusted for the allocation.
@@ -26,12 +26,12 @@ pub(super) const MAX_ELEMENTS: usize = MAX_PACKED_LEN;
 pub(super) struct Reader<'a> {
     rest: &'a [u8],
     /// How many list elements may follow.
-    elements: usize,
+    elements_left: usize,
 }
 
 impl<'a> Reader<'a> {
     pub(super) fn new(bytes: &'a [u8]) -> Reader<'a> {
-        Reader { rest: bytes, elements: MAX_ELEMENTS }
+        Reader { rest: bytes, elements_left: MAX_ELEMENTS }
     }
 
     /// Reads the next value. Its strings are borrowed.
@@ -59,13 +59,13 @@ impl<'a> Reader<'a> {
         min_len: usize,
         mut element: impl FnMut(&mut Reader<'a>) -> Result<T, DecodeError>,
     ) -> Result<Vec<T>, DecodeError> {
-        let most = self.rest.len().checked_div(min_len).unwrap_or(0);
+        let max_count = self.rest.len().checked_div(min_len).unwrap_or(0);
         let count = usize::try_from(declared).unwrap_or(usize::MAX);
-        if count > most {
+        if count > max_count {
             return Err(DecodeError::Truncated);
         }
-        self.elements = self
-            .elements
+        self.elements_left = self
+            .elements_left
             .checked_sub(count)
             .ok_or(DecodeError::Malformed("more than 65,536 list elements"))?;
         let mut list = Vec::with_capacity(count);
@@ -125,7 +125,7 @@ pub(super) fn bounded(value: u64) -> Result<u64, DecodeError> {
     }
 }
 
-/// The version `difference` above another one.
+/// Adds a decoded `difference` to the version `base`, and checks the sum against the maximum.
 pub(super) fn above(base: u64, difference: u64) -> Result<u64, DecodeError> {
     // A sum that overflows exceeds the maximum anyway.
     bounded(base.saturating_add(difference))
@@ -184,7 +184,7 @@ impl<'o> Writer<'o> {
     }
 }
 
-/// A growing vector, for postcard.
+/// Lets postcard append to an existing vector.
 struct Sink<'o>(&'o mut Vec<u8>);
 
 impl postcard::ser_flavors::Flavor for Sink<'_> {
@@ -265,28 +265,28 @@ impl AgeUnit {
 
     /// The greatest age: the number of whole units in 2^64 microseconds. Encoder and decoder use
     /// the same limit, so that relays do not round an age again.
-    fn most(self) -> u64 {
-        // One less than the maximum, for `encode_known`.
+    fn max_units(self) -> u64 {
+        // Leaves room for the 1 that `encode_optional` adds.
         (u64::MAX / self.micros).min(u64::MAX - 1)
     }
 
-    /// Encodes an age.
+    /// Encodes an age, rounded to the nearest unit.
     pub(super) fn encode(self, age: Duration) -> u64 {
         let unit = NonZeroU128::from(self.micros).saturating_mul(NANOS_PER_MICRO);
         let rounded = age.as_nanos().saturating_add(unit.get() / 2) / unit;
-        u64::try_from(rounded).unwrap_or(u64::MAX).min(self.most())
+        u64::try_from(rounded).unwrap_or(u64::MAX).min(self.max_units())
     }
 
     pub(super) fn decode(self, tenths: u64) -> Duration {
-        Duration::from_micros(tenths.min(self.most()).saturating_mul(self.micros.get()))
+        Duration::from_micros(tenths.min(self.max_units()).saturating_mul(self.micros.get()))
     }
 
-    /// Encodes an age that may be unknown.
-    pub(super) fn encode_known(self, age: Option<Duration>) -> u64 {
+    /// Encodes an unknown age as 0, and a known one as its units plus 1.
+    pub(super) fn encode_optional(self, age: Option<Duration>) -> u64 {
         age.map_or(0, |age| self.encode(age).saturating_add(1))
     }
 
-    pub(super) fn decode_known(self, value: u64) -> Option<Duration> {
+    pub(super) fn decode_optional(self, value: u64) -> Option<Duration> {
         value.checked_sub(1).map(|tenths| self.decode(tenths))
     }
 }

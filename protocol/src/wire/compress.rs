@@ -17,7 +17,8 @@ const MIN_BODY_LEN: usize = 256;
 /// let small messages claim a lot of memory.
 const MAX_RATIO: usize = 16;
 
-/// Of a long body, a sample of this length is compressed first.
+/// Before a long body is compressed, a sample of this length shows whether that is worth the CPU
+/// time.
 const SAMPLE_LEN: usize = 4 << 10;
 
 /// Whether a long body is worth compressing. If its values are random, encrypted or already
@@ -26,14 +27,15 @@ fn seems_compressible(body: &[u8]) -> bool {
     if body.len() <= SAMPLE_LEN.saturating_mul(2) {
         return true;
     }
-    // From the middle.
+    // The sample comes from the middle of the body, and must shrink by an eighth.
     let start = body.len().saturating_sub(SAMPLE_LEN) / 2;
     let sample = body.get(start..start.saturating_add(SAMPLE_LEN)).unwrap_or(body);
     block::compress(sample).len() < SAMPLE_LEN - SAMPLE_LEN / 8
 }
 
-/// The message with a compressed body, if that is shorter and within the ratio.
-pub(super) fn shorten(envelope: Envelope, plain: &[u8]) -> Option<Vec<u8>> {
+/// Compresses the body of the message `plain`. `None` if the result is no shorter, or if it would
+/// expand by more than [`MAX_RATIO`], which readers reject.
+pub(super) fn compress_message(envelope: Envelope, plain: &[u8]) -> Option<Vec<u8>> {
     let body = plain.get(ENVELOPE_LEN..)?;
     if body.len() < MIN_BODY_LEN || !seems_compressible(body) {
         return None;
@@ -51,7 +53,7 @@ pub(super) fn shorten(envelope: Envelope, plain: &[u8]) -> Option<Vec<u8>> {
 
 /// Decompresses a body. The length is checked before anything is allocated, and the decompressor
 /// cannot write beyond it.
-pub(super) fn expand(
+pub(super) fn decompress_body(
     body: &[u8],
     message_len: usize,
     limit: usize,

@@ -20,7 +20,7 @@ const HASHES: u8 = 2;
 const AS_REQUESTED_SAME_SET: u8 = 3;
 const AS_REQUESTED_OTHER_SET: u8 = 4;
 const UNKNOWN_SET: u8 = 5;
-const NO_SCOPE: u8 = 6;
+const INVALID_SCOPE: u8 = 6;
 
 const NEWER: u8 = 1;
 const LISTED: u8 = 2;
@@ -54,23 +54,23 @@ struct WireProgress {
     early: Option<(u64, u64)>,
 }
 
-/// Whether the digest has exactly the fields that its scope requires for each of its members. Their
-/// numbers are not encoded, so a reader would misread any other digest.
-fn is_sound(digest: &Digest<'_>) -> bool {
+/// Whether the digest has exactly the fields that its scope requires for each of its members. The
+/// encoding omits the lengths of these lists, so a reader would misread any other digest.
+fn is_encodable(digest: &Digest<'_>) -> bool {
     let Digest { scope, heartbeats, versions } = digest;
     let count = if scope.is_complete() { scope.count() } else { 0 };
     heartbeats.cells.len() == count
         && versions.hashes.len() == count.div_ceil(BUCKET)
         && (!scope.is_complete() || heartbeats.newer.is_empty() && heartbeats.listed.is_empty())
-        // The count of a reply is only a number, and must not make the writer allocate without bound.
+        // A reply can state any count, and the writer allocates a bitmap of that size.
         && (heartbeats.newer.is_empty() || scope.count().div_ceil(8) <= MAX_PACKED_LEN)
         && (heartbeats.not_alive == 0 || heartbeats.cells.contains(&Cell::NotAlive))
 }
 
 pub(super) fn encode(digest: &Digest<'_>, unit: AgeUnit, writer: &mut Writer<'_>) {
-    if !is_sound(digest) {
+    if !is_encodable(digest) {
         // An invalid scope, which readers reject.
-        return writer.put(&NO_SCOPE);
+        return writer.put(&INVALID_SCOPE);
     }
     encode_scope(&digest.scope, writer);
     if digest.scope == Scope::UnknownSet {
@@ -102,10 +102,10 @@ pub(super) fn encode(digest: &Digest<'_>, unit: AgeUnit, writer: &mut Writer<'_>
     if !heartbeats.listed.is_empty() {
         encode_positions(
             &heartbeats.listed,
-            |it| it.position,
+            |heartbeat| heartbeat.position,
             writer,
-            |it, writer| {
-                encode_heartbeat(it, unit, writer);
+            |heartbeat, writer| {
+                encode_heartbeat(heartbeat, unit, writer);
             },
         );
     }
@@ -132,7 +132,7 @@ pub(super) fn decode<'a>(
     known_flags(present, NEWER | LISTED | VERSIONS | ALL_VERSIONS)?;
     let mut heartbeats = Heartbeats::default();
     if present & NEWER != 0 {
-        let positions = filled(bits::decode_bitmap(count, reader)?)?;
+        let positions = non_empty(bits::decode_bitmap(count, reader)?)?;
         let cells = bits::decode_cells(positions.len(), reader)?;
         if cells.contains(&Cell::NotAlive) {
             return Err(DecodeError::Malformed("a later heartbeat without a value"));
@@ -141,17 +141,17 @@ pub(super) fn decode<'a>(
     }
     if present & LISTED != 0 {
         heartbeats.listed =
-            filled(decode_positions(count, MIN_HEARTBEAT_LEN, reader, |position, reader| {
+            non_empty(decode_positions(count, MIN_HEARTBEAT_LEN, reader, |position, reader| {
                 decode_heartbeat(position, unit, reader)
             })?)?;
     }
     let listed = match present & (VERSIONS | ALL_VERSIONS) {
         0 => Vec::new(),
-        VERSIONS => filled(decode_versions(count, reader)?)?,
+        VERSIONS => non_empty(decode_versions(count, reader)?)?,
         ALL_VERSIONS => {
             let mut next = 0_u32..;
             let declared = u64::try_from(count).unwrap_or(u64::MAX);
-            filled(reader.items(declared, MIN_STATE_LEN, |reader| {
+            non_empty(reader.items(declared, MIN_STATE_LEN, |reader| {
                 decode_state(next.next().unwrap_or(u32::MAX), reader)
             })?)?
         }
@@ -245,8 +245,9 @@ fn decode_hashes(reader: &mut Reader<'_>) -> Result<Vec<u32>, DecodeError> {
     reader.list(size_of::<u32>(), |reader| Ok(u32::from_le_bytes(*reader.array()?)))
 }
 
-fn encode_heartbeat(it: &Heartbeat, unit: AgeUnit, writer: &mut Writer<'_>) {
-    writer.put(&WireHeartbeat { heartbeat: it.heartbeat, age: unit.encode_known(it.age) });
+fn encode_heartbeat(listed: &Heartbeat, unit: AgeUnit, writer: &mut Writer<'_>) {
+    writer
+        .put(&WireHeartbeat { heartbeat: listed.heartbeat, age: unit.encode_optional(listed.age) });
 }
 
 fn decode_heartbeat(
@@ -256,11 +257,11 @@ fn decode_heartbeat(
 ) -> Result<Heartbeat, DecodeError> {
     let wire: WireHeartbeat = reader.take()?;
     let heartbeat = bounded(wire.heartbeat)?;
-    Ok(Heartbeat { position, heartbeat, age: unit.decode_known(wire.age) })
+    Ok(Heartbeat { position, heartbeat, age: unit.decode_optional(wire.age) })
 }
 
 fn encode_versions(states: &[LogState], writer: &mut Writer<'_>) {
-    encode_positions(states, |it| it.position, writer, encode_state);
+    encode_positions(states, |state| state.position, writer, encode_state);
 }
 
 fn decode_versions(count: usize, reader: &mut Reader<'_>) -> Result<Vec<LogState>, DecodeError> {
@@ -292,8 +293,9 @@ fn decode_state(position: u32, reader: &mut Reader<'_>) -> Result<LogState, Deco
     Ok(LogState { position, version, progress })
 }
 
-/// Rejects an empty list that was announced, so that each message has only one encoding.
-fn filled<T>(list: Vec<T>) -> Result<Vec<T>, DecodeError> {
+/// Rejects a list that the flags announce but that is empty, so that each message has only one
+/// encoding.
+fn non_empty<T>(list: Vec<T>) -> Result<Vec<T>, DecodeError> {
     if list.is_empty() { Err(DecodeError::Malformed("an empty list")) } else { Ok(list) }
 }
 
@@ -307,11 +309,11 @@ fn encode_positions<T>(
 ) {
     writer.put_len(list.len());
     let mut next = 0_u32;
-    for it in list {
-        let position = position(it);
+    for item in list {
+        let position = position(item);
         writer.put(&position.wrapping_sub(next));
         next = position.wrapping_add(1);
-        element(it, writer);
+        element(item, writer);
     }
 }
 
@@ -327,7 +329,7 @@ fn decode_positions<T>(
     reader.list(min_len.saturating_add(1), |reader| {
         let position = next.checked_add(reader.take()?);
         let position = position
-            .filter(|it| usize::try_from(*it).is_ok_and(|it| it < count))
+            .filter(|position| usize::try_from(*position).is_ok_and(|index| index < count))
             .ok_or(DecodeError::Malformed("a position is out of range"))?;
         next = position.saturating_add(1);
         element(position, reader)

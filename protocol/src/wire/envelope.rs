@@ -134,7 +134,8 @@ impl Envelope {
         out.extend(self.echo.to_le_bytes());
     }
 
-    /// Checks the envelope, and returns the kind and how to read the body; `None` if there is none.
+    /// Checks the envelope against the versions that this node `reads`. Returns the kind, and the
+    /// wire version of the body; `None` if the kind has no body.
     pub(super) fn check(
         &self,
         reads: VersionRange,
@@ -171,8 +172,8 @@ impl Envelope {
 
 /// A message with its envelope read and its body decompressed.
 ///
-/// What [`Frame::packet`] and [`Frame::message`] return borrows its strings from the frame. So keep
-/// the frame as long as that. In return, decoding allocates nothing per node id.
+/// What [`Frame::packet`] and [`Frame::message`] return borrows its strings from the frame. So the
+/// frame must outlive the result. In return, decoding allocates nothing per node id.
 ///
 /// ```
 /// # use chitchat_protocol::message::Message;
@@ -215,7 +216,7 @@ impl<'a> Frame<'a> {
         }
         let limit = limits.max_decompressed_len;
         let body = if envelope.flags & COMPRESSED != 0 {
-            Cow::Owned(compress::expand(body, bytes.len(), limit)?)
+            Cow::Owned(compress::decompress_body(body, bytes.len(), limit)?)
         } else if body.len() > limit {
             return Err(DecodeError::TooLarge { len: body.len(), limit });
         } else {
@@ -224,7 +225,7 @@ impl<'a> Frame<'a> {
         Ok(Frame { envelope, kind, codec, versions, body })
     }
 
-    /// Decodes the body, and omits nothing.
+    /// Decodes the whole body, including the parts that belong to a transfer.
     ///
     /// # Errors
     ///
@@ -244,7 +245,8 @@ impl<'a> Frame<'a> {
         Ok(Packet { version, compressed: flags & COMPRESSED != 0, body, annex })
     }
 
-    /// Decodes the body without what belongs to a transfer, as [`Message::decode`] does.
+    /// Decodes the body, but omits the annex and any piece of a long value, as [`Message::decode`]
+    /// does.
     ///
     /// # Errors
     ///
@@ -326,7 +328,7 @@ pub fn encode_unsupported(cluster_id_hash: u64, echo: u64) -> Vec<u8> {
     unsupported(VersionRange::BUILD, cluster_id_hash, echo)
 }
 
-/// The same, from a node that reads these versions.
+/// Like [`encode_unsupported`], for a node that reads only `versions`.
 pub(crate) fn unsupported(versions: VersionRange, cluster_id_hash: u64, echo: u64) -> Vec<u8> {
     let body = Body::Unsupported { cluster_id_hash, nonce: 0, echo, versions };
     Packet { version: versions.oldest(), compressed: false, body, annex: None }.encode()

@@ -132,7 +132,7 @@ fn encode(delta: &LogDelta<'_>, unit: AgeUnit, writer: &mut Writer<'_>) {
         node_id: &delta.node_id,
         incarnation: delta.incarnation.into(),
         heartbeat: delta.heartbeat,
-        age: unit.encode_known(delta.age),
+        age: unit.encode_optional(delta.age),
     });
     encode_head(&delta.head, writer);
     let flags = flags(&[(CREDENTIAL, delta.credential.is_some()), (KEPT, !delta.kept.is_empty())]);
@@ -187,7 +187,7 @@ fn decode<'a>(unit: AgeUnit, reader: &mut Reader<'a>) -> Result<LogDelta<'a>, De
         node_id: Cow::Borrowed(node_id(wire.node_id)?),
         incarnation: wire.incarnation.decode()?,
         heartbeat: bounded(wire.heartbeat)?,
-        age: unit.decode_known(wire.age),
+        age: unit.decode_optional(wire.age),
         credential,
         head,
         from,

@@ -66,11 +66,15 @@ impl Message<'_> {
 
     /// Encodes the message. See [`Message::encode`].
     pub fn encode_with(&self, options: &EncodeOptions) -> Vec<u8> {
-        self.encode_annexed(None, options)
+        self.encode_with_annex(None, options)
     }
 
     /// Encodes the message with an annex, if the wire version has one.
-    pub(crate) fn encode_annexed(&self, annex: Option<&Annex>, options: &EncodeOptions) -> Vec<u8> {
+    pub(crate) fn encode_with_annex(
+        &self,
+        annex: Option<&Annex>,
+        options: &EncodeOptions,
+    ) -> Vec<u8> {
         let envelope = Envelope::new(Kind::of(&self.content), options.version, &self.header);
         let mut out = Vec::with_capacity(INITIAL_CAPACITY + self.deltas_len());
         envelope.write(&mut out);
@@ -79,7 +83,7 @@ impl Message<'_> {
             annex::encode(annex, &mut out);
         }
         if options.compress
-            && let Some(shorter) = compress::shorten(envelope, &out)
+            && let Some(shorter) = compress::compress_message(envelope, &out)
         {
             return shorter;
         }
@@ -95,9 +99,9 @@ impl Message<'_> {
         }
     }
 
-    /// Decodes a message without what belongs to a transfer: it omits the annex of wire version 2,
-    /// and a delta with a piece of a long value. To pass messages on, use [`Packet`](super::Packet),
-    /// or no long value arrives.
+    /// Decodes a message, but omits the annex of wire version 2, and any delta that holds a piece
+    /// of a long value. To relay messages, use [`Packet`](super::Packet) instead: otherwise long
+    /// values never arrive.
     ///
     /// This copies the strings. [`Frame`] avoids the copies.
     ///
@@ -118,7 +122,7 @@ impl Message<'_> {
 // Flags of a gossip message.
 const REPLY: u8 = 1;
 /// Further parts follow.
-const FOLLOWED: u8 = 2;
+const NOT_LAST: u8 = 2;
 const MORE: u8 = 4;
 /// The part has an index, so it is not the first.
 const INDEX: u8 = 8;
@@ -144,7 +148,7 @@ fn encode(message: &Message<'_>, out: &mut Vec<u8>) {
             let Gossip { is_reply, part, have, give, wants } = gossip;
             writer.put(&flags(&[
                 (REPLY, *is_reply),
-                (FOLLOWED, !part.last),
+                (NOT_LAST, !part.last),
                 (MORE, part.more),
                 (INDEX, part.index != 0),
                 (WANTS, *wants != 0),
@@ -167,14 +171,15 @@ fn encode(message: &Message<'_>, out: &mut Vec<u8>) {
     }
 }
 
-/// Rejects a message that no node would write: it is longer than [`MAX_PACKED_LEN`], and not because
-/// of a long value. It could keep the recipient busy for seconds.
+/// Rejects a message that no honest node writes, because it could keep the recipient busy for
+/// seconds: one that exceeds [`MAX_PACKED_LEN`] even without its values, or lists too many kept
+/// versions.
 fn check_len(len: usize, give: &[LogDelta<'_>]) -> Result<(), DecodeError> {
-    let values = give.iter().flat_map(|it| &it.entries).map(|entry| entry.op.payload_len());
+    let values = give.iter().flat_map(|delta| &delta.entries).map(|entry| entry.op.payload_len());
     if len.saturating_sub(values.sum()) > MAX_PACKED_LEN {
         return Err(DecodeError::Malformed("more than 64 KiB besides values"));
     }
-    let kept: usize = give.iter().map(|it| it.kept.len()).sum();
+    let kept: usize = give.iter().map(|delta| delta.kept.len()).sum();
     if kept > MAX_PACKED_LEN / size::KEPT_VERSION {
         return Err(DecodeError::Malformed("more than 16,384 kept versions"));
     }
@@ -201,10 +206,10 @@ pub(super) fn decode<'a>(
         },
         Kind::Gossip => {
             let present: u8 = reader.take()?;
-            known_flags(present, REPLY | FOLLOWED | MORE | INDEX | WANTS | HAVE | GIVE)?;
+            known_flags(present, REPLY | NOT_LAST | MORE | INDEX | WANTS | HAVE | GIVE)?;
             let has = |flag| present & flag != 0;
             let index = if has(INDEX) { reader.take()? } else { 0 };
-            let part = Part { index, last: !has(FOLLOWED), more: has(MORE) };
+            let part = Part { index, last: !has(NOT_LAST), more: has(MORE) };
             let wants = if has(WANTS) { reader.take()? } else { 0 };
             if has(INDEX) && index == 0 || has(WANTS) && wants == 0 {
                 return Err(DecodeError::Malformed("an optional number is zero"));
@@ -219,8 +224,8 @@ pub(super) fn decode<'a>(
         }
     };
     let has_set = match &content {
-        Content::Gossip(it) => {
-            it.is_reply || matches!(&it.have, Some(Digest { scope: Scope::Set { .. }, .. }))
+        Content::Gossip(gossip) => {
+            gossip.is_reply || matches!(&gossip.have, Some(Digest { scope: Scope::Set { .. }, .. }))
         }
         Content::Rejected { .. } => false,
     };
@@ -241,7 +246,7 @@ const PROOF: u8 = 8;
 const PLACE: u8 = 16;
 
 #[derive(Serialize, Deserialize)]
-struct Start {
+struct HeaderStart {
     flags: u8,
     gossip_interval_ms: u32,
     // Followed by a `Name` or the sender's place, depending on the flags.
@@ -284,7 +289,7 @@ fn encode_header(header: &Header<'_>, writer: &mut Writer<'_>) -> AgeUnit {
         (PROOF, proof.is_some()),
         (PLACE, sender.place.is_some()),
     ]);
-    writer.put(&Start { flags, gossip_interval_ms });
+    writer.put(&HeaderStart { flags, gossip_interval_ms });
     match &sender.place {
         Some(place) => writer.put(place),
         None => {
@@ -303,7 +308,7 @@ fn encode_header(header: &Header<'_>, writer: &mut Writer<'_>) -> AgeUnit {
         writer.put(&Report {
             incarnation: report.incarnation.into(),
             heartbeat: report.heartbeat,
-            age: unit.encode_known(report.age),
+            age: unit.encode_optional(report.age),
             version: report.version,
         });
     }
@@ -319,7 +324,7 @@ fn decode_header<'a>(
     envelope: &Envelope,
     reader: &mut Reader<'a>,
 ) -> Result<(Header<'a>, AgeUnit), DecodeError> {
-    let Start { flags, gossip_interval_ms } = reader.take()?;
+    let HeaderStart { flags, gossip_interval_ms } = reader.take()?;
     known_flags(flags, OBSERVER | YOUR_ADDR | ABOUT_YOU | PROOF | PLACE)?;
     if flags & (ABOUT_YOU | PROOF) == PROOF {
         return Err(DecodeError::Malformed("a proof without a report"));
@@ -367,7 +372,7 @@ impl Report {
         Ok(SelfReport {
             incarnation: self.incarnation.decode()?,
             heartbeat: bounded(self.heartbeat)?,
-            age: unit.decode_known(self.age),
+            age: unit.decode_optional(self.age),
             version: bounded(self.version)?,
             proof: None,
         })

@@ -50,11 +50,11 @@
 //! kinds. So if you respond only to that error, you never respond to `Unsupported` with
 //! `Unsupported`.
 //!
-//! Version 2 has the messages of version 1, and an *annex* after those that transfer a long log.
-//! A [`Packet`] keeps it. [`Message`](crate::message::Message) has no annex, and no incomplete
+//! Version 2 has the messages of version 1, and an *annex* after those that transfer a long log. A
+//! [`Packet`] keeps it. [`Message`](crate::message::Message) has no annex, and no incomplete
 //! values. A program that writes its requests in version 1, as `Message::encode` does, gets whole
-//! entries in reply, once it echoes a token. Its first request may draw offers, unless its header
-//! says that it reads only version 1.
+//! entries in reply, once it echoes a token. Its first request may be answered with offers, unless
+//! its header says that it reads only version 1.
 //!
 //! A new field is a new version. Bits and bytes that a version does not define are rejected.
 //!

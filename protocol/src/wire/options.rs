@@ -20,7 +20,7 @@ impl EncodeOptions {
         EncodeOptions { compress: false, version: Version::OLDEST }
     }
 
-    /// The same in another wire version; `None` if this build does not write that version.
+    /// These options with another wire version; `None` if this build does not write that version.
     ///
     /// ```
     /// use chitchat_protocol::wire::{EncodeOptions, WIRE_VERSION_MAX};

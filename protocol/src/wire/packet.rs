@@ -1,4 +1,4 @@
-//! Packets: all that the bytes of one message say.
+//! Packets: the complete, lossless form of one decoded message.
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -9,7 +9,8 @@ use crate::wire::{
     Annex, DecodeLimits, EncodeOptions, Envelope, Frame, Kind, Version, VersionRange,
 };
 
-/// All that one message says, in any wire version that this build reads and of any [`Kind`].
+/// The complete content of one message, of any [`Kind`] and in any wire version that this build
+/// reads.
 ///
 /// Nodes read every message as a packet, so it omits nothing. Use it to inspect, record or change
 /// messages, or to carry them in a format of your own:
@@ -39,7 +40,7 @@ use crate::wire::{
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Packet<'a> {
-    /// One that this build has a codec for, unless the body is [`Body::Unsupported`].
+    /// A wire version that this build has a codec for, unless the body is [`Body::Unsupported`].
     pub(crate) version: u8,
     pub(crate) compressed: bool,
     pub(crate) body: Body<'a>,
@@ -51,7 +52,7 @@ pub struct Packet<'a> {
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Body<'a> {
     Message(Message<'a>),
-    /// It has no header, so these are the fields of its envelope.
+    /// This kind has no header, so the variant holds the fields of the envelope.
     Unsupported {
         cluster_id_hash: u64,
         nonce: u64,
@@ -67,16 +68,17 @@ impl<'a> Packet<'a> {
     ///
     /// All except [`DecodeError::OtherCluster`], which the caller has to check. Never panics.
     ///
-    /// A wrapper should pass on the bytes after [`DecodeError::UnsupportedVersion`]: the recipient
-    /// may read that version, and must answer if it does not.
+    /// After [`DecodeError::UnsupportedVersion`], a transport wrapper should forward the bytes
+    /// unchanged: the recipient may read that version, and must answer if it does not.
     pub fn decode(bytes: &[u8], limits: &DecodeLimits) -> Result<Packet<'static>, DecodeError> {
         Ok(Frame::parse(bytes, limits)?.packet()?.into_owned())
     }
 
     /// Encodes the packet in its wire version. Never fails and never panics.
     ///
-    /// The result is the bytes that a node has sent. Those of another writer may differ in their
-    /// compression, and where the format has a shorter way to say the same.
+    /// For a packet that a node has sent, the result is exactly the original bytes. If another
+    /// implementation wrote the packet, they may differ in compression, and where the format has a
+    /// shorter encoding.
     pub fn encode(&self) -> Vec<u8> {
         self.encode_with(self.compressed)
     }
@@ -85,7 +87,7 @@ impl<'a> Packet<'a> {
         match &self.body {
             Body::Message(message) => {
                 let version = Version::from_byte(self.version).unwrap_or(Version::OLDEST);
-                message.encode_annexed(self.annex.as_ref(), &EncodeOptions { compress, version })
+                message.encode_with_annex(self.annex.as_ref(), &EncodeOptions { compress, version })
             }
             Body::Unsupported { .. } => {
                 let mut out = Vec::new();
@@ -134,7 +136,8 @@ impl<'a> Packet<'a> {
         }
     }
 
-    /// The same, to change them. If that breaks a rule of the format, readers reject the bytes.
+    /// Like [`Packet::message`], but mutable. If a change breaks a rule of the format, readers
+    /// reject the bytes.
     pub fn message_mut(&mut self) -> Option<&mut Message<'a>> {
         match &mut self.body {
             Body::Message(message) => Some(message),

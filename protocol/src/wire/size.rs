@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::digest::{BUCKET, Cell, Digest, Heartbeat, LogState, Scope};
 use crate::id::{Incarnation, NodeId};
-use crate::log::{DeltaOp, Head};
+use crate::log::{DeltaOp, Head, LogDelta};
 use crate::message::Header;
 use crate::wire::bits::cell_bits;
 use crate::wire::codec::{AgeUnit, interval_ms};
@@ -26,6 +26,10 @@ const MAX_COUNT_LEN: usize = 5;
 /// Longest varint for 32 bits.
 const MAX_VARINT_32: usize = 5;
 
+/// Longest varint for a gossip interval, which is at most 3,600,000 ms.
+const MAX_INTERVAL_LEN: usize = 4;
+/// Longest node id, with its length.
+const MAX_NODE_ID_LEN: usize = 2 + NodeId::MAX_LEN;
 const FLAGS_LEN: usize = 1;
 
 const BOOT_LEN: usize = 8;
@@ -44,15 +48,17 @@ const MAX_HEAD_LEN: usize =
 /// Incarnation, heartbeat, age and version.
 const MAX_REPORT_LEN: usize = MAX_INCARNATION_LEN + MAX_VARINT + 2 * MAX_VERSION_LEN;
 
-/// All of a header except the report about the recipient: flags, interval (at most 3,600,000), node
-/// id, the fields of a report, address.
-const MAX_HEADER_LEN: usize = FLAGS_LEN + 4 + 2 + NodeId::MAX_LEN + MAX_REPORT_LEN + MAX_ADDR_LEN;
+/// All of a header except the report about the recipient: flags, interval, node id, the fields of a
+/// report, address.
+const MAX_HEADER_LEN: usize =
+    FLAGS_LEN + MAX_INTERVAL_LEN + MAX_NODE_ID_LEN + MAX_REPORT_LEN + MAX_ADDR_LEN;
 
 /// All of a gossip body except the digest and the deltas: flags, index, `wants`, and the number of
 /// deltas.
 const MAX_GOSSIP_LEN: usize = FLAGS_LEN + MAX_VARINT_32 + MAX_VARINT + MAX_COUNT_LEN;
 
-/// What a kept version counts at least. It takes one byte, but as much CPU time as a short entry.
+/// The minimum length that a kept version counts against a budget. Its encoding may take one byte,
+/// but it costs the recipient as much CPU time as a short entry.
 pub(crate) const KEPT_VERSION: usize = 4;
 
 /// Length of a varint.
@@ -70,9 +76,9 @@ fn incarnation(incarnation: &Incarnation) -> usize {
     varint(incarnation.generation_id) + BOOT_LEN
 }
 
-fn known_age(age: Option<Duration>) -> usize {
+fn optional_age(age: Option<Duration>) -> usize {
     // The shortest interval gives the longest ages. The actual interval is in the header.
-    varint(AgeUnit::new(1).encode_known(age))
+    varint(AgeUnit::new(1).encode_optional(age))
 }
 
 fn head(head: &Head) -> usize {
@@ -81,22 +87,17 @@ fn head(head: &Head) -> usize {
     FLAGS_LEN + numbers.into_iter().map(varint).sum::<usize>() + ROOT_LEN + signature
 }
 
-/// All of a [`LogDelta`](crate::LogDelta) except its entries and the kept versions.
-pub(crate) fn delta_header(
-    owner: (&str, &Incarnation),
-    heartbeat: (u64, Option<Duration>),
-    state: &Head,
-    credential: Option<&[u8]>,
-) -> usize {
+/// All of a [`LogDelta`] except its entries and the kept versions.
+pub(crate) fn delta_header(delta: &LogDelta<'_>) -> usize {
     // Where the part starts, and how long it is.
-    let part = FLAGS_LEN + 2 * varint(state.version) + 2 * MAX_COUNT_LEN;
-    string(owner.0.len())
-        + incarnation(owner.1)
-        + varint(heartbeat.0)
-        + known_age(heartbeat.1)
-        + head(state)
+    let part = FLAGS_LEN + 2 * varint(delta.head.version) + 2 * MAX_COUNT_LEN;
+    string(delta.node_id.len())
+        + incarnation(&delta.incarnation)
+        + varint(delta.heartbeat)
+        + optional_age(delta.age)
+        + head(&delta.head)
         + part
-        + credential.map_or(0, |it| string(it.len()))
+        + delta.credential.as_ref().map_or(0, |credential| string(credential.len()))
 }
 
 /// An entry of a delta, `step` versions after the previous one.
@@ -127,32 +128,33 @@ pub(crate) fn cell(cell: &Cell) -> usize {
     cell_bits(cell)
 }
 
-/// This many consecutive members in a digest, with cells of this many bits in all.
+/// The part of a digest that grows with its `count` consecutive members, whose cells take
+/// `cell_bits` in all.
 pub(crate) fn members(count: usize, cell_bits: usize, by_hashes: bool) -> usize {
     let hashes = if by_hashes { count * size_of::<u32>() } else { 0 };
     hashes + cell_bits.div_ceil(8) + 2 * count.div_ceil(BUCKET)
 }
 
 /// A heartbeat in a list.
-pub(crate) fn heartbeat(it: &Heartbeat) -> usize {
-    POSITION + varint(it.heartbeat) + known_age(it.age)
+pub(crate) fn heartbeat(listed: &Heartbeat) -> usize {
+    POSITION + varint(listed.heartbeat) + optional_age(listed.age)
 }
 
 /// A log state in a list.
-pub(crate) fn log_state(it: &LogState) -> usize {
-    let progress = it.progress.as_ref().map_or(0, |it| {
-        let early = it.early.map_or(0, |(from, to)| varint(from) + varint(to));
-        varint(it.to) + varint(it.max_watermark) + varint(it.head) + 1 + early
+pub(crate) fn log_state(state: &LogState) -> usize {
+    let progress = state.progress.as_ref().map_or(0, |progress| {
+        let early = progress.early.map_or(0, |(from, to)| varint(from) + varint(to));
+        varint(progress.to) + varint(progress.max_watermark) + varint(progress.head) + 1 + early
     });
-    POSITION + varint(it.version.saturating_mul(2) | 1) + progress
+    POSITION + varint(state.version.saturating_mul(2) | 1) + progress
 }
 
 /// A member in a digest of hashes: its short hash, and the state of its log.
-pub(crate) fn hashed_log_state(it: &LogState) -> usize {
-    size_of::<u32>() + log_state(it)
+pub(crate) fn hashed_log_state(state: &LogState) -> usize {
+    size_of::<u32>() + log_state(state)
 }
 
-/// A digest that replies to another or is about some members, without its lists.
+/// A digest in a reply, or about selected members, without its lists.
 pub(crate) fn digest_base(digest: &Digest<'_>) -> usize {
     let newer = &digest.heartbeats.newer;
     let bitmap = if newer.is_empty() { 0 } else { digest.scope.count().div_ceil(8) };
@@ -164,7 +166,7 @@ pub(crate) fn digest_base(digest: &Digest<'_>) -> usize {
     1 + MAX_VARINT_32 + FLAGS_LEN + hashes + bitmap + cells + 2 * MAX_COUNT_LEN
 }
 
-/// A digest that replies to another or is about some members.
+/// A digest in a reply, or about selected members.
 pub(crate) fn digest(digest: &Digest<'_>) -> usize {
     digest_base(digest)
         + digest.heartbeats.listed.iter().map(heartbeat).sum::<usize>()
@@ -176,8 +178,8 @@ pub(crate) fn message_overhead(header: &Header<'_>) -> usize {
     ENVELOPE_LEN + header_len(header) + MAX_GOSSIP_LEN
 }
 
-/// All of a message with one entry of this owner except key and value, for any sender and
-/// recipient.
+/// Everything except key and value in a message with a single entry, for any sender and recipient.
+/// `owner_len` is the length of the owner's node id.
 pub(crate) fn single_entry_overhead(owner_len: usize) -> usize {
     let owner = string(owner_len) + MAX_INCARNATION_LEN + MAX_VERSION_LEN + MAX_VARINT;
     let part = MAX_HEAD_LEN + FLAGS_LEN + 2 * MAX_VERSION_LEN + 2 * MAX_COUNT_LEN;
@@ -194,7 +196,7 @@ fn header_len(header: &Header<'_>) -> usize {
         let proof = report.proof.as_ref();
         incarnation(&report.incarnation)
             + varint(report.heartbeat)
-            + varint(unit.encode_known(report.age))
+            + varint(unit.encode_optional(report.age))
             + varint(report.version)
             + proof.map_or(0, |proof| string(proof.credential.len()) + head(&proof.head))
     });

@@ -161,7 +161,7 @@ fn only_version_2_has_an_annex() {
         Message { header, content: Content::Gossip(Gossip { wants: 3, ..Gossip::default() }) };
     let limits = DecodeLimits { versions: range(1, 2), ..DecodeLimits::default() };
     let encode = |version| {
-        message.encode_annexed(
+        message.encode_with_annex(
             Some(&crate::wire::Annex::Busy),
             &crate::wire::EncodeOptions::in_version(version),
         )

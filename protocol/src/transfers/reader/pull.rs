@@ -60,7 +60,7 @@ impl Pull {
         let have = Digest { scope: Scope::Hashes { nonce, hashes }, versions, ..Digest::default() };
         let gossip = Gossip { part, have: Some(have), wants: window as u64, ..Gossip::default() };
         Message { header, content: Content::Gossip(gossip) }
-            .encode_annexed(Some(&Annex::Pull(held)), &EncodeOptions::in_version(version))
+            .encode_with_annex(Some(&Annex::Pull(held)), &EncodeOptions::in_version(version))
     }
 }
 

@@ -223,6 +223,6 @@ impl Reply {
             header,
             content: Content::Gossip(Gossip { is_reply: true, part, wants, ..gossip }),
         }
-        .encode_annexed(annex.as_ref(), &EncodeOptions::in_version(Version::V2))
+        .encode_with_annex(annex.as_ref(), &EncodeOptions::in_version(Version::V2))
     }
 }

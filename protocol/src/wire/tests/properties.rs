@@ -38,14 +38,16 @@ fn node_id() -> impl Strategy<Value = Cow<'static, str>> {
 
 fn head() -> impl Strategy<Value = Head> {
     let numbers = (number(), number(), number(), any::<u64>(), any::<u64>());
-    (numbers, any::<[u8; 32]>(), option::of(any::<u8>())).prop_map(|(it, root, signature)| Head {
-        version: it.0,
-        watermark: it.1,
-        credential_version: it.2,
-        entries: it.3,
-        bytes: it.4,
-        root,
-        signature: signature.map(|byte| [byte; 64]),
+    (numbers, any::<[u8; 32]>(), option::of(any::<u8>())).prop_map(|(numbers, root, signature)| {
+        Head {
+            version: numbers.0,
+            watermark: numbers.1,
+            credential_version: numbers.2,
+            entries: numbers.3,
+            bytes: numbers.4,
+            root,
+            signature: signature.map(|byte| [byte; 64]),
+        }
     })
 }
 
@@ -175,7 +177,7 @@ fn digest() -> impl Strategy<Value = Digest<'static>> {
 
 fn header() -> impl Strategy<Value = Header<'static>> {
     let proof = (vec(any::<u8>(), 0..40), head())
-        .prop_map(|(it, head)| Proof { credential: it.into(), head: Cow::Owned(head) });
+        .prop_map(|(bytes, head)| Proof { credential: bytes.into(), head: Cow::Owned(head) });
     let report = (incarnation(), number(), option::of(age()), number(), option::of(proof))
         .prop_map(|(incarnation, heartbeat, age, version, proof)| SelfReport {
             incarnation,
@@ -184,14 +186,15 @@ fn header() -> impl Strategy<Value = Header<'static>> {
             version,
             proof,
         });
-    let sender = (node_id(), incarnation(), number(), age(), number()).prop_map(|it| SenderEntry {
-        node_id: it.0,
-        incarnation: it.1,
-        place: None,
-        heartbeat: it.2,
-        age: it.3,
-        version: it.4,
-    });
+    let sender =
+        (node_id(), incarnation(), number(), age(), number()).prop_map(|fields| SenderEntry {
+            node_id: fields.0,
+            incarnation: fields.1,
+            place: None,
+            heartbeat: fields.2,
+            age: fields.3,
+            version: fields.4,
+        });
     let your_addr =
         option::of(any::<SocketAddr>().prop_map(|addr| SocketAddr::new(addr.ip(), addr.port())));
     (any::<[u64; 3]>(), sender, any::<bool>(), your_addr, option::of(report)).prop_map(
@@ -223,7 +226,7 @@ fn message() -> impl Strategy<Value = Message<'static>> {
         1 => Just(Content::Rejected { reason: Rejection::TooManyNodes }),
     ];
     (header(), content, option::of(any::<u32>())).prop_map(|(mut header, content, place)| {
-        if matches!(&content, Content::Gossip(it) if it.is_reply) && place.is_some() {
+        if matches!(&content, Content::Gossip(gossip) if gossip.is_reply) && place.is_some() {
             let sender = &mut header.sender;
             (sender.place, sender.node_id, sender.incarnation) =
                 (place, "".into(), Incarnation::default());
@@ -266,7 +269,7 @@ proptest! {
         let mut planned = size::message_overhead(&message.header);
         if let Some(have) = &gossip.have {
             let (start, end) = match &have.scope {
-                Scope::Range { start, end, .. } => (start.len(), end.as_ref().map_or(0, |it| it.len())),
+                Scope::Range { start, end, .. } => (start.len(), end.as_ref().map_or(0, |id| id.len())),
                 _ => (0, 0),
             };
             planned += if have.scope.is_complete() {
@@ -280,9 +283,7 @@ proptest! {
             };
         }
         for delta in &gossip.give {
-            let owner = (&*delta.node_id, &delta.incarnation);
-            let said = (delta.heartbeat, delta.age);
-            planned += size::delta_header(owner, said, &delta.head, delta.credential.as_deref());
+            planned += size::delta_header(delta);
             let mut before = delta.from;
             for version in &delta.kept {
                 planned += size::varint(version - before);
