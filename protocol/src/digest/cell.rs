@@ -1,37 +1,39 @@
 //! Heartbeats in cells of seven bits (rule P12).
 //!
-//! A cell has the heartbeat modulo [`HEARTBEAT_WRAP`], and a range that its age is in. Which of two
-//! heartbeats is later follows from both: the ages say roughly how far they are apart, and the
-//! remainders tell neighbours from each other.
+//! A cell holds a heartbeat modulo [`HEARTBEAT_WRAP`], and a coarse range for its age. The
+//! remainder alone cannot order two heartbeats, because it wraps. So the reader uses both: the ages
+//! say roughly how far apart two heartbeats are, and the remainders give the exact distance.
 
 use std::ops::Range;
 use std::time::Duration;
 
 use crate::digest::{Cell, HEARTBEAT_WRAP, MAX_CELL_AGE};
 
-/// Up to this code, an age is in a range of half an interval. Relays add errors of their own, so
-/// wider ranges would hide that a heartbeat is newer.
-const NARROW: u8 = 22;
+/// Age codes below this one cover half an interval each. Relays add errors of their own, so wider
+/// ranges would hide that a heartbeat is newer.
+const NARROW_CODES: u8 = 22;
 
-/// Each code above that covers this many intervals. Peers nearly always know a later heartbeat.
-const WIDE: u8 = 3;
+/// Each later code covers this many intervals. A heartbeat of that age needs little precision,
+/// because peers nearly always know a later one.
+const WIDE_CODE_INTERVALS: u8 = 3;
 
 /// How a cell compares with what its reader knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Reading {
     /// The reader knows a later heartbeat.
     Older,
-    /// The same, as far as one can tell.
+    /// The cell shows no difference.
     Same,
-    /// The sender knows this later heartbeat, which has this age.
+    /// The sender knows a later heartbeat: its number and its age.
     Newer(u64, Duration),
 }
 
 /// The cell of a live member. `interval` is this node's.
 pub(crate) fn cell_of(heartbeat: u64, age: Duration, interval: Duration) -> Cell {
     let halves = age.as_micros() / (interval / 2).as_micros().max(1);
-    let wide = halves.saturating_sub(u128::from(NARROW)) / u128::from(2 * WIDE);
-    let code = u8::try_from(halves.min(u128::from(NARROW)) + wide).unwrap_or(MAX_CELL_AGE);
+    let wide =
+        halves.saturating_sub(u128::from(NARROW_CODES)) / u128::from(2 * WIDE_CODE_INTERVALS);
+    let code = u8::try_from(halves.min(u128::from(NARROW_CODES)) + wide).unwrap_or(MAX_CELL_AGE);
     let [low, ..] = heartbeat.to_le_bytes();
     Cell::Live { heartbeat: low % HEARTBEAT_WRAP, age: code.min(MAX_CELL_AGE) }
 }
@@ -39,21 +41,23 @@ pub(crate) fn cell_of(heartbeat: u64, age: Duration, interval: Duration) -> Cell
 /// The range of ages in a cell. `interval` is its sender's.
 pub(crate) fn cell_age(code: u8, interval: Duration) -> Range<Duration> {
     let begin = |code: u8| {
-        let wide = u32::from(code.saturating_sub(NARROW)) * u32::from(WIDE);
-        interval / 2 * (u32::from(code.min(NARROW)) + 2 * wide)
+        let wide = u32::from(code.saturating_sub(NARROW_CODES)) * u32::from(WIDE_CODE_INTERVALS);
+        interval / 2 * (u32::from(code.min(NARROW_CODES)) + 2 * wide)
     };
     begin(code)..if code < MAX_CELL_AGE { begin(code + 1) } else { Duration::MAX }
 }
 
-/// Compares a cell with the heartbeat that is `known`, and its age. `interval` is the reader's.
+/// Compares the `heartbeat` and `age` of a cell with the `known` heartbeat of the same member.
+/// `interval` is the reader's gossip interval.
 pub(crate) fn read(
     heartbeat: u8,
     age: &Range<Duration>,
-    (known, known_age): (u64, Duration),
+    known: u64,
+    known_age: Duration,
     interval: Duration,
 ) -> Reading {
     let distance = u64::from(heartbeat).wrapping_sub(known);
-    let (ahead, behind) = (looks_ahead(distance), looks_ahead(distance.wrapping_neg()));
+    let (ahead, behind) = (apparent_distance(distance), apparent_distance(distance.wrapping_neg()));
     if is_later(ahead, known_age, age.end, interval) {
         // The true heartbeat may be higher by a multiple of the modulus. That does no harm: in
         // cells both look the same.
@@ -66,25 +70,25 @@ pub(crate) fn read(
     }
 }
 
-/// How far ahead a heartbeat looks in cells, from 1 to [`HEARTBEAT_WRAP`], if it is ahead by this
-/// much. The same heartbeat looks [`HEARTBEAT_WRAP`] ahead of itself.
-pub(crate) fn looks_ahead(distance: u64) -> u8 {
+/// The distance between two heartbeats as cells show it: `distance` modulo [`HEARTBEAT_WRAP`], from
+/// 1 to [`HEARTBEAT_WRAP`]. Equal heartbeats look [`HEARTBEAT_WRAP`] apart.
+pub(crate) fn apparent_distance(distance: u64) -> u8 {
     let [low, ..] = distance.wrapping_sub(1).to_le_bytes();
     low % HEARTBEAT_WRAP + 1
 }
 
-/// Whether a heartbeat of this age is later than another one of a greater age, if it looks `ahead`
-/// by this much.
+/// Whether a heartbeat that looks `ahead` of another one is really later. For that, its `age` must
+/// be lower than `other_age` by a margin that grows with `ahead`.
 ///
-/// Ages grow less exact with every relay. If a heartbeat could pass for a later one because of
-/// that, dead nodes would stay alive.
+/// Ages grow less exact with every relay. Without the margin, an old heartbeat could pass for a
+/// later one, and dead nodes would stay alive.
 pub(crate) fn is_later(ahead: u8, other_age: Duration, age: Duration, interval: Duration) -> bool {
-    let least = match ahead {
+    let margin = match ahead {
         1 => interval / 10,
         2..=4 => interval / 2,
         _ => interval * u32::from(ahead - HEARTBEAT_WRAP / 2),
     };
-    other_age.checked_sub(age).is_some_and(|apart| apart >= least)
+    other_age.checked_sub(age).is_some_and(|difference| difference >= margin)
 }
 
 #[cfg(test)]
@@ -95,7 +99,7 @@ mod tests {
 
     fn read_cell(cell: Cell, known: u64, known_age: Duration) -> Reading {
         let Cell::Live { heartbeat, age } = cell else { panic!("{cell:?}") };
-        read(heartbeat, &cell_age(age, T), (known, known_age), T)
+        read(heartbeat, &cell_age(age, T), known, known_age, T)
     }
 
     #[test]
@@ -104,13 +108,17 @@ mod tests {
         for (known, sent) in (20..40_u64).flat_map(|a| (20..40).map(move |b| (a, b))) {
             for silent in 0..60 {
                 let newest = known.max(sent);
-                let age = |it: u64| T * u32::try_from(newest - it).unwrap() + T * silent / 10;
+                let age = |heartbeat: u64| {
+                    T * u32::try_from(newest - heartbeat).unwrap() + T * silent / 10
+                };
                 let reading = read_cell(cell_of(sent, age(sent), T), known, age(known));
                 let is_right = match &reading {
                     Reading::Older => sent < known,
                     Reading::Same => sent == known,
                     // Low by a multiple of eight, or exact.
-                    Reading::Newer(it, _) => known < *it && *it <= sent && (sent - it) % 8 == 0,
+                    Reading::Newer(read, _) => {
+                        known < *read && *read <= sent && (sent - read) % 8 == 0
+                    }
                 };
                 assert!(is_right, "{sent} beside {known}, {silent}: {reading:?}");
             }
@@ -124,7 +132,9 @@ mod tests {
             for (known, sent) in (100..200_u64).flat_map(|a| (100..200).map(move |b| (a, b))) {
                 for idle in [0, 1, 3, 6, 7, 8, 20, 50] {
                     let newest = known.max(sent);
-                    let age = |it: u64| pace * u32::try_from(newest - it).unwrap() + T * idle;
+                    let age = |heartbeat: u64| {
+                        pace * u32::try_from(newest - heartbeat).unwrap() + T * idle
+                    };
                     let cell = cell_of(sent, age(sent), T);
                     if let Reading::Newer(read, _) = read_cell(cell, known, age(known)) {
                         assert!(read <= sent, "{sent} was read as {read}, beside {known}");

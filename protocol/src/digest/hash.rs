@@ -12,16 +12,16 @@ use crate::id::Incarnation;
 
 /// Key for member hashes, together with the hash of the cluster id.
 const MEMBER_KEY: u64 = u64::from_le_bytes(*b"a member");
-/// Key for fingerprints of member sets, likewise.
+/// Key for hashes of member sets, together with the hash of the cluster id.
 const SET_KEY: u64 = u64::from_le_bytes(*b"members ");
 
-/// Hash of a member, or of a member set. With 64 bits instead of 128, a liar could find two with the
-/// same one.
+/// Hash of a member, or of a member set. It has 128 bits, because with 64 a liar could find a
+/// collision.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FullHash([u64; 2]);
 
 impl FullHash {
-    fn in_message(self, nonce: u64) -> u64 {
+    fn mixed_with(self, nonce: u64) -> u64 {
         let FullHash([low, high]) = self;
         mix(low ^ mix(high ^ nonce))
     }
@@ -63,12 +63,12 @@ impl MemberHash {
 
     /// The fingerprint of a member set in one message.
     pub(crate) fn fingerprint(&self, set: FullHash, nonce: u64) -> u64 {
-        set.in_message(nonce) & self.mask
+        set.mixed_with(nonce) & self.mask
     }
 
     /// The short hash of a member in one message.
     pub(crate) fn short(&self, member: FullHash, nonce: u64) -> u32 {
-        let [.., a, b, c, d] = member.in_message(nonce).to_le_bytes();
+        let [.., a, b, c, d] = member.mixed_with(nonce).to_le_bytes();
         let [e, f, g, h, ..] = self.mask.to_le_bytes();
         u32::from_le_bytes([a, b, c, d]) & u32::from_le_bytes([e, f, g, h])
     }
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn a_set_is_told_from_one_in_which_two_members_changed_places() {
-        let [a, b] = [1, 2].map(|it| FullHash([it, it]));
+        let [a, b] = [1, 2].map(|word| FullHash([word, word]));
         assert_ne!(HASH.set([a, b].into_iter()), HASH.set([b, a].into_iter()));
         assert_ne!(HASH.fingerprint(a, 3), HASH.fingerprint(a, 4));
     }
@@ -186,9 +186,9 @@ mod tests {
         versions.add(300);
         versions.add(128);
         assert_eq!(versions.finish(), 0xADA7);
-        let mut lives = hash.heartbeats(nonce);
-        lives.add(0, 42);
-        lives.add(7, 1_000);
-        assert_eq!(lives.finish(), 0x3BC6_AFE2);
+        let mut heartbeats = hash.heartbeats(nonce);
+        heartbeats.add(0, 42);
+        heartbeats.add(7, 1_000);
+        assert_eq!(heartbeats.finish(), 0x3BC6_AFE2);
     }
 }

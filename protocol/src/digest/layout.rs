@@ -4,8 +4,8 @@
 //!
 //! - its *position* in a digest, counted from the first member that the digest is about,
 //! - its *place* in the [`MemberSet`], which both nodes may share,
-//! - its *index* in this node's own list, `Members::nodes`. That has members that are not gossiped
-//!   too, but not this node.
+//! - its *index* in this node's own list, `Members::nodes`. That list includes members that
+//!   are not gossiped, and excludes this node.
 //!
 //! A [`Layout`] turns positions into places, and `Members::index_at` turns places into indexes.
 
@@ -38,35 +38,38 @@ enum Places {
 impl Layout {
     /// Consecutive members of a set that both nodes have. `sender` is the sender's place.
     pub(crate) fn run(set: Arc<MemberSet>, places: Range<usize>, sender: Option<usize>) -> Layout {
-        let sender = sender.filter(|it| places.contains(it)).map(|it| it - places.start);
+        let sender =
+            sender.filter(|place| places.contains(place)).map(|place| place - places.start);
         Layout {
             set,
             places: Places::Run(places),
-            sender: sender.and_then(|it| u32::try_from(it).ok()),
+            sender: sender.and_then(|position| u32::try_from(position).ok()),
             same_set: true,
             missing: Vec::new(),
         }
     }
 
-    /// The members within `range` that match these hashes. `sender` is the sender's hash.
+    /// Resolves the short `hashes` of a digest, which are mixed with `nonce`, to the members within
+    /// `range` of the set. `sender` is the hash of the digest's sender.
     pub(crate) fn find(
         set: Arc<MemberSet>,
         range: Range<usize>,
         hashes: &[u32],
-        (hash, nonce): (MemberHash, u64),
+        hash: MemberHash,
+        nonce: u64,
         sender: FullHash,
     ) -> Layout {
         let sender = hash.short(sender, nonce);
         let mut positions = HashMap::with_capacity(hashes.len());
-        for (position, it) in hashes.iter().enumerate() {
-            // If a hash occurs twice, the first counts.
-            positions.entry(*it).or_insert(position);
+        for (position, short) in hashes.iter().enumerate() {
+            // If a hash occurs twice, its first position counts.
+            positions.entry(*short).or_insert(position);
         }
         let filter = Filter::new(hashes);
         let mut places = vec![None; hashes.len()];
         let mut missing = Vec::new();
-        for (place, it) in range.clone().zip(set.slice(range)) {
-            let short = hash.short(it.hash, nonce);
+        for (place, member) in range.clone().zip(set.slice(range)) {
+            let short = hash.short(member.hash, nonce);
             let position = if filter.may_have(short) { positions.get(&short) } else { None };
             match position.and_then(|position| places.get_mut(*position)) {
                 Some(taken @ None) => *taken = Some(u32::try_from(place).unwrap_or(u32::MAX)),
@@ -77,8 +80,8 @@ impl Layout {
             }
         }
         let same_set = missing.is_empty() && !places.contains(&None);
-        let sender = hashes.iter().position(|it| *it == sender);
-        let sender = sender.and_then(|it| u32::try_from(it).ok());
+        let sender = hashes.iter().position(|short| *short == sender);
+        let sender = sender.and_then(|position| u32::try_from(position).ok());
         Layout { set, places: Places::List(places), sender, same_set, missing }
     }
 
@@ -123,7 +126,7 @@ impl Layout {
     pub(crate) fn place(&self, position: u32) -> Option<usize> {
         let position = usize::try_from(position).ok()?;
         match &self.places {
-            Places::Run(run) => Some(run.start + position).filter(|it| *it < run.end),
+            Places::Run(run) => Some(run.start + position).filter(|place| *place < run.end),
             Places::List(list) => usize::try_from((*list.get(position)?)?).ok(),
         }
     }
@@ -134,7 +137,7 @@ impl Layout {
     }
 }
 
-/// Rules out most hashes without a search.
+/// A Bloom filter of 1,024 bits with one hash function. It rules out most hashes without a lookup.
 struct Filter([u64; 16]);
 
 impl Filter {

@@ -18,7 +18,7 @@ mod hash;
 mod layout;
 mod set;
 
-pub(crate) use cell::{Reading, cell_age, cell_of, is_later, looks_ahead, read};
+pub(crate) use cell::{Reading, apparent_distance, cell_age, cell_of, is_later, read};
 pub(crate) use hash::{FullHash, HeartbeatHash, MemberHash, mix};
 pub(crate) use layout::Layout;
 pub(crate) use set::{MemberSet, SetMember};
@@ -177,7 +177,7 @@ pub struct LogState {
     pub position: u32,
     /// The version of its copy; 0 without one.
     pub version: u64,
-    /// How much of a later state it has fetched. Rare, so it must not make a digest of many logs
-    /// larger.
+    /// How much of a later state it has fetched. Boxed because it is rare, and would otherwise
+    /// enlarge every element of a long list.
     pub progress: Option<Box<Progress>>,
 }

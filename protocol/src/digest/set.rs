@@ -1,4 +1,5 @@
-//! The member set: an order of members that two nodes may share, and then need not name them.
+//! The member set: all members in the order of their ids. Two nodes that have the same set refer to
+//! a member by its place in that order, and need not send its id.
 
 use std::ops::Range;
 
@@ -53,7 +54,7 @@ impl MemberSet {
 
     /// The places of a range of node ids.
     pub(crate) fn range(&self, start: &str, end: Option<&str>) -> Range<usize> {
-        let below = |bound: &str| self.members.partition_point(|it| *it.node_id < *bound);
+        let below = |bound: &str| self.members.partition_point(|member| *member.node_id < *bound);
         let first = below(start);
         first..end.map_or(self.members.len(), below).max(first)
     }

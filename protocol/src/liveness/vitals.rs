@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::digest::{is_later, looks_ahead};
+use crate::digest::{apparent_distance, is_later};
 use crate::liveness::health::SelfHealth;
 use crate::liveness::silences::{CALM_SILENCE, Silences};
 use crate::liveness::window::Window;
@@ -188,7 +188,7 @@ impl Vitals {
         if heartbeat <= self.heartbeat || heartbeat > MAX_VERSION {
             return false;
         }
-        let ahead = looks_ahead(heartbeat - self.heartbeat);
+        let ahead = apparent_distance(heartbeat - self.heartbeat);
         let silence = now.since(self.last_heartbeat_at);
         if !is_later(ahead, silence, age, detector.interval) {
             // A later heartbeat would be younger. Of a live peer, such a number may be false, and

@@ -123,8 +123,8 @@ impl HeartbeatComparison<'_> {
         let view = self.view;
         let age = cell_age(age, self.header.gossip_interval);
         let age = age.start.saturating_add(self.delay)..age.end.saturating_add(self.delay);
-        let known = (member.vitals.heartbeat(), view.age_of(member));
-        match read(heartbeat, &age, known, self.liveness.interval_of(member)) {
+        let (known, known_age) = (member.vitals.heartbeat(), view.age_of(member));
+        match read(heartbeat, &age, known, known_age, self.liveness.interval_of(member)) {
             Reading::Same => {}
             Reading::Older => match view.cell_of(member) {
                 cell @ Cell::Live { .. } => self.ours.newer.push((position, cell)),

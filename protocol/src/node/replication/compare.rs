@@ -89,11 +89,11 @@ impl<'a> View<'a> {
             }
             Scope::Range { start, end, hashes } => {
                 let range = set.range(start, end.as_deref());
-                Some(Layout::find(set, range, hashes, (hash, header.nonce), sender_hash()))
+                Some(Layout::find(set, range, hashes, hash, header.nonce, sender_hash()))
             }
             Scope::Hashes { nonce, hashes } => {
                 let all = 0..set.len();
-                let mut layout = Layout::find(set, all, hashes, (hash, *nonce), sender_hash());
+                let mut layout = Layout::find(set, all, hashes, hash, *nonce, sender_hash());
                 // The digest does not claim to be complete.
                 layout.missing.clear();
                 Some(layout)
