@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use crate::event::Event;
-use crate::log::{Difference, Key, SLICE, VersionedValue};
+use crate::log::{Difference, Key, SLICE_ENTRIES, VersionedValue};
 use crate::snapshot::{ClusterStateSnapshot, NodeState, NodeStatus};
 
 /// A key that has not changed is only compared, which costs far less than an event. With this
@@ -43,7 +43,7 @@ pub fn diff_members(before: &ClusterStateSnapshot, after: &ClusterStateSnapshot)
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
     items: VecDeque<Item>,
-    /// Of the keys that count; `None` if none does.
+    /// Only keys with this prefix are reported. With `None`, no keys are.
     prefix: Option<Arc<str>>,
     /// The work since the last pause, in events.
     work: usize,
@@ -52,24 +52,27 @@ pub struct Changes {
 #[derive(Clone, Debug)]
 enum Item {
     Event(Event),
-    Keys(Keys),
+    KeyDiff(KeyDiff),
 }
 
-/// The changes of one node's keys. Without one of the states they come in key order.
+/// The changes of one node's keys. If the node has joined or was removed, only one state exists,
+/// and the changes come in key order.
 #[derive(Clone, Debug)]
-struct Keys {
+struct KeyDiff {
     old: Option<Arc<NodeState>>,
     new: Option<Arc<NodeState>>,
-    /// Where to go on comparing; `None` at the end.
+    /// The key at which the next slice starts; `None` when all keys have been compared.
     next: Option<Key>,
-    /// The changes in each slice, sorted by place.
-    runs: Vec<VecDeque<Found>>,
-    /// The first place in each run that is not empty, and the index of that run.
-    heads: BinaryHeap<Reverse<(u64, usize)>>,
+    /// One run per slice: its changes, sorted by their order among the events.
+    runs: Vec<VecDeque<KeyChange>>,
+    /// A heap for merging the runs: the order of the first change in each, and the index of the
+    /// run.
+    run_fronts: BinaryHeap<Reverse<(u64, usize)>>,
 }
 
-/// The place among the events, the key, and its new value and version.
-type Found = (u64, Key, Option<(Arc<str>, u64)>);
+/// A change: its order among the events, the key, and the new value and version unless it is
+/// deleted.
+type KeyChange = (u64, Key, Option<(Arc<str>, u64)>);
 
 impl Changes {
     /// What [`diff`] returns.
@@ -85,10 +88,10 @@ impl Changes {
         prefix: &Arc<str>,
     ) -> Changes {
         let mut changes = Changes { prefix: Some(prefix.clone()), ..Changes::default() };
-        let nobody = Default::default();
-        let before = before.map_or(&nobody, ClusterStateSnapshot::nodes_map);
+        let no_nodes = Default::default();
+        let before = before.map_or(&no_nodes, ClusterStateSnapshot::nodes_map);
         for Difference { before: old, after: new, .. } in before.diff(after.nodes_map()) {
-            if old.map(|it| it.incarnation()) == new.map(|it| it.incarnation()) {
+            if old.map(|state| state.incarnation()) == new.map(|state| state.incarnation()) {
                 changes.push_keys(old, new);
             } else {
                 changes.push_keys(old, None);
@@ -137,8 +140,8 @@ impl Changes {
     fn push_keys(&mut self, old: Option<&Arc<NodeState>>, new: Option<&Arc<NodeState>>) {
         if let Some(prefix) = &self.prefix {
             let (old, new, next) = (old.cloned(), new.cloned(), Some(Key::new(prefix)));
-            let (runs, heads) = Default::default();
-            self.items.push_back(Item::Keys(Keys { old, new, next, runs, heads }));
+            let (runs, run_fronts) = Default::default();
+            self.items.push_back(Item::KeyDiff(KeyDiff { old, new, next, runs, run_fronts }));
         }
     }
 
@@ -171,12 +174,13 @@ impl Changes {
     /// An estimate of the number of events, before any is read: each new version counts as one.
     pub fn estimated_len(&self) -> u64 {
         let version =
-            |state: &Option<Arc<NodeState>>| state.as_ref().map_or(0, |it| it.max_version());
+            |state: &Option<Arc<NodeState>>| state.as_ref().map_or(0, |state| state.max_version());
         let len = |item: &Item| match item {
             Item::Event(_) => 1,
-            Item::Keys(Keys { old, new, .. }) => {
-                let most = [old, new].into_iter().flatten().map(|it| it.entries_map().len() as u64);
-                version(new).saturating_sub(version(old)).clamp(1, most.sum::<u64>().max(1))
+            Item::KeyDiff(KeyDiff { old, new, .. }) => {
+                let entry_counts =
+                    [old, new].into_iter().flatten().map(|state| state.entries_map().len() as u64);
+                version(new).saturating_sub(version(old)).clamp(1, entry_counts.sum::<u64>().max(1))
             }
         };
         self.items.iter().map(len).sum()
@@ -185,8 +189,8 @@ impl Changes {
     /// The next event, or `None` at the end. `Pending` after each slice of work: let other tasks
     /// run, and call it again.
     pub fn poll(&mut self) -> Poll<Option<Event>> {
-        while self.work < SLICE {
-            let Some(Item::Keys(keys)) = self.items.front_mut() else {
+        while self.work < SLICE_ENTRIES {
+            let Some(Item::KeyDiff(keys)) = self.items.front_mut() else {
                 let Some(Item::Event(event)) = self.items.pop_front() else {
                     return Poll::Ready(None);
                 };
@@ -221,57 +225,59 @@ impl Iterator for Changes {
     }
 }
 
-impl Keys {
+impl KeyDiff {
     /// Compares a slice of the keys, and returns the work, in events.
     fn compare(&mut self, start: &Key, prefix: &str) -> usize {
         let empty = Default::default();
-        let [old, new] =
-            [&self.old, &self.new].map(|it| it.as_ref().map_or(&empty, |it| it.entries_map()));
+        let [old, new] = [&self.old, &self.new]
+            .map(|state| state.as_ref().map_or(&empty, |state| state.entries_map()));
         let watermark = self.old.as_ref().and(self.new.as_ref()).map(|new| new.last_gc_version());
         let pairs = old.unshared(new, start.as_str());
-        let mut pairs = pairs.take_while(|it| it.key.as_bytes().starts_with(prefix.as_bytes()));
+        let mut pairs = pairs.take_while(|pair| pair.key.as_bytes().starts_with(prefix.as_bytes()));
         let (mut compared, mut run) = (0, Vec::new());
-        while run.len() + compared / UNCHANGED_PER_EVENT < SLICE
+        while run.len() + compared / UNCHANGED_PER_EVENT < SLICE_ENTRIES
             && let Some(Difference { key, before, after }) = pairs.next()
         {
             compared += 1;
-            let was = before.filter(|entry| entry.is_readable()).map(VersionedValue::version);
-            let is = after.filter(|entry| entry.is_readable()).map(VersionedValue::version);
-            if was == is || NodeState::is_reserved(key.as_str()) {
+            let old_version =
+                before.filter(|entry| entry.is_readable()).map(VersionedValue::version);
+            let new_version =
+                after.filter(|entry| entry.is_readable()).map(VersionedValue::version);
+            if old_version == new_version || NodeState::is_reserved(key.as_str()) {
                 continue;
             }
-            let place = watermark.map_or(0, |watermark| match after {
-                Some(entry) if is.is_some() || entry.is_tombstone() => entry.version(),
+            let order = watermark.map_or(0, |watermark| match after {
+                Some(entry) if new_version.is_some() || entry.is_tombstone() => entry.version(),
                 // The key has expired. The owner's deletion will follow.
                 Some(_) => u64::MAX,
                 // The tombstone has been dropped, so it was at or below the watermark.
                 None => watermark,
             });
             let value = after.and_then(VersionedValue::value_arc).cloned();
-            run.push((place, key.clone(), value.zip(is)));
+            run.push((order, key.clone(), value.zip(new_version)));
         }
         let work = run.len() + compared / UNCHANGED_PER_EVENT;
-        run.sort_by_key(|(place, ..)| *place);
-        if let Some((place, ..)) = run.first() {
-            self.heads.push(Reverse((*place, self.runs.len())));
+        run.sort_by_key(|(order, ..)| *order);
+        if let Some((order, ..)) = run.first() {
+            self.run_fronts.push(Reverse((*order, self.runs.len())));
             self.runs.push(run.into());
         }
-        if work >= SLICE {
+        if work >= SLICE_ENTRIES {
             self.next = pairs.next().map(|pair| pair.key.clone());
         }
         work + 1
     }
 
-    /// The next event, once no earlier one can be found.
+    /// The next event. `None` while a later slice could still contain an earlier one.
     fn pop(&mut self) -> Option<Event> {
         if self.next.is_some() && self.old.is_some() && self.new.is_some() {
             return None;
         }
-        let Reverse((_, index)) = self.heads.pop()?;
+        let Reverse((_, index)) = self.run_fronts.pop()?;
         let run = self.runs.get_mut(index)?;
         let (_, key, value) = run.pop_front()?;
         match run.front() {
-            Some((place, ..)) => self.heads.push(Reverse((*place, index))),
+            Some((order, ..)) => self.run_fronts.push(Reverse((*order, index))),
             None => *run = VecDeque::new(),
         }
         let (id, key) = (self.new.as_ref().or(self.old.as_ref())?.id().clone(), key.to_arc());

@@ -1,4 +1,5 @@
-//! A copy of a log: exactly a state that its owner signed, or nothing (rule K1).
+//! A copy of another node's log. It is either empty, or exactly a state that the owner signed (rule
+//! K1).
 
 use std::cell::Cell;
 
@@ -14,12 +15,14 @@ use crate::time::Timestamp;
 
 /// A copy of one owner's log.
 ///
-/// Only deltas that match the owner's signed head change it, and expiring keys.
+/// Only two things change it: deltas whose result matches the owner's signed head, and the expiry
+/// of keys.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogCopy {
     pub(super) entries: Box<Entries>,
     head: Box<Head>,
-    /// That of the head. Each digest reads it of every member, and the head is rarely in a cache.
+    /// The version of `head`, kept inline. Every digest reads it for every member, and following
+    /// the box would usually miss the CPU cache.
     version: u64,
     /// See [`LogCopy::take_old_entries`].
     old_entries: Cell<usize>,
@@ -89,7 +92,8 @@ impl LogCopy {
     /// All entries in key order, including tombstones and expired ones.
     #[cfg(any(test, feature = "__fuzzing"))]
     pub(crate) fn entries(&self) -> impl Iterator<Item = (&str, &VersionedValue)> {
-        let entries = self.entries.by_key().iter().filter(|(_, entry)| self.entries.counts(entry));
+        let entries =
+            self.entries.by_key().iter().filter(|(_, entry)| self.entries.is_in_state(entry));
         entries.map(|(key, entry)| (key.as_str(), entry))
     }
 
@@ -108,17 +112,20 @@ impl LogCopy {
         self.entries.bytes()
     }
 
-    /// Entries of the first state up to this version were written before `written_before`, so their
-    /// time to live ends accordingly. Peers could otherwise renew the leases of a node that was
-    /// removed.
+    /// Caps the deadlines in the first state that this copy receives: its entries up to `version`
+    /// were written before `written_before`. Without the cap, peers could renew the leases of a
+    /// node that was removed and has come back.
     pub(crate) fn limit_leases(&mut self, version: u64, written_before: Timestamp) {
         self.lease_limit = (version > 0).then(|| Box::new((version, written_before)));
     }
 
-    /// How many entries have been processed since the last call that cost CPU time for hardly any
-    /// bytes, or in vain (rule K7): those that deltas list as kept, dropped tombstones, entries that
-    /// were replaced in the same fetch, and all entries of a state that does not match its head or
-    /// has an entry above the limits.
+    /// Returns and resets the number of *old entries*, for which the ledger charges (rule K7). They
+    /// cost CPU time although they took hardly any bytes to send, or were of no use:
+    ///
+    /// - entries that a delta lists as kept,
+    /// - dropped tombstones,
+    /// - entries that were replaced within the same fetch,
+    /// - all entries of a state that does not match its head, or has an entry above the limits.
     pub(crate) fn take_old_entries(&self) -> usize {
         self.old_entries.take()
     }
@@ -130,7 +137,7 @@ impl LogCopy {
     /// This state without its entries up to a version, to send the others later. `None` if these
     /// are more than `most`.
     pub(crate) fn rest(&self, from: u64, most: usize) -> Option<LogCopy> {
-        let entries = Box::new(self.entries.rest(from, most)?);
+        let entries = Box::new(self.entries.entries_above(from, most)?);
         Some(LogCopy {
             entries,
             head: self.head.clone(),
@@ -139,8 +146,8 @@ impl LogCopy {
         })
     }
 
-    /// Hides a slice of the expired entries, and frees one of the dropped tombstones. True if there
-    /// were any. The state that is being fetched follows, or it would bring them back.
+    /// Hides a slice of the expired entries, and sweeps a slice of the dropped tombstones. True if
+    /// there were any. Does the same in the `fetch`, which would otherwise bring the entries back.
     pub(crate) fn expire(&mut self, fetch: Option<&mut Fetch>, now: Timestamp) -> bool {
         let due = self.entries.due(now);
         if let Some(fetch) = fetch {
@@ -157,10 +164,11 @@ impl LogCopy {
     }
 
     /// Applies an unsolicited delta: it must complete the copy, or nothing changes (rule K3).
-    /// `under_way` is the state that is being fetched, which ends if the copy is now as new.
+    /// `running` is the fetch in progress, if any. It is dropped if the copy is now at least as
+    /// new.
     pub(crate) fn take_pushed(
         &mut self,
-        under_way: &mut Option<Box<Fetch>>,
+        running: &mut Option<Box<Fetch>>,
         delta: &LogDelta<'_>,
         limits: &Limits,
         now: Timestamp,
@@ -176,11 +184,14 @@ impl LogCopy {
         }
         let taken = self.finish(&mut fetch)?;
         // A liar can push old states one by one. They must not end the fetch of a later one.
-        if under_way.as_ref().is_some_and(|it| it.starts_over() || it.newest() <= self.version()) {
-            *under_way = None;
+        if running
+            .as_ref()
+            .is_some_and(|fetch| fetch.starts_over() || fetch.newest() <= self.version())
+        {
+            *running = None;
         }
-        if let Some(under_way) = under_way {
-            under_way.copy_changed();
+        if let Some(running) = running {
+            running.copy_changed();
         }
         Ok(taken)
     }
@@ -218,15 +229,16 @@ impl LogCopy {
     ) -> Result<usize, DropReason> {
         // The copy would miss deletions that this state has already dropped: start again with this
         // part.
-        if fetch.as_ref().is_some_and(|it| it.lacks_tombstones(&delta.head)) {
+        if fetch.as_ref().is_some_and(|fetch| fetch.lacks_tombstones(&delta.head)) {
             *fetch = None;
         }
         let begin = || Box::new(Fetch::begin(self, &delta.head));
         fetch.get_or_insert_with(begin).add(self, delta, limits, now)
     }
 
-    /// Fills a step in which so many entries were `added` with the backlog, so that no source can
-    /// outrun this node. Ends the fetch if it is complete then, or spoiled.
+    /// Continues a fetch after a part has `added` its entries. Uses the rest of the slice to merge
+    /// the backlog, so that no source can outrun this node. Ends the fetch if it is then complete,
+    /// or cannot match its head.
     pub(super) fn advance(
         &mut self,
         fetch: &mut Option<Box<Fetch>>,
@@ -234,22 +246,22 @@ impl LogCopy {
         limits: &Limits,
         now: Timestamp,
     ) -> Result<Taken, DropReason> {
-        let under_way = fetch.as_mut().ok_or(DropReason::Stale)?;
-        match added.and_then(|added| under_way.merge_backlog(self, added, limits, now)) {
-            Ok(()) if !under_way.is_complete() => Ok(Taken::Staged),
+        let running = fetch.as_mut().ok_or(DropReason::Stale)?;
+        match added.and_then(|added| running.merge_backlog(self, added, limits, now)) {
+            Ok(()) if !running.is_complete() => Ok(Taken::Staged),
             // A push has overtaken the backlog. The early parts belong to a later state.
-            Ok(()) if under_way.head.version <= self.version => Ok(Taken::Staged),
+            Ok(()) if running.head.version <= self.version => Ok(Taken::Staged),
             Err(reason) => {
                 // A useless part does not spoil the others.
-                if reason == DropReason::Mismatch || under_way.is_empty() {
+                if reason == DropReason::Mismatch || running.is_empty() {
                     *fetch = None;
                 }
                 Err(reason)
             }
             Ok(()) => {
-                let taken = self.finish(under_way);
-                // If an entry is too large, the owner may replace it with its next writes. Then only
-                // these are missing.
+                let taken = self.finish(running);
+                // If an entry is too large, the owner may replace it with its next writes. Keep the
+                // fetch, so that only those writes have to be sent.
                 if !matches!(taken, Err(DropReason::TooLarge(_))) {
                     *fetch = None;
                 }
@@ -267,16 +279,16 @@ impl LogCopy {
     fn finish(&mut self, fetch: &mut Fetch) -> Result<Taken, DropReason> {
         let Fetch { head, next, is_whole, .. } = fetch;
         let purged = next.purge(head.watermark);
-        // What a whole state drops is not from the copy, but came with it. Another peer can have
-        // added it, and the owner would have to wait.
+        // If the fetch replaces the whole copy, the dropped tombstones arrived with it. Any peer
+        // could have added them, so the owner must not be charged.
         self.count_old_entries(if *is_whole { 0 } else { purged });
         let found = (next.root(), next.len() as u64, next.bytes() as u64);
         if found != (head.root, head.entries, head.bytes) {
             self.count_old_entries(fetch.len());
             return Err(DropReason::Mismatch);
         }
-        // Only now that the owner has signed it. An entry that another peer has invented must not
-        // freeze the log.
+        // Check the limits only after the root has proved that the owner wrote these entries. An
+        // entry that another peer has invented must not freeze the log.
         if fetch.has_oversized() {
             self.count_old_entries(fetch.len());
             return Err(DropReason::TooLarge(fetch.head.version));

@@ -10,6 +10,15 @@ use crate::id::{Incarnation, NodeId};
 use crate::log::ENTRY_OVERHEAD;
 use crate::log::head::{Head, Owner};
 
+// Estimates of memory, in bytes: a delta without its lists, and one kept version.
+const DELTA_MEMORY: usize = 512;
+const KEPT_VERSION_MEMORY: usize = 8;
+
+// Estimates of encoded lengths, in bytes, without node id, credential, keys and values.
+const DELTA_WIRE_LEN: usize = 192;
+const ENTRY_WIRE_LEN: usize = 12;
+const KEPT_VERSION_WIRE_LEN: usize = 2;
+
 /// A part of one owner's state: all entries of the state at `head` with versions in `(from, to]`.
 ///
 /// Strings are borrowed from the message or from the state, so that decoding and encoding copy
@@ -105,7 +114,8 @@ impl LogDelta<'_> {
         self.to == self.head.version
     }
 
-    /// Whether it has only a head, and so offers that state. Since wire version 2.
+    /// Whether this is an offer: a head without entries, which invites the recipient to pull that
+    /// state (rule T1). Since wire version 2.
     pub(crate) fn is_offer(&self) -> bool {
         (self.from, self.to) == (0, 0) && self.kept.is_empty() && self.entries.is_empty()
     }
@@ -133,17 +143,24 @@ impl LogDelta<'_> {
 
     /// Estimated memory of the entries, for limits.
     pub(crate) fn payload_len(&self) -> usize {
-        let entries =
-            self.entries.iter().map(|it| ENTRY_OVERHEAD + it.key.len() + it.op.payload_len());
-        entries.sum::<usize>() + 8 * self.kept.len() + 512
+        let entries = self
+            .entries
+            .iter()
+            .map(|entry| ENTRY_OVERHEAD + entry.key.len() + entry.op.payload_len());
+        entries.sum::<usize>() + KEPT_VERSION_MEMORY * self.kept.len() + DELTA_MEMORY
     }
 
     /// Estimated length in a message, rather too high than too low.
     pub(crate) fn wire_len(&self) -> usize {
-        let entry = |it: &DeltaEntry<'_>| 12 + it.key.len() + it.op.payload_len();
-        let credential = self.credential.as_ref().map_or(0, |it| it.len());
+        let entry =
+            |entry: &DeltaEntry<'_>| ENTRY_WIRE_LEN + entry.key.len() + entry.op.payload_len();
+        let credential = self.credential.as_ref().map_or(0, |bytes| bytes.len());
         let entries: usize = self.entries.iter().map(entry).sum();
-        entries + 2 * self.kept.len() + credential + 192 + self.node_id.len()
+        entries
+            + KEPT_VERSION_WIRE_LEN * self.kept.len()
+            + credential
+            + DELTA_WIRE_LEN
+            + self.node_id.len()
     }
 
     /// Signs the delta with a new credential, for tools and tests that use the protocol without a
@@ -174,7 +191,7 @@ impl LogDelta<'_> {
             incarnation: self.incarnation,
             heartbeat: self.heartbeat,
             age: self.age,
-            credential: self.credential.map(|it| Cow::Owned(it.into_owned())),
+            credential: self.credential.map(|bytes| Cow::Owned(bytes.into_owned())),
             head: self.head,
             from: self.from,
             to: self.to,

@@ -1,8 +1,9 @@
-//! A state that arrives in several parts. It replaces the copy when it is complete and matches its
-//! head (rule K4).
+//! A *fetch*: a state that arrives in several parts. It replaces the copy when it is complete and
+//! matches its head (rule K4).
 //!
 //! Each part is merged into the next state when it arrives, so the last one costs no more than the
-//! others. Parts that had to wait for a predecessor follow it in slices.
+//! others. An *early* part, which arrives before its predecessor, has to wait. Once the gap is
+//! closed, such parts form a *backlog*, which is merged in slices.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,15 +13,15 @@ use crate::log::copy::{DropReason, LogCopy};
 use crate::log::delta::LogDelta;
 use crate::log::head::Head;
 use crate::log::reserved::{MAX_RESERVED_KEY_LEN, MAX_RESERVED_VALUE_LEN};
-use crate::log::store::SLICE;
+use crate::log::store::SLICE_ENTRIES;
 use crate::log::store::entries::{Entries, NewEntry, size};
 use crate::time::Timestamp;
 
-/// The parts so far.
+/// A fetch in progress: the parts that have arrived so far.
 ///
-/// They may have different heads, because the sender's copy grows in between. That is fine while
-/// none has a watermark above `max_watermark`. Above that, tombstones that the copy needs are
-/// missing.
+/// The parts may have different heads, because the sender's copy grows during the fetch. They still
+/// fit together, unless a head has a watermark above `max_watermark`: that state has dropped
+/// tombstones which this fetch needs.
 #[derive(Clone, Debug)]
 pub(crate) struct Fetch {
     /// The newest head of the parts in `next`. Its version is 0 before the first part.
@@ -29,12 +30,12 @@ pub(crate) struct Fetch {
     pub(super) next: Entries,
     /// Entries of `next` above this version come from parts.
     base: u64,
-    /// Their number and size.
+    /// The number and size of the entries that come from parts.
     len: usize,
     bytes: usize,
-    /// The versions of those that exceed the limits.
+    /// The versions of fetched entries that exceed the limits.
     oversized: BTreeSet<u64>,
-    /// One has a reserved key.
+    /// A fetched entry has a reserved key.
     pub(super) has_reserved: bool,
     /// The state replaces the copy instead of updating it: the copy is empty, or too old.
     pub(super) is_whole: bool,
@@ -52,9 +53,9 @@ pub(crate) struct Fetch {
     early_bytes: usize,
     /// Size in bytes of the largest state to which a part belongs.
     largest: u64,
-    /// Version of the newest one.
+    /// The version of the newest state to which a part belongs.
     newest: u64,
-    /// Highest watermark of one.
+    /// The highest watermark in the head of any part.
     watermark: u64,
 }
 
@@ -69,8 +70,8 @@ struct EarlyPart {
 /// Allowance for what early parts contain besides entries, in bytes.
 const EARLY_OVERHEAD: usize = 64 << 10;
 
-/// Number of early parts that a digest can name. Digests are frequent, and there can be many parts.
-/// More than a train contains are rarely early.
+/// Number of early parts that a digest can name. The limit keeps digests cheap, which are frequent.
+/// It is rarely reached, because there are seldom more early parts than one train has.
 pub(super) const MAX_NAMED: usize = 1_000;
 
 /// How far a fetch has progressed. Digests contain this, so that a peer can continue it.
@@ -133,16 +134,17 @@ impl Fetch {
         self.starts_over
     }
 
-    /// Whether tombstones that are needed here are missing in this state.
+    /// Whether the state of `head` has dropped tombstones that this fetch needs.
     pub(super) fn lacks_tombstones(&self, head: &Head) -> bool {
         head.watermark > self.max_watermark
     }
 
-    /// Whether a part of this state can be added. If others belong to a newer state, later parts
-    /// contain what has been overwritten or deleted since.
+    /// Whether a part of the state of `head` can be added. It may be older than earlier parts,
+    /// because later parts bring whatever has been overwritten or deleted since.
     ///
-    /// But if the watermark has moved since, the version can be so old that the next move passes it.
-    /// The fetch would start again, and a liar could repeat that for ever.
+    /// But its watermark must not be lower. Such a state can be so old that the next move of the
+    /// watermark passes its version. The fetch would then start again, and a liar could repeat that
+    /// for ever.
     fn fits(&self, head: &Head) -> bool {
         self.watermark <= head.watermark
     }
@@ -214,7 +216,8 @@ impl Fetch {
         Ok(())
     }
 
-    /// Merges the backlog until this step has `merged` a slice of entries, or one longer part.
+    /// Merges parts of the backlog until this step has handled a slice of entries, including those
+    /// that it has `merged` already. A step that has merged nothing takes one part of any length.
     pub(super) fn merge_backlog(
         &mut self,
         copy: &LogCopy,
@@ -224,7 +227,7 @@ impl Fetch {
     ) -> Result<(), DropReason> {
         while let Some(next) = self.early.first_entry()
             && *next.key() <= self.to
-            && (merged == 0 || merged + next.get().delta.len() <= SLICE)
+            && (merged == 0 || merged + next.get().delta.len() <= SLICE_ENTRIES)
         {
             let EarlyPart { delta: next, arrived_at } = next.remove();
             merged += next.len();
@@ -236,7 +239,8 @@ impl Fetch {
         Ok(())
     }
 
-    /// The copy has changed, and may lack entries that early parts keep.
+    /// Called when the copy has changed. Drops the early parts that list kept entries, because the
+    /// copy may no longer have those.
     pub(super) fn copy_changed(&mut self) {
         self.early.retain(|_, EarlyPart { delta: part, .. }| {
             let stays = part.kept.is_empty();
@@ -263,8 +267,8 @@ impl Fetch {
             NewEntry::of_delta(entry, known.map(|(_, known)| known), arrived_at)
         }));
         if let Some(&(until, written_before)) = copy.lease_limit.as_deref() {
-            let old = new.iter_mut().filter(|it| it.entry.version() <= until);
-            old.for_each(|it| it.limit_lease(written_before));
+            let old = new.iter_mut().filter(|added| added.entry.version() <= until);
+            old.for_each(|added| added.limit_lease(written_before));
         }
         new.iter_mut().for_each(|entry| entry.expire(now));
         if self.len == 0 {
@@ -312,7 +316,7 @@ impl Fetch {
         !self.oversized.is_empty()
     }
 
-    /// Whether this is more than honest peers send. While the log grows, a fetch can contain
+    /// Whether `bytes` is more than honest peers send. While the log grows, a fetch can contain
     /// entries of two states, but not of three, because parts are added in the order of versions.
     fn is_too_large(&self, bytes: usize) -> bool {
         bytes as u64 > self.largest.saturating_mul(2)

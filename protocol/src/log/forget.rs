@@ -1,4 +1,5 @@
-//! Requests to forget a node, in the log of the node that was asked (rule L9).
+//! Requests to forget a dead node (rule L9). The node on which `forget` was called stores the
+//! request in its own log, so it spreads like any other write.
 
 use std::fmt;
 use std::time::Duration;
@@ -15,7 +16,8 @@ use crate::time::Timestamp;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ForgetRequest {
     pub(crate) incarnation: Incarnation,
-    /// Later heartbeats show that the member was alive after all.
+    /// The request covers heartbeats up to this one. A later heartbeat shows that the member was
+    /// alive after all.
     pub(crate) heartbeat: u64,
 }
 
@@ -84,18 +86,22 @@ impl<'a> ForgetRequests<'a> {
         )
     }
 
-    /// The node that was asked to forget this member, if any. `heartbeat` is the last known one.
+    /// The node whose log asks to forget this member, if any. `heartbeat` is the member's last
+    /// known one.
     pub(crate) fn requested_by(
         &self,
         node_id: &str,
         incarnation: Incarnation,
         heartbeat: u64,
     ) -> Option<&'a NodeId> {
-        // Otherwise a liar could ask in advance to forget all later runs of a node.
-        let is_meant =
-            |it: ForgetRequest| incarnation == it.incarnation && heartbeat <= it.heartbeat;
+        // A request covers one incarnation. Otherwise a liar could ask in advance to forget all
+        // later runs of a node.
+        let matches_member = |request: ForgetRequest| {
+            incarnation == request.incarnation && heartbeat <= request.heartbeat
+        };
         let mut logs = self.0.iter();
-        let request = logs.find(|(_, log)| ForgetRequest::find(log, node_id).is_some_and(is_meant));
+        let request =
+            logs.find(|(_, log)| ForgetRequest::find(log, node_id).is_some_and(matches_member));
         request.map(|(owner, _)| *owner)
     }
 }

@@ -13,8 +13,8 @@ use crate::time::Timestamp;
 /// in RFC 9345).
 const CONTEXT: &[u8] = b"chitchat log head v1\0";
 
-/// An owner's summary of its log at one version. A copy of the log is exactly the state that a head
-/// describes, or it does not exist (docs/algorithm.md, rule K1).
+/// An owner's summary of its log at one version. Every copy of the log is exactly the state that
+/// some head describes (docs/algorithm.md, rule K1).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
     /// Version of the log. Each write takes one, and each move of the watermark.

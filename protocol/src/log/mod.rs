@@ -1,8 +1,9 @@
 //! Logs and their copies.
 //!
-//! An owner appends to its log and signs a head: a version, and a hash that identifies one state. A
-//! copy is exactly such a state, or it does not exist (rule K1). Small updates are applied at once.
-//! Large ones are collected beside the copy, which readers see until the new state is complete.
+//! An owner appends to its log and signs a head: a version, and a hash that identifies one state.
+//! Other nodes hold a *copy* of the log, which is always exactly such a state, never a part or a
+//! mixture (rule K1). Small updates are applied at once. Large ones are collected beside the copy,
+//! which readers see until the new state is complete.
 //!
 //! ```text
 //! OwnLog ── seal ──► LogCopy ── LogToSend::plan ──► LogDelta ──► LogCopy::take ──► LogCopy of a peer
@@ -34,11 +35,11 @@ pub(crate) use forget::{ForgetRequest, ForgetRequests};
 pub use head::Head;
 pub(crate) use head::Owner;
 pub use own_log::{Draft, Writes};
-pub(crate) use own_log::{FirstEntry, OwnLog};
+pub(crate) use own_log::{InitialEntry, OwnLog};
 pub(crate) use reserved::*;
-pub(crate) use store::SLICE;
+pub(crate) use store::SLICE_ENTRIES;
 pub(crate) use store::entries::ENTRY_OVERHEAD;
-pub(crate) use store::key::{Key, Probe};
+pub(crate) use store::key::{Key, SearchKey};
 pub(crate) use store::map::{Difference, SortedMap};
 pub use store::root::Root;
 pub(crate) use store::trash::{Bin, Trash};

@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::id::{Incarnation, NodeId};
 use crate::limits::Limits;
 use crate::log::{
-    DropReason, Fetch, Head, LogCopy, LogDelta, OwnLog, SLICE, Taken, VersionedValue,
+    DropReason, Fetch, Head, LogCopy, LogDelta, OwnLog, SLICE_ENTRIES, Taken, VersionedValue,
 };
 use crate::time::Timestamp;
 use crate::transfers::{LogToSend, PeerView, Planned};
@@ -212,7 +212,7 @@ impl<C: Choices> World<'_, C> {
                 copy.take_pushed(fetch, &delta, &limits, now)
             } else if fills_step && delta.head.version > copy.version() {
                 let added = copy.stage(fetch, &delta, &limits, now);
-                copy.advance(fetch, added.map(|_| SLICE), &limits, now)
+                copy.advance(fetch, added.map(|_| SLICE_ENTRIES), &limits, now)
             } else {
                 copy.take(fetch, &delta, &limits, now)
             }

@@ -42,18 +42,18 @@ pub(crate) struct OwnLog {
     /// How many incarnations this log has had before the present one.
     restarts: u64,
     /// When the watermark may move again.
-    next_gc: Timestamp,
+    next_gc_at: Timestamp,
 }
 
 /// An initial entry: key, value, time to live.
-pub(crate) type FirstEntry = (Arc<str>, Arc<str>, Option<Duration>);
+pub(crate) type InitialEntry = (Arc<str>, Arc<str>, Option<Duration>);
 
 impl OwnLog {
     /// Starts a log with these entries. Peers see all of them or none.
     pub(crate) fn new(
         limits: Limits,
         max_entry_len: usize,
-        first: impl IntoIterator<Item = FirstEntry>,
+        first: impl IntoIterator<Item = InitialEntry>,
         now: Timestamp,
     ) -> OwnLog {
         let mut own = OwnLog {
@@ -65,13 +65,13 @@ impl OwnLog {
             max_entry_len,
             deletions: VecDeque::new(),
             restarts: 0,
-            next_gc: Timestamp::MIN,
+            next_gc_at: Timestamp::MIN,
         };
-        own.append_first(first, now);
+        own.append_initial(first, now);
         own
     }
 
-    fn append_first(&mut self, first: impl IntoIterator<Item = FirstEntry>, now: Timestamp) {
+    fn append_initial(&mut self, first: impl IntoIterator<Item = InitialEntry>, now: Timestamp) {
         let new = first.into_iter().map(|(key, value, ttl)| {
             self.version += 1;
             new_entry(Key::new(&key), Some(value), ttl, self.version, now)
@@ -80,16 +80,16 @@ impl OwnLog {
         self.append_all(new, now);
     }
 
-    /// Becomes the log of another incarnation, with other reserved keys. User keys keep their
-    /// versions, so that the cost does not depend on their number.
-    pub(crate) fn restart(&mut self, reserved: Vec<FirstEntry>, now: Timestamp) {
+    /// Turns this into the log of a new incarnation, and replaces the reserved keys. User keys keep
+    /// their versions, so that the cost does not depend on their number.
+    pub(crate) fn restart(&mut self, reserved: Vec<InitialEntry>, now: Timestamp) {
         let keys = self.copy.map().iter_from(RESERVED_PREFIX).map(|(key, _)| key.clone());
         let old: Vec<Key> =
             keys.take_while(|key| key.as_str().starts_with(RESERVED_PREFIX)).collect();
         old.iter().for_each(|key| self.copy.entries.remove(key));
         self.copy.set_head(Head::default());
         (self.credential_version, self.restarts) = (0, self.restarts + 1);
-        self.append_first(reserved, now);
+        self.append_initial(reserved, now);
     }
 
     /// See [`LogCopy::set_bin`].
@@ -182,7 +182,8 @@ impl OwnLog {
         if growth.keys > 0 && self.entries().len() + growth.keys > limit {
             return Err(WriteError::TooManyKeys { limit });
         }
-        // The protocol's own keys may have exceeded the limit. Writes that add nothing go on.
+        // Reserved keys may already have taken the state over the limit. A write that does not
+        // enlarge it is still accepted.
         let (limit, bytes) = (self.limits.max_bytes_per_node, self.entries().bytes());
         if bytes + growth.added_bytes > limit.max(bytes).saturating_add(growth.freed_bytes) {
             return Err(WriteError::StateTooLarge { limit });
@@ -196,7 +197,8 @@ impl OwnLog {
         entries: &[(String, String)],
     ) -> Result<(), WriteError> {
         let sizes = || entries.iter().map(|(key, value)| (&**key, value.len()));
-        // Repeated keys matter only close to a limit.
+        // Counting a repeated key twice errs on the safe side. So remove duplicates only if that
+        // check fails.
         self.check_room(sizes()).or_else(|_| self.check_room(sizes().collect::<BTreeMap<_, _>>()))
     }
 
@@ -223,8 +225,8 @@ impl OwnLog {
         self.put(key, value, None, now)
     }
 
-    /// Announces the gossip interval. Peers reserve no room for that, so it counts like a key of the
-    /// application.
+    /// Announces the gossip interval. Peers reserve no room for this key, so it counts against the
+    /// limits like a user key.
     pub(crate) fn announce_interval(
         &mut self,
         interval: Duration,
@@ -306,13 +308,13 @@ impl OwnLog {
 
     /// Adds entries that have taken the latest versions.
     fn append_all(&mut self, new: Vec<NewEntry>, now: Timestamp) {
-        let deletion = new.iter().rfind(|it| it.entry.is_tombstone());
-        self.deletions.extend(deletion.map(|it| (it.entry.version(), now)));
+        let deletion = new.iter().rfind(|added| added.entry.is_tombstone());
+        self.deletions.extend(deletion.map(|added| (added.entry.version(), now)));
         self.copy.entries.merge(new, |_, _| {});
     }
 
-    /// Deletes a slice of the expired keys, and frees one of the dropped tombstones. True if there
-    /// were any.
+    /// Deletes a slice of the expired keys, and sweeps a slice of the dropped tombstones. True if
+    /// there were any.
     pub(crate) fn expire(&mut self, now: Timestamp) -> bool {
         let due = self.entries().due(now).into_iter().map(|(_, key)| {
             self.version += 1;
@@ -327,14 +329,17 @@ impl OwnLog {
     /// Moves the watermark to the newest tombstone that is older than the grace period (rule G1).
     /// True if it moved.
     pub(crate) fn collect_garbage(&mut self, now: Timestamp, grace: Duration) -> bool {
-        if now < self.next_gc {
+        if now < self.next_gc_at {
             return false;
         }
         let is_due = |(_, written): &(u64, Timestamp)| now.since(*written) >= grace;
-        let due = self.deletions.iter().take(MAX_PURGED).take_while(|it| is_due(it));
+        let due = self.deletions.iter().take(MAX_PURGED).take_while(|deletion| is_due(deletion));
         let Some(&(newest, _)) = due.last() else { return false };
-        let watermark =
-            self.entries().tombstones().nth(MAX_PURGED - 1).map_or(newest, |it| it.min(newest));
+        let watermark = self
+            .entries()
+            .tombstones()
+            .nth(MAX_PURGED - 1)
+            .map_or(newest, |version| version.min(newest));
         self.deletions
             .drain(..self.deletions.partition_point(|(version, _)| *version <= watermark));
         if self.deletions.capacity() > 4 * self.deletions.len() {
@@ -344,17 +349,18 @@ impl OwnLog {
         self.version += 1;
         self.watermark = watermark;
         let has_more = self.deletions.front().is_some_and(is_due);
-        self.next_gc = now + if has_more { gc_pace(grace) / 30 } else { gc_pace(grace) };
+        self.next_gc_at =
+            now + if has_more { gc_interval(grace) / BACKLOG_SPEEDUP } else { gc_interval(grace) };
         self.copy.entries.purge(watermark);
         true
     }
 
-    /// When to look again: at the next expiry, or when the oldest tombstone can be dropped.
+    /// When the next key expires, or the oldest tombstone can be dropped.
     pub(crate) fn next_deadline(&self, grace: Duration) -> Timestamp {
         let expiry = self.entries().next_deadline().unwrap_or(Timestamp::MAX);
         let garbage = self.deletions.front();
         let garbage =
-            garbage.map_or(Timestamp::MAX, |(_, written)| (*written + grace).max(self.next_gc));
+            garbage.map_or(Timestamp::MAX, |(_, written)| (*written + grace).max(self.next_gc_at));
         expiry.min(garbage)
     }
 }
@@ -373,7 +379,8 @@ impl Growth {
         Growth { keys, added_bytes: after.bytes(), freed_bytes: before.bytes() }
     }
 
-    /// The key of a deleted entry stays, so a deletion is like an empty value.
+    /// Counts a write that replaces `old`. A tombstone keeps its key, so a deletion counts as an
+    /// empty value.
     fn add(&mut self, key: &str, old: Option<&VersionedValue>, value_len: usize) {
         self.added_bytes += value_len;
         if let Some(old) = old {
@@ -401,12 +408,16 @@ fn new_entry(
 }
 
 /// Maximum number of tombstones that one move of the watermark drops. Peers charge the log for each
-/// (rule K7). More are dropped in steps, up to a second apart.
+/// (rule K7). A larger backlog is dropped in several steps.
 const MAX_PURGED: usize = 16_384;
+
+/// While more tombstones are due, the watermark moves this many times as often, which is at least
+/// once per second.
+const BACKLOG_SPEEDUP: u32 = 30;
 
 /// Minimum time between two moves of the watermark, so that there are few different watermarks in
 /// the cluster (rule G1).
-fn gc_pace(grace: Duration) -> Duration {
+fn gc_interval(grace: Duration) -> Duration {
     (grace / 4).min(Duration::from_secs(30))
 }
 

@@ -33,7 +33,7 @@ pub(crate) const MAX_RESERVED_VALUE_LEN: usize = 1_024;
 /// How many entries a log may have beyond the recipient's limit: the addresses, the wire versions,
 /// the certificate and the status. So a node that has used up the limits can still leave.
 pub(crate) const RESERVED_ENTRIES: usize = 4;
-/// The same in bytes.
+/// How many bytes a log may have beyond the recipient's limit, for these entries.
 pub(crate) const RESERVED_BYTES: usize =
     RESERVED_ENTRIES * (ENTRY_OVERHEAD + KEY_CERTIFICATE.len() + MAX_RESERVED_VALUE_LEN);
 
@@ -45,7 +45,7 @@ pub(crate) fn encode_addrs(addrs: &[SocketAddr]) -> String {
     texts.join(",")
 }
 
-/// Marks a candidate (rule P15). Nodes that do not know it skip the entry.
+/// Marks a candidate (rule P15). Older nodes cannot parse an address with this mark, and skip it.
 const CANDIDATE: char = '?';
 
 /// Appends candidates to encoded addresses.
@@ -71,7 +71,7 @@ pub(crate) fn decode_addrs(text: &str) -> Vec<SocketAddr> {
     decode(text, |entry| entry.parse().ok())
 }
 
-/// The same for the candidates.
+/// Parses the candidates among the addresses (rule P15).
 pub(crate) fn decode_candidates(text: &str) -> Vec<SocketAddr> {
     decode(text, |entry| entry.strip_prefix(CANDIDATE)?.parse().ok())
 }
@@ -79,7 +79,8 @@ pub(crate) fn decode_candidates(text: &str) -> Vec<SocketAddr> {
 fn decode(text: &str, parse: impl Fn(&str) -> Option<SocketAddr>) -> Vec<SocketAddr> {
     let usable = |addr: &SocketAddr| !addr.ip().is_unspecified() && addr.port() != 0;
     text.split(',')
-        // Invalid ones count too, so that a long text costs no more than a valid one.
+        // Invalid entries count against the limit too, so that a long text costs no more than a
+        // valid one.
         .take(MAX_ADDRS)
         .filter_map(parse)
         .map(canonical)

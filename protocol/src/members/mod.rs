@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::digest::{FullHash, MemberHash, MemberSet};
 use crate::id::{ChitchatId, Incarnation, NodeId};
-use crate::log::{Key, LogCopy, Probe};
+use crate::log::{Key, LogCopy, SearchKey};
 use crate::message::SenderEntry;
 use crate::snapshot::NodeStatus;
 use crate::time::Timestamp;
@@ -173,8 +173,8 @@ impl Members {
         if self.nodes.get(last).is_some_and(|(id, _)| **id == *node_id) {
             return Ok(last);
         }
-        let probe = Probe::new(node_id);
-        let found = self.ids.binary_search_by(|id| probe.order_of(id));
+        let probe = SearchKey::new(node_id);
+        let found = self.ids.binary_search_by(|id| probe.compare_key(id));
         if let Ok(index) = found {
             self.last_found.set(index);
         }

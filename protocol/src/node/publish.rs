@@ -6,13 +6,13 @@ use std::sync::{Arc, OnceLock};
 use crate::certificate::CertificateInfo;
 use crate::config::Config;
 use crate::id::{ChitchatId, NodeId};
-use crate::log::{Bin, FirstEntry, KEY_ADDRS, KEY_CERTIFICATE, KEY_PROTOCOL, Key, encode_addrs};
+use crate::log::{Bin, InitialEntry, KEY_ADDRS, KEY_CERTIFICATE, KEY_PROTOCOL, Key, encode_addrs};
 use crate::node::own::addresses::OwnAddresses;
 use crate::node::{Node, View};
 use crate::snapshot::{ClusterStateSnapshot, NodeState, NodeStatus};
 
 /// The initial reserved keys.
-pub(crate) fn reserved_entries(addresses: &OwnAddresses, config: &Config) -> Vec<FirstEntry> {
+pub(crate) fn reserved_entries(addresses: &OwnAddresses, config: &Config) -> Vec<InitialEntry> {
     let versions = config.wire_versions.to_string();
     let addrs = encode_addrs(addresses.advertised());
     let certificate = config.certificate.as_ref().map(CertificateInfo::encode);
@@ -22,7 +22,7 @@ pub(crate) fn reserved_entries(addresses: &OwnAddresses, config: &Config) -> Vec
 }
 
 /// The configured key-values. If a key occurs twice, the last one counts.
-pub(crate) fn initial_entries(config: &Config) -> Vec<FirstEntry> {
+pub(crate) fn initial_entries(config: &Config) -> Vec<InitialEntry> {
     let unique: std::collections::BTreeMap<&str, &str> =
         config.initial_key_values.iter().map(|(key, value)| (&**key, &**value)).collect();
     unique.into_iter().map(|(key, value)| (key.into(), value.into(), None)).collect()

@@ -68,14 +68,14 @@ impl<'a> Write<'a> {
 }
 
 /// A value and its deadline, or `None` for a key that is not set.
-type Held<'a> = Option<(&'a str, Timestamp)>;
+type KeyState<'a> = Option<(&'a str, Timestamp)>;
 
-fn held(entry: Option<&VersionedValue>) -> Held<'_> {
+fn key_state(entry: Option<&VersionedValue>) -> KeyState<'_> {
     entry.and_then(|entry| Some((&**entry.stored()?, entry.raw_deadline())))
 }
 
 /// How many versions a write takes.
-fn versions_of(before: Held<'_>, after: Held<'_>, now: Timestamp) -> u8 {
+fn versions_needed(before: KeyState<'_>, after: KeyState<'_>, now: Timestamp) -> u8 {
     match (before, after) {
         // An expired key is deleted before it is set again.
         (Some((_, deadline)), Some(_)) if deadline <= now => 2,
@@ -97,7 +97,7 @@ impl OwnLog {
         let stale;
         if let Writes::Prefix(prefix, _) = writes {
             stale = self.stale_keys(prefix, order.iter().filter_map(|at| Some(list.get(*at)?.key)));
-            // They come first, and no other write has their keys.
+            // The implied deletions come first. No other write has their keys.
             list.splice(..0, stale.iter().map(|key| Write::delete(key.as_str())));
             order = (0..stale.len()).chain(order.iter().map(|at| at + stale.len())).collect();
         }
@@ -137,7 +137,7 @@ impl OwnLog {
     fn stale_keys<'a>(&self, prefix: &str, wanted: impl Iterator<Item = &'a str>) -> Vec<Key> {
         let mut wanted = wanted.map(str::as_bytes).peekable();
         let mut is_wanted = |key: &[u8]| {
-            while wanted.next_if(|it| *it < key).is_some() {}
+            while wanted.next_if(|next| *next < key).is_some() {}
             wanted.peek() == Some(&key)
         };
         let entries = self.entries().by_key().iter_from(prefix);
@@ -149,8 +149,8 @@ impl OwnLog {
             .collect()
     }
 
-    /// How many versions each write takes, if there is room for the result. In `order`, writes of
-    /// the same key follow each other.
+    /// Returns how many versions each write takes, or an error if the result would exceed the
+    /// limits. `order` has the indexes of `list`, sorted by key.
     fn plan(
         &self,
         list: &[Write<'_>],
@@ -163,13 +163,13 @@ impl OwnLog {
         for same_key in order.chunk_by(|one, other| key_of(one) == key_of(other)) {
             let Some(key) = same_key.first().and_then(key_of) else { continue };
             let old = self.entries().get(key);
-            let mut value = held(old);
+            let mut value = key_state(old);
             for at in same_key {
                 let (Some(write), Some(versions)) = (list.get(*at), versions.get_mut(*at)) else {
                     continue;
                 };
                 let after = write.value.map(|value| (value, deadline_of(write.ttl, now)));
-                *versions = versions_of(value, after, now);
+                *versions = versions_needed(value, after, now);
                 value = after;
             }
             if old.is_some() || value.is_some() {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::log::delta::{DeltaEntry, DeltaOp};
-use crate::log::store::SLICE;
+use crate::log::store::SLICE_ENTRIES;
 use crate::log::store::key::{Key, sorted_order};
 use crate::log::store::map::{PREFETCHED, SortedMap};
 use crate::log::store::root::{MAX_LISTED, Root, SignedEntry, Sum, list_root, value_hash};
@@ -12,8 +12,12 @@ use crate::log::store::trash::Bin;
 use crate::log::store::value::VersionedValue;
 use crate::time::Timestamp;
 
-/// What an entry counts besides its key and value, for the limit on bytes per node.
+/// The bytes that each entry counts against `max_bytes_per_node`, besides its key and value.
 pub(crate) const ENTRY_OVERHEAD: usize = 64;
+
+/// A merge is sparse if the map has more than this many times as many entries as are added. Only
+/// then does prefetching help: if most leaves get an entry, the walk is sequential anyway.
+const SPARSE_RATIO: usize = 8;
 
 /// The newest entry of each key, including tombstones. A clone is cheap.
 #[derive(Clone, Debug, Default)]
@@ -36,7 +40,7 @@ pub(crate) struct Entries {
     pub(in crate::log) bin: Bin,
 }
 
-/// An entry on its way into a state.
+/// An entry that is about to be merged into a state.
 #[derive(Debug)]
 pub(crate) struct NewEntry {
     pub(in crate::log) key: Key,
@@ -51,9 +55,9 @@ impl NewEntry {
         NewEntry { key, entry, ttl_ms, value_hash }
     }
 
-    /// An entry from a message. The sender says how much of its time to live is left. If the entry
-    /// is `known` already, the deadline that was heard first counts (rule E1): an expired key does
-    /// not return.
+    /// An entry from a message. The sender says how much of its time to live is left. If this node
+    /// already has the entry (`known`), it keeps the deadline that it computed first, so that an
+    /// expired key does not return (rule E1).
     pub(crate) fn of_delta(
         entry: &DeltaEntry<'_>,
         known: Option<&VersionedValue>,
@@ -73,7 +77,8 @@ impl NewEntry {
         NewEntry::new(Key::new(&entry.key), value, lease.map(|lease| lease.ttl_ms))
     }
 
-    /// It was written before this time, so its time to live ends accordingly.
+    /// Caps the deadline. The entry was written before `written_before`, so it expires at the
+    /// latest one time to live after that.
     pub(in crate::log) fn limit_lease(&mut self, written_before: Timestamp) {
         let Some(ttl) = self.ttl_ms.map(Duration::from_millis) else { return };
         self.entry.set_deadline(self.entry.raw_deadline().min(written_before + ttl));
@@ -103,18 +108,19 @@ pub(in crate::log) fn size(key: &Key, entry: &VersionedValue) -> usize {
 }
 
 impl Entries {
-    /// For readers, to whom a tombstone that waits to be swept looks like any other.
+    /// The index by key, for readers. It may contain dropped tombstones that have not been swept
+    /// yet. Readers skip all tombstones, so they see no difference.
     pub(crate) fn by_key(&self) -> &SortedMap<VersionedValue> {
         &self.by_key
     }
 
     /// Whether an entry of [`Entries::by_key`] is part of the state.
-    pub(crate) fn counts(&self, entry: &VersionedValue) -> bool {
+    pub(crate) fn is_in_state(&self, entry: &VersionedValue) -> bool {
         !(entry.is_tombstone() && self.tombstones.is_dropped(entry.version()))
     }
 
     pub(crate) fn get(&self, key: &str) -> Option<&VersionedValue> {
-        self.by_key.get(key).filter(|entry| self.counts(entry))
+        self.by_key.get(key).filter(|entry| self.is_in_state(entry))
     }
 
     fn key_at(&self, version: u64) -> Option<&Key> {
@@ -131,7 +137,7 @@ impl Entries {
         Some((key, self.by_key.find(key)?))
     }
 
-    /// The same, for another state.
+    /// A copy of the entry with this version, to merge into another state.
     pub(crate) fn copy_at(&self, version: u64) -> Option<NewEntry> {
         let (key, entry) = self.at(version)?;
         let value_hash = self.value_hashes.find(&version).copied().map(Box::new);
@@ -145,7 +151,9 @@ impl Entries {
         let mut tombstones = self.tombstones.after(from).peekable();
         let both = std::iter::from_fn(move || {
             let value = values.peek().map(|(version, _)| **version);
-            let is_first = |(version, _): &(&u64, &Key)| value.is_none_or(|it| **version < it);
+            let is_first = |(version, _): &(&u64, &Key)| {
+                value.is_none_or(|value_version| **version < value_version)
+            };
             tombstones.next_if(is_first).or_else(|| values.next())
         });
         both.map(|(version, key)| (*version, key)).take_while(move |(version, _)| *version <= to)
@@ -159,7 +167,7 @@ impl Entries {
     ) -> impl Iterator<Item = (u64, &Key, &VersionedValue)> {
         let (mut keys, mut read, mut found) = (self.keys(from, to), 0, Vec::new());
         std::iter::from_fn(move || {
-            // Most ranges are short.
+            // Most ranges are short, so prefetching starts only after the first batch.
             if read > 0 && read % PREFETCHED == 0 {
                 found = self.by_key.find_together(keys.clone().map(|(_, key)| key));
             }
@@ -227,15 +235,16 @@ impl Entries {
         }
     }
 
-    /// The entries above a version, unless they are more than `most`. They have no valid root.
-    pub(crate) fn rest(&self, from: u64, most: usize) -> Option<Entries> {
+    /// A copy of the entries above version `from`; `None` if there are more than `max_entries`. The
+    /// copy is only a part of a state, so its root is not valid.
+    pub(crate) fn entries_above(&self, from: u64, max_entries: usize) -> Option<Entries> {
         let versions = self.keys(from, u64::MAX).map(|(version, _)| version);
-        if versions.clone().nth(most).is_some() {
+        if versions.clone().nth(max_entries).is_some() {
             return None;
         }
-        let mut rest = Entries::default();
-        rest.index(versions.filter_map(|version| self.copy_at(version)).collect(), |_, _| {});
-        Some(rest)
+        let mut copy = Entries::default();
+        copy.index(versions.filter_map(|version| self.copy_at(version)).collect(), |_, _| {});
+        Some(copy)
     }
 
     /// Adds entries with new versions, in any order. Each replaces the earlier entry of its key, which
@@ -246,19 +255,19 @@ impl Entries {
         replaced: impl FnMut(&Key, &VersionedValue),
     ) {
         if self.sum.is_none() && new.len() > MAX_LISTED {
-            self.sum = Some(self.sum_up());
+            self.sum = Some(self.compute_sum());
         }
         self.index(new, replaced);
         self.adjust_sum();
     }
 
     fn index(&mut self, mut new: Vec<NewEntry>, mut replaced: impl FnMut(&Key, &VersionedValue)) {
-        new.sort_by_key(|it| it.entry.version());
+        new.sort_by_key(|new| new.entry.version());
         self.index_versions(&new);
         let mut old = self.index_keys(new);
         old.sort_unstable_by_key(|(_, entry)| entry.version());
         for (key, entry) in &old {
-            self.forget(key, entry);
+            self.unindex(key, entry);
             replaced(key, entry);
         }
     }
@@ -267,48 +276,49 @@ impl Entries {
     fn index_keys(&mut self, new: Vec<NewEntry>) -> Vec<(Key, VersionedValue)> {
         let mut old = Vec::new();
         if new.is_sorted_by(|one, other| one.key <= other.key) {
-            self.by_key.merge(new.into_iter().map(|it| (it.key, it.entry)), |it| old.push(it));
+            self.by_key
+                .merge(new.into_iter().map(|new| (new.key, new.entry)), |entry| old.push(entry));
             return old;
         }
-        // If most leaves get an entry, the walk is sequential anyway.
-        let is_sparse = new.len() < self.by_key.len() / 8;
+        let is_sparse = new.len() < self.by_key.len() / SPARSE_RATIO;
         let order = sorted_order(&new, |new| new.key.as_bytes());
         let mut new: Vec<_> = new.into_iter().map(|new| Some((new.key, new.entry))).collect();
         for order in order.chunks(if is_sparse { PREFETCHED } else { order.len() }) {
             self.by_key.prefetch(order.iter().filter_map(|at| Some(&new.get(*at)?.as_ref()?.0)));
             let sorted = order.iter().filter_map(|at| new.get_mut(*at)?.take());
-            self.by_key.merge(sorted, |it| old.push(it));
+            self.by_key.merge(sorted, |entry| old.push(entry));
         }
         old
     }
 
     /// Adds entries to the sum, and to all indexes but `by_key`. They are sorted by version.
     fn index_versions(&mut self, new: &[NewEntry]) {
-        let all = || new.iter().map(|it| (it.entry.version(), it));
-        let values = || all().filter(|(_, it)| !it.entry.is_tombstone());
+        let all = || new.iter().map(|added| (added.entry.version(), added));
+        let values = || all().filter(|(_, added)| !added.entry.is_tombstone());
         let mut deadlines = Vec::new();
-        for (version, it) in values() {
-            self.value_bytes += size(&it.key, &it.entry);
-            let deadline = it.entry.deadline().filter(|_| it.entry.is_readable());
+        for (version, added) in values() {
+            self.value_bytes += size(&added.key, &added.entry);
+            let deadline = added.entry.deadline().filter(|_| added.entry.is_readable());
             deadlines.extend(deadline.map(|deadline| ((deadline, version), ())));
             if let Some(sum) = &mut self.sum {
-                sum.add(it.signed());
+                sum.add(added.signed());
             }
         }
         deadlines.sort_unstable();
         self.deadlines.merge(deadlines, drop);
-        self.values.merge(values().map(|(version, it)| (version, it.key.clone())), drop);
-        self.ttls_ms.merge(values().filter_map(|(version, it)| Some((version, it.ttl_ms?))), drop);
+        self.values.merge(values().map(|(version, added)| (version, added.key.clone())), drop);
+        self.ttls_ms
+            .merge(values().filter_map(|(version, added)| Some((version, added.ttl_ms?))), drop);
         let hashes =
-            values().filter_map(|(version, it)| Some((version, **it.value_hash.as_ref()?)));
+            values().filter_map(|(version, added)| Some((version, **added.value_hash.as_ref()?)));
         self.value_hashes.merge(hashes, drop);
-        let tombstones = all().filter(|(_, it)| it.entry.is_tombstone());
-        let tombstones = tombstones.map(|(version, it)| (version, it.key.clone())).collect();
+        let tombstones = all().filter(|(_, added)| added.entry.is_tombstone());
+        let tombstones = tombstones.map(|(version, added)| (version, added.key.clone())).collect();
         self.tombstones.add(tombstones, self.sum.as_deref_mut());
     }
 
     /// Removes an entry from the sum, and from all indexes but `by_key`.
-    fn forget(&mut self, key: &Key, entry: &VersionedValue) {
+    fn unindex(&mut self, key: &Key, entry: &VersionedValue) {
         let version = entry.version();
         let Some(value) = entry.stored() else {
             return self.tombstones.remove(version, key, self.sum.as_deref_mut());
@@ -324,10 +334,10 @@ impl Entries {
         }
     }
 
-    /// Removes an entry without a trace.
+    /// Removes an entry, and leaves no tombstone.
     pub(crate) fn remove(&mut self, key: &Key) {
         if let Some((key, entry)) = self.by_key.take(key) {
-            self.forget(&key, &entry);
+            self.unindex(&key, &entry);
             self.adjust_sum();
         }
     }
@@ -337,11 +347,11 @@ impl Entries {
             self.sum = None;
             self.tombstones.ungroup();
         } else if self.sum.is_none() {
-            self.sum = Some(self.sum_up());
+            self.sum = Some(self.compute_sum());
         }
     }
 
-    fn sum_up(&self) -> Box<Sum> {
+    fn compute_sum(&self) -> Box<Sum> {
         let mut sum = Box::<Sum>::default();
         self.iter_signed().for_each(|entry| sum.add(entry));
         sum
@@ -359,7 +369,8 @@ impl Entries {
 
     /// Frees a slice of the dropped tombstones. True if there were any.
     pub(crate) fn sweep(&mut self) -> bool {
-        let keys: Vec<Key> = std::iter::from_fn(|| self.tombstones.sweep()).take(SLICE).collect();
+        let keys: Vec<Key> =
+            std::iter::from_fn(|| self.tombstones.sweep()).take(SLICE_ENTRIES).collect();
         for keys in keys.chunks(PREFETCHED) {
             self.by_key.prefetch(keys.iter());
             for key in keys {
@@ -369,14 +380,17 @@ impl Entries {
         !keys.is_empty()
     }
 
-    /// The versions and keys of a slice of the values whose time is over.
+    /// The versions and keys of expired values, at most one slice of them.
     pub(crate) fn due(&self, now: Timestamp) -> Vec<(u64, Key)> {
         let due = self.deadlines.iter().take_while(|((deadline, _), ())| *deadline <= now);
-        let versions = due.take(SLICE).map(|((_, version), ())| *version);
-        versions.filter_map(|it| Some((it, self.values.find(&it)?.clone()))).collect()
+        let versions = due.take(SLICE_ENTRIES).map(|((_, version), ())| *version);
+        versions
+            .filter_map(|version| Some((version, self.values.find(&version)?.clone())))
+            .collect()
     }
 
-    /// Hides these values from readers, as far as they are here.
+    /// Hides these values from readers. Skips those that this state does not have, or has hidden
+    /// already.
     pub(crate) fn expire(&mut self, due: &[(u64, Key)]) {
         for due in due.chunks(PREFETCHED) {
             self.by_key.prefetch(due.iter().map(|(_, key)| key));
@@ -397,7 +411,7 @@ impl Entries {
         self.values.check()?;
         self.tombstones.check()?;
         let (mut len, mut bytes, mut deadlines) = (0, 0, 0);
-        for (key, entry) in self.by_key.iter().filter(|(_, entry)| self.counts(entry)) {
+        for (key, entry) in self.by_key.iter().filter(|(_, entry)| self.is_in_state(entry)) {
             let version = entry.version();
             (len, bytes) = (len + 1, bytes + size(key, entry));
             deadlines += usize::from(entry.is_readable() && entry.deadline().is_some());
@@ -423,7 +437,7 @@ impl Entries {
         if self.sum.is_some() != (self.len() > MAX_LISTED) {
             return Err("the sum is kept for other sizes".into());
         }
-        if self.sum.as_ref().is_some_and(|sum| **sum != *self.sum_up()) {
+        if self.sum.as_ref().is_some_and(|sum| **sum != *self.compute_sum()) {
             return Err("the sum was not kept".into());
         }
         Ok(())

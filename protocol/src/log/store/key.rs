@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 /// Longest key that needs no allocation.
-const INLINE: usize = 22;
+const MAX_INLINE_LEN: usize = 22;
 
 /// A key: stored inline if it is short, as most are, and shared otherwise.
 ///
@@ -13,13 +13,13 @@ const INLINE: usize = 22;
 /// and each comparison a pointer access.
 #[derive(Clone)]
 pub(crate) enum Key {
-    Inline { len: u8, bytes: [u8; INLINE] },
+    Inline { len: u8, bytes: [u8; MAX_INLINE_LEN] },
     Shared(Arc<str>),
 }
 
 impl Key {
     pub(crate) fn new(text: &str) -> Key {
-        let mut bytes = [0; INLINE];
+        let mut bytes = [0; MAX_INLINE_LEN];
         match (bytes.get_mut(..text.len()), u8::try_from(text.len())) {
             (Some(room), Ok(len)) => {
                 room.copy_from_slice(text.as_bytes());
@@ -39,16 +39,17 @@ impl Key {
 
     /// The first bytes, padded with zeros.
     #[inline]
-    fn start(&self) -> &[u8; INLINE] {
+    fn padded_prefix(&self) -> &[u8; MAX_INLINE_LEN] {
         match self {
             Key::Inline { bytes, .. } => bytes,
-            Key::Shared(text) => text.as_bytes().first_chunk().unwrap_or(&[0; INLINE]),
+            Key::Shared(text) => text.as_bytes().first_chunk().unwrap_or(&[0; MAX_INLINE_LEN]),
         }
     }
 
     pub(crate) fn as_str(&self) -> &str {
         match self {
-            // Made from a string; this check is cheaper than storing the key differently.
+            // The bytes came from a string, so this check cannot fail. It costs less than another
+            // representation would.
             Key::Inline { .. } => std::str::from_utf8(self.as_bytes()).unwrap_or_default(),
             Key::Shared(text) => text,
         }
@@ -70,11 +71,14 @@ impl Key {
         }
     }
 
-    /// A beginning of this key that is still above a lower one, and is stored inline if possible.
+    /// A separator for the B-tree: the shortest prefix of this key that sorts above `lower`, if
+    /// such a prefix can be stored inline. Otherwise the key itself.
     pub(crate) fn shortened_above(&self, lower: &Key) -> Key {
         let Key::Shared(text) = self else { return self.clone() };
         let common = common_len(text.as_bytes(), lower.as_bytes());
-        (common + 1..=INLINE).find_map(|len| text.get(..len)).map_or_else(|| self.clone(), Key::new)
+        (common + 1..=MAX_INLINE_LEN)
+            .find_map(|len| text.get(..len))
+            .map_or_else(|| self.clone(), Key::new)
     }
 }
 
@@ -82,22 +86,22 @@ fn common_len(one: &[u8], other: &[u8]) -> usize {
     one.iter().zip(other).take_while(|(one, other)| one == other).count()
 }
 
-/// The positions of items, sorted by their texts, and by position among equals.
+/// The indexes of `items`, in the order of their texts. The sort is stable.
 ///
-/// It sorts numbers made of the first bytes in which texts differ, and so reads most texts twice
-/// instead of once per comparison.
+/// It skips the prefix that all texts share, and sorts by the next eight bytes as a number. Only
+/// ties compare whole texts. So most texts are read twice, instead of once per comparison.
 pub(crate) fn sorted_order<T>(items: &[T], text_of: impl Fn(&T) -> &[u8]) -> Vec<usize> {
     let mut common = items.first().map(&text_of).unwrap_or_default();
     for text in items.iter().map(&text_of) {
         common = common.get(..common_len(common, text)).unwrap_or_default();
     }
-    let number_of = |item: &T| {
+    let sort_word = |item: &T| {
         let mut word = [0; 8];
         let rest = text_of(item).get(common.len()..).unwrap_or_default();
         word.iter_mut().zip(rest).for_each(|(to, from)| *to = *from);
         u64::from_be_bytes(word)
     };
-    let mut order: Vec<(u64, usize)> = items.iter().map(number_of).zip(0..).collect();
+    let mut order: Vec<(u64, usize)> = items.iter().map(sort_word).zip(0..).collect();
     order.sort_unstable();
     for equals in order.chunk_by_mut(|one, other| one.0 == other.0) {
         equals.sort_by_key(|(_, at)| items.get(*at).map(&text_of));
@@ -111,45 +115,47 @@ impl Ord for Key {
     fn cmp(&self, other: &Key) -> Ordering {
         // The bytes after a short text are zeros, so only texts that end with zeros need their
         // lengths compared.
-        words(self.start()).cmp(&words(other.start())).then_with(|| match (self, other) {
-            (Key::Shared(one), Key::Shared(other)) => one.cmp(other),
-            _ => self.len().cmp(&other.len()),
+        words(self.padded_prefix()).cmp(&words(other.padded_prefix())).then_with(|| {
+            match (self, other) {
+                (Key::Shared(one), Key::Shared(other)) => one.cmp(other),
+                _ => self.len().cmp(&other.len()),
+            }
         })
     }
 }
 
-/// Numbers that sort like the texts. Comparing them takes a few instructions, and the keys of a log
-/// often have a common prefix.
+/// Packs the first bytes of a key into two numbers that sort like the bytes. Comparing them takes a
+/// few instructions, even if the keys have a common prefix, as those of a log often do.
 #[inline]
-fn words(bytes: &[u8; INLINE]) -> (u128, u64) {
-    // They overlap.
+fn words(bytes: &[u8; MAX_INLINE_LEN]) -> (u128, u64) {
+    // The two numbers overlap by two bytes, which does not change the order.
     let (first, last) = (bytes.first_chunk().copied(), bytes.last_chunk().copied());
     (first.map_or(0, u128::from_be_bytes), last.map_or(0, u64::from_be_bytes))
 }
 
-/// A text to search for among keys.
+/// A text to look up in a map, prepared for fast comparisons with a [`Key`].
 #[derive(Debug)]
-pub(crate) struct Probe<'a> {
+pub(crate) struct SearchKey<'a> {
     bytes: &'a [u8],
-    /// As [`Key::start`].
+    /// The [`words`] of the text's first bytes.
     words: (u128, u64),
 }
 
-impl<'a> Probe<'a> {
-    pub(crate) fn new(text: &'a str) -> Probe<'a> {
-        let mut start = [0; INLINE];
-        start.iter_mut().zip(text.bytes()).for_each(|(to, from)| *to = from);
-        Probe { bytes: text.as_bytes(), words: words(&start) }
+impl<'a> SearchKey<'a> {
+    pub(crate) fn new(text: &'a str) -> SearchKey<'a> {
+        let mut padded_prefix = [0; MAX_INLINE_LEN];
+        padded_prefix.iter_mut().zip(text.bytes()).for_each(|(to, from)| *to = from);
+        SearchKey { bytes: text.as_bytes(), words: words(&padded_prefix) }
     }
 
-    pub(super) fn of(key: &'a Key) -> Probe<'a> {
-        Probe { bytes: key.as_bytes(), words: words(key.start()) }
+    pub(super) fn of(key: &'a Key) -> SearchKey<'a> {
+        SearchKey { bytes: key.as_bytes(), words: words(key.padded_prefix()) }
     }
 
     /// Compares a key with the text.
     #[inline]
-    pub(crate) fn order_of(&self, key: &Key) -> Ordering {
-        words(key.start()).cmp(&self.words).then_with(|| key.as_bytes().cmp(self.bytes))
+    pub(crate) fn compare_key(&self, key: &Key) -> Ordering {
+        words(key.padded_prefix()).cmp(&self.words).then_with(|| key.as_bytes().cmp(self.bytes))
     }
 }
 
@@ -205,10 +211,15 @@ mod tests {
             order.sort_by_key(|at| &texts[*at]);
             assert_eq!(sorted_order(texts, |text| text.as_bytes()), order);
         }
-        for (one, other) in texts.iter().flat_map(|one| texts.iter().map(move |it| (one, it))) {
+        for (one, other) in texts.iter().flat_map(|one| texts.iter().map(move |other| (one, other)))
+        {
             let order = one.cmp(other);
             assert_eq!(Key::new(one).cmp(&Key::new(other)), order, "{one:?} {other:?}");
-            assert_eq!(Probe::new(other).order_of(&Key::new(one)), order, "{one:?} {other:?}");
+            assert_eq!(
+                SearchKey::new(other).compare_key(&Key::new(one)),
+                order,
+                "{one:?} {other:?}"
+            );
             if order.is_lt() {
                 let between = Key::new(other).shortened_above(&Key::new(one));
                 assert!(**one < *between.as_str() && *between.as_str() <= **other);

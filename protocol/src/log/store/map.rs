@@ -11,7 +11,7 @@ use std::cmp::Ordering;
 use std::hint::black_box;
 use std::sync::Arc;
 
-use crate::log::store::key::{Key, Probe};
+use crate::log::store::key::{Key, SearchKey};
 use crate::time::Timestamp;
 
 pub(crate) use diff::Difference;
@@ -19,8 +19,8 @@ pub(crate) use diff::Difference;
 /// How many keys [`SortedMap::prefetch`] takes.
 pub(super) const PREFETCHED: usize = 32;
 
-/// A smaller map is likely to be in the processor's cache.
-const CACHED: usize = 16_384;
+/// A map up to this length is likely to be in the CPU cache, so prefetching would gain nothing.
+const MAX_CACHED_LEN: usize = 16_384;
 
 /// What a map can be sorted by.
 pub(crate) trait MapKey: Ord + Clone {
@@ -28,7 +28,7 @@ pub(crate) trait MapKey: Ord + Clone {
     /// node.
     const FANOUT: usize = 32;
 
-    /// A key above `before`, and at most this one, that is cheap to compare.
+    /// A key that separates two nodes: above `before`, at most this key, and cheap to compare.
     fn separator(&self, _before: &Self) -> Self {
         self.clone()
     }
@@ -81,14 +81,14 @@ impl<V: Eq> Eq for SortedMap<V> {}
 
 impl<V> SortedMap<V> {
     pub(crate) fn get(&self, key: &str) -> Option<&V> {
-        let probe = Probe::new(key);
-        self.root.as_ref()?.find(|it| probe.order_of(it))
+        let wanted = SearchKey::new(key);
+        self.root.as_ref()?.find(|stored| wanted.compare_key(stored))
     }
 
     /// The entries from `start` on.
     pub(crate) fn iter_from(&self, start: &str) -> Iter<'_, Key, V> {
-        let probe = Probe::new(start);
-        self.seek(|it| probe.order_of(it))
+        let wanted = SearchKey::new(start);
+        self.seek(|stored| wanted.compare_key(stored))
     }
 
     pub(crate) fn remove(&mut self, key: &str) -> Option<Entry<Key, V>>
@@ -103,57 +103,60 @@ impl<V> SortedMap<V> {
         black_box(self.find_together(keys));
     }
 
-    /// The values of the first [`PREFETCHED`] keys; none if single searches are as fast.
+    /// Looks up the first [`PREFETCHED`] keys together. Returns an empty list if the map is small
+    /// enough for single lookups to be as fast.
     ///
-    /// One search waits for memory a dozen times in a row. Here all go down the tree together, so
-    /// that the waits overlap.
+    /// A single lookup has a dozen cache misses in a row. Here all lookups descend the tree level
+    /// by level, so that their misses overlap. The checksum only forces the loads.
     pub(super) fn find_together<'k>(&self, keys: impl Iterator<Item = &'k Key>) -> Vec<Option<&V>> {
-        let Some(root) = self.root.as_deref().filter(|_| self.len > CACHED) else {
+        let Some(root) = self.root.as_deref().filter(|_| self.len > MAX_CACHED_LEN) else {
             return Vec::new();
         };
         let keys: Vec<_> = keys.take(PREFETCHED).collect();
-        let mut searches: Vec<_> = keys.into_iter().map(|key| (Probe::of(key), root)).collect();
-        let mut sum = 0;
+        let mut searches: Vec<_> = keys.into_iter().map(|key| (SearchKey::of(key), root)).collect();
+        let mut checksum = 0;
         while let Some((_, Node::Branch(_))) = searches.first() {
-            for (probe, node) in &mut searches {
+            for (wanted, node) in &mut searches {
                 if let Node::Branch(children) = node
-                    && let Some(child) = children.get(child_of(children, |it| probe.order_of(it)))
+                    && let Some(child) =
+                        children.get(child_index(children, |stored| wanted.compare_key(stored)))
                 {
                     *node = &child.1;
                 }
             }
-            sum += searches.iter().map(|(_, node)| node.len()).sum::<usize>();
+            checksum += searches.iter().map(|(_, node)| node.len()).sum::<usize>();
             for (_, node) in &searches {
-                sum += match node {
+                checksum += match node {
                     Node::Leaf(entries) => entries.iter().map(|(key, _)| key.len()).sum::<usize>(),
                     Node::Branch(children) => children.iter().map(|(key, _)| key.len()).sum(),
                 };
             }
         }
-        // Long keys are stored elsewhere, so the steps of `search` in the leaves also take turns.
+        // Long keys are separate allocations, so the binary searches in the leaves are interleaved
+        // too.
         let mut found = vec![None; searches.len()];
         let leaves =
-            searches.iter().zip(&mut found).filter_map(|((probe, node), found)| match node {
-                Node::Leaf(entries) => Some((probe, &entries[..], found)),
+            searches.iter().zip(&mut found).filter_map(|((wanted, node), found)| match node {
+                Node::Leaf(entries) => Some((wanted, &entries[..], found)),
                 Node::Branch(_) => None,
             });
         let mut searches: Vec<_> = leaves.collect();
         while !searches.is_empty() {
             for (_, rest, _) in &searches {
                 let key = rest.get(rest.len() / 2).map_or(&[][..], |(key, _)| key.as_bytes());
-                sum += usize::from(key.first().unwrap_or(&0) ^ key.last().unwrap_or(&0));
+                checksum += usize::from(key.first().unwrap_or(&0) ^ key.last().unwrap_or(&0));
             }
-            searches.retain_mut(|(probe, rest, found)| {
+            searches.retain_mut(|(wanted, rest, found)| {
                 let (low, [(middle, value), high @ ..]) = rest.split_at(rest.len() / 2) else {
                     return false;
                 };
-                let order = probe.order_of(middle);
+                let order = wanted.compare_key(middle);
                 *rest = if order.is_lt() { high } else { low };
                 **found = order.is_eq().then_some(value);
                 order.is_ne()
             });
         }
-        black_box(sum);
+        black_box(checksum);
         found
     }
 }
@@ -164,7 +167,7 @@ impl<K: MapKey, V> SortedMap<V, K> {
     }
 
     pub(crate) fn find(&self, key: &K) -> Option<&V> {
-        self.root.as_ref()?.find(|it| it.cmp(key))
+        self.root.as_ref()?.find(|stored| stored.cmp(key))
     }
 
     /// Whether both are the same map.
@@ -182,26 +185,26 @@ impl<K: MapKey, V> SortedMap<V, K> {
 
     /// The entries with keys above this one.
     pub(crate) fn iter_after(&self, key: &K) -> Iter<'_, K, V> {
-        self.seek(|it| it.cmp(key).then(Ordering::Less))
+        self.seek(|stored| stored.cmp(key).then(Ordering::Less))
     }
 
-    /// The entries from the first one whose key is not less than what `order_of` looks for.
-    fn seek(&self, order_of: impl Fn(&K) -> Ordering) -> Iter<'_, K, V> {
+    /// The entries from the first key for which `compare_key` does not return `Less`.
+    fn seek(&self, compare_key: impl Fn(&K) -> Ordering) -> Iter<'_, K, V> {
         let mut iter = Iter { branches: Vec::new(), leaf: &[] };
         let mut node = self.root.as_deref();
         while let Some(Node::Branch(children)) = node {
-            let rest = children.get(child_of(children, &order_of)..).unwrap_or_default();
+            let rest = children.get(child_index(children, &compare_key)..).unwrap_or_default();
             node = rest.first().map(|(_, child)| &**child);
             iter.branches.push(rest.get(1..).unwrap_or_default());
         }
         if let Some(Node::Leaf(entries)) = node {
-            let at = entries.partition_point(|(key, _)| order_of(key).is_lt());
+            let at = entries.partition_point(|(key, _)| compare_key(key).is_lt());
             iter.leaf = entries.get(at..).unwrap_or_default();
         }
         iter
     }
 
-    /// Turns the map into something that can be freed bit by bit.
+    /// Takes the map apart, so that it can be freed in slices.
     pub(super) fn into_remains(self) -> Remains<K, V> {
         Remains(self.root.into_iter().collect())
     }
@@ -219,15 +222,17 @@ impl<K: MapKey, V> SortedMap<V, K> {
 }
 
 impl<K, V> Node<K, V> {
-    fn find(&self, order_of: impl Fn(&K) -> Ordering) -> Option<&V> {
+    fn find(&self, compare_key: impl Fn(&K) -> Ordering) -> Option<&V> {
         let mut node = self;
         loop {
             match node {
                 Node::Leaf(entries) => {
-                    let at = search(entries, &order_of).ok()?;
+                    let at = search(entries, &compare_key).ok()?;
                     return entries.get(at).map(|(_, value)| value);
                 }
-                Node::Branch(children) => node = &children.get(child_of(children, &order_of))?.1,
+                Node::Branch(children) => {
+                    node = &children.get(child_index(children, &compare_key))?.1
+                }
             }
         }
     }
@@ -247,15 +252,15 @@ impl<K, V> Node<K, V> {
     }
 }
 
-/// A binary search in a leaf. That of the standard library reads other keys than those that have
-/// been prefetched.
+/// A binary search in a leaf. The standard library's would read other keys than the ones that
+/// [`SortedMap::find_together`] has prefetched.
 fn search<K, V>(
     entries: &[Entry<K, V>],
-    order_of: impl Fn(&K) -> Ordering,
+    compare_key: impl Fn(&K) -> Ordering,
 ) -> Result<usize, usize> {
     let (mut start, mut rest) = (0, entries);
     while let (low, [(middle, _), high @ ..]) = rest.split_at(rest.len() / 2) {
-        match order_of(middle) {
+        match compare_key(middle) {
             Ordering::Less => (start, rest) = (start + low.len() + 1, high),
             Ordering::Equal => return Ok(start + low.len()),
             Ordering::Greater => rest = low,
@@ -264,10 +269,10 @@ fn search<K, V>(
     Err(start)
 }
 
-/// The child that contains the key, if any does.
-fn child_of<K, V>(children: &[Child<K, V>], order_of: impl Fn(&K) -> Ordering) -> usize {
+/// The index of the only child that can contain the key.
+fn child_index<K, V>(children: &[Child<K, V>], compare_key: impl Fn(&K) -> Ordering) -> usize {
     let others = children.get(1..).unwrap_or_default();
-    others.partition_point(|(low, _)| order_of(low).is_le())
+    others.partition_point(|(low, _)| compare_key(low).is_le())
 }
 
 /// The nodes of a dropped map that have not been freed yet.
@@ -283,7 +288,9 @@ impl<K, V> Remains<K, V> {
             freed += 1;
             match Arc::into_inner(node) {
                 Some(Node::Leaf(entries)) => (freed, last_leaf) = (freed + entries.len(), entries),
-                Some(Node::Branch(children)) => self.0.extend(children.into_iter().map(|it| it.1)),
+                Some(Node::Branch(children)) => {
+                    self.0.extend(children.into_iter().map(|(_, child)| child))
+                }
                 None => {}
             }
         }
@@ -296,9 +303,10 @@ impl<K, V> Remains<K, V> {
 
 /// Makes the allocator finish freeing what has been freed so far.
 ///
-/// glibc only lists small blocks, and merges all of them when a large block of the same arena is
-/// freed. After a million entries, that one call would take a quarter of a second. A new block would
-/// come from this thread's arena, so one that was allocated with the entries is enlarged.
+/// glibc puts freed small blocks on a list, and merges all of them the next time that a large block
+/// of the same arena is freed. After a million entries, that one call would take a quarter of a
+/// second. So this frees a large block now. A new block would come from this thread's arena, so it
+/// enlarges `block`, which was allocated with the entries.
 fn settle_allocator<T>(mut block: Vec<T>) {
     /// `FASTBIN_CONSOLIDATION_THRESHOLD` of glibc.
     const LARGE: usize = 64 << 10;

@@ -1,7 +1,7 @@
 //! The entries of a log in memory: their indexes, and the root that identifies them.
 //!
-//! All indexes are persistent, so the next state is prepared on a clone while the present one is
-//! read and sent, and takes its place by one swap.
+//! All indexes are persistent, so a clone is cheap. The next state is prepared on a clone while the
+//! current one is still read and sent, and then replaces it in one swap.
 
 pub(super) mod entries;
 mod expand;
@@ -12,5 +12,6 @@ mod tombstones;
 pub(super) mod trash;
 pub(super) mod value;
 
-/// How many entries one step expires, sweeps or compares. That takes a few milliseconds at most.
-pub(crate) const SLICE: usize = 1_024;
+/// A *slice*: the number of entries that one step expires, sweeps or compares. It takes a few
+/// milliseconds at most, so that a large state cannot delay heartbeats and replies.
+pub(crate) const SLICE_ENTRIES: usize = 1_024;

@@ -17,10 +17,10 @@ pub type Root = [u8; 32];
 /// States with up to this many entries are hashed as a list. Part of the wire format.
 pub(crate) const MAX_LISTED: usize = 32;
 
-/// Of a longer value, the root covers the hash, so that the value is hashed only once. Otherwise,
-/// one write to a log with large values would cost every peer the hashing of all of them. Part of
-/// the wire format.
-const MAX_INLINE: usize = 1_024;
+/// For a value longer than this, the root covers the value's hash instead of its bytes, so that the
+/// value is hashed only once. Otherwise, one write to a log with large values would make every peer
+/// hash all of them again. Part of the wire format.
+const MAX_UNHASHED_VALUE_LEN: usize = 1_024;
 
 /// Number of 16-bit numbers in a sum.
 const LANES: usize = 1_024;
@@ -64,9 +64,9 @@ impl SignedEntry<'_> {
     }
 }
 
-/// The hash of a value that is so long that the root covers its hash.
+/// The hash of a value that is longer than [`MAX_UNHASHED_VALUE_LEN`]; `None` for any other.
 pub(crate) fn value_hash(value: Option<&str>) -> Option<Root> {
-    let long = value.filter(|value| value.len() > MAX_INLINE)?;
+    let long = value.filter(|value| value.len() > MAX_UNHASHED_VALUE_LEN)?;
     Some(blake3::hash(long.as_bytes()).into())
 }
 
@@ -97,7 +97,7 @@ impl Sum {
     /// The sum of one entry.
     pub(crate) fn of(entry: SignedEntry<'_>) -> Sum {
         let mut bytes = Vec::with_capacity(
-            64 + entry.key.len() + MAX_INLINE.min(entry.value.map_or(0, str::len)),
+            64 + entry.key.len() + MAX_UNHASHED_VALUE_LEN.min(entry.value.map_or(0, str::len)),
         );
         entry.write_to(&mut bytes);
         let numbers: [u8; 2 * LANES] = expand(ENTRY_KEY, &bytes);
@@ -151,9 +151,9 @@ mod tests {
     fn a_sum_does_not_depend_on_the_order_and_forgets_what_is_removed() {
         let (a, b, c) = (entry(1, "a", Some("1")), entry(2, "b", None), entry(3, "c", Some("")));
         let mut one = Sum::default();
-        [a, b, c].into_iter().for_each(|it| one.add(it));
+        [a, b, c].into_iter().for_each(|entry| one.add(entry));
         let mut other = Sum::default();
-        [c, a, b, c].into_iter().for_each(|it| other.add(it));
+        [c, a, b, c].into_iter().for_each(|entry| other.add(entry));
         assert_ne!(one, other);
         other.remove(c);
         assert_eq!((&one, one.root()), (&other, other.root()));
@@ -196,7 +196,7 @@ mod tests {
             SignedEntry { ttl_ms: Some(1), ..base },
         ];
         let mut roots: Vec<Root> = vec![list_root([base].into_iter())];
-        roots.extend(others.map(|it| list_root([it].into_iter())));
+        roots.extend(others.map(|entry| list_root([entry].into_iter())));
         roots.push(list_root([base, base].into_iter()));
         roots.push(list_root(std::iter::empty()));
         let count = roots.len();

@@ -1,9 +1,10 @@
 //! The tombstones of a log, arranged so that any number of them can be dropped in one short step.
 //!
-//! Dropping a tombstone subtracts its hash from the sum, and removes it from two maps. Here the
-//! hashes of neighbours are added up in groups when they are written, so that a group leaves the sum
-//! at once. A dropped tombstone is no longer part of the state, but stays in the maps until it is
-//! *swept*, in slices. Readers see neither kind.
+//! Dropping a tombstone means subtracting its hash from the state's sum, and removing it from two
+//! maps. That is too slow for many at once. So the hashes of consecutive tombstones are added up in
+//! groups when they are written, and a whole group is subtracted in one operation. A dropped
+//! tombstone is no longer part of the state, but stays in the maps until it is *swept*, in slices.
+//! Readers see no tombstones, dropped or not.
 
 use std::sync::Arc;
 
@@ -13,22 +14,24 @@ use crate::log::store::map::{Iter, SortedMap};
 use crate::log::store::root::{SignedEntry, Sum};
 use crate::log::store::trash::Bin;
 
-/// Tombstones in a group. So many of the oldest are in none, because a group takes 2 KB.
-const GROUP: usize = 256;
+/// Tombstones per group. A group takes 2 KB, so the first `GROUP_LEN` tombstones of a log belong to
+/// none.
+const GROUP_LEN: usize = 256;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tombstones {
     /// Keys by version, including those that wait to be swept.
     keys: SortedMap<Key, u64>,
-    /// Ascending, and none is empty. A tombstone is in the last one that starts at or before it.
+    /// Ascending by version, and never empty. A tombstone belongs to the last group that starts at
+    /// or before its version.
     groups: Vec<Arc<Group>>,
-    /// The highest version that has been counted.
+    /// The highest version of any tombstone that was ever added.
     newest: u64,
     /// Tombstones up to this version have been dropped.
     dropped_to: u64,
-    /// How many of those have not been swept.
+    /// The number of dropped tombstones that have not been swept.
     unswept: usize,
-    /// Number and size of the others.
+    /// Number and size of the tombstones that have not been dropped.
     len: usize,
     bytes: usize,
 }
@@ -72,7 +75,7 @@ impl Tombstones {
         self.keys.find(&version).filter(|_| !self.is_dropped(version))
     }
 
-    /// Those above a version, ascending.
+    /// The tombstones above a version, ascending, without the dropped ones.
     pub(super) fn after(&self, version: u64) -> Iter<'_, u64, Key> {
         self.keys.iter_after(&version.max(self.dropped_to))
     }
@@ -84,7 +87,7 @@ impl Tombstones {
     /// Adds tombstones that are sorted by version, also to the `sum` of the state if it has one.
     pub(super) fn add(&mut self, new: Vec<(u64, Key)>, mut sum: Option<&mut Sum>) {
         for (version, key) in &new {
-            let is_full = self.groups.last().map_or(self.len, |group| group.len) >= GROUP;
+            let is_full = self.groups.last().map_or(self.len, |group| group.len) >= GROUP_LEN;
             if let Some(sum) = &mut sum {
                 if is_full && *version > self.newest {
                     self.groups.push(Arc::new(Group { first: *version, ..Group::default() }));
@@ -127,16 +130,16 @@ impl Tombstones {
         if group.len == 0 {
             self.groups.remove(at);
         } else {
-            self.join(at + 1);
+            self.merge_into_previous(at + 1);
         }
-        self.join(at);
+        self.merge_into_previous(at);
     }
 
     /// Merges a group into the previous one if that has room, so that few tombstones need few groups.
-    fn join(&mut self, at: usize) {
+    fn merge_into_previous(&mut self, at: usize) {
         let pair = at.checked_sub(1).and_then(|before| self.groups.get_mut(before..=at));
         let Some([before, group]) = pair else { return };
-        if before.len + group.len <= GROUP {
+        if before.len + group.len <= GROUP_LEN {
             let before = Arc::make_mut(before);
             before.sum.add_all(&group.sum);
             before.last = group.last;
@@ -145,15 +148,18 @@ impl Tombstones {
         }
     }
 
-    /// The state has become too small for a sum.
+    /// Frees the groups. Called when the state has become too small to need a sum.
     pub(super) fn ungroup(&mut self) {
         self.groups = Vec::new();
     }
 
-    /// Drops those up to a version, and returns their number. Hashes at most two groups of them.
+    /// Drops the tombstones up to `watermark`, and returns their number. Only those outside whole
+    /// groups are hashed one by one, which is at most twice [`GROUP_LEN`].
     pub(super) fn drop_until(&mut self, watermark: u64, mut sum: Option<&mut Sum>) -> usize {
         let before = self.len;
-        while let Some((&version, key)) = self.after(0).next().filter(|it| *it.0 <= watermark) {
+        while let Some((&version, key)) =
+            self.after(0).next().filter(|(version, _)| **version <= watermark)
+        {
             let is_whole = |group: &Arc<Group>| group.first <= version && group.last <= watermark;
             if self.groups.first().is_some_and(is_whole) {
                 let whole = self.groups.partition_point(|group| group.last <= watermark);
@@ -196,7 +202,9 @@ impl Tombstones {
         for (at, group) in self.groups.iter().enumerate() {
             let mut expected = Group::default();
             let all = self.after(group.first - 1);
-            for (version, key) in all.take_while(|it| self.group_of(*it.0) == Some(at)) {
+            for (version, key) in
+                all.take_while(|(version, _)| self.group_of(**version) == Some(at))
+            {
                 expected.sum.add_all(&hash(*version, key));
                 (expected.len, expected.last) = (expected.len + 1, *version);
             }
@@ -206,7 +214,7 @@ impl Tombstones {
                 return Err(format!("the group at {} was not kept", group.first));
             }
         }
-        if self.groups.len() > 2 * self.len / GROUP + 2 {
+        if self.groups.len() > 2 * self.len / GROUP_LEN + 2 {
             return Err(format!("{} groups for {} tombstones", self.groups.len(), self.len));
         }
         Ok(())

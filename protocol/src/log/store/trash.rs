@@ -1,27 +1,30 @@
 //! Frees large states in slices.
 //!
-//! To free a million entries takes a third of a second, and the last owner of a state can be a
-//! copy, a fetch, or a snapshot on any thread. So each of them has a [`Bin`], into which it drops
-//! its maps. The node owns the [`Trash`] behind the bins, and empties it between other work.
+//! Freeing a million entries takes a third of a second, which would stall the node. The last
+//! reference to a state can be held by a copy, a fetch, or a snapshot on any thread. So each of
+//! them has a [`Bin`], into which it drops its maps. All bins lead to the node's [`Trash`], which
+//! the node empties between other work.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use crate::log::store::SLICE;
+use crate::log::store::SLICE_ENTRIES;
 use crate::log::store::map::{MapKey, SortedMap};
 
-/// Entries that one step frees. That is ten times faster than to create them, so the trash does not
-/// grow while messages keep the node busy.
-const FREED_AT_ONCE: usize = 4 * SLICE;
+/// Entries that one step frees. Freeing is ten times faster than creating, so a step can free
+/// several slices, and the trash does not grow while messages keep the node busy.
+const FREED_AT_ONCE: usize = 4 * SLICE_ENTRIES;
 
-/// Frees so many entries of a map, and returns whether nothing is left.
+/// A dropped map. Each call frees about the given number of entries, and returns true when none is
+/// left.
 type Garbage = Box<dyn FnMut(usize) -> bool + Send>;
 
-/// What waits to be freed.
+/// The dropped maps that have not been freed yet.
 #[derive(Default)]
 pub(crate) struct Trash(Arc<Mutex<Vec<Garbage>>>);
 
-/// The way into a [`Trash`]. Without one, maps are freed at once.
+/// A handle that passes maps to a [`Trash`]. The default handle has no trash, and frees maps at
+/// once.
 #[derive(Clone, Default)]
 pub(crate) struct Bin(Weak<Mutex<Vec<Garbage>>>);
 
@@ -47,18 +50,18 @@ impl Trash {
 }
 
 impl Bin {
-    /// Empties a large map that is about to be dropped. A slice of it is freed now, which is all if
-    /// other maps share the rest.
+    /// Empties a large map that is about to be dropped. Frees one slice now, and leaves the rest to
+    /// the trash. If other maps share most of the tree, that slice is all there is to free.
     pub(crate) fn take<K, V>(&self, map: &mut SortedMap<V, K>)
     where
         K: MapKey + Send + Sync + 'static,
         V: Send + Sync + 'static,
     {
-        if map.len() <= SLICE {
+        if map.len() <= SLICE_ENTRIES {
             return;
         }
         let mut remains = std::mem::take(map).into_remains();
-        if !remains.free(SLICE)
+        if !remains.free(SLICE_ENTRIES)
             && let Some(trash) = self.0.upgrade()
         {
             Trash(trash).garbage().push(Box::new(move |budget| remains.free(budget)));

@@ -13,10 +13,11 @@ pub struct VersionedValue {
     /// `None` is a tombstone.
     value: Text,
     version: u64,
-    term: Term,
+    deadline_and_flag: PackedDeadline,
 }
 
-/// Snapshots share most of their texts, which `Arc<str>` would still read to compare them.
+/// A value whose comparison checks the pointer first. Snapshots share most of their values, and
+/// `Arc<str>` would compare them byte by byte.
 #[derive(Clone, Eq)]
 struct Text(Option<Arc<str>>);
 
@@ -35,37 +36,41 @@ impl fmt::Debug for Text {
     }
 }
 
-/// A deadline in microseconds and a flag, in one word because there are millions of them. The bit
-/// that the flag takes would be worth 140,000 years.
+/// A deadline in microseconds and the flag "expired". They share one word because a node may hold
+/// millions of entries. The remaining 63 bits still reach 140,000 years ahead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Term(i64);
+struct PackedDeadline(i64);
 
-impl Term {
+impl PackedDeadline {
     const EXPIRED: i64 = 1;
     const FLAG_BITS: u32 = 1;
     /// Does not expire.
-    const NEVER: i64 = i64::MAX >> Term::FLAG_BITS;
+    const NEVER: i64 = i64::MAX >> PackedDeadline::FLAG_BITS;
 
-    fn new(deadline: Timestamp) -> Term {
-        let micros = deadline.as_micros().clamp(!Term::NEVER, Term::NEVER);
-        Term(micros << Term::FLAG_BITS)
+    fn new(deadline: Timestamp) -> PackedDeadline {
+        let micros = deadline.as_micros().clamp(!PackedDeadline::NEVER, PackedDeadline::NEVER);
+        PackedDeadline(micros << PackedDeadline::FLAG_BITS)
     }
 
     fn deadline(self) -> Timestamp {
-        match self.0 >> Term::FLAG_BITS {
-            Term::NEVER => Timestamp::MAX,
+        match self.0 >> PackedDeadline::FLAG_BITS {
+            PackedDeadline::NEVER => Timestamp::MAX,
             micros => Timestamp::from_micros(micros),
         }
     }
 
     fn is_expired(self) -> bool {
-        self.0 & Term::EXPIRED != 0
+        self.0 & PackedDeadline::EXPIRED != 0
     }
 }
 
 impl VersionedValue {
     pub(crate) fn new(value: Option<Arc<str>>, version: u64, deadline: Timestamp) -> Self {
-        VersionedValue { value: Text(value), version, term: Term::new(deadline) }
+        VersionedValue {
+            value: Text(value),
+            version,
+            deadline_and_flag: PackedDeadline::new(deadline),
+        }
     }
 
     /// The value, unless the key is deleted or expired.
@@ -106,7 +111,7 @@ impl VersionedValue {
     }
 
     fn is_expired(&self) -> bool {
-        self.term.is_expired()
+        self.deadline_and_flag.is_expired()
     }
 
     /// The stored value, even if it has expired.
@@ -115,12 +120,13 @@ impl VersionedValue {
     }
 
     pub(crate) fn raw_deadline(&self) -> Timestamp {
-        self.term.deadline()
+        self.deadline_and_flag.deadline()
     }
 
-    /// Changes when a value expires that has not expired yet.
+    /// Sets the deadline. Clears the flag "expired", so call it only for a value that has not
+    /// expired.
     pub(crate) fn set_deadline(&mut self, deadline: Timestamp) {
-        self.term = Term::new(deadline);
+        self.deadline_and_flag = PackedDeadline::new(deadline);
     }
 
     pub(crate) fn set_version(&mut self, version: u64) {
@@ -128,7 +134,7 @@ impl VersionedValue {
     }
 
     pub(crate) fn set_expired(&mut self) {
-        self.term.0 |= Term::EXPIRED;
+        self.deadline_and_flag.0 |= PackedDeadline::EXPIRED;
     }
 
     /// Bytes of payload.

@@ -8,7 +8,9 @@ use crate::id::Incarnation;
 use crate::limits::Limits;
 use crate::log::fetch::{Fetch, MAX_NAMED};
 use crate::log::model::{Choices, Size, run};
-use crate::log::{DeltaEntry, DeltaOp, DropReason, Head, Lease, LogCopy, LogDelta, SLICE, Taken};
+use crate::log::{
+    DeltaEntry, DeltaOp, DropReason, Head, Lease, LogCopy, LogDelta, SLICE_ENTRIES, Taken,
+};
 use crate::time::Timestamp;
 
 struct Random(StdRng);
@@ -52,7 +54,7 @@ impl Every {
 }
 
 fn try_at_random(lies: bool, forks: bool) {
-    let schedules = std::env::var("CHITCHAT_SCHEDULES").ok().and_then(|it| it.parse().ok());
+    let schedules = std::env::var("CHITCHAT_SCHEDULES").ok().and_then(|count| count.parse().ok());
     for seed in 0..schedules.unwrap_or(1_000) {
         let mut choices = Random(StdRng::seed_from_u64(seed));
         let size = Size {
@@ -263,7 +265,7 @@ fn a_digest_looks_at_a_limited_number_of_early_parts() {
 
 #[test]
 fn parts_in_any_order_are_merged_in_slices_and_none_is_asked_for_again() {
-    let (limits, now, last) = (Limits::default(), Timestamp::ZERO, 4 * SLICE as u64);
+    let (limits, now, last) = (Limits::default(), Timestamp::ZERO, 4 * SLICE_ENTRIES as u64);
     let entry =
         |version: u64| DeltaEntry { key: version.to_string().into(), ..set("", version, None) };
     let state = whole(last, 0, (1..=last).map(entry).collect());
@@ -271,7 +273,7 @@ fn parts_in_any_order_are_merged_in_slices_and_none_is_asked_for_again() {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut cuts = vec![0];
         while let Some(&cut) = cuts.last().filter(|cut| **cut < last) {
-            cuts.push(last.min(cut + rng.random_range(1..=SLICE as u64)));
+            cuts.push(last.min(cut + rng.random_range(1..=SLICE_ENTRIES as u64)));
         }
         let mut missing: Vec<_> = cuts.windows(2).map(|pair| (pair[0], pair[1])).collect();
         missing.shuffle(&mut rng);
@@ -289,7 +291,7 @@ fn parts_in_any_order_are_merged_in_slices_and_none_is_asked_for_again() {
             }
             let (merged, named) =
                 fetch.as_ref().map_or((last, last), |fetch| (fetch.to(), fetch.progress().to));
-            assert!(merged - before <= SLICE as u64, "seed {seed}");
+            assert!(merged - before <= SLICE_ENTRIES as u64, "seed {seed}");
             assert!(merged > before || !has_backlog, "seed {seed}");
             assert_eq!(named, missing.iter().map(|(from, _)| *from).min().unwrap_or(last));
         }
@@ -299,7 +301,7 @@ fn parts_in_any_order_are_merged_in_slices_and_none_is_asked_for_again() {
 
 #[test]
 fn a_backlog_does_not_bring_back_a_state_that_a_push_has_overtaken() {
-    let (limits, now, first) = (Limits::default(), Timestamp::ZERO, 1 + SLICE as u64);
+    let (limits, now, first) = (Limits::default(), Timestamp::ZERO, 1 + SLICE_ENTRIES as u64);
     let entry =
         |version: u64| DeltaEntry { key: version.to_string().into(), ..set("", version, None) };
     let part = |from: u64, to: u64, version: u64| LogDelta {
@@ -339,7 +341,7 @@ fn a_key_that_expires_during_a_fetch_does_not_return_with_it() {
 #[test]
 fn limited_leases_end_as_their_parts_arrive_so_the_last_part_leaves_no_work() {
     let (mut copy, mut fetch, limits) = (LogCopy::new(), None, Limits::default());
-    let (old, now) = (3 * SLICE as u64, Timestamp::from_millis(20_000));
+    let (old, now) = (3 * SLICE_ENTRIES as u64, Timestamp::from_millis(20_000));
     copy.limit_leases(old, Timestamp::ZERO);
     let renewed = |version: u64| DeltaEntry {
         key: version.to_string().into(),

@@ -104,7 +104,9 @@ impl Explorer {
             world.owner.collect_garbage(world.now, GRACE * age);
         } else if write >= keys {
             world.owner.delete(&key(write - keys), world.now).expect("a valid write");
-        } else if write == 0 || world.signed.iter().any(|it| it.get(&key(write - 1)).is_some()) {
+        } else if write == 0
+            || world.signed.iter().any(|signed| signed.get(&key(write - 1)).is_some())
+        {
             let value = before.to_string();
             world.owner.set(&key(write), &value, None, world.now).expect("a valid write");
         }
@@ -150,9 +152,9 @@ impl Explorer {
         let (has_fetch, version) = (receiver.fetch.is_some(), copy.version());
         world.receivers.push(receiver);
         let mut key = vec![1, view.version];
-        if let Some(it) = view.progress {
-            let (from, to) = it.early.unwrap_or_default();
-            key.extend([it.to, it.max_watermark, it.head, from, to]);
+        if let Some(progress) = view.progress {
+            let (from, to) = progress.early.unwrap_or_default();
+            key.extend([progress.to, progress.max_watermark, progress.head, from, to]);
         }
         if world.seen.insert(key) {
             world.views.push(view);
@@ -230,7 +232,7 @@ impl Explorer {
     fn check(&self, world: &World, copy: &LogCopy) {
         copy.check_state().expect("it is sound");
         let signed =
-            world.signed.iter().find(|it| it.head() == copy.head()).expect("a signed head");
+            world.signed.iter().find(|signed| signed.head() == copy.head()).expect("a signed head");
         let same = copy
             .entries()
             .zip(signed.entries())

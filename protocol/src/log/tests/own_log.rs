@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::error::WriteError;
 use crate::limits::Limits;
-use crate::log::{FirstEntry, OwnLog, VersionedValue, Writes};
+use crate::log::{InitialEntry, OwnLog, VersionedValue, Writes};
 use crate::time::Timestamp;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -42,11 +42,15 @@ fn value<'a>(own: &'a OwnLog, key: &str) -> Option<&'a str> {
 }
 
 /// All readable user keys, with the rest of their time to live.
-fn live_entries(own: &OwnLog, now: Timestamp) -> Vec<FirstEntry> {
-    let entries =
-        own.state().entries().filter(|(key, it)| !key.starts_with('\0') && it.is_readable_at(now));
+fn live_entries(own: &OwnLog, now: Timestamp) -> Vec<InitialEntry> {
+    let entries = own
+        .state()
+        .entries()
+        .filter(|(key, entry)| !key.starts_with('\0') && entry.is_readable_at(now));
     let ttl = |entry: &VersionedValue| entry.deadline().map(|deadline| deadline.since(now));
-    entries.map(|(key, it)| (key.into(), it.value_arc().unwrap().clone(), ttl(it))).collect()
+    entries
+        .map(|(key, entry)| (key.into(), entry.value_arc().unwrap().clone(), ttl(entry)))
+        .collect()
 }
 
 fn tombstones(own: &OwnLog) -> usize {

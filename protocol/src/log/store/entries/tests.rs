@@ -15,7 +15,8 @@ fn entry(key: &str, version: u64, is_set: bool) -> NewEntry {
 
 fn plain(entries: &Entries) -> BTreeMap<String, (u64, bool)> {
     let all = entries.range(0, u64::MAX);
-    all.map(|(version, key, it)| (key.as_str().to_owned(), (version, it.is_readable()))).collect()
+    all.map(|(version, key, entry)| (key.as_str().to_owned(), (version, entry.is_readable())))
+        .collect()
 }
 
 #[test]
@@ -68,11 +69,11 @@ fn a_large_state_is_freed_in_slices() {
     assert!(trash.is_empty(), "a clone owns nothing");
     drop(entries);
     let alive = || std::sync::Arc::strong_count(&value) - 1;
-    assert!(alive() >= 20_000 - 2 * SLICE);
+    assert!(alive() >= 20_000 - 2 * SLICE_ENTRIES);
     while !trash.is_empty() {
         let before = alive();
         trash.free_slice();
-        assert!(before - alive() < 5 * SLICE);
+        assert!(before - alive() < 5 * SLICE_ENTRIES);
     }
     assert_eq!(alive(), 0);
 }

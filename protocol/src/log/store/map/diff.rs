@@ -1,4 +1,4 @@
-//! The difference of two maps, at a cost that depends only on how much of it is read.
+//! The difference of two maps, computed lazily. Subtrees that both maps share are skipped.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -23,7 +23,8 @@ impl<V: PartialEq> SortedMap<V> {
         self.unshared(after, "").filter(|pair| pair.before != pair.after)
     }
 
-    /// The keys from `start` on whose values may differ, in order. Each costs little to find.
+    /// The keys from `start` on that are not in a shared subtree, in order. Their values may still
+    /// be equal. Unlike in [`SortedMap::diff`], each step does little work.
     pub(crate) fn unshared<'a>(
         &'a self,
         after: &'a SortedMap<V>,
@@ -41,12 +42,13 @@ impl<V: PartialEq> SortedMap<V> {
 struct Unshared<'a, V> {
     before: Iter<'a, Key, V>,
     after: Iter<'a, Key, V>,
-    /// Levels of branches in each.
+    /// The number of branch levels in `before` and in `after`.
     heights: (usize, usize),
 }
 
 impl<V> Unshared<'_, V> {
-    /// Between leaves: skips a subtree that both have next, or opens the taller. `None` at the end.
+    /// Called when both walks have finished a leaf. Skips the next subtree if both trees share it,
+    /// and otherwise opens the taller one. `None` at the end.
     fn skip_or_open(&mut self) -> Option<()> {
         match (self.before.peek_subtree(), self.after.peek_subtree()) {
             (Some(one), Some(other)) if Arc::ptr_eq(one, other) => {
@@ -94,6 +96,10 @@ impl<'a, V> Iterator for Unshared<'a, V> {
         let old = if order.is_le() { self.before.next() } else { None };
         let new = if order.is_ge() { self.after.next() } else { None };
         let (key, _) = old.or(new)?;
-        Some(Difference { key, before: old.map(|it| it.1), after: new.map(|it| it.1) })
+        Some(Difference {
+            key,
+            before: old.map(|(_, value)| value),
+            after: new.map(|(_, value)| value),
+        })
     }
 }

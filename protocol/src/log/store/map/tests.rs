@@ -115,10 +115,10 @@ fn a_difference_looks_only_at_the_leaves_that_have_changed() {
 fn searches_together_find_what_single_ones_find() {
     let key = |number: u64| Key::new(&format!("{}{number}", "long/".repeat(number as usize % 7)));
     let mut map = EntryMap::default();
-    for number in 0..=CACHED as u64 {
+    for number in 0..=MAX_CACHED_LEN as u64 {
         map.insert(key(2 * number), value(number));
     }
-    let keys: Vec<Key> = (0..2 * CACHED as u64 + 99).map(key).collect();
+    let keys: Vec<Key> = (0..2 * MAX_CACHED_LEN as u64 + 99).map(key).collect();
     for keys in keys.chunks(PREFETCHED) {
         let single: Vec<_> = keys.iter().map(|key| map.find(key)).collect();
         assert_eq!(map.find_together(keys.iter()), single);

@@ -3,7 +3,7 @@
 use std::iter::Peekable;
 use std::sync::Arc;
 
-use super::{Child, Entry, MapKey, Node, SortedMap, child_of, search};
+use super::{Child, Entry, MapKey, Node, SortedMap, child_index, search};
 
 /// Additional capacity when a node is full. It is small, because most nodes are not written again.
 const GROWTH: usize = 4;
@@ -24,11 +24,11 @@ impl<K: MapKey, V: Clone> SortedMap<V, K> {
         replaced: impl FnMut(Entry<K, V>),
     ) {
         let mut merge = Merge { entries: sorted.into_iter().peekable(), replaced, added: 0 };
-        let Some(unused) = merge.entries.peek().map(|(key, _)| key.clone()) else { return };
+        let Some(first_bound) = merge.entries.peek().map(|(key, _)| key.clone()) else { return };
         let mut root = self.root.take().unwrap_or_else(|| Arc::new(Node::Leaf(Vec::new())));
         let mut siblings = merge.fill(&mut root, None);
         while !siblings.is_empty() {
-            let mut children = vec![(unused.clone(), root)];
+            let mut children = vec![(first_bound.clone(), root)];
             children.append(&mut siblings);
             siblings = split_branch(&mut children, true);
             root = Arc::new(Node::Branch(children));
@@ -45,12 +45,12 @@ impl<K: MapKey, V: Clone> SortedMap<V, K> {
         loop {
             match Arc::make_mut(node) {
                 Node::Leaf(entries) => {
-                    let found = search(entries, |it| it.cmp(key)).ok();
+                    let found = search(entries, |stored| stored.cmp(key)).ok();
                     let entry = found.and_then(|at| entries.get_mut(at));
                     return entry.map(|(_, value)| change(value)).is_some();
                 }
                 Node::Branch(children) => {
-                    let at = child_of(children, |it| it.cmp(key));
+                    let at = child_index(children, |stored| stored.cmp(key));
                     let Some((_, child)) = children.get_mut(at) else { return false };
                     node = child;
                 }
@@ -93,8 +93,8 @@ impl<K: MapKey, V: Clone, I: Iterator<Item = Entry<K, V>>, F: FnMut(Entry<K, V>)
                     let rest = entries.get(at..).unwrap_or_default();
                     let found = search(rest, |key| key.cmp(&entry.0));
                     at += found.unwrap_or_else(|at| at);
-                    if let Some(slot) = entries.get_mut(at).filter(|_| found.is_ok()) {
-                        (self.replaced)(std::mem::replace(slot, entry));
+                    if let Some(existing) = entries.get_mut(at).filter(|_| found.is_ok()) {
+                        (self.replaced)(std::mem::replace(existing, entry));
                     } else {
                         make_room(entries, K::FANOUT);
                         entries.insert(at, entry);
@@ -105,7 +105,9 @@ impl<K: MapKey, V: Clone, I: Iterator<Item = Entry<K, V>>, F: FnMut(Entry<K, V>)
             }
             Node::Branch(children) => {
                 while let Some((key, _)) = self.entries.peek().filter(|entry| is_below(entry)) {
-                    at += child_of(children.get(at..).unwrap_or_default(), |it| it.cmp(key));
+                    at += child_index(children.get(at..).unwrap_or_default(), |stored| {
+                        stored.cmp(key)
+                    });
                     let Some([(_, child), later @ ..]) = children.get_mut(at..) else { break };
                     for sibling in self.fill(child, later.first().map(|(low, _)| low).or(end)) {
                         at += 1;
@@ -125,8 +127,9 @@ fn make_room<T>(items: &mut Vec<T>, fanout: usize) {
     }
 }
 
-/// Cuts off what a node has too much. If it `grows_at_end`, keys probably arrive in ascending order
-/// and the left nodes will not change again, so they are filled.
+/// Splits an overfull node, and returns the items of its new siblings. If the node `grows_at_end`,
+/// keys probably arrive in ascending order and the left nodes will not change again, so they are
+/// filled completely. Otherwise the items are spread evenly.
 fn split<T>(items: &mut Vec<T>, fanout: usize, grows_at_end: bool) -> Vec<Vec<T>> {
     let len = items.len();
     if len <= fanout {
@@ -162,7 +165,7 @@ fn split_branch<K: MapKey, V>(
 fn remove<K: MapKey, V: Clone>(node: &mut Arc<Node<K, V>>, key: &K) -> Option<Entry<K, V>> {
     match Arc::make_mut(node) {
         Node::Leaf(entries) => {
-            let at = search(entries, |it| it.cmp(key)).ok()?;
+            let at = search(entries, |stored| stored.cmp(key)).ok()?;
             let removed = entries.remove(at);
             if entries.capacity() > entries.len() + 2 * GROWTH {
                 entries.shrink_to(entries.len() + GROWTH);
@@ -170,7 +173,7 @@ fn remove<K: MapKey, V: Clone>(node: &mut Arc<Node<K, V>>, key: &K) -> Option<En
             Some(removed)
         }
         Node::Branch(children) => {
-            let at = child_of(children, |it| it.cmp(key));
+            let at = child_index(children, |stored| stored.cmp(key));
             let removed = remove(&mut children.get_mut(at)?.1, key);
             join_sparse(children, at);
             removed
