@@ -72,7 +72,7 @@ impl CertificateInfo {
         let share = room / anchors().count().max(1);
         for (fingerprint, subject) in anchors() {
             // Writing to a string does not fail.
-            let _ = write!(text, "\n{fingerprint} {}", beginning(subject, share));
+            let _ = write!(text, "\n{fingerprint} {}", truncated(subject, share));
         }
         text
     }
@@ -101,7 +101,7 @@ impl CertificateInfo {
 }
 
 /// The text, or as many of its characters as fit into `len` bytes.
-fn beginning(text: &str, len: usize) -> &str {
+fn truncated(text: &str, len: usize) -> &str {
     (0..=len.min(text.len())).rev().find_map(|end| text.get(..end)).unwrap_or_default()
 }
 

@@ -33,8 +33,8 @@ pub struct Config {
     /// could supersede them. Default: true.
     ///
     /// A generation may be a time since 1970 in seconds, milliseconds, microseconds or nanoseconds,
-    /// which its magnitude tells, or a small counter. If yours are large numbers of another kind,
-    /// switch this off on every node.
+    /// or a small counter. Its magnitude tells the unit. If yours are large numbers of another
+    /// kind, switch this off on every node.
     pub reject_future_generations: bool,
     /// Addresses at which peers reach this node: 0 to 8, IPv4, IPv6 or both. If empty, they are
     /// derived from `bound_addrs` and from what peers observe.
@@ -50,9 +50,9 @@ pub struct Config {
     /// How many live peers to gossip with in a round at most. Default: 3; 1 to 16. A round ends
     /// with the first peer that replies and has the same state, so an idle cluster uses one.
     pub fanout: usize,
-    /// How many live peers get each write at once, and what other pushes have brought
-    /// (docs/algorithm.md, rules N1 to N4). Default: 3; 0 to 16. With 0 the node neither pushes nor
-    /// reacts to pushes with requests, and changes spread by rounds only.
+    /// To how many live peers the node immediately pushes its own writes, and those that were
+    /// pushed to it (docs/algorithm.md, rules N1 to N4). Default: 3; 0 to 16. With 0 the node
+    /// neither pushes nor reacts to pushes with requests, and changes spread by rounds only.
     pub push_fanout: usize,
     /// How long to collect changes before they are pushed together. Default: 20 ms; 1 ms to 1 s.
     pub push_delay: Duration,
@@ -71,10 +71,10 @@ pub struct Config {
     /// gossip intervals.
     pub max_interval: Option<Duration>,
     /// The most extra time that a silent member gets because others are silent too: then the
-    /// network has probably failed. A lone crash gets none, and a quarter of the cluster all of it.
-    /// `None`, the default: 14 gossip intervals. At most half of
-    /// [`dead_node_grace_period`](Config#structfield.dead_node_grace_period). With zero, the loss of
-    /// many nodes is noticed as fast as that of one, and so is a short outage of a link.
+    /// network has probably failed. A member that is silent alone gets none of it, and all of it if
+    /// a quarter of the cluster is silent. `None`, the default: 14 gossip intervals. At most half
+    /// of [`dead_node_grace_period`](Config#structfield.dead_node_grace_period). With zero, the
+    /// loss of many nodes is noticed as fast as that of one, and so is a short outage of a link.
     pub shared_silence_grace_period: Option<Duration>,
     /// Marks a node dead at once when its host answers that nobody listens at its port, and a peer
     /// has found the same. Default: true. With false, a crash takes as long as any silence, so a
@@ -176,8 +176,9 @@ impl Config {
         self.dead_node_grace_period.unwrap_or_else(default)
     }
 
-    /// Half of the grace period. After that, a silent node is no longer gossiped (rule L6).
-    pub(crate) fn acceptance(&self) -> Duration {
+    /// The age up to which a heartbeat is accepted: half of the grace period. A node that is silent
+    /// for longer is no longer gossiped (rule L6).
+    pub(crate) fn max_heartbeat_age(&self) -> Duration {
         self.dead_node_grace_period() / 2
     }
 
@@ -301,7 +302,9 @@ impl Config {
                 return Err(ConfigError::TooShort { field, value, needed, beside });
             }
         }
-        if let Some(grace) = self.shared_silence_grace_period.filter(|it| *it > self.acceptance()) {
+        if let Some(grace) =
+            self.shared_silence_grace_period.filter(|grace| *grace > self.max_heartbeat_age())
+        {
             let expected = "at most half of dead_node_grace_period";
             return out_of_range("shared_silence_grace_period", format!("{grace:?}"), expected);
         }

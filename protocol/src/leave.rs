@@ -9,11 +9,11 @@
 //!    │  its log up to version 7 has no leave: it stays, and has confirmed
 //! ```
 //!
-//! A witness may leave a moment after it has confirmed. So it asks its own witnesses about the logs
-//! of those who left just before, too.
+//! A witness may leave a moment after it has confirmed. So every leaving node also asks its
+//! witnesses about the logs of the members that left shortly before it.
 //!
-//! [`Leave`] reads a [`Network`], takes replies and the time, and returns whom to ask. It sends
-//! nothing.
+//! [`Leave`] reads a [`Network`], takes replies and the time, and returns the peers to ask. It
+//! sends nothing.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -29,13 +29,15 @@ use crate::time::Timestamp;
 use crate::tuning::{LEAVE_ROUND_TRIPS, LEAVE_SILENCE, LONGEST_LEAVE, RETRANSMISSION};
 
 /// With three copies, a leave survives the crash of two of its witnesses.
-const ENOUGH: usize = 3;
+const CONFIRMATIONS_NEEDED: usize = 3;
 
-/// Twice as many are asked, so that a few silent ones cause no delay. Each may cost a handshake.
-const ASKED_AT_ONCE: usize = 2 * ENOUGH;
+/// Ask twice as many peers as are needed, so that a few silent ones cause no delay. Not more,
+/// because each may cost a handshake.
+const ASKED_AT_ONCE: usize = 2 * CONFIRMATIONS_NEEDED;
 
-/// The most logs of other nodes that a request names. They fit into the shortest message.
-const MAX_ENTRUSTED: usize = 64;
+/// Maximum number of other nodes' logs that a request names. This many fit into the shortest
+/// message.
+const MAX_RECENT_LEAVERS: usize = 64;
 
 /// The result of a leave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -53,7 +55,7 @@ pub struct LeaveOutcome {
 struct Witness {
     turn: Turn,
     has_answered: bool,
-    /// It lacked nothing when its own log had this version.
+    /// The version that the peer's own log had when the peer first replied that it lacks nothing.
     complete_at: Option<u64>,
 }
 
@@ -77,8 +79,9 @@ pub(crate) struct Leave {
     answered_at: Timestamp,
     asks_at: Timestamp,
     witnesses: BTreeMap<NodeId, Witness>,
-    /// Nodes that left just before, and may have counted on this one.
-    entrusted: Vec<NodeId>,
+    /// Members that left shortly before this node, and may have counted on it to pass their logs
+    /// on.
+    recent_leavers: Vec<NodeId>,
     outcome: Option<LeaveOutcome>,
 }
 
@@ -92,12 +95,12 @@ pub(crate) struct Step {
 
 impl Leave {
     pub(crate) fn new(members: &Members, interval: Duration, now: Timestamp) -> Leave {
-        let mut entrusted: Vec<_> = (members.gossiped())
+        let mut recent_leavers: Vec<_> = (members.gossiped())
             .filter(|(_, member)| member.has_left() && member.changed_at > now - LONGEST_LEAVE)
             .map(|(node_id, member)| (Reverse(member.changed_at), node_id.clone()))
             .collect();
-        entrusted.sort_unstable();
-        entrusted.truncate(MAX_ENTRUSTED);
+        recent_leavers.sort_unstable();
+        recent_leavers.truncate(MAX_RECENT_LEAVERS);
         Leave {
             interval,
             ends_at: now + LONGEST_LEAVE,
@@ -105,7 +108,7 @@ impl Leave {
             answered_at: now,
             asks_at: now,
             witnesses: BTreeMap::new(),
-            entrusted: entrusted.into_iter().map(|(_, node_id)| node_id).collect(),
+            recent_leavers: recent_leavers.into_iter().map(|(_, node_id)| node_id).collect(),
             outcome: None,
         }
     }
@@ -121,8 +124,8 @@ impl Leave {
     }
 
     /// The owners of the other logs that a witness must have.
-    pub(crate) fn entrusted(&self) -> &[NodeId] {
-        &self.entrusted
+    pub(crate) fn recent_leavers(&self) -> &[NodeId] {
+        &self.recent_leavers
     }
 
     /// A member has replied to any request, or pulls a log. So it is worth asking, and waiting for.
@@ -135,7 +138,8 @@ impl Leave {
         }
     }
 
-    /// A peer whose own log has this version lacks nothing that was named at `asked_at`.
+    /// A peer has replied that it lacks nothing of the logs in the request sent at `asked_at`.
+    /// `version` is the version of the peer's own log.
     pub(crate) fn record_complete(&mut self, peer: &str, version: u64, asked_at: Timestamp) {
         if let Some(witness) =
             self.witnesses.get_mut(peer).filter(|_| asked_at >= self.announced_at)
@@ -149,19 +153,21 @@ impl Leave {
         self.witnesses.get(peer).copied().unwrap_or_default()
     }
 
-    /// Only its log shows whether a peer was leaving too when it replied.
+    /// Whether a peer has the whole log, and was not leaving itself when it replied. Only the
+    /// peer's own log shows the latter, so this node must have that log up to the version in the
+    /// reply.
     fn has_confirmed(&self, peer: &NodeId, member: &Member) -> bool {
         let complete_at = self.witness(peer).complete_at;
         complete_at.is_some_and(|version| member.version() >= version) && !member.has_left()
     }
 
-    /// Ends the leave, or says whom to ask. Only members that `may_answer` are waited for. `usual` is
-    /// the round trip to those of which none is known.
+    /// Ends the leave, or returns the peers to ask. Waits only for members that `may_answer`.
+    /// `usual_round_trip` applies to members whose round-trip time is unknown.
     pub(crate) fn poll<'a>(
         &mut self,
         network: impl Network<'a>,
         may_answer: impl Fn(&Member) -> bool,
-        usual: Duration,
+        usual_round_trip: Duration,
         rng: &mut impl RngExt,
     ) -> Step {
         let mut step = Step { ask: Vec::new(), due: Timestamp::MAX };
@@ -169,50 +175,59 @@ impl Leave {
             return step;
         }
         let now = network.now();
-        let (confirmed, mut open): (Vec<_>, Vec<_>) = (network.members().iter())
+        let (confirmed, mut unconfirmed): (Vec<_>, Vec<_>) = (network.members().iter())
             .filter(|(_, member)| !member.has_left() && network.is_within_reach(member))
             .partition(|(peer, member)| self.has_confirmed(peer, member));
         let is_expected = |member: &Member| member.is_live() && may_answer(member);
-        let live = open.iter().filter(|(_, member)| is_expected(member)).count();
-        let (confirmed, needed) = (confirmed.len(), (confirmed.len() + live).min(ENOUGH));
-        // Without any live peer, this node may have been cut off until a moment ago.
-        open.retain(|(_, member)| match needed {
+        let live = unconfirmed.iter().filter(|(_, member)| is_expected(member)).count();
+        let (confirmed, needed) =
+            (confirmed.len(), (confirmed.len() + live).min(CONFIRMATIONS_NEEDED));
+        // Without any live peer, ask the dead ones: this node may have been cut off until a moment
+        // ago.
+        unconfirmed.retain(|(_, member)| match needed {
             0 => member.status != NodeStatus::ScheduledForDeletion,
             _ => is_expected(member),
         });
-        let gives_up_at = self.gives_up_at(&open, usual);
-        if confirmed >= ENOUGH || open.is_empty() || now >= gives_up_at {
+        let gives_up_at = self.gives_up_at(&unconfirmed, usual_round_trip);
+        if confirmed >= CONFIRMATIONS_NEEDED || unconfirmed.is_empty() || now >= gives_up_at {
             self.outcome = Some(LeaveOutcome { confirmed, needed });
             return step;
         }
         if now >= self.asks_at {
-            step.ask = self.choose(&open, rng, now);
+            step.ask = self.choose(&unconfirmed, rng, now);
             // The pauses double, from a little more than a round trip to half an interval.
-            let least = (usual * 2).max(self.interval / 16);
-            self.asks_at = now + now.since(self.announced_at).max(least).min(self.interval / 2);
+            let min_pause = (usual_round_trip * 2).max(self.interval / 16);
+            self.asks_at = now + now.since(self.announced_at).max(min_pause).min(self.interval / 2);
         }
         Step { due: self.asks_at.min(gives_up_at), ..step }
     }
 
-    /// When the `open` witnesses have been silent for too long, or the leave reaches its limit.
-    fn gives_up_at(&self, open: &[(&NodeId, &Member)], usual: Duration) -> Timestamp {
+    /// When the `unconfirmed` witnesses have been silent for too long, or the leave reaches its
+    /// limit.
+    fn gives_up_at(
+        &self,
+        unconfirmed: &[(&NodeId, &Member)],
+        usual_round_trip: Duration,
+    ) -> Timestamp {
         let patience = |(peer, member): &(&NodeId, &Member)| {
-            let round_trips = member.contact.round_trip.unwrap_or(usual) * LEAVE_ROUND_TRIPS;
+            let round_trips =
+                member.contact.round_trip.unwrap_or(usual_round_trip) * LEAVE_ROUND_TRIPS;
             let patience = round_trips.max(LEAVE_SILENCE.of(self.interval));
             // A peer that has answered may be fetching the log, and waiting for a lost packet.
             if self.witness(peer).has_answered { patience + RETRANSMISSION } else { patience }
         };
-        (self.answered_at + open.iter().map(patience).max().unwrap_or_default()).min(self.ends_at)
+        (self.answered_at + unconfirmed.iter().map(patience).max().unwrap_or_default())
+            .min(self.ends_at)
     }
 
     /// The peers whose turn it is.
     fn choose(
         &mut self,
-        open: &[(&NodeId, &Member)],
+        unconfirmed: &[(&NodeId, &Member)],
         rng: &mut impl RngExt,
         now: Timestamp,
     ) -> Vec<NodeId> {
-        let mut ranked: Vec<_> = open
+        let mut ranked: Vec<_> = unconfirmed
             .iter()
             .map(|(peer, _)| (self.witness(peer).turn, rng.random::<u32>(), *peer))
             .collect();

@@ -73,8 +73,8 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// What this node uses of a link. Its peers have the same limits, and do not read longer
-    /// messages.
+    /// The link's limits, capped by this node's own. Peers have the same limits, and would reject
+    /// longer messages.
     pub(crate) fn usable(&self, link: LinkLimits) -> LinkLimits {
         LinkLimits {
             preferred_message_len: link.preferred_message_len.min(MAX_PACKED_LEN),
@@ -115,14 +115,15 @@ impl LinkLimits {
         LinkLimits { preferred_message_len, max_message_len, max_peers: None }
     }
 
-    /// The same for a transport that can hold connections with at most `max_peers` peers.
+    /// These limits, for a transport that can hold connections with at most `max_peers` peers.
     #[must_use]
     pub const fn with_max_peers(self, max_peers: Option<usize>) -> LinkLimits {
         LinkLimits { max_peers, ..self }
     }
 
-    /// Whether the transport sends no faster than its path carries, which connections do. Long
-    /// messages alone are no sign of that: they may fill a queue that drops them.
+    /// Whether the transport has congestion control, which is assumed of every transport with
+    /// connections. Support for long messages does not show it: they may fill a queue that drops
+    /// them.
     pub(crate) fn paces(&self) -> bool {
         self.max_peers.is_some()
     }

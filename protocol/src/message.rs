@@ -92,8 +92,8 @@ pub struct Header<'a> {
     pub observer: bool,
     /// The recipient's address as seen by the sender.
     pub your_addr: Option<SocketAddr>,
-    /// What the sender knows of the recipient's own node id, if that is more than the recipient has
-    /// said (rule L4).
+    /// What the sender knows of the recipient's own node id, if that is newer than what the
+    /// recipient has said about itself (rule L4).
     pub about_you: Option<SelfReport<'a>>,
 }
 
@@ -109,7 +109,7 @@ pub struct SenderEntry<'a> {
     pub place: Option<u32>,
     /// Grows by one in each round that it starts.
     pub heartbeat: u64,
-    /// Time since it did.
+    /// Time since the sender last raised its heartbeat.
     pub age: Duration,
     /// Version of its log.
     pub version: u64,

@@ -56,7 +56,7 @@ impl Target {
 pub(crate) struct Peer {
     pub(crate) node_id: NodeId,
     pub(crate) path: Path,
-    /// Its token, which proves to it that it can reach this node.
+    /// The token that the peer has issued. This node echoes it to prove its own address (rule P6).
     pub(crate) token: u64,
     /// The wire versions that it reads.
     pub(crate) versions: VersionRange,

@@ -89,12 +89,12 @@ impl Drop for NodeState {
 impl PartialEq for NodeState {
     fn eq(&self, other: &NodeState) -> bool {
         let same_key_values = || {
-            self.entries.diff(&other.entries).all(|it| {
+            self.entries.diff(&other.entries).all(|pair| {
                 let seen = |entry: Option<&VersionedValue>| {
-                    let entry = entry.filter(|_| !NodeState::is_reserved(it.key.as_str()))?;
+                    let entry = entry.filter(|_| !NodeState::is_reserved(pair.key.as_str()))?;
                     Some((entry.value_arc()?.clone(), entry.version(), entry.deadline()))
                 };
-                seen(it.before) == seen(it.after)
+                seen(pair.before) == seen(pair.after)
             })
         };
         self.id == other.id
@@ -207,7 +207,7 @@ impl NodeState {
         *self.key_count.get_or_init(|| self.iter_from("").count())
     }
 
-    /// Bytes of the keys that are set, and of their values. Adds them up.
+    /// Bytes of the keys that are set, and of their values. Each call visits all keys.
     pub fn size_bytes(&self) -> usize {
         let key_values = self.key_values();
         key_values.map(|(key, value)| key.len() + value.len()).sum()
@@ -315,7 +315,8 @@ impl ClusterStateSnapshot {
         self.nodes().map(|node| node.num_key_values()).sum()
     }
 
-    /// Bytes of the keys that are set, and of their values, of all nodes. Adds them up.
+    /// Bytes of the keys that are set, and of their values, of all nodes. Each call visits all
+    /// keys.
     ///
     /// ```
     /// # use chitchat_protocol::{Config, LinkLimits, Node, Timestamp};

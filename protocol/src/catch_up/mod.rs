@@ -2,8 +2,8 @@
 //! docs/algorithm.md).
 //!
 //! **A node is synced when a peer that is synced itself has nothing that the node lacks.** A peer
-//! *vouches* by a reply which says that it has no more. Until it is synced, it says in every reply that
-//! it has more.
+//! *vouches* by clearing the flag `more` in its reply. Until a peer is synced itself, it sets that
+//! flag in every reply.
 //!
 //! ```text
 //! started ──► a pass ends ──── nothing is missing, and peers vouched ────► synced
@@ -29,14 +29,14 @@ use crate::tuning::{FOUNDING, LOST_ELDER, STALL};
 use pass::Pass;
 pub(crate) use pass::{RangeReply, StateAtPeer};
 
-/// How far a node has come. The stages only follow each other in this order.
+/// How far a node has caught up. A node never returns to an earlier stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     Started,
     /// A pass has ended, but states may be missing.
     Joined,
     /// Only states that exceed this node's limits are missing.
-    Full,
+    SyncedWithinLimits,
     Synced,
 }
 
@@ -93,10 +93,11 @@ impl CatchUp {
         self.seed.as_ref().filter(|_| !self.has_joined())
     }
 
-    /// Whether this node may tell a peer that it has no more.
+    /// Whether this node may clear the flag `more` in a reply, and so tell the peer that it lacks
+    /// nothing.
     pub(crate) fn vouches(&self, members: &Members) -> bool {
         let is_missing = |member: &Member| member.is_live() && member.version() == 0;
-        self.stage >= Stage::Full
+        self.stage >= Stage::SyncedWithinLimits
             || self.has_founded && !members.iter().any(|(_, member)| is_missing(member))
     }
 
@@ -107,7 +108,8 @@ impl CatchUp {
         age > self.interval.saturating_mul(self.rounds.saturating_add(FOUNDING.0))
     }
 
-    /// Called in each round until this node has synced. Founds a cluster when the time has come.
+    /// Called in each round until this node has synced. Founds a cluster once the wait for an elder
+    /// is over.
     pub(crate) fn start_round(&mut self, members: &Members, are_seeds_new: bool) {
         (self.rounds, self.are_seeds_new) = (self.rounds.saturating_add(1), are_seeds_new);
         if members.iter().any(|(_, member)| member.is_live() && self.is_elder(member)) {
@@ -128,15 +130,15 @@ impl CatchUp {
         (self.seed, self.seed_replied_at) = (Some(NodeId::from(peer)), now);
     }
 
-    /// This process did not run, which is not the fault of its peers.
-    pub(crate) fn forgive(&mut self, pause: Duration) {
+    /// Extends the deadlines by a pause of this process, which is not the fault of its peers.
+    pub(crate) fn exclude_pause(&mut self, pause: Duration) {
         self.seed_replied_at = self.seed_replied_at + pause;
-        self.pass.forgive(pause);
+        self.pass.exclude_pause(pause);
     }
 
-    /// Whether to listen to this peer. The operator has chosen the seeds, so other peers count only
-    /// once the seeds are of no help.
-    fn counts(&self, peer: &str, now: Timestamp) -> bool {
+    /// Whether this peer's replies count for the pass. The operator has chosen the seeds, so other
+    /// peers count only once the seeds are of no help.
+    fn counts_for_pass(&self, peer: &str, now: Timestamp) -> bool {
         !self.is_synced()
             && (self.seed.as_deref() == Some(peer)
                 || self.are_seeds_new
@@ -152,7 +154,7 @@ impl CatchUp {
         members: &Members,
         now: Timestamp,
     ) {
-        if self.counts(peer, now) {
+        if self.counts_for_pass(peer, now) {
             self.pass.record_state(state, members, now);
         }
     }
@@ -165,9 +167,9 @@ impl CatchUp {
         members: &Members,
         now: Timestamp,
     ) {
-        // `joined` does not wait for ever for a peer that vouches.
+        // The first pass must end even if no peer ever vouches.
         let may_give_up = !self.has_joined();
-        if self.counts(peer, now) {
+        if self.counts_for_pass(peer, now) {
             self.pass.record_range(reply, may_give_up, members, now);
         }
     }
@@ -183,7 +185,7 @@ impl CatchUp {
         let is_live = |owner: &NodeId| members.get(owner).is_some_and(Member::is_live);
         let stage = match end.is_conclusive {
             false => Stage::Joined,
-            true if end.incomplete.iter().any(is_live) => Stage::Full,
+            true if end.incomplete.iter().any(is_live) => Stage::SyncedWithinLimits,
             true => Stage::Synced,
         };
         if !self.has_joined() {

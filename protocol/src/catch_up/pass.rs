@@ -1,4 +1,4 @@
-//! One attempt to get all that the peers have.
+//! A pass: one attempt to fetch everything that the peers have.
 //!
 //! Peers send or offer what this node lacks, and say whether they have more. Once they have no more
 //! for any range of node ids, the pass knows which logs to await. It awaits each for as long as its
@@ -40,20 +40,20 @@ pub(super) struct Pass {
     rejected_at: Timestamp,
     /// The start and end of the ranges that are done.
     ranges: BTreeMap<String, Option<String>>,
-    /// A peer has vouched for each of them.
+    /// Peers have vouched for all of these ranges.
     is_vouched: bool,
     awaited: BTreeMap<NodeId, Awaited>,
 }
 
 /// How a pass has ended.
-pub(super) struct End {
+pub(super) struct PassResult {
     /// The members whose awaited state is not in the snapshot.
     pub(super) incomplete: Vec<NodeId>,
     /// Peers have vouched, and all that they had has arrived, or exceeds this node's limits.
     pub(super) is_conclusive: bool,
 }
 
-/// A state that exists elsewhere.
+/// A state that a peer has, and for which the pass waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Awaited {
     incarnation: Incarnation,
@@ -92,7 +92,7 @@ impl Pass {
         self.progressed_at = now;
     }
 
-    pub(super) fn forgive(&mut self, pause: Duration) {
+    pub(super) fn exclude_pause(&mut self, pause: Duration) {
         self.progressed_at = self.progressed_at + pause;
     }
 
@@ -110,7 +110,7 @@ impl Pass {
         };
         let (new, is_final) =
             (Awaited { incarnation, version, at_peer: version }, self.covers_all());
-        // Members can come and go.
+        // Bounds the map: members can come and go during a pass.
         let has_room = self.awaited.len() <= members.len();
         match self.awaited.get_mut(owner) {
             Some(known) if !is_final => *known = new.max(*known),
@@ -160,12 +160,12 @@ impl Pass {
         members: &Members,
         has_stalled: impl Fn(&Transfer) -> bool,
         now: Timestamp,
-    ) -> Option<End> {
+    ) -> Option<PassResult> {
         if !self.covers_all() {
             return None;
         }
-        let may_begin = now.since(self.progressed_at) < self.patience;
-        let mut end = End { incomplete: Vec::new(), is_conclusive: self.is_vouched };
+        let may_still_start = now.since(self.progressed_at) < self.patience;
+        let mut end = PassResult { incomplete: Vec::new(), is_conclusive: self.is_vouched };
         for (owner, awaited) in &self.awaited {
             // Only the next pass can show whether the peers still have a member that is gone here.
             let Some(member) = members.get(owner) else {
@@ -175,25 +175,26 @@ impl Pass {
             if member.status == NodeStatus::ScheduledForDeletion {
                 continue;
             }
-            let least = awaited.least_version(member);
-            if member.version() < least {
+            let required = awaited.required_version(member);
+            if member.version() < required {
                 let is_arriving = member.incarnation == awaited.incarnation
                     && member.incoming.fetch().map_or(0, |fetch| fetch.to()) < awaited.at_peer
                     && member.incoming.transfer().is_some_and(|transfer| !has_stalled(transfer));
-                if may_begin || is_arriving {
+                if may_still_start || is_arriving {
                     return None;
                 }
                 end.is_conclusive = false;
             }
-            end.incomplete.extend((member.copy.version() < least).then(|| owner.clone()));
+            end.incomplete.extend((member.copy.version() < required).then(|| owner.clone()));
         }
         Some(end)
     }
 }
 
 impl Awaited {
-    /// Of a later incarnation, any state will do.
-    fn least_version(&self, member: &Member) -> u64 {
+    /// The version that this node's copy must reach. If the member has restarted since, any state
+    /// of the new incarnation will do.
+    fn required_version(&self, member: &Member) -> u64 {
         if member.incarnation == self.incarnation { self.version } else { 1 }
     }
 }

@@ -258,7 +258,7 @@ impl Node {
         let Some(pause) = self.liveness.health.tick(self.timers.due(Timer::Round), self.now) else {
             return;
         };
-        self.catch_up.forgive(pause);
+        self.catch_up.exclude_pause(pause);
         if pause > self.config.gossip_interval {
             self.out.notify(Notice::Paused { pause });
         }

@@ -184,7 +184,7 @@ impl Node {
     /// live member. False if it is another case.
     fn record_fast(&mut self, index: usize, report: HeartbeatReport, reporter: &str) -> bool {
         let HeartbeatReport { incarnation, heartbeat, age } = report;
-        let acceptance = self.config.acceptance();
+        let max_heartbeat_age = self.config.max_heartbeat_age();
         let Some((node_id, member)) = self.members.nth_mut(index) else { return false };
         if member.incarnation != incarnation {
             return false;
@@ -193,7 +193,7 @@ impl Node {
         if member.vitals.heartbeat() >= heartbeat {
             return true;
         }
-        let Some(age) = age.filter(|age| *age <= acceptance && member.is_live()) else {
+        let Some(age) = age.filter(|age| *age <= max_heartbeat_age && member.is_live()) else {
             return false;
         };
         self.liveness.record_heartbeat(member, heartbeat, age, self.now);
@@ -208,11 +208,11 @@ impl Node {
         reporter: &str,
     ) -> Recognition {
         let HeartbeatReport { incarnation, heartbeat, age } = report;
-        let acceptance = self.config.acceptance();
+        let max_heartbeat_age = self.config.max_heartbeat_age();
         if self.is_from_the_future(incarnation) {
             return Recognition::FromTheFuture;
         }
-        let accepted = age.filter(|age| *age <= acceptance);
+        let accepted = age.filter(|age| *age <= max_heartbeat_age);
         if self.view().is_outdated(node_id, report) {
             self.out.counters.rejected_superseded += 1;
             return Recognition::Superseded;

@@ -45,7 +45,7 @@ impl Node {
             };
             if silent > grace || is_stub(member) || is_requested() {
                 removed.push(node_id.clone());
-            } else if silent > self.config.acceptance() {
+            } else if silent > self.config.max_heartbeat_age() {
                 scheduled.push(node_id.clone());
             }
         }

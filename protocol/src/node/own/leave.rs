@@ -69,7 +69,7 @@ impl Node {
             place: set.place_of(own_id).and_then(|place| u32::try_from(place).ok()),
             log: LogState { position: 0, version, progress: None },
         };
-        let others = leave.entrusted().iter().filter(|owner| {
+        let others = leave.recent_leavers().iter().filter(|owner| {
             self.members.get(owner).is_some_and(|member| member.has_left() && member.is_gossiped())
         });
         let others =
