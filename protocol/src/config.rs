@@ -156,7 +156,7 @@ impl Config {
 
     /// How long it takes to detect a lone death on a steady network.
     pub fn expected_detection_time(&self) -> Duration {
-        liveness::calm_timeout(self.gossip_interval, self.phi_threshold)
+        liveness::steady_timeout(self.gossip_interval, self.phi_threshold)
     }
 
     /// The configured [maximum interval](Config#structfield.max_interval), or its default.

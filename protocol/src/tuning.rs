@@ -128,13 +128,13 @@ pub(crate) const CHECKS_PER_ROUND: usize = 8;
 
 /// How many peers hear of a refusal at once. The news then misses one node in 400 (e^-6), which
 /// hears it in its next round. With three it would miss one in 20.
-pub(crate) const TOLD_AT_ONCE: usize = 6;
+pub(crate) const NOTIFIED_AT_ONCE: usize = 6;
 
 /// Enough for a doubt, the accusation that follows it, and as many requests in return.
-pub(crate) const TOLD_PER_ROUND: usize = 4 * TOLD_AT_ONCE;
+pub(crate) const NOTIFIED_PER_ROUND: usize = 4 * NOTIFIED_AT_ONCE;
 
 /// For this long a refusal is news: every node has had a few rounds to ask for it.
-pub(crate) const TELLING: Intervals = Intervals(4);
+pub(crate) const NOTIFYING: Intervals = Intervals(4);
 
 /// After a false refusal, those of that member are ignored for this long. So a forger gets one try
 /// a minute to meet a pause of the member, or two lost requests.

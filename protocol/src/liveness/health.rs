@@ -5,27 +5,38 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::time::Timestamp;
-use crate::tuning::{DEAF_AFTER, HURRY_PAUSE, PUNCTUAL, QUEUED_AFTER_PAUSE, STRAINED};
+use crate::tuning::{DEAF_AFTER, HURRY_PAUSE, Intervals, PUNCTUAL, QUEUED_AFTER_PAUSE, STRAINED};
 
 /// Number of own pauses that are remembered.
-const REMEMBERED: usize = 8;
+const MAX_PAUSES: usize = 8;
 /// Fewer deaths are not a mass failure.
-const LEAST_MASS: usize = 3;
+const MIN_MASS_FAILURE: usize = 3;
 
-/// Times when this process did not run, so that silence said nothing about its peers.
+/// Deaths within this time count together towards a mass failure (rule D7).
+const MASS_FAILURE_TIME: Intervals = Intervals(2);
+
+/// After a longer pause, peers are about to mark this node dead, so it asks many at once (rule D6).
+const LONG_PAUSE: Intervals = Intervals(2);
+
+/// A new sample of lateness has the weight 1/4. Samples are capped at half an interval, so a single
+/// pause stays below the limit of [`STRAINED`].
+const LATENESS_SMOOTHING: u32 = 4;
+
+/// The health of this node itself. While it is paused, deaf or overloaded, silence says little
+/// about its peers.
 #[derive(Clone, Debug)]
 pub(crate) struct SelfHealth {
     interval: Duration,
     last_tick: Timestamp,
     last_heard: Timestamp,
     deaf: bool,
-    /// Disjoint and ascending.
-    absences: VecDeque<(Timestamp, Timestamp)>,
+    /// The start and end of recent pauses of this process. Disjoint and ascending.
+    pauses: VecDeque<(Timestamp, Timestamp)>,
     /// When and how many peers were marked dead, in the last two intervals.
     deaths: Vec<(Timestamp, usize)>,
     /// Set after an own pause, until a reply to a later request.
-    queue: Option<Queue>,
-    /// Whether the next round is hurried.
+    backlog: Option<Backlog>,
+    /// Whether the next round asks many peers at once; see [`SelfHealth::take_hurry`].
     hurries: bool,
     may_hurry_at: Timestamp,
     /// How late timers are, smoothed.
@@ -34,8 +45,8 @@ pub(crate) struct SelfHealth {
 
 /// Messages that were queued during a pause of this process. They look younger than they are.
 #[derive(Clone, Copy, Debug)]
-struct Queue {
-    /// Replies to requests since then were not in it.
+struct Backlog {
+    /// The end of the pause. The reply to a later request cannot be part of the backlog.
     since: Timestamp,
     until: Timestamp,
     /// No message was queued for longer than this.
@@ -49,9 +60,9 @@ impl SelfHealth {
             last_tick: now,
             last_heard: now,
             deaf: false,
-            absences: VecDeque::new(),
+            pauses: VecDeque::new(),
             deaths: Vec::new(),
-            queue: None,
+            backlog: None,
             hurries: false,
             may_hurry_at: now,
             lateness: Duration::ZERO,
@@ -74,29 +85,31 @@ impl SelfHealth {
             return None;
         }
         self.record(from, now);
-        let before = self.queue.filter(|it| now < it.until + gap).map(|it| it.longest);
-        self.queue = Some(Queue {
+        let before =
+            self.backlog.filter(|backlog| now < backlog.until + gap).map(|backlog| backlog.longest);
+        self.backlog = Some(Backlog {
             since: now,
             until: now + QUEUED_AFTER_PAUSE.of(self.interval),
             longest: before.unwrap_or_default().max(gap),
         });
-        if gap > self.interval * 2 && now >= self.may_hurry_at {
+        if gap > LONG_PAUSE.of(self.interval) && now >= self.may_hurry_at {
             self.hurries = true;
             self.may_hurry_at = now + HURRY_PAUSE.of(self.interval);
         }
         Some(gap)
     }
 
-    /// Adds the time for which a message may have been queued during an own pause to an age in it.
-    pub(crate) fn aged(&self, age: Duration, now: Timestamp) -> Duration {
-        let queue = self.queue.filter(|it| now < it.until);
-        age.saturating_add(queue.map_or(Duration::ZERO, |it| it.longest))
+    /// Corrects a heartbeat `age` from a message: adds the time for which the message may have been
+    /// queued during a pause of this process.
+    pub(crate) fn add_queue_time(&self, age: Duration, now: Timestamp) -> Duration {
+        let backlog = self.backlog.filter(|backlog| now < backlog.until);
+        age.saturating_add(backlog.map_or(Duration::ZERO, |backlog| backlog.longest))
     }
 
-    /// A reply to a request of this time has arrived. If the request was sent after the pause, no
-    /// message from before is left in the queue.
-    pub(crate) fn replied(&mut self, requested: Timestamp) {
-        self.queue = self.queue.filter(|it| requested < it.since);
+    /// Records the reply to a request that was sent at `requested`. If that was after the pause,
+    /// the backlog has been drained.
+    pub(crate) fn record_reply(&mut self, requested: Timestamp) {
+        self.backlog = self.backlog.filter(|backlog| requested < backlog.since);
     }
 
     /// Whether this round must reach many peers at once: after a long pause, they are about to mark
@@ -108,7 +121,7 @@ impl SelfHealth {
     /// A timer was late by this much.
     pub(crate) fn record_lateness(&mut self, late: Duration) {
         let late = late.saturating_sub(PUNCTUAL).min(self.interval / 2);
-        self.lateness = (self.lateness * 3 + late) / 4;
+        self.lateness = (self.lateness * (LATENESS_SMOOTHING - 1) + late) / LATENESS_SMOOTHING;
     }
 
     pub(crate) fn lateness(&self) -> Duration {
@@ -120,28 +133,28 @@ impl SelfHealth {
         self.lateness > self.interval / STRAINED
     }
 
-    /// Remembers a pause. One that begins where the last has ended prolongs that one.
+    /// Remembers a pause. If it begins where the previous pause ended, the two are merged.
     fn record(&mut self, from: Timestamp, to: Timestamp) {
-        let last = self.absences.back_mut();
+        let last = self.pauses.back_mut();
         debug_assert!(last.as_ref().is_none_or(|(_, end)| *end <= from), "pauses overlap");
         match last {
             Some((_, end)) if *end == from => *end = to,
-            _ => self.absences.push_back((from, to)),
+            _ => self.pauses.push_back((from, to)),
         }
-        if self.absences.len() > REMEMBERED {
-            self.absences.pop_front();
+        if self.pauses.len() > MAX_PAUSES {
+            self.pauses.pop_front();
         }
     }
 
     /// How long this process was paused between two points in time.
-    pub(crate) fn forgiven(&self, from: Timestamp, to: Timestamp) -> Duration {
+    pub(crate) fn paused_between(&self, from: Timestamp, to: Timestamp) -> Duration {
         let overlap =
             |(start, end): &(Timestamp, Timestamp)| (*end).min(to).since((*start).max(from));
-        self.absences.iter().map(overlap).sum()
+        self.pauses.iter().map(overlap).sum()
     }
 
     /// A message has arrived. Returns how long this node was deaf, if it was.
-    pub(crate) fn heard(&mut self, now: Timestamp) -> Option<Duration> {
+    pub(crate) fn record_message(&mut self, now: Timestamp) -> Option<Duration> {
         let ended = std::mem::take(&mut self.deaf).then(|| now.since(self.last_heard));
         self.last_heard = now;
         ended
@@ -149,22 +162,27 @@ impl SelfHealth {
 
     /// `count` peers were marked dead, and `live` are left. Returns how many died recently, if that
     /// is at least half of those that were alive.
-    pub(crate) fn died(&mut self, count: usize, live: usize, now: Timestamp) -> Option<usize> {
-        let begin = now - self.interval * 2;
+    pub(crate) fn record_deaths(
+        &mut self,
+        count: usize,
+        live: usize,
+        now: Timestamp,
+    ) -> Option<usize> {
+        let begin = now - MASS_FAILURE_TIME.of(self.interval);
         self.deaths.retain(|(at, _)| *at >= begin);
         self.deaths.push((now, count));
-        let lately: usize = self.deaths.iter().map(|(_, count)| count).sum();
-        let mass = lately >= LEAST_MASS && lately >= live;
-        if mass {
+        let recent: usize = self.deaths.iter().map(|(_, count)| count).sum();
+        let is_mass_failure = recent >= MIN_MASS_FAILURE && recent >= live;
+        if is_mass_failure {
             // Report it once.
             self.deaths.clear();
         }
-        mass.then_some(lately)
+        is_mass_failure.then_some(recent)
     }
 
     /// Time since the last message, without own pauses.
     fn silence(&self, now: Timestamp) -> Duration {
-        now.since(self.last_heard).saturating_sub(self.forgiven(self.last_heard, now))
+        now.since(self.last_heard).saturating_sub(self.paused_between(self.last_heard, now))
     }
 
     /// Whether this node has just turned deaf: it has at least two live peers, and has received

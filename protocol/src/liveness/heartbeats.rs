@@ -17,9 +17,9 @@ use crate::tuning::OVERSTATED_AFTER;
 pub(crate) const MAX_LEAP: u64 = 1 << 20;
 
 /// Limits a heartbeat that another peer reports ([`MAX_LEAP`]).
-pub(crate) fn credible(heartbeat: u64, member: &Member, node_id: &str, reporter: &str) -> u64 {
-    let most = member.vitals.heartbeat().saturating_add(MAX_LEAP);
-    if heartbeat <= most || node_id == reporter { heartbeat } else { most }
+pub(crate) fn cap_hearsay(heartbeat: u64, member: &Member, node_id: &str, reporter: &str) -> u64 {
+    let limit = member.vitals.heartbeat().saturating_add(MAX_LEAP);
+    if heartbeat <= limit || node_id == reporter { heartbeat } else { limit }
 }
 
 impl Liveness {
@@ -31,7 +31,7 @@ impl Liveness {
         now: Timestamp,
     ) -> Option<Duration> {
         self.detector.set_sender_interval(header.gossip_interval);
-        self.health.heard(now)
+        self.health.record_message(now)
     }
 
     /// A new member, starting with this heartbeat.
@@ -44,7 +44,7 @@ impl Liveness {
     ) -> Member {
         // Leaves enough numbers for the real heartbeats, which the owner raises above false ones.
         let vitals = Vitals::new(heartbeat.min(MAX_VERSION / 2), now - age, &self.detector);
-        let is_live = vitals.revives(now, &self.detector);
+        let is_live = vitals.is_recent(now, &self.detector);
         Member::new(incarnation, vitals, if is_live { NodeStatus::Alive } else { NodeStatus::Dead })
     }
 
@@ -80,7 +80,7 @@ impl Liveness {
     ) {
         let sender = &header.sender;
         debug_assert_eq!(member.incarnation, sender.incarnation, "the heartbeat of another run");
-        let emitted = now - self.health.aged(sender.age, now);
+        let emitted = now - self.health.add_queue_time(sender.age, now);
         let known = member.vitals.heartbeat();
         let since_known = emitted.since(member.vitals.last_heartbeat_at());
         let longest = OVERSTATED_AFTER.of(self.detector.interval.max(header.gossip_interval));
@@ -92,10 +92,10 @@ impl Liveness {
     /// Whether a member's latest heartbeat is recent enough to make it alive, and no last one
     /// before its port was closed.
     pub(crate) fn is_recent(&self, member: &Member, now: Timestamp) -> bool {
-        member.vitals.revives(now, &self.detector) && !is_refused(member)
+        member.vitals.is_recent(now, &self.detector) && !is_refused(member)
     }
 
-    /// A member may have named its gossip interval.
+    /// Updates a member's timeout after it may have announced its gossip interval.
     pub(crate) fn update_interval(&mut self, member: &mut Member) {
         member.vitals.set_interval(member.contact.interval, &mut self.detector);
     }

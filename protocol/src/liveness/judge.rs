@@ -1,4 +1,4 @@
-//! Finds the suspects, and decides whom to probe and who is dead (rules D5, D7 and D10).
+//! Finds the suspects, and decides which to probe and which are dead (rules D5, D7 and D10).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,21 +12,22 @@ use crate::id::NodeId;
 use crate::liveness::Liveness;
 use crate::liveness::probe::{Probe, Suspect};
 use crate::liveness::shared::extra_time;
-use crate::liveness::vitals::Standing;
+use crate::liveness::vitals::SilenceLevel;
 use crate::members::{Member, Members};
 use crate::time::Timestamp;
 use crate::tuning::{PROBERS, PROBES_PER_ROUND, REPRIEVE, probe_grace, probe_lead};
 
-/// What the rest of the node knows about the ways to its members.
-pub(crate) struct Network<'a> {
+/// What the rest of the node knows about how its members can be reached.
+pub(crate) struct Reachability<'a> {
     /// Whether this node has an address or a path for a member.
     pub(crate) is_within_reach: &'a dyn Fn(&Member) -> bool,
     /// Many members do not answer (rule P7).
     pub(crate) is_restricted: bool,
-    /// Smoothed, to all peers.
+    /// The smoothed round-trip time over all peers.
     pub(crate) round_trip: Duration,
-    /// A number that differs from node to node. It draws those that probe a suspect.
-    pub(crate) lot: u64,
+    /// A number that differs from node to node. Hashed with a suspect's, it decides whether this
+    /// node is among those that probe the suspect.
+    pub(crate) salt: u64,
 }
 
 /// What the node has to do now.
@@ -46,22 +47,22 @@ impl Liveness {
     /// each [`Liveness::judge`].
     pub(crate) fn find_suspects(&mut self, members: &mut Members, now: Timestamp) {
         let (health, detector) = (&self.health, &self.detector);
-        let (mut late, mut least_left) = (0, f32::INFINITY);
+        let (mut late, mut min_left) = (0, f32::INFINITY);
         let mut suspects = BTreeMap::new();
         for (node_id, member) in members.iter_mut().filter(|(_, member)| member.is_live()) {
-            let (standing, left) = member.vitals.standing(now, health, detector);
-            late += usize::from(standing >= Standing::Late);
-            if standing == Standing::Suspect {
+            let (silence_level, left) = member.vitals.silence_level(now, health, detector);
+            late += usize::from(silence_level >= SilenceLevel::Late);
+            if silence_level == SilenceLevel::Suspect {
                 let probe = self.suspects.get(node_id).copied().unwrap_or(Probe::Waiting);
                 suspects.insert(node_id.clone(), probe);
             } else {
                 member.vitals.end_extra();
-                least_left = least_left.min(left);
+                min_left = min_left.min(left);
             }
         }
-        self.next_timeout = now + Duration::try_from_secs_f32(least_left).unwrap_or(Duration::MAX);
+        self.next_timeout = now + Duration::try_from_secs_f32(min_left).unwrap_or(Duration::MAX);
         self.suspects = suspects;
-        let extra = extra_time(self.most_extra, late, members.live());
+        let extra = extra_time(self.max_extra, late, members.live());
         for node_id in self.suspects.keys() {
             let Some(member) = members.get_mut(node_id) else { continue };
             member.vitals.extend(extra, now, health, detector);
@@ -72,7 +73,7 @@ impl Liveness {
     pub(crate) fn judge(
         &mut self,
         members: &Members,
-        network: &Network<'_>,
+        reachability: &Reachability<'_>,
         rng: &mut impl RngExt,
         now: Timestamp,
     ) -> Verdict {
@@ -80,16 +81,17 @@ impl Liveness {
             probes: Vec::new(),
             dead: Vec::new(),
             notices: Vec::new(),
-            next: self.next_timeout - self.lead(network),
+            next: self.next_timeout - self.lead(reachability),
         };
-        let mut suspects: Vec<_> = self.suspects.iter().map(|(id, it)| (id.clone(), *it)).collect();
+        let mut suspects: Vec<_> =
+            self.suspects.iter().map(|(id, probe)| (id.clone(), *probe)).collect();
         // If the budget is too small for all, each node probes other ones.
         suspects.shuffle(rng);
         let grace = probe_grace(self.detector.interval);
         for (node_id, before) in suspects {
             let Some(member) = members.get(&node_id) else { continue };
             debug_assert!(member.is_live(), "the suspect {node_id} is {:?}", member.status);
-            let suspect = self.describe(member, members.live(), network, now);
+            let suspect = self.probe_inputs(member, members.live(), reachability, now);
             let (node, silence, extra) = (node_id.as_str(), suspect.silence, member.vitals.extra());
             let timeout = member.vitals.timeout(&self.detector);
             if silence + grace > timeout && self.health.turns_deaf(now, members.live()) {
@@ -122,12 +124,12 @@ impl Liveness {
         // their deadlines are collected for the next one.
         let others = self.suspects.len().saturating_sub(1).min(PROBES_PER_ROUND);
         let pause = grace.mul_f64(others as f64 / PROBES_PER_ROUND as f64);
-        // A limit counts only when it has passed.
+        // A probe fails only after its limit, so wake up just past it.
         verdict.next = verdict.next.max(now + pause) + Duration::from_micros(1);
         debug_assert!(verdict.dead.len() + self.suspects.len() <= members.live(), "stale suspects");
         let live = members.live().saturating_sub(verdict.dead.len());
         if !verdict.dead.is_empty()
-            && let Some(failed) = self.health.died(verdict.dead.len(), live, now)
+            && let Some(failed) = self.health.record_deaths(verdict.dead.len(), live, now)
         {
             verdict.notices.push(Notice::MassFailure { failed, live });
         }
@@ -135,38 +137,39 @@ impl Liveness {
     }
 
     /// Collects the inputs for a suspect's probe. `live` is the number of live members.
-    fn describe(
+    fn probe_inputs(
         &self,
         member: &Member,
         live: usize,
-        network: &Network<'_>,
+        reachability: &Reachability<'_>,
         now: Timestamp,
     ) -> Suspect {
         let (vitals, reach, detector) = (&member.vitals, &member.contact.reach, &self.detector);
         let (timeout, detour) = (vitals.timeout(detector), vitals.detour(detector));
         let reprieve = timeout.mul_f32(REPRIEVE);
-        let lot = mix(network.lot ^ member.incarnation.boot) % live.max(1) as u64;
-        let is_drawn = lot <= (PROBERS * self.suspects.len()) as u64;
-        // Where many members cannot be reached, the silence of one proves nothing. Nor does that of
-        // a stranger whose heartbeats may now come through a slower member (rule D11).
+        let draw = mix(reachability.salt ^ member.incarnation.boot) % live.max(1) as u64;
+        let is_drawn = draw <= (PROBERS * self.suspects.len()) as u64;
+        // Where many members cannot be reached, the silence of one proves nothing. Nor does the
+        // silence of a member that was never heard directly, and whose heartbeats may now come
+        // through a slower member (rule D11).
         let is_unreachable = !reach.is_connected(now)
-            && (network.is_restricted || !detour.is_zero() && !reach.was_heard());
+            && (reachability.is_restricted || !detour.is_zero() && !reach.was_heard());
         Suspect {
             silence: vitals.silence(now, &self.health),
             tolerated: vitals.tolerated(detector),
-            lead: self.lead(network),
+            lead: self.lead(reachability),
             grace: probe_grace(detector.interval),
             reprieve,
             asked: Some(now.since(reach.asked_at())).filter(|ago| *ago < detector.interval),
-            is_ours: is_drawn && (network.is_within_reach)(member),
-            by_hearsay: is_unreachable.then(|| timeout + reprieve + detour * 2),
+            is_prober: is_drawn && (reachability.is_within_reach)(member),
+            hearsay_limit: is_unreachable.then(|| timeout + reprieve + detour * 2),
         }
     }
 
-    /// How long before its time is over a suspect is probed. With a low threshold it is less, so
-    /// that only suspects are.
-    fn lead(&self, network: &Network<'_>) -> Duration {
-        let most = self.detector.interval.mul_f32(self.detector.patience().min(1.0));
-        probe_lead(most, network.round_trip)
+    /// How long before its deadline a suspect is probed. The lead shrinks with a low threshold, so
+    /// that a probe is never due before the member is a suspect.
+    fn lead(&self, reachability: &Reachability<'_>) -> Duration {
+        let max_lead = self.detector.interval.mul_f32(self.detector.threshold_ratio().min(1.0));
+        probe_lead(max_lead, reachability.round_trip)
     }
 }

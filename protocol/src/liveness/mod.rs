@@ -9,8 +9,9 @@
 //! - **A refusal is evidence** (`refusals.rs`). A crash on a host that stays up needs no timeout.
 //!
 //! [`Liveness`] owns the [`Vitals`] in each member. It takes heartbeats and the time, and returns
-//! whom to probe and who is dead. It sends nothing, and changes no status.
+//! the members to probe and those that are dead. It sends nothing, and changes no status.
 
+mod arrival_stats;
 mod health;
 mod heartbeats;
 mod judge;
@@ -20,7 +21,6 @@ mod report;
 mod shared;
 mod silences;
 mod vitals;
-mod window;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,15 +35,15 @@ use crate::time::Timestamp;
 use crate::tuning::PROBES_PER_ROUND;
 
 pub(crate) use health::SelfHealth;
-pub(crate) use heartbeats::{MAX_LEAP, credible};
-pub(crate) use judge::Network;
+pub(crate) use heartbeats::{MAX_LEAP, cap_hearsay};
+pub(crate) use judge::Reachability;
 use probe::Probe;
-pub(crate) use refusals::{Check, Hint, Refusals, Step, Ways, is_refused};
+pub(crate) use refusals::{Check, CheckInputs, Hint, Refusals, Step, is_refused};
 pub(crate) use report::HeartbeatReport;
 use vitals::Detector;
-pub(crate) use vitals::{Vitals, calm_timeout};
+pub(crate) use vitals::{Vitals, steady_timeout};
 
-/// How many suspects are asked themselves in a round.
+/// Maximum number of suspects that a round asks directly (rule D9).
 const MAX_SEARCHED: usize = 8;
 
 /// What the next round of gossip has to do for liveness.
@@ -66,11 +66,11 @@ pub(crate) struct Liveness {
     pub(crate) health: SelfHealth,
     /// The checks for closed ports.
     pub(crate) refusals: Refusals,
-    /// The most extra time in a shared silence.
-    most_extra: Duration,
+    /// The longest extra time that a suspect gets in a shared silence (rule D7).
+    max_extra: Duration,
     /// The live members whose timeout is nearly over. Almost always none.
     suspects: BTreeMap<NodeId, Probe>,
-    /// The earliest end of another member's timeout.
+    /// The earliest end of a timeout among the live members that are not suspects.
     next_timeout: Timestamp,
     /// How many more probes this round allows.
     budget: usize,
@@ -83,17 +83,18 @@ impl Liveness {
             detector: Detector::new(interval, config.phi_threshold, config.max_interval()),
             health: SelfHealth::new(interval, now),
             refusals: Refusals::new(config),
-            most_extra: config.shared_silence_grace_period(),
+            max_extra: config.shared_silence_grace_period(),
             suspects: BTreeMap::new(),
             next_timeout: Timestamp::MAX,
             budget: PROBES_PER_ROUND,
         }
     }
 
-    /// A round begins `late`.
+    /// Begins a round, which has started `late` after it was due.
     pub(crate) fn start_round(&mut self, late: Duration, members: &Members) {
         let live = members.iter().filter(|(_, member)| member.is_live());
-        let slowest = live.filter_map(|(_, it)| it.contact.interval).max().unwrap_or_default();
+        let slowest =
+            live.filter_map(|(_, member)| member.contact.interval).max().unwrap_or_default();
         self.detector.update();
         self.detector.set_slowest(slowest);
         self.health.record_lateness(late);

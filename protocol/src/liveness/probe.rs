@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-/// How far this node is with asking a suspect. The suspect is dead when its silence exceeds `limit`.
+/// The state of a suspect's probe. The suspect is dead when its silence exceeds `limit`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Probe {
     /// It is too early for the probe.
@@ -31,18 +31,19 @@ pub(super) struct Suspect {
     pub(super) silence: Duration,
     /// Its timeout, and the extra time of a shared silence.
     pub(super) tolerated: Duration,
-    /// The probe is due this long before that.
+    /// The probe is due this long before the end of `tolerated`.
     pub(super) lead: Duration,
-    /// The reply may come this long after that.
+    /// The reply may come this long after the end of `tolerated`.
     pub(super) grace: Duration,
-    /// How much longer it can wait for its probe.
+    /// How long past `tolerated` the suspect stays alive while its probe has not been sent.
     pub(super) reprieve: Duration,
     /// How long ago it got a request, if that is recent enough to count as the probe.
     pub(super) asked: Option<Duration>,
     /// Whether this node is one of those that probe it.
-    pub(super) is_ours: bool,
-    /// The time that hearsay needs, if it is no surprise that the suspect does not reply.
-    pub(super) by_hearsay: Option<Duration>,
+    pub(super) is_prober: bool,
+    /// Set if no reply is to be expected: the silence to tolerate instead, so that the suspect's
+    /// heartbeats can arrive through other nodes.
+    pub(super) hearsay_limit: Option<Duration>,
 }
 
 impl Probe {
@@ -66,19 +67,19 @@ impl Probe {
         let probe = match (self, suspect.asked) {
             _ if silence.saturating_add(lead) < tolerated => Probe::Waiting,
             (Probe::Waiting | Probe::Queued { .. }, Some(ago)) => Probe::sent(ago, suspect),
-            (Probe::Waiting, None) if suspect.is_ours => {
+            (Probe::Waiting, None) if suspect.is_prober => {
                 Probe::Queued { limit: tolerated.saturating_add(reprieve) }
             }
             (Probe::Waiting, None) => Probe::Skipped { limit: tolerated.saturating_add(grace) },
             _ => self,
         };
-        match suspect.by_hearsay {
+        match suspect.hearsay_limit {
             Some(limit) if probe.has_failed(suspect) => Probe::Unreachable { limit },
             _ => probe,
         }
     }
 
-    /// The state after a request that was sent so long `ago`.
+    /// The state after a request to the suspect. `ago` is the time since it was sent.
     pub(super) fn sent(ago: Duration, suspect: &Suspect) -> Probe {
         let Suspect { silence, tolerated, lead, grace, reprieve, .. } = *suspect;
         let reply_by = silence.saturating_sub(ago).saturating_add(lead + grace);
@@ -111,8 +112,8 @@ mod tests {
             grace: ms(100),
             reprieve: ms(1_800),
             asked: None,
-            is_ours: true,
-            by_hearsay: None,
+            is_prober: true,
+            hearsay_limit: None,
         }
     }
 
@@ -143,8 +144,8 @@ mod tests {
 
     #[test]
     fn a_suspect_that_cannot_be_asked_has_the_time_that_hearsay_needs() {
-        let behind_nat = |silence| Suspect { by_hearsay: Some(ms(4_800)), ..after(silence) };
-        let skipped = Probe::Waiting.next(&Suspect { is_ours: false, ..behind_nat(2_800) });
+        let behind_nat = |silence| Suspect { hearsay_limit: Some(ms(4_800)), ..after(silence) };
+        let skipped = Probe::Waiting.next(&Suspect { is_prober: false, ..behind_nat(2_800) });
         assert_eq!(skipped, Probe::Skipped { limit: ms(3_100) });
         for probe in [skipped, Probe::sent(Duration::ZERO, &after(2_800))] {
             let probe = probe.next(&behind_nat(3_101));

@@ -26,14 +26,14 @@ use crate::digest::{Cell, MAX_CELL_AGE};
 use crate::id::NodeId;
 use crate::members::Member;
 use crate::time::Timestamp;
-use crate::tuning::{CHECKS_PER_ROUND, DISPROVED, TELLING, TOLD_PER_ROUND};
+use crate::tuning::{CHECKS_PER_ROUND, DISPROVED, NOTIFIED_PER_ROUND, NOTIFYING};
 
 /// A refusal counts after this many unanswered requests, so that a forged one needs two losses.
-const LEAST_REQUESTS: u8 = 2;
+const MIN_REQUESTS: u8 = 2;
 
 /// Without a refusal, a check ends after this many requests. Hosts limit their ICMP messages, so the
 /// first may get none.
-const MOST_REQUESTS: u8 = 3;
+const MAX_REQUESTS: u8 = 3;
 
 /// A reason to check a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +57,7 @@ impl Hint {
     }
 }
 
-/// How far this node is with finding out whether a member's port is closed.
+/// The state of the check whether a member's port is closed.
 #[derive(Clone, Debug)]
 pub(crate) enum Check {
     Asking(Asking),
@@ -116,7 +116,7 @@ impl Check {
     }
 }
 
-/// Whether all addresses of a member have refused, and it has shown no sign of life since.
+/// Whether all addresses of a member have refused, and nothing has shown since that it is alive.
 pub(crate) fn is_refused(member: &Member) -> bool {
     member.check.as_deref().and_then(Check::refused_at).is_some()
 }
@@ -130,9 +130,9 @@ pub(super) fn record_heartbeat(member: &mut Member, interval: Duration) {
     }
 }
 
-/// What the rest of the node knows about the ways to a member.
+/// What a check needs to know from the rest of the node.
 #[derive(Debug)]
-pub(crate) struct Ways {
+pub(crate) struct CheckInputs {
     /// The addresses that must all refuse.
     pub(crate) addrs: Vec<SocketAddr>,
     /// How long a reply may take.
@@ -151,7 +151,7 @@ pub(crate) enum Step {
     Dead,
 }
 
-/// The checks of one node, and whom it tells about their results.
+/// The checks of one node, and the peers that it notifies of their results.
 #[derive(Clone, Debug)]
 pub(crate) struct Refusals {
     is_on: bool,
@@ -160,15 +160,15 @@ pub(crate) struct Refusals {
     open: BTreeSet<NodeId>,
     /// How many more checks this round allows.
     checks_left: usize,
-    /// This node's digests say something new, which no peer has been sent yet.
-    has_news: bool,
+    /// A check has changed what this node's digests say, and no peer has been notified yet.
+    has_unsent_change: bool,
     /// Until then, a peer's request gets a request in return: a reply cannot say "not alive".
-    tells_until: Timestamp,
-    /// The peers that have been sent the latest news, and those that are about to be.
-    told: BTreeSet<NodeId>,
-    to_tell: Vec<NodeId>,
-    /// How many more peers this round allows to tell.
-    tells_left: usize,
+    notifies_until: Timestamp,
+    /// The peers that have been notified of the latest change, and those that are about to be.
+    notified: BTreeSet<NodeId>,
+    to_notify: Vec<NodeId>,
+    /// How many more peers may be notified in this round.
+    notifications_left: usize,
 }
 
 impl Refusals {
@@ -178,17 +178,17 @@ impl Refusals {
             interval: config.gossip_interval,
             open: BTreeSet::new(),
             checks_left: CHECKS_PER_ROUND,
-            has_news: false,
-            tells_until: Timestamp::MIN,
-            told: BTreeSet::new(),
-            to_tell: Vec::new(),
-            tells_left: TOLD_PER_ROUND,
+            has_unsent_change: false,
+            notifies_until: Timestamp::MIN,
+            notified: BTreeSet::new(),
+            to_notify: Vec::new(),
+            notifications_left: NOTIFIED_PER_ROUND,
         }
     }
 
     pub(super) fn start_round(&mut self, is_strained: bool) {
         self.checks_left = CHECKS_PER_ROUND;
-        self.tells_left = if is_strained { 0 } else { TOLD_PER_ROUND };
+        self.notifications_left = if is_strained { 0 } else { NOTIFIED_PER_ROUND };
     }
 
     /// Records a hint about a live member. True if its next [`Step`] may have changed.
@@ -229,7 +229,7 @@ impl Refusals {
                 begins
             }
             (Some(Check::Refused(refused)), Hint::Accusation) if !refused.is_accused => {
-                self.has_news |= !refused.is_witness;
+                self.has_unsent_change |= !refused.is_witness;
                 refused.is_accused = true;
                 true
             }
@@ -268,22 +268,23 @@ impl Refusals {
         &mut self,
         node_id: &NodeId,
         member: &mut Member,
-        ways: &Ways,
+        inputs: &CheckInputs,
         now: Timestamp,
     ) -> Step {
         let is_live = member.is_live();
         let step = match member.check.as_deref_mut() {
-            Some(Check::Asking(asking)) if is_live => match asking.step(ways, self.interval, now) {
+            Some(Check::Asking(asking)) if is_live => match asking.step(inputs, self.interval, now)
+            {
                 Outcome::Pending(step) => step,
                 Outcome::Refused => {
                     let is_witness = member.contact.reach.is_connected(now);
                     let refused = Refused { at: now, is_witness, is_accused: asking.is_accused };
                     tracing::debug!(node = ?node_id, ?refused, "a member's port is closed");
                     member.check = Some(Box::new(Check::Refused(refused)));
-                    self.has_news = true;
+                    self.has_unsent_change = true;
                     // The limit is for checks that find nothing.
                     self.checks_left += 1;
-                    Step::Wait(now + ways.patience)
+                    Step::Wait(now + inputs.patience)
                 }
                 Outcome::Silent => {
                     member.check = None;
@@ -291,9 +292,9 @@ impl Refusals {
                 }
             },
             Some(Check::Refused(refused)) if is_live => {
-                // The peers that were told may reply that the member has left.
-                let due = refused.at + ways.patience;
-                let is_confirmed = refused.is_accused || refused.is_witness && ways.is_alone;
+                // The peers that were notified may reply that the member has left.
+                let due = refused.at + inputs.patience;
+                let is_confirmed = refused.is_accused || refused.is_witness && inputs.is_alone;
                 if now >= due && is_confirmed {
                     return Step::Dead;
                 }
@@ -308,29 +309,31 @@ impl Refusals {
         step
     }
 
-    /// Whether there is news for some random peers. Pass them to [`Refusals::tell`].
-    pub(crate) fn take_news(&mut self, now: Timestamp) -> bool {
-        if self.has_news {
-            self.tells_until = now + TELLING.of(self.interval);
-            self.told.clear();
+    /// Whether some random peers should be notified of a change now. Pass them to
+    /// [`Refusals::notify`].
+    pub(crate) fn take_unsent_change(&mut self, now: Timestamp) -> bool {
+        if self.has_unsent_change {
+            self.notifies_until = now + NOTIFYING.of(self.interval);
+            self.notified.clear();
         }
-        std::mem::take(&mut self.has_news)
+        std::mem::take(&mut self.has_unsent_change)
     }
 
-    /// Queues a peer for a request, if there is recent news that it has not been sent. True if so.
-    pub(crate) fn tell(&mut self, peer: &NodeId, now: Timestamp) -> bool {
-        let is_due =
-            now < self.tells_until && self.tells_left > 0 && self.told.insert(peer.clone());
+    /// Queues a peer for a request, if it has not been notified of a recent change. True if so.
+    pub(crate) fn notify(&mut self, peer: &NodeId, now: Timestamp) -> bool {
+        let is_due = now < self.notifies_until
+            && self.notifications_left > 0
+            && self.notified.insert(peer.clone());
         if is_due {
-            self.tells_left -= 1;
-            self.to_tell.push(peer.clone());
+            self.notifications_left -= 1;
+            self.to_notify.push(peer.clone());
         }
         is_due
     }
 
     /// The peers to send a request now.
-    pub(crate) fn take_told(&mut self) -> Vec<NodeId> {
-        std::mem::take(&mut self.to_tell)
+    pub(crate) fn take_to_notify(&mut self) -> Vec<NodeId> {
+        std::mem::take(&mut self.to_notify)
     }
 }
 
@@ -342,23 +345,24 @@ enum Outcome {
 }
 
 impl Asking {
-    fn step(&mut self, ways: &Ways, interval: Duration, now: Timestamp) -> Outcome {
-        let mut left = ways.addrs.clone();
+    fn step(&mut self, inputs: &CheckInputs, interval: Duration, now: Timestamp) -> Outcome {
+        let mut left = inputs.addrs.clone();
         left.retain(|addr| !self.refused.contains(addr));
-        let have_all_refused = left.is_empty() && !ways.addrs.is_empty();
-        let is_hot = have_all_refused || self.has_progressed;
-        let due = self.asked_at + if is_hot { ways.patience } else { ways.patience + interval / 2 };
+        let have_all_refused = left.is_empty() && !inputs.addrs.is_empty();
+        let is_refusing = have_all_refused || self.has_progressed;
+        let due = self.asked_at
+            + if is_refusing { inputs.patience } else { inputs.patience + interval / 2 };
         if now < due {
             return Outcome::Pending(Step::Wait(due));
         }
-        if have_all_refused && self.requests >= LEAST_REQUESTS {
+        if have_all_refused && self.requests >= MIN_REQUESTS {
             return Outcome::Refused;
         }
-        if !is_hot && self.requests >= MOST_REQUESTS {
+        if !is_refusing && self.requests >= MAX_REQUESTS {
             return Outcome::Silent;
         }
         self.requests = self.requests.saturating_add(1);
         (self.asked_at, self.has_progressed) = (now, false);
-        Outcome::Pending(Step::Ask(if have_all_refused { ways.addrs.clone() } else { left }))
+        Outcome::Pending(Step::Ask(if have_all_refused { inputs.addrs.clone() } else { left }))
     }
 }

@@ -6,8 +6,8 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use super::health::SelfHealth;
-use super::vitals::{Detector, Standing, Vitals, calm_timeout};
-use super::{Liveness, Network};
+use super::vitals::{Detector, SilenceLevel, Vitals, steady_timeout};
+use super::{Liveness, Reachability};
 use crate::config::Config;
 use crate::digest::MemberHash;
 use crate::id::Incarnation;
@@ -62,7 +62,7 @@ fn a_calm_peer_is_dead_after_about_five_intervals() {
     assert!((INTERVAL * 4..INTERVAL * 6).contains(&timeout), "{timeout:?}");
     assert!(is_live(&vitals, last + timeout - millis(1), &health));
     assert!(!is_live(&vitals, last + timeout + millis(1), &health));
-    let expected = calm_timeout(INTERVAL, 8.0);
+    let expected = steady_timeout(INTERVAL, 8.0);
     assert!(expected >= timeout && expected < timeout * 2, "{expected:?}");
 }
 
@@ -70,8 +70,9 @@ fn a_calm_peer_is_dead_after_about_five_intervals() {
 fn a_peer_is_a_suspect_before_it_is_dead_but_not_while_its_silence_is_usual() {
     let health = SelfHealth::new(INTERVAL, at(0));
     let (vitals, last) = calm_peer(&health);
-    let is_suspect =
-        |silence| vitals.standing(last + silence, &health, &detector()).0 == Standing::Suspect;
+    let is_suspect = |silence| {
+        vitals.silence_level(last + silence, &health, &detector()).0 == SilenceLevel::Suspect
+    };
     let timeout = vitals.timeout(&detector());
     assert!(!is_suspect(INTERVAL * 2));
     assert!(!is_suspect(timeout - INTERVAL * 2));
@@ -102,7 +103,7 @@ fn a_shared_silence_teaches_little_about_a_new_member() {
     vitals.extend(millis(7_000), at(2_500), &health, &detector());
     assert!(vitals.record(20, millis(0), at(9_500), &health, &mut detector()));
     assert_eq!(vitals.extra(), Duration::ZERO);
-    assert!(vitals.standing(at(12_500), &health, &detector()).0 >= Standing::Late);
+    assert!(vitals.silence_level(at(12_500), &health, &detector()).0 >= SilenceLevel::Late);
 }
 
 #[test]
@@ -175,9 +176,9 @@ fn what_this_process_slept_through_revives_nobody() {
     // The rest of the cluster was awake, and knows that this heartbeat is old.
     vitals.record(vitals.heartbeat() + 1, millis(1_799_500), now, &health, &mut detector());
     assert!(is_live(&vitals, now, &health), "who was live is given the time");
-    assert!(!vitals.revives(now, &detector()), "who was dead stays dead");
+    assert!(!vitals.is_recent(now, &detector()), "who was dead stays dead");
     vitals.record(vitals.heartbeat() + 1, millis(500), now, &health, &mut detector());
-    assert!(vitals.revives(now, &detector()));
+    assert!(vitals.is_recent(now, &detector()));
 }
 
 #[test]
@@ -204,9 +205,9 @@ fn own_pauses_are_forgiven_once() {
     assert_eq!(health.tick(Timestamp::MAX, at(50)), None);
     assert_eq!(health.tick(Timestamp::MAX, at(5_050)), Some(millis(5_000)));
     assert_eq!(health.tick(Timestamp::MAX, at(5_100)), None);
-    assert_eq!(health.forgiven(at(0), at(6_000)), millis(5_000));
-    assert_eq!(health.forgiven(at(3_050), at(4_050)), millis(1_000));
-    assert_eq!(health.forgiven(at(5_050), at(6_000)), Duration::ZERO);
+    assert_eq!(health.paused_between(at(0), at(6_000)), millis(5_000));
+    assert_eq!(health.paused_between(at(3_050), at(4_050)), millis(1_000));
+    assert_eq!(health.paused_between(at(5_050), at(6_000)), Duration::ZERO);
 }
 
 #[test]
@@ -231,19 +232,19 @@ fn only_the_last_pauses_are_remembered() {
             health.tick(Timestamp::MAX, at(now));
         }
     }
-    assert_eq!(health.forgiven(at(0), at(now)), millis(8_000));
+    assert_eq!(health.paused_between(at(0), at(now)), millis(8_000));
 }
 
 #[test]
 fn deafness_is_reported_once_and_so_is_its_end() {
     let mut health = SelfHealth::new(INTERVAL, at(0));
-    assert_eq!(health.heard(at(1_000)), None);
+    assert_eq!(health.record_message(at(1_000)), None);
     assert!(!health.turns_deaf(at(2_400), 5));
     assert!(!health.turns_deaf(at(2_600), 1), "one silent peer is no deafness");
     assert!(health.turns_deaf(at(2_600), 2));
     assert!(!health.turns_deaf(at(2_700), 2));
-    assert_eq!(health.heard(at(7_600)), Some(millis(6_600)));
-    assert_eq!(health.heard(at(7_700)), None);
+    assert_eq!(health.record_message(at(7_600)), Some(millis(6_600)));
+    assert_eq!(health.record_message(at(7_700)), None);
 }
 
 #[test]
@@ -264,11 +265,11 @@ fn when_the_share_falls_a_member_keeps_as_much_time_again_as_it_has_been_overdue
 #[test]
 fn half_of_the_peers_dead_within_two_intervals_is_told_once() {
     let mut health = SelfHealth::new(INTERVAL, at(0));
-    assert_eq!(health.died(2, 8, at(1_000)), None);
-    assert_eq!(health.died(2, 6, at(1_400)), None);
-    assert_eq!(health.died(1, 5, at(1_600)), Some(5));
-    assert_eq!(health.died(1, 4, at(1_700)), None);
-    assert_eq!(health.died(2, 2, at(5_000)), None, "two are no mass");
+    assert_eq!(health.record_deaths(2, 8, at(1_000)), None);
+    assert_eq!(health.record_deaths(2, 6, at(1_400)), None);
+    assert_eq!(health.record_deaths(1, 5, at(1_600)), Some(5));
+    assert_eq!(health.record_deaths(1, 4, at(1_700)), None);
+    assert_eq!(health.record_deaths(2, 2, at(5_000)), None, "two are no mass");
 }
 
 #[test]
@@ -301,7 +302,7 @@ fn about_128_of_a_thousand_nodes_probe_a_suspect() {
     let config = Config::lan("cluster", "node");
     let (liveness, mut members) =
         (Liveness::new(&config, at(0)), Members::new(MemberHash::new(1, u64::MAX)));
-    let timeout = calm_timeout(INTERVAL, config.phi_threshold);
+    let timeout = steady_timeout(INTERVAL, config.phi_threshold);
     let now = at(0) + timeout;
     for boot in 0..1_000 {
         let heard_at = if boot == 0 { at(0) } else { now };
@@ -311,16 +312,16 @@ fn about_128_of_a_thousand_nodes_probe_a_suspect() {
     }
     let mut liveness = liveness;
     liveness.find_suspects(&mut members, now);
-    let probes = |lot| {
-        let network = Network {
+    let probes = |salt| {
+        let network = Reachability {
             is_within_reach: &|_| true,
             is_restricted: false,
             round_trip: millis(1),
-            lot,
+            salt,
         };
         liveness
             .clone()
-            .judge(&members, &network, &mut StdRng::seed_from_u64(lot), now)
+            .judge(&members, &network, &mut StdRng::seed_from_u64(salt), now)
             .probes
             .len()
     };
@@ -332,8 +333,8 @@ fn about_128_of_a_thousand_nodes_probe_a_suspect() {
 fn messages_count_as_older_after_a_pause_until_a_new_request_has_its_reply() {
     let mut health = SelfHealth::new(INTERVAL, at(0));
     assert_eq!(health.tick(at(500), at(9_000)), Some(millis(9_000)));
-    health.replied(at(0));
-    assert_eq!(health.aged(millis(10), at(9_001)), millis(9_010));
-    health.replied(at(9_000));
-    assert_eq!(health.aged(millis(10), at(9_002)), millis(10));
+    health.record_reply(at(0));
+    assert_eq!(health.add_queue_time(millis(10), at(9_001)), millis(9_010));
+    health.record_reply(at(9_000));
+    assert_eq!(health.add_queue_time(millis(10), at(9_002)), millis(10));
 }

@@ -1,36 +1,48 @@
-//! The heartbeats of one peer, and the decision whether it is alive.
+//! The heartbeats of one member, and the timeout that follows from them (rules D3, D4 and D11).
+//!
+//! The *base timeout* is the silence at which phi is 8, the default threshold. It is the longer of
+//! two times: the usual silence of all members plus a margin, and this member's own mean plus four
+//! deviations. The *timeout* is the base timeout scaled by the configured threshold.
+//!
+//! A *stretch* is another node's gossip interval divided by this node's, and at least 1. Heartbeats
+//! that come from or through a slower node are expected that much less often.
 
 use std::time::Duration;
 
 use crate::digest::{apparent_distance, is_later};
+use crate::liveness::arrival_stats::ArrivalStats;
 use crate::liveness::health::SelfHealth;
-use crate::liveness::silences::{CALM_SILENCE, Silences};
-use crate::liveness::window::Window;
+use crate::liveness::silences::{STEADY_SILENCE, Silences};
 use crate::log::MAX_VERSION;
 use crate::time::Timestamp;
 use crate::tuning::SLOWEST_PEER;
 
 /// Silence that is tolerated beyond the usual silence of all members, in intervals (rule D4).
-const MARGIN: f32 = 3.0;
-/// How many deviations above its own mean are tolerated of a member that is heard less often than
-/// the others (rule D4).
+const MARGIN_INTERVALS: f32 = 3.0;
+/// A member that is heard less often than the others may be silent for its own mean plus this many
+/// deviations (rule D4).
 const DEVIATIONS: f32 = 4.0;
 /// A member is a suspect for this long before phi reaches 8, in intervals (rule D9). With more, the
 /// search for it would be a considerable part of the traffic.
-const SUSPECT: f32 = 1.75;
-/// Minimum deviation by which an outage is recognised, in intervals.
-const LEAST_DEVIATION: f32 = 0.42;
+const SUSPECT_INTERVALS: f32 = 1.75;
+/// The test for an outage assumes at least this deviation, in intervals. Without a floor, any small
+/// delay of a very regular member would count as an outage.
+const MIN_DEVIATION: f32 = 0.42;
 
-/// A sample this many deviations above the mean is an outage.
-const OUTAGE: f32 = 6.0;
-/// What is left of the stretch by a slow relay after each heartbeat that took another way.
+/// A sample this many deviations above the mean is an outage. It is capped there, or the next death
+/// would be detected late (rule D3).
+const OUTAGE_DEVIATIONS: f32 = 6.0;
+/// A slow relay stretches a member's timeout. Each heartbeat that arrives by a faster way
+/// multiplies the stretch by this factor, so the timeout returns to normal gradually.
 const STRETCH_FADING: f32 = 0.9;
 
-/// A member that needs more than so many times the usual allowance says nothing about the others.
-const TYPICAL: f32 = 1.25;
+/// A member whose base timeout exceeds the usual one by more than this factor adds no samples to
+/// the usual silence. Otherwise one member that keeps stalling would delay the detection of other
+/// deaths.
+const TYPICAL_RATIO: f32 = 1.25;
 
-/// The scale of phi: it has this value when the tolerated silence is over.
-const SCALE: f32 = 8.0;
+/// The value of phi at the end of the base timeout.
+const PHI_SCALE: f32 = 8.0;
 
 /// Parameters of the failure detector, and what it has learnt about the network.
 #[derive(Clone, Debug)]
@@ -76,38 +88,38 @@ impl Detector {
         }
     }
 
-    /// The silence at which phi is 8, in seconds, for a member that is heard as often as others.
-    fn usual_allowance(&self) -> f32 {
-        MARGIN * self.interval.as_secs_f32() + self.silences.usual()
+    /// The base timeout of a member that is heard as often as the others, in seconds.
+    fn usual_base_timeout(&self) -> f32 {
+        MARGIN_INTERVALS * self.interval.as_secs_f32() + self.silences.usual()
     }
 
-    /// The silence that is tolerated if phi is 8 after `allowance` seconds.
-    fn timeout(&self, allowance: f32) -> Duration {
-        let seconds = self.phi_threshold / f64::from(SCALE) * f64::from(allowance);
+    /// Scales a base timeout, in seconds, by the configured threshold.
+    fn timeout(&self, base_timeout: f32) -> Duration {
+        let seconds = self.phi_threshold / f64::from(PHI_SCALE) * f64::from(base_timeout);
         Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)
     }
 
     /// The threshold as a multiple of its default, to which all timeouts are proportional.
-    pub(crate) fn patience(&self) -> f32 {
-        self.phi_threshold as f32 / SCALE
+    pub(crate) fn threshold_ratio(&self) -> f32 {
+        self.phi_threshold as f32 / PHI_SCALE
     }
 
-    /// Once in each round.
+    /// Updates the usual silence. Called once per round.
     pub(crate) fn update(&mut self) {
         self.silences.update();
     }
 }
 
 /// Detection time on a steady network.
-pub(crate) fn calm_timeout(interval: Duration, phi_threshold: f64) -> Duration {
-    let allowance = f64::from(MARGIN + CALM_SILENCE);
-    let factor = phi_threshold / f64::from(SCALE) * allowance;
+pub(crate) fn steady_timeout(interval: Duration, phi_threshold: f64) -> Duration {
+    let base_timeout = f64::from(MARGIN_INTERVALS + STEADY_SILENCE);
+    let factor = phi_threshold / f64::from(PHI_SCALE) * base_timeout;
     interval.mul_f64(factor.clamp(0.0, 1e6))
 }
 
 /// How long a live member has been silent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Standing {
+pub(crate) enum SilenceLevel {
     /// No longer than usual.
     Heard,
     /// Longer than usual. It counts towards a shared silence (rule D7).
@@ -121,10 +133,10 @@ pub(crate) enum Standing {
 pub(crate) struct Vitals {
     heartbeat: u64,
     last_heartbeat_at: Timestamp,
-    window: Window,
-    /// How many times as long as this node's the peer's gossip interval is; at least 1 (rule D11).
+    arrivals: ArrivalStats,
+    /// The stretch of the peer's own gossip interval (rule D11).
     own_stretch: f32,
-    /// The same for the slowest of the peer and its recent relays.
+    /// The highest stretch among the peer and the nodes that have recently relayed its heartbeats.
     stretch: f32,
     /// Seconds beyond its timeout, because others share its present silence (rule D7).
     extra: f32,
@@ -136,7 +148,7 @@ impl Vitals {
         Vitals {
             heartbeat,
             last_heartbeat_at,
-            window: Window::prior(detector.interval),
+            arrivals: ArrivalStats::prior(detector.interval),
             own_stretch: 1.0,
             stretch: detector.sender_stretch.max(detector.slowest),
             extra: 0.0,
@@ -191,10 +203,11 @@ impl Vitals {
         let ahead = apparent_distance(heartbeat - self.heartbeat);
         let silence = now.since(self.last_heartbeat_at);
         if !is_later(ahead, silence, age, detector.interval) {
-            // A later heartbeat would be younger. Of a live peer, such a number may be false, and
-            // must not hide the real ones. Of others, members compare whole numbers and need the
+            // The number is higher, but the age is not lower by enough. For a live peer, ignore it:
+            // it may be false, and would hide the real heartbeats. For any other, keep the number,
+            // because nodes compare such members by their full heartbeats and must agree on the
             // highest.
-            if !self.revives(now, detector) {
+            if !self.is_recent(now, detector) {
                 self.heartbeat = heartbeat;
             }
             return false;
@@ -207,17 +220,19 @@ impl Vitals {
         // If the heartbeat is too old to make the peer alive, it says nothing about how regularly
         // heartbeats arrive. As a sample, it would increase the timeout until dead peers look
         // alive.
-        if self.revives(now, detector) {
+        if self.is_recent(now, detector) {
             let is_shared = std::mem::take(&mut self.extra) > 0.0;
-            let least = LEAST_DEVIATION * detector.interval.as_secs_f32();
-            let most = self.window.mean() + OUTAGE * self.window.deviation().max(least);
-            let is_typical = self.allowance(detector) <= detector.usual_allowance() * TYPICAL;
-            self.window.sample(elapsed.min(detector.max_interval), most, is_shared);
-            // A longer silence was an outage of this member, and says nothing about others. Its own
-            // timeout may be higher, if it is often silent for that long.
+            let min_deviation = MIN_DEVIATION * detector.interval.as_secs_f32();
+            let outage_limit = self.arrivals.mean()
+                + OUTAGE_DEVIATIONS * self.arrivals.deviation().max(min_deviation);
+            let is_typical =
+                self.base_timeout(detector) <= detector.usual_base_timeout() * TYPICAL_RATIO;
+            self.arrivals.sample(elapsed.min(detector.max_interval), outage_limit, is_shared);
+            // Only typical silences count towards the usual one. A longer one was an outage of this
+            // member, and says nothing about the others.
             if is_typical
                 && self.stretch <= 1.0
-                && elapsed <= detector.timeout(detector.usual_allowance())
+                && elapsed <= detector.timeout(detector.usual_base_timeout())
             {
                 detector.silences.record(elapsed);
             }
@@ -227,14 +242,14 @@ impl Vitals {
 
     /// Time since the latest heartbeat, without own pauses.
     pub(crate) fn silence(&self, now: Timestamp, health: &SelfHealth) -> Duration {
-        let forgiven = health.forgiven(self.last_heartbeat_at, now);
-        now.since(self.last_heartbeat_at).saturating_sub(forgiven)
+        let paused = health.paused_between(self.last_heartbeat_at, now);
+        now.since(self.last_heartbeat_at).saturating_sub(paused)
     }
 
-    /// The silence at which phi is 8.
-    fn allowance(&self, detector: &Detector) -> f32 {
-        let own = self.window.mean() + DEVIATIONS * self.window.deviation();
-        own.max(detector.usual_allowance() * self.stretch)
+    /// The silence at which phi is 8, in seconds.
+    fn base_timeout(&self, detector: &Detector) -> f32 {
+        let own = self.arrivals.mean() + DEVIATIONS * self.arrivals.deviation();
+        own.max(detector.usual_base_timeout() * self.stretch)
     }
 
     /// How much silence is tolerated now: the timeout, and the extra time of a shared silence.
@@ -246,15 +261,16 @@ impl Vitals {
         Duration::try_from_secs_f32(self.extra).unwrap_or(Duration::MAX)
     }
 
-    /// It is no suspect any more.
+    /// Drops the extra time, because the member is no longer a suspect.
     pub(crate) fn end_extra(&mut self) {
         self.extra = 0.0;
     }
 
-    /// Sets the extra time to what the present share of late members gives (rule D7).
+    /// Sets the extra time to `extra`, which follows from the current share of late members (rule
+    /// D7).
     ///
-    /// After an outage, members return one by one. So when the share falls, this one keeps as much
-    /// time again as it has been overdue.
+    /// After an outage, members return one by one. So when the share falls, this member keeps its
+    /// former extra time, up to twice the time by which it is overdue.
     pub(crate) fn extend(
         &mut self,
         extra: Duration,
@@ -264,7 +280,7 @@ impl Vitals {
     ) {
         let overdue = self.silence(now, health).saturating_sub(self.timeout(detector));
         if overdue > self.extra().saturating_add(detector.interval / 2) {
-            // Its silence was its own. Those that are late now have another reason.
+            // Its time ran out before the others became late, so their silence has another cause.
             return;
         }
         self.extra = self.extra.min(2.0 * overdue.as_secs_f32()).max(extra.as_secs_f32());
@@ -272,38 +288,38 @@ impl Vitals {
 
     /// How much silence is tolerated if no other member is late.
     pub(crate) fn timeout(&self, detector: &Detector) -> Duration {
-        detector.timeout(self.allowance(detector))
+        detector.timeout(self.base_timeout(detector))
     }
 
     /// How much more is tolerated if the heartbeats may now come through the slowest member.
     pub(crate) fn detour(&self, detector: &Detector) -> Duration {
-        detector.timeout(detector.usual_allowance() * (detector.slowest - self.stretch).max(0.0))
+        detector.timeout(detector.usual_base_timeout() * (detector.slowest - self.stretch).max(0.0))
     }
 
-    /// Also returns the seconds that are left of its timeout.
-    pub(crate) fn standing(
+    /// Classifies the member's silence, and returns the seconds that are left of its timeout.
+    pub(crate) fn silence_level(
         &self,
         now: Timestamp,
         health: &SelfHealth,
         detector: &Detector,
-    ) -> (Standing, f32) {
-        let elapsed = self.silence(now, health).as_secs_f32() / detector.patience();
+    ) -> (SilenceLevel, f32) {
+        let elapsed = self.silence(now, health).as_secs_f32() / detector.threshold_ratio();
         let interval = self.stretch * detector.interval.as_secs_f32();
         // Beyond a gateway or a slow link, a member is regularly later than most.
-        let own_usual = self.window.mean() + DEVIATIONS / 2.0 * self.window.deviation();
-        let left = self.allowance(detector) - elapsed;
-        let standing = match left / interval {
-            left if left < SUSPECT => Standing::Suspect,
-            left if left < MARGIN && elapsed > own_usual => Standing::Late,
-            _ => Standing::Heard,
+        let own_usual = self.arrivals.mean() + DEVIATIONS / 2.0 * self.arrivals.deviation();
+        let left = self.base_timeout(detector) - elapsed;
+        let silence_level = match left / interval {
+            left if left < SUSPECT_INTERVALS => SilenceLevel::Suspect,
+            left if left < MARGIN_INTERVALS && elapsed > own_usual => SilenceLevel::Late,
+            _ => SilenceLevel::Heard,
         };
-        (standing, left * detector.patience())
+        (silence_level, left * detector.threshold_ratio())
     }
 
     /// Whether the latest heartbeat is recent enough to make a dead or new peer alive. Own pauses
     /// are not subtracted, because other nodes have measured the age.
-    pub(crate) fn revives(&self, now: Timestamp, detector: &Detector) -> bool {
+    pub(crate) fn is_recent(&self, now: Timestamp, detector: &Detector) -> bool {
         now.since(self.last_heartbeat_at).as_secs_f32()
-            <= detector.patience() * self.allowance(detector)
+            <= detector.threshold_ratio() * self.base_timeout(detector)
     }
 }

@@ -1,7 +1,7 @@
 //! Carries out what [`Liveness`](crate::liveness::Liveness) decides: probes and deaths.
 
 use crate::id::NodeId;
-use crate::liveness::Network;
+use crate::liveness::Reachability;
 use crate::node::Node;
 use crate::node::exchange::Purpose;
 use crate::node::timers::Timer;
@@ -18,11 +18,11 @@ impl Node {
     pub(in crate::node) fn judge_suspects(&mut self) {
         let round_trip = self.exchanges.round_trip_to(None);
         let (view, Machines { liveness, partners, rng, .. }) = self.split();
-        let network = Network {
+        let network = Reachability {
             is_within_reach: &|member| view.is_within_reach(member),
             is_restricted: partners.is_restricted(),
             round_trip,
-            lot: view.own.identity.incarnation.boot,
+            salt: view.own.identity.incarnation.boot,
         };
         let verdict = liveness.judge(view.members, &network, rng, view.now);
         self.timers.set(Timer::Liveness, verdict.next);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::digest::{Digest, Heartbeat, Heartbeats, Layout};
 use crate::event::Notice;
 use crate::id::NodeId;
-use crate::liveness::{HeartbeatReport, credible};
+use crate::liveness::{HeartbeatReport, cap_hearsay};
 use crate::log::KEY_INTERVAL;
 use crate::message::{Header, SelfReport};
 use crate::node::membership::compare::HeartbeatComparison;
@@ -75,7 +75,7 @@ impl Node {
         let round_trip = sender.and_then(|member| member.contact.round_trip).unwrap_or_default();
         // The message has probably been on its way for this long, including the time in this node's
         // own queue.
-        let delay = self.liveness.health.aged(round_trip / 2, self.now);
+        let delay = self.liveness.health.add_queue_time(round_trip / 2, self.now);
         let HeartbeatComparison { ours, newer, own, .. } =
             self.view().compare_heartbeats(layout, digest, header, delay, &self.liveness);
         if let Some(sender) = self.members.get_mut(reporter)
@@ -170,7 +170,7 @@ impl Node {
         reporter: &str,
     ) -> Recognition {
         let report = HeartbeatReport {
-            age: report.age.map(|age| self.liveness.health.aged(age, self.now)),
+            age: report.age.map(|age| self.liveness.health.add_queue_time(age, self.now)),
             ..report
         };
         let index = self.members.index(node_id);
@@ -189,7 +189,7 @@ impl Node {
         if member.incarnation != incarnation {
             return false;
         }
-        let heartbeat = credible(heartbeat, member, node_id, reporter);
+        let heartbeat = cap_hearsay(heartbeat, member, node_id, reporter);
         if member.vitals.heartbeat() >= heartbeat {
             return true;
         }
@@ -233,7 +233,7 @@ impl Node {
         let Some(member) = self.members.get_mut(node_id) else {
             return Recognition::New;
         };
-        let heartbeat = credible(heartbeat, member, node_id, reporter);
+        let heartbeat = cap_hearsay(heartbeat, member, node_id, reporter);
         let status = self.liveness.record_heartbeat(member, heartbeat, age, self.now);
         if self.members.set_status(node_id, status) {
             self.out.dirty.insert(NodeId::from(node_id));

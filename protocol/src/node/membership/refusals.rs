@@ -7,7 +7,7 @@ use rand::RngExt;
 
 use crate::digest::{Digest, Layout};
 use crate::id::NodeId;
-use crate::liveness::{Hint, Step, Ways, is_refused};
+use crate::liveness::{CheckInputs, Hint, Step, is_refused};
 use crate::members::Member;
 use crate::message::Header;
 use crate::node::exchange::Purpose;
@@ -16,7 +16,7 @@ use crate::node::view::Machines;
 use crate::node::{Node, Target};
 use crate::snapshot::NodeStatus;
 use crate::time::Timestamp;
-use crate::tuning::{LEAST_PATIENCE, TOLD_AT_ONCE};
+use crate::tuning::{LEAST_PATIENCE, NOTIFIED_AT_ONCE};
 
 impl Node {
     /// Handles the network's answer that nobody listens at `addr`, where a message for this node was
@@ -49,7 +49,8 @@ impl Node {
         }
     }
 
-    /// Takes the hints from the cells of a member's request, and tells it this node's news.
+    /// Takes the hints from the cells of a member's request, and notifies the member of any recent
+    /// refusal.
     pub(in crate::node) fn record_hints(
         &mut self,
         layout: &Layout,
@@ -63,7 +64,7 @@ impl Node {
         if cells.is_empty() || sender.incarnation != header.sender.incarnation {
             return;
         }
-        if self.liveness.refusals.tell(peer, self.now) {
+        if self.liveness.refusals.notify(peer, self.now) {
             self.timers.lower(Timer::Refusals, self.now);
         }
         for (position, cell) in (0_u32..).zip(cells) {
@@ -103,35 +104,36 @@ impl Node {
             self.advance_check(node_id, is_alone);
         }
         let (view, Machines { liveness, partners, rng, .. }) = self.split();
-        if liveness.refusals.take_news(view.now) {
-            for peer in partners.for_push(view, TOLD_AT_ONCE, rng) {
+        if liveness.refusals.take_unsent_change(view.now) {
+            for peer in partners.for_push(view, NOTIFIED_AT_ONCE, rng) {
                 if !view.members.get(peer).is_some_and(is_refused) {
-                    liveness.refusals.tell(peer, view.now);
+                    liveness.refusals.notify(peer, view.now);
                 }
             }
         }
-        for peer in self.liveness.refusals.take_told() {
+        for peer in self.liveness.refusals.take_to_notify() {
             self.ask(&peer, Purpose::Round);
         }
     }
 
     fn advance_check(&mut self, node_id: NodeId, is_alone: bool) {
-        let Some(ways) = self.members.get(&node_id).map(|member| self.ways_to(member, is_alone))
+        let Some(inputs) =
+            self.members.get(&node_id).map(|member| self.check_inputs(member, is_alone))
         else {
             return;
         };
         let Some(member) = self.members.get_mut(&node_id) else { return };
-        match self.liveness.refusals.step(&node_id, member, &ways, self.now) {
+        match self.liveness.refusals.step(&node_id, member, &inputs, self.now) {
             Step::Wait(due) => self.timers.lower(Timer::Refusals, due),
             Step::Ask(addrs) => {
                 self.ask_briefly(&node_id, &addrs);
-                self.timers.lower(Timer::Refusals, self.now + ways.patience);
+                self.timers.lower(Timer::Refusals, self.now + inputs.patience);
             }
             Step::Dead => self.mark_dead(node_id),
         }
     }
 
-    fn ways_to(&self, member: &Member, is_alone: bool) -> Ways {
+    fn check_inputs(&self, member: &Member, is_alone: bool) -> CheckInputs {
         let contact = &member.contact;
         let mut addrs = self.own.addresses.usable(contact.addrs()).to_vec();
         // A member that was last heard from elsewhere is behind a gateway, or has moved. Refusals
@@ -144,7 +146,7 @@ impl Node {
         let recent = recent.filter(|_| contact.reach.is_connected(self.now));
         let round_trip = self.exchanges.round_trip_to(recent);
         let patience = LEAST_PATIENCE + round_trip + self.liveness.health.lateness();
-        Ways { addrs, patience, is_alone }
+        CheckInputs { addrs, patience, is_alone }
     }
 
     /// Sends a member the shortest request, for its own log, at one of these addresses.
@@ -160,7 +162,7 @@ impl Node {
             && let Some(log) = self.view().requested_log(&set, node_id, nonce)
         {
             let options = self.request_options(Some(node_id), self.view().token_of(&target));
-            self.request_logs(&target, &set, (nonce, &[log]), options, usize::MAX);
+            self.request_logs(&target, &set, nonce, &[log], options, usize::MAX);
         }
     }
 }

@@ -134,7 +134,7 @@ impl Node {
             (None, [addr]) => Some(*addr),
             _ => None,
         };
-        self.liveness.health.replied(started);
+        self.liveness.health.record_reply(started);
         // Where the reply seems to come from does not count: a peer can choose that.
         if let Some(addr) = sent_to {
             self.seeds.record_reply(addr, &header.sender.node_id);

@@ -207,7 +207,7 @@ impl Node {
         match self.record_heartbeat(&delta.node_id, HeartbeatReport::from(delta), reporter) {
             Recognition::Member => Ok(false),
             Recognition::New => {
-                let age = delta.age.map(|age| self.liveness.health.aged(age, self.now));
+                let age = delta.age.map(|age| self.liveness.health.add_queue_time(age, self.now));
                 let is_admitted = age.is_some_and(|age| self.admit(delta, age, reporter));
                 if is_admitted { Ok(true) } else { Err(Rejected::NotAdmitted) }
             }
