@@ -290,7 +290,7 @@ pub(crate) const BAN: Duration = Duration::from_secs(3_600);
 
 /// How often one slot of the active set is drawn again. A faster rotation costs handshakes, and leaves more unused
 /// connections open.
-pub(crate) const SLOT_ROTATION: Duration = Duration::from_secs(60);
+pub(crate) const SEAT_ROTATION: Duration = Duration::from_secs(60);
 
 /// A new node knows its cluster when no member has arrived for this long, or at the latest after the
 /// second time: in a large cluster, members may arrive all the time.

@@ -234,7 +234,7 @@ impl Members {
         let (was_gossiped, was_live) = (member.is_gossiped(), member.is_live());
         member.status = status;
         if member.is_live() {
-            member.contact.reach.forgive();
+            member.contact.reach.reset_misses();
         }
         let (is_gossiped, is_live) = (member.is_gossiped(), member.is_live());
         self.live -= usize::from(was_live);

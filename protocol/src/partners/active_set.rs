@@ -5,10 +5,10 @@
 //! which is almost surely connected unless `k` is very small. The sets also keep changing, so that
 //! no group stays isolated by bad luck.
 //!
-//! A set has numbered slots. Each belongs to the live peer that has the highest hash together with
-//! the slot's random number. So a set is a random sample of the live peers at any time: after a
-//! partition, those that come back take their share of the slots at once, and they are the same
-//! peers as before.
+//! The set is chosen by rendezvous hashing. It has *seats*, each with a random number, and a seat
+//! goes to the live peer whose hash with that number is highest. So the set is a random sample of
+//! the live peers at any time. After a partition, the peers that come back get their former seats
+//! at once.
 
 use std::collections::VecDeque;
 use std::hash::Hasher as _;
@@ -20,23 +20,24 @@ use siphasher::sip::SipHasher13;
 use crate::digest::mix;
 use crate::id::NodeId;
 use crate::time::Timestamp;
-use crate::tuning::{END_OF_START, LONGEST_START, SLOT_ROTATION};
+use crate::tuning::{END_OF_START, LONGEST_START, SEAT_ROTATION};
 
 /// A slowly changing set of live peers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ActiveSet {
-    /// The numbers of the slots. The oldest come first.
-    slots: VecDeque<u64>,
+    /// The random number of each seat, oldest first.
+    seats: VecDeque<u64>,
     rotated_at: Option<Timestamp>,
-    /// Who has the slots, and how many live peers there were when that was last determined.
+    /// The peers that hold the seats.
     chosen: Vec<NodeId>,
-    chosen_of: usize,
-    start: Option<Start>,
+    /// The number of live peers when `chosen` was computed.
+    live_count: usize,
+    discovery: Option<Discovery>,
 }
 
 /// The time in which a new node learns of the others.
 #[derive(Clone, Copy, Debug)]
-struct Start {
+struct Discovery {
     end: Timestamp,
     latest_end: Timestamp,
 }
@@ -44,31 +45,30 @@ struct Start {
 impl ActiveSet {
     /// Empties the set: there is room for connections with all peers.
     pub(crate) fn clear(&mut self) {
-        *self = ActiveSet { start: self.start, ..ActiveSet::default() };
+        *self = ActiveSet { discovery: self.discovery, ..ActiveSet::default() };
     }
 
     /// A new member has arrived.
     pub(crate) fn record_newcomer(&mut self, interval: Duration, now: Timestamp) {
-        let start = self
-            .start
-            .get_or_insert(Start { end: now, latest_end: now + LONGEST_START.of(interval) });
-        if now <= start.end {
-            start.end = (now + END_OF_START.of(interval)).min(start.latest_end);
+        let discovery = self
+            .discovery
+            .get_or_insert(Discovery { end: now, latest_end: now + LONGEST_START.of(interval) });
+        if now <= discovery.end {
+            discovery.end = (now + END_OF_START.of(interval)).min(discovery.latest_end);
         }
     }
 
-    /// Whether members have kept arriving since the first. Most slots will then change hands again,
+    /// Whether members have kept arriving since the first. Most seats will then change hands again,
     /// so their peers are not worth a handshake yet.
     pub(crate) fn is_provisional(&self, now: Timestamp) -> bool {
-        self.start.is_some_and(|start| now < start.end)
+        self.discovery.is_some_and(|discovery| now < discovery.end)
     }
 
-    /// The current members, unless they have to be chosen again: a slot is to be drawn, or the
-    /// number of live peers has changed. Choosing takes much longer, because it compares all
-    /// peers.
+    /// The current members, unless they have to be chosen again: a seat is due for rotation, or the
+    /// number of live peers has changed. Choosing takes much longer, because it compares all peers.
     pub(crate) fn chosen(&self, live: usize, now: Timestamp) -> Option<&[NodeId]> {
-        let is_current = self.rotated_at.is_some_and(|at| now.since(at) < SLOT_ROTATION);
-        (is_current && self.chosen_of == live).then_some(&self.chosen)
+        let is_current = self.rotated_at.is_some_and(|at| now.since(at) < SEAT_ROTATION);
+        (is_current && self.live_count == live).then_some(&self.chosen)
     }
 
     /// Chooses the members from those of the `live` peers that are within reach.
@@ -80,23 +80,23 @@ impl ActiveSet {
         now: Timestamp,
         rng: &mut impl RngExt,
     ) -> Vec<&'a NodeId> {
-        if now.since(*self.rotated_at.get_or_insert(now)) >= SLOT_ROTATION {
+        if now.since(*self.rotated_at.get_or_insert(now)) >= SEAT_ROTATION {
             self.rotated_at = Some(now);
-            self.slots.pop_front();
+            self.seats.pop_front();
         }
-        self.slots.truncate(size);
-        while self.slots.len() < size {
-            self.slots.push_back(rng.random());
+        self.seats.truncate(size);
+        while self.seats.len() < size {
+            self.seats.push_back(rng.random());
         }
         let mut free: Vec<(u64, &NodeId)> =
             reachable.into_iter().map(|peer| (hash(peer), peer)).collect();
         let mut chosen = Vec::with_capacity(size);
-        for slot in &self.slots {
-            let best = (0..free.len()).max_by_key(|peer| mix(free[*peer].0 ^ slot));
+        for seat in &self.seats {
+            let best = (0..free.len()).max_by_key(|peer| mix(free[*peer].0 ^ seat));
             chosen.extend(best.map(|peer| free.swap_remove(peer).1));
         }
         self.chosen = chosen.iter().copied().cloned().collect();
-        self.chosen_of = live;
+        self.live_count = live;
         chosen
     }
 }
@@ -160,7 +160,7 @@ mod tests {
             names(&set.choose(all.iter().collect(), 8, all.len(), Timestamp::ZERO, &mut rng));
         let mut seen = BTreeSet::new();
         for step in 1..=8 {
-            let now = Timestamp::ZERO + SLOT_ROTATION * step;
+            let now = Timestamp::ZERO + SEAT_ROTATION * step;
             seen = names(&set.choose(all.iter().collect(), 8, all.len(), now, &mut rng));
         }
         // A replaced member may be drawn again, but rarely.
@@ -191,7 +191,7 @@ mod tests {
         let mut rng = StdRng::seed_from_u64(3);
         let mut set = ActiveSet::default();
         for step in 0..10 {
-            let now = Timestamp::ZERO + SLOT_ROTATION * step;
+            let now = Timestamp::ZERO + SEAT_ROTATION * step;
             assert_eq!(set.choose(all.iter().collect(), 16, all.len(), now, &mut rng).len(), 5);
         }
     }

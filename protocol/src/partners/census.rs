@@ -3,15 +3,17 @@
 use crate::partners::Network;
 use crate::time::Timestamp;
 
-/// A network is restricted if one in so many live members does not answer, and at least two.
-const RESTRICTED: usize = 4;
+/// Members are *many* if they are at least one in this number, and at least two. A network is
+/// restricted if many do not answer, because random draws would then often fail.
+const MANY_ONE_IN: usize = 4;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Census {
     pub(super) live: usize,
-    /// When many members last came at once. They may be a site with a single link to this one.
+    /// When many new members last appeared at once. They may be a site with a single link to this
+    /// one.
     pub(super) grown_at: Option<Timestamp>,
-    /// Those without a usable address.
+    /// The number of live members without a usable address.
     pub(super) out_of_reach: usize,
     pub(super) is_restricted: bool,
 }
@@ -51,5 +53,5 @@ impl Census {
 }
 
 fn is_many(part: usize, whole: usize) -> bool {
-    part >= 2 && part * RESTRICTED >= whole
+    part >= 2 && part * MANY_ONE_IN >= whole
 }

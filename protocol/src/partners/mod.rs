@@ -1,4 +1,4 @@
-//! Partners: with whom this node gossips (rules P2, P7 and P8 in docs/algorithm.md).
+//! Partners: the peers with which this node gossips (rules P2, P7 and P8 in docs/algorithm.md).
 //!
 //! **A partner is a peer that answers.** Peers are drawn at random, except those that rest because
 //! they did not answer (`reach.rs`). If many do not, the network is *restricted* (`census.rs`), and a
@@ -7,8 +7,8 @@
 //! are drawn from a set that changes slowly (`active_set.rs`). Dead members are tried less and less
 //! often (`retries.rs`).
 //!
-//! [`Partners`] reads a [`Network`], takes replies and the time, and returns whom to ask. It sends
-//! nothing.
+//! [`Partners`] reads a [`Network`], takes replies and the time, and returns the peers to ask. It
+//! sends nothing.
 
 mod active_set;
 mod census;
@@ -33,9 +33,10 @@ use census::Census;
 use peers::Peers;
 pub(crate) use reach::Reach;
 pub(crate) use retries::Retries;
-pub(crate) use round::Demand;
+pub(crate) use round::RoundInputs;
 
-/// While the active set is provisional, so many connections are enough, with that to the seed.
+/// While the active set is provisional, a node opens at most this many connections, including the
+/// one to its seed. The set keeps changing then, so further handshakes would be wasted.
 const FIRST_PARTNERS: usize = 3;
 
 /// What the choice of partners reads of its node.
@@ -53,7 +54,7 @@ pub(crate) trait Network<'a>: Copy {
 pub(crate) struct Partners {
     interval: Duration,
     fanout: usize,
-    /// With how many peers the transport can hold connections. `None` if it needs none.
+    /// The transport's limit on connections; `None` if it uses no connections.
     max_peers: Option<usize>,
     census: Census,
     active: ActiveSet,
@@ -83,7 +84,8 @@ impl Partners {
         self.active.record_newcomer(self.interval, now);
     }
 
-    /// Whether so many members do not answer that the silence of one proves nothing.
+    /// Whether the network is restricted: many members do not answer, so the silence of one proves
+    /// nothing.
     pub(crate) fn is_restricted(&self) -> bool {
         self.census.is_restricted
     }
@@ -134,9 +136,9 @@ impl Partners {
         drawn
     }
 
-    /// With how many peers the transport can hold connections. `None` if with all.
+    /// The transport's limit on connections; `None` if all live peers fit within it.
     fn capacity(&self, members: &Members) -> Option<usize> {
-        self.max_peers.filter(|most| members.live() > *most)
+        self.max_peers.filter(|max_peers| members.live() > *max_peers)
     }
 
     /// The active set. `None` if the transport can hold connections with all peers.

@@ -13,7 +13,7 @@ use crate::time::Timestamp;
 
 /// How many random members to try per peer that is needed, before visiting all. Some are
 /// unreachable or already chosen.
-const DRAWS: usize = 8;
+const DRAWS_PER_PEER: usize = 8;
 
 #[derive(Clone, Copy)]
 pub(super) struct Peers<'a, N> {
@@ -70,7 +70,7 @@ impl<'a, N: Network<'a>> Peers<'a, N> {
     /// Up to `count` eligible peers in random order. Visits only a few members, if most are eligible.
     pub(super) fn sample(self, count: usize, rng: &mut impl RngExt) -> Vec<&'a NodeId> {
         let mut drawn = Vec::with_capacity(count);
-        let draws = if self.members.len() > 0 { count * DRAWS } else { 0 };
+        let draws = if self.members.len() > 0 { count * DRAWS_PER_PEER } else { 0 };
         for _ in 0..draws {
             if drawn.len() == count {
                 return drawn;
@@ -90,11 +90,17 @@ impl<'a, N: Network<'a>> Peers<'a, N> {
         drawn
     }
 
-    /// The peers whose digests have brought the latest heartbeats of some members, busiest first.
-    pub(super) fn relays(self, of: impl Fn(&Member) -> bool) -> impl Iterator<Item = &'a NodeId> {
+    /// The peers whose digests brought the latest heartbeats of the members that `is_relayed`
+    /// selects. The peer that brought the most comes first.
+    pub(super) fn relays(
+        self,
+        is_relayed: impl Fn(&Member) -> bool,
+    ) -> impl Iterator<Item = &'a NodeId> {
         let members = self.members.iter().map(|(_, member)| member);
-        let mut tags: Vec<u32> =
-            members.filter(|it| it.is_live() && of(it)).filter_map(|it| it.relay).collect();
+        let mut tags: Vec<u32> = members
+            .filter(|member| member.is_live() && is_relayed(member))
+            .filter_map(|member| member.relay)
+            .collect();
         tags.sort_unstable();
         let runs =
             tags.chunk_by(u32::eq).filter_map(|run| Some((Reverse(run.len()), *run.first()?)));
@@ -102,20 +108,24 @@ impl<'a, N: Network<'a>> Peers<'a, N> {
         runs.sort_unstable();
         runs.into_iter().filter_map(move |(_, tag)| {
             let mut members = self.members.iter();
-            let (node_id, relay) = members.find(|(_, it)| self.members.tag(it.hash()) == tag)?;
+            let (node_id, relay) =
+                members.find(|(_, member)| self.members.tag(member.hash()) == tag)?;
             self.is_eligible(relay).then_some(node_id)
         })
     }
 
-    /// Up to `count` peers that have answered, if possible of those that were `drawn`.
+    /// Up to `count` peers that have answered, preferring those without misses, then connected
+    /// ones, then those that were `drawn`.
     pub(super) fn answering(
         self,
         drawn: &[&'a NodeId],
         count: usize,
         rng: &mut impl RngExt,
     ) -> Vec<&'a NodeId> {
-        let heard = self.members.iter().filter(|(_, it)| {
-            it.is_live() && it.contact.reach.was_heard() && self.network.is_within_reach(it)
+        let heard = self.members.iter().filter(|(_, member)| {
+            member.is_live()
+                && member.contact.reach.was_heard()
+                && self.network.is_within_reach(member)
         });
         let mut ranked: Vec<_> = heard
             .map(|(node_id, member)| {

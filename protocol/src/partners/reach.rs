@@ -6,6 +6,9 @@ use std::time::Duration;
 use crate::time::Timestamp;
 use crate::tuning::{CONNECTION_LIFETIME, FIRST_REST, LONGEST_REST};
 
+/// Each further miss makes the rest this many times as long.
+const REST_GROWTH: u32 = 4;
+
 /// What this node has heard from a member directly, as opposed to what it has heard of it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reach {
@@ -37,8 +40,9 @@ impl Reach {
         (self.heard_at, self.tries) = (now, 0);
     }
 
-    /// The member is alive again, so its silence has said nothing about the network.
-    pub(crate) fn forgive(&mut self) {
+    /// Forgets the misses of a member that is alive again. It was down, so they say nothing about
+    /// the network.
+    pub(crate) fn reset_misses(&mut self) {
         self.tries = 0;
     }
 
@@ -64,12 +68,14 @@ impl Reach {
         self.was_heard() && self.misses(now) == 0
     }
 
-    /// Whether it is not drawn for now. A member that has answered before may miss one try.
+    /// Whether the member *rests*: it has missed replies, and is not drawn as a partner for a
+    /// while. A member that has answered before may miss one try without resting.
     pub(crate) fn is_resting(&self, interval: Duration, now: Timestamp) -> bool {
         let Some(excess) = self.misses(now).checked_sub(1 + u8::from(self.was_heard())) else {
             return false;
         };
-        let rest = FIRST_REST.of(interval).saturating_mul(4_u32.saturating_pow(excess.into()));
+        let rest =
+            FIRST_REST.of(interval).saturating_mul(REST_GROWTH.saturating_pow(excess.into()));
         now.since(self.asked_at) < rest.min(LONGEST_REST.of(interval))
     }
 }

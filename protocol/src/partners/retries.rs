@@ -17,7 +17,7 @@ use crate::tuning::retry_pause;
 pub(crate) struct Retries {
     /// The fraction of the next try that has been earned. It begins at random, so that nodes which
     /// have lost the same peers take turns.
-    credit: Option<f64>,
+    earned: Option<f64>,
 }
 
 impl Retries {
@@ -30,16 +30,16 @@ impl Retries {
         interval: Duration,
         rng: &mut impl RngExt,
     ) -> Option<&'a T> {
-        let credit = self.credit.get_or_insert(rng.random());
+        let earned = self.earned.get_or_insert(rng.random());
         let per_round = |silence| interval.div_duration_f64(retry_pause(silence, interval));
         let rates = gone.iter().map(|(_, silence)| per_round(*silence));
         let highest = rates.clone().reduce(f64::max)?;
         let share = rates.sum::<f64>() / (live_count + 1) as f64;
-        *credit += share.min(highest);
-        if *credit < 1.0 {
+        *earned += share.min(highest);
+        if *earned < 1.0 {
             return None;
         }
-        *credit -= 1.0;
+        *earned -= 1.0;
         let (peer, _) = gone.choose_weighted(rng, |(_, silence)| per_round(*silence)).ok()?;
         Some(peer)
     }

@@ -18,37 +18,44 @@ use crate::tuning::{EXPLORATION, QUEUE_PATIENCE};
 /// that two halves of a cluster that have forgotten each other can merge.
 const SEED_PROBABILITY: f64 = 0.1;
 
-/// In a restricted network, so many of the main relays are asked in each round. The other partners
-/// are drawn, so that no member can take all places by being talkative.
-const RELAYS: usize = 2;
+/// In a restricted network, each round asks this many of the peers that bring the most heartbeats.
+/// The other partners are drawn at random, so that no member can take over a round by sending many
+/// heartbeats.
+const RELAYS_PER_ROUND: usize = 2;
 
-/// How many live peers to ask at once in the first round after an own pause.
-const AFTER_PAUSE: usize = 16;
+/// How many live peers to ask at once in the first round after a pause of this process, when they
+/// are about to mark this node dead (rule D6).
+const PEERS_AFTER_PAUSE: usize = 16;
 
 /// How many live peers to ask at once while there is a suspect.
-const SEARCHED: usize = 2;
+const PEERS_WHILE_SEARCHING: usize = 2;
 
-/// If one in so many live members is out of reach, all peers of a round are asked. If fewer are,
-/// accordingly less often, because any member can announce an address that nobody can use.
-const MANY_OUT_OF_REACH: usize = 10;
+/// If one in this many live members is out of reach, a round asks all its peers, even after one has
+/// the same logs. With fewer it does so proportionally less often, because any member can announce
+/// an unusable address.
+const OUT_OF_REACH_ONE_IN: usize = 10;
 
-/// What the rest of the node needs of a round.
-pub(crate) struct Demand<'a> {
+/// A strained node opens one exchange per round (rule D12). In one round out of this many, that may
+/// go to a seed or to a member that may not answer. Otherwise the node would never try those.
+const STRAINED_OTHER_ONE_IN: u32 = 8;
+
+/// What the rest of the node contributes to the plan of a round.
+pub(crate) struct RoundInputs<'a> {
     pub(crate) mode: Mode,
     /// The seed with which this node is catching up (rule P14).
-    pub(crate) teacher: Option<&'a NodeId>,
+    pub(crate) catch_up_seed: Option<&'a NodeId>,
     /// The usable seed addresses, and whether a live member has replied at each.
     pub(crate) seeds: Vec<(SocketAddr, bool)>,
 }
 
-/// Whom to ask at the start of a round. The others follow [in turn](Partners::next_in_turn).
+/// The peers to ask at the start of a round. The others follow [in turn](Partners::next_in_turn).
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
     /// Live peers that may have heard of a suspect, and are asked again if they do not reply.
     pub(crate) urgent: Vec<NodeId>,
     pub(crate) members: Vec<NodeId>,
     pub(crate) seed: Option<SocketAddr>,
-    /// Asked only where they have proved to be (rule D9).
+    /// Suspects, which are asked only at an address that they have proved (rule D9).
     pub(crate) suspects: Vec<NodeId>,
 }
 
@@ -57,21 +64,21 @@ impl Partners {
     pub(crate) fn plan<'a>(
         &mut self,
         network: impl Network<'a>,
-        demand: Demand<'a>,
+        inputs: RoundInputs<'a>,
         rng: &mut impl RngExt,
     ) -> Plan {
         self.census.update(network);
         let peers = Peers::new(network, self.interval);
-        let at_once = match demand.mode {
+        let at_once = match inputs.mode {
             Mode::Normal | Mode::Strained => 0,
-            Mode::Resumed => AFTER_PAUSE,
-            Mode::Searching(_) => SEARCHED,
+            Mode::Resumed => PEERS_AFTER_PAUSE,
+            Mode::Searching(_) => PEERS_WHILE_SEARCHING,
         };
         let (mut live, mut others, is_cut_off) =
             self.choose_live(peers, at_once + self.fanout, rng);
         let dead: Vec<_> = peers.dead().collect();
         others.extend(self.retries.choose(&dead, self.census.live, self.interval, rng));
-        let mut seeds = demand.seeds;
+        let mut seeds = inputs.seeds;
         seeds.retain(|(_, is_live)| is_cut_off || !is_live);
         // Seeds have no pause, because one that restarts knows nobody. Those that may be dead
         // members count twice, in place of the tries that the pause saves.
@@ -79,10 +86,11 @@ impl Partners {
         let chance = if is_cut_off { 1.0 } else { ratio(weight, self.census.live) };
         let is_chosen = rng.random_bool(chance.clamp(SEED_PROBABILITY, 1.0));
         let seed = seeds.choose(rng).filter(|_| is_chosen).map(|(addr, _)| *addr);
-        if let Some(teacher) = demand.teacher {
-            // First, because the turns end with the first peer that has the same logs.
-            live.retain(|peer| *peer != teacher);
-            live.insert(0, teacher);
+        if let Some(catch_up_seed) = inputs.catch_up_seed {
+            // The seed goes first, because the round ends with the first peer that has the same
+            // logs.
+            live.retain(|peer| *peer != catch_up_seed);
+            live.insert(0, catch_up_seed);
         }
 
         let mut live = live.into_iter().cloned();
@@ -90,7 +98,7 @@ impl Partners {
         (self.waiting, self.awaited) = (live.collect(), None);
         let members = others.into_iter().cloned().collect();
         let mut plan = Plan { members, seed, ..Plan::default() };
-        match demand.mode {
+        match inputs.mode {
             Mode::Normal => {}
             Mode::Strained => self.keep_one(&mut plan, rng),
             // To repeat these requests would add to the load that may have caused the pause.
@@ -108,8 +116,9 @@ impl Partners {
         plan
     }
 
-    /// Returns about `count` live peers that should answer, some that may not, and whether none of the
-    /// first has answered lately.
+    /// Chooses the live partners of a round. Returns about `count` peers that should answer,
+    /// further peers that are tried although they may not, and whether this node is cut off: none
+    /// of the first group has answered lately.
     fn choose_live<'a>(
         &mut self,
         peers: Peers<'a, impl Network<'a>>,
@@ -121,13 +130,14 @@ impl Partners {
             let mut explored = Vec::new();
             let exploration = EXPLORATION.of(self.interval);
             if self.census.grown_at.is_some_and(|at| peers.now.since(at) < exploration) {
-                let is_stranger = |member: &Member| !member.contact.reach.is_connected(peers.now);
-                explored.extend(peers.relays(is_stranger).next());
+                let is_unconnected =
+                    |member: &Member| !member.contact.reach.is_connected(peers.now);
+                explored.extend(peers.relays(is_unconnected).next());
             }
             return (drawn, explored, false);
         }
-        let mut live: Vec<&NodeId> = peers.relays(|_| true).take(RELAYS).collect();
-        let mut answering = peers.answering(&drawn, count + RELAYS, rng);
+        let mut live: Vec<&NodeId> = peers.relays(|_| true).take(RELAYS_PER_ROUND).collect();
+        let mut answering = peers.answering(&drawn, count + RELAYS_PER_ROUND, rng);
         answering.retain(|peer| !live.contains(peer));
         answering.truncate(count.saturating_sub(live.len()).max(2));
         live.append(&mut answering);
@@ -140,26 +150,31 @@ impl Partners {
     /// Leaves a single exchange of a round, mostly with a live peer (rule D12).
     fn keep_one(&mut self, plan: &mut Plan, rng: &mut impl RngExt) {
         let others = plan.members.len() + usize::from(plan.seed.is_some());
-        let is_other = self.waiting.is_empty() || rng.random_ratio(1, 8);
+        let is_other = self.waiting.is_empty() || rng.random_ratio(1, STRAINED_OTHER_ONE_IN);
         let chosen = (0..others).choose(rng).filter(|_| is_other);
         self.waiting.truncate(usize::from(chosen.is_none()));
         plan.seed = plan.seed.filter(|_| chosen == Some(plan.members.len()));
-        plan.members = chosen.and_then(|it| plan.members.get(it)).into_iter().cloned().collect();
+        plan.members =
+            chosen.and_then(|index| plan.members.get(index)).into_iter().cloned().collect();
     }
 
-    /// The next live peer of this round. They are asked one after the other, so that each hears what
-    /// the one before has said.
+    /// The next live peer of this round. They are asked one after the other, so that each request
+    /// already reflects the previous reply.
     pub(crate) fn next_in_turn(&mut self) -> Option<NodeId> {
         self.awaited = self.waiting.pop_front();
         self.awaited.clone()
     }
 
-    /// How long to wait for the peer whose turn it is, given the round trip to it and the `usual` one.
-    /// `None` if it is the last.
-    pub(crate) fn patience(&self, round_trip: Duration, usual: Duration) -> Option<Duration> {
+    /// How long to wait for the peer whose turn it is, before the next is asked. `round_trip` is
+    /// the time to that peer. `None` if it is the last.
+    pub(crate) fn patience(
+        &self,
+        round_trip: Duration,
+        usual_round_trip: Duration,
+    ) -> Option<Duration> {
         let part = u32::try_from(QUEUE_PATIENCE.max(2 * self.fanout)).unwrap_or(u32::MAX);
         // One peer that keeps stalling must not cost whole rounds.
-        let round_trip = round_trip.min(usual * 2);
+        let round_trip = round_trip.min(usual_round_trip * 2);
         (!self.waiting.is_empty()).then(|| (self.interval / part).max(round_trip * 3 / 2))
     }
 
@@ -176,7 +191,7 @@ impl Partners {
         }
         let Census { live, out_of_reach, is_restricted, .. } = self.census;
         let hears_enough = out_of_reach == 0
-            || rng.random_range(0..live.max(1)) >= out_of_reach.saturating_mul(MANY_OUT_OF_REACH);
+            || rng.random_range(0..live.max(1)) >= out_of_reach.saturating_mul(OUT_OF_REACH_ONE_IN);
         if !logs_differ && hears_enough && !is_restricted {
             self.waiting.clear();
         }

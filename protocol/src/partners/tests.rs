@@ -42,12 +42,16 @@ fn cluster(max_peers: Option<usize>) -> (Partners, Members) {
 
 fn plan<'a>(
     partners: &mut Partners,
-    network: (&'a Members, u64),
+    network: impl Network<'a>,
     mode: Mode,
-    teacher: Option<&'a NodeId>,
+    catch_up_seed: Option<&'a NodeId>,
 ) -> Plan {
     let seeds = vec![(([192, 0, 2, 1], 7_280).into(), false)];
-    partners.plan(network, Demand { mode, teacher, seeds }, &mut StdRng::seed_from_u64(1))
+    partners.plan(
+        network,
+        RoundInputs { mode, catch_up_seed, seeds },
+        &mut StdRng::seed_from_u64(1),
+    )
 }
 
 #[test]

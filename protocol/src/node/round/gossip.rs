@@ -10,7 +10,7 @@ use crate::node::exchange::Purpose;
 use crate::node::timers::Timer;
 use crate::node::view::Machines;
 use crate::node::{Node, View};
-use crate::partners::{Demand, Network};
+use crate::partners::{Network, RoundInputs};
 use crate::time::Timestamp;
 
 /// What this node remembers from one round of gossip to the next.
@@ -91,9 +91,13 @@ impl Node {
         let mode = self.liveness.take_mode(&mut rng);
         self.out.counters.rounds_in_doubt += u64::from(matches!(mode, Mode::Searching(_)));
         let (view, Machines { partners, seeds, catch_up, .. }) = self.split();
-        let teacher = catch_up.seed().filter(|seed| view.target(seed).is_some());
+        let catch_up_seed = catch_up.seed().filter(|seed| view.target(seed).is_some());
         let seeds = view.usable_seeds(seeds).map(|it| (it, seeds.is_live(&it, view.members)));
-        let plan = partners.plan(view, Demand { mode, teacher, seeds: seeds.collect() }, &mut rng);
+        let plan = partners.plan(
+            view,
+            RoundInputs { mode, catch_up_seed, seeds: seeds.collect() },
+            &mut rng,
+        );
         self.open_next();
         for peer in plan.urgent {
             self.ask(&peer, Purpose::Urgent { attempt: 0 });
