@@ -271,13 +271,13 @@ pub(crate) const PRICE_OF_MISMATCH: Duration = Duration::from_millis(10);
 pub(crate) const PRICE_OF_RESTART: Duration = Duration::from_millis(100);
 
 /// A log does not have to wait until it owes more than this.
-pub(crate) const CREDIT_OF_LOG: Duration = Duration::from_millis(100);
+pub(crate) const DEBT_LIMIT_OF_LOG: Duration = Duration::from_millis(100);
 
 /// 500 per minute. To check one takes a tenth of a millisecond.
 pub(crate) const PRICE_OF_UNTRUSTED_CREDENTIAL: Duration = Duration::from_millis(120);
 
 /// During a change of CAs, an honest peer passes on hundreds of untrusted credentials at once.
-pub(crate) const CREDIT_OF_CREDENTIALS: Duration =
+pub(crate) const DEBT_LIMIT_OF_CREDENTIALS: Duration =
     PRICE_OF_UNTRUSTED_CREDENTIAL.saturating_mul(499);
 
 /// The same signature would come again.

@@ -58,6 +58,10 @@ pub use own::families::FamilyStatus;
 pub use own::network::{HostAddr, Routes};
 pub use stats::{Counters, Footprint, NodeHealth};
 
+/// A node starts its [rotation](Rounds::rotation) at a random number below this, so that nodes do
+/// not all cut long lists at the same element.
+const FIRST_ROTATIONS: usize = 1_024;
+
 /// A node of a cluster, without I/O. You pass it messages and the time, and it returns what to send
 /// and when to wake it. The [crate documentation](crate) shows the loop that drives it.
 ///
@@ -121,7 +125,7 @@ impl Node {
             source: Source::new(settings, config.node_id.clone()),
             ledger: Ledger::default(),
             timers: Timers::new(),
-            rounds: Rounds::new(rng.random_range(0..1024), now),
+            rounds: Rounds::new(rng.random_range(0..FIRST_ROTATIONS), now),
             out: Outputs::default(),
             published: ClusterStateSnapshot {
                 cluster_id: config.cluster_id.clone(),
@@ -223,7 +227,7 @@ impl Node {
 
     /// The next message to send. After every other call, call this until it returns `None`.
     ///
-    /// Long replies are created piece by piece, when everything before has been taken. See
+    /// A long reply is created in slices, each when all earlier messages have been taken. See
     /// [`Node::has_transmit`].
     pub fn poll_transmit(&mut self) -> Option<Transmit> {
         if self.out.transmits.is_empty() && self.is_replying() {
@@ -235,13 +239,13 @@ impl Node {
     }
 
     /// Whether [`Node::poll_transmit`] has a message that is ready. Otherwise, it creates the next
-    /// piece of a long reply, if there [is one](Node::is_replying). That takes a fraction of a
+    /// slice of a long reply, if there [is one](Node::is_replying). That takes a fraction of a
     /// millisecond, so a busy driver can handle other messages before.
     pub fn has_transmit(&self) -> bool {
         !self.out.transmits.is_empty()
     }
 
-    /// Whether there are long replies of which more pieces have to be created.
+    /// Whether there are long replies of which more slices have to be created.
     pub fn is_replying(&self) -> bool {
         !self.out.replies.is_empty() || self.source.unsent() > 0
     }
@@ -264,7 +268,8 @@ impl Node {
         }
     }
 
-    /// `peer` is the recipient, if known. The target names it only if it is verified.
+    /// Queues a message, and counts its bytes for `peer`, the recipient. `target` cannot serve for
+    /// that, because it may lack the id of an unverified peer.
     fn transmit(&mut self, peer: Option<&str>, target: Target, bytes: Vec<u8>) {
         if let Some(member) = peer.and_then(|peer| self.members.get_mut(peer)) {
             member.contact.bytes_sent += bytes.len() as u64;

@@ -33,13 +33,13 @@ impl View<'_> {
     fn node_state(
         self,
         node_id: &NodeId,
-        leaves: bool,
+        is_leaving: bool,
         old: Option<&Arc<NodeState>>,
         bin: Bin,
     ) -> Option<NodeState> {
         let (own, now) = (self.own, self.now);
         let (mut state, appeared) = if *node_id == self.config.node_id {
-            let status = if leaves {
+            let status = if is_leaving {
                 NodeStatus::Left
             } else if own.identity.is_yielding() {
                 NodeStatus::Duplicate
@@ -107,7 +107,7 @@ impl Node {
         if self.out.dirty.is_empty() {
             self.review_catch_up();
         }
-        self.publish_these(dirty)
+        self.publish_nodes(dirty)
     }
 
     /// Hides a slice of a member's expired keys. False if more are left: its state is published when
@@ -124,10 +124,10 @@ impl Node {
     /// should not pay for changes of other nodes.
     pub fn publish_own(&mut self) -> Option<&ClusterStateSnapshot> {
         let own = self.out.dirty.take(&self.config.node_id);
-        self.publish_these(own.into_iter().collect())
+        self.publish_nodes(own.into_iter().collect())
     }
 
-    fn publish_these(&mut self, nodes: BTreeSet<NodeId>) -> Option<&ClusterStateSnapshot> {
+    fn publish_nodes(&mut self, nodes: BTreeSet<NodeId>) -> Option<&ClusterStateSnapshot> {
         let mut changed = false;
         for node_id in nodes {
             let old = self.published.nodes.get(&node_id);

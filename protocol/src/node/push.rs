@@ -134,7 +134,7 @@ impl Node {
         if context.in_exchange {
             // This was the end of an exchange that the sender had started.
             if gossip.part.more && progressed {
-                self.request_more(&context.peer(), ("", None));
+                self.request_more(&context.peer(), "", None);
             }
             return;
         }
@@ -165,7 +165,7 @@ impl Node {
         };
         let limit = route.max_bytes.min(self.pushes.budget(self.now));
         let (len, count) =
-            self.request_logs(&route.target, &set, (header.nonce, &logs), options, limit);
+            self.request_logs(&route.target, &set, header.nonce, &logs, options, limit);
         missing.truncate(count);
         let (inputs, _, Machines { pushes, .. }) = self.split_for_pushes();
         pushes.record_requests(missing, len, inputs);

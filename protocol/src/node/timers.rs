@@ -71,10 +71,10 @@ impl Timers {
         self.due[timer as usize] = due;
     }
 
-    /// Moves the timer forward if it is later than this.
+    /// Makes the timer fire no later than `due`.
     pub(crate) fn lower(&mut self, timer: Timer, due: Timestamp) {
-        let slot = &mut self.due[timer as usize];
-        *slot = due.min(*slot);
+        let current = &mut self.due[timer as usize];
+        *current = due.min(*current);
     }
 
     pub(crate) fn due(&self, timer: Timer) -> Timestamp {

@@ -1,4 +1,4 @@
-//! What this node knows, for everything that only reads it.
+//! A read-only view of the node, for code that builds digests, deltas and replies.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -68,8 +68,9 @@ impl<'a> View<'a> {
         Header { your_addr: Some(origin.path.remote), about_you, ..self.header(token, echo) }
     }
 
-    /// What a peer should know about its own id: anything that is more than it has said (rule L4).
-    /// Without this, a restart with a lower generation would stay invisible forever.
+    /// A report for the sender about its own node id, if this node knows a later incarnation,
+    /// version or heartbeat than the sender has stated (rule L4). Without this, a restart with a
+    /// lower generation would stay invisible forever.
     pub(super) fn report_on(self, sender: &SenderEntry<'_>) -> Option<SelfReport<'a>> {
         let report = if *sender.node_id == *self.config.node_id {
             SelfReport {
@@ -80,21 +81,24 @@ impl<'a> View<'a> {
                 proof: proof(self.own.credentials.own.as_deref(), self.own.log.state().head()),
             }
         } else if let Some(member) = self.members.get(&sender.node_id) {
-            let heartbeat = (member.vitals.heartbeat(), Some(self.age_of(member)));
+            let (heartbeat, age) = (member.vitals.heartbeat(), Some(self.age_of(member)));
             if member.copy.version() < member.least.version {
-                report_of_removed(member.incarnation, heartbeat, &member.least)
+                report_of_removed(member.incarnation, heartbeat, age, &member.least)
             } else {
                 SelfReport {
                     incarnation: member.incarnation,
-                    heartbeat: heartbeat.0,
-                    age: heartbeat.1,
+                    heartbeat,
+                    age,
                     version: member.copy.version(),
-                    proof: proof(member.credential().map(|it| &*it.bytes), member.copy.head()),
+                    proof: proof(
+                        member.credential().map(|credential| &*credential.bytes),
+                        member.copy.head(),
+                    ),
                 }
             }
         } else {
             let removed = self.members.removed.get(&sender.node_id)?;
-            report_of_removed(removed.incarnation, (removed.heartbeat, None), &removed.least)
+            report_of_removed(removed.incarnation, removed.heartbeat, None, &removed.least)
         };
         let is_later = (report.incarnation, report.version) > (sender.incarnation, sender.version);
         if is_later {
@@ -106,7 +110,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// A member's log, for a peer that has this much of it; `None` if it lacks nothing.
+    /// A member's log, prepared for a `peer`; `None` if the peer lacks nothing of it.
     pub(super) fn to_send(
         self,
         node_id: &'a NodeId,
@@ -118,7 +122,7 @@ impl<'a> View<'a> {
             node_id,
             incarnation: member.incarnation,
             copy: &member.copy,
-            credential: member.credential().map(|it| &*it.bytes),
+            credential: member.credential().map(|credential| &*credential.bytes),
             heartbeat: member.vitals.heartbeat(),
             age: Some(self.age_of(member)),
             peer,
@@ -126,8 +130,8 @@ impl<'a> View<'a> {
         })
     }
 
-    /// This node's own log, for a peer that has this much of it. Nothing while another process uses
-    /// this node's id.
+    /// This node's own log, prepared for a `peer`. `None` if the peer lacks nothing of it, or while
+    /// this node is an observer.
     pub(super) fn own_to_send(self, peer: PeerView) -> Option<LogToSend<'a>> {
         let copy = self.own.log.state();
         debug_assert_eq!(copy.version(), self.own.log.version(), "the own log is not sealed");
@@ -187,7 +191,8 @@ impl<'a> View<'a> {
 /// What a removed node should know about itself: the last state that this node had of it.
 fn report_of_removed<'a>(
     incarnation: Incarnation,
-    (heartbeat, age): (u64, Option<Duration>),
+    heartbeat: u64,
+    age: Option<Duration>,
     least: &'a LeastState,
 ) -> SelfReport<'a> {
     let last = least.proof.as_deref();
@@ -209,7 +214,7 @@ pub(super) struct Machines<'a> {
 }
 
 impl Node {
-    /// The view, and those that read it.
+    /// Borrows the view together with the machines that read it.
     pub(super) fn split(&mut self) -> (View<'_>, Machines<'_>) {
         let Node {
             config, link, now, own, members, liveness, partners, source, seeds, rng, ..

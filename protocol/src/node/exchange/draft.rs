@@ -23,8 +23,8 @@ struct MemberDigest {
     listed: Option<LogState>,
 }
 
-/// A digest about consecutive members, built one by one.
-pub(in crate::node) struct Draft<'a> {
+/// A digest about consecutive members, to which one member is added at a time.
+pub(in crate::node) struct DigestDraft<'a> {
     /// The first node id of the range that the digest covers.
     pub(in crate::node) start: &'a str,
     /// The place of the first member.
@@ -40,9 +40,9 @@ pub(in crate::node) struct Draft<'a> {
     listed_len: usize,
 }
 
-impl<'a> Draft<'a> {
-    fn new(start: &'a str, first: usize) -> Draft<'a> {
-        Draft {
+impl<'a> DigestDraft<'a> {
+    fn new(start: &'a str, first: usize) -> DigestDraft<'a> {
+        DigestDraft {
             start,
             first,
             heartbeats: Heartbeats::default(),
@@ -91,11 +91,12 @@ impl View<'_> {
     pub(in crate::node) fn draft_digests<'s>(
         self,
         set: &'s Arc<MemberSet>,
-        (start, end): (&'s str, Option<&str>),
+        start: &'s str,
+        end: Option<&str>,
         peer: Option<&str>,
         header: &Header<'_>,
         by_hashes: bool,
-    ) -> Vec<Draft<'s>> {
+    ) -> Vec<DigestDraft<'s>> {
         // The last node id of a range is not known yet, so reserve the maximum.
         let end_len = if by_hashes { NodeId::MAX_LEN } else { 0 };
         let room = |start: &str| {
@@ -106,16 +107,19 @@ impl View<'_> {
         let places = set.range(start, end);
         let peer = peer.and_then(|peer| set.place_of(peer));
         let mut drafts = Vec::new();
-        let (mut draft, mut draft_room) = (Draft::new(start, places.start), room(start));
+        let (mut draft, mut draft_room) = (DigestDraft::new(start, places.start), room(start));
         for place in places {
-            let Some(it) = set.get(place) else { break };
+            let Some(set_member) = set.get(place) else { break };
             let member = match self.members.at(set, place) {
                 Some(member) => self.member_digest(member, peer == Some(place)),
                 None => self.own_digest(),
             };
             if draft.count() > 0 && draft.len_with(&member, by_hashes) > draft_room {
-                drafts.push(std::mem::replace(&mut draft, Draft::new(&it.node_id, place)));
-                draft_room = room(&it.node_id);
+                drafts.push(std::mem::replace(
+                    &mut draft,
+                    DigestDraft::new(&set_member.node_id, place),
+                ));
+                draft_room = room(&set_member.node_id);
             }
             draft.add(member);
         }
@@ -150,26 +154,28 @@ impl View<'_> {
         places: Range<usize>,
         by_hashes: bool,
         nonce: u64,
-        (start, end): (&'s str, Option<&'s str>),
+        start: &'s str,
+        end: Option<&'s str>,
     ) -> Scope<'s> {
         let hash = self.members.hash();
         if by_hashes {
-            let hashes = set.slice(places).iter().map(|it| hash.short(it.hash, nonce)).collect();
+            let hashes =
+                set.slice(places).iter().map(|member| hash.short(member.hash, nonce)).collect();
             return Scope::Range {
                 start: Cow::Borrowed(start),
                 end: end.map(Cow::Borrowed),
                 hashes,
             };
         }
-        let number = |it: usize| u32::try_from(it).unwrap_or(u32::MAX);
-        let (first, count) = (number(places.start), number(places.len()));
+        let to_u32 = |index: usize| u32::try_from(index).unwrap_or(u32::MAX);
+        let (first, count) = (to_u32(places.start), to_u32(places.len()));
         Scope::Set { fingerprint: hash.fingerprint(set.hash(), nonce), first, count }
     }
 
     /// Adds the hashes to a draft.
     pub(in crate::node) fn finish_digest<'s>(
         self,
-        draft: Draft<'_>,
+        draft: DigestDraft<'_>,
         scope: Scope<'s>,
         nonce: u64,
     ) -> Digest<'s> {
@@ -179,7 +185,7 @@ impl View<'_> {
             versions.iter().for_each(|version| bucket.add(*version));
             bucket.finish()
         };
-        let Draft { mut heartbeats, mut versions, all_versions, not_alive, .. } = draft;
+        let DigestDraft { mut heartbeats, mut versions, all_versions, not_alive, .. } = draft;
         versions.hashes = all_versions.chunks(BUCKET).map(bucket).collect();
         if !not_alive.is_empty() {
             let mut hash = hash.heartbeats(nonce);

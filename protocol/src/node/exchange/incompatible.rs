@@ -37,7 +37,7 @@ impl Incompatible {
     /// The peer at this address now shares a version. A later one may not.
     pub(in crate::node) fn forget(&mut self, addr: &SocketAddr) {
         if self.reported.remove(addr) {
-            self.order.retain(|it| it != addr);
+            self.order.retain(|reported| reported != addr);
         }
     }
 }

@@ -30,18 +30,19 @@ pub(crate) use pending::{Pending, Purpose, RequestOptions};
 /// How often an unanswered request is repeated, if it is repeated at all.
 const MAX_ATTEMPTS: u8 = 3;
 
-/// So many peers continue their gossip at the same time. More would send the same logs, and a single
-/// one could go on for ever.
-const MAX_CONTINUED: usize = 2;
+/// At most this many peers continue their gossip with trains at the same time. More would send the
+/// same logs. With only one, a peer whose reply never ends would block all others.
+const MAX_CONTINUING_PEERS: usize = 2;
 
-/// Updates a smoothed round-trip time.
+/// Updates a smoothed round-trip time. A new sample has the weight 1/8, as in TCP.
 pub(crate) fn smoothed(before: Option<Duration>, sample: Duration) -> Duration {
     let sample = sample.min(MAX_ROUND_TRIP);
-    // One late reply is more likely from a peer that has paused than from a longer path.
+    // Cap the sample: one late reply is more likely from a peer that has paused than from a longer
+    // path.
     before.map_or(sample, |before| (before * 7 + sample.min(before * 3 + FIRST_ROUND_TRIP)) / 8)
 }
 
-/// What follows from a part of a reply, or from the wait for one.
+/// What to do after a part of a reply has arrived, or the wait for one has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
     Nothing,
@@ -58,9 +59,10 @@ pub(crate) struct Exchanges {
     /// Maximum number of requests that are remembered.
     max_pending: usize,
     settings: Settings,
-    /// Smoothed round-trip time to all peers, after the first reply. For those of which none is known.
+    /// The smoothed round-trip time over all peers; `None` before the first reply. Used for peers
+    /// that have not been measured.
     round_trip: Option<Duration>,
-    /// Of the peers that have recently been asked for a train.
+    /// The pace of each peer that has recently been asked for a train.
     paces: BTreeMap<NodeId, Pace>,
 }
 
@@ -78,15 +80,16 @@ impl Exchanges {
     /// How many bytes of deltas gossip accepts in reply. Few while a peer continues its gossip, so
     /// that the same logs do not arrive twice.
     pub(crate) fn gossip_window(&self) -> usize {
-        let is_quiet = self.paces.is_empty()
+        let has_no_continuation = self.paces.is_empty()
             || !self.table.open().any(|(_, pending)| pending.is_continuation());
-        if is_quiet { GOSSIP_WINDOW } else { LEAST_WINDOW / 2 }.min(self.settings.max_train)
+        if has_no_continuation { GOSSIP_WINDOW } else { LEAST_WINDOW / 2 }
+            .min(self.settings.max_train)
     }
 
     /// Whether a request to this target has no reply yet.
     pub(crate) fn awaits(&self, target: &Target) -> bool {
         self.table.open().any(|(_, pending)| {
-            pending.is_left_alone()
+            pending.waits_without_timer()
                 && pending.target.node_id == target.node_id
                 && (target.node_id.is_some() || pending.target.addrs == target.addrs)
         })
@@ -105,21 +108,21 @@ impl Exchanges {
         pace.window.min(self.settings.max_train)
     }
 
-    /// Whether to ask a peer now for more of its gossip about the range of node ids with this start.
-    /// If such a request is open, the next one follows its reply.
+    /// Whether to ask a peer now for the rest of its gossip about the range of node ids that begins
+    /// at `start`. If such a request is open already, the next one is sent after its reply.
     pub(crate) fn admit_continuation(&mut self, peer: &NodeId, start: &str) -> bool {
         let mut others = Vec::new();
         for pending in self.table.open_mut().filter(|pending| pending.is_continuation()) {
             match &pending.target.node_id {
                 Some(other) if other != peer && !others.contains(&other) => others.push(other),
                 Some(same) if same == peer && pending.start == start => {
-                    pending.is_overtaken = true;
+                    pending.has_newer_logs = true;
                     return false;
                 }
                 _ => {}
             }
         }
-        others.len() < MAX_CONTINUED
+        others.len() < MAX_CONTINUING_PEERS
     }
 
     /// Number of requests that are remembered.
@@ -191,21 +194,21 @@ impl Exchanges {
                     Next::Nothing
                 }
             }
-            _ if (reply.progressed || pending.is_overtaken) && !reply.is_exhaustive() => {
+            _ if (reply.progressed || pending.has_newer_logs) && !reply.is_exhaustive() => {
                 Next::Continue
             }
             _ => Next::Nothing,
         }
     }
 
-    /// The round-trip time to a peer, if that is known, or to all.
+    /// The `known` round-trip time to a peer, or else the average over all peers.
     pub(crate) fn round_trip_to(&self, known: Option<Duration>) -> Duration {
         known.or(self.round_trip).unwrap_or(FIRST_ROUND_TRIP)
     }
 
     /// When to stop waiting for the reply to a request, or for its next part.
     fn due(&self, pending: &Pending) -> Timestamp {
-        if pending.is_left_alone() {
+        if pending.waits_without_timer() {
             return Timestamp::MAX;
         }
         let round_trip = self.round_trip_to(pending.round_trip);
@@ -240,10 +243,10 @@ impl Exchanges {
 
     /// Forgets old requests and paces. Called in each round.
     pub(crate) fn forget_old(&mut self, now: Timestamp) {
-        let then = now - REQUEST_LIFETIME.of(self.settings.interval);
-        self.table.forget_until(then);
+        let cutoff = now - REQUEST_LIFETIME.of(self.settings.interval);
+        self.table.forget_until(cutoff);
         self.paces.retain(|peer, pace| {
-            pace.used_at > then
+            pace.used_at > cutoff
                 || self.table.open().any(|(_, pending)| pending.paced_peer() == Some(peer))
         });
     }

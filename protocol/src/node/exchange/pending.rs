@@ -36,7 +36,7 @@ pub(crate) enum Purpose {
 pub(crate) struct RequestOptions {
     pub(crate) version: Version,
     /// The request is repeated because the peer could not read the first one. It is not repeated
-    /// again, since a peer that rejects every version would never end.
+    /// again, or a peer that rejects every version would cause an endless loop.
     pub(crate) is_renegotiated: bool,
     /// The request identifies members by hashes, which every peer can read. Otherwise by their
     /// places in a member set that the peer should have as well.
@@ -65,7 +65,7 @@ pub(crate) struct Pending {
     pub(crate) reply: Arrivals,
     /// Another message of the peer has brought logs since this was sent. So the reply may only repeat
     /// them, although the peer has more.
-    pub(super) is_overtaken: bool,
+    pub(super) has_newer_logs: bool,
 }
 
 impl Pending {
@@ -84,8 +84,9 @@ impl Pending {
         self.responder.is_none()
     }
 
-    /// Whether nothing follows if the reply does not come.
-    pub(super) fn is_left_alone(&self) -> bool {
+    /// Whether the request has no reply yet, and needs no timer: it is not repeated if the reply
+    /// never comes.
+    pub(super) fn waits_without_timer(&self) -> bool {
         self.has_no_reply()
             && matches!(self.purpose, Purpose::Round | Purpose::Logs | Purpose::Leave)
     }
@@ -94,7 +95,8 @@ impl Pending {
         target: Target,
         purpose: Purpose,
         options: RequestOptions,
-        (start, end): (String, Option<String>),
+        start: String,
+        end: Option<String>,
         layout: Layout,
         now: Timestamp,
     ) -> Pending {
@@ -108,7 +110,7 @@ impl Pending {
             round_trip: None,
             responder: None,
             reply: Arrivals::new(now),
-            is_overtaken: false,
+            has_newer_logs: false,
         }
     }
 }
@@ -166,10 +168,12 @@ impl Table {
         Some(self.ended.entry(nonce).or_insert(pending))
     }
 
-    /// Forgets requests that ended until then, and those that nothing waits for.
-    pub(super) fn forget_until(&mut self, then: Timestamp) {
-        self.open.retain(|_, pending| !pending.is_left_alone() || pending.reply.started > then);
-        while self.order.front().is_some_and(|(at, _)| *at <= then) {
+    /// Forgets the requests that ended by `cutoff`, and unanswered ones without a timer that were
+    /// sent by then.
+    pub(super) fn forget_until(&mut self, cutoff: Timestamp) {
+        self.open
+            .retain(|_, pending| !pending.waits_without_timer() || pending.reply.started > cutoff);
+        while self.order.front().is_some_and(|(at, _)| *at <= cutoff) {
             self.forget_first();
         }
     }

@@ -23,8 +23,8 @@ impl View<'_> {
         reachable.then(|| Target { node_id: Some(node_id.clone()), addrs, last_path })
     }
 
-    /// How to reach a member where it has proved to be. At the addresses that it announces, there
-    /// may be a victim to which it directs traffic.
+    /// How to reach a member only by the path that it has proved (rule P6). The addresses that it
+    /// announces could belong to a victim at which it directs traffic.
     pub(in crate::node) fn proved_target(self, node_id: &str) -> Option<Target> {
         let (node_id, member) = self.members.get_key_value(node_id)?;
         let last_path = Some(member.contact.path.filter(|_| self.may_share_version(member))?);
@@ -37,9 +37,9 @@ impl View<'_> {
         Target { node_id: Some(peer.node_id.clone()), addrs, last_path: Some(peer.path) }
     }
 
-    /// Back to where a message came from. A reply to a verified peer may take another path if this
-    /// one is gone, because the peer has to prove its identity there as well. A reply to an
-    /// unverified one must not, because anyone can use any name.
+    /// The target for a reply: the path of the message. A reply to a verified peer may take another
+    /// path if this one is gone, because the peer has to prove its identity there as well. A reply
+    /// to an unverified one must not, because anyone can use any name.
     pub(in crate::node) fn reply_to(self, origin: &Origin) -> Target {
         let addrs = origin.peer.as_deref().map(|peer| self.usable_addrs(peer));
         Target {

@@ -8,7 +8,7 @@ use rand::{RngExt, SeedableRng};
 
 use crate::digest::{Digest, Layout, LogState, MemberSet, Scope, Versions};
 use crate::message::{Content, Gossip, Header, Message};
-use crate::node::exchange::draft::Draft;
+use crate::node::exchange::draft::DigestDraft;
 use crate::node::exchange::{Next, Pending, Purpose, RequestOptions};
 use crate::node::timers::Timer;
 use crate::node::{Node, Target, View};
@@ -21,7 +21,8 @@ struct Request {
     /// The reply echoes it.
     nonce: u64,
     /// The range of node ids that the request covers.
-    range: (String, Option<String>),
+    start: String,
+    end: Option<String>,
     /// The members that the request is about.
     layout: Layout,
     bytes: Vec<u8>,
@@ -64,7 +65,7 @@ impl View<'_> {
     ) -> Option<RequestedLog> {
         let member = self.members.get(node_id)?;
         let hash = self.members.hash().short(member.hash(), nonce);
-        let place = set.place_of(node_id).and_then(|it| u32::try_from(it).ok());
+        let place = set.place_of(node_id).and_then(|place| u32::try_from(place).ok());
         Some(RequestedLog { hash, place, log: member.log_state(0) })
     }
 
@@ -73,7 +74,8 @@ impl View<'_> {
     fn encode_range_requests(
         self,
         set: &Arc<MemberSet>,
-        (start, end): (&str, Option<&str>),
+        start: &str,
+        end: Option<&str>,
         peer: Option<&str>,
         options: RequestOptions,
         rng: &mut impl RngExt,
@@ -82,20 +84,26 @@ impl View<'_> {
         let mut header = self.header(0, options.token);
         if !by_hashes && !self.own.is_observer() {
             let own = set.place_of(&self.config.node_id);
-            header.sender.place = own.and_then(|it| u32::try_from(it).ok());
+            header.sender.place = own.and_then(|place| u32::try_from(place).ok());
         }
-        let drafts = self.draft_digests(set, (start, end), peer, &header, by_hashes);
+        let drafts = self.draft_digests(set, start, end, peer, &header, by_hashes);
         let options = self.share_window(options, drafts.len());
         let next_starts = drafts.iter().skip(1).map(|next| Some(next.start));
         let ends: Vec<Option<&str>> = next_starts.chain([end]).collect();
-        let encode = |(draft, end): (Draft<'_>, Option<&str>)| {
+        let encode = |(draft, end): (DigestDraft<'_>, Option<&str>)| {
             let nonce = rng.random();
             let (start, places) = (draft.start, draft.places());
-            let scope = self.digest_scope(set, places.clone(), by_hashes, nonce, (start, end));
+            let scope = self.digest_scope(set, places.clone(), by_hashes, nonce, start, end);
             let have = self.finish_digest(draft, scope, nonce);
             let layout = Layout::run(Arc::clone(set), places, None);
-            let range = (start.to_owned(), end.map(str::to_owned));
-            Request { nonce, range, layout, bytes: encode_request(&header, nonce, have, options) }
+            let (start, end) = (start.to_owned(), end.map(str::to_owned));
+            Request {
+                nonce,
+                start,
+                end,
+                layout,
+                bytes: encode_request(&header, nonce, have, options),
+            }
         };
         drafts.into_iter().zip(ends).map(encode).collect()
     }
@@ -105,7 +113,8 @@ impl View<'_> {
     fn encode_log_requests(
         self,
         set: &Arc<MemberSet>,
-        (nonce, logs): (u64, &[RequestedLog]),
+        nonce: u64,
+        logs: &[RequestedLog],
         options: RequestOptions,
         limit: usize,
         rng: &mut impl RngExt,
@@ -117,7 +126,7 @@ impl View<'_> {
             let (have, layout) = RequestedLog::digest(group, set, nonce);
             let nonce = rng.random();
             let bytes = encode_request(&header, nonce, have, options);
-            Request { nonce, range: (String::new(), None), layout, bytes }
+            Request { nonce, start: String::new(), end: None, layout, bytes }
         };
         groups.into_iter().map(encode).collect()
     }
@@ -131,14 +140,14 @@ impl View<'_> {
         limit: usize,
     ) -> Vec<&'l [RequestedLog]> {
         let overhead = size::message_overhead(header) + size::digest_base(&Digest::default());
-        let len_of = |it: &RequestedLog| size::hashed_log_state(&it.log);
+        let len_of = |requested: &RequestedLog| size::hashed_log_state(&requested.log);
         let mut groups = Vec::new();
         let (mut rest, mut left) = (logs, limit);
         while !rest.is_empty() {
             let mut len = overhead;
             let room = self.link.preferred_message_len.min(left);
-            let fits = |it: &&RequestedLog| {
-                len += len_of(it);
+            let fits = |requested: &&RequestedLog| {
+                len += len_of(requested);
                 len <= room
             };
             let count = rest.iter().take_while(fits).count();
@@ -197,7 +206,7 @@ impl Node {
 
     /// The options of a request for the next train of a peer.
     fn train_options(&mut self, peer: &Peer) -> RequestOptions {
-        let round_trip = self.round_trip_to(Some(&peer.node_id));
+        let round_trip = self.measured_round_trip(Some(&peer.node_id));
         let window = self.exchanges.train_window(&peer.node_id, round_trip, self.now);
         let version = self.view().version_towards(peer.versions);
         RequestOptions { window, version, ..self.request_options(None, peer.token) }
@@ -208,15 +217,16 @@ impl Node {
         let options =
             self.request_options(target.node_id.as_deref(), self.view().token_of(&target));
         let window = if self.exchanges.awaits(&target) {
-            // The logs may be on their way, with the reply to the last request.
+            // The previous request has no reply yet, and that may bring the same logs.
             CLOSED_WINDOW
         } else if !self.has_caught_up() {
-            // Every peer has much to send, which it does in trains.
+            // A node that is catching up lacks much, and every peer would send the same logs. They
+            // follow in trains instead.
             options.window.min(LEAST_WINDOW)
         } else {
             options.window
         };
-        self.open_exchange(target, purpose, ("", None), RequestOptions { window, ..options });
+        self.open_exchange(target, purpose, "", None, RequestOptions { window, ..options });
     }
 
     /// Sends what this node holds of a range of members, in as many requests as needed. Each gets
@@ -225,21 +235,22 @@ impl Node {
         &mut self,
         target: Target,
         purpose: Purpose,
-        range: (&str, Option<&str>),
+        start: &str,
+        end: Option<&str>,
         options: RequestOptions,
     ) {
         let set = self.member_set();
         let mut rng = self.rng.fork();
         let peer = target.node_id.as_deref();
-        let requests = self.view().encode_range_requests(&set, range, peer, options, &mut rng);
+        let requests = self.view().encode_range_requests(&set, start, end, peer, options, &mut rng);
         self.request(&target, purpose, options, requests);
     }
 
     /// Sends a request about the same range of node ids again. Requests about single members have
     /// no range, and become requests about all.
     pub(in crate::node) fn repeat(&mut self, request: Pending, options: RequestOptions) {
-        let range = (&*request.start, request.end.as_deref());
-        self.open_exchange(request.target, request.purpose, range, options);
+        let Pending { target, purpose, start, end, .. } = request;
+        self.open_exchange(target, purpose, &start, end.as_deref(), options);
     }
 
     /// Requests logs from a peer, using at most `limit` bytes. The hashes are mixed with `nonce`.
@@ -248,13 +259,14 @@ impl Node {
         &mut self,
         target: &Target,
         set: &Arc<MemberSet>,
-        logs: (u64, &[RequestedLog]),
+        nonce: u64,
+        logs: &[RequestedLog],
         options: RequestOptions,
         limit: usize,
     ) -> (usize, usize) {
         let options = RequestOptions { by_hashes: true, ..options };
         let mut rng = self.rng.fork();
-        let requests = self.view().encode_log_requests(set, logs, options, limit, &mut rng);
+        let requests = self.view().encode_log_requests(set, nonce, logs, options, limit, &mut rng);
         let spent = requests.iter().map(|request| request.bytes.len()).sum();
         let count = requests.iter().map(|request| request.layout.len()).sum();
         self.request(target, Purpose::Logs, options, requests);
@@ -271,13 +283,13 @@ impl Node {
     ) {
         let options =
             RequestOptions { window: options.window.div_ceil(requests.len().max(1)), ..options };
-        let round_trip = self.round_trip_to(target.node_id.as_deref());
+        let round_trip = self.measured_round_trip(target.node_id.as_deref());
         if let Some(peer) = &target.node_id {
             self.record_request(peer);
         }
-        for Request { nonce, range, layout, bytes } in requests {
+        for Request { nonce, start, end, layout, bytes } in requests {
             let mut pending =
-                Pending::new(target.clone(), purpose, options, range, layout, self.now);
+                Pending::new(target.clone(), purpose, options, start, end, layout, self.now);
             pending.round_trip = round_trip;
             self.exchanges.open(nonce, pending);
             self.watch_exchange(nonce);
@@ -293,21 +305,21 @@ impl Node {
         member.contact.reach.record_request(patience, self.now);
     }
 
-    fn round_trip_to(&self, peer: Option<&str>) -> Option<Duration> {
+    fn measured_round_trip(&self, peer: Option<&str>) -> Option<Duration> {
         self.members.get(peer?)?.contact.round_trip
     }
 
-    /// The round-trip time to a peer, if that is known, or to all.
+    /// The measured round-trip time to a peer, or else the average over all peers.
     pub(in crate::node) fn expected_round_trip(&self, peer: &str) -> Duration {
-        self.exchanges.round_trip_to(self.round_trip_to(Some(peer)))
+        self.exchanges.round_trip_to(self.measured_round_trip(Some(peer)))
     }
 
     /// Asks a peer for the gossip that its last message had no room for.
-    pub(in crate::node) fn request_more(&mut self, peer: &Peer, range: (&str, Option<&str>)) {
-        if self.exchanges.admit_continuation(&peer.node_id, range.0) {
+    pub(in crate::node) fn request_more(&mut self, peer: &Peer, start: &str, end: Option<&str>) {
+        if self.exchanges.admit_continuation(&peer.node_id, start) {
             self.out.counters.pulls += 1;
             let (target, options) = (self.view().target_of(peer), self.train_options(peer));
-            self.open_exchange(target, Purpose::More { attempt: 0 }, range, options);
+            self.open_exchange(target, Purpose::More { attempt: 0 }, start, end, options);
         }
     }
 
@@ -329,7 +341,7 @@ impl Node {
         let Some(mut request) = ended.cloned() else { return };
         match (next, &request.responder, &mut request.purpose) {
             (Next::Continue, Some(peer), _) => {
-                self.request_more(peer, (&request.start, request.end.as_deref()));
+                self.request_more(peer, &request.start, request.end.as_deref());
             }
             (Next::Repeat, _, Purpose::More { attempt } | Purpose::Urgent { attempt })
                 if !self.liveness.health.is_strained() =>

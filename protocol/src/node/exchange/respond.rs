@@ -37,16 +37,16 @@ impl View<'_> {
             .collect();
         let sender = &header.sender;
         let is_over = gossip.part.last && !gossip.part.more;
-        let is_behind = self.members.get(&sender.node_id).is_some_and(|it| {
-            it.incarnation == sender.incarnation
-                && it.version() < sender.version
-                && !it.has_source()
+        let is_behind = self.members.get(&sender.node_id).is_some_and(|member| {
+            member.incarnation == sender.incarnation
+                && member.version() < sender.version
+                && !member.has_source()
         });
         if is_over
             && is_behind
             && let Some(log) = self.requested_log(set, &sender.node_id, header.nonce)
             && log.place.is_some()
-            && requested.iter().all(|it| it.place != log.place)
+            && requested.iter().all(|other| other.place != log.place)
         {
             requested.push(log);
         }
@@ -86,16 +86,16 @@ impl Node {
         let (mut logs, mut have, mut cut) = (Vec::new(), None, false);
         if let (Some(layout), Some(theirs)) = (&layout, &gossip.have) {
             reply_header.sender.place = self.view().own_place(theirs, layout.set());
-            let found = self.view().compare_logs(layout, theirs, header, conflict);
-            logs = found.to_send;
+            let comparison = self.view().compare_logs(layout, theirs, header, conflict);
+            logs = comparison.to_send;
             let count = u32::try_from(layout.len()).unwrap_or(u32::MAX);
             let scope = Scope::AsRequested { count, same_set: layout.same_set };
-            let versions = Versions { hashes: Vec::new(), listed: found.ours };
+            let versions = Versions { hashes: Vec::new(), listed: comparison.ours };
             let mut digest = Digest { scope, heartbeats, versions };
             let preferred = self.link.preferred_message_len;
             let room = limit.unwrap_or(usize::MAX).min(preferred);
             let room = room.saturating_sub(size::message_overhead(&reply_header));
-            cut = fit(&mut digest, room, self.rounds.rotation);
+            cut = shorten_to_fit(&mut digest, room, self.rounds.rotation);
             have = Some(digest);
         }
         if cut && limit.is_some() {
@@ -127,8 +127,8 @@ impl Node {
         let (Some(layout), Some(theirs)) = (layout, &gossip.have) else { return false };
         self.record_listed_states(header, &layout, theirs);
         let version = self.view().version_towards(header.versions);
-        let found = self.view().compare_logs(&layout, theirs, header, conflict);
-        let (mut lacking, logs) = (found.ours, found.to_send);
+        let comparison = self.view().compare_logs(&layout, theirs, header, conflict);
+        let (mut lacking, logs) = (comparison.ours, comparison.to_send);
         lacking.retain(|ours| {
             let listed = &theirs.versions.listed;
             let index = listed.binary_search_by_key(&ours.position, |state| state.position);
@@ -150,21 +150,23 @@ impl Node {
         requested.retain(|log| {
             let place = log.place.and_then(|place| usize::try_from(place).ok());
             let owner = place.and_then(|place| layout.set().get(place));
-            // It would come with the same signature again.
+            // Skip logs whose signature from this peer was wrong: they would come with the same one
+            // again.
             let sender = &*header.sender.node_id;
-            let is_refused = |owner: &SetMember| {
+            let is_blocked = |owner: &SetMember| {
                 self.ledger.is_in_debt(
                     Account::Signatures { owner: &owner.node_id, peer: sender },
                     self.now,
                 )
             };
-            !owner.is_some_and(is_refused)
+            !owner.is_some_and(is_blocked)
         });
-        // Some peers state writes that they do not send, or that this node does not accept yet. If a
-        // request for logs brought nothing, the next round tries again, and not the next message.
+        // A peer may list versions that it does not send, or that this node does not accept yet. If
+        // a request for logs brought nothing, the next round tries again, and not the next message.
         let request = self.exchanges.get(header.echo);
-        let is_in_vain = request.is_some_and(|it| it.purpose == Purpose::Logs) && !progressed;
-        if requested.is_empty() || is_in_vain {
+        let brought_nothing =
+            request.is_some_and(|request| request.purpose == Purpose::Logs) && !progressed;
+        if requested.is_empty() || brought_nothing {
             return differ;
         }
         let target = self.view().target_of(&context.peer());
@@ -173,8 +175,7 @@ impl Node {
             version,
             ..self.request_options(target.node_id.as_deref(), header.nonce)
         };
-        let logs = (header.nonce, &*requested);
-        self.request_logs(&target, layout.set(), logs, options, usize::MAX);
+        self.request_logs(&target, layout.set(), header.nonce, &requested, options, usize::MAX);
         true
     }
 
@@ -191,13 +192,14 @@ impl Node {
         // A peer that rejects this node replies without a digest, which says nothing of what it
         // has.
         let has_digest = pending.layout.is_none();
-        // A peer's first token removes the limit on its replies, and so does an open window.
-        let validated = gossip.part.more
+        // The reply was cut short because the request had no token, or a closed window. The next
+        // request lacks that limit, so it is worth sending even if this reply brought nothing.
+        let can_send_more = gossip.part.more
             && (pending.options.token == 0 || pending.options.window == CLOSED_WINDOW)
             && !matches!(pending.purpose, Purpose::More { .. } | Purpose::Leave);
         let peer = context.peer();
         let differ = differ || progressed;
-        let progressed = progressed || validated;
+        let progressed = progressed || can_send_more;
         let next = self.exchanges.record(nonce, peer, gossip.part, progressed, self.now);
         self.continue_exchange(nonce, next);
         self.watch_exchange(nonce);
@@ -237,16 +239,21 @@ impl Node {
 
 /// Shortens the lists of a reply to fit, starting at a different element each time. True if
 /// something was omitted.
-fn fit(digest: &mut Digest<'_>, room: usize, rotation: usize) -> bool {
+fn shorten_to_fit(digest: &mut Digest<'_>, room: usize, rotation: usize) -> bool {
     let mut left = room.saturating_sub(size::digest_base(digest));
-    let mut cut = keep(&mut digest.heartbeats.listed, rotation, &mut left, size::heartbeat);
-    cut |= keep(&mut digest.versions.listed, rotation, &mut left, size::log_state);
+    let mut cut = keep_fitting(&mut digest.heartbeats.listed, rotation, &mut left, size::heartbeat);
+    cut |= keep_fitting(&mut digest.versions.listed, rotation, &mut left, size::log_state);
     cut
 }
 
 /// Keeps the elements of a list that fit, starting at `start` and wrapping around. True if some
 /// were omitted.
-fn keep<T>(list: &mut Vec<T>, start: usize, left: &mut usize, len: impl Fn(&T) -> usize) -> bool {
+fn keep_fitting<T>(
+    list: &mut Vec<T>,
+    start: usize,
+    left: &mut usize,
+    len: impl Fn(&T) -> usize,
+) -> bool {
     let count = list.len();
     if list.iter().map(&len).sum::<usize>() <= *left {
         *left -= list.iter().map(&len).sum::<usize>();

@@ -1,7 +1,7 @@
 //! Packs a digest, and the logs that a peer lacks, into messages.
 //!
 //! Planning and encoding a long reply takes milliseconds, during which the node could do nothing
-//! else. So only the first piece is created at once, and the next when its messages have been
+//! else. So only the first slice is created at once, and the next when its messages have been
 //! taken: see [`Node::poll_transmit`].
 
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ use crate::tuning::BYTES_PER_STEP;
 use crate::wire::{EncodeOptions, Version, size};
 
 /// Maximum number of unfinished replies, of which a peer gets one at a time. Further ones end after
-/// their first piece, and the peers ask again.
+/// their first slice, and the peers ask again.
 const MAX_PENDING_REPLIES: usize = 64;
 
 /// The content of a message, or of several.
@@ -107,10 +107,10 @@ impl Node {
         let bare = Header { sender, about_you: None, ..header.clone() };
         let overhead = size::message_overhead(&bare);
         let first = size::message_overhead(&header) + have.as_ref().map_or(0, size::digest);
-        let least_piece = self.link.preferred_message_len;
-        let piece = budget.min(BYTES_PER_STEP.max(least_piece));
+        let min_slice = self.link.preferred_message_len;
+        let slice = budget.min(BYTES_PER_STEP.max(min_slice));
         let mut train_budget =
-            TrainBudget { offers, ..TrainBudget::new(self.link, piece, first, overhead) };
+            TrainBudget { offers, ..TrainBudget::new(self.link, slice, first, overhead) };
         if let Some(limit) = limit {
             // Only one message: the limit leaves no room for further headers.
             let rest = limit.saturating_sub(first);
@@ -129,14 +129,14 @@ impl Node {
         }
         let count = train.messages.len();
         let left = if limit.is_none() { budget.saturating_sub(train.spent) } else { 0 };
-        // A smaller piece would consist mostly of headers. If nothing was sent, the next entry
+        // A smaller slice would consist mostly of headers. If nothing was sent, the next entry
         // exceeds what is left.
-        let goes_on = train.more
+        let continues = train.more
             && train.spent > 0
-            && left >= least_piece
+            && left >= min_slice
             && self.out.replies.len() < MAX_PENDING_REPLIES
-            && self.out.replies.iter().all(|(it, ..)| **it != *peer);
-        let rest = goes_on.then(|| PendingTrain {
+            && self.out.replies.iter().all(|(other, ..)| **other != *peer);
+        let rest = continues.then(|| PendingTrain {
             is_reply,
             offers,
             version,
@@ -147,11 +147,12 @@ impl Node {
             left,
             next_part: next_part + count,
         });
-        // A node that has just started cannot tell what the requester lacks (rule P14).
+        // A node that is not synced cannot tell whether the requester lacks anything, so it always
+        // says that there is more (rule P14).
         let more = train.more || is_cut || is_reply && !self.vouches();
         let mut full = Some(header);
         let encode = |(index, give): (usize, Vec<_>)| {
-            let last = !goes_on && index + 1 == count;
+            let last = !continues && index + 1 == count;
             let part = part(next_part + index, last, more);
             let (have, wants) = (have.take(), if index == 0 { wants } else { 0 });
             let gossip = Gossip { is_reply, part, have, give, wants };
@@ -183,7 +184,7 @@ impl Node {
         }
     }
 
-    /// Sends the next piece of the reply whose turn it is.
+    /// Sends the next slice of the reply whose turn it is.
     pub(in crate::node) fn continue_reply(&mut self) {
         let Some((peer, target, reply)) = self.out.replies.pop_front() else { return };
         let view = self.view();

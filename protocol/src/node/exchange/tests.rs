@@ -39,7 +39,7 @@ fn request(exchanges: &mut Exchanges, nonce: u64, name: &str, purpose: Purpose) 
     let set = MemberSet::new(Vec::new(), &MemberHash::new(1, u64::MAX));
     let layout = Layout::list(std::sync::Arc::new(set), Vec::new());
     exchanges
-        .open(nonce, Pending::new(target, purpose, options, (String::new(), None), layout, at(0)));
+        .open(nonce, Pending::new(target, purpose, options, String::new(), None, layout, at(0)));
 }
 
 #[test]

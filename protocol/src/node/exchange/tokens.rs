@@ -33,8 +33,8 @@ impl Tokens {
         token == self.of_epoch(origin, epoch) || token == self.of_epoch(origin, epoch - 1)
     }
 
-    /// For a verified peer it depends on the node id, because the next message may come over
-    /// another connection, and so from another address.
+    /// The token of an epoch. For a verified peer it depends on the node id instead of the address,
+    /// because the next message may come over another connection.
     fn of_epoch(&self, origin: &Origin, epoch: i64) -> u64 {
         let mut hasher = SipHasher13::new_with_keys(self.keys.0, self.keys.1);
         if let Some(peer) = &origin.peer {

@@ -18,11 +18,12 @@ pub(in crate::node) struct HeartbeatComparison<'a> {
     /// The members of the peer's digest.
     layout: &'a Layout,
     /// This node's place in the member set.
-    me: Option<usize>,
-    /// The digest was on its way for about this long.
+    own_place: Option<usize>,
+    /// The estimated time for which the digest was in transit.
     delay: Duration,
-    /// The sender had a later heartbeat `delay` ago, so the digest took longer than that.
-    is_overtaken: bool,
+    /// The digest took longer than `delay`, because its sender had already emitted a later
+    /// heartbeat by then. The ages in its cells are too low.
+    is_late: bool,
     /// What the sender does not know yet.
     pub(in crate::node) ours: Heartbeats,
     /// What this node does not know yet, by place in the member set.
@@ -48,21 +49,22 @@ impl<'a> View<'a> {
         liveness: &'a Liveness,
     ) -> HeartbeatComparison<'a> {
         let sender = self.members.get(&header.sender.node_id);
-        let sender = sender.filter(|it| it.incarnation == header.sender.incarnation);
+        let sender = sender.filter(|member| member.incarnation == header.sender.incarnation);
         let (heartbeat, interval) = (header.sender.heartbeat, header.gossip_interval);
-        // A liar may have overstated the sender's heartbeat, so that its digests look late.
-        let is_overtaken = |it: &Member| {
-            it.vitals.heartbeat() > heartbeat
-                && it.contact.is_next_due(heartbeat, interval, self.now - delay)
+        // A later heartbeat counts only if it was due by then. Otherwise a liar could overstate the
+        // sender's heartbeat, and make all its digests look late.
+        let is_late = |member: &Member| {
+            member.vitals.heartbeat() > heartbeat
+                && member.contact.is_next_due(heartbeat, interval, self.now - delay)
         };
-        let mut found = HeartbeatComparison {
+        let mut comparison = HeartbeatComparison {
             view: self,
             liveness,
             header,
             layout,
-            me: layout.set().place_of(&self.config.node_id),
+            own_place: layout.set().place_of(&self.config.node_id),
             delay,
-            is_overtaken: sender.is_some_and(is_overtaken),
+            is_late: sender.is_some_and(is_late),
             ours: Heartbeats::default(),
             newer: Vec::new(),
             own: None,
@@ -72,17 +74,19 @@ impl<'a> View<'a> {
         let theirs = &digest.heartbeats;
         let cells = (0_u32..).zip(theirs.cells.iter().copied());
         for (position, cell) in cells.chain(theirs.newer.iter().copied()) {
-            found.compare_cell(position, cell);
+            comparison.compare_cell(position, cell);
         }
         for heartbeat in &theirs.listed {
-            found.compare_listed(heartbeat);
+            comparison.compare_listed(heartbeat);
         }
-        if !found.not_alive.is_empty() && found.not_alive_hash.finish() != theirs.not_alive {
-            found.ours.listed.append(&mut found.not_alive);
+        if !comparison.not_alive.is_empty()
+            && comparison.not_alive_hash.finish() != theirs.not_alive
+        {
+            comparison.ours.listed.append(&mut comparison.not_alive);
         }
-        found.ours.listed.sort_unstable_by_key(|it| it.position);
-        found.ours.listed.dedup_by_key(|it| it.position);
-        found
+        comparison.ours.listed.sort_unstable_by_key(|heartbeat| heartbeat.position);
+        comparison.ours.listed.dedup_by_key(|heartbeat| heartbeat.position);
+        comparison
     }
 }
 
@@ -90,20 +94,20 @@ impl HeartbeatComparison<'_> {
     fn compare_cell(&mut self, position: u32, cell: Cell) {
         let place = self.layout.place(position);
         // Each of the two nodes knows its own heartbeat best.
-        if self.layout.is_sender(position) || place.is_some() && place == self.me {
+        if self.layout.is_sender(position) || place.is_some() && place == self.own_place {
             return;
         }
         let (view, set) = (self.view, self.layout.set());
         let known = place.and_then(|place| Some((place, view.members.at(set, place)?)));
         match (cell, known) {
             (Cell::Live { heartbeat, age }, Some((place, member))) => {
-                self.compare_live((position, place), (heartbeat, age), member);
+                self.compare_live(position, place, heartbeat, age, member);
             }
             (Cell::Live { .. }, None) => {}
             (Cell::NotAlive, Some((_, member))) => {
                 self.not_alive_hash.add(position, member.vitals.heartbeat());
-                // If the member is alive here, the peer needs its full heartbeat: a cell is read
-                // with the help of a recent one.
+                // If the member is alive here, the peer needs its full heartbeat: a cell can only
+                // be read relative to a recent heartbeat.
                 let full = view.heartbeat_of(position, member);
                 let list =
                     if member.is_live() { &mut self.ours.listed } else { &mut self.not_alive };
@@ -116,8 +120,10 @@ impl HeartbeatComparison<'_> {
     /// Compares the heartbeat and the age in the cell of a live member with what is known of it.
     fn compare_live(
         &mut self,
-        (position, place): (u32, usize),
-        (heartbeat, age): (u8, u8),
+        position: u32,
+        place: usize,
+        heartbeat: u8,
+        age: u8,
         member: &Member,
     ) {
         let view = self.view;
@@ -131,7 +137,7 @@ impl HeartbeatComparison<'_> {
                 Cell::NotAlive => self.ours.listed.push(view.heartbeat_of(position, member)),
             },
             // The age is wrong, so this may be an older heartbeat that looks later.
-            Reading::Newer(..) if self.is_overtaken => {}
+            Reading::Newer(..) if self.is_late => {}
             Reading::Newer(heartbeat, age) => {
                 let incarnation = member.incarnation;
                 let report = HeartbeatReport { incarnation, heartbeat, age: Some(age) };
@@ -143,7 +149,7 @@ impl HeartbeatComparison<'_> {
     fn compare_listed(&mut self, theirs: &Heartbeat) {
         let (view, set) = (self.view, self.layout.set());
         let Some(place) = self.layout.place(theirs.position) else { return };
-        if Some(place) == self.me {
+        if Some(place) == self.own_place {
             self.own = Some(*theirs);
             return;
         }

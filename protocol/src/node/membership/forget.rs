@@ -15,16 +15,22 @@ use crate::error::ForgetError;
 use crate::log::{ForgetRequest, ForgetRequests, LogDelta};
 use crate::node::{Node, View};
 use crate::time::Timestamp;
+use crate::tuning::Intervals;
 
-/// How many heartbeats of a dead node others may have heard beyond the last one known here.
+/// A request covers this many heartbeats beyond the last one known here, because other nodes may
+/// have heard a few more before the node died.
 const MAX_UNHEARD: u64 = 16;
+
+/// A request lives at least this long, so that it reaches every node even if the dead one's grace
+/// period is nearly over.
+const MIN_REQUEST_LIFETIME: Intervals = Intervals(10);
 
 impl<'a> View<'a> {
     /// The requests in all logs; nearly always none. They apply only to members that are not alive.
     pub(in crate::node) fn forget_requests(self) -> ForgetRequests<'a> {
         let asking = self.members.iter().filter(|(_, member)| member.asks_to_forget());
         let own = (&self.config.node_id, self.own.log.state().map());
-        let others = asking.map(|(node_id, it)| (node_id, it.copy.map()));
+        let others = asking.map(|(node_id, member)| (node_id, member.copy.map()));
         ForgetRequests::of([own].into_iter().chain(others))
     }
 
@@ -58,8 +64,7 @@ impl Node {
         let heartbeat = member.vitals.heartbeat().saturating_add(MAX_UNHEARD);
         let request = ForgetRequest { incarnation: member.incarnation, heartbeat };
         let kept_until = member.vitals.last_heartbeat_at() + self.config.dead_node_grace_period();
-        // Even if little time is left, the request must reach everyone.
-        let ttl = kept_until.since(now).max(self.config.gossip_interval * 10);
+        let ttl = kept_until.since(now).max(MIN_REQUEST_LIFETIME.of(self.config.gossip_interval));
         self.write(now, |own, now| own.request_to_forget(node_id, &request, ttl, now))?;
         self.advance_members();
         Ok(())

@@ -16,7 +16,7 @@ use crate::tuning::CERTAINLY_LATER;
 /// node. If a lower one was certainly emitted later, the record is false.
 const MAX_LATE: u64 = 64;
 
-/// What a node id and incarnation in a message are to this node.
+/// How this node classifies a node id and incarnation that a message names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Recognition {
     /// A member.
@@ -27,7 +27,8 @@ pub(crate) enum Recognition {
     Superseded,
     /// Its generation is too far ahead of the wall clock.
     FromTheFuture,
-    /// It has been dead for so long that all nodes are about to remove it.
+    /// It has been dead for more than half of the grace period, so all nodes are about to remove
+    /// it.
     Expired,
 }
 
@@ -39,8 +40,8 @@ impl Recognition {
 }
 
 impl View<'_> {
-    /// Whether a later incarnation of a node is known, or this heartbeat of a removed one (rule
-    /// L7).
+    /// Whether a report is outdated: a later incarnation of the node is known, or the node was
+    /// removed with this heartbeat or a later one (rule L7).
     pub(in crate::node) fn is_outdated(self, node_id: &str, report: HeartbeatReport) -> bool {
         let HeartbeatReport { incarnation, heartbeat, age } = report;
         if let Some(member) = self.members.get(node_id) {
@@ -93,10 +94,10 @@ impl Node {
             if let Some((_, member)) = index.and_then(|index| self.members.nth_mut(index)) {
                 member.relay = relay;
             }
-            if !index.is_some_and(|index| self.record_fast(index, report, reporter))
-                && let Some(it) = layout.set().get(place)
+            if !index.is_some_and(|index| self.try_record_live(index, report, reporter))
+                && let Some(owner) = layout.set().get(place)
             {
-                self.record_slow(&it.node_id, report, reporter);
+                self.record_any(&owner.node_id, report, reporter);
             }
         }
         self.record_hints(layout, digest, header);
@@ -110,8 +111,9 @@ impl Node {
 
     /// Records the sender of a message, and what it says about itself.
     ///
-    /// Returns what the sender is to this node. What it says about this node's own id counts only
-    /// if it has `proven` its address, so that a forged address cannot change this node's identity.
+    /// Returns how this node classifies the sender. What the sender says about this node's own id
+    /// counts only if it has `proven` its address, so that a forged address cannot change this
+    /// node's identity.
     pub(in crate::node) fn record_sender(
         &mut self,
         header: &Header<'_>,
@@ -122,7 +124,7 @@ impl Node {
         }
         let sender = &header.sender;
         if *sender.node_id == *self.config.node_id {
-            // Another process with this node's id speaks for itself.
+            // The sender is another process with this node's id.
             if proven && !header.observer {
                 let report = SelfReport {
                     incarnation: sender.incarnation,
@@ -174,15 +176,15 @@ impl Node {
             ..report
         };
         let index = self.members.index(node_id);
-        if index.is_some_and(|index| self.record_fast(index, report, reporter)) {
+        if index.is_some_and(|index| self.try_record_live(index, report, reporter)) {
             return Recognition::Member;
         }
-        self.record_slow(node_id, report, reporter)
+        self.record_any(node_id, report, reporter)
     }
 
     /// The fast path of [`Node::record_heartbeat`], for a known heartbeat and for a newer one of a
     /// live member. False if it is another case.
-    fn record_fast(&mut self, index: usize, report: HeartbeatReport, reporter: &str) -> bool {
+    fn try_record_live(&mut self, index: usize, report: HeartbeatReport, reporter: &str) -> bool {
         let HeartbeatReport { incarnation, heartbeat, age } = report;
         let max_heartbeat_age = self.config.max_heartbeat_age();
         let Some((node_id, member)) = self.members.nth_mut(index) else { return false };
@@ -200,8 +202,9 @@ impl Node {
         true
     }
 
-    /// All other cases of [`Node::record_heartbeat`].
-    fn record_slow(
+    /// The general path of [`Node::record_heartbeat`]. It also handles unknown nodes, other
+    /// incarnations and changes of status.
+    fn record_any(
         &mut self,
         node_id: &str,
         report: HeartbeatReport,

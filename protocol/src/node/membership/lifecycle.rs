@@ -12,8 +12,8 @@ impl Node {
     pub(in crate::node) fn advance_members(&mut self) {
         let (grace, interval) = (self.config.dead_node_grace_period(), self.config.gossip_interval);
         let requests = self.view().forget_requests();
-        // Nobody passes on a member of which only a part of the log has arrived, so the member sets
-        // of nodes would differ.
+        // A *stub* is a member whose log has never arrived whole, and is not arriving. No node can
+        // pass it on, so it must leave the member set, or the sets of nodes would keep differing.
         let has_caught_up = self.has_caught_up();
         let is_stub = |member: &Member| {
             // Peers would go on to send a log that exceeds the limits if digests did not name it.
@@ -28,11 +28,11 @@ impl Node {
         let mut removed = Vec::new();
         for (node_id, member) in self.members.iter() {
             if member.is_live() {
-                // It stays a member, because its former run could return otherwise.
+                // A live stub stays a member. Otherwise its previous incarnation could return.
                 stubs.extend(is_stub(member).then(|| node_id.clone()));
                 continue;
             }
-            let silent = self.now.since(member.vitals.last_heartbeat_at());
+            let silence = self.now.since(member.vitals.last_heartbeat_at());
             let (incarnation, heartbeat) = (member.incarnation, member.vitals.heartbeat());
             let is_requested = || {
                 // A liar can make a live member look dead for a moment.
@@ -43,9 +43,9 @@ impl Node {
                 let by = requests.requested_by(node_id, incarnation, heartbeat);
                 by.is_some_and(|by| *by == self.config.node_id || is_certain())
             };
-            if silent > grace || is_stub(member) || is_requested() {
+            if silence > grace || is_stub(member) || is_requested() {
                 removed.push(node_id.clone());
-            } else if silent > self.config.max_heartbeat_age() {
+            } else if silence > self.config.max_heartbeat_age() {
                 scheduled.push(node_id.clone());
             }
         }
@@ -75,12 +75,12 @@ impl Node {
         if is_hearsay || !is_live {
             return false;
         }
-        let Some(candidate) = self.members.eviction_candidate() else {
+        let Some(evicted) = self.members.eviction_candidate() else {
             return false;
         };
-        tracing::debug!(node = ?candidate, "removed a member to make room for a new one");
-        self.members.remove(&candidate, self.now);
-        self.out.dirty.insert(candidate);
+        tracing::debug!(node = ?evicted, "removed a member to make room for a new one");
+        self.members.remove(&evicted, self.now);
+        self.out.dirty.insert(evicted);
         self.out.counters.nodes_evicted += 1;
         true
     }

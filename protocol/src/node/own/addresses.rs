@@ -14,12 +14,12 @@ use crate::log::{
 use crate::members::Member;
 use crate::node::Node;
 use crate::node::own::families::Family;
-use crate::node::own::network::{HostAddr, Network, is_routable};
+use crate::node::own::network::{HostAddr, HostNetwork, is_routable};
 use crate::time::Timestamp;
 use crate::tuning::{LOOP_LIFETIME, VOTE_LIFETIME};
 
 /// Number of votes that are remembered per address family.
-const MAX_REPORTS: usize = 16;
+const MAX_VOTES: usize = 16;
 /// Number of addresses that are remembered as leading back here.
 const MAX_LOOPS: usize = 32;
 
@@ -30,11 +30,11 @@ pub(crate) struct OwnAddresses {
     configured: Vec<SocketAddr>,
     bound: Vec<SocketAddr>,
     /// Newest last.
-    reports: VecDeque<Report>,
+    votes: VecDeque<Vote>,
     /// Addresses at which our own messages came back, and when.
     loops: VecDeque<(SocketAddr, Timestamp)>,
     advertised: Vec<SocketAddr>,
-    pub(super) network: Network,
+    pub(super) network: HostNetwork,
     ipv4: Family,
     ipv6: Family,
     /// A peer has replied from another address than loopback.
@@ -43,15 +43,15 @@ pub(crate) struct OwnAddresses {
 
 /// A vote: a peer has seen us at an address.
 #[derive(Clone, Debug)]
-struct Report {
-    reporter: NodeId,
+struct Vote {
+    voter: NodeId,
     addr: SocketAddr,
     at: Timestamp,
     /// The host's address from which it reached the reporter, if routes are known.
     source: Option<HostAddr>,
 }
 
-impl Report {
+impl Vote {
     fn is_of_family(&self, addr: SocketAddr) -> bool {
         self.addr.is_ipv4() == addr.is_ipv4()
     }
@@ -62,10 +62,10 @@ impl OwnAddresses {
         let mut addresses = OwnAddresses {
             configured: config.advertise_addrs.iter().copied().map(canonical).collect(),
             bound: config.bound_addrs.iter().copied().map(canonical).collect(),
-            reports: VecDeque::new(),
+            votes: VecDeque::new(),
             loops: VecDeque::new(),
             advertised: Vec::new(),
-            network: Network::default(),
+            network: HostNetwork::default(),
             ipv4: Family::default(),
             ipv6: Family::default(),
             has_remote_peers: false,
@@ -89,7 +89,8 @@ impl OwnAddresses {
 
     /// The socket on the unspecified address of a family, if its address is left to peers.
     fn wildcard(&self, ipv4: bool) -> Option<&SocketAddr> {
-        let is_wildcard = |it: &&SocketAddr| it.ip().is_unspecified() && it.is_ipv4() == ipv4;
+        let is_wildcard =
+            |bound: &&SocketAddr| bound.ip().is_unspecified() && bound.is_ipv4() == ipv4;
         self.bound.iter().find(is_wildcard).filter(|_| self.configured.is_empty())
     }
 
@@ -115,18 +116,17 @@ impl OwnAddresses {
             };
             // The host no longer sends from the former address, so the next vote for another wins.
             let former = self.family_mut(ipv4).set_host(host);
-            for report in self.reports.iter_mut().filter(|report| Some(report.addr.ip()) == former)
-            {
-                report.at = Timestamp::MIN;
+            for vote in self.votes.iter_mut().filter(|vote| Some(vote.addr.ip()) == former) {
+                vote.at = Timestamp::MIN;
             }
         }
     }
 
     /// A vote for an address that the host has lost must not keep out those over other interfaces.
     pub(super) fn outdate_lost_sources(&mut self) {
-        for report in &mut self.reports {
-            if report.source.take_if(|source| !self.network.host_has(source.ip)).is_some() {
-                report.at = Timestamp::MIN;
+        for vote in &mut self.votes {
+            if vote.source.take_if(|source| !self.network.host_has(source.ip)).is_some() {
+                vote.at = Timestamp::MIN;
             }
         }
     }
@@ -136,7 +136,7 @@ impl OwnAddresses {
     fn counts(&self, source: Option<HostAddr>) -> bool {
         let is_on_network = |source: HostAddr| self.network.contains(&source);
         source.is_none_or(is_on_network)
-            || !self.reports.iter().filter_map(|report| report.source).any(is_on_network)
+            || !self.votes.iter().filter_map(|vote| vote.source).any(is_on_network)
     }
 
     /// Whether a message to this address would come back to this node.
@@ -147,9 +147,9 @@ impl OwnAddresses {
             || self.bound.contains(&addr) && !addr.ip().is_unspecified()
     }
 
-    /// Whether this seed address probably means this node: a loopback address with its port, while
-    /// it listens on others only. Some systems resolve the name of the host itself to one, such as
-    /// 127.0.1.1 on Debian.
+    /// Whether this seed address probably means this node: it is a loopback address with this
+    /// node's port, while the node listens only on other addresses. Some systems resolve the host's
+    /// own name to a loopback address, such as 127.0.1.1 on Debian.
     ///
     /// Another process of this host could listen there. So the node goes on to send requests to it.
     pub(crate) fn means_this_host(&self, addr: &SocketAddr) -> bool {
@@ -159,9 +159,10 @@ impl OwnAddresses {
             && !self.bound.iter().any(|bound| is_here(bound.ip()))
     }
 
-    /// One vote is not enough: a liar could name the address of another node, and so separate them.
+    /// Whether an address is configured, or has two votes. One vote is not enough: a liar could
+    /// name another node's address, and this node would then never send to it.
     fn is_confirmed(&self, addr: SocketAddr) -> bool {
-        let votes = self.reports.iter().filter(|report| report.addr == addr).count();
+        let votes = self.votes.iter().filter(|vote| vote.addr == addr).count();
         votes > 1 || self.configured.contains(&addr)
     }
 
@@ -180,8 +181,7 @@ impl OwnAddresses {
         self.can_reach(addr) && !self.is_own(addr)
     }
 
-    /// Those of a member's addresses at which a message can reach it. If one is on the cluster's
-    /// network, those on others are left out (rule P17).
+    /// The addresses among `addrs` to which this node can send.
     pub(crate) fn usable(&self, addrs: &Arc<[SocketAddr]>) -> Arc<[SocketAddr]> {
         let leads_to = |addr: &SocketAddr| self.network.leads_to(*addr);
         let has_choice = addrs.len() > 1
@@ -219,7 +219,7 @@ impl OwnAddresses {
     /// majority for a long time. True if the advertised addresses changed.
     fn record_vote(
         &mut self,
-        mut vote: Report,
+        mut vote: Vote,
         max_age: Duration,
         is_live: impl Fn(&str) -> bool,
     ) -> bool {
@@ -229,17 +229,17 @@ impl OwnAddresses {
         }
         vote.addr.set_ip(self.network.stable(vote.addr.ip()));
         let addr = vote.addr;
-        self.reports.retain(|report| {
-            let is_current = vote.at.since(report.at) <= max_age && is_live(&report.reporter);
-            let stays = report.reporter != vote.reporter && (report.addr == addr || is_current);
-            stays || !report.is_of_family(addr)
+        self.votes.retain(|earlier| {
+            let is_current = vote.at.since(earlier.at) <= max_age && is_live(&earlier.voter);
+            let stays = earlier.voter != vote.voter && (earlier.addr == addr || is_current);
+            stays || !earlier.is_of_family(addr)
         });
-        self.reports.push_back(vote);
-        let family = || self.reports.iter().filter(|report| report.is_of_family(addr));
-        if family().count() > MAX_REPORTS
-            && let Some(oldest) = self.reports.iter().position(|report| report.is_of_family(addr))
+        self.votes.push_back(vote);
+        let family = || self.votes.iter().filter(|vote| vote.is_of_family(addr));
+        if family().count() > MAX_VOTES
+            && let Some(oldest) = self.votes.iter().position(|vote| vote.is_of_family(addr))
         {
-            self.reports.remove(oldest);
+            self.votes.remove(oldest);
         }
         self.update()
     }
@@ -247,11 +247,11 @@ impl OwnAddresses {
     /// True if the advertised addresses changed.
     pub(super) fn update(&mut self) -> bool {
         let mut index = 0;
-        while let Some(report) = self.reports.get(index) {
-            if self.counts(report.source) {
+        while let Some(vote) = self.votes.get(index) {
+            if self.counts(vote.source) {
                 index += 1;
             } else {
-                self.reports.remove(index);
+                self.votes.remove(index);
             }
         }
         let derived = self.derive();
@@ -271,7 +271,7 @@ impl OwnAddresses {
             self.bound.iter().filter(|addr| !addr.ip().is_unspecified()).copied().collect();
         for ipv4 in [true, false] {
             if self.wildcard(ipv4).is_some() {
-                addrs.extend(self.most_reported(ipv4));
+                addrs.extend(self.most_voted(ipv4));
             }
         }
         if addrs.iter().any(|addr| !addr.ip().is_loopback()) {
@@ -285,10 +285,10 @@ impl OwnAddresses {
 
     /// The address that most peers report. Others are preferred to link-local and loopback ones, and
     /// the current one wins a tie.
-    fn most_reported(&self, ipv4: bool) -> Option<SocketAddr> {
-        let reports = || self.reports.iter().map(|report| report.addr);
-        let votes = |addr: SocketAddr| reports().filter(|seen| *seen == addr).count();
-        reports().filter(|addr| addr.is_ipv4() == ipv4).max_by_key(|addr| {
+    fn most_voted(&self, ipv4: bool) -> Option<SocketAddr> {
+        let voted_addrs = || self.votes.iter().map(|vote| vote.addr);
+        let votes = |addr: SocketAddr| voted_addrs().filter(|seen| *seen == addr).count();
+        voted_addrs().filter(|addr| addr.is_ipv4() == ipv4).max_by_key(|addr| {
             let scope = (!addr.ip().is_loopback(), !is_link_local(addr));
             (scope, votes(*addr), self.advertised.contains(addr), *addr)
         })
@@ -301,28 +301,27 @@ impl Node {
     /// went to whichever node is there.
     pub(in crate::node) fn record_own_address(
         &mut self,
-        reporter: &str,
+        voter: &str,
         from: SocketAddr,
         sent_to: Option<SocketAddr>,
         mut addr: SocketAddr,
     ) {
-        let source = self.record_route(reporter, from, sent_to);
+        let source = self.record_route(voter, from, sent_to);
         let from = canonical(from);
         self.own.addresses.family_mut(from.is_ipv4()).record_reply(from, self.now);
         self.own.addresses.has_remote_peers |= !from.ip().is_loopback();
         let same_family = |bound: &&SocketAddr| bound.is_ipv4() == canonical(addr).is_ipv4();
         if let Some(bound) = self.own.addresses.bound.iter().find(same_family)
             && bound.port() != addr.port()
-            && self.may_see_temporary_port(reporter)
+            && self.may_see_temporary_port(voter)
         {
             addr.set_port(bound.port());
         }
         let max_age = VOTE_LIFETIME.of(self.config.gossip_interval);
         let is_live = |peer: &str| self.members.get(peer).is_some_and(Member::is_live);
-        let vote =
-            Report { reporter: reporter.into(), addr: canonical(addr), at: self.now, source };
+        let vote = Vote { voter: voter.into(), addr: canonical(addr), at: self.now, source };
         if self.own.addresses.record_vote(vote, max_age, is_live) {
-            self.report_addrs(format!("{reporter} sees this node at {}", canonical(addr)));
+            self.report_addrs(format!("{voter} sees this node at {}", canonical(addr)));
         }
     }
 

@@ -7,16 +7,16 @@ use crate::id::{Incarnation, NodeId};
 use crate::liveness::MAX_LEAP;
 use crate::message::{Header, Rejection, SelfReport};
 use crate::node::Node;
-use crate::node::own::identity::Verdict;
+use crate::node::own::identity::Reaction;
 use crate::node::receive::Dropped;
 use crate::node::replication::ledger::Account;
 use crate::node::timers::Timer;
 use crate::tuning::PRICE_OF_UNTRUSTED_CREDENTIAL;
 
 impl Node {
-    /// Handles a report about this node's own id. `peer` is `None` if another process with this id
-    /// speaks for itself. True if there is a conflict: then nothing of the own log is sent in this
-    /// exchange.
+    /// Handles a report about this node's own id. `peer` is `None` if the report comes directly
+    /// from another process with this id. True if there is a conflict: then nothing of the own log
+    /// is sent in this exchange.
     pub(in crate::node) fn handle_self_report(
         &mut self,
         report: &SelfReport<'_>,
@@ -32,22 +32,22 @@ impl Node {
         let mut report = SelfReport { proof: None, ..*report };
         if self.own.credentials.is_on() && report.incarnation == self.own.identity.incarnation {
             // Peers limit reported heartbeats in the same way. So no report can use up the numbers,
-            // which would force this node to announce itself again.
+            // which would force this node to take a new generation.
             report.heartbeat = report.heartbeat.min(self.own.identity.heartbeat + MAX_LEAP);
         }
         match self.own.identity.judge(&report, self.own.log.version(), self.now) {
-            Verdict::Agrees => false,
-            Verdict::Bump(generation_id) => {
+            Reaction::Agrees => false,
+            Reaction::Bump(generation_id) => {
                 self.bump(generation_id);
                 true
             }
-            Verdict::Yield => {
+            Reaction::Yield => {
                 self.out.dirty.insert(self.config.node_id.clone());
                 self.out.notify(Notice::IdentityConflict { other: report.incarnation });
                 self.timers.set(Timer::Yield, self.own.identity.yield_ends());
                 true
             }
-            Verdict::Wait => {
+            Reaction::Wait => {
                 self.timers.set(Timer::Yield, self.own.identity.yield_ends());
                 true
             }
@@ -116,7 +116,8 @@ impl Node {
         // It must come from the request's recipient, if that is known (rule P1).
         let is_recipient = |peer: &NodeId| **peer == *header.sender.node_id;
         let pending = self.exchanges.get(header.echo);
-        if !pending.is_some_and(|it| it.target.node_id.as_ref().is_none_or(is_recipient)) {
+        if !pending.is_some_and(|request| request.target.node_id.as_ref().is_none_or(is_recipient))
+        {
             return Err(Dropped::Unsolicited);
         }
         self.exchanges.finish(header.echo, self.now);

@@ -17,8 +17,8 @@ use crate::node::{Node, Target};
 use crate::time::Timestamp;
 use crate::tuning::Intervals;
 
-/// Rounds between two looks at the families.
-const LOOK_EVERY: u64 = 4;
+/// Rounds between two checks of the families.
+const CHECK_EVERY: u64 = 4;
 /// After this time without a reply, a candidate is withdrawn.
 const OFFER_LIFETIME: Intervals = Intervals(60);
 /// The pause between tests doubles up to this for candidates, so that none is missed.
@@ -99,8 +99,8 @@ impl Node {
     }
 
     /// Offers, withdraws and tests. Called in each round.
-    pub(in crate::node) fn tend_families(&mut self) {
-        if !self.out.counters.rounds.is_multiple_of(LOOK_EVERY) {
+    pub(in crate::node) fn check_families(&mut self) {
+        if !self.out.counters.rounds.is_multiple_of(CHECK_EVERY) {
             return;
         }
         self.forget_routes();

@@ -7,10 +7,22 @@ use crate::id::Incarnation;
 use crate::log::MAX_VERSION;
 use crate::message::SelfReport;
 use crate::time::Timestamp;
+use crate::tuning::Intervals;
 
 /// No real heartbeat exceeds this: at one per millisecond, it would take 70 million years. It is
 /// far below the maximum that peers accept.
 const MAX_OWN_HEARTBEAT: u64 = MAX_VERSION / 2;
+
+/// A higher incarnation whose heartbeat was emitted before this process had run this long is an
+/// earlier run (rule C1). With a later heartbeat, it is another process that still runs (rule C3).
+const EARLIER_RUN: Intervals = Intervals(2);
+
+/// Minimum time between two new generations, because every peer then fetches this node's state
+/// again.
+const BUMP_PAUSE: Intervals = Intervals(2);
+
+/// Another process with this node's id counts as stopped when its heartbeat is this old (rule C3).
+const OTHER_PROCESS_TIMEOUT: Intervals = Intervals(10);
 
 /// This node's incarnation and heartbeat.
 #[derive(Clone, Debug)]
@@ -35,7 +47,7 @@ struct Yielding {
 
 /// What follows from a report about this node's own id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum Reaction {
     /// The report contains nothing new, or only a later heartbeat: from before a restart with the
     /// same incarnation, or a forged one. This node's heartbeat is at least that high now.
     Agrees,
@@ -90,22 +102,23 @@ impl Identity {
         report: &SelfReport<'_>,
         own_version: u64,
         now: Timestamp,
-    ) -> Verdict {
+    ) -> Reaction {
         if report.incarnation < self.incarnation {
-            return Verdict::Agrees;
+            return Reaction::Agrees;
         }
         if report.incarnation == self.incarnation {
-            let foreign = report.version > own_version || report.heartbeat >= MAX_OWN_HEARTBEAT;
-            if foreign {
+            let is_foreign = report.version > own_version || report.heartbeat >= MAX_OWN_HEARTBEAT;
+            if is_foreign {
                 return self.bump_above(report.incarnation, now);
             }
             if report.heartbeat > self.heartbeat {
-                // Keeps what cells contain of it, which only rounds may change. Otherwise a liar
-                // could make successive heartbeats look the same.
+                // Raise the heartbeat by a multiple of the modulus, so that its remainder, which
+                // cells carry, changes only in rounds. Otherwise a liar could make successive
+                // heartbeats look the same.
                 let distance = report.heartbeat - self.heartbeat;
                 self.heartbeat += distance.next_multiple_of(HEARTBEAT_WRAP.into());
             }
-            return Verdict::Agrees;
+            return Reaction::Agrees;
         }
         let emitted = report.age.map(|age| now - age);
         if let Some(yielding) = &mut self.yielding {
@@ -115,38 +128,39 @@ impl Identity {
                 yielding.heartbeat = report.heartbeat;
                 yielding.advanced_at = yielding.advanced_at.max(emitted.unwrap_or(Timestamp::MIN));
             }
-            return Verdict::Wait;
+            return Reaction::Wait;
         }
         match emitted {
-            Some(emitted) if emitted >= self.started + self.interval * 2 => {
+            Some(emitted) if emitted >= self.started + EARLIER_RUN.of(self.interval) => {
                 self.yielding = Some(Yielding {
                     other: report.incarnation,
                     heartbeat: report.heartbeat,
                     advanced_at: emitted,
                 });
-                Verdict::Yield
+                Reaction::Yield
             }
             // An earlier run of this node, or a forgery.
             _ => self.bump_above(report.incarnation, now),
         }
     }
 
-    /// At most once in two intervals, which is enough for all honest cases, because every peer then
-    /// fetches this node's state again. No honest process has the highest possible generation, so
-    /// it is ignored.
-    fn bump_above(&self, other: Incarnation, now: Timestamp) -> Verdict {
+    /// Decides to take a generation above `other`, unless the last one was taken within
+    /// [`BUMP_PAUSE`]. Ignores the highest possible generation, which no honest process has.
+    fn bump_above(&self, other: Incarnation, now: Timestamp) -> Reaction {
         if other.generation_id >= MAX_VERSION {
-            return Verdict::Agrees;
+            return Reaction::Agrees;
         }
         match self.bumped_at {
-            Some(last) if now.since(last) < self.interval * 2 => Verdict::Wait,
-            _ => Verdict::Bump(other.generation_id),
+            Some(last) if now.since(last) < BUMP_PAUSE.of(self.interval) => Reaction::Wait,
+            _ => Reaction::Bump(other.generation_id),
         }
     }
 
     /// When the other process counts as stopped.
     pub(crate) fn yield_ends(&self) -> Timestamp {
-        self.yielding.map_or(Timestamp::MAX, |it| it.advanced_at + self.interval * 10)
+        self.yielding.map_or(Timestamp::MAX, |yielding| {
+            yielding.advanced_at + OTHER_PROCESS_TIMEOUT.of(self.interval)
+        })
     }
 
     /// The first generation above both this node's and `generation_id`.

@@ -1,4 +1,4 @@
-//! Routes between messages and the [leave](crate::leave).
+//! Connects the [leave](crate::leave) to the node: sends its requests, and passes replies to it.
 
 use rand::RngExt;
 
@@ -46,18 +46,18 @@ impl Node {
 
     /// Ends the leave, or asks the witnesses that are due.
     pub(in crate::node) fn continue_leave(&mut self) {
-        let usual = self.exchanges.round_trip_to(None);
+        let usual_round_trip = self.exchanges.round_trip_to(None);
         let (view, Machines { leave: Some(leave), partners, rng, .. }) = self.split() else {
             return;
         };
-        let step = leave.poll(view, |member| partners.may_answer(member), usual, rng);
+        let step = leave.poll(view, |member| partners.may_answer(member), usual_round_trip, rng);
         self.timers.set(Timer::Leave, step.due);
         self.own.seal(&self.config);
         step.ask.iter().for_each(|peer| self.ask_witness(peer));
     }
 
     /// Sends the end of this node's log to a peer that probably has the rest. Asks what it lacks
-    /// afterwards, also of the entrusted logs, and requests its own log.
+    /// afterwards, also of the logs of members that have just left, and requests its own log.
     fn ask_witness(&mut self, peer: &NodeId) {
         let (set, nonce) = (self.member_set(), self.rng.random());
         let view = self.view();
@@ -85,9 +85,9 @@ impl Node {
         let push = Outgoing::push(view.header(nonce, token), options.version, end, one_message);
         let wants = options.window as u64;
         let encoded = self.encode(peer, Outgoing { have: Some(have), wants, ..push });
-        let range = (String::new(), None);
+        let (start, end) = (String::new(), None);
         let pending =
-            Pending::new(target.clone(), Purpose::Leave, options, range, layout, self.now);
+            Pending::new(target.clone(), Purpose::Leave, options, start, end, layout, self.now);
         self.exchanges.open(nonce, pending);
         self.watch_exchange(nonce);
         self.send(peer, &target, encoded);

@@ -42,7 +42,8 @@ pub trait Routes: fmt::Debug + Send + Sync {
     /// The address from which the host would send to `peer` now; `None` without a route.
     fn source_for(&self, peer: SocketAddr) -> Option<HostAddr>;
 
-    /// The same, but it may be a few seconds old. The node calls this for most messages.
+    /// Like [`Routes::source_for`], but the result may be a few seconds old. The node calls this
+    /// for most messages.
     fn cached_source_for(&self, peer: SocketAddr) -> Option<HostAddr> {
         self.source_for(peer)
     }
@@ -50,19 +51,20 @@ pub trait Routes: fmt::Debug + Send + Sync {
 
 /// The host's interfaces, and which of them are the cluster's. Without routes, all are.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Network {
+pub(super) struct HostNetwork {
     routes: Option<Arc<dyn Routes>>,
     /// Preferred ones first.
     host_addrs: Vec<HostAddr>,
     /// The source of the route to each seed address, when that last replied.
     seeds: BTreeMap<SocketAddr, HostAddr>,
-    /// The same for live members. Empty while seeds or the configuration name an interface.
+    /// The source of the route to each live member. Empty while seeds or the configuration name an
+    /// interface.
     members: BTreeMap<NodeId, HostAddr>,
     /// The host's addresses that have led to the cluster. Empty until one has.
     sources: Vec<HostAddr>,
 }
 
-impl Network {
+impl HostNetwork {
     /// The stable address, if `seen` is a temporary one of this host.
     pub(super) fn stable(&self, seen: IpAddr) -> IpAddr {
         let is_its_subnet = |host: &&HostAddr| match (host.ip, seen) {

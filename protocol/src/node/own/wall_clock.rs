@@ -38,8 +38,8 @@ impl Node {
         }
     }
 
-    /// Members that shared the wrong clock return with lower generations, which any trace of their
-    /// old ones would supersede.
+    /// Removes dead members with generations in the future, and keeps no record of them. If they
+    /// shared the wrong clock, they return with lower generations, which a record would reject.
     fn remove_future_members(&mut self) {
         let future = self.members.iter().filter(|(_, member)| {
             !member.is_live() && self.is_ahead_of_clock(member.incarnation.generation_id)

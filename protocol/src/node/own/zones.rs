@@ -9,8 +9,9 @@ use crate::id::NodeId;
 use crate::node::Node;
 
 impl Node {
-    /// A message of `sender` has come `from` this address. If that has a zone, it is the sender's,
-    /// and that of the members without one, of which the message may have brought the first news.
+    /// Records the zone of the address `from` which a message of `sender` came. The sender gets
+    /// that zone. So does every member that has none yet, because this message may be the one that
+    /// introduced it.
     pub(in crate::node) fn record_zone(&mut self, sender: &str, from: SocketAddr) {
         let zone = match from {
             SocketAddr::V6(from) if from.scope_id() != 0 => from.scope_id(),

@@ -37,7 +37,9 @@ impl Node {
         let own_name = *sender.node_id == *self.config.node_id;
         if own_name && sender.incarnation == self.own.identity.incarnation {
             // This node's own message came back, probably through a seed address that leads here.
-            if matches!(&message.content, Content::Gossip(it) if it.wants > 0 && !it.is_reply)
+            if let Content::Gossip(gossip) = &message.content
+                && gossip.wants > 0
+                && !gossip.is_reply
                 && let Some(request) = self.exchanges.get(header.nonce)
                 && request.target.last_path.is_none()
             {
@@ -135,7 +137,8 @@ impl Node {
             _ => None,
         };
         self.liveness.health.record_reply(started);
-        // Where the reply seems to come from does not count: a peer can choose that.
+        // Record the address that was asked, not the reply's source address, which the peer can
+        // choose.
         if let Some(addr) = sent_to {
             self.seeds.record_reply(addr, &header.sender.node_id);
             self.contacts.record_reply(addr, &header.sender.node_id, self.now);
@@ -184,7 +187,7 @@ impl Node {
             return Ok(());
         }
         // Only from members that are alive or have just left: a push may arrive after the leave.
-        let may_push = |it: &Member| it.is_live() || it.status == NodeStatus::Left;
+        let may_push = |member: &Member| member.is_live() || member.status == NodeStatus::Left;
         let member = self.members.get(&header.sender.node_id);
         if recognition == Recognition::Member && member.is_some_and(may_push) {
             return Ok(());

@@ -19,7 +19,7 @@ use crate::wire::{Annex, Body, DecodeLimits, Frame, Packet, Version};
 
 pub(super) use dropped::Dropped;
 
-/// What the bytes of a message say besides the [`Message`].
+/// What decoding has found besides the [`Message`].
 #[derive(Clone, Copy)]
 struct Encoding<'m> {
     len: usize,
@@ -45,7 +45,7 @@ pub(super) struct Context<'m> {
 }
 
 impl Context<'_> {
-    /// The sender, to send it something along the path of this message.
+    /// The sender as a [`Peer`], which is reached along the path of this message.
     pub(super) fn peer(&self) -> Peer {
         let node_id = NodeId::from(&*self.header.sender.node_id);
         Peer {
@@ -73,9 +73,9 @@ pub(super) enum GossipKind {
     Request,
     /// A reply to the request whose nonce the header echoes.
     Reply,
-    /// A reply to a pull. That to a trial is only measured.
+    /// A reply to a pull. The reply to a trial is only measured, not applied (rule T3).
     Pulled { is_trial: bool },
-    /// Neither: it contains what the recipient lacks.
+    /// A message that is no reply and wants none. It contains what the recipient lacks.
     Push,
 }
 
@@ -98,7 +98,7 @@ impl Node {
         let Body::Message(mut message) = body else {
             return self.handle_unsupported(origin, &frame);
         };
-        self.name_sender(origin, &mut message)?;
+        self.resolve_sender(origin, &mut message)?;
         self.authenticate(origin, &message)?;
         let version = Version::from_byte(version).unwrap_or(Version::OLDEST);
         self.route(origin, &message, Encoding { len: bytes.len(), version, annex: annex.as_ref() })
@@ -209,7 +209,11 @@ impl Node {
     }
 
     /// Fills in the sender of a message that contains only its place in a member set (rule P10).
-    fn name_sender(&mut self, origin: &Origin, message: &mut Message<'_>) -> Result<(), Dropped> {
+    fn resolve_sender(
+        &mut self,
+        origin: &Origin,
+        message: &mut Message<'_>,
+    ) -> Result<(), Dropped> {
         let header = &mut message.header;
         let Some(place) = header.sender.place.take() else { return Ok(()) };
         let requested = match &message.content {
@@ -228,10 +232,10 @@ impl Node {
             let pending = self.exchanges.get(header.echo).ok_or(Dropped::Unsolicited)?;
             Arc::clone(pending.layout.as_ref().ok_or(Dropped::Duplicate)?.set())
         };
-        let it = usize::try_from(place).ok().and_then(|place| set.get(place));
-        let it = it.ok_or(Dropped::Malformed)?;
-        header.sender.node_id = Cow::Owned(it.node_id.as_str().to_owned());
-        header.sender.incarnation = it.incarnation;
+        let sender = usize::try_from(place).ok().and_then(|place| set.get(place));
+        let sender = sender.ok_or(Dropped::Malformed)?;
+        header.sender.node_id = Cow::Owned(sender.node_id.as_str().to_owned());
+        header.sender.incarnation = sender.incarnation;
         Ok(())
     }
 }

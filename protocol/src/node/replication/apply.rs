@@ -23,7 +23,7 @@ use crate::snapshot::NodeStatus;
 use crate::tuning::PRICE_OF_RESTART;
 use crate::wire::{Annex, Piece, Version};
 
-/// The head that a message has shown for each owner, or `None` if that was not accepted.
+/// The first head that a message has for each owner, or `None` if that head was rejected.
 ///
 /// Only the first head of an owner is verified: an honest message has no other, and verifying costs
 /// CPU time.
@@ -118,13 +118,16 @@ impl Node {
         if member.status == NodeStatus::ScheduledForDeletion {
             return Err(Rejected::Expired);
         }
-        if let Some(removed) = new_credential.and_then(|it| member.add_credential(it)) {
+        if let Some(removed) =
+            new_credential.and_then(|credential| member.add_credential(credential))
+        {
             if removed == delta.head.credential_version {
                 return Err(Rejected::Stale);
             }
             if member.incoming.fetch().is_some_and(|fetch| fetch.uses_credential(removed)) {
-                // The owner may have another credential of the same version. With that one, this
-                // node would look like a liar when it passes the state on.
+                // Drop the parts that were signed with the removed credential. The owner may have
+                // issued another one under the same version, and if this node passed the state on
+                // with that, it would look like a liar.
                 self.members.drop_fetch(&delta.node_id);
             }
         }
@@ -253,7 +256,7 @@ impl Node {
             return false;
         }
         if self.members.get(&delta.node_id).is_some() {
-            // Nothing of the earlier one remains (rule L2).
+            // A restart: the new incarnation replaces the earlier one completely (rule L2).
             self.ledger.charge(Account::Log { owner: &delta.node_id }, PRICE_OF_RESTART, self.now);
             self.out.dirty.insert(delta.owner());
         } else if !self.make_room(is_hearsay, member.is_live()) {

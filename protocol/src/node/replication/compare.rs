@@ -15,7 +15,7 @@ pub(in crate::node) struct LogComparison<'a> {
     /// The members of the peer's digest.
     layout: &'a Layout,
     /// This node's place in the member set.
-    me: Option<usize>,
+    own_place: Option<usize>,
     /// Whether there is room for members that this node does not know.
     has_room: bool,
     /// There is a conflict about this node's id, so nothing of its own log is sent (rule C4).
@@ -36,9 +36,9 @@ impl<'a> LogComparison<'a> {
             }
             return;
         };
-        if Some(place) == self.me {
+        if Some(place) == self.own_place {
             self.add_own(peer);
-        } else if let (Some(it), Some(member)) =
+        } else if let (Some(owner), Some(member)) =
             (layout.set().get(place), view.members.at(layout.set(), place))
         {
             // A peer that pulls this log elsewhere learns of another source (rule T2).
@@ -47,11 +47,12 @@ impl<'a> LogComparison<'a> {
             if theirs.version > member.version() || is_source {
                 self.ours.push(member.log_state(theirs.position));
             }
-            self.to_send.extend(view.to_send(&it.node_id, member, peer, theirs.version == 0));
+            self.to_send.extend(view.to_send(&owner.node_id, member, peer, theirs.version == 0));
         }
     }
 
-    /// A short message can name millions of members, because it may be compressed.
+    /// Requests the log of a member that this node does not know. The list is bounded, because a
+    /// short compressed message can name millions of members.
     fn request_unknown(&mut self, position: u32) {
         if self.has_room && self.ours.len() < self.view.config.limits.max_nodes {
             self.ours.push(LogState { position, version: 0, progress: None });
@@ -111,20 +112,21 @@ impl<'a> View<'a> {
         header: &Header<'_>,
         conflict: bool,
     ) -> LogComparison<'a> {
-        let me = layout.set().place_of(&self.config.node_id);
+        let own_place = layout.set().place_of(&self.config.node_id);
         let has_room = self.has_room();
         let (to_send, ours) = (Vec::new(), Vec::new());
-        let mut found = LogComparison { view: self, layout, me, has_room, conflict, to_send, ours };
+        let mut comparison =
+            LogComparison { view: self, layout, own_place, has_room, conflict, to_send, ours };
         let mut listed = digest.versions.listed.iter().peekable();
         // Members whose versions are covered by hashes.
         for (bucket, hash) in digest.versions.hashes.iter().enumerate() {
             let first = bucket * BUCKET;
             let end = layout.len().min(first + BUCKET);
             let mut theirs = self.members.hash().versions(header.nonce);
-            // Members to list if the hashes differ.
+            // The members to list if the hashes differ, as one bit for each position in the bucket.
             let mut unlisted = 0_u32;
             for position in positions(first..end) {
-                let state = listed.next_if(|it| it.position == position);
+                let state = listed.next_if(|state| state.position == position);
                 if layout.is_sender(position) {
                     theirs.add(header.sender.version);
                     continue;
@@ -134,52 +136,57 @@ impl<'a> View<'a> {
                 theirs.add(match (state, member) {
                     (Some(state), _) => state.version,
                     (None, Some(member)) => member.version(),
-                    (None, None) if place.is_some() && place == me => self.own.log.version(),
+                    (None, None) if place.is_some() && place == own_place => self.own.log.version(),
                     (None, None) => 0,
                 });
                 match state {
-                    Some(state) => found.add(state),
-                    None if member.is_some() => unlisted |= 1 << (position % 32),
-                    None if place.is_none() => found.request_unknown(position),
+                    Some(state) => comparison.add(state),
+                    None if member.is_some() => unlisted |= 1 << (position % u32::BITS),
+                    None if place.is_none() => comparison.request_unknown(position),
                     None => {}
                 }
             }
             if theirs.finish() != *hash {
                 // Some of these differ. The sender will see which.
-                let is_unlisted = |position: &u32| unlisted >> (position % 32) & 1 == 1;
+                let is_unlisted = |position: &u32| unlisted >> (position % u32::BITS) & 1 == 1;
                 for position in positions(first..end).filter(is_unlisted) {
                     let place = layout.place(position);
                     let member = place.and_then(|place| self.members.at(layout.set(), place));
-                    found.ours.extend(member.map(|member| member.log_state(position)));
+                    comparison.ours.extend(member.map(|member| member.log_state(position)));
                 }
             }
         }
         for state in listed {
             if !layout.is_sender(state.position) {
-                found.add(state);
+                comparison.add(state);
             }
         }
         if let Some(position) = layout.sender() {
-            found.ours.extend(self.lacks_of_sender(position, header));
+            comparison.ours.extend(self.missing_of_sender(position, header));
         }
         for place in &layout.missing {
-            if Some(*place) == me {
-                found.add_own(PeerView::default());
-            } else if let (Some(it), Some(member)) =
+            if Some(*place) == own_place {
+                comparison.add_own(PeerView::default());
+            } else if let (Some(owner), Some(member)) =
                 (layout.set().get(*place), self.members.at(layout.set(), *place))
             {
-                found.to_send.extend(self.to_send(&it.node_id, member, PeerView::default(), true));
+                comparison.to_send.extend(self.to_send(
+                    &owner.node_id,
+                    member,
+                    PeerView::default(),
+                    true,
+                ));
             }
         }
         // After a restart, this node has the log of the sender's earlier incarnation.
-        found.to_send.retain(|log| **log.node_id != *header.sender.node_id);
-        found.ours.sort_unstable_by_key(|it| it.position);
-        found.ours.dedup_by_key(|it| it.position);
-        found
+        comparison.to_send.retain(|log| **log.node_id != *header.sender.node_id);
+        comparison.ours.sort_unstable_by_key(|state| state.position);
+        comparison.ours.dedup_by_key(|state| state.position);
+        comparison
     }
 
     /// What this node holds of the sender's log, if the sender has written more.
-    fn lacks_of_sender(self, position: u32, header: &Header<'_>) -> Option<LogState> {
+    fn missing_of_sender(self, position: u32, header: &Header<'_>) -> Option<LogState> {
         let sender = &header.sender;
         if header.observer {
             return None;
@@ -200,12 +207,13 @@ impl<'a> View<'a> {
         // Hashes may refer to a part of another set.
         let is_set = matches!(digest.scope, Scope::Set { .. });
         let place = set.place_of(&self.config.node_id).filter(|_| is_set)?;
-        let is_same =
-            set.get(place).is_some_and(|it| it.incarnation == self.own.identity.incarnation);
+        let is_same = set
+            .get(place)
+            .is_some_and(|member| member.incarnation == self.own.identity.incarnation);
         u32::try_from(place).ok().filter(|_| is_same && !self.own.is_observer())
     }
 }
 
 fn positions(range: Range<usize>) -> impl Iterator<Item = u32> {
-    range.map(|it| u32::try_from(it).unwrap_or(u32::MAX))
+    range.map(|position| u32::try_from(position).unwrap_or(u32::MAX))
 }

@@ -1,15 +1,16 @@
 //! The ledger of work that members have caused (rules K7 and A3).
 //!
-//! Most of a log costs CPU time in proportion to its bytes, which the transport limits. All other
-//! work has a price in [`tuning`](crate::tuning), and time pays the debt. While an account is in
-//! debt, the node does no more of that work.
+//! Most work costs CPU time in proportion to the bytes received, which the transport limits. But
+//! some short messages cause much work. Such work has a price in [`tuning`](crate::tuning), given
+//! as a duration, which is added to the debt of an account. The debt shrinks as time passes. While
+//! it exceeds the account's limit, the node does no more of that work.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::id::NodeId;
 use crate::time::Timestamp;
-use crate::tuning::{BAN, CREDIT_OF_CREDENTIALS, CREDIT_OF_LOG};
+use crate::tuning::{BAN, DEBT_LIMIT_OF_CREDENTIALS, DEBT_LIMIT_OF_LOG};
 
 /// Beyond this number of accounts, the smallest debt is forgiven.
 const MAX_ACCOUNTS: usize = 8_192;
@@ -45,10 +46,10 @@ impl Account<&str> {
         }
     }
 
-    fn credit(self) -> Duration {
+    fn debt_limit(self) -> Duration {
         match self {
-            Account::Log { .. } | Account::Relay { .. } => CREDIT_OF_LOG,
-            Account::Credentials { .. } => CREDIT_OF_CREDENTIALS,
+            Account::Log { .. } | Account::Relay { .. } => DEBT_LIMIT_OF_LOG,
+            Account::Credentials { .. } => DEBT_LIMIT_OF_CREDENTIALS,
             Account::Signatures { .. } | Account::Hearsay { .. } => Duration::ZERO,
         }
     }
@@ -79,19 +80,19 @@ impl Ledger {
         }
     }
 
-    /// From when an account is within its credit.
+    /// The time from which an account's debt is within its limit.
     fn open_at(&self, account: Account<&str>) -> Timestamp {
         if self.paid_at.is_empty() {
             return Timestamp::MIN;
         }
-        self.paid_at.get(&account.key()).map_or(Timestamp::MIN, |at| *at - account.credit())
+        self.paid_at.get(&account.key()).map_or(Timestamp::MIN, |at| *at - account.debt_limit())
     }
 
     pub(in crate::node) fn is_in_debt(&self, account: Account<&str>, now: Timestamp) -> bool {
         self.open_at(account) > now
     }
 
-    /// From when this node accepts a log from a peer.
+    /// The time from which this node accepts the log of `owner` from `peer` again.
     pub(in crate::node) fn accepts_log_at(&self, owner: &str, peer: &str) -> Timestamp {
         self.open_at(Account::Log { owner }).max(self.open_at(Account::Relay { owner, peer }))
     }
@@ -110,13 +111,13 @@ mod tests {
     fn a_log_waits_for_the_debts_of_its_owner_and_of_its_sender_only() {
         let (mut ledger, now, second) =
             (Ledger::default(), Timestamp::ZERO, Duration::from_secs(1));
-        ledger.charge(Account::Log { owner: "a" }, CREDIT_OF_LOG, now);
-        ledger.charge(Account::Relay { owner: "a", peer: "liar" }, CREDIT_OF_LOG + second, now);
+        ledger.charge(Account::Log { owner: "a" }, DEBT_LIMIT_OF_LOG, now);
+        ledger.charge(Account::Relay { owner: "a", peer: "liar" }, DEBT_LIMIT_OF_LOG + second, now);
         assert_eq!(ledger.accepts_log_at("a", "honest"), now);
         assert_eq!(ledger.accepts_log_at("a", "liar"), now + second);
         assert!(ledger.accepts_log_at("b", "liar") < now);
         ledger.charge(Account::Log { owner: "a" }, BAN * 9, now);
-        assert_eq!(ledger.accepts_log_at("a", "honest"), now + BAN - CREDIT_OF_LOG);
+        assert_eq!(ledger.accepts_log_at("a", "honest"), now + BAN - DEBT_LIMIT_OF_LOG);
         ledger.settle(now + BAN);
         assert!(ledger.paid_at.is_empty());
     }
@@ -126,7 +127,7 @@ mod tests {
         let (mut ledger, now) = (Ledger::default(), Timestamp::ZERO);
         ledger.charge(Account::Hearsay { peer: "liar" }, BAN, now);
         for owner in 0..MAX_ACCOUNTS + 10 {
-            ledger.charge(Account::Log { owner: &owner.to_string() }, CREDIT_OF_LOG, now);
+            ledger.charge(Account::Log { owner: &owner.to_string() }, DEBT_LIMIT_OF_LOG, now);
         }
         assert_eq!(ledger.paid_at.len(), MAX_ACCOUNTS);
         assert!(ledger.is_in_debt(Account::Hearsay { peer: "liar" }, now));

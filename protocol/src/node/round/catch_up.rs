@@ -1,4 +1,4 @@
-//! Routes between messages and [catching up](crate::catch_up).
+//! Connects [catching up](crate::catch_up) to the node: passes it replies, and reports its stage.
 
 use crate::catch_up::{RangeReply, StateAtPeer};
 use crate::digest::{Digest, Layout};
@@ -43,7 +43,8 @@ impl Node {
         !self.seeds.addrs.is_empty() || self.config.seeds.is_empty()
     }
 
-    /// Called in each round.
+    /// Lets the catch-up look for elders, and found a cluster if there are none. Called in each
+    /// round.
     pub(in crate::node) fn look_for_elders(&mut self) {
         if self.is_synced() {
             return;
@@ -96,7 +97,7 @@ impl Node {
         }
     }
 
-    /// Called before each publication.
+    /// Ends the current pass if nothing is still arriving. Called before each publication.
     pub(in crate::node) fn review_catch_up(&mut self) {
         let Node { catch_up, members, config, liveness, now, .. } = self;
         catch_up.review(members, |transfer| has_stalled(transfer, config, liveness, *now), *now);

@@ -1,5 +1,5 @@
-//! Addresses of neither members nor seeds: those that the application supplies while the node runs,
-//! and those of members that are no longer trusted.
+//! Addresses that belong neither to members nor to seeds: those that the application supplies while
+//! the node runs, and those of members that are no longer trusted.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -63,7 +63,8 @@ impl Node {
     /// Keeps the addresses of a member that is about to be removed as untrusted. If all nodes get
     /// new credentials at once, nothing else may be left by which they can find each other.
     pub(in crate::node) fn keep_addresses(&mut self, node_id: &NodeId) {
-        if let Some(member) = self.members.get(node_id).filter(|it| it.is_shown() && !it.has_left())
+        if let Some(member) =
+            self.members.get(node_id).filter(|member| member.is_shown() && !member.has_left())
             && self.contacts.untrusted.len() < self.config.limits.max_nodes
         {
             let addrs = member.contact.addrs().clone();

@@ -13,6 +13,9 @@ use crate::node::{Node, View};
 use crate::partners::{Network, RoundInputs};
 use crate::time::Timestamp;
 
+/// A node without live peers asks its seeds this many times per interval (rule P2).
+const JOINS_PER_INTERVAL: u32 = 4;
+
 /// What this node remembers from one round of gossip to the next.
 #[derive(Clone, Debug)]
 pub(in crate::node) struct Rounds {
@@ -78,9 +81,9 @@ impl Node {
         self.judge_suspects();
         self.revisit_aliases();
         self.revisit_untrusted();
-        self.tend_families();
+        self.check_families();
         if self.members.live() == 0 && !self.seeds.addrs.is_empty() {
-            let due = self.now + self.config.gossip_interval / 4;
+            let due = self.now + self.config.gossip_interval / JOINS_PER_INTERVAL;
             self.timers.set(Timer::Join, due);
         }
     }
@@ -92,7 +95,7 @@ impl Node {
         self.out.counters.rounds_in_doubt += u64::from(matches!(mode, Mode::Searching(_)));
         let (view, Machines { partners, seeds, catch_up, .. }) = self.split();
         let catch_up_seed = catch_up.seed().filter(|seed| view.target(seed).is_some());
-        let seeds = view.usable_seeds(seeds).map(|it| (it, seeds.is_live(&it, view.members)));
+        let seeds = view.usable_seeds(seeds).map(|addr| (addr, seeds.is_live(&addr, view.members)));
         let plan = partners.plan(
             view,
             RoundInputs { mode, catch_up_seed, seeds: seeds.collect() },
@@ -138,7 +141,7 @@ impl Node {
         if self.members.live() > 0 || self.seeds.addrs.is_empty() {
             return;
         }
-        self.timers.set(Timer::Join, self.now + self.config.gossip_interval / 4);
+        self.timers.set(Timer::Join, self.now + self.config.gossip_interval / JOINS_PER_INTERVAL);
         let seeds = self.view().usable_seeds(&self.seeds).collect();
         for seed in self.seeds.search.step(seeds, self.config.fanout, &mut self.rng) {
             self.ask_seed(seed);

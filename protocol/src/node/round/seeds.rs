@@ -15,7 +15,8 @@ use crate::node::{Node, View};
 pub(in crate::node) struct Seeds {
     /// Ascending.
     pub(in crate::node) addrs: Vec<SocketAddr>,
-    /// Those that have replied since the start, and which node it was.
+    /// The seed addresses that have replied since the start, and the node that last replied at
+    /// each.
     pub(in crate::node) replied: BTreeMap<SocketAddr, NodeId>,
     pub(in crate::node) search: SeedSearch,
 }
@@ -47,8 +48,8 @@ impl Seeds {
     /// of a cluster apart.
     pub(in crate::node) fn is_live(&self, addr: &SocketAddr, members: &Members) -> bool {
         let peer = self.replied.get(addr).and_then(|peer| members.get(peer));
-        peer.is_some_and(|it| {
-            it.is_live() && (it.contact.is_at(addr) || self.search.is_alias(addr))
+        peer.is_some_and(|member| {
+            member.is_live() && (member.contact.is_at(addr) || self.search.is_alias(addr))
         })
     }
 }

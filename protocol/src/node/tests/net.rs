@@ -57,8 +57,8 @@ impl Sort {
             return Sort::Unsupported;
         }
         match frame.message().unwrap().content {
-            Content::Gossip(it) if it.is_reply => Sort::Reply,
-            Content::Gossip(it) if it.wants > 0 => Sort::Request,
+            Content::Gossip(gossip) if gossip.is_reply => Sort::Reply,
+            Content::Gossip(gossip) if gossip.wants > 0 => Sort::Request,
             Content::Gossip(_) if frame.echo() == 0 => Sort::Push,
             Content::Gossip(_) => Sort::FollowUp,
             Content::Rejected { .. } => Sort::Rejected,
@@ -139,20 +139,20 @@ impl Net {
     /// Starts a node with these wire versions. Replaces a running one.
     pub(super) fn start(&mut self, host: usize, versions: VersionRange) {
         let seeds = vec![self.hosts[0].addr, self.hosts[1].addr];
-        let it = &mut self.hosts[host];
-        it.runs += 1;
-        let mut config = Config::new("versions", it.node_id.as_str());
+        let machine = &mut self.hosts[host];
+        machine.runs += 1;
+        let mut config = Config::new("versions", machine.node_id.as_str());
         config.gossip_interval = INTERVAL;
-        config.generation_id = Some(it.runs);
-        config.advertise_addrs = vec![it.addr];
+        config.generation_id = Some(machine.runs);
+        config.advertise_addrs = vec![machine.addr];
         config.wire_versions = versions;
         config.digest_hash_mask = self.hash_mask;
         let seed = self.rng.random();
         let mut node = Node::new(config, LinkLimits::default(), seed, self.now).unwrap();
         node.set_seed_addrs(seeds);
-        it.node = Some(node);
-        it.notices.clear();
-        it.written.clear();
+        machine.node = Some(node);
+        machine.notices.clear();
+        machine.written.clear();
         self.drain(host);
     }
 
@@ -206,7 +206,8 @@ impl Net {
         let (now, origin) = (self.now, self.origin(from));
         let node = self.hosts[host].node.as_mut().unwrap();
         node.handle_message(&origin, bytes, now);
-        let answers = std::iter::from_fn(|| node.poll_transmit()).map(|it| it.bytes).collect();
+        let answers =
+            std::iter::from_fn(|| node.poll_transmit()).map(|transmit| transmit.bytes).collect();
         self.drain(host);
         answers
     }
@@ -256,7 +257,7 @@ impl Net {
 
     fn step(&mut self) {
         let now = self.now;
-        while let Some(entry) = self.in_flight.first_entry().filter(|it| it.key().0 <= now) {
+        while let Some(entry) = self.in_flight.first_entry().filter(|entry| entry.key().0 <= now) {
             let (to, from, bytes) = entry.remove();
             let origin = self.origin(from);
             if let Some(node) = &mut self.hosts[to].node {
@@ -265,7 +266,8 @@ impl Net {
             }
         }
         for host in 0..self.hosts.len() {
-            if let Some(node) = self.hosts[host].node.as_mut().filter(|it| it.poll_timeout() <= now)
+            if let Some(node) =
+                self.hosts[host].node.as_mut().filter(|node| node.poll_timeout() <= now)
             {
                 node.handle_timeout(now);
                 self.drain(host);

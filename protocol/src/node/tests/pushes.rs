@@ -25,7 +25,7 @@ fn pushes(net: &Net) -> impl Iterator<Item = &Sent> {
 fn having(net: &Net, key: &str, value: &str) -> usize {
     let running = net.hosts.iter().filter_map(|host| host.node.as_ref());
     let state = |node: &crate::Node| {
-        node.snapshot().node("node-0").and_then(|it| it.get(key).map(str::to_owned))
+        node.snapshot().node("node-0").and_then(|state| state.get(key).map(str::to_owned))
     };
     running.filter(|node| state(node).as_deref() == Some(value)).count()
 }
@@ -47,7 +47,13 @@ fn reached_soon(net: &mut Net, writes: u32) -> f64 {
 fn a_write_reaches_all_long_before_the_next_round() {
     let rejected = |net: &Net| -> u64 {
         let counters = (0..40).map(|host| net.node(host).counters());
-        counters.map(|it| it.rejected_foreign_writes + it.deltas_invalid + it.rejected_pushes).sum()
+        counters
+            .map(|counters| {
+                counters.rejected_foreign_writes
+                    + counters.deltas_invalid
+                    + counters.rejected_pushes
+            })
+            .sum()
     };
     let mut net = settled(1, 40);
     let before = rejected(&net);
@@ -165,7 +171,7 @@ fn a_push_of_an_unknown_or_dead_node_is_rejected() {
         let node = net.node_mut(3);
         let due = node.poll_timeout();
         node.handle_timeout(due + Duration::from_millis(25));
-        std::iter::from_fn(|| node.poll_transmit()).map(|it| it.bytes)
+        std::iter::from_fn(|| node.poll_transmit()).map(|transmit| transmit.bytes)
     };
     let is_push = |bytes: &Vec<u8>| Sort::of(bytes) == Sort::Push;
     let push = push.into_iter().find(is_push).expect("a push");

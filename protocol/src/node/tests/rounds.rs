@@ -15,8 +15,8 @@ fn questions(node: &mut Node) -> usize {
 
 fn requests(node: &mut Node, counts: impl Fn(Purpose) -> bool) -> usize {
     let messages: Vec<Transmit> = std::iter::from_fn(|| node.poll_transmit()).collect();
-    let purpose = |it: &Transmit| {
-        let nonce = Envelope::parse(&it.bytes).unwrap().nonce;
+    let purpose = |transmit: &Transmit| {
+        let nonce = Envelope::parse(&transmit.bytes).unwrap().nonce;
         node.exchanges.get(nonce).map(|pending| pending.purpose)
     };
     // Seeds are asked again at random times.
@@ -24,7 +24,7 @@ fn requests(node: &mut Node, counts: impl Fn(Purpose) -> bool) -> usize {
         .iter()
         .filter(|message| message.target.node_id.is_some())
         .filter_map(purpose)
-        .filter(|it| counts(*it))
+        .filter(|purpose| counts(*purpose))
         .count()
 }
 
@@ -143,7 +143,7 @@ fn two_more_peers_are_asked_until_they_reply_before_a_member_is_marked_dead() {
     let rounds = node.counters().rounds;
     let mut urgent = 0;
     while node.counters().rounds == rounds {
-        urgent += requests(node, |it| matches!(it, Purpose::Urgent { .. }));
+        urgent += requests(node, |purpose| matches!(purpose, Purpose::Urgent { .. }));
         node.handle_timeout(node.poll_timeout());
     }
     assert_eq!(urgent, 2 * 4, "each is repeated three times");

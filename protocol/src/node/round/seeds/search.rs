@@ -24,19 +24,21 @@ use crate::node::{Node, Target};
 use crate::time::Timestamp;
 use crate::tuning::CONNECTION_LIFETIME;
 
-/// A search goes through all addresses in this many steps, of which an interval has four ...
+/// A search that gets no reply speeds up until it covers all addresses in about this many steps.
+/// There are four steps per interval.
 const STEPS_PER_PASS: usize = 8;
-/// ... but asks at most this many in one step, because they may all be running, and only slow.
+/// A search speeds up to at most this many addresses per step, because they may all be running, and
+/// only slow.
 const MAX_PER_STEP: usize = 16;
-/// A whole cluster asks an alias once in this many intervals: often at the start, when parts form,
-/// and rarely later, because each time costs a handshake.
+/// The pause, in intervals, between two requests of the whole cluster to an alias. It is short at
+/// the start, when separate groups form, and long later, because each request costs a handshake.
 const FIRST_PAUSE: u64 = 2;
-const LAST_PAUSE: u64 = 20;
+const LONGEST_PAUSE: u64 = 20;
 /// The pause grows by an interval in this many rounds.
 const ROUNDS_PER_GROWTH: u64 = 30;
 /// The nodes of a smaller cluster do not ask more often than those of a cluster of this size.
-const LEAST_NODES: u64 = 6;
-/// For how many rounds a node is young.
+const MIN_NODES: u64 = 6;
+/// For this many rounds after its start, a node treats all seeds as aliases.
 const YOUNG_ROUNDS: u64 = 240;
 /// A seed is silent after this long without a reply. The transports give up a dial after that time.
 const SILENT_AFTER: Duration = Duration::from_secs(3);
@@ -181,8 +183,9 @@ impl Node {
             .filter(|addr| self.may_hide_others(addr) && self.own.addresses.can_use(addr))
             .collect();
         let Some(&alias) = aliases.choose(&mut self.rng) else { return };
-        let pause = (self.out.counters.rounds / ROUNDS_PER_GROWTH).clamp(FIRST_PAUSE, LAST_PAUSE);
-        let nodes = (self.members.live() as u64 + 1).max(LEAST_NODES);
+        let pause =
+            (self.out.counters.rounds / ROUNDS_PER_GROWTH).clamp(FIRST_PAUSE, LONGEST_PAUSE);
+        let nodes = (self.members.live() as u64 + 1).max(MIN_NODES);
         if self.rng.random_range(0..pause * nodes) == 0 {
             self.gossip_with(Target::addr(alias), Purpose::Round);
         }
