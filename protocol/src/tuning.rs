@@ -1,4 +1,5 @@
-//! The times, sizes and prices of the protocol, each with its reason.
+//! The tuned times, sizes and prices of the protocol. The rules that the headings name are in
+//! `docs/algorithm.md`.
 
 use std::time::Duration;
 
@@ -77,7 +78,10 @@ pub(crate) const LONGEST_BACK_OFF: Intervals = Intervals(4);
 
 // Partners and liveness (rules P7, P8 and D).
 
-/// The first and the longest rest of a member that does not answer. Each is four times the last.
+/// The first and the longest *rest*, during which a member that has missed replies is not drawn as
+/// a partner. Without rests, a node behind NAT or a firewall would spend most rounds on members
+/// that it cannot reach. Each rest is four times the last, and the limit ensures that a new way is
+/// found eventually.
 pub(crate) const FIRST_REST: Intervals = Intervals(8);
 pub(crate) const LONGEST_REST: Intervals = Intervals(1_200);
 
@@ -88,37 +92,45 @@ pub(crate) fn retry_pause(silence: Duration, interval: Duration) -> Duration {
     (silence / 12).clamp(interval, Intervals(60).of(interval))
 }
 
-/// Most gateways keep an unused mapping for at least this long, and transports a connection.
+/// A peer that was heard directly within this time counts as connected. Most gateways keep an
+/// unused mapping for at least this long, and transports keep an idle connection as long.
 pub(crate) const CONNECTION_LIFETIME: Duration = Duration::from_secs(30);
 
-/// Probes per round. Each may need a handshake.
+/// Maximum number of probes per round. Each may need a handshake, so without a limit a mass failure
+/// would overload the node. Further probes wait in a queue (rule D10).
 pub(crate) const PROBES_PER_ROUND: usize = 16;
 
-/// In a larger cluster, about so many nodes probe a suspect, and the others hear the result.
+/// About this many nodes probe a suspect, so that a large cluster does not flood it. If it replies,
+/// the others hear its heartbeat through gossip.
 pub(crate) const PROBERS: usize = 128;
 
-/// How long before its deadline a suspect gets the probe, which may need a handshake.
+/// How long before its deadline a suspect is probed: four round trips, which leave room for a
+/// handshake, but at most one interval.
 pub(crate) fn probe_lead(interval: Duration, round_trip: Duration) -> Duration {
     (round_trip * 4).min(interval)
 }
 
-/// How much longer it has for its reply, in case its machine is busy.
+/// How long after its deadline a suspect's reply still counts, in case its machine is busy.
 pub(crate) fn probe_grace(interval: Duration) -> Duration {
     interval / 4
 }
 
-/// How long it takes to find out whether a new part of the cluster can be reached.
+/// After many new members have appeared at once, a node keeps asking the peer that brought them for
+/// this long. They may be a site with a single link to this one, and it takes this time to find out
+/// whether they can be reached directly.
 pub(crate) const EXPLORATION: Intervals = Intervals(12);
 
-/// A member that cannot be asked is given this share of its timeout again. That is more than the
-/// four heartbeats that a liar can hide, and a crash still takes less than twice the usual time.
+/// A suspect that cannot be probed gets this share of its timeout in addition. That covers the four
+/// heartbeats that a liar can hide, and a crash is still detected in less than twice the usual
+/// time.
 pub(crate) const REPRIEVE: f32 = 0.6;
 
-/// The default of the most extra time in a shared silence. It covers an outage of ten intervals, and
-/// the time that connections take to recover from it.
+/// The default of `shared_silence_grace_period`. It covers an outage of ten intervals, and the time
+/// that connections take to recover from it.
 pub(crate) const SHARED_SILENCE: Intervals = Intervals(14);
 
-/// A peer's gossip interval counts as at most so many of this node's.
+/// The longest stretch of a timeout for a peer with a longer gossip interval (rule D11). Without a
+/// limit, a peer that states a huge interval could delay the detection of deaths at will.
 pub(crate) const SLOWEST_PEER: f32 = 10.0;
 
 // Refusals (rules R1 to R5).
@@ -126,14 +138,15 @@ pub(crate) const SLOWEST_PEER: f32 = 10.0;
 /// Checks per round that find no closed port. Each may need a handshake, and any peer can cause them.
 pub(crate) const CHECKS_PER_ROUND: usize = 8;
 
-/// How many peers hear of a refusal at once. The news then misses one node in 400 (e^-6), which
-/// hears it in its next round. With three it would miss one in 20.
+/// How many peers hear of a refusal at once. The notification then misses one node in 400 (e^-6),
+/// which learns of it in its next round. With three it would miss one in 20.
 pub(crate) const NOTIFIED_AT_ONCE: usize = 6;
 
 /// Enough for a doubt, the accusation that follows it, and as many requests in return.
 pub(crate) const NOTIFIED_PER_ROUND: usize = 4 * NOTIFIED_AT_ONCE;
 
-/// For this long a refusal is news: every node has had a few rounds to ask for it.
+/// For this long after a refusal, a node notifies the peers that send it a request. By then every
+/// node has had a few rounds to learn of it.
 pub(crate) const NOTIFYING: Intervals = Intervals(4);
 
 /// After a false refusal, those of that member are ignored for this long. So a forger gets one try
@@ -242,9 +255,10 @@ pub(crate) const MISMATCHES: Intervals = Intervals(10);
 
 // Joining and leaving (rules P14 and E2).
 
-/// How long seeds that have all just started wait for a running member to dial them. The members
-/// together dial each seed about twice per interval, unless a transport backs off for two. Every new
-/// cluster with several seeds waits this long before its nodes are synced.
+/// How long seeds that have all just started wait for a running member to dial them, before they
+/// found a new cluster. The members together dial each seed about twice per interval, unless a
+/// transport backs off for two. Every new cluster with several seeds waits this long before its
+/// nodes are synced.
 pub(crate) const FOUNDING: Intervals = Intervals(6);
 
 /// How long joining nodes wait for a cluster that they have met and lost. With less, a short
@@ -261,26 +275,33 @@ pub(crate) const LONGEST_LEAVE: Duration = Duration::from_secs(15);
 
 // The ledger (rules K7 and A3). A price is the time for which the payer has to wait.
 
-/// 25,000 old entries per second take a tenth of the CPU time of one core.
+/// The price of an entry that takes CPU time but hardly any bytes. It allows 25,000 per second,
+/// which take a tenth of one core.
 pub(crate) const PRICE_OF_OLD_ENTRY: Duration = Duration::from_micros(40);
 
-/// After a mismatch, the other entries of a small log have been hashed again.
+/// The price of a state that does not match its head. For a small log, all its entries have been
+/// hashed again in vain.
 pub(crate) const PRICE_OF_MISMATCH: Duration = Duration::from_millis(10);
 
-/// Every node tells its readers of a restart.
+/// The price of a new incarnation. Every node publishes it to its readers, so a member that
+/// restarts in a loop would keep the whole cluster busy.
 pub(crate) const PRICE_OF_RESTART: Duration = Duration::from_millis(100);
 
-/// A log does not have to wait until it owes more than this.
+/// A log is postponed only when its debt exceeds this, so that a single restart or mismatch causes
+/// no delay.
 pub(crate) const DEBT_LIMIT_OF_LOG: Duration = Duration::from_millis(100);
 
-/// 500 per minute. To check one takes a tenth of a millisecond.
+/// The price of a credential that is not trusted. It allows 500 per minute; checking one takes a
+/// tenth of a millisecond.
 pub(crate) const PRICE_OF_UNTRUSTED_CREDENTIAL: Duration = Duration::from_millis(120);
 
-/// During a change of CAs, an honest peer passes on hundreds of untrusted credentials at once.
+/// Allows a burst of 500 untrusted credentials. During a change of CAs, an honest peer passes on
+/// hundreds at once.
 pub(crate) const DEBT_LIMIT_OF_CREDENTIALS: Duration =
     PRICE_OF_UNTRUSTED_CREDENTIAL.saturating_mul(499);
 
-/// The same signature would come again.
+/// The price of a wrong signature that came without its credential. Asking the same peer sooner
+/// would only bring the same signature again.
 pub(crate) const PRICE_OF_WRONG_SIGNATURE: Duration = Duration::from_secs(60);
 
 /// The price of a forgery, and the highest debt.
@@ -288,41 +309,49 @@ pub(crate) const BAN: Duration = Duration::from_secs(3_600);
 
 // Own pauses and deafness, addresses, digests and heartbeats.
 
-/// How often one slot of the active set is drawn again. A faster rotation costs handshakes, and leaves more unused
+/// How often one seat of the active set is drawn again (rule P8). Without rotation, a group of
+/// nodes could stay isolated by bad luck. A faster one costs handshakes, and leaves more unused
 /// connections open.
 pub(crate) const SEAT_ROTATION: Duration = Duration::from_secs(60);
 
-/// A new node knows its cluster when no member has arrived for this long, or at the latest after the
-/// second time: in a large cluster, members may arrive all the time.
+/// A new node's active set is provisional until no member has arrived for [`END_OF_START`]. In a
+/// large cluster members may arrive all the time, so that ends after [`LONGEST_START`] at the
+/// latest.
 pub(crate) const END_OF_START: Intervals = Intervals(2);
 pub(crate) const LONGEST_START: Intervals = Intervals(8);
 
-/// After this many intervals without any message, the fault is probably here.
+/// A node with at least two live peers expects replies in every round. After this long without any
+/// message, the fault is probably on its own side (rule D7).
 pub(crate) const DEAF_AFTER: Intervals = Intervals(3);
 
-/// For this many intervals after a pause, messages may have been queued during it.
+/// For this long after a pause of this process, a message may be one that was queued during the
+/// pause, and looks younger than it is. The reply to a new request ends that earlier (rule D6).
 pub(crate) const QUEUED_AFTER_PAUSE: Intervals = Intervals(3);
 
-/// Minimum number of intervals between two hurried rounds. A machine that is overloaded all the
-/// time must not do more.
+/// After a long pause, a node asks many peers at once (rule D6), but at most once in this time.
+/// Otherwise a machine that is overloaded all the time would add to its own load.
 pub(crate) const HURRY_PAUSE: Intervals = Intervals(20);
 
-/// An address at which a request came back is tried again after this many intervals. Gossip with
-/// itself thus costs a node one message in that time.
+/// If a node's own request comes back, it avoids that address for this long. Not for ever, or a
+/// replayed request could make it ignore its only seed. Gossip with itself thus costs a node one
+/// message in this time.
 pub(crate) const LOOP_LIFETIME: Intervals = Intervals(20);
 
-/// A vote of this age, in intervals, is dropped when a newer one differs.
+/// A vote on this node's address is dropped if it is older than this and a newer one differs.
+/// Otherwise stale votes would hide a move (rule P9).
 pub(crate) const VOTE_LIFETIME: Intervals = Intervals(20);
 
-/// For how many intervals after the last request an address is remembered.
+/// How long an address passed to `Node::contact` is remembered after the last request, so that the
+/// caller can learn which node has replied.
 pub(crate) const CONTACT_LIFETIME: Intervals = Intervals(10);
 
 /// The path of a message is used for this many intervals, even if the sender advertises other
 /// addresses. Most gateways keep a mapping for longer.
 pub(crate) const PATH_LIFETIME: Intervals = Intervals(20);
 
-/// For how many intervals after a change a version is listed. Then most nodes have it, and a hash
-/// is cheaper.
+/// For this long after a change, digests list a log's version in full, so that the reply can carry
+/// what is missing. After that most nodes have the change, and the shared hash is cheaper (rule
+/// P11).
 pub(crate) const VERSION_LISTED: Intervals = Intervals(3);
 
 /// If a member's own heartbeat was emitted this many intervals after the known one, but has no higher
@@ -333,5 +362,6 @@ pub(crate) const OVERSTATED_AFTER: Intervals = Intervals(2);
 /// although ages are not exact.
 pub(crate) const CERTAINLY_LATER: Intervals = Intervals(10);
 
-/// How many intervals after its death a member is removed because another one has asked for it.
+/// A request to forget a member applies only when the member has been dead here for this long,
+/// because a live one can look dead for a moment (rule L9).
 pub(crate) const CERTAINLY_DEAD: Intervals = Intervals(10);
