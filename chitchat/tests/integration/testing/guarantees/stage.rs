@@ -223,7 +223,8 @@ impl Stage<'_> {
 
     fn end(&mut self, host: usize) {
         self.records.remove(&host);
-        self.cluster.crash(host);
+        // Every third host falls silent with its process. The others refuse.
+        if host % 3 == 2 { self.cluster.crash(host) } else { self.cluster.crash_process(host) }
     }
 
     async fn run_for(&mut self, duration: Duration) -> Result<(), String> {
