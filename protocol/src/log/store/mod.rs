@@ -4,7 +4,6 @@
 //! current one is still read and sent, and then replaces it in one swap.
 
 pub(super) mod entries;
-mod expand;
 pub(super) mod key;
 pub(super) mod map;
 pub(super) mod root;

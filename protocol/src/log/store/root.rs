@@ -9,8 +9,6 @@ use std::fmt;
 
 use blake3::Hasher;
 
-use crate::log::store::expand::expand;
-
 /// A root, as signed by the owner.
 pub type Root = [u8; 32];
 
@@ -100,7 +98,8 @@ impl Sum {
             64 + entry.key.len() + MAX_UNHASHED_VALUE_LEN.min(entry.value.map_or(0, str::len)),
         );
         entry.write_to(&mut bytes);
-        let numbers: [u8; 2 * LANES] = expand(ENTRY_KEY, &bytes);
+        let mut numbers = [0; 2 * LANES];
+        Hasher::new_keyed(ENTRY_KEY).update(&bytes).finalize_xof().fill(&mut numbers);
         let mut sum = Sum::default();
         for (lane, number) in sum.0.iter_mut().zip(numbers.as_chunks().0) {
             *lane = u16::from_le_bytes(*number);
