@@ -69,6 +69,8 @@ fn knowing_a_newcomer(loss: f64, soon: Duration) -> f64 {
         let mut net = Net::new(seed, 41);
         (0..40).for_each(|host| net.start(host, range(1, 2)));
         net.settle();
+        // The start counts as load (rule N5), and the cluster is founded after six intervals (P14).
+        net.run_for(INTERVAL * 8);
         net.loss = loss;
         net.start(40, range(1, 2));
         net.run_for(soon);
@@ -189,13 +191,13 @@ fn a_push_of_an_unknown_or_dead_node_is_rejected() {
 }
 
 #[test]
-fn a_node_that_has_left_tells_nothing_more() {
+fn a_leave_does_not_cancel_the_push_of_the_last_write() {
     let mut net = settled(9, 8);
     net.write(0, "key", Some("value"));
     let now = net.now;
     net.node_mut(0).leave(now);
     net.run_for(INTERVAL * 10);
-    assert!(pushes(&net).all(|sent| sent.from != 0));
+    assert!(pushes(&net).any(|sent| sent.from == 0));
     let knows =
         |host: usize| net.node(host).snapshot().node("node-0").unwrap().get("key") == Some("value");
     assert!((1..8).all(knows), "the write comes with the leave");

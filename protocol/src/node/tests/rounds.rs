@@ -92,11 +92,12 @@ fn a_node_that_has_left_goes_on_with_its_rounds_but_not_with_its_heartbeat() {
     let mut net = Net::with(3, &[range(1, 2); 8]);
     let (node, now) = in_round(&mut net);
     assert_eq!(questions(node), 1);
-    let (rounds, heartbeat) = (node.counters().rounds, node.own.identity.heartbeat);
+    let rounds = node.counters().rounds;
     node.leave(now);
-    for later in 1..10 {
-        node.handle_timeout(now + INTERVAL * later);
-    }
+    (1..4).for_each(|later| node.handle_timeout(now + INTERVAL * later));
+    assert!(node.leave_outcome().is_some(), "nobody answers");
+    let heartbeat = node.own.identity.heartbeat;
+    (4..10).for_each(|later| node.handle_timeout(now + INTERVAL * later));
     assert_eq!(node.counters().rounds, rounds + 9);
     assert_eq!(node.own.identity.heartbeat, heartbeat);
 }
