@@ -14,6 +14,9 @@ mod examples {
     #[doc = include_str!("../../../README.md")]
     struct Readme;
 
+    #[doc = include_str!("../../../chitchat/README.md")]
+    struct LibraryReadme;
+
     #[doc = include_str!("../../../docs/guide.md")]
     struct Guide;
 
