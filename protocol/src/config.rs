@@ -26,8 +26,9 @@ pub struct Config {
     /// Generation of this run, which must grow from run to run. `None`, the default, takes the wall
     /// clock in milliseconds at the start. See also [`Config::reject_future_generations`].
     pub generation_id: Option<u64>,
-    /// Wall clock at the start, in milliseconds since 1970. Used only for the default generation,
-    /// and to reject generations that lie in the future.
+    /// Wall clock at the start, in milliseconds since 1970. Default: 0, unknown. Used for the
+    /// default generation, to reject generations that lie in the future, and for the time since
+    /// which a node has its status.
     pub wall_clock_ms: u64,
     /// Rejects generations that are more than a day ahead of the wall clock, because no later start
     /// could supersede them. Default: true.

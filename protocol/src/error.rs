@@ -100,14 +100,14 @@ pub enum ForgetError {
         /// The name.
         node_id: NodeId,
     },
-    /// It is the node that was asked itself.
+    /// The node was asked to forget itself.
     #[error("a node cannot forget itself; let it leave")]
     Itself,
     /// The node that was asked does not gossip: it has left, is a
     /// [duplicate](crate::NodeStatus::Duplicate), or has no valid certificate.
     #[error("this node does not gossip, so no other node would hear of it; ask another one")]
     NotGossiping,
-    /// The log of the node that was asked contains the maximum number of requests.
+    /// The log of the node that was asked already has the maximum number of requests to forget.
     #[error(
         "this node has been asked to forget {limit} nodes lately, the most it may; ask another one"
     )]

@@ -222,7 +222,8 @@ pub enum Notice {
         /// The version.
         version: u64,
     },
-    /// An entry is too large for this node's transport, and cannot be passed on.
+    /// An entry is too large for this node's transport, and cannot be passed on. Only the first
+    /// such entry is reported; the others are counted.
     EntryTooLarge {
         /// Whose entry.
         id: ChitchatId,

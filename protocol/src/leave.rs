@@ -46,7 +46,8 @@ pub struct LeaveOutcome {
     /// Peers that have the leave and all writes before it, and were not leaving themselves.
     pub confirmed: usize,
     /// How many confirmations were needed: 3, or the number of reachable live peers that stay, if
-    /// that is lower. With fewer, other nodes may see a failure instead.
+    /// that is lower. If `confirmed` is below this, other nodes may see a failure instead of the
+    /// leave.
     pub needed: usize,
 }
 

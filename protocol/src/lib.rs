@@ -16,7 +16,8 @@
 //! 2. [`Node::poll_notice`] until `None`: log them.
 //! 3. [`Node::publish`]: the state as readers see it, if it changed.
 //!
-//! A complete loop, with two nodes and a network that takes no time:
+//! A node with a notary also asks for its credential: see `Node::poll_claim`. Here is a complete
+//! loop without one, with two nodes and a network that takes no time:
 //!
 //! ```
 //! use chitchat_protocol::{Config, LinkLimits, Node, Origin, Timestamp};

@@ -39,7 +39,8 @@ pub struct Limits {
     pub max_keys_per_node: usize,
     /// Size of a node's entries, in bytes: keys, values and 64 bytes for each. Default: 1 GiB.
     pub max_bytes_per_node: usize,
-    /// Number of open requests. Default: 4,096.
+    /// Number of requests that are remembered: open ones, and ended ones whose late replies are
+    /// still accepted. Default: 4,096.
     pub max_pending_exchanges: usize,
     /// Bytes kept of log parts that arrived before their predecessors, for all nodes together.
     /// Default: 16 MiB.
@@ -51,7 +52,9 @@ pub struct Limits {
     /// Size of a message after decompression, in bytes. Default: 16 MiB. The node sends no longer
     /// ones either.
     pub max_decompressed_len: usize,
-    /// Number of removed nodes that are remembered beyond the grace period. Default: 65,536.
+    /// Number of removed nodes that are remembered, so that old gossip does not bring them back. A
+    /// record outlives the grace period only while at most half of this room is used. Default:
+    /// 65,536.
     pub max_removed_nodes: usize,
 }
 

@@ -15,7 +15,8 @@ use crate::id::Incarnation;
 use crate::log::{Head, LogDelta};
 use crate::wire::VersionRange;
 
-/// Header and content of a message. A [`Packet`](crate::wire::Packet) has these and all the rest.
+/// Header and content of a message. A [`Packet`](crate::wire::Packet) adds the wire version, the
+/// compression flag and the annex of a transfer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Message<'a> {
     /// Fields that every message has.
@@ -49,7 +50,9 @@ pub struct Gossip<'a> {
     pub have: Option<Digest<'a>>,
     /// What the recipient lacks, as far as the sender knows.
     pub give: Vec<LogDelta<'a>>,
-    /// How many bytes of deltas the sender accepts in reply. 0: it wants no reply.
+    /// How many bytes of deltas the sender accepts in return. A message that is not a reply is a
+    /// request if this is above 0, and a push otherwise. In a part of a stream, this is the largest
+    /// credit that the source uses.
     pub wants: u64,
 }
 
@@ -60,7 +63,8 @@ pub struct Part {
     pub index: u32,
     /// No further part follows.
     pub last: bool,
-    /// The sender has more than was requested.
+    /// The sender has more than these messages carry. A node that cannot vouch for the cluster's
+    /// state yet sets this in every reply to a gossip request (rule P14).
     pub more: bool,
 }
 
@@ -76,14 +80,14 @@ impl Default for Part {
 pub struct Header<'a> {
     /// Hash of the cluster id, see [`cluster_id_hash`](crate::wire::cluster_id_hash).
     pub cluster_id_hash: u64,
-    /// Random in a request. In a reply, a token: if it comes back, the recipient has proved its
-    /// address.
+    /// Random in a request. In a reply, and in the push that follows a reply, a token: the
+    /// recipient proves its address by echoing it.
     pub nonce: u64,
     /// In a reply, the nonce of the request. Otherwise the last token that the peer sent, or 0.
     pub echo: u64,
     /// The wire versions that the sender reads.
     pub versions: VersionRange,
-    /// The sender's gossip interval, 1 ms to 1 h. Ages are in tenths of it.
+    /// The sender's gossip interval, 1 ms to 1 h. On the wire, ages are in tenths of it.
     pub gossip_interval: Duration,
     /// The sender itself.
     pub sender: SenderEntry<'a>,

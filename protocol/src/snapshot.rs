@@ -23,7 +23,7 @@ use serde_form::{UncheckedNode, UncheckedSnapshot, key_values, node_states};
 pub enum NodeStatus {
     /// A heartbeat has arrived in time.
     Alive,
-    /// No heartbeat for longer than the failure detector tolerates.
+    /// Its port is closed, or it had no heartbeat for longer than the failure detector tolerates.
     Dead,
     /// Left on purpose.
     Left,

@@ -15,7 +15,7 @@ impl Intervals {
 
 // Exchanges (rules P1 to P4).
 
-/// How long a request is remembered for a late reply, and the pace of a peer for its next train. On
+/// How long a node remembers a request, for a late reply, and a peer's pace, for its next train. On
 /// a slow link, a reply can wait in a queue for several intervals.
 pub(crate) const REQUEST_LIFETIME: Intervals = Intervals(10);
 
@@ -60,15 +60,16 @@ pub(crate) const FIRST_WINDOW: usize = 8 << 10;
 /// The smallest window, in bytes. Such a train measures little more than the round trip.
 pub(crate) const LEAST_WINDOW: usize = 2 << 10;
 
-/// A request with this window gets no deltas. The reply only says whether there are any.
+/// A request with this window gets no deltas. The reply only says whether there are any. It is not
+/// 0, which would mean that no reply is wanted.
 pub(crate) const CLOSED_WINDOW: usize = 1;
 
 /// The window of an ordinary request, in bytes. It is small because several peers may reply at once,
 /// with the same changes. The rest follows in trains.
 pub(crate) const GOSSIP_WINDOW: usize = 16 << 10;
 
-/// Scattered loss does not push a window below this, in bytes. Such loss is usually random, and
-/// halving the window each time would leave a lossy link idle.
+/// Scattered loss halves a window, but not below this many bytes if most of them arrived. Such loss
+/// is usually random, and halving the window each time would leave a lossy link idle.
 pub(crate) const LOSSY_WINDOW: usize = 48 << 10;
 
 /// The first and the longest pause after a pull that has brought nothing; each is three times the
@@ -80,8 +81,8 @@ pub(crate) const LONGEST_BACK_OFF: Intervals = Intervals(4);
 
 /// The first and the longest *rest*, during which a member that has missed replies is not drawn as
 /// a partner. Without rests, a node behind NAT or a firewall would spend most rounds on members
-/// that it cannot reach. Each rest is four times the last, and the limit ensures that a new way is
-/// found eventually.
+/// that it cannot reach. Each rest is four times the last, and the limit ensures that a member that
+/// has become reachable is found eventually.
 pub(crate) const FIRST_REST: Intervals = Intervals(8);
 pub(crate) const LONGEST_REST: Intervals = Intervals(1_200);
 
@@ -135,22 +136,25 @@ pub(crate) const SLOWEST_PEER: f32 = 10.0;
 
 // Refusals (rules R1 to R5).
 
-/// Checks per round that find no closed port. Each may need a handshake, and any peer can cause them.
+/// Maximum number of checks per round that find no closed port. Each may need a handshake, and any
+/// peer can cause them.
 pub(crate) const CHECKS_PER_ROUND: usize = 8;
 
 /// How many peers hear of a refusal at once. The notification then misses one node in 400 (e^-6),
 /// which learns of it in its next round. With three it would miss one in 20.
 pub(crate) const NOTIFIED_AT_ONCE: usize = 6;
 
-/// Enough for a doubt, the accusation that follows it, and as many requests in return.
+/// Maximum number of peers that are notified of refusals in a round: enough for a doubt, the
+/// accusation that follows it, and as many requests in return.
 pub(crate) const NOTIFIED_PER_ROUND: usize = 4 * NOTIFIED_AT_ONCE;
 
 /// For this long after a refusal, a node notifies the peers that send it a request. By then every
 /// node has had a few rounds to learn of it.
 pub(crate) const NOTIFYING: Intervals = Intervals(4);
 
-/// After a false refusal, those of that member are ignored for this long. So a forger gets one try
-/// a minute to meet a pause of the member, or two lost requests.
+/// After a false refusal, hints about that member are ignored for this long. A forged refusal works
+/// only if the member is paused or two requests are lost, and this leaves the forger one try a
+/// minute.
 pub(crate) const DISPROVED: Intervals = Intervals(120);
 
 // Pushes and load (rules N1 to N5 and D12).
@@ -189,7 +193,8 @@ pub(crate) const DELAYS_PER_LOAD: f64 = 0.125;
 /// that is short of CPU time, where more exchanges would delay the heartbeats.
 pub(crate) const LATENESS_FACTOR: u32 = 16;
 
-/// A node is strained if its timers are late by this fraction of an interval. One pause is not enough.
+/// A node is strained if its timers are late by more than `interval / STRAINED` on average. One
+/// pause is not enough.
 pub(crate) const STRAINED: u32 = 7;
 
 /// Timers are this late on an idle machine.
@@ -245,8 +250,9 @@ pub(crate) const STALL: Intervals = Intervals(10);
 /// says that it is busy would hide a stall.
 pub(crate) const LONGEST_BUSY: Intervals = Intervals(120);
 
-/// For this long after an owner has sent a write to one reader, it leaves the other readers to that
-/// one. Gossip needs a round or two to show them the new source.
+/// For this long after an owner has sent a write to one reader, it tells the other readers that it
+/// is busy, so that they pull from the first. Gossip needs a round or two to show them the new
+/// source.
 pub(crate) const REFERRAL: Intervals = Intervals(3);
 
 /// After mismatches for this long, the fault may be in this node's copy, and the whole log is fetched
