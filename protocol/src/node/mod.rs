@@ -94,8 +94,9 @@ pub struct Node {
 impl Node {
     /// Creates a node that is about to join its cluster.
     ///
-    /// `link` has the limits of the transport. `seed` is the source of all randomness: pass
-    /// something unpredictable in production. `now` is the driver's clock.
+    /// `link` has the limits of the transport. `seed` initialises the random generator, and has
+    /// nothing to do with seed addresses: pass something unpredictable in production. `now` is the
+    /// driver's clock.
     pub fn new(
         config: Config,
         link: LinkLimits,
@@ -218,7 +219,8 @@ impl Node {
         }
     }
 
-    /// When to call [`Node::handle_timeout`] next. Changes with every call.
+    /// When to call [`Node::handle_timeout`] next. Any call that changes the node may change this
+    /// time.
     pub fn poll_timeout(&self) -> Timestamp {
         let due = self.timers.next().min(self.liveness.health.next_tick());
         let has_work = !self.trash.is_empty() || self.reader.has_backlog();

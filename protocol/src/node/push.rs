@@ -1,4 +1,5 @@
-//! Routes between messages, timers and the [pushes](crate::pushes).
+//! Connects the [pushes](crate::pushes) to the node: passes them events and timers, and sends what
+//! they return.
 
 use rand::{RngExt, SeedableRng};
 

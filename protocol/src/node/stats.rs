@@ -33,9 +33,10 @@ pub struct Counters {
     pub deltas_applied: u64,
     /// Deltas that were added to a state that is being fetched.
     pub deltas_staged: u64,
-    /// Requests to continue a fetch, because there was more or something was missing.
+    /// Pulls of long logs, and requests for gossip that an earlier message had no room for.
     pub pulls: u64,
-    /// Changes pushed, each to several peers.
+    /// Pushes, each counted once for all its peers, and the exchanges that replace them in a busy
+    /// cluster.
     pub pushes: u64,
     /// Pushes left to the rounds because the traffic budget was used up.
     pub pushes_withheld: u64,
@@ -76,9 +77,10 @@ pub struct Counters {
     pub deltas_with_gap: u64,
     /// Deltas whose state did not match the owner's signed head.
     pub deltas_mismatched: u64,
-    /// Deltas of a log without a credential.
+    /// Deltas that could not be verified: the signature or the credential is missing, or they do
+    /// not match the credential that is known here.
     pub deltas_unsigned: u64,
-    /// Deltas from a peer that has lied before.
+    /// Deltas from a peer that has lied, or has sent too many untrusted credentials.
     pub deltas_distrusted: u64,
     /// Deltas of a log that has taken too much CPU time, and has to wait.
     pub deltas_postponed: u64,
@@ -135,7 +137,7 @@ pub struct Footprint {
     pub most_bytes: usize,
     /// Bytes of log parts that arrived before their predecessors.
     pub early_bytes: usize,
-    /// Open requests.
+    /// Open requests, and ended ones whose late replies are still accepted.
     pub pending: usize,
     /// Messages and unfinished replies that have not been fetched yet.
     pub unsent: usize,

@@ -1,4 +1,5 @@
-//! Routes between messages and the [transfers](crate::transfers).
+//! Connects the [transfers](crate::transfers) to the node: passes them deltas and pulls, and sends
+//! what they return.
 
 use std::time::Duration;
 
@@ -102,7 +103,8 @@ impl Node {
         match collected {
             Collected::Advanced => {
                 counters.deltas_applied += 1;
-                // The peer may have added entries to a first copy that the owner has dropped.
+                // The owner pays for a valid update, but not for a first copy: the peer may have
+                // padded that with tombstones that the owner has dropped.
                 if !is_first_copy {
                     account = Account::Log { owner };
                 }

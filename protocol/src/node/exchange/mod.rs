@@ -30,8 +30,9 @@ pub(crate) use pending::{Pending, Purpose, RequestOptions};
 /// How often an unanswered request is repeated, if it is repeated at all.
 const MAX_ATTEMPTS: u8 = 3;
 
-/// At most this many peers continue their gossip with trains at the same time. More would send the
-/// same logs. With only one, a peer whose reply never ends would block all others.
+/// A *continuation* is a request for the gossip that an earlier message had no room for. At most
+/// this many peers get one at the same time. More would send the same logs. With only one, a peer
+/// whose reply never ends would block all others.
 const MAX_CONTINUING_PEERS: usize = 2;
 
 /// Updates a smoothed round-trip time. A new sample has the weight 1/8, as in TCP.
@@ -77,8 +78,8 @@ impl Exchanges {
         }
     }
 
-    /// How many bytes of deltas gossip accepts in reply. Few while a peer continues its gossip, so
-    /// that the same logs do not arrive twice.
+    /// How many bytes of deltas gossip accepts in reply. Few while a continuation is open, so that
+    /// the same logs do not arrive twice.
     pub(crate) fn gossip_window(&self) -> usize {
         let has_no_continuation = self.paces.is_empty()
             || !self.table.open().any(|(_, pending)| pending.is_continuation());
@@ -86,7 +87,8 @@ impl Exchanges {
             .min(self.settings.max_train)
     }
 
-    /// Whether a request to this target has no reply yet.
+    /// Whether a request to this target has no reply yet. Requests that are repeated on a timer do
+    /// not count.
     pub(crate) fn awaits(&self, target: &Target) -> bool {
         self.table.open().any(|(_, pending)| {
             pending.waits_without_timer()

@@ -13,7 +13,8 @@ use crate::wire::Version;
 /// Why an exchange was opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// Gossip in a round.
+    /// Ordinary gossip, which is not repeated: in a round, but also a probe, a request to a seed,
+    /// or the exchange that replaces a push.
     Round,
     /// Gossip while a member is about to be marked dead. Repeated if there is no reply.
     Urgent {

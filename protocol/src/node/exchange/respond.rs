@@ -189,8 +189,8 @@ impl Node {
         let Context { header, gossip, .. } = *context;
         let (sender, nonce) = (&*header.sender.node_id, header.echo);
         let Some(pending) = self.exchanges.get(nonce) else { return };
-        // A peer that rejects this node replies without a digest, which says nothing of what it
-        // has.
+        // A peer that rejects this node replies without a digest, and such a reply says nothing of
+        // what the peer has. Reading a digest takes the layout from the request.
         let has_digest = pending.layout.is_none();
         // The reply was cut short because the request had no token, or a closed window. The next
         // request lacks that limit, so it is worth sending even if this reply brought nothing.

@@ -42,7 +42,8 @@ pub(in crate::node) struct Outgoing<'a> {
 }
 
 impl<'a> Outgoing<'a> {
-    /// A push of these logs.
+    /// A message with these logs that wants no reply. Replies start from this too, and override
+    /// fields.
     pub(in crate::node) fn push(
         header: Header<'a>,
         version: Version,

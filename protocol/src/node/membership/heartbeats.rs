@@ -23,7 +23,7 @@ pub(crate) enum Recognition {
     Member,
     /// Not a member yet, but may become one.
     New,
-    /// Superseded by a later incarnation, or removed.
+    /// Superseded by a later incarnation, or removed. Also a sender with this node's own id.
     Superseded,
     /// Its generation is too far ahead of the wall clock.
     FromTheFuture,

@@ -19,15 +19,16 @@ use crate::time::Timestamp;
 use crate::tuning::{LEAST_PATIENCE, NOTIFIED_AT_ONCE};
 
 impl Node {
-    /// Handles the network's answer that nobody listens at `addr`, where a message for this node was
-    /// sent: an ICMP "port unreachable", or a refused connection. Do not call it for any other
-    /// failure. The answer may be forged, so the node checks it.
+    /// Handles the network's answer that nobody listens at `addr`, where a message for the member
+    /// `node_id` was sent: an ICMP "port unreachable", or a refused connection. Do not call it for
+    /// any other failure. The answer may be forged, so the node checks it.
     pub fn handle_refusal(&mut self, node_id: &str, addr: SocketAddr, now: Timestamp) {
         self.advance(now);
         self.record_hint(self.members.index(node_id), Hint::Refusal(addr));
     }
 
-    /// Handles a connection to this node that broke. That proves nothing, but the node asks at once.
+    /// Handles a broken connection to the member `node_id`. That proves nothing, but this node
+    /// checks the member at once.
     pub fn handle_connection_loss(&mut self, node_id: &str, now: Timestamp) {
         self.advance(now);
         self.record_hint(self.members.index(node_id), Hint::Doubt);
@@ -38,7 +39,8 @@ impl Node {
         let Some((node_id, member)) = index.and_then(|index| self.members.nth_mut(index)) else {
             return;
         };
-        // Where many members cannot be reached, a refusal of a stranger is no surprise (rule P7).
+        // Where many members cannot be reached, a refusal from one that was not recently heard
+        // directly is no surprise (rule P7).
         let may_answer =
             || !self.partners.is_restricted() || member.contact.reach.is_connected(self.now);
         if member.is_live()

@@ -47,7 +47,7 @@ struct Vote {
     voter: NodeId,
     addr: SocketAddr,
     at: Timestamp,
-    /// The host's address from which it reached the reporter, if routes are known.
+    /// The host's address from which it reached the voter, if routes are known.
     source: Option<HostAddr>,
 }
 
@@ -87,7 +87,8 @@ impl OwnAddresses {
         if ipv4 { &mut self.ipv4 } else { &mut self.ipv6 }
     }
 
-    /// The socket on the unspecified address of a family, if its address is left to peers.
+    /// The socket on the unspecified address of a family, whose advertised address peers vote on.
+    /// `None` if addresses are configured.
     fn wildcard(&self, ipv4: bool) -> Option<&SocketAddr> {
         let is_wildcard =
             |bound: &&SocketAddr| bound.ip().is_unspecified() && bound.is_ipv4() == ipv4;
@@ -122,7 +123,8 @@ impl OwnAddresses {
         }
     }
 
-    /// A vote for an address that the host has lost must not keep out those over other interfaces.
+    /// Marks as old the votes that came over an address that the host has lost. Otherwise they
+    /// would keep out the votes over other interfaces.
     pub(super) fn outdate_lost_sources(&mut self) {
         for vote in &mut self.votes {
             if vote.source.take_if(|source| !self.network.host_has(source.ip)).is_some() {
@@ -181,7 +183,8 @@ impl OwnAddresses {
         self.can_reach(addr) && !self.is_own(addr)
     }
 
-    /// The addresses among `addrs` to which this node can send.
+    /// The addresses among `addrs` to which this node can send. If the cluster's interfaces lead to
+    /// some, those behind other interfaces are left out (rule P17).
     pub(crate) fn usable(&self, addrs: &Arc<[SocketAddr]>) -> Arc<[SocketAddr]> {
         let leads_to = |addr: &SocketAddr| self.network.leads_to(*addr);
         let has_choice = addrs.len() > 1
@@ -244,7 +247,8 @@ impl OwnAddresses {
         self.update()
     }
 
-    /// True if the advertised addresses changed.
+    /// Drops the votes that no longer count, and derives the advertised addresses again. True if
+    /// they changed.
     pub(super) fn update(&mut self) -> bool {
         let mut index = 0;
         while let Some(vote) = self.votes.get(index) {

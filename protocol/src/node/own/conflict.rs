@@ -90,7 +90,7 @@ impl Node {
         }
     }
 
-    /// Takes a generation above this one.
+    /// Takes a generation above both `generation_id` and the present one.
     fn bump(&mut self, generation_id: u64) {
         self.take_generation(self.own.identity.generation_above(generation_id));
     }

@@ -51,7 +51,7 @@ pub(crate) enum Reaction {
     /// The report contains nothing new, or only a later heartbeat: from before a restart with the
     /// same incarnation, or a forged one. This node's heartbeat is at least that high now.
     Agrees,
-    /// This node must take a generation above this one.
+    /// This node must take a generation above the given one.
     Bump(u64),
     /// Another process uses this node's id.
     Yield,

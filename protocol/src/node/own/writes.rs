@@ -49,7 +49,8 @@ impl Node {
     }
 
     /// Sets several keys of this node, or none if one is rejected. If a key occurs twice, the last
-    /// entry counts. Returns the number of keys that changed.
+    /// entry counts. Returns the number of changes, in which a repeated or an expired key may count
+    /// more than once.
     pub fn set_many(
         &mut self,
         entries: &[(String, String)],
@@ -98,7 +99,7 @@ impl Node {
             self.write(now, |own, now| Ok(own.set_reserved(KEY_CERTIFICATE, &text, now)));
     }
 
-    /// The entry of one of this node's keys.
+    /// The entry of one of this node's keys; `None` if it is not set or has expired.
     pub fn get(&self, key: &str) -> Option<&VersionedValue> {
         self.own.log.state().get(key).filter(|entry| entry.is_readable())
     }

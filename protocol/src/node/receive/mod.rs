@@ -61,7 +61,8 @@ impl Context<'_> {
         matches!(self.kind, GossipKind::Pulled { .. })
     }
 
-    /// Whether the sender pulls long logs. A first request is always in the oldest wire version.
+    /// Whether the sender may be one that pulls long logs, which needs wire version 2. A first
+    /// request echoes no token and is in the oldest version, so its version does not rule that out.
     pub(super) fn pulls(&self) -> bool {
         self.version >= Version::V2 || self.header.echo == 0
     }
@@ -75,7 +76,8 @@ pub(super) enum GossipKind {
     Reply,
     /// A reply to a pull. The reply to a trial is only measured, not applied (rule T3).
     Pulled { is_trial: bool },
-    /// A message that is no reply and wants none. It contains what the recipient lacks.
+    /// A message that is no reply and wants none. It is either the last step of an exchange, with
+    /// what the recipient lacks, or an eager push or a list (rules N1 and N3).
     Push,
 }
 

@@ -19,9 +19,9 @@ impl Node {
         self.catch_up.has_joined()
     }
 
-    /// Whether a peer that is synced itself has had nothing that this node lacks, except states of
-    /// dead nodes that exceed its limits. Unlike [`Node::has_caught_up`], this never gives up on a
-    /// state. Once true, it stays true.
+    /// Whether this node has received all that a synced peer had, except states of dead nodes that
+    /// exceed this node's limits. Unlike [`Node::has_caught_up`], this never gives up on a state.
+    /// Once true, it stays true.
     ///
     /// A node that [is its only seed](Node::is_its_only_seed) has nobody to wait for.
     pub fn is_synced(&self) -> bool {

@@ -69,7 +69,8 @@ impl Node {
         self.own.addresses.forget_loops(self.config.gossip_interval, self.now);
         self.own.credentials.retry();
         self.out.counters.rounds += 1;
-        // A node must not be marked dead while its last writes are on their way.
+        // A leaving node raises its heartbeat until the leave ends, so that it is not marked dead
+        // while its last writes are on their way.
         if self.leave_outcome().is_none() {
             self.own.identity.beat(self.now);
         }

@@ -77,7 +77,8 @@ impl SeedSearch {
         self.unanswered_since.get(addr).is_some_and(|since| now.since(*since) >= SILENT_AFTER)
     }
 
-    /// Whether the node that replied at this address has never advertised it.
+    /// Whether the node that replied at this address has not advertised it since. Each reply resets
+    /// this to true, until the next round checks again.
     pub(crate) fn is_alias(&self, addr: &SocketAddr) -> bool {
         !self.advertised.contains(addr)
     }
