@@ -64,14 +64,15 @@ impl ActiveSet {
         self.discovery.is_some_and(|discovery| now < discovery.end)
     }
 
-    /// The current members, unless they have to be chosen again: a seat is due for rotation, or the
-    /// number of live peers has changed. Choosing takes much longer, because it compares all peers.
+    /// The peers that hold the seats, unless they have to be chosen again: a seat is due for
+    /// rotation, or the number of live peers has changed. Choosing takes much longer, because it
+    /// compares all peers.
     pub(crate) fn chosen(&self, live: usize, now: Timestamp) -> Option<&[NodeId]> {
         let is_current = self.rotated_at.is_some_and(|at| now.since(at) < SEAT_ROTATION);
         (is_current && self.live_count == live).then_some(&self.chosen)
     }
 
-    /// Chooses the members from those of the `live` peers that are within reach.
+    /// Gives `size` seats to `reachable` peers. `live` is the number of all live peers.
     pub(crate) fn choose<'a>(
         &mut self,
         reachable: Vec<&'a NodeId>,

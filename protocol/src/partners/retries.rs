@@ -3,7 +3,7 @@
 //! A dead member may only be cut off, so it is tried until it is removed. But each try may be a
 //! handshake that is repeated for seconds, and the longer a member is silent, the less a few more
 //! seconds matter. So it has a *pause* that grows with its silence. The live nodes together try it
-//! about once per pause, and one node makes at most one try per pause of its latest loss.
+//! about once per pause, and one node makes at most one try per shortest pause.
 
 use std::time::Duration;
 

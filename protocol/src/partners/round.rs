@@ -80,8 +80,8 @@ impl Partners {
         others.extend(self.retries.choose(&dead, self.census.live, self.interval, rng));
         let mut seeds = inputs.seeds;
         seeds.retain(|(_, is_live)| is_cut_off || !is_live);
-        // Seeds have no pause, because one that restarts knows nobody. Those that may be dead
-        // members count twice, in place of the tries that the pause saves.
+        // Seeds have no pause, because one that restarts knows nobody. A seed that may be a dead
+        // member counts twice, to make up for that member's pause (`retries.rs`).
         let weight = seeds.len() + seeds.len().min(dead.len());
         let chance = if is_cut_off { 1.0 } else { ratio(weight, self.census.live) };
         let is_chosen = rng.random_bool(chance.clamp(SEED_PROBABILITY, 1.0));
