@@ -23,8 +23,8 @@ use crate::wire::VersionRange;
 
 /// The latest incarnation of another node.
 ///
-/// Every message visits every member. The fields that this needs are stored inline, and the rest
-/// behind a pointer.
+/// Each round and each complete digest visits every member. The fields that they read are stored
+/// inline, and the rest behind a pointer.
 #[derive(Clone, Debug)]
 pub(crate) struct Member {
     pub(crate) incarnation: Incarnation,
@@ -202,7 +202,7 @@ pub(crate) struct Contact {
     pub(crate) candidates: Box<[SocketAddr]>,
     /// The zone of its link-local addresses, or 0 (rule P16).
     zone: u32,
-    /// The path of its last message.
+    /// The path of its last message from a proved address (rule P6).
     pub(crate) path: Option<Path>,
     /// When that message came. Reset when the node announces new addresses.
     path_at: Timestamp,
@@ -214,7 +214,7 @@ pub(crate) struct Contact {
     pub(crate) versions: Option<VersionRange>,
     /// It has no wire version in common with this node, and that has been reported.
     pub(crate) reported_versions: bool,
-    /// Smoothed time from request to reply, after the first one.
+    /// Smoothed time from request to reply; `None` before the first reply.
     pub(crate) round_trip: Option<Duration>,
     /// The time from request to reply of the latest exchange, not smoothed.
     pub(crate) last_round_trip: Option<Duration>,

@@ -88,7 +88,8 @@ impl Members {
         set
     }
 
-    /// The member at a place in a set, unless it is this node or has been removed.
+    /// The member at a place in a set, unless it is this node, or has been removed or has restarted
+    /// since the set was made.
     pub(crate) fn at(&self, set: &Arc<MemberSet>, place: usize) -> Option<&Member> {
         let index = self.index_at(set, place)?;
         self.nodes.get(index).map(|(_, member)| member)
