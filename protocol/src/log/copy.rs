@@ -15,8 +15,8 @@ use crate::time::Timestamp;
 
 /// A copy of one owner's log.
 ///
-/// Only two things change it: deltas whose result matches the owner's signed head, and the expiry
-/// of keys.
+/// Only two things change another node's copy: deltas whose result matches the owner's signed head,
+/// and the expiry of keys. `OwnLog` also keeps its entries in one, and writes to it directly.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogCopy {
     pub(super) entries: Box<Entries>,
@@ -44,9 +44,10 @@ pub(crate) enum Taken {
 /// Why a delta was dropped. The copy did not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DropReason {
-    /// The copy already has this state, or a later one.
+    /// The copy already has this state or a later one, or the fetch has no use for this part.
     Stale,
-    /// It does not start where the copy ends, and nothing is being fetched.
+    /// It needs entries that this node lacks: it is a push that does not complete the copy, or it
+    /// lists a kept entry that the copy does not have.
     Gap,
     /// All parts are there, but the state does not match the head. A peer or the owner has lied.
     Mismatch,
@@ -134,8 +135,8 @@ impl LogCopy {
         self.old_entries.set(self.old_entries.get().saturating_add(count));
     }
 
-    /// This state without its entries up to a version, to send the others later. `None` if these
-    /// are more than `most`.
+    /// This state without its entries up to a version, to send the others later. `None` if more
+    /// than `most` entries would remain.
     pub(crate) fn rest(&self, from: u64, most: usize) -> Option<LogCopy> {
         let entries = Box::new(self.entries.entries_above(from, most)?);
         Some(LogCopy {

@@ -120,7 +120,8 @@ impl LogDelta<'_> {
         (self.from, self.to) == (0, 0) && self.kept.is_empty() && self.entries.is_empty()
     }
 
-    /// Whether the delta is consistent in itself. Checked before anything else.
+    /// Whether the delta is consistent in itself. Checked before it is applied. An offer has an
+    /// empty range, so this is false for it.
     pub fn is_valid(&self) -> bool {
         self.from < self.to
             && self.to <= self.head.version

@@ -81,7 +81,7 @@ pub struct Progress {
     pub to: u64,
     /// Heads with a watermark up to here fit.
     pub max_watermark: u64,
-    /// Heads from this version on fit.
+    /// The version of the newest head among the parts that have arrived in order.
     pub head: u64,
     /// Versions `(from, to]`, with `from < to`, that arrived before their predecessors.
     pub early: Option<(u64, u64)>,

@@ -17,7 +17,8 @@ const CONTEXT: &[u8] = b"chitchat log head v1\0";
 /// some head describes (docs/algorithm.md, rule K1).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
-    /// Version of the log. Each write takes one, and each move of the watermark.
+    /// Version of the log. Each write takes one, and so does each move of the watermark and each
+    /// new credential.
     pub version: u64,
     /// The watermark: tombstones up to this version have been dropped.
     pub watermark: u64,

@@ -35,6 +35,7 @@ pub(crate) struct Entries {
     ttls_ms: SortedMap<u64, u64>,
     /// [Hashes](value_hash) of long values, by version.
     value_hashes: SortedMap<Root, u64>,
+    /// The sum of the entries' hashes, from which the root of a large state follows (rule O2).
     /// Exists while there are more than [`MAX_LISTED`] entries.
     sum: Option<Box<Sum>>,
     pub(in crate::log) bin: Bin,

@@ -22,8 +22,8 @@ const GROUP_LEN: usize = 256;
 pub(super) struct Tombstones {
     /// Keys by version, including those that wait to be swept.
     keys: SortedMap<Key, u64>,
-    /// Ascending by version, and never empty. A tombstone belongs to the last group that starts at
-    /// or before its version.
+    /// Ascending by version. No group is empty. A tombstone belongs to the last group that starts
+    /// at or before its version.
     groups: Vec<Arc<Group>>,
     /// The highest version of any tombstone that was ever added.
     newest: u64,
