@@ -13,7 +13,7 @@ const MAX_CHANGES_PER_DELTA: u64 = 3;
 /// How changes are passed on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
-    /// Pushes to several peers after this delay, and lists. Fast, but most copies arrive twice.
+    /// Pushes to several peers after this delay, and lists. Fast, but most pushes are redundant.
     Push(Duration),
     /// An exchange with one peer after this delay. It carries only what either side lacks.
     Exchange(Duration),

@@ -49,7 +49,7 @@ pub(crate) struct Inputs<'a> {
     pub(crate) link: LinkLimits,
     pub(crate) members: &'a Members,
     pub(crate) incarnation: Incarnation,
-    /// Another process uses this node's id.
+    /// This node does not announce itself: another process uses its id, or it has no credential.
     pub(crate) is_observer: bool,
     /// The node has room for another member.
     pub(crate) has_room: bool,
