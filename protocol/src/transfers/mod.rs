@@ -1,4 +1,4 @@
-//! Transfers: how a long log gets from a peer that has it to one that lacks it (rules T1 to T6).
+//! Transfers: how a long log gets from a peer that has it to one that lacks it (rules T1 to T7).
 //!
 //! Gossip carries short changes, and only offers long ones. The [`Reader`] pulls such a log from one
 //! [`Source`], and tells all other peers not to send it. Both take events and the time, and return

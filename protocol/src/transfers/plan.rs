@@ -54,7 +54,8 @@ pub(crate) struct LogToSend<'a> {
     pub(crate) heartbeat: u64,
     pub(crate) age: Option<std::time::Duration>,
     pub(crate) peer: PeerView,
-    /// Sent before others: this node's own log, and members that the peer does not know.
+    /// This node's own log, or that of a member that the peer does not know. Such logs get every
+    /// second place in a train, beginning with the first (rule P5).
     pub(crate) urgent: bool,
 }
 

@@ -68,9 +68,11 @@ pub(crate) struct Train<'a> {
 }
 
 impl<'a> Train<'a> {
-    /// Packs deltas by deficit round robin (Shreedhar and Varghese, 1996). Every owner gets a share
-    /// of each turn, so that one key of a quiet owner does not wait behind another's backlog. If an
-    /// owner's next entry fits into no message, the owner is skipped.
+    /// Packs the logs, beginning at the one that `rotation` selects. With `budget.offers`, short
+    /// logs go whole and long ones are only offered. Otherwise they share the messages by deficit
+    /// round robin (Shreedhar and Varghese, 1996): every owner gets a share of each turn, so that
+    /// one key of a quiet owner does not wait behind another's backlog. If an owner's next entry
+    /// fits into no message, the owner is skipped.
     pub(crate) fn pack(
         mut owners: Vec<LogToSend<'a>>,
         budget: TrainBudget,

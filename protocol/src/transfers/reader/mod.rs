@@ -207,7 +207,7 @@ impl Reader {
             let is_long_running = pulls
                 .open()
                 .is_some_and(|pull| now.since(pull.started) > STALL.of(settings.interval));
-            // Other sources wait for an open pull, so a stream must not keep its place for ever.
+            // Only `MAX_PULLS` pulls may be open, so a long stream makes way for waiting sources.
             let closes = owners.is_empty() || is_crowded && is_long_running;
             to_send.extend(pulls.renew(closes, now).map(|(peer, params)| Pull {
                 peer,

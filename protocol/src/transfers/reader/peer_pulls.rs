@@ -52,7 +52,8 @@ pub(crate) struct Expected {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PullParams {
     pub(crate) nonce: u64,
-    /// Its index is the number of parts that have arrived. Unless it is the last, credit follows.
+    /// Reused for flow control: `index` is the number of parts that have arrived, and `last` says
+    /// that no further credit follows.
     pub(crate) part: Part,
     pub(crate) window: usize,
 }
@@ -106,7 +107,7 @@ pub(super) struct PeerPulls {
     /// Outlasts a stream, so that the next one starts at its rate. `None` if the transport or the
     /// peer supports only trains.
     credit: Option<Credit>,
-    /// PeerPulls in a row that have brought nothing, or have stalled.
+    /// The number of pulls in a row that have brought nothing, or have stalled.
     pub(super) failures: u32,
     /// No pull is sent before this time.
     pub(super) ready_at: Timestamp,

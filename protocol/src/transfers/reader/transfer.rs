@@ -270,7 +270,8 @@ impl Transfer {
             self.turn.grown += bytes.saturating_sub(self.bytes.max(self.peak_bytes)) as u64;
         }
         (self.bytes, self.active_at) = (bytes, now);
-        // What arrives again after a restart is no progress: a liar can cause restarts for ever.
+        // What arrives again after the parts were dropped is no progress: a liar can cause that for
+        // ever.
         if bytes > self.peak_bytes {
             (self.peak_bytes, self.progressed_at, self.busy_since) = (bytes, now, None);
             self.has_grown = true;

@@ -44,7 +44,8 @@ pub(crate) struct Request {
     pub(crate) token: u64,
     /// The nonce of the pull.
     pub(crate) nonce: u64,
-    /// Its index is the number of parts that have arrived. Unless it is the last, credit follows.
+    /// Reused for flow control: `index` is the number of parts that the reader has, and `last` says
+    /// that no further credit follows.
     pub(crate) part: Part,
     /// Bytes of deltas that the reader accepts.
     pub(crate) wants: u64,

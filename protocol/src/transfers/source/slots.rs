@@ -194,7 +194,8 @@ pub(super) struct HandOuts {
 }
 
 impl HandOuts {
-    /// The other peer from which a reader with a copy of this version should get the rest.
+    /// The other peer from which a reader with a copy of this version should get the rest. The
+    /// reader only hears that this node is busy, and finds that peer by gossip.
     pub(super) fn referral(&self, reader: &str, version: u64, now: Timestamp) -> Option<&NodeId> {
         let next = self.recent.iter().find(|hand_out| hand_out.version > version)?;
         (version > 0 && now < next.until && *next.reader != *reader).then_some(&next.reader)
