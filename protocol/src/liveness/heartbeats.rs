@@ -89,8 +89,8 @@ impl Liveness {
         }
     }
 
-    /// Whether a member's latest heartbeat is recent enough to make it alive, and no last one
-    /// before its port was closed.
+    /// Whether a member's latest heartbeat is recent enough to make it alive. False while its port
+    /// counts as closed, because the last heartbeats of a crashed process are still spreading.
     pub(crate) fn is_recent(&self, member: &Member, now: Timestamp) -> bool {
         member.vitals.is_recent(now, &self.detector) && !is_refused(member)
     }

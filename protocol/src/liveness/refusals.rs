@@ -83,8 +83,8 @@ pub(crate) struct Asking {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Refused {
     at: Timestamp,
-    /// The member was lately heard at an address that now refuses. To any other node, the refusal
-    /// may come from a gateway that lets no stranger in.
+    /// This node has lately heard the member directly. A node that has not may only have met a
+    /// gateway that refuses strangers (rule R2).
     is_witness: bool,
     is_accused: bool,
 }
@@ -319,7 +319,8 @@ impl Refusals {
         std::mem::take(&mut self.has_unsent_change)
     }
 
-    /// Queues a peer for a request, if it has not been notified of a recent change. True if so.
+    /// Queues a peer for a request, if it has not been notified of a recent change. True if it was
+    /// queued.
     pub(crate) fn notify(&mut self, peer: &NodeId, now: Timestamp) -> bool {
         let is_due = now < self.notifies_until
             && self.notifications_left > 0

@@ -179,7 +179,7 @@ impl Vitals {
         self.last_heartbeat_at
     }
 
-    /// Replaces a heartbeat that was too high. The next one from this number on counts again.
+    /// Replaces a heartbeat that was too high. Any heartbeat above the new number counts again.
     pub(crate) fn lower(&mut self, heartbeat: u64) {
         self.heartbeat = heartbeat;
     }
