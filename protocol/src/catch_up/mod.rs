@@ -33,7 +33,7 @@ pub(crate) use pass::{RangeReply, StateAtPeer};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     Started,
-    /// A pass has ended, but states may be missing.
+    /// A pass has ended, but states may be missing. From here on, `Node::has_caught_up` is true.
     Joined,
     /// Only states that exceed this node's limits are missing.
     SyncedWithinLimits,

@@ -1,8 +1,8 @@
 //! A pass: one attempt to fetch everything that the peers have.
 //!
-//! Peers send or offer what this node lacks, and say whether they have more. Once they have no more
-//! for any range of node ids, the pass knows which logs to await. It awaits each for as long as its
-//! transfer makes progress.
+//! Peers send or offer what this node lacks, and say whether they have more. Once they have said
+//! for every range of node ids that they have no more, the pass knows which logs to await. It
+//! awaits each for as long as its transfer makes progress.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -36,7 +36,7 @@ pub(super) struct Pass {
     patience: Duration,
     /// When a peer last named another log, or completed the ranges.
     progressed_at: Timestamp,
-    /// When a peer last sent a log whose owner this node did not admit.
+    /// When a peer last sent or listed a log whose owner is not a member here in that incarnation.
     rejected_at: Timestamp,
     /// The start and end of the ranges that are done.
     ranges: BTreeMap<String, Option<String>>,
