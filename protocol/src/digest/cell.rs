@@ -48,7 +48,8 @@ pub(crate) fn cell_age(code: u8, interval: Duration) -> Range<Duration> {
 }
 
 /// Compares the `heartbeat` and `age` of a cell with the `known` heartbeat of the same member.
-/// `interval` is the reader's gossip interval.
+/// `interval` is the reader's gossip interval, stretched if the member or a relay is slower (rule
+/// D11).
 pub(crate) fn read(
     heartbeat: u8,
     age: &Range<Duration>,

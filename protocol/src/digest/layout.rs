@@ -20,7 +20,7 @@ use crate::digest::{FullHash, MemberHash, MemberSet, SetMember};
 pub(crate) struct Layout {
     set: Arc<MemberSet>,
     places: Places,
-    /// Position of the digest's sender, if it is in the set.
+    /// Position of the digest's sender, if the digest covers it.
     sender: Option<u32>,
     /// Whether both nodes have the same member set.
     pub(crate) same_set: bool,
@@ -73,7 +73,8 @@ impl Layout {
             let position = if filter.may_have(short) { positions.get(&short) } else { None };
             match position.and_then(|position| places.get_mut(*position)) {
                 Some(taken @ None) => *taken = Some(u32::try_from(place).unwrap_or(u32::MAX)),
-                // Two members match this hash, so it identifies neither.
+                // An earlier member has the same short hash, and keeps the position. This one
+                // counts as absent from the digest.
                 Some(_) => missing.push(place),
                 None if short == sender => {}
                 None => missing.push(place),
