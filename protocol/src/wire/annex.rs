@@ -31,7 +31,8 @@ pub(crate) enum Annex {
     Pull(Vec<Held>),
     /// The last delta of the reply has one entry, whose value is a piece of the real one.
     Piece(Piece),
-    /// The responder has the logs, but is serving other readers.
+    /// The responder has more, but sends none of it now: it serves other readers first, the pull
+    /// lacked a token, or the reader has closed the stream.
     Busy,
 }
 
@@ -52,7 +53,7 @@ impl Piece {
 /// it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Held {
-    /// The version of the owner's newest credential.
+    /// The version of the newest credential of the owner that the sender has; 0 if it has none.
     pub(crate) credential_version: u64,
     /// Versions `(from, to]` that have arrived before their predecessors, ascending.
     pub(crate) early: Vec<(u64, u64)>,

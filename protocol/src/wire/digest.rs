@@ -45,7 +45,7 @@ struct WireHeartbeat {
     age: u64,
 }
 
-/// See [`Progress`]. Versions ascend, and are written as differences.
+/// See [`Progress`]. Unlike in deltas, versions are written in full.
 #[derive(Serialize, Deserialize)]
 struct WireProgress {
     to: u64,
