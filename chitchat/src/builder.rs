@@ -169,8 +169,9 @@ impl ChitchatConfigBuilder {
         self
     }
 
-    /// The longest time between two heartbeats that the failure detector learns. Default: 10 s, or
-    /// 10 gossip intervals if that is longer; at least two gossip intervals.
+    /// The longest time between two heartbeats that the failure detector learns; longer ones count
+    /// as this. Default: 10 s, or 10 gossip intervals if that is longer; at least two gossip
+    /// intervals.
     pub fn max_interval(mut self, interval: Duration) -> Self {
         self.protocol.max_interval = Some(interval);
         self
@@ -253,8 +254,8 @@ impl ChitchatConfigBuilder {
         self
     }
 
-    /// Seed for the node's randomness, for repeatable tests. Default: from the operating system.
-    /// Never set it in production, because peers could predict the node's nonces.
+    /// The seed of the node's random number generator, for repeatable tests. Default: from the
+    /// operating system. Never set it in production, because peers could predict the node's nonces.
     pub fn random_seed(mut self, seed: u64) -> Self {
         self.random_seed = Some(seed);
         self

@@ -1,4 +1,4 @@
-//! The node's clock, and the wall clock at its start.
+//! The node's clock, and the host's wall clock.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

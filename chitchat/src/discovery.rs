@@ -14,12 +14,12 @@ use crate::handle::ChitchatHandle;
 use crate::readers::stream::{NoticeStream, OperatorNotice};
 use crate::seeds;
 
-/// A contact sends up to this many requests, one per [`REQUEST_INTERVAL`]. That takes ten seconds,
-/// which is enough for a handshake on a slow link.
+/// A call of `contact` sends up to this many requests, one per [`REQUEST_INTERVAL`]. That takes ten
+/// seconds, which is enough for a handshake on a slow link.
 const MAX_REQUESTS: u32 = 20;
 const REQUEST_INTERVAL: Duration = Duration::from_millis(500);
-/// A contact polls for its reply. Contacts are rare and short, and polling needs no bookkeeping in
-/// the driver.
+/// How many times `contact` checks for a reply after each request. Its calls are rare and short,
+/// and polling needs no bookkeeping in the driver.
 const POLLS_PER_REQUEST: u32 = 20;
 
 fn check_address(address: &str) -> Result<(), Error> {
@@ -110,7 +110,7 @@ impl ChitchatHandle {
     }
 }
 
-/// What the transport reports about the addresses of a contact.
+/// What the transport reports about the addresses that `contact` tries.
 struct Rejections {
     notices: NoticeStream,
     /// The addresses that may still reply: all but those where an untrusted node has answered.

@@ -289,7 +289,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Gets a credential for the claim. This may be slow if the key is in hardware.
+    /// Asks the notary for this node's credential, on a blocking thread: that may be slow if the
+    /// key is in hardware.
     fn issue(&self, claim: Vec<u8>, notary: Arc<dyn Notary>) {
         let shared = Arc::clone(&self.shared);
         tokio::task::spawn_blocking(move || {
@@ -343,10 +344,11 @@ fn health_of_dead(node: &Node, events: &[Event], now: Timestamp) -> Vec<Option<N
     events.iter().filter_map(health).collect()
 }
 
-/// Takes all messages that are ready, plus those of the next piece of a long reply.
+/// Takes all messages that are ready, plus one or two slices of a long reply.
 fn take_transmits(node: &mut Node, transmits: &mut Vec<Transmit>) {
     for _ in 0..2 {
-        // `has_transmit` is false for a piece that is not encoded yet. This call encodes it.
+        // This call encodes the next slice only if no message is ready, so it may take the second
+        // pass to get one.
         transmits.extend(node.poll_transmit());
         while node.has_transmit() {
             transmits.extend(node.poll_transmit());

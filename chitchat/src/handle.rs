@@ -377,7 +377,8 @@ impl ChitchatHandle {
     /// **Does not wake up when keys change**, unlike the method of this name in chitchat 0.13. If
     /// you select nodes by a key, such as `ready`, use [`watch`](Self::watch).
     ///
-    /// Wakes up when nodes join, leave, die, recover, are removed or change their addresses.
+    /// Wakes up when nodes join, leave, die, recover, are removed, or change their addresses or
+    /// certificates.
     #[must_use]
     pub fn live_nodes_watcher(&self) -> Watcher {
         Watcher::new(&self.shared().published, Scope::Members)
@@ -576,7 +577,7 @@ impl ChitchatHandle {
     pub async fn closed(&self) -> CloseReason {
         let mut closed = self.shared().closed.subscribe();
         let reason = closed.wait_for(Option::is_some).await.map(|reason| reason.clone());
-        // The sender lives as long as the handle, so waiting cannot fail.
+        // The channel's sender lives as long as the handle, so waiting cannot fail.
         reason.ok().flatten().unwrap_or(CloseReason::RuntimeStopped)
     }
 

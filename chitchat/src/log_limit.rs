@@ -1,5 +1,5 @@
-//! Rate-limits log lines. A lasting condition is logged once, and each kind of line only a few
-//! times a minute.
+//! Rate-limits log lines. A lasting condition, called a *state* here, is logged once, and each kind
+//! of line only a few times a minute.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;

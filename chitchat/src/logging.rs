@@ -28,7 +28,7 @@ pub(crate) struct Line {
     pub(crate) cause: Option<NodeId>,
     /// Maximum number of lines of this kind per minute.
     pub(crate) burst: usize,
-    /// The state that the line reports, if it does. While a state lasts, it is reported once.
+    /// The lasting condition that the line reports, if any. It is logged once while it lasts.
     pub(crate) state: Option<String>,
 }
 
@@ -37,8 +37,8 @@ impl Line {
         Line { kind, member: None, cause: None, burst, state: None }
     }
 
-    /// A line about a lasting state. Peers can cause any number of distinct states, so these lines
-    /// have a burst too.
+    /// A line about a lasting condition. Peers can cause any number of distinct conditions, so
+    /// these lines have a burst too.
     pub(crate) fn state(kind: &'static str, state: impl fmt::Debug) -> Line {
         Line { kind, member: None, cause: None, burst: 8, state: Some(format!("{state:?}")) }
     }
@@ -66,7 +66,8 @@ impl Line {
 }
 
 /// Writes events. `deaths` has the health of each node that was marked dead, in the order of the
-/// events. `allow` is that of the [`LogLimiter`](crate::log_limit::LogLimiter).
+/// events. `allow` decides whether a line is written, as the
+/// [`LogLimiter`](crate::log_limit::LogLimiter) does.
 ///
 /// Never call this with a lock held, because log subscribers are code of the application.
 pub(crate) fn write_events(

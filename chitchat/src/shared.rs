@@ -53,10 +53,10 @@ pub(crate) struct Progress {
     pub(crate) left: Option<LeaveOutcome>,
 }
 
-/// The work that is left after a publication, and must be done without the lock.
+/// The work that is left after a snapshot is published, and must be done without the lock.
 #[derive(Default)]
 pub(crate) struct Publication {
-    /// Changes to members, for the log.
+    /// Changes to members, for log lines.
     pub(crate) member_events: Vec<Event>,
     /// The previous snapshot. Dropping it may free everything that has changed since.
     pub(crate) before: Option<Arc<ClusterStateSnapshot>>,
@@ -81,10 +81,12 @@ pub(crate) struct Shared {
     next: Mutex<()>,
     /// Lets one large write be prepared at a time. Committing one would outdate the others' drafts.
     large_writes: Mutex<()>,
-    /// Locked by a large write that small ones keep overtaking, while it catches up with them.
+    /// Holds back new writes. A large write that small ones keep overtaking locks it, to catch up
+    /// with them. Each write of the application first waits until it is free.
     writes: RwLock<()>,
     pub(crate) published: Arc<Published>,
     pub(crate) clock: Clock,
+    /// Wakes the driver.
     pub(crate) wake: Notify,
     /// Wakes the resolver.
     pub(crate) seeds_changed: Notify,
@@ -172,6 +174,7 @@ impl Shared {
         &self,
         action: impl FnOnce(&mut Node, Timestamp) -> T,
     ) -> Result<T, CloseReason> {
+        // Wait for a large write that has precedence.
         drop(self.writes.read());
         self.with_core(|core, now| (action(&mut core.node, now), core.publish_own(self)))
     }
@@ -180,6 +183,7 @@ impl Shared {
     pub(crate) fn write_all(&self, writes: Writes<'_>) -> Result<u64, Error> {
         let (mut draft, mut attempts) = (Draft::new(writes), 0);
         let (mut turn, mut precedence) = (None, None);
+        // Wait for a large write that has precedence.
         drop(self.writes.read());
         loop {
             let committed = self.with_core(|core, now| {
@@ -197,7 +201,8 @@ impl Shared {
             }
             if turn.is_none() {
                 turn = Some(self.large_writes.lock());
-                // The draft has seen the log as it was before the wait.
+                // The draft's clone of the log is from before the wait. Try to commit again, which
+                // takes a new one.
                 continue;
             }
             draft.prepare()?;

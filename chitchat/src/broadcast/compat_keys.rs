@@ -27,8 +27,8 @@ pub(super) fn ended_run<'a>(
     lost.get(ID_KEY).filter(|run| !is_removed && successor != Some(run))
 }
 
-/// Encodes a key of that run as a broadcast. `None` if it does not expire, or is a broadcast
-/// already.
+/// Encodes a key of the lost state as a broadcast. `run` is the result of `ended_run`. `None` if it
+/// does not expire, or is a broadcast already.
 pub(super) fn as_broadcast(
     lost: &NodeState,
     run: &str,

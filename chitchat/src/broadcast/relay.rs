@@ -9,7 +9,8 @@
 //! become orphans again. So a broadcast that a running node has seen is always in one of its
 //! copies, or among its orphans.
 //!
-//! The relay runs in the driver's task, but outside the node's lock, and in slices.
+//! The *relay* is the future that does this on each node. It runs in the driver's task, but outside
+//! the node's lock, and in slices.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;

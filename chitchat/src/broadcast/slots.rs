@@ -55,7 +55,8 @@ impl Size {
     }
 }
 
-/// This node's keys `prefix0`, `prefix1` and so on. Each one in use has a caller-defined label.
+/// This node's keys that consist of `prefix` and a number, from 0 up. Each one in use has a
+/// caller-defined label.
 pub(super) struct Slots<Label> {
     prefix: &'static str,
     /// The length of the value and the label, by deadline and number.

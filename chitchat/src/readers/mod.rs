@@ -1,7 +1,8 @@
 //! How the application reads: the latest snapshot, and ways to wait for the next one.
 //!
-//! Watchers and subscriptions compare snapshots, so they never lag. Streams share a ring of
-//! events, and report what a slow reader has missed. No reader can delay the node.
+//! Watchers and subscriptions compare snapshots, so they never lag. `EventStream` and
+//! `NoticeStream` read from a ring each, and report what a slow reader has missed. No reader can
+//! delay the node.
 
 pub(crate) mod published;
 pub(crate) mod ring;

@@ -1,5 +1,6 @@
-//! A bounded broadcast channel for batches, with one writer and any number of readers. No reader
-//! blocks the writer or another reader.
+//! A bounded channel with one writer, in which every reader gets every item. The writer sends
+//! batches of items, such as the events of one publication. No reader blocks the writer or another
+//! reader.
 //!
 //! tokio's broadcast channel counts single items, so a publication with more items than its
 //! capacity is lost even to readers that are up to date. This channel always keeps the latest
@@ -50,7 +51,8 @@ struct Batch<T> {
     items: Arc<[T]>,
     /// How many items the batch counts as. One element of `items` may stand for many events.
     len: usize,
-    /// How many readers have not taken it yet. This never decreases from one batch to the next.
+    /// How many readers have not taken it yet. Readers take batches in order, so no later batch has
+    /// a lower number.
     awaited_by: usize,
 }
 

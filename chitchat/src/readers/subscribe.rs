@@ -67,7 +67,8 @@ pub struct PrefixSubscription {
 #[derive(Debug)]
 struct Position {
     published: Arc<Published>,
-    /// The snapshot that the changes so far lead to; `None` before the first read.
+    /// The snapshot that the changes so far lead to; `None` between `with_existing` and the first
+    /// read.
     seen: Option<Arc<ClusterStateSnapshot>>,
     /// The changes that lead to `seen`, and have not been read yet.
     changes: Changes,

@@ -55,10 +55,10 @@ pub struct ClusterBuilder {
 }
 
 impl ClusterBuilder {
-    /// A cluster of this many nodes, named `node-0`, `node-1` and so on. The seed determines
+    /// A cluster of this many nodes, named `node-0`, `node-1` and so on. `seed` determines
     /// everything random: when the nodes start, which peers they choose, and what the network does.
     ///
-    /// Each node has its own address. The first three nodes are the seeds.
+    /// Each node has its own address. The first three are the seed nodes, through which all join.
     ///
     /// # Panics
     ///
@@ -103,8 +103,9 @@ impl ClusterBuilder {
         self
     }
 
-    /// Sets latency, loss and other conditions. Default: a latency of 1 to 10 ms, without loss,
-    /// duplicates or reordering. [`Cluster::set_conditions`] changes them later.
+    /// Sets latency, loss and other conditions. Default: a latency of 1 to 10 ms, without loss or
+    /// duplicates. Messages can overtake each other within that range. [`Cluster::set_conditions`]
+    /// changes them later.
     pub fn conditions(mut self, conditions: Conditions) -> Self {
         self.conditions = conditions;
         self
@@ -211,7 +212,7 @@ impl ClusterBuilder {
     }
 }
 
-/// A healthy local network, which still reorders messages.
+/// A healthy local network, whose varying latency still reorders messages.
 fn default_conditions() -> Conditions {
     Conditions::default().with_latency(Duration::from_millis(1)..=Duration::from_millis(10))
 }

@@ -258,7 +258,7 @@ impl<A> Cluster<A> {
         host.absence = format!("{how} at {:.3} s", at.as_secs_f64());
     }
 
-    /// The seed.
+    /// The seed from which all randomness of this cluster is derived.
     #[must_use]
     pub fn seed(&self) -> u64 {
         self.setup.seed

@@ -1,4 +1,4 @@
-//! Runs a test with many seeds.
+//! Runs a test many times, each time with another seed for its randomness.
 
 use std::env::{self, VarError};
 use std::fmt;
