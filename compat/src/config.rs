@@ -49,7 +49,8 @@ pub struct FailureDetectorConfig {
     pub phi_threshold: f64,
     /// Used only by the old node of a bridge. Default: 1,000.
     pub sampling_window_size: usize,
-    /// The longest time between two heartbeats that the detector learns. Default: 10 s.
+    /// The longest time between two heartbeats that the detector learns; longer ones count as this.
+    /// Default: 10 s.
     pub max_interval: Duration,
     /// Used only by the old node of a bridge. Default: 5 s.
     pub initial_interval: Duration,

@@ -27,6 +27,7 @@ pub(crate) enum Status {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MemberInfo {
     pub(crate) status: Status,
+    /// How long the member may be silent before it is marked dead.
     pub(crate) timeout: Option<Duration>,
     /// False for the old cluster of a bridge.
     pub(crate) is_native: bool,

@@ -32,7 +32,7 @@ pub(crate) struct EarlierRuns {
     /// An upper bound on the size of `runs`. Exact after a sweep.
     bytes: usize,
     interval: Duration,
-    /// For how long a dead node is kept.
+    /// The longest time for which a key of an earlier run is kept: as long as a dead node.
     max_ttl: Duration,
     next_sweep: Instant,
 }
@@ -198,7 +198,8 @@ fn size(key: &str, entry: &VersionedValue) -> usize {
     key.len() + entry.value.len() + OVERHEAD_BYTES
 }
 
-/// Reads `ANNOUNCEMENT \n VERSION KEY_LEN \n KEY VALUE`.
+/// Reads `ANNOUNCEMENT \n VERSION KEY_LEN \n KEYVALUE`. Nothing separates key and value: the key is
+/// the first `KEY_LEN` bytes.
 fn parse(broadcast: &Broadcast) -> Option<(ChitchatId, &str, VersionedValue)> {
     let mut lines = broadcast.text.splitn(3, '\n');
     let id = ChitchatId::announced(&broadcast.sender.node_id, lines.next()?)?;

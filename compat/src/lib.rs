@@ -2,9 +2,10 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
-// A program for 0.13 reads and writes a `Chitchat` behind a lock. Here that is a view of the native
-// node, which a task keeps up to date. The task takes the same lock, so it sees all the writes that
-// the program made under one lock, and applies them as one batch.
+// A program for 0.13 reads and writes a `Chitchat` behind a lock. Here that is a *view* of the
+// *native* node, a node of `chitchat-gossip`. A task keeps the view up to date. It takes the same
+// lock, so it sees all the writes that the program made under one lock, and applies them as one
+// batch.
 //
 //   program ── set ──► Chitchat ── batch ──► native node ── own keys ──► node of 0.13 (bridge)
 //           ◄── get ──          ◄── copies ──────┴──────────────────────────┘

@@ -39,7 +39,8 @@ impl Writer {
         loop {
             on_write.notified().await;
             self.flush(&*view.lock().await);
-            // Update the view even if the node has rejected all writes: that undoes them there.
+            // Update the view even if the node has rejected all writes: the update removes rejected
+            // writes from the view.
             changed.notify_one();
         }
     }
