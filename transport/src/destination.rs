@@ -20,7 +20,7 @@ pub struct Destination {
 impl Destination {
     /// A known node with its advertised addresses.
     ///
-    /// A transport that verifies identities refuses to talk to any other node there.
+    /// A transport that verifies identities rejects any other node at these addresses.
     #[must_use]
     pub fn node(node_id: impl Into<Arc<str>>, addrs: impl IntoIterator<Item = SocketAddr>) -> Self {
         let mut unique: Vec<SocketAddr> = Vec::new();

@@ -141,7 +141,7 @@ impl EventSink {
     /// # Errors
     ///
     /// [`SendError::QueueFull`] if the network has no room ([`Class::WouldBlock`]),
-    /// [`SendError::NoUsableAddress`] if there is none.
+    /// [`SendError::NoUsableAddress`] if the destination has neither a reply path nor an address.
     pub fn send_to_any(
         &self,
         to: &Destination,

@@ -180,7 +180,8 @@ pub enum CredentialsReport {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum UnreachableReason {
-    /// Nobody listens there (ICMP port unreachable, TCP reset).
+    /// Nobody listens there (ICMP port unreachable, TCP reset). Despite the name, no peer has
+    /// rejected this node: that is `Report::RejectedByPeer`.
     Rejected,
     /// A router or the local network reports that the host is unreachable.
     HostUnreachable,

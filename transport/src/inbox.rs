@@ -35,7 +35,8 @@ impl Default for InboxLimits {
 ///
 /// The entries of each peer stay in order. Among peers, the next entry comes from the one on which
 /// the node has spent the least time. So a peer that sends too many or too expensive messages
-/// delays only itself.
+/// delays only itself. This needs an `InboxShare` for each peer: all entries that are pushed
+/// without one count as a single peer.
 #[must_use]
 pub fn inbox(limits: InboxLimits) -> (InboxSender, Inbox) {
     let (permits, queued) = mpsc::channel(limits.entries.max(1));

@@ -113,7 +113,8 @@ pub async fn reports_an_unreachable_peer<F: ConformanceFactory>(
 pub async fn reports_every_refusal<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
-    /// More than a limit of one in ten seconds lets through within the default patience.
+    /// A transport that limits refusals to one in ten seconds, like reports, cannot deliver this
+    /// many within the default patience.
     const EXPECTED: usize = 3;
 
     if !factory.reports_refusals() {

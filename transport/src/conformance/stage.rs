@@ -115,7 +115,7 @@ impl<'a, F: ConformanceFactory> Stage<'a, F> {
         }
     }
 
-    /// The next message of any kind; `None` after `wait`.
+    /// The next message, skipping reports; `None` if nothing arrives for `wait`.
     pub(super) async fn receive(
         &self,
         node: &mut Node<F>,

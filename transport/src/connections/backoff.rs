@@ -49,8 +49,8 @@ impl Default for Backoffs {
 }
 
 impl Backoffs {
-    /// Records a failed dial. `rejected` is true if one side rejected the other. If another node
-    /// answered, `absent` is the expected one, and only dials to that node are delayed.
+    /// Records a failed dial. `rejected` is true if one side rejected the other. With `absent`,
+    /// only dials to that node at `addr` are delayed; without it, all dials to `addr`.
     pub fn failed(
         &mut self,
         addr: SocketAddr,

@@ -46,6 +46,7 @@ pub(crate) struct Failover {
     received: Notify,
     /// Notified when the peer's port seems to be closed.
     refused: Notify,
+    /// Set only while `silent_since` calls `Protocol::look_after`, to ask for a ping.
     is_overdue: AtomicBool,
 }
 
@@ -65,7 +66,8 @@ struct State {
 }
 
 /// The addresses to try if a message on a connection to `remote` stays unanswered. Empty for a
-/// reply to an advertised address, because the peer watches its own request.
+/// reply to an advertised address, because the peer watches its own request. Also empty for bulk,
+/// and if the node is unknown.
 pub(crate) fn alternatives(
     to: &Destination,
     message: &Bytes,

@@ -1,4 +1,4 @@
-//! The state that a transport's sender, receiver and tasks share.
+//! The state that a transport's sender and tasks share.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};

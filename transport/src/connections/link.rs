@@ -158,7 +158,8 @@ impl<W: Wire> Link<W> {
         self.queue.is_empty() && self.wire.is_flushed()
     }
 
-    /// Notes that a message is being sent, and expects a reply.
+    /// Notes that a message is being sent, and starts the wait for an answer. An acknowledgement or
+    /// a pong counts as one too.
     pub fn note_sent(&self) {
         let now = Instant::now();
         *lock(&self.last_message) = now;
@@ -203,7 +204,8 @@ impl<W: Wire> Link<W> {
         self.failover.is_overdue() && self.unanswered.holds()
     }
 
-    /// Whether the peer is unreachable.
+    /// Whether the peer has not answered, or has not read, for so long that the connection should
+    /// be closed.
     #[must_use]
     pub fn is_lost(&self, now: Instant) -> bool {
         let exceeds =
@@ -236,7 +238,7 @@ impl<W: Wire> Link<W> {
         *lock(&self.planned_close)
     }
 
-    /// Whether it will be closed as soon as it is quiet.
+    /// Whether its close is planned: by one of the two ends when it is quiet, or at a deadline.
     #[must_use]
     pub fn is_ending(&self) -> bool {
         self.planned_close().is_some()

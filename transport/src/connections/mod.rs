@@ -19,9 +19,14 @@
 //! - Broken, idle and surplus connections are closed. With the feature `tls`, so are those whose
 //!   peer is no longer trusted, or has seen an outdated certificate of this node.
 //!
-//! QUIC and TCP are built on it, and so is the WebSocket transport that `docs/custom-transports.md`
-//! in the repository explains. Transports without connections need only [the rest of this
-//! crate](crate).
+//! A `Link` is one connection, and its `Wire` is the protocol's part of it. A *client* is the end
+//! that has dialled this node. A connection *drains* when it is about to be closed: it still sends
+//! what is queued, and replies to requests that arrived on it, but other messages use another
+//! connection.
+//!
+//! QUIC and TCP are built on this module, and so is the WebSocket transport that
+//! `docs/custom-transports.md` in the repository explains. Transports without connections need only
+//! [the rest of this crate](crate).
 
 mod accept;
 mod admission;

@@ -73,8 +73,9 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
         stream: Self::Stream,
     ) -> impl Future<Output = (End, Vec<Bytes>)> + Send + 'static;
 
-    /// Called twice a second with all connections that are not closing, before the janitor closes
-    /// those without a reply: the place to send pings. The default does nothing.
+    /// The place to send pings. Called about twice a second with all connections that are not
+    /// closing, before the janitor closes those without an answer. Also called when a connection is
+    /// overdue (`Link::is_overdue`). The default does nothing.
     fn look_after(hub: &Hub<Self>, links: &Links<Self::Wire>, now: Instant) {
         let _ = (hub, links, now);
     }

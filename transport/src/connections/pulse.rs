@@ -1,5 +1,6 @@
 //! Runs periodic checks when the process is awake anyway, because it is sending a message. Waking
-//! an idle process costs more CPU time than the checks do.
+//! an idle process costs more CPU time than the checks do. A send that triggers the checks is a
+//! *beat*, which has nothing to do with heartbeats.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;

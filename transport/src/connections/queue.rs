@@ -10,7 +10,8 @@ use tokio::sync::Notify;
 
 /// Bytes charged for each message on top of its length, so that empty ones fill the queue too.
 const ENTRY_OVERHEAD: usize = 64;
-/// Longer messages have their own lane, so that gossip overtakes them.
+/// Messages of more than this many bytes are *bulk*. They have their own lane, so that short
+/// messages, such as gossip, overtake them.
 pub const BULK_FROM: usize = 16 << 10;
 
 /// The total bytes in all queues of a transport.
@@ -68,8 +69,8 @@ struct Lanes {
     closed: bool,
 }
 
-/// Two lanes: messages of up to 16 KiB, which are sent first, and longer ones. Long ones may fill
-/// at most three quarters of the room, so that there is always some for gossip.
+/// Two lanes: messages of up to 16 KiB, which are sent first, and longer ones. Short ones have a
+/// quarter of the room and long ones the rest, so that there is always some for gossip.
 #[derive(Debug)]
 pub struct SendQueue {
     lanes: Mutex<Lanes>,
@@ -100,7 +101,7 @@ impl SendQueue {
         let bulk = message.len() > BULK_FROM;
         let limit = if bulk { self.limit / 4 * 3 } else { self.limit / 4 };
         let lane = if bulk { &mut lanes.bulk } else { &mut lanes.small };
-        // A single message always fits, however small the queue is.
+        // An empty lane takes a message of any length. Only the total limit can reject it.
         let has_room = lane.waiting.is_empty() || lane.bytes + cost <= limit;
         if !has_room || !self.total.reserve(cost) {
             return Err((SendError::QueueFull, message));

@@ -14,7 +14,7 @@ use crate::connections::protocol::Wire;
 /// key.
 const MAX_UNDER_OWN_ID: usize = 8;
 
-/// What to do with a surplus connection after a new one was established.
+/// What to do with a surplus connection after a new one was established. The number is its token.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Surplus {
     /// Do not send on it any more. The side that dialled it closes it when it is quiet.
@@ -45,13 +45,14 @@ impl<W> Entry<W> {
     }
 }
 
-/// One connection is used for each verified node id. A second one may be draining.
+/// One connection is used for each node id, verified or only claimed. A second one may be draining.
 #[derive(Debug)]
 pub(crate) struct Registry<W> {
     own_id: Arc<str>,
     links: HashMap<u64, Entry<W>>,
     /// Tokens in the order in which the connections were established.
     by_node: HashMap<Arc<str>, Vec<u64>>,
+    /// The token of the latest connection that this node has dialled at each address.
     by_addr: HashMap<SocketAddr, u64>,
 }
 

@@ -241,7 +241,8 @@ impl<W: Wire> Connections<W> {
         });
     }
 
-    /// Closes a connection once everything is sent. The next message dials a new one.
+    /// Closes a connection once everything is sent and it is quiet, or after about 5 s in any case.
+    /// The next message dials a new one.
     pub fn retire(&mut self, link: &Link<W>, now: Instant) {
         self.registry.retire(link.token);
         let deadline = now + RETIRE_TIMEOUT;

@@ -14,8 +14,8 @@ pub struct Conditions {
     pub loss: f64,
     /// Fraction of messages that arrive twice, each copy with its own latency. Default: 0.0.
     pub duplication: f64,
-    /// Fraction of messages that are delayed by a second latency and a millisecond, so that later
-    /// ones overtake them even if the latency is constant. Default: 0.0.
+    /// Fraction of messages that are delayed by an additional random latency plus 1 ms, so that
+    /// later ones overtake them even if the latency is constant. Default: 0.0.
     pub reordering: f64,
     /// Longer messages are lost without an error, as on a path that drops large packets. For a
     /// limit that the sender knows, see

@@ -57,7 +57,7 @@ pub(super) enum Next {
 
 #[derive(Debug)]
 pub(super) struct Endpoint {
-    /// The addresses that the node knows.
+    /// Its listen addresses with their actual ports. Unspecified ones stay unspecified.
     pub(super) bound: Vec<SocketAddr>,
     /// The addresses that its peers see, in the same order.
     pub(super) network: Vec<SocketAddr>,

@@ -46,9 +46,9 @@ impl MemoryTransport {
     /// gossips with a few partners in a large cluster.
     ///
     /// Messages to a peer arrive once and in order, and may have about 1 MiB. The first waits a
-    /// round trip for the handshake, and so does one that the network loses. A limited
-    /// [rate](super::Conditions::rate) delays messages instead of dropping them. A block in either
-    /// direction drops them in both, as a broken connection does.
+    /// round trip for the handshake. One that the network loses arrives a round trip late. A
+    /// limited [rate](super::Conditions::rate) delays messages instead of dropping them. A block in
+    /// either direction drops them in both, as a broken connection does.
     #[must_use]
     pub fn with_connections(self) -> Self {
         let queue = InboxLimits { bytes: 16 << 20, ..self.queue };
