@@ -1,4 +1,4 @@
-//! State shared by the sender, the receiver and the tasks of the sockets.
+//! State shared by the sender and the transport's tasks.
 
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -1,4 +1,4 @@
-//! The transport, its sender and its receiver.
+//! The transport and its sender. The receiver is a plain `Inbox`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -37,9 +37,9 @@ const RECEIVE_BUFFER_LEN: usize = 65_536;
 /// The result of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum BatchOutcome {
-    /// There is nothing left to do.
+    /// Nothing is left to read or to write, or errors have paused this direction.
     Drained,
-    /// The socket is not ready.
+    /// The socket has no room for the next datagram. Only for writes.
     Blocked,
     /// The batch was full, so more datagrams may be waiting.
     More,

@@ -26,7 +26,8 @@ pub(super) async fn search<F: Future<Output = Vec<usize>>>(
     let common_lens = COMMON_MTUS.map(|mtu| mtu - SmallMtu::headers(addr));
     let mut lengths = vec![longest];
     lengths.extend(common_lens.into_iter().filter(|len| *len < longest));
-    // Add three short probes, which together are longer than `longest`. See below.
+    // Repeat the smallest length three times. Its four probes together are longer than `longest`,
+    // which the check for a full queue below needs.
     lengths.extend([common_lens[COMMON_MTUS.len() - 1]; 3]);
     let mut echoed = Vec::new();
     for _ in 0..ROUNDS {

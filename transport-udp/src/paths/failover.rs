@@ -116,7 +116,8 @@ impl PathTable {
         probes
     }
 
-    /// Handles an echo from `addr`. Returns the unanswered messages, which are now resent there.
+    /// Handles an echo from `addr`. Returns the unanswered messages, which the caller has to send
+    /// again. They will then go to `addr`.
     pub(crate) fn echoed(&mut self, addr: SocketAddr, now: Instant) -> Vec<(Destination, Bytes)> {
         let Some(state) = self.addrs.get_mut(&addr) else { return Vec::new() };
         let Some(probed) = state.probed.take() else { return Vec::new() };

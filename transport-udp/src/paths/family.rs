@@ -22,7 +22,8 @@ struct Family {
     is_silent: bool,
 }
 
-/// Loopback is never blocked, because it works without a network.
+/// What this host has learned about IPv4 and IPv6. Loopback is never blocked, because it works
+/// without a network.
 #[derive(Debug, Default)]
 pub(super) struct Families {
     v4: Family,

@@ -79,6 +79,7 @@ enum PeerKey {
     Addrs(Arc<[SocketAddr]>),
 }
 
+/// The address in use for a peer that has several, and the messages that it has not answered.
 #[derive(Debug)]
 struct PeerState {
     current: SocketAddr,
