@@ -19,7 +19,8 @@ use crate::transport::Tcp;
 /// lasting error does not make the loop spin.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-/// After this many errors in a row, the socket is reopened.
+/// After this many errors in a row, the socket is reopened, unless the last one is of the host,
+/// such as a lack of file descriptors.
 const REOPEN_AFTER_ERRORS: u32 = 5;
 
 /// A socket that is listened on.

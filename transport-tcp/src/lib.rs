@@ -15,8 +15,9 @@
 //! - Gossip overtakes bulk: long messages are sent in frames of 16 KiB, and short ones go in
 //!   between. On Linux, `TCP_NOTSENT_LOWAT` limits what the kernel buffers ahead to 32 KiB;
 //!   elsewhere a small send buffer does.
-//! - A restarted peer or a broken path is noticed within three seconds of the first unanswered
-//!   message. Failed addresses are dialled again after a jittered backoff of up to a second.
+//! - A restarted peer or a broken path is noticed within about three seconds of the first
+//!   unanswered message. Failed addresses are dialled again after a jittered backoff of up to a
+//!   second.
 //! - A peer that is slow, stuck or flooding delays only itself.
 //! - Certificates, trust anchors and revocation lists can be replaced at run time. Peers that are
 //!   no longer trusted are disconnected at once.

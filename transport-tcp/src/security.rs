@@ -30,7 +30,7 @@ pub(crate) enum Security {
     Tls(NodeTls),
 }
 
-/// A connection after its handshake.
+/// A connection after its TLS handshake, if any, and before the prefaces.
 pub(crate) struct Secured {
     pub(crate) stream: Stream,
     #[cfg(feature = "tls")]

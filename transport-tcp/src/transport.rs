@@ -219,7 +219,7 @@ impl Protocol for Tcp {
     ) -> (End, Vec<Bytes>) {
         let (end, unsent) = drive(Arc::clone(&hub), Arc::clone(&link), stream, input).await;
         if matches!(end, End::Lost(_)) {
-            // The system closes the connections of a process that has crashed.
+            // The peer may have crashed: its system then closes the connection without a goodbye.
             hub.sink.connection_lost(Arc::clone(link.node_id()));
         }
         (end, unsent)
