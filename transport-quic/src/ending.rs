@@ -14,7 +14,7 @@ const CERTIFICATE_REQUIRED: u8 = 116;
 /// `dialled` if this node opened the connection.
 pub(crate) fn end_of(error: &ConnectionError, confirmed: bool, dialled: bool) -> End {
     match error {
-        // The code that closed it here has already reported the reason.
+        // The part of this transport that closed it has already reported the reason.
         ConnectionError::LocallyClosed => End::Orderly,
         ConnectionError::TimedOut if confirmed => End::Orderly,
         ConnectionError::TimedOut => End::Lost("timed out"),

@@ -1,5 +1,5 @@
-//! QUIC transport for chitchat (`chitchat-gossip`): mutual TLS over IPv4 and IPv6, and
-//! messages of any length.
+//! QUIC transport for chitchat (`chitchat-gossip`): mutual TLS over IPv4 and IPv6, and messages of
+//! up to 4 MiB.
 //!
 //! Both sides of every connection prove their identity with a certificate that names a node of the
 //! cluster ([`chitchat_tls`]). Others can neither read nor change the state. This cannot be turned
@@ -11,9 +11,11 @@
 //! - Two nodes share one connection, no matter which of them dialled it. It stays open while it is
 //!   used, and sends nothing while it is idle. At most
 //!   [`max_connections`](ConnectionConfig::max_connections) are open.
-//! - Short messages are QUIC datagrams (RFC 9221), and longer ones have a stream each. Bulk is
-//!   limited and has a lower priority, so that gossip never waits for it.
-//! - A restarted peer is noticed with its first packet, and a broken path within three seconds.
+//! - A message that fits into a packet is a QUIC datagram (RFC 9221), and longer ones have a stream
+//!   each. Bulk (messages above 16 KiB) is limited and has a lower priority, so that gossip never
+//!   waits for it.
+//! - A restarted peer is noticed with its first packet, and a broken path about three seconds after
+//!   the first unanswered message.
 //! - Certificates, trust anchors and revocation lists can be replaced at run time. Peers that are
 //!   no longer trusted are disconnected at once.
 //! - Handshakes are limited in total and per network, and so are each peer's messages, streams and

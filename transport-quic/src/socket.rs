@@ -25,8 +25,8 @@ use crate::train::{datagrams_per_buffer, receive};
 const ERRORS_IN_A_ROW: u32 = 32;
 /// Without the pause, a lasting error would make quinn's task spin.
 const PAUSE: Duration = Duration::from_millis(20);
-/// How often to try sending a datagram. An ICMP error about any peer fails the socket's next call,
-/// so an error concerns this datagram only if it persists.
+/// How many times to try sending a datagram. An ICMP error about any peer fails the socket's next
+/// call, so an error concerns this datagram only if it persists.
 const SEND_ATTEMPTS: u32 = 4;
 /// How many ICMP errors to handle before reading datagrams again.
 const ERRORS_AT_ONCE: usize = 64;
@@ -174,7 +174,7 @@ impl AsyncUdpSocket for SteadySocket {
             // which Linux reports only because we have enabled ICMP errors.
             Class::WouldBlock => Ok(()),
             Class::Local if cfg!(target_os = "linux") && failure.name == "ENOBUFS" => Ok(()),
-            // Mostly path MTU probes. QUIC handles their loss.
+            // QUIC handles these as lost packets.
             Class::TooLong | Class::Interrupted => Ok(()),
             _ => {
                 self.observer.send_failed(canonical(transmit.destination), failure);

@@ -29,7 +29,8 @@ const BULK_IN_FLIGHT: usize = 4 << 20;
 /// Maximum streams with bulk. A quarter of the streams stay free for short messages. The rest are
 /// enough for the 3 MiB that a node keeps in flight on a long link.
 const BULK_STREAMS: usize = MAX_STREAMS as usize / 4 * 3;
-/// The first priority of each kind. Later streams count down from it, so the two are far apart.
+/// The priority of the first stream with a short message (up to 16 KiB), and of the first with
+/// bulk. Later streams count down from there, so the two are far apart.
 const SHORT_PRIORITY: i32 = i32::MAX;
 const BULK_PRIORITY: i32 = -1;
 
@@ -141,7 +142,7 @@ impl Driver {
             Err(NoMessage::Malformed | NoMessage::TooSlow) => {
                 self.hub.sink.counters.dropped_malformed.add(1);
             }
-            // The peer has abandoned the message.
+            // The peer has abandoned the message, or the connection has ended.
             Err(NoMessage::Cut) => {}
         }
     }
