@@ -159,6 +159,13 @@ impl CatchUp {
         }
     }
 
+    /// A peer has replied with a log whose owner this node does not admit or trust.
+    pub(crate) fn record_rejection(&mut self, peer: &str, now: Timestamp) {
+        if self.counts_for_pass(peer, now) {
+            self.pass.record_rejection(now);
+        }
+    }
+
     /// A peer has sent all parts of its reply about a range of node ids.
     pub(crate) fn record_range(
         &mut self,

@@ -36,7 +36,7 @@ pub(super) struct Pass {
     patience: Duration,
     /// When a peer last named another log, or completed the ranges.
     progressed_at: Timestamp,
-    /// When a peer last sent or listed a log whose owner is not a member here in that incarnation.
+    /// When a reply last had a log that this node does not accept.
     rejected_at: Timestamp,
     /// The start and end of the ranges that are done.
     ranges: BTreeMap<String, Option<String>>,
@@ -92,6 +92,10 @@ impl Pass {
         self.progressed_at = now;
     }
 
+    pub(super) fn record_rejection(&mut self, now: Timestamp) {
+        self.rejected_at = now;
+    }
+
     pub(super) fn exclude_pause(&mut self, pause: Duration) {
         self.progressed_at = self.progressed_at + pause;
     }
@@ -105,7 +109,6 @@ impl Pass {
         let StateAtPeer { owner, incarnation, version } = state;
         let known = members.get_key_value(owner);
         let Some((owner, _)) = known.filter(|(_, member)| member.incarnation == incarnation) else {
-            self.rejected_at = now;
             return;
         };
         let (new, is_final) =

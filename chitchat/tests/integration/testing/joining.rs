@@ -274,7 +274,11 @@ fn nodes_that_are_cut_off_together_while_they_join_do_not_vouch_for_each_other()
         let newcomers = [cluster.add_node().await, cluster.add_node().await];
         cluster.run_for(Duration::from_millis(1_500)).await;
         cluster.partition(&newcomers, &[0, 1]);
-        cluster.run_for(Duration::from_secs(30)).await;
+        // So that replies name logs, also the reader's own.
+        for number in 0..300 {
+            cluster.node(newcomers[number % 2]).set("counter", number.to_string()).unwrap();
+            cluster.run_for(Duration::from_millis(100)).await;
+        }
         assert_eq!(cluster.live(newcomers[0]), newcomers);
         assert!(newcomers.iter().all(|node| !cluster.node(*node).is_synced()));
         cluster.heal();

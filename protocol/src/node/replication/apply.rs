@@ -73,7 +73,7 @@ impl Node {
         context: &Context<'_>,
     ) -> bool {
         let mut progress = false;
-        let mut verified = VerifiedHeads::new();
+        let (peer, mut verified) = (&context.header.sender.node_id, VerifiedHeads::new());
         for (index, delta) in deltas.iter().enumerate() {
             let piece = match context.annex {
                 Some(Annex::Piece(piece)) if index + 1 == deltas.len() => Some(*piece),
@@ -81,16 +81,18 @@ impl Node {
             };
             match self.apply(delta, piece, context, &mut verified) {
                 Ok(progressed) => progress |= progressed,
-                Err(rejected) => self.count_rejected(rejected, delta, context),
+                Err(rejected) => {
+                    let is_unwanted =
+                        matches!(rejected, Rejected::NotAdmitted | Rejected::Unproven(_));
+                    if is_unwanted && context.gossip.is_reply {
+                        self.catch_up.record_rejection(peer, self.now);
+                    }
+                    self.count_rejected(rejected, delta, context);
+                }
             }
             let (incarnation, version) = (delta.incarnation, delta.head.version);
             let state = StateAtPeer { owner: &delta.node_id, incarnation, version };
-            self.catch_up.record_state(
-                &context.header.sender.node_id,
-                state,
-                &self.members,
-                self.now,
-            );
+            self.catch_up.record_state(peer, state, &self.members, self.now);
         }
         progress
     }
