@@ -172,7 +172,8 @@ impl OwnLog {
                 *versions = versions_needed(value, after, now);
                 value = after;
             }
-            if old.is_some() || value.is_some() {
+            // A key that is set and deleted again leaves a tombstone.
+            if old.is_some() || same_key.iter().any(|at| versions.get(*at) > Some(&0)) {
                 growth.add(key, old, value.map_or(0, |(value, _)| value.len()));
             }
         }

@@ -277,6 +277,16 @@ fn replaced_prefix_holds_exactly_the_new_entries() {
 }
 
 #[test]
+fn the_tombstone_of_a_key_that_one_list_sets_and_deletes_counts_for_the_limits() {
+    let mut own = own_with(Limits { max_keys_per_node: 2, ..Limits::default() });
+    let set_and_delete =
+        |key: &str| [Some("1".to_owned()), None].map(|value| (key.to_owned(), value, None));
+    assert_eq!(own.write_all(Writes::List(&set_and_delete("a")), at(0)), Ok(2));
+    let full = own.write_all(Writes::List(&set_and_delete("b")), at(0));
+    assert_eq!(full, Err(WriteError::TooManyKeys { limit: 2 }));
+}
+
+#[test]
 fn replacing_a_prefix_is_all_or_nothing() {
     let limits = Limits { max_keys_per_node: 4, max_value_len: 10, ..Limits::default() };
     let mut own = own_with(limits);
