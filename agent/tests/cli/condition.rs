@@ -163,9 +163,13 @@ fn a_node_that_its_expired_certificate_cuts_off_is_not_ready_until_the_renewal()
         while !expires_within(agent, Duration::ZERO) {
             std::thread::sleep(Duration::from_millis(200));
         }
-        agent.until_alive(1);
-        let ready = agent.get("/ready");
-        assert!(ready.contains("error") && ready.contains("certificate has expired"), "{ready}");
+        // On a busy machine, the peer may look dead for a moment before its connection is closed.
+        let mut probes = (0..100).map(|_| {
+            agent.until_alive(1);
+            agent.get("/ready")
+        });
+        let ready = probes.find(|ready| ready.contains("error")).expect("it is not ready");
+        assert!(ready.contains("certificate has expired"), "{ready}");
     }
     agents.iter().for_each(|(name, agent)| renew(name, agent, long));
     for (_, agent) in &agents {
