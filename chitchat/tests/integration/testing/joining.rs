@@ -305,3 +305,20 @@ fn nodes_whose_cluster_dies_while_they_join_go_on_without_it_after_a_minute() {
         cluster.until_within(Duration::from_secs(90), "both are synced", are_synced).await;
     });
 }
+
+/// A round is over before the turn of its first peer, so that one must not be the dead seed.
+#[test]
+fn a_seed_that_dies_during_the_founding_does_not_keep_a_distant_node_from_asking_others() {
+    for_each_seed(4, async |seed| {
+        let latency = Duration::from_millis(250);
+        let mut cluster = ClusterBuilder::new(seed, 2)
+            .conditions(Conditions::default().with_latency(latency..=latency))
+            .start()
+            .await;
+        cluster.run_rounds(4).await;
+        cluster.crash(0);
+        cluster.until_live(1, &[1]).await;
+        cluster.add_node().await;
+        cluster.until("it is synced", |cluster| cluster.node(1).is_synced()).await;
+    });
+}

@@ -95,7 +95,10 @@ impl Node {
         let mode = self.liveness.take_mode(&mut rng);
         self.out.counters.rounds_in_doubt += u64::from(matches!(mode, Mode::Searching(_)));
         let (view, Machines { partners, seeds, catch_up, .. }) = self.split();
-        let catch_up_seed = catch_up.seed().filter(|seed| view.target(seed).is_some());
+        // On a long link, a round ends before a dead seed's turn does.
+        let is_live = |seed: &str| view.members.get(seed).is_some_and(Member::is_live);
+        let catch_up_seed =
+            catch_up.seed().filter(|seed| is_live(seed) && view.target(seed).is_some());
         let seeds = view.usable_seeds(seeds).map(|addr| (addr, seeds.is_live(&addr, view.members)));
         let plan = partners.plan(
             view,
