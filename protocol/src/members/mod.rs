@@ -369,7 +369,7 @@ impl Members {
     /// The node to remove when a new one needs its place (rule L8): first one scheduled for
     /// deletion, then one that has left, then a dead one. Among equals, the one with the oldest
     /// heartbeat.
-    pub(crate) fn eviction_candidate(&self) -> Option<NodeId> {
+    pub(crate) fn next_to_evict(&self) -> Option<NodeId> {
         let rank = |member: &Member| match member.status {
             NodeStatus::ScheduledForDeletion => Some(0),
             NodeStatus::Left => Some(1),

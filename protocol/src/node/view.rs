@@ -184,7 +184,7 @@ impl<'a> View<'a> {
     pub(super) fn may_join(self, node_id: &str) -> bool {
         self.has_room()
             || self.members.get(node_id).is_some()
-            || self.members.eviction_candidate().is_some()
+            || self.members.next_to_evict().is_some()
     }
 }
 

@@ -75,7 +75,7 @@ impl Node {
         if is_hearsay || !is_live {
             return false;
         }
-        let Some(evicted) = self.members.eviction_candidate() else {
+        let Some(evicted) = self.members.next_to_evict() else {
             return false;
         };
         tracing::debug!(node = ?evicted, "removed a member to make room for a new one");
