@@ -28,16 +28,19 @@ pub async fn delivers_both_ways<F: ConformanceFactory>(
     for node in [&one, &other] {
         let stats = node.sender.stats();
         if stats.messages_sent == 0 || stats.bytes_sent < 100 {
-            return Err(ConformanceFailure::new(
-                "what was sent is not counted: add to messages_sent and bytes_sent when a message \
-                 goes out",
-            ));
+            return Err(ConformanceFailure::new(format_args!(
+                "sent messages are not counted: stats() shows {} messages and {} bytes, expected \
+                 at least 1 and 100; add to messages_sent and bytes_sent for each message sent",
+                stats.messages_sent, stats.bytes_sent
+            )));
         }
         if stats.messages_received == 0 || stats.bytes_received < 100 {
-            return Err(ConformanceFailure::new(
-                "what was received is not counted: add to messages_received and bytes_received \
-                 when a message is queued for the node",
-            ));
+            return Err(ConformanceFailure::new(format_args!(
+                "received messages are not counted: stats() shows {} messages and {} bytes, \
+                 expected at least 1 and 100; add to messages_received and bytes_received for \
+                 each message queued for recv",
+                stats.messages_received, stats.bytes_received
+            )));
         }
     }
     Ok(Outcome::Passed)
@@ -53,13 +56,16 @@ pub async fn answers_by_the_reply_path<F: ConformanceFactory>(
 ) -> Result<Outcome, ConformanceFailure> {
     let mut stage = Stage::new(factory);
     let (mut initiator, mut responder) = (stage.open("node-1").await?, stage.open("node-2").await?);
-    // An address without a known node, like a seed's.
+    // Address the request like one to a seed: without a node id.
     let seed = Destination::addr(responder.addr()?);
     let request = stage.deliver(&initiator, &seed, &mut responder, pattern(64, 1)).await?;
     if request.from.remote() != canonical(request.from.remote()) {
-        return Err(ConformanceFailure::new(
-            "the sender's address is not canonical: make the reply path with ReplyPath::new",
-        ));
+        return Err(ConformanceFailure::new(format_args!(
+            "the reply path has the remote address {}, expected its canonical form {}: create the \
+             path with ReplyPath::new",
+            request.from.remote(),
+            canonical(request.from.remote())
+        )));
     }
     let reply_to = Destination::reply(request.from);
     stage.deliver(&responder, &reply_to, &mut initiator, pattern(64, 2)).await?;
@@ -78,7 +84,8 @@ pub async fn hands_out_what_is_ready_without_waiting<F: ConformanceFactory>(
     let (from, mut to) = (stage.open("node-1").await?, stage.open("node-2").await?);
     if let Some(Inbound::Message(_)) = to.receiver.try_recv() {
         return Err(ConformanceFailure::new(
-            "try_recv gave a message before one was sent: hand out what peers sent, and nothing else",
+            "try_recv returned a message before any was sent, expected none: return only messages \
+             that peers have sent",
         ));
     }
     let message = pattern(32, 1);
@@ -98,7 +105,8 @@ pub async fn hands_out_what_is_ready_without_waiting<F: ConformanceFactory>(
         }
     }
     Err(ConformanceFailure::new(
-        "try_recv never gave a message that was sent: it has to look into the same queue as recv",
+        "try_recv returned no message within the factory's patience(), expected the one that was \
+         sent repeatedly: read from the same queue as recv",
     ))
 }
 
@@ -119,8 +127,9 @@ pub async fn loses_nothing_when_recv_is_cancelled<F: ConformanceFactory>(
         loop {
             if Instant::now() >= stage.deadline {
                 return Err(ConformanceFailure::new(
-                    "messages disappear when recv is polled once and dropped: it takes a message \
-                     before it can hand it out; let nothing wait between the two",
+                    "a message never arrived while each recv future was polled once and dropped, \
+                     expected recv to be cancel-safe: do not await between taking a message from \
+                     the queue and returning it",
                 ));
             }
             if Instant::now() >= resend {
@@ -171,7 +180,8 @@ pub async fn works_on_ipv4_and_ipv6<F: ConformanceFactory>(
         (Some(_), None) => Ok(Outcome::Skipped("no IPv6 on this host; IPv4 works")),
         (None, Some(_)) => Ok(Outcome::Skipped("no IPv4 on this host; IPv6 works")),
         (None, None) => Err(ConformanceFailure::new(
-            "neither IPv4 nor IPv6 to run on: let listen_addr of the factory give an address",
+            "the factory's listen_addr() returned None for both IPv4 and IPv6, expected an \
+             address for at least one",
         )),
     }
 }

@@ -40,7 +40,7 @@ pub trait ConformanceFactory: Send + Sync {
         None
     }
 
-    /// The family for checks that need only one.
+    /// The address family for checks that use only one.
     fn family(&self) -> AddressFamily {
         AddressFamily::V4
     }
@@ -56,9 +56,10 @@ pub trait ConformanceFactory: Send + Sync {
         false
     }
 
-    /// An address where nobody listens, and something that reserves it while the check runs: for
-    /// UDP a socket that is connected elsewhere, for TCP one that is bound but does not listen. By
-    /// default, the suite opens and closes a transport, and hopes that nothing else takes the port.
+    /// An address where nothing listens, and a guard that reserves it while the check runs: for UDP
+    /// a socket that is connected elsewhere, for TCP one that is bound but does not listen. By
+    /// default, the suite opens and closes a transport and uses its address, which another process
+    /// could take.
     fn dead_addr(&self) -> Option<(SocketAddr, Box<dyn Any + Send>)> {
         None
     }
@@ -82,8 +83,8 @@ pub trait ConformanceFactory: Send + Sync {
         async { false }
     }
 
-    /// How long the suite waits for something that should take milliseconds. Only failures take
-    /// this long, so be generous.
+    /// The timeout for operations that should take milliseconds. Only a failing check waits this
+    /// long, so be generous.
     fn patience(&self) -> Duration {
         Duration::from_secs(20)
     }

@@ -11,7 +11,7 @@ use crate::error::SendError;
 
 const BINDS_NO_PORT: Outcome = Outcome::Skipped("this transport binds no port itself");
 
-/// After `close`, `recv` ends and `send` fails. Closing again does no harm.
+/// After `close`, `recv` ends and `send` fails. A second `close` returns too.
 ///
 /// # Errors
 ///
@@ -24,20 +24,22 @@ pub async fn ends_when_closed<F: ConformanceFactory>(
     stage.exchange(&mut one, &mut other).await?;
     if timeout(factory.patience(), one.sender.close()).await.is_err() {
         return Err(ConformanceFailure::new(
-            "close takes forever: send what is queued for a bounded time only",
+            "close did not return within the factory's patience(): limit the time that it spends \
+             on sending queued messages",
         ));
     }
     let rejected = one.sender.send(&other.destination(), pattern(1, 0));
     if rejected != Err(SendError::Closed) {
         return Err(ConformanceFailure::new(format_args!(
-            "sending after close gave {rejected:?}, expected Closed: reject from the moment \
-             that close returns"
+            "send returned {rejected:?} after close, expected Closed: reject every message once \
+             close has returned"
         )));
     }
     expect_end::<F>(factory, &mut one.receiver).await?;
     if timeout(factory.patience(), one.sender.close()).await.is_err() {
         return Err(ConformanceFailure::new(
-            "closing twice takes forever: the second time there is nothing to wait for",
+            "a second close did not return within the factory's patience(), expected it to return \
+             at once, because the transport is already closed",
         ));
     }
     Ok(Outcome::Passed)
@@ -58,7 +60,8 @@ pub async fn ends_when_the_sender_is_dropped<F: ConformanceFactory>(
     Ok(Outcome::Passed)
 }
 
-/// When `close` returns, the port can be bound again at once, even while both halves still exist.
+/// When `close` returns, the port can be bound again at once, even if the sender and the receiver
+/// still exist.
 ///
 /// # Errors
 ///
@@ -66,7 +69,7 @@ pub async fn ends_when_the_sender_is_dropped<F: ConformanceFactory>(
 pub async fn releases_its_port_when_closed<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
-    // Another process may take the port in between, but hardly three times in a row.
+    // Another process may take the port in between, so try up to three times.
     let mut attempts = 0;
     loop {
         let mut stage = Stage::new(factory);
@@ -89,7 +92,7 @@ pub async fn releases_its_port_when_closed<F: ConformanceFactory>(
     }
 }
 
-/// When both halves are dropped, the port becomes free soon.
+/// When sender and receiver are dropped, the port soon becomes free.
 ///
 /// # Errors
 ///
@@ -106,7 +109,7 @@ pub async fn releases_its_port_when_dropped<F: ConformanceFactory>(
     let addr = one.addr()?;
     drop(one);
     loop {
-        // The task that owns the socket must run once to notice that its owners are gone.
+        // Retry: the task that owns the socket must run before it notices the drop.
         match stage.open_at("node-1", addr).await {
             Ok(mut again) => {
                 stage.exchange(&mut again, &mut other).await?;
@@ -126,7 +129,7 @@ pub async fn releases_its_port_when_dropped<F: ConformanceFactory>(
 pub async fn opens_all_addresses_or_none<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
-    // Another process may take the port in between, but hardly three times in a row.
+    // Another process may take the port in between, so try up to three times.
     let mut attempts = 0;
     loop {
         let mut stage = Stage::new(factory);
@@ -140,8 +143,8 @@ pub async fn opens_all_addresses_or_none<F: ConformanceFactory>(
         let options = OpenOptions::new("conformance", "node-2", vec![addr, taken]);
         if factory.transport("node-2").open(options).await.is_ok() {
             return Err(ConformanceFailure::new(format_args!(
-                "opened at {addr} and {taken}, though somebody listens at {taken} already: answer \
-                 OpenError::Bind"
+                "open succeeded for {addr} and {taken}, although {taken} is in use; expected \
+                 OpenError::Bind: fail if any address cannot be bound"
             )));
         }
         attempts += 1;
@@ -152,8 +155,9 @@ pub async fn opens_all_addresses_or_none<F: ConformanceFactory>(
             }
             Err(failure) if attempts == 3 => {
                 return Err(ConformanceFailure::new(format_args!(
-                    "{addr} stays taken after opening it together with a taken address: close what \
-                     was bound before the failure ({failure})"
+                    "{addr} is still in use after an open that failed on another address, \
+                     expected it to be free: when open fails, release the addresses already bound \
+                     ({failure})"
                 )));
             }
             Err(_) => {}
@@ -168,8 +172,8 @@ async fn expect_end<F: ConformanceFactory>(
     let drained = timeout(factory.patience(), async { while receiver.recv().await.is_some() {} });
     drained.await.map_err(|_| {
         ConformanceFailure::new(
-            "recv does not end when it is closed: drop all ends that write to its queue, tasks \
-             included, on close and when the sending half is dropped",
+            "recv did not return None after close or after the sender was dropped: in both cases, \
+             drop every writer of the receive queue, including those that tasks hold",
         )
     })
 }

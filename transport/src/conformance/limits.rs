@@ -46,16 +46,16 @@ pub async fn keeps_message_boundaries<F: ConformanceFactory>(
     match missing[..] {
         [] => Ok(Outcome::Passed),
         [ref first, ..] => Err(ConformanceFailure::new(format_args!(
-            "{} messages never arrived, the first of {} bytes: every length from 0 to \
-             max_message_len() is a message",
+            "{} messages never arrived, the first of {} bytes; expected delivery of every length \
+             from 0 to max_message_len()",
             missing.len(),
             first.len()
         ))),
     }
 }
 
-/// A message one byte longer than the maximum is rejected with [`SendError::TooLarge`], which has
-/// the limit, and counted.
+/// A message one byte longer than the maximum is rejected with [`SendError::TooLarge`], which
+/// states the length and the limit. The rejection is counted.
 ///
 /// # Errors
 ///
@@ -70,14 +70,16 @@ pub async fn rejects_a_message_that_is_too_large<F: ConformanceFactory>(
     let rejected = from.sender.send(&to.destination(), pattern(len, 0));
     if rejected != Err(SendError::TooLarge { len, limit }) {
         return Err(ConformanceFailure::new(format_args!(
-            "sending {len} bytes with a limit of {limit} gave {rejected:?}, expected TooLarge with \
-             both numbers: compare with max_message_len() before anything else"
+            "send returned {rejected:?} for {len} bytes, expected TooLarge with len {len} and \
+             limit {limit}: compare with max_message_len() before any other check"
         )));
     }
-    if from.sender.stats().rejected_too_large != 1 {
-        return Err(ConformanceFailure::new(
-            "the rejection is not counted: give every error of send to TransportCounters::rejected",
-        ));
+    let counted = from.sender.stats().rejected_too_large;
+    if counted != 1 {
+        return Err(ConformanceFailure::new(format_args!(
+            "rejected_too_large is {counted} after one oversized message, expected 1: pass every \
+             error of send to TransportCounters::rejected"
+        )));
     }
     stage.exchange(&mut from, &mut to).await?;
     Ok(Outcome::Passed)
@@ -99,7 +101,7 @@ pub async fn delivers_a_message_of_maximum_length<F: ConformanceFactory>(
     Ok(Outcome::Passed)
 }
 
-/// If nobody reads a flood of messages, the excess is dropped and counted, and memory is bounded.
+/// If a flood of messages goes unread, the excess is dropped and counted, and memory is bounded.
 /// Afterwards, messages arrive again.
 ///
 /// # Errors
@@ -123,7 +125,8 @@ pub async fn bounds_its_queues<F: ConformanceFactory>(
             Ok(()) | Err(SendError::QueueFull) => {}
             Err(error) => {
                 return Err(ConformanceFailure::new(format_args!(
-                    "flooding gave: {error}; the only answer to a full queue is QueueFull"
+                    "send failed during a flood: {error}; expected Ok, or QueueFull if there is \
+                     no room"
                 )));
             }
         }
@@ -141,17 +144,18 @@ pub async fn bounds_its_queues<F: ConformanceFactory>(
     }
     if held > bound || drained > bound {
         return Err(ConformanceFailure::new(format_args!(
-            "a flood made the transport hold {} bytes, more than its bound of {bound}: \
-             bound its queues in bytes (see `inbox`), or tell the factory what they hold in \
-             queue_bound()",
+            "the transport held {} bytes during a flood, expected at most the factory's \
+             queue_bound() of {bound}: limit the queues in bytes (see `inbox`), or raise \
+             queue_bound() to their real capacity",
             held.max(drained)
         )));
     }
     let lost = from.sender.stats().lost_to_full_queues() + to.sender.stats().lost_to_full_queues();
     if lost == 0 {
         return Err(ConformanceFailure::new(
-            "a flood of three times the bound was neither rejected nor counted as dropped: \
-             answer QueueFull, or count dropped_receive_queue_full",
+            "stats() shows no message lost to a full queue after a flood of three times \
+             queue_bound(), expected some: count the excess in rejected_queue_full or \
+             dropped_receive_queue_full",
         ));
     }
     // The flood has used up part of the deadline, so start a new one.
@@ -164,8 +168,8 @@ fn lens<F: ConformanceFactory>(node: &Node<F>) -> Result<(usize, usize), Conform
     let (preferred, max) = (node.sender.preferred_message_len(), node.sender.max_message_len());
     if preferred == 0 || preferred > max {
         return Err(ConformanceFailure::new(format_args!(
-            "the preferred message length is {preferred}, expected 1 to the maximum of \
-             {max}: the node packs its messages up to it"
+            "preferred_message_len() is {preferred}, expected 1 to the max_message_len() of \
+             {max}: the node fills its messages up to the preferred length"
         )));
     }
     Ok((preferred, max))

@@ -23,7 +23,7 @@
 //! ```
 //!
 //! The checks tolerate loss, duplicates and reordering, and assert nothing about durations:
-//! [`ConformanceFactory::patience`] only ends what would hang. Checks that do not apply are
+//! [`ConformanceFactory::patience`] is only a timeout against hangs. Checks that do not apply are
 //! skipped, and print the reason to standard error.
 
 mod delivery;

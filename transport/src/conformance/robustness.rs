@@ -35,7 +35,7 @@ pub async fn is_not_blocked_by_a_dead_peer<F: ConformanceFactory>(
     Ok(Outcome::Passed)
 }
 
-/// Bytes in another format do not disturb the transport.
+/// The transport still delivers messages after it has received malformed bytes.
 ///
 /// # Errors
 ///
@@ -68,7 +68,8 @@ pub async fn survives_garbage<F: ConformanceFactory>(
 }
 
 /// Sending to an address where nobody listens causes a [`Report::Unreachable`] with that address
-/// and the intended node, if the transport [can](ConformanceFactory::reports_unreachable).
+/// and the intended node, if the transport
+/// [reports unreachable peers](ConformanceFactory::reports_unreachable).
 ///
 /// # Errors
 ///
@@ -91,21 +92,22 @@ pub async fn reports_an_unreachable_peer<F: ConformanceFactory>(
         };
         if addr != dead || node_id.as_deref().is_some_and(|id| id != "node-2") {
             return Err(ConformanceFailure::new(format_args!(
-                "{addr} ({node_id:?}) was reported unreachable, but it was {dead} of \
-                 node-2: report the address that failed, and the node id of the destination"
+                "Report::Unreachable names {addr} ({node_id:?}), expected {dead} (node-2): report \
+                 the address that failed, and the node id of the destination"
             )));
         }
         return Ok(Outcome::Passed);
     }
     Err(ConformanceFailure::new(
-        "nobody listens at the address, and no report came: push Report::Unreachable when the \
-         network says so, or let reports_unreachable() of the factory be false",
+        "no report arrived after sends to an address where nothing listens, expected \
+         Report::Unreachable: emit it when a send or dial fails, or return false from the \
+         factory's reports_unreachable()",
     ))
 }
 
-/// Sending to an address where nobody listens causes an [`Inbound::Refused`] with that address and
-/// the intended node, again and again, if the transport [can](ConformanceFactory::reports_refusals).
-/// A live peer and a silent address cause none.
+/// Repeated sends to a closed port cause repeated [`Inbound::Refused`] with that address and the
+/// intended node, if the transport [reports refusals](ConformanceFactory::reports_refusals). A live
+/// peer and a silent address cause none.
 ///
 /// # Errors
 ///
@@ -113,8 +115,8 @@ pub async fn reports_an_unreachable_peer<F: ConformanceFactory>(
 pub async fn reports_every_refusal<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
-    /// A transport that limits refusals to one in ten seconds, like reports, cannot deliver this
-    /// many within the default patience.
+    /// Enough to expose a rate limit: at one refusal in ten seconds, as for reports, the third
+    /// would arrive after the default patience has run out.
     const EXPECTED: usize = 3;
 
     if !factory.reports_refusals() {
@@ -136,8 +138,8 @@ pub async fn reports_every_refusal<F: ConformanceFactory>(
             };
             if (&*node_id, addr) != ("node-3", dead) {
                 return Err(ConformanceFailure::new(format_args!(
-                    "{addr} ({node_id}) was reported to refuse, but only {dead} of node-3 does: \
-                     report the address at which nobody listens, and the node id of the destination"
+                    "Inbound::Refused names {addr} ({node_id}), expected only {dead} (node-3): \
+                     report the address whose port is closed, and the node id of the destination"
                 )));
             }
             refusals += 1;
@@ -147,8 +149,8 @@ pub async fn reports_every_refusal<F: ConformanceFactory>(
         }
     }
     Err(ConformanceFailure::new(format_args!(
-        "nobody listens at the address, and {refusals} of {EXPECTED} refusals came: push \
-         Inbound::Refused whenever the network says so, or let reports_refusals() of the factory \
-         be false"
+        "only {refusals} of {EXPECTED} expected refusals arrived after repeated sends to the \
+         closed port {dead}: emit Inbound::Refused for every refusal, without a rate limit, or \
+         return false from the factory's reports_refusals()"
     )))
 }

@@ -1,4 +1,4 @@
-//! Shared by the checks: opens nodes, and delivers messages.
+//! Helpers that the checks share, to open nodes and deliver messages.
 
 use std::any::Any;
 use std::net::SocketAddr;
@@ -40,15 +40,15 @@ impl<F: ConformanceFactory> Node<F> {
         match addrs[..] {
             [addr] if addr.port() != 0 => Ok(addr),
             _ => Err(ConformanceFailure::new(format_args!(
-                "local_addrs() is {addrs:?}, expected the one bound address with its \
-                 real port: ask the socket after binding it"
+                "local_addrs() returned {addrs:?}, expected exactly one address, with a port \
+                 other than 0: return the socket's local address after binding it"
             ))),
         }
     }
 }
 
-/// One run of one check. It remembers everything that was sent, so that any other message is a
-/// fault.
+/// The state of one run of a check. It records every message that was sent, so that receiving any
+/// other message fails the check.
 pub(super) struct Stage<'a, F> {
     pub(super) factory: &'a F,
     sent: Vec<Bytes>,
@@ -66,7 +66,8 @@ impl<'a, F: ConformanceFactory> Stage<'a, F> {
         let family = self.factory.family();
         self.factory.listen_addr(family).ok_or_else(|| {
             ConformanceFailure::new(format_args!(
-                "no {family} address to run the suite on: let listen_addr of the factory give one"
+                "the factory's listen_addr() returned None for {family}, expected an address to \
+                 run the suite on: return one, or choose another family()"
             ))
         })
     }
@@ -87,14 +88,14 @@ impl<'a, F: ConformanceFactory> Stage<'a, F> {
             OpenOptions::new("conformance", Arc::clone(&id), vec![server.unwrap_or(addr)]);
         let (sender, receiver) = transport.open(options).await.map_err(|error| {
             ConformanceFailure::new(format_args!(
-                "cannot open: {error}; a port that was closed or dropped before has to be free \
-                     again"
+                "cannot open {id} at {addr}: {error}; expected open to succeed: if an earlier \
+                 transport used this port, check that closing or dropping it releases the port"
             ))
         })?;
         Ok(Node { id, sender: Arc::new(sender), receiver, owns_port: server.is_none() })
     }
 
-    /// An address where nobody listens. It stays reserved for as long as you keep the second value.
+    /// An address where nothing listens, and the factory's guard that reserves it, if it has one.
     pub(super) async fn dead_addr(
         &self,
         id: &str,
@@ -141,8 +142,8 @@ impl<'a, F: ConformanceFactory> Stage<'a, F> {
             return Ok(());
         }
         Err(ConformanceFailure::new(format_args!(
-            "a message of {} bytes arrived that nobody sent like this: boundaries or contents \
-             are not kept; one send is one message at the other end, byte by byte",
+            "received a message of {} bytes that matches none that was sent: preserve message \
+             boundaries and contents, so that each send arrives as one identical message",
             message.bytes.len()
         )))
     }
@@ -166,16 +167,17 @@ impl<'a, F: ConformanceFactory> Stage<'a, F> {
             }
         }
         Err(ConformanceFailure::new(format_args!(
-            "a message of {} bytes from {} to {} did not arrive, though it was sent again and \
-             again; nothing that happens to others may stop it",
+            "a message of {} bytes from {} to {} did not arrive within the factory's patience(), \
+             despite repeated sends; expected delivery between open transports, even after \
+             garbage or a dead peer",
             message.len(),
             from.id,
             receiver.id
         )))
     }
 
-    /// Sends from another thread, so that a blocking `send` is a failure and not a hang. A full
-    /// queue is fine.
+    /// Sends from another thread, so that a blocking `send` fails the check instead of hanging it.
+    /// `QueueFull` counts as success.
     pub(super) async fn send_off_thread(
         &self,
         from: &Node<F>,
@@ -188,23 +190,25 @@ impl<'a, F: ConformanceFactory> Stage<'a, F> {
         std::thread::spawn(move || {
             let _context = runtime.enter();
             let result = sender.send(&to, message);
-            // Drop it before the check continues, because the check may be about to drop the
-            // sender.
+            // Release this reference first: the check may drop the sender next, and expects that to
+            // close the transport.
             drop(sender);
-            // If this took too long, nobody waits for the result.
+            // After a timeout, the check no longer waits for the result.
             let _ = done.send(result);
         });
         match timeout(self.factory.patience(), returned).await {
             Ok(Ok(Ok(()) | Err(SendError::QueueFull))) => Ok(()),
             Ok(Ok(Err(error))) => Err(ConformanceFailure::new(format_args!(
-                "send was rejected: {error}; queue what can be sent, and drop it later if nobody \
-                     is there"
+                "send failed: {error}; expected Ok or QueueFull: queue the message, and drop it \
+                 later if the peer is unreachable"
             ))),
             Ok(Err(_)) => Err(ConformanceFailure::new(
-                "send panicked; it may be called from any thread that is inside the runtime",
+                "send panicked, expected Ok or QueueFull: it may be called from any thread that \
+                 has entered the runtime",
             )),
             Err(_) => Err(ConformanceFailure::new(
-                "send blocked; it must only enqueue, and say QueueFull where there is no room",
+                "send blocked for the factory's patience(), expected it to return at once: it \
+                 must only enqueue, and return QueueFull if there is no room",
             )),
         }
     }
@@ -231,8 +235,8 @@ impl<'a, F: ConformanceFactory> Stage<'a, F> {
 /// `recv` returned `None` although the transport is open.
 pub(super) fn ended_early() -> ConformanceFailure {
     ConformanceFailure::new(
-        "recv ended though nobody closed: no error and no peer may end it, only close or the \
-         drop of the sending half",
+        "recv returned None while the transport was open: return None only after close or after \
+         the sender is dropped, never because of an error or a peer",
     )
 }
 
@@ -240,8 +244,8 @@ pub(super) fn ended_early() -> ConformanceFailure {
 fn check_peer(message: &InboundMessage, sender: &str) -> Result<(), ConformanceFailure> {
     match message.peer.as_deref() {
         Some(peer) if peer != sender => Err(ConformanceFailure::new(format_args!(
-            "a message of {sender} came with the verified peer {peer}: set it to the node id that \
-             the sender's credentials prove, or leave it out"
+            "a message from {sender} has the verified peer {peer}, expected {sender} or None: set \
+             `peer` only to the node id that the sender's credentials prove"
         ))),
         _ => Ok(()),
     }

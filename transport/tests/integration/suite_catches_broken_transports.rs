@@ -35,33 +35,36 @@ macro_rules! caught {
 
 caught! {
     merged_messages_are_caught:
-        MergesMessages by keeps_message_boundaries saying "boundaries" and "one send is one message";
+        MergesMessages by keeps_message_boundaries
+        saying "matches none that was sent" and "preserve message boundaries";
     split_messages_are_caught:
-        SplitsMessages by keeps_message_boundaries saying "boundaries" and "one send is one message";
+        SplitsMessages by keeps_message_boundaries
+        saying "matches none that was sent" and "preserve message boundaries";
     a_lost_empty_message_is_caught:
         LosesEmptyMessages by keeps_message_boundaries
         saying "of 0 bytes" and "every length from 0";
     garbled_bytes_are_caught:
-        DeliversGarbledBytes by delivers_both_ways saying "contents" and "byte by byte";
+        DeliversGarbledBytes by delivers_both_ways saying "contents" and "one identical message";
     messages_that_are_not_counted_are_caught:
         CountsNothing by delivers_both_ways saying "not counted" and "add to messages_sent";
     a_hidden_port_is_caught:
-        HidesItsPort by answers_by_the_reply_path saying "local_addrs()" and "ask the socket";
+        HidesItsPort by answers_by_the_reply_path
+        saying "local_addrs() returned" and "after binding it";
     an_unproved_peer_name_is_caught:
         NamesTheWrongPeer by delivers_both_ways
-        saying "verified peer somebody" and "leave it out";
+        saying "verified peer somebody" and "expected node-1 or None";
     an_ignored_limit_is_caught:
         IgnoresItsLimit by rejects_a_message_that_is_too_large
-        saying "gave Ok" and "compare with max_message_len()";
+        saying "returned Ok" and "compare with max_message_len()";
     a_rejection_without_the_limit_is_caught:
         HidesItsLimit by rejects_a_message_that_is_too_large
-        saying "limit of 0 bytes" and "expected TooLarge with both numbers";
+        saying "limit of 0 bytes" and "expected TooLarge with len";
     a_rejection_that_is_not_counted_is_caught:
         RejectsWithoutCounting by rejects_a_message_that_is_too_large
-        saying "not counted" and "TransportCounters::rejected";
+        saying "rejected_too_large is 0" and "TransportCounters::rejected";
     a_preference_above_the_maximum_is_caught:
         PrefersMoreThanItsMaximum by keeps_message_boundaries
-        saying "preferred message length is 60001" and "expected 1 to the maximum";
+        saying "preferred_message_len() is 60001" and "expected 1 to the max_message_len()";
     a_maximum_that_does_not_arrive_is_caught:
         CannotCarryItsMaximum by delivers_a_message_of_maximum_length
         saying "did not arrive" and "of 60000 bytes";
@@ -73,13 +76,13 @@ caught! {
         saying "send panicked" and "from any thread";
     dying_with_a_dead_peer_is_caught:
         DiesWithADeadPeer by is_not_blocked_by_a_dead_peer
-        saying "did not arrive" and "nothing that happens to others may stop it";
+        saying "did not arrive" and "even after garbage or a dead peer";
     a_recv_that_is_not_cancel_safe_is_caught:
         LosesMessagesWhenRecvIsCancelled by loses_nothing_when_recv_is_cancelled
-        saying "disappear" and "let nothing wait between the two";
+        saying "never arrived" and "do not await between";
     a_try_recv_that_sees_nothing_is_caught:
         TryRecvReturnsNothing by hands_out_what_is_ready_without_waiting
-        saying "never gave" and "the same queue as recv";
+        saying "returned no message" and "the same queue as recv";
     an_answer_that_goes_astray_is_caught:
         RepliesToTheWrongAddress by answers_by_the_reply_path
         saying "did not arrive" and "from node-2 to node-1";
@@ -87,49 +90,50 @@ caught! {
         FailsOnIpv6 by works_on_ipv4_and_ipv6 saying "did not arrive" and "from node-1 to node-2";
     an_unbounded_queue_is_caught:
         QueuesWithoutBound by bounds_its_queues
-        saying "more than its bound" and "bound its queues in bytes";
+        saying "expected at most" and "limit the queues in bytes";
     drops_that_are_not_counted_are_caught:
         DropsWithoutCounting by bounds_its_queues
-        saying "neither rejected nor counted" and "count dropped_receive_queue_full";
+        saying "no message lost to a full queue" and "dropped_receive_queue_full";
     an_address_that_is_left_out_is_caught:
         OpensTakenAddresses by opens_all_addresses_or_none
-        saying "somebody listens at" and "answer OpenError::Bind";
+        saying "open succeeded" and "expected OpenError::Bind";
     an_opening_that_fails_by_half_is_caught:
         LeavesHalfOpen by opens_all_addresses_or_none
-        saying "stays taken" and "close what was bound";
+        saying "still in use" and "release the addresses already bound";
     a_port_that_is_kept_is_caught:
-        KeepsItsPort by releases_its_port_when_closed saying "cannot open" and "has to be free";
+        KeepsItsPort by releases_its_port_when_closed saying "cannot open" and "releases the port";
     a_port_that_is_kept_after_dropping_is_caught:
         KeepsItsPortWhenDropped by releases_its_port_when_dropped
-        saying "cannot open" and "has to be free";
+        saying "cannot open" and "releases the port";
     a_transport_that_outlives_its_sender_is_caught:
         OutlivesItsSender by ends_when_the_sender_is_dropped
-        saying "recv does not end" and "when the sending half is dropped";
+        saying "recv did not return None" and "after the sender was dropped";
     a_close_that_does_not_close_is_caught:
         CloseDoesNothing by ends_when_closed
-        saying "expected Closed" and "from the moment that close returns";
+        saying "expected Closed" and "once close has returned";
     a_close_that_hangs_is_caught:
         HangsInClose by ends_when_closed
-        saying "close takes forever" and "for a bounded time only";
+        saying "close did not return" and "limit the time";
     a_recv_that_goes_on_after_close_is_caught:
         RecvHangsAfterClose by ends_when_closed
-        saying "recv does not end" and "drop all ends that write to its queue";
+        saying "recv did not return None" and "drop every writer of the receive queue";
     silence_about_an_unreachable_peer_is_caught:
         NeverReports by reports_an_unreachable_peer
-        saying "no report" and "push Report::Unreachable";
+        saying "no report" and "expected Report::Unreachable";
     a_report_about_somebody_else_is_caught:
         BlamesTheWrongAddress by reports_an_unreachable_peer
-        saying "was reported unreachable" and "report the address that failed";
+        saying "Report::Unreachable names" and "report the address that failed";
     a_limit_on_refusals_is_caught:
-        LimitsRefusals by reports_every_refusal saying "1 of 3" and "whenever the network says so";
+        LimitsRefusals by reports_every_refusal saying "1 of 3" and "for every refusal";
     a_refusal_of_somebody_else_is_caught:
         TakesALivePeerForRefused by reports_every_refusal
-        saying "was reported to refuse" and "the node id of the destination";
+        saying "Inbound::Refused names" and "the node id of the destination";
     dying_of_garbage_is_caught:
-        ReceivesNothingAfterGarbage by survives_garbage saying "did not arrive" and "nothing that happens";
+        ReceivesNothingAfterGarbage by survives_garbage
+        saying "did not arrive" and "even after garbage";
     ending_after_garbage_is_caught:
         EndsAfterGarbage by survives_garbage
-        saying "recv ended though nobody closed" and "no error and no peer may end it";
+        saying "while the transport was open" and "never because of an error or a peer";
 }
 
 #[test]
