@@ -1,5 +1,5 @@
-// The guide links to other pages of the repository, which rustdoc does not have. Of two definitions
-// of a link, the first counts.
+// `guide.md` links to pages of the repository that rustdoc does not include. The definitions below
+// redirect those links to the API reference: Markdown uses the first definition of a label.
 
 //! [page-addresses]: crate::ChitchatConfigBuilder::advertise
 //! [page-admin]: crate#further-reading

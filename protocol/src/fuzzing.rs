@@ -3,7 +3,7 @@
 
 use crate::log::model::{Choices, Size, run};
 
-/// Choices from the fuzzer's input. After its end, always the first.
+/// The fuzzer's input, read as one choice per byte. Once it is used up, every choice is 0.
 struct Input<'a>(&'a [u8]);
 
 impl Choices for Input<'_> {
@@ -14,22 +14,22 @@ impl Choices for Input<'_> {
     }
 }
 
-/// Runs the schedule in `bytes` on an owner and several copies of its log. Every copy must be a
-/// state that the owner signed.
+/// Replicates one node's log to several copies. `bytes` chooses the writes, and how deltas are
+/// delivered, lost or forged. Checks that each copy is always a state that the owner signed.
 ///
 /// # Errors
 ///
-/// What went wrong.
+/// Describes the invariant that was violated.
 pub fn run_deltas(bytes: &[u8]) -> Result<(), String> {
     let mut input = Input(bytes);
-    let (copies, keys, kind) = (1 + input.choose(4), 1 + input.choose(40), input.choose(4));
+    let (copies, keys, faults) = (1 + input.choose(4), 1 + input.choose(40), input.choose(4));
     let size = Size {
         copies,
         keys,
         steps: 256,
         rooms: &[190, 230, 400, 2_000],
-        lies: kind % 2 == 1,
-        forks: kind / 2 == 1,
+        lies: faults % 2 == 1,
+        forks: faults / 2 == 1,
         backlogs: false,
     };
     run(size, &mut input)

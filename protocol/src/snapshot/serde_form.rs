@@ -1,4 +1,7 @@
-//! Serialization of snapshots and states. It contains what readers see, and is validated when read.
+//! Serde support for snapshots and node states.
+//!
+//! The serialized form has only the keys that an application can read: no tombstones, expired
+//! entries or reserved keys. Deserialization fills an `Unchecked*` struct, and then validates it.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -13,17 +16,17 @@ use crate::snapshot::{ClusterStateSnapshot, NodeState, NodeStatus};
 
 type EntryMap = SortedMap<VersionedValue>;
 
-/// Serializes the readable keys.
+/// Serializes the entries that an application can read, as a map.
 pub(super) fn key_values<S: Serializer>(
     entries: &EntryMap,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
-    // Some formats need their number first.
+    // Collect first: some formats write the length of a map before its entries.
     let readable: Vec<_> = NodeState::readable(entries, "").collect();
     serializer.collect_map(readable)
 }
 
-/// Serializes the states without their map keys: each state contains its node id.
+/// Serializes the states as a list rather than a map, because each contains its node id.
 pub(super) fn node_states<S: Serializer>(
     nodes: &SortedMap<Arc<NodeState>>,
     serializer: S,
@@ -58,8 +61,8 @@ impl TryFrom<UncheckedNode> for NodeState {
         if node.advertise_addrs.len() > MAX_ADDRS {
             return Err(format!("{id} has more than {MAX_ADDRS} addresses"));
         }
-        let newer = node.key_values.iter().find(|(_, entry)| entry.version() > node.max_version);
-        if let Some((key, _)) = newer {
+        let too_new = node.key_values.iter().find(|(_, entry)| entry.version() > node.max_version);
+        if let Some((key, _)) = too_new {
             return Err(format!("{id} has {key:?} in a version above its max_version"));
         }
         Ok(NodeState {
@@ -94,8 +97,8 @@ impl TryFrom<UncheckedSnapshot> for ClusterStateSnapshot {
         let UncheckedSnapshot { cluster_id, self_id, seeds, node_states } = snapshot;
         let mut nodes = SortedMap::default();
         for state in node_states {
-            if let Some(other) = nodes.insert(Key::new(&state.id().node_id), state) {
-                return Err(format!("there are two states of {:?}", other.id().node_id));
+            if let Some(duplicate) = nodes.insert(Key::new(&state.id().node_id), state) {
+                return Err(format!("there are two states of {:?}", duplicate.id().node_id));
             }
         }
         match nodes.get(&self_id.node_id) {
@@ -106,10 +109,11 @@ impl TryFrom<UncheckedSnapshot> for ClusterStateSnapshot {
     }
 }
 
+/// Deserializes a state's entries. Rejects reserved keys, duplicates, and entries without a value.
 fn read_key_values<'de, D: Deserializer<'de>>(deserializer: D) -> Result<EntryMap, D::Error> {
-    struct KeyValues;
+    struct KeyValuesVisitor;
 
-    impl<'de> Visitor<'de> for KeyValues {
+    impl<'de> Visitor<'de> for KeyValuesVisitor {
         type Value = EntryMap;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -134,5 +138,5 @@ fn read_key_values<'de, D: Deserializer<'de>>(deserializer: D) -> Result<EntryMa
         }
     }
 
-    deserializer.deserialize_map(KeyValues)
+    deserializer.deserialize_map(KeyValuesVisitor)
 }

@@ -1,10 +1,12 @@
-//! Finds the network on which the cluster is, so that gossip stays there (rule P17).
+//! Finds the network that the cluster uses, so that gossip stays on it (rule P17).
 //!
-//! A host may have a private network, a public interface and a bridge for containers. The node asks
-//! the host's routes through which interface it reaches each peer that replies. The *cluster's
-//! interfaces* are those that the configuration names, and those through which seeds have replied.
-//! Without any, they are those through which members reply. The node takes its addresses from these
-//! interfaces, and prefers the addresses of peers to which they lead.
+//! A host may have a private network, a public interface and a bridge for containers. When a peer
+//! replies, the node looks up the route to it. The route's *source* is the local address, and thus
+//! the interface, from which the host sends to that peer.
+//!
+//! The *cluster's interfaces* are those with an address in the configuration, and those that lead
+//! to a seed that has replied. If there are none, the routes to live members decide. The node
+//! advertises addresses on these interfaces, and prefers peer addresses that are routed over them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,14 +26,14 @@ pub struct HostAddr {
     pub ip: IpAddr,
     /// Whether peers may see temporary addresses of the same /64 instead (RFC 8981).
     pub has_temporaries: bool,
-    /// Any number that is the same for all addresses of one interface. Default: 0.
+    /// Identifies the interface: all its addresses have the same number. Default: 0.
     pub interface: u64,
     /// Whether the interface leads only to containers or virtual machines of this host.
     pub is_local_bridge: bool,
 }
 
 impl HostAddr {
-    /// Creates one on interface 0, which is no bridge.
+    /// Creates an address on interface 0 that is not on a local bridge.
     pub fn new(ip: IpAddr, has_temporaries: bool) -> HostAddr {
         HostAddr { ip, has_temporaries, interface: 0, is_local_bridge: false }
     }
@@ -49,30 +51,33 @@ pub trait Routes: fmt::Debug + Send + Sync {
     }
 }
 
-/// The host's interfaces, and which of them are the cluster's. Without routes, all are.
+/// The host's interfaces, and which of them lead to the cluster. Without `routes`, the node may use
+/// any of them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HostNetwork {
     routes: Option<Arc<dyn Routes>>,
-    /// Preferred ones first.
+    /// The host's current addresses, preferred ones first.
     host_addrs: Vec<HostAddr>,
-    /// The source of the route to each seed address, when that last replied.
+    /// The source of the route to each seed address, as of the seed's last reply.
     seeds: BTreeMap<SocketAddr, HostAddr>,
-    /// The source of the route to each live member. Empty while seeds or the configuration name an
-    /// interface.
+    /// The source of the route to each live member. This is the fallback: it is cleared if the
+    /// seeds or the configuration select an interface other than a local bridge.
     members: BTreeMap<NodeId, HostAddr>,
-    /// The host's addresses that have led to the cluster. Empty until one has.
+    /// The local addresses that lead to the cluster; their interfaces are the cluster's. Empty
+    /// until the first is known.
     sources: Vec<HostAddr>,
 }
 
 impl HostNetwork {
-    /// The stable address, if `seen` is a temporary one of this host.
+    /// Maps a temporary IPv6 address of this host to the stable one in the same /64. Returns any
+    /// other address unchanged.
     pub(super) fn stable(&self, seen: IpAddr) -> IpAddr {
-        let is_its_subnet = |host: &&HostAddr| match (host.ip, seen) {
+        let is_same_subnet = |host: &&HostAddr| match (host.ip, seen) {
             (IpAddr::V6(own), IpAddr::V6(seen)) => own.to_bits() >> 64 == seen.to_bits() >> 64,
             _ => false,
         };
         let all = self.sources.iter().chain(&self.host_addrs);
-        all.filter(|host| host.has_temporaries).find(is_its_subnet).map_or(seen, |host| host.ip)
+        all.filter(|host| host.has_temporaries).find(is_same_subnet).map_or(seen, |host| host.ip)
     }
 
     pub(super) fn host_has(&self, ip: IpAddr) -> bool {
@@ -89,29 +94,30 @@ impl HostNetwork {
     pub(super) fn leads_to(&self, peer: SocketAddr) -> Option<bool> {
         let routes = self.routes.as_ref()?;
         if self.sources.is_empty() {
-            // The first reply will tell. Until then, a private address is the safer guess.
+            // No interface is known before the first reply. A private address is the safer guess.
             return Some(is_private(peer.ip()));
         }
         routes.cached_source_for(peer).map(|source| self.contains(&source))
     }
 
-    /// The host's address in a family on the cluster's interfaces. One that has led to the cluster
-    /// is preferred, because an interface may have several prefixes.
+    /// The host's IPv4 or IPv6 address on the cluster's interfaces. An interface may have several
+    /// prefixes, so an address that is known to lead to the cluster is preferred.
     pub(super) fn host_addr(&self, ipv4: bool) -> Option<IpAddr> {
-        let is_fit = |host: &&HostAddr| {
+        let is_eligible = |host: &&HostAddr| {
             host.ip.is_ipv4() == ipv4
                 && (self.routes.is_none() || is_routable(host.ip) && self.contains(host))
         };
-        let has_not_led = |host: &&HostAddr| self.sources.iter().all(|other| other.ip != host.ip);
-        self.host_addrs.iter().filter(is_fit).min_by_key(has_not_led).map(|host| host.ip)
+        let is_unproved = |host: &&HostAddr| self.sources.iter().all(|other| other.ip != host.ip);
+        self.host_addrs.iter().filter(is_eligible).min_by_key(is_unproved).map(|host| host.ip)
     }
 
-    /// Chooses the cluster's interfaces. `is_named` is true for addresses in the configuration.
-    fn choose(&mut self, is_named: impl Fn(IpAddr) -> bool) {
-        let named = self.host_addrs.iter().filter(|host| is_named(host.ip));
-        let mut sources: Vec<HostAddr> = named.chain(self.seeds.values()).copied().collect();
-        let leaves_the_host = |source: &HostAddr| !source.is_local_bridge;
-        if sources.iter().any(leaves_the_host) {
+    /// Chooses the cluster's interfaces. `is_configured` is true for addresses in the
+    /// configuration.
+    fn choose(&mut self, is_configured: impl Fn(IpAddr) -> bool) {
+        let configured = self.host_addrs.iter().filter(|host| is_configured(host.ip));
+        let mut sources: Vec<HostAddr> = configured.chain(self.seeds.values()).copied().collect();
+        let is_external = |source: &HostAddr| !source.is_local_bridge;
+        if sources.iter().any(is_external) {
             self.members.clear();
         }
         for source in self.members.values() {
@@ -120,19 +126,21 @@ impl HostNetwork {
             }
         }
         // Other hosts cannot reach a bridge, so it counts only for a cluster within this host.
-        if sources.iter().any(leaves_the_host) {
-            sources.retain(leaves_the_host);
+        if sources.iter().any(is_external) {
+            sources.retain(is_external);
         }
-        // A node that has lost its peers stays where they were.
+        // A node that has lost all its peers keeps its previous interfaces.
         if !sources.is_empty() {
             self.sources = sources;
         }
     }
 }
 
-/// Whether other networks may use the same address (RFC 1918, RFC 6598, RFC 4193).
+/// Whether the address is private, so that other networks may use it too (RFC 1918, RFC 6598,
+/// RFC 4193).
 pub(super) fn is_private(ip: IpAddr) -> bool {
     match ip {
+        // 0x6440_0000 is 100.64.0.0/10, the range for carrier-grade NAT.
         IpAddr::V4(ip) => ip.is_private() || ip.to_bits() >> 22 == 0x6440_0000 >> 22,
         IpAddr::V6(ip) => ip.is_unique_local(),
     }
@@ -148,9 +156,9 @@ pub(super) fn is_routable(ip: IpAddr) -> bool {
 }
 
 impl Node {
-    /// Sets the host's current addresses, the preferred one of each family first. With them, a node
-    /// on `0.0.0.0` and `[::]` comes to advertise both families, even if its seeds have one. Without
-    /// them, it advertises only those over which peers happen to reply.
+    /// Sets the host's current addresses, the preferred one of each family first. They let a node
+    /// that listens on `0.0.0.0` and `[::]` advertise both families, even if its seeds use only
+    /// one. Without them, it advertises only the families over which peers happen to reply.
     pub fn set_host_addrs(&mut self, addrs: &[HostAddr]) {
         let network = &mut self.own.addresses.network;
         network.host_addrs = addrs.to_vec();
@@ -161,14 +169,15 @@ impl Node {
         self.choose_interfaces();
     }
 
-    /// Lets the node ask for the host's routes. It then keeps to the interfaces that reach its
-    /// cluster, and [`Node::set_host_addrs`] must name all addresses that the routes can return.
+    /// Lets the node look up the host's routes. It then uses only the interfaces that reach its
+    /// cluster. [`Node::set_host_addrs`] must list every address that `routes` can return.
     pub fn set_routes(&mut self, routes: Arc<dyn Routes>) {
         self.own.addresses.network.routes = Some(routes);
     }
 
-    /// Looks up the route to a peer that has replied `from` an address, to a request that was
-    /// `sent_to` a single address or to the peer as a member. Returns the route's source.
+    /// Records the route to a peer that has replied from the address `from`, and returns the
+    /// route's source. `sent_to` is the request's destination, if that was a single address rather
+    /// than a member.
     ///
     /// Only a reply proves a route: while a VPN is down, its addresses take the default route.
     pub(super) fn record_route(
@@ -180,15 +189,16 @@ impl Node {
         let network = &mut self.own.addresses.network;
         let routes = network.routes.as_ref().filter(|_| !canonical(from).ip().is_loopback())?;
         let source = routes.source_for(from)?;
-        let is_replier =
+        let has_replied =
             |seed: &&SocketAddr| Some(**seed) == sent_to || canonical(**seed) == canonical(from);
-        let seed = self.seeds.addrs.iter().find(is_replier);
-        // The reply may have come over an older connection, on another network than the seed's.
-        let former = match seed.and_then(|seed| Some((*seed, routes.source_for(*seed)?))) {
+        let seed = self.seeds.addrs.iter().find(has_replied);
+        // For a seed, record the route to its seed address: the reply may have used an older
+        // connection on another network.
+        let unchanged = match seed.and_then(|seed| Some((*seed, routes.source_for(*seed)?))) {
             Some((seed, source)) => network.seeds.insert(seed, source).filter(|old| *old == source),
             None => network.members.insert(peer.into(), source).filter(|old| *old == source),
         };
-        if former.is_none() {
+        if unchanged.is_none() {
             self.choose_interfaces();
         }
         Some(source)
@@ -206,11 +216,13 @@ impl Node {
     }
 
     fn choose_interfaces(&mut self) {
-        let named = [&self.config.advertise_addrs, &self.config.bound_addrs, &self.seeds.addrs];
-        let is_named = |ip| named.iter().copied().flatten().any(|addr| canonical(*addr).ip() == ip);
+        let configured =
+            [&self.config.advertise_addrs, &self.config.bound_addrs, &self.seeds.addrs];
+        let is_configured =
+            |ip| configured.iter().copied().flatten().any(|addr| canonical(*addr).ip() == ip);
         let addresses = &mut self.own.addresses;
         if addresses.network.routes.is_some() {
-            addresses.network.choose(is_named);
+            addresses.network.choose(is_configured);
         }
         addresses.follow_host();
     }
