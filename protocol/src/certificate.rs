@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::log::MAX_RESERVED_VALUE_LEN;
 
-/// Further trust anchors are neither sent nor read.
+/// Further trust anchors are neither sent nor read. This many still fit the 1,024 bytes that peers
+/// accept for the value of a reserved key.
 const MAX_TRUST_ANCHORS: usize = 16;
 
 /// When a node's certificate expires, and which CAs it accepts.

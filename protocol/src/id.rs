@@ -8,7 +8,8 @@ use std::sync::Arc;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// How far ahead of the wall clock a generation may be: a day, in milliseconds.
+/// How far ahead of the wall clock a generation may be: a day, in milliseconds. Without a limit, a
+/// node could take a generation that no later start exceeds (rule L3).
 const FUTURE_MS: u64 = 24 * 3600 * 1000;
 
 /// The name of a node: stable over restarts, unique in its cluster. Cheap to clone.

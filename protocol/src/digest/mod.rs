@@ -23,13 +23,14 @@ pub(crate) use hash::{FullHash, HeartbeatHash, MemberHash, mix};
 pub(crate) use layout::Layout;
 pub(crate) use set::{MemberSet, SetMember};
 
-/// How many members share one hash of their log versions.
+/// How many members share one hash of their log versions. Larger buckets would shorten every
+/// digest, but a reply lists all versions of a bucket whose hash differs (rule P11).
 pub const BUCKET: usize = 32;
 
 /// The highest age code in a [`Cell`]: 32 intervals or more.
 pub const MAX_CELL_AGE: u8 = 29;
 
-/// A [`Cell`] has the heartbeat modulo this.
+/// A [`Cell`] has the heartbeat modulo this. With 4, dead nodes stay alive on irregular links.
 pub const HEARTBEAT_WRAP: u8 = 8;
 
 /// The short hash of a member in a message with this nonce, for tools and tests that use the

@@ -7,9 +7,10 @@ use std::time::Duration;
 use crate::time::Timestamp;
 use crate::tuning::{DEAF_AFTER, HURRY_PAUSE, Intervals, PUNCTUAL, QUEUED_AFTER_PAUSE, STRAINED};
 
-/// Number of own pauses that are remembered.
+/// Bounds the memory of a process that keeps pausing. An older pause is forgotten, and counts as
+/// silence of the peers again.
 const MAX_PAUSES: usize = 8;
-/// Fewer deaths are not a mass failure.
+/// Fewer deaths are not a mass failure, although in a small cluster they are half of the peers.
 const MIN_MASS_FAILURE: usize = 3;
 
 /// Deaths within this time count together towards a mass failure (rule D7).
@@ -71,6 +72,8 @@ impl SelfHealth {
 
     /// When to call [`SelfHealth::tick`] at the latest. Rounds and messages usually come sooner.
     pub(crate) fn next_tick(&self) -> Timestamp {
+        // A tick may be a quarter of an interval late. With three quarters here, every gap of more
+        // than one interval counts as a pause (rule D6).
         self.last_tick + self.interval * 3 / 4
     }
 
@@ -120,6 +123,7 @@ impl SelfHealth {
 
     /// A timer was late by this much.
     pub(crate) fn record_lateness(&mut self, late: Duration) {
+        // The cap keeps a single pause from counting as strain; see `LATENESS_SMOOTHING`.
         let late = late.saturating_sub(PUNCTUAL).min(self.interval / 2);
         self.lateness = (self.lateness * (LATENESS_SMOOTHING - 1) + late) / LATENESS_SMOOTHING;
     }

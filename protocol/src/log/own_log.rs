@@ -342,6 +342,7 @@ impl OwnLog {
             .map_or(newest, |version| version.min(newest));
         self.deletions
             .drain(..self.deletions.partition_point(|(version, _)| *version <= watermark));
+        // Shrinking copies the queue, so wait until most of its capacity is unused.
         if self.deletions.capacity() > 4 * self.deletions.len() {
             self.deletions.shrink_to_fit();
         }

@@ -57,8 +57,9 @@ impl RemovedNodes {
     pub(super) fn add(&mut self, node_id: NodeId, removed: Removed) {
         self.order.push_back((removed.removed_at, node_id.clone()));
         self.nodes.insert(node_id, removed);
+        // Nodes that keep coming and going leave outdated entries. Removing them visits every
+        // entry, so wait until they are the majority.
         if self.order.len() > 2 * self.nodes.len() + 64 {
-            // Nodes that keep coming and going leave outdated entries.
             let nodes = &self.nodes;
             self.order
                 .retain(|(at, id)| nodes.get(id).is_some_and(|removed| removed.removed_at == *at));

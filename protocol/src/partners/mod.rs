@@ -158,6 +158,7 @@ impl Partners {
             return Some(set);
         }
         let all: Vec<&NodeId> = peers.eligible().collect();
+        // The other half of the connections is for peers that dial this node (rule P8).
         let size = (capacity / 2).max(self.fanout * 2);
         (all.len() > capacity).then(|| self.active.choose(all, size, live, peers.now, rng))
     }

@@ -27,7 +27,8 @@ const RELAYS_PER_ROUND: usize = 2;
 /// are about to mark this node dead (rule D6).
 const PEERS_AFTER_PAUSE: usize = 16;
 
-/// How many live peers to ask at once while there is a suspect.
+/// How many live peers to ask at once while there is a suspect. They may have its newer heartbeat,
+/// so the timeout can be short even under sudden loss (rule D9).
 const PEERS_WHILE_SEARCHING: usize = 2;
 
 /// If one in this many live members is out of reach, a round asks all its peers, even after one has
@@ -139,6 +140,8 @@ impl Partners {
         let mut live: Vec<&NodeId> = peers.relays(|_| true).take(RELAYS_PER_ROUND).collect();
         let mut answering = peers.answering(&drawn, count + RELAYS_PER_ROUND, rng);
         answering.retain(|peer| !live.contains(peer));
+        // Keep two random peers even with a small fanout, so that the relays cannot take over the
+        // round (rule P7).
         answering.truncate(count.saturating_sub(live.len()).max(2));
         live.append(&mut answering);
         let is_cut_off = !live.iter().any(|peer| peers.answers(peer));
@@ -172,9 +175,11 @@ impl Partners {
         round_trip: Duration,
         usual_round_trip: Duration,
     ) -> Option<Duration> {
+        // With `2 * fanout`, a round on a short path asks all its peers within half an interval.
         let part = u32::try_from(QUEUE_PATIENCE.max(2 * self.fanout)).unwrap_or(u32::MAX);
         // One peer that keeps stalling must not cost whole rounds.
         let round_trip = round_trip.min(usual_round_trip * 2);
+        // Wait longer than one round trip, or a punctual reply would come too late.
         (!self.waiting.is_empty()).then(|| (self.interval / part).max(round_trip * 3 / 2))
     }
 

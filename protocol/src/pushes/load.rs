@@ -56,6 +56,8 @@ impl Load {
         let paced = min_delay.mul_f64(BUSY_DELAYS + DELAYS_PER_LOAD * load);
         let delay = paced + lateness * LATENESS_FACTOR;
         match config.max_push_delay.map_or(delay, |max_delay| max_delay.min(delay)) {
+            // Only a low `max_push_delay` leads here. An exchange costs more than a push, so it
+            // must not be nearly as frequent (rule N5).
             delay if delay <= min_delay * 2 => Mode::Push(delay),
             delay if delay < config.gossip_interval => Mode::Exchange(delay),
             _ => Mode::Rounds,

@@ -24,6 +24,7 @@ const SAMPLE_LEN: usize = 4 << 10;
 /// Whether a long body is worth compressing. If its values are random, encrypted or already
 /// compressed, only the keys shrink, which saves a few percent. Short bodies are always tried.
 fn seems_compressible(body: &[u8]) -> bool {
+    // A sample would be half of the body or more, and save little work.
     if body.len() <= SAMPLE_LEN.saturating_mul(2) {
         return true;
     }

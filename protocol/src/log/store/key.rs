@@ -4,7 +4,8 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
 
-/// Longest key that needs no allocation.
+/// Longest key that needs no allocation. With its length and the enum's tag, it fills the 24 bytes
+/// that a shared key takes anyway on a 64-bit target.
 const MAX_INLINE_LEN: usize = 22;
 
 /// A key: stored inline if it is short, as most are, and shared otherwise.

@@ -173,6 +173,7 @@ impl Tombstones {
                 self.dropped_to = version;
             }
         }
+        // Keep spare capacity, so that the next group does not reallocate.
         self.groups.shrink_to(2 * self.groups.len());
         self.unswept += before - self.len;
         before - self.len

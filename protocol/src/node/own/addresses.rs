@@ -20,7 +20,8 @@ use crate::tuning::{LOOP_LIFETIME, VOTE_LIFETIME};
 
 /// Number of votes that are remembered per address family.
 const MAX_VOTES: usize = 16;
-/// Number of addresses that are remembered as leading back here.
+/// Number of addresses that are remembered as leading back here. A replayed request can add one, so
+/// the list needs a bound.
 const MAX_LOOPS: usize = 32;
 
 /// What this node knows of its own addresses.

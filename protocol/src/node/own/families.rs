@@ -19,7 +19,8 @@ use crate::tuning::Intervals;
 
 /// Rounds between two checks of the families.
 const CHECK_EVERY: u64 = 4;
-/// After this time without a reply, a candidate is withdrawn.
+/// After this time without a reply, a candidate is withdrawn. It is longer than a peer's longest
+/// pause between two tests of candidates.
 const OFFER_LIFETIME: Intervals = Intervals(60);
 /// The pause between tests doubles up to this for candidates, so that none is missed.
 const LONGEST_CANDIDATE_PAUSE: Intervals = Intervals(32);

@@ -35,6 +35,7 @@ impl Rounds {
     /// a little late, still runs as many rounds as others. After a pause, missed rounds are skipped
     /// (rule D6).
     fn schedule_next(&mut self, interval: Duration, now: Timestamp) -> Timestamp {
+        // The same limit above which `SelfHealth::tick` counts lateness as a pause.
         let is_late = now.since(self.due) > interval / 4;
         self.due = if is_late { now } else { self.due } + interval;
         self.due

@@ -226,6 +226,7 @@ impl Reader {
             return;
         }
         tracing::debug!(?owner, "no part of a log has matched for long; fetching all of it");
+        // Fetching a whole log is costly and a liar can provoke it, so back off (rule K5).
         (*since, *wait) = (now, (*wait * 4).min(BAN));
         members.drop_fetch(owner);
         if let Some(member) = members.get_mut(owner) {

@@ -115,6 +115,8 @@ impl Slots {
         };
         let pause = now.since(slot.pulled_at).min(LONGEST_BACK_OFF.of(self.interval));
         let next = pause.max(round_trip) + train_time(self.interval);
+        // `next` estimates when the reader pulls again. The slot outlasts that, so that a late pull
+        // does not lose it.
         slot.expires_at = now + if is_stream { stream_patience(next) } else { next * 3 };
         slot.pulled_at = now;
         debug_assert!(self.taken.len() <= MAX_SLOTS, "more readers than slots");

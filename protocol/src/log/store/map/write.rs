@@ -167,6 +167,7 @@ fn remove<K: MapKey, V: Clone>(node: &mut Arc<Node<K, V>>, key: &K) -> Option<En
         Node::Leaf(entries) => {
             let at = search(entries, |stored| stored.cmp(key)).ok()?;
             let removed = entries.remove(at);
+            // Twice the growth, so that alternating inserts and removals do not reallocate.
             if entries.capacity() > entries.len() + 2 * GROWTH {
                 entries.shrink_to(entries.len() + GROWTH);
             }
@@ -193,6 +194,7 @@ fn join_sparse<K: MapKey, V: Clone>(children: &mut Vec<Child<K, V>>, at: usize) 
         Some(len) if len < K::FANOUT / 4 => {}
         _ => return,
     }
+    // A joined node is at most half full, so the next inserts do not split it again.
     let fits = |left: usize| match (len(left), len(left + 1)) {
         (Some(one), Some(other)) => one + other <= K::FANOUT / 2,
         _ => false,
