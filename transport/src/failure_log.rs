@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+/// Minimum time between two summaries. A lasting fault recurs with every send, so a much shorter
+/// interval would flood the log. A much longer one would delay the first mention of a new fault.
 const INTERVAL: Duration = Duration::from_secs(60);
 
 /// Collects failures by name, and says when a log line is due.

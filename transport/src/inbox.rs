@@ -94,7 +94,9 @@ pub struct InboxShare {
     peer: Arc<str>,
 }
 
-/// A share is the queue's limit divided by this, so that a flooding peer leaves room for others.
+/// A share is the queue's limit divided by this, so that even three flooding peers leave room for
+/// others. A much larger divisor would drop parts of an honest transfer: with connections, a node
+/// sends up to 3 MiB at once, and a share is 4 MiB by default.
 const SHARE_DIVISOR: usize = 4;
 
 impl InboxShare {

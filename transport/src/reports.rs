@@ -11,9 +11,13 @@ use crate::counters::TransportCounters;
 use crate::inbound::{Inbound, Report};
 use crate::inbox::InboxSender;
 
-/// Minimum time between two reports of one kind about one address.
+/// Minimum time between two reports of one kind about one address. A failed address is dialled
+/// again within seconds, so a much shorter interval would report every dial. A much longer one
+/// would hide whether the fault persists.
 const INTERVAL: Duration = Duration::from_secs(10);
-/// Maximum number of remembered addresses for each kind. Peers may invent any number of them.
+/// Maximum number of remembered addresses for each kind, and so of its reports per interval. Peers
+/// may invent any number of addresses, so the table needs a bound. With a much smaller one, an
+/// outage of many peers would be reported for only a few of them.
 const REMEMBERED: usize = 1_024;
 const KINDS: usize = 5;
 

@@ -8,9 +8,13 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-/// Minimum time before a finding is replaced and logged again.
+/// Minimum time before a finding is replaced and logged again. Probes can find the same fault every
+/// few seconds, which would flood the log. It must be well below `VALID_FOR`, or a lasting fault
+/// would expire between two findings.
 const REPEAT_AFTER: Duration = Duration::from_secs(60);
-/// A finding that is not repeated within this time counts as repaired.
+/// A finding that is not repeated within this time counts as repaired. UDP pauses for up to a
+/// minute between two examinations, so this spans several of them. Much longer, and the statistics
+/// would keep blaming a path that works again.
 const VALID_FOR: Duration = Duration::from_secs(300);
 
 /// A path on which long packets are lost while short ones arrive. Its `Display` text names the

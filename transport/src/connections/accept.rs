@@ -11,10 +11,13 @@ use crate::connections::admission::{Place, Verdict};
 use crate::connections::hub::Hub;
 use crate::connections::protocol::{ConnectError, Established, Protocol};
 
-/// How long a client may take for its handshake. Without a limit, a client that stalls would keep
-/// its socket and its place until another client evicts it.
+/// How long a client may take for its handshake: two round trips of 2 s, the longest supported, and
+/// a second to spare. Without a limit, a client that stalls would keep its socket and its place
+/// until another client evicts it.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// New clients are rejected when the open connections reach this multiple of `max_connections`.
+/// New clients are rejected when the open connections reach this multiple of `max_connections`. The
+/// janitor tolerates busy connections up to twice that setting, so a lower factor would reject
+/// clients before it makes room. A higher one would only let a flood take more memory.
 const HARD_LIMIT_FACTOR: usize = 3;
 
 impl<P: Protocol> Hub<P> {

@@ -10,11 +10,14 @@ use lru::LruCache;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// A handshake cannot be evicted before it is this old. An honest one takes one or two round trips.
-/// This also limits the rate of handshakes, and so the CPU time that clients can cause.
+/// A handshake cannot be evicted before it is this old. An honest one takes one or two round trips,
+/// so with much less, a flood would evict it and cause more handshakes per second. With much more,
+/// a slow trickle of stalling clients could hold all places.
 const EVICTABLE_AFTER: Duration = Duration::from_secs(1);
 
-/// Maximum number of nodes whose last address is remembered.
+/// Maximum number of nodes whose last address is remembered: four times the default
+/// `max_connections`. A forgotten node loses its priority during a flood. The table is scanned for
+/// each new client, so a much larger one would make a flood more expensive for this node.
 const MAX_KNOWN_NODES: NonZeroUsize = NonZeroUsize::new(1_024).expect("it is not zero");
 
 /// What to do with a new client.

@@ -7,13 +7,18 @@ use std::time::Duration;
 use lru::LruCache;
 use tokio::time::Instant;
 
-/// How many messages a peer may send in a burst, and then per second. A busy node needs a few, and
-/// one that sends a large state some hundreds.
+/// How many messages a peer may send in a burst. A busy node needs a few, and one that sends a
+/// large state some hundreds, which must not be slowed down.
 const MESSAGE_BURST: u32 = 2_048;
+/// How many messages a peer may send per second after a burst. In messages of 64 KiB, that is
+/// 256 MiB/s, so a much lower rate would throttle transfers. A much higher one would let one peer
+/// keep the node busy with tiny messages.
 const MESSAGES_PER_SECOND: u32 = 4_096;
-/// How many connections a peer may open in a burst, and then per second. Honest peers keep one. The
-/// limit is needed because a closed connection still takes memory and a place for a second.
+/// How many connections a peer may open in a burst. Honest peers keep one, but may dial several of
+/// this node's addresses at once, and must not be rejected for that.
 const CONNECTION_BURST: u32 = 32;
+/// How many connections a peer may open per second after a burst. A closed connection still takes
+/// memory for up to a second, so this bounds how many of them one peer can pile up.
 const CONNECTIONS_PER_SECOND: u32 = 16;
 /// Well above the default `max_connections`. A peer that is evicted starts with full buckets.
 const MAX_PEERS: NonZeroUsize = NonZeroUsize::new(1_024).expect("it is not zero");

@@ -9,16 +9,25 @@ use lru::LruCache;
 use rand::RngExt;
 use tokio::time::Instant;
 
+/// The delay after the first failure; each further one doubles it. It is below the default gossip
+/// interval, so that a single failure costs no round. Without it, a closed port would be dialled
+/// again for every message.
 const FIRST_DELAY: Duration = Duration::from_millis(100);
-/// Short, so that a node that starts is found within this time plus one gossip interval.
+/// Short, so that a node that starts is found within this time plus one gossip interval. Much
+/// shorter, and each message for a dead peer would cause a dial.
 const LONGEST_DELAY: Duration = Duration::from_secs(1);
-/// Longer, because a rejection lasts until someone changes a certificate or a setting.
+/// Longer, because a rejection lasts until someone changes a certificate or a setting, and each
+/// attempt costs both ends a handshake. It is also how long the repair may go unnoticed, and the
+/// longest backoff for which queued messages are kept.
 pub(crate) const LONGEST_DELAY_IF_REJECTED: Duration = Duration::from_secs(5);
 /// For an address that another node has taken over. The missing node seldom returns there, and if
 /// it does, it dials us.
 const FIRST_DELAY_IF_TAKEN: Duration = Duration::from_secs(1);
+/// Long, because each attempt costs an uninvolved node a handshake. It must differ from the other
+/// longest delays, because `back_off` recognises a taken address by it.
 const LONGEST_DELAY_IF_TAKEN: Duration = Duration::from_secs(120);
-/// Bounds the table. An address that is evicted is only dialled again sooner.
+/// Bounds the table, with room for one address of each peer that can be dialled at a time
+/// (`MAX_WAITING`). An address that is evicted is only dialled again sooner.
 const MAX_ADDRS: NonZeroUsize = NonZeroUsize::new(4_096).expect("it is not zero");
 
 #[derive(Debug, Clone, Copy)]
@@ -77,6 +86,7 @@ impl Backoffs {
 
     fn back_off(&mut self, target: Target, first: Duration, longest: Duration, now: Instant) {
         let in_a_row = self.failing.peek(&target).map_or(0, |failing| failing.in_a_row);
+        // Ten doublings reach every longest delay, and the cap keeps the shift from overflowing.
         let wait = first.saturating_mul(1 << in_a_row.min(10)).min(longest);
         // One half is fixed and the other random, so that nodes do not dial at the same time.
         let wait = wait / 2 + wait.mul_f64(rand::rng().random_range(0.0..0.5));

@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-/// Maximum length of a peer's reason in a log line.
+/// Maximum length of a peer's reason in a log line, in characters. Enough for a sentence or two,
+/// but not for a peer to fill the log with text of its choice.
 #[cfg(feature = "tls")]
 const MAX_REASON_LEN: usize = 200;
 

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use crate::settings::{SettingError, check_settings, setting_millis};
 
-/// No message is longer than this, whatever the settings of its sender.
+/// No message is longer than this, whatever the settings of its sender. It leaves ample room for a
+/// value of 1 MiB, and bounds the memory that a peer can tie up with an unfinished message. It is
+/// part of the wire format.
 pub const MESSAGE_LIMIT: usize = 4 << 20;
 
 /// How a transport with connections uses memory, and when it opens and closes connections.

@@ -27,16 +27,23 @@ use crate::connections::link::Link;
 use crate::connections::protocol::{Protocol, Wire};
 use crate::connections::queue::BULK_FROM;
 
-/// The shortest step. The usual wait for an answer is added to it. It must allow for QUIC, which
-/// may delay an acknowledgement by 25 ms.
+/// The shortest step, to which the usual wait for an answer is added. It is well above the 25 ms by
+/// which QUIC may delay an acknowledgement, or working paths would cause dials. Two steps are
+/// shorter than the default gossip interval, so a failover can start within the round.
 const MIN_STEP: Duration = Duration::from_millis(150);
 /// A longer step would be useless: after two of these, a silent connection is closed anyway.
 const MAX_STEP: Duration = Duration::from_millis(1_500);
-/// The step returns to its first length after this time without a dial.
+/// The step returns to its first length after this time without a dial. Much sooner, and a slow
+/// link would keep causing needless dials. Much later, and one busy period would slow down the
+/// failover long after it.
 const FORGET_DIALS_AFTER: Duration = Duration::from_secs(60);
-/// How often a silent connection is checked for an answer.
+/// How often a silent connection is checked for an answer. It is a fraction of the shortest step,
+/// so that a needless dial is cancelled soon. Polling runs only during a failover, so it costs an
+/// idle node nothing.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How many of the latest unanswered messages are sent again.
+/// How many of the latest unanswered messages are sent again. With only one, a push would displace
+/// the request before it. Many more would cost up to 16 KiB each per connection, for old messages
+/// that later rounds make up for anyway.
 const MAX_RESENT: usize = 4;
 
 /// What a connection remembers while it waits for an answer.
@@ -143,6 +150,7 @@ impl Failover {
     /// Counts a dial, and returns its addresses.
     fn begin_dial(&self) -> Vec<SocketAddr> {
         let mut state = self.lock();
+        // Four doublings take even the shortest step beyond `MAX_STEP`.
         state.recent_dials = Some(((state.recent_dials() + 1).min(4), Instant::now()));
         state.alternatives.clone()
     }

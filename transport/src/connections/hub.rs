@@ -26,7 +26,9 @@ use crate::{
     TransportStats, UnreachableReason, inbox,
 };
 
-/// A dial also counts as failed if the peer ends the connection within this time.
+/// A dial also counts as failed if the peer ends the connection within this time. It equals the
+/// longest ordinary backoff: a connection that lasts longer already spaces the dials as much as a
+/// backoff would.
 const EARLY_END: Duration = Duration::from_secs(1);
 
 /// The state of a transport.
@@ -389,6 +391,7 @@ impl<P: Protocol> Hub<P> {
         if closing {
             let flushed = async {
                 while !self.connections().is_flushed() {
+                    // Polling is cheap here: it runs only during the shutdown.
                     sleep(Duration::from_millis(2)).await;
                 }
             };

@@ -13,10 +13,14 @@ use crate::connections::protocol::{Links, Protocol, Wire};
 /// The longest time between two checks. It is short compared with the timeouts that they enforce,
 /// and longer than the default gossip interval, so that a round usually triggers the check.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_millis(700);
-/// If the last check is older than this, the process was paused. Replies may then be waiting
-/// unread, so the timeouts restart.
+/// If the last check is older than this, the process was paused: replies may be waiting unread, so
+/// the timeouts restart. It must be well above `MAX_CHECK_INTERVAL`, or ordinary checks would keep
+/// restarting them. It must be well below the 3 s that a peer has to answer, or an unnoticed pause
+/// would close working connections.
 const PAUSE_THRESHOLD: Duration = Duration::from_millis(1_500);
-/// A connection without a message for this long is assumed to have none in flight.
+/// A connection without a message for this long is assumed to have none in flight. Much shorter,
+/// and closing it could lose a reply that the peer is still preparing. Much longer, and surplus
+/// connections would seldom be quiet enough to close.
 const QUIET_AFTER: Duration = Duration::from_secs(1);
 
 /// Checks the connections until the transport closes.

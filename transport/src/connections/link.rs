@@ -18,10 +18,13 @@ use crate::connections::trust::Proof;
 use crate::{InboxShare, ReplyPath};
 
 /// A connection is closed if the peer has not answered for this long, plus a round trip. A peer's
-/// transport answers within milliseconds, even if its application is busy.
+/// transport answers within milliseconds even if its application is busy, so the rest is room for
+/// retransmissions. Much longer, and messages would keep going into a dead connection instead of
+/// causing a new dial.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// A connection is also closed if the peer has not read for this long, even if it still sends. Its
-/// queue would use up the memory that all peers share.
+/// queue would use up the memory that all peers share. This is well above `ANSWER_TIMEOUT`, because
+/// a slow link or a rate limit also blocks writes for a while.
 const STUCK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The node at the other end of a connection.

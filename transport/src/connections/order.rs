@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use lru::LruCache;
 
-/// Bounds `by_node`. A node that is evicted is dialled in the default order.
+/// Bounds `by_node`, which would otherwise grow with every node id ever dialled. It is four times
+/// the default `max_connections`. A node that is evicted is dialled in the default order, which
+/// costs 250 ms for each silent address that comes first.
 const MAX_NODES: NonZeroUsize = NonZeroUsize::new(1_024).expect("it is not zero");
 
 /// Where the latest dials have succeeded.

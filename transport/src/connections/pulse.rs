@@ -8,8 +8,8 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
-/// Minimum time between two beats. A little less than the default gossip interval, so that each
-/// round causes one.
+/// Minimum time between two beats, so that a burst of messages runs the checks only once. A little
+/// less than the default gossip interval of 500 ms, so that each round causes one.
 const MIN_BEAT_INTERVAL: Duration = Duration::from_millis(400);
 
 #[derive(Debug)]

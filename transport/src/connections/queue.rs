@@ -11,7 +11,8 @@ use tokio::sync::Notify;
 /// Bytes charged for each message on top of its length, so that empty ones fill the queue too.
 const ENTRY_OVERHEAD: usize = 64;
 /// Messages of more than this many bytes are *bulk*. They have their own lane, so that short
-/// messages, such as gossip, overtake them.
+/// messages, such as gossip, overtake them. With a much lower limit, gossip would queue behind
+/// transfers, and with a higher one, a short message would not fit into one TCP frame.
 pub const BULK_FROM: usize = 16 << 10;
 
 /// The total bytes in all queues of a transport.

@@ -3,7 +3,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The longest round trip that is supported, in milliseconds.
+/// The longest round trip that is supported, in milliseconds. The timeouts of handshakes are sized
+/// for it. Without this cap, one sample taken during a pause of the peer would extend the
+/// connection's timeouts for as long as it lasts.
 const MAX_MILLIS: u64 = 2_000;
 
 /// The longer of two samples: the duration of the dial, and the wait for the peer's first message.

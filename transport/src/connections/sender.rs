@@ -17,11 +17,16 @@ use crate::connections::janitor;
 use crate::connections::protocol::Protocol;
 use crate::{Destination, OpenError, SendError, TransportSender, TransportStats};
 
-/// How long to send queued messages when the transport closes.
+/// How long to send queued messages when the transport closes. A working connection needs far less,
+/// but a message for an unreachable peer holds up the shutdown for all of this time.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long to wait for peers to receive a goodbye, which takes one round trip.
+/// How long to wait for peers to receive a goodbye, which takes one round trip. It covers ordinary
+/// links but not the slowest, because one unreachable peer holds up the shutdown for all of this
+/// time.
 const GOODBYE_TIMEOUT: Duration = Duration::from_millis(300);
-/// How long to wait for the runtime to close the sockets.
+/// How long to wait for the runtime to close the sockets. Their tasks are already aborted, so this
+/// only keeps `close` from hanging. It is generous, because the ports may still be bound if it
+/// expires.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The sending half of a transport with connections.

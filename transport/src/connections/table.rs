@@ -18,14 +18,18 @@ use crate::connections::queue::TotalBytes;
 use crate::connections::registry::{Registry, Surplus};
 use crate::connections::waiting::{Peer, WaitingRoom};
 
-/// A draining connection is closed after this time at the latest.
+/// A draining connection is closed after this time at the latest. It must be well above the 3 s
+/// that a connection on the slowest link needs to count as quiet, or messages in flight would be
+/// lost. Without it, a peer that keeps sending would keep both connections open.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// The same for a connection that the peer has dialled. It is longer, so that the dialler closes
-/// first. After simultaneous dials, the two ends may disagree about which connection is newer, and
-/// must not close one each.
+/// The same for a connection that the peer has dialled. It is longer by more than a round trip and
+/// a check of the janitor, so that the dialler closes first. After simultaneous dials, the two ends
+/// may disagree about which connection is newer, and must not close one each.
 const ACCEPTED_DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A retired connection is closed after this time at the latest.
+/// A retired connection is closed after this time at the latest. That is just enough for it to
+/// count as quiet on the slowest link, which takes 3 s. Until the close, the peer may keep using
+/// it, although its certificate or source address is out of date.
 const RETIRE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Where a message was queued, and which task the caller has to start for it.

@@ -18,12 +18,17 @@ use crate::connections::link::{Link, RemoteNode};
 use crate::connections::protocol::{Links, Protocol, Wire};
 use crate::{CredentialsReport, EventSink, Report};
 
-/// How often to check for expired certificates and connections to replace.
+/// The longest time between two checks for expired certificates and connections to replace, and so
+/// how long an expired peer may stay connected. It is longer than the default gossip interval, so
+/// that a round usually triggers the check, and no timer wakes an idle process.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// After our certificate has changed, each connection is replaced at a random time within this
-/// span, so that the handshakes do not all happen at once.
+/// span. It covers several checks, so that the handshakes do not all happen at once. Much longer,
+/// and the old certificate could expire before peers have seen the new one.
 const REPLACE_WITHIN: Duration = Duration::from_secs(5);
-/// When to repeat a report for which the node's queue had no room.
+/// When to repeat a report for which the node's queue had no room. Without a delay, the task would
+/// spin while the node is already overloaded. A long one would postpone the verification of members
+/// after a reload.
 const REPORT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// How the peer of a connection has proved its identity.

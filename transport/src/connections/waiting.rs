@@ -9,7 +9,9 @@ use bytes::Bytes;
 
 use crate::connections::queue::{SendQueue, TotalBytes};
 
-/// Maximum number of peers that are being dialled.
+/// Maximum number of peers that are being dialled. Each costs a task and a queue, so they need a
+/// bound. Beyond it, messages for further peers are rejected, so it is far above the default
+/// `max_connections`.
 const MAX_WAITING: usize = 4_096;
 
 /// The recipient of a message.

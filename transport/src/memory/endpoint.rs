@@ -12,7 +12,8 @@ use crate::inbound::Inbound;
 use crate::inbox::InboxLimits;
 use crate::stats::TransportStats;
 
-/// Bytes charged for each entry on top of its length.
+/// Bytes charged for each entry on top of its length. The same as in the real inbox, so that
+/// `InboxLimits` counts the same bytes in tests.
 const ENTRY_OVERHEAD: usize = 64;
 
 /// A message on its way, or waiting to be read.

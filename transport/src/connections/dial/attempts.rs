@@ -13,14 +13,19 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::sleep;
 
 /// Timeout for the first packet from the address. It allows for a round trip of 2 s, plus a second
-/// for one lost packet.
+/// for one lost packet. Any longer, and stale messages would wait for a dead address for no gain.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
-/// Timeout for the whole handshake, which takes up to four such round trips.
+/// Timeout for the whole handshake, which takes up to four such round trips. Without it, a peer
+/// that answers once and then stalls would hold up its messages for ever.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeouts count sleeps of this length, not elapsed time. An overloaded process wakes late
-/// from each sleep, so it waits longer instead of adding repeated handshakes to its load.
+/// from each sleep, so it waits longer instead of adding repeated handshakes to its load. Much
+/// longer sleeps would be too few to have that effect, and much shorter ones would add load
+/// themselves.
 const STEP: Duration = Duration::from_millis(250);
-/// A node may dial at least this many addresses at once, however low `max_handshakes` is.
+/// A node may dial at least this many addresses at once, however low `max_handshakes` is. It dials
+/// several peers at a time, each at up to eight addresses, and with a much lower limit these
+/// attempts would evict each other before any had finished.
 const MIN_LIMIT: usize = 64;
 
 /// How likely an attempt is to succeed, worst first.
