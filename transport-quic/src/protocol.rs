@@ -26,7 +26,9 @@ use crate::quinn_tasks::{ConnectionGuard, QuinnTasks};
 use crate::setup::Setup;
 use crate::socket::SocketObserver;
 
-/// Bounds the set `unroutable`, which the janitor empties at each tick.
+/// Bounds the set `unroutable`, which the janitor empties at each tick. Replies to forged addresses
+/// can fill it, so it needs a bound. It is four times the default `max_connections`, so that all
+/// peers fit if the host loses its address.
 const MAX_UNROUTABLE: usize = 1_024;
 
 /// A socket that is listened on.

@@ -21,8 +21,9 @@ use tracing::{Dispatch, Level};
 
 use crate::timer::Timer;
 
-/// How long quinn may keep a connection that has ended. After that, a peer that missed the close
-/// gets a stateless reset.
+/// How long quinn may keep a connection that has ended. Until then, a peer that missed the close is
+/// told the reason again; after that, it only gets a stateless reset. The memory of closed
+/// connections grows in proportion to this time.
 const LINGER: Duration = Duration::from_secs(1);
 
 thread_local! {

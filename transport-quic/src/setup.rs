@@ -16,20 +16,29 @@ use crate::reset_key::ResetKey;
 
 /// The ALPN protocol. Clients with another protocol or version are rejected.
 const ALPN: &[u8] = b"chitchat/1";
-/// Number of streams that a peer may have open. Each carries one message.
+/// Number of streams that a peer may have open, each with one message. Three quarters of them carry
+/// 3 MiB in messages of 64 KiB, so fewer would slow down transfers on long links. More would let a
+/// peer tie up more memory with unfinished messages.
 pub(crate) const MAX_STREAMS: u32 = 64;
-/// The flow control window, in bytes, shared by all streams of a connection. The limit on bulk
-/// keeps half of it free for gossip.
+/// The flow control window, in bytes, shared by all streams of a connection. It is twice the limit
+/// on bulk, so that half of it stays free for gossip. A larger one would only let a peer fill more
+/// memory with unread bytes.
 const WINDOW: u32 = 8 << 20;
+/// The flow control window of one stream, in bytes. It is about the longest message under the
+/// default settings; with much less, such a message would wait a round trip for each window. It is
+/// an eighth of `WINDOW`, so that one unread stream cannot block the others.
 const STREAM_WINDOW: u32 = 1 << 20;
-/// Buffer for datagrams that wait to be sent.
+/// Bytes of datagrams that wait to be sent: room for a burst of some 400 full ones. While it is
+/// full, all short messages wait in the send queue. A much larger buffer would hold more stale
+/// gossip, outside the limits of that queue.
 const DATAGRAM_SEND_BUFFER: usize = 512 << 10;
 /// Buffer for datagrams that wait to be read. Beyond it, the oldest are dropped, which gossip
 /// tolerates. An empty datagram counts 32 bytes, but keeps its whole packet in memory, so this may
 /// take up to 6 MB.
 const DATAGRAM_RECEIVE_BUFFER: usize = 128 << 10;
 /// Round-trip time before the first measurement. With quinn's default, the first retransmission
-/// would take a second, which is longer than a gossip interval.
+/// would take a second, which is longer than a gossip interval; with this, it takes 300 ms. A much
+/// lower value would repeat handshake packets needlessly on ordinary long links.
 const INITIAL_RTT: Duration = Duration::from_millis(100);
 /// An overtaken packet counts as lost this many round trips after it was sent. This replaces the
 /// usual rule of three later acknowledged packets. Some paths reorder packets, and each false loss
@@ -38,9 +47,12 @@ const LOST_AFTER_ROUND_TRIPS: f32 = 2.0;
 /// Maximum connections that wait to be accepted. The accept loop takes them immediately, so only an
 /// attack reaches this number.
 const MAX_INCOMING: usize = 512;
-/// Bytes of packets that quinn buffers for a connection that is not accepted yet, and for all such
-/// connections of a socket. Anyone can send these packets, so their memory needs a bound.
+/// Bytes of packets that quinn buffers for a connection that is not accepted yet. A dozen full
+/// packets fit, which is ample for the start of a handshake. Anyone can send these packets, so
+/// their memory needs a bound.
 const INCOMING_BUFFER: u64 = 16 << 10;
+/// The same bound for all such connections of a socket. Each of `MAX_INCOMING` connections can
+/// still have 8 KiB on average, and further packets are dropped.
 const INCOMING_BUFFER_TOTAL: u64 = 4 << 20;
 
 /// The configurations for new connections.

@@ -21,14 +21,19 @@ use tokio::time::{Sleep, sleep};
 use crate::train::{datagrams_per_buffer, receive};
 
 /// After this many errors in a row, receiving pauses briefly. A single error can concern one
-/// datagram, but this many concern the socket.
+/// datagram, but this many concern the socket. With a much lower number, ICMP errors about a few
+/// dead peers would hold up the datagrams of all others.
 const ERRORS_IN_A_ROW: u32 = 32;
-/// Without the pause, a lasting error would make quinn's task spin.
+/// Without the pause, a lasting error would make quinn's task spin. It is short, because no
+/// connection on this socket receives anything meanwhile.
 const PAUSE: Duration = Duration::from_millis(20);
 /// How many times to try sending a datagram. An ICMP error about any peer fails the socket's next
-/// call, so an error concerns this datagram only if it persists.
+/// call, so with fewer attempts, errors about dead peers could be blamed on a live one. Each
+/// further attempt costs a system call for every datagram that really cannot be sent.
 const SEND_ATTEMPTS: u32 = 4;
-/// How many ICMP errors to handle before reading datagrams again.
+/// How many ICMP errors to handle before reading datagrams again. Anyone can forge them, so without
+/// a limit, a flood would stop all receiving. A much lower limit would cost a wake-up for every few
+/// errors.
 const ERRORS_AT_ONCE: usize = 64;
 
 /// Receives the events of a socket. Its methods must not block.

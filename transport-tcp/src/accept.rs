@@ -15,12 +15,17 @@ use crate::greeting::greet_client;
 use crate::socket::{self, prepare};
 use crate::transport::Tcp;
 
-/// The wait after the second `accept` error in a row. It doubles up to [`LONGEST_PAUSE`], so that a
-/// lasting error does not make the loop spin.
+/// The wait after the second `accept` error in a row, so that a lasting error does not make the
+/// loop spin. It starts short, because no client is accepted meanwhile, and doubles up to
+/// [`LONGEST_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
+/// How long clients may still wait after the error has gone. It is well below the 3 s that a
+/// dialler waits for an answer.
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-/// After this many errors in a row, the socket is reopened, unless the last one is of the host,
-/// such as a lack of file descriptors.
+/// After this many errors in a row, which take 1.5 s, the socket is reopened, unless the last error
+/// concerns the host, such as a lack of file descriptors. Reopening drops the queued clients, so a
+/// few failed connections must not cause it. Many more would leave a broken socket in place for
+/// longer.
 const REOPEN_AFTER_ERRORS: u32 = 5;
 
 /// A socket that is listened on.

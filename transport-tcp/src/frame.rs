@@ -9,13 +9,16 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use chitchat_transport::connections::{CloseCode, MESSAGE_LIMIT};
 
-/// Maximum length of a frame's content. It bounds how long a short message waits for a long one.
+/// Maximum length of a frame's content, which is part of the wire format. It bounds how long a
+/// short message waits for a long one. It must be at least `BULK_FROM`, because a short message is
+/// sent as one frame.
 pub(crate) const FRAME_LIMIT: usize = 16 << 10;
 /// Kind and length.
 pub(crate) const HEADER: usize = 3;
 /// Size of the field that gives a long message's total length, in its first frame.
 const TOTAL_LEN_SIZE: usize = 4;
-/// Maximum length of the reason in a goodbye frame, sent or received.
+/// Maximum length of the reason in a goodbye frame, sent or received, in bytes. Enough for a few
+/// sentences, and small enough that a goodbye always fits into one frame.
 pub(crate) const REASON_LIMIT: usize = 512;
 
 const MESSAGE: u8 = 0;

@@ -20,8 +20,9 @@ use crate::security::{Security, alert};
 use crate::stream::Stream;
 use crate::transport::Tcp;
 
-/// How long to keep reading after we have rejected a peer. Closing with unread bytes would send a
-/// reset, which discards our explanation.
+/// How long to keep reading after we have rejected a peer, because closing with unread bytes would
+/// send a reset, which discards our explanation. It covers the round trip of an ordinary link. Much
+/// longer, and rejected peers that never close would tie up sockets.
 const LINGER: Duration = Duration::from_secs(1);
 
 /// Converts an I/O error during the dial or the greeting.

@@ -11,7 +11,9 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 pub(crate) use segments::Segments;
 
-/// Number of clients that the operating system queues.
+/// Number of clients that the operating system queues: as many as the default `max_handshakes`.
+/// With a much shorter queue, nodes that dial a seed at the same time would have to wait for their
+/// SYN to be retransmitted.
 const BACKLOG: i32 = 1_024;
 /// How many bytes the operating system buffers before sending them. A short message waits for at
 /// most this much of a long one: 3 ms at 100 Mbit/s. This does not reduce the throughput, because

@@ -18,7 +18,8 @@ use crate::shared::{Phase, Shared};
 use crate::socket::{OpenSocket, RealSockets};
 use crate::{failover, mtu};
 
-/// How long to send queued messages when the transport closes.
+/// How long to send queued messages when the transport closes. A working socket needs far less. The
+/// limit keeps a blocked or failing one from holding up the shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Plain UDP, without authentication and encryption. The [crate's documentation](crate) says where

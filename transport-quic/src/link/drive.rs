@@ -23,8 +23,9 @@ use crate::link::{QuicLink, note_sent};
 use crate::protocol::Quic;
 use crate::setup::MAX_STREAMS;
 
-/// Maximum bytes of unacknowledged bulk. All streams share one send window. Without this limit, a
-/// short message would wait for all earlier bulk, whatever its priority.
+/// Maximum bytes of unacknowledged bulk: more than the 3 MiB that a node keeps in flight on a long
+/// link, and half of the send window. All streams share that window, so without this limit, a short
+/// message would wait for all earlier bulk, whatever its priority.
 const BULK_IN_FLIGHT: usize = 4 << 20;
 /// Maximum streams with bulk. A quarter of the streams stay free for short messages. The rest are
 /// enough for the 3 MiB that a node keeps in flight on a long link.
@@ -132,6 +133,7 @@ impl Driver {
     fn charge_rate_limit(&mut self) {
         let now = Instant::now();
         if let Err(wait) = self.link.bucket.take(now) {
+            // A millisecond is the resolution of tokio's timer.
             self.paused_until = Some(now + wait.max(Duration::from_millis(1)));
         }
     }

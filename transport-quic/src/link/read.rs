@@ -13,12 +13,14 @@ use tokio::time::timeout;
 
 use crate::code::STREAM_REJECTED;
 
-/// A stream is abandoned if no stream of its connection receives bytes for this long. A timeout per
-/// stream would be wrong: the peer sends one message after the other, so a stream may wait for
-/// long.
+/// A stream is abandoned if no stream of its connection receives bytes for this long. That leaves
+/// time for retransmissions at a round trip of 2 s, but keeps a stalled peer from holding buffers
+/// for ever. A timeout per stream would be wrong: the peer sends one message after the other, so a
+/// stream may wait for long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// A message's buffer starts at no more than this, and grows as bytes arrive. So announcing a long
-/// message costs little memory.
+/// A message's buffer starts at no more than this, and grows as bytes arrive, so announcing a long
+/// message costs little memory. It is the default `preferred_message_len`, so that ordinary
+/// messages need only one allocation.
 const MAX_INITIAL_CAPACITY: usize = 64 << 10;
 
 /// Why a stream contained no message.

@@ -20,6 +20,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::protocol::Quic;
 
+/// Short enough for any path, and long enough to be answered: a stateless reset has at least 21
+/// bytes, and must be shorter than the packet that causes it (RFC 9000, section 10.3).
 const SHORT_PROBE_LEN: usize = 64;
 /// As long as the datagrams of a handshake.
 const LONG_PROBE_LEN: usize = 1_200;
@@ -28,12 +30,17 @@ const LONG_PROBE_LEN: usize = 1_200;
 const FILLER: u8 = 0x40;
 /// With this many pairs, random loss looks like a small MTU less than once in 60,000 times.
 const PROBE_PAIRS: usize = 8;
-/// Time between two probes. A node sends at most one reset in 20 ms, and ignores faster probes.
+/// Time between two probes. A node sends at most one reset in 20 ms, so a faster probe would look
+/// lost. The margin allows for jitter, and a much larger one would only delay the diagnosis.
 const PROBE_GAP: Duration = Duration::from_millis(100);
+/// Allows for the longest supported round trip of 2 s, and a second to spare. With less, a slow
+/// path would never be diagnosed. With more, a dead address would hold up the probing of others.
 const SHORT_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Can be short, because a late answer is still noticed while the next short probe waits.
 const LONG_PROBE_TIMEOUT: Duration = Duration::from_millis(200);
-/// Minimum time after probing one address before the next is probed, whatever the result.
+/// Minimum time after probing one address before the next is probed, whatever the result. Without
+/// it, every repeated dial to an unreachable peer would send probes. Much longer, and a narrow path
+/// would wait long for its turn among dead addresses.
 const COOLDOWN: Duration = Duration::from_secs(2);
 
 /// Probes the path to `addr` in the background. Does nothing during another probe or its cooldown.

@@ -16,7 +16,8 @@ use crate::stream::Stream;
 use crate::transport::Tcp;
 
 /// How long to wait for the peer to close after we have. Messages that it has already sent are
-/// still accepted.
+/// still accepted, so this covers the round trip of an ordinary link. Much longer, and peers that
+/// never close would tie up sockets.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs until the connection ends. Returns the reason, and the messages that were not sent.

@@ -16,7 +16,8 @@ use tokio::time::Instant;
 pub(crate) use drive::drive;
 
 /// A peer that is silent for this long after we have sent something gets a ping, because not every
-/// message has an answer. It is half of the 3 s after which a silent connection is closed.
+/// message has an answer. It is half of the 3 s after which a silent connection is closed, which
+/// leaves time for the pong. Much sooner, and most pushes would cost a ping.
 const PING_AFTER: Duration = Duration::from_millis(1_500);
 
 const PING_NONE: u8 = 0;

@@ -19,7 +19,9 @@ use crate::greeting::drain;
 use crate::link::{TcpLink, ended_abruptly, note_heard};
 use crate::transport::Tcp;
 
-/// The connection is closed if the peer is silent for this long in the middle of a message.
+/// The connection is closed if the peer is silent for this long in the middle of a message. That
+/// leaves time for retransmissions at a round trip of 2 s, but keeps a stalled peer from holding a
+/// buffer of up to 4 MiB for ever.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The receiving side of a connection.
@@ -97,6 +99,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
 /// slows the peer down.
 async fn charge_rate_limit(bucket: &SharedBucket) {
     while let Err(wait) = bucket.take(Instant::now()) {
+        // A millisecond is the resolution of tokio's timer.
         sleep(wait.max(Duration::from_millis(1))).await;
     }
 }

@@ -17,7 +17,8 @@ use crate::link::TcpLink;
 use crate::transport::Tcp;
 
 /// Bytes passed to the operating system at a time. A new short message waits for at most this and
-/// one frame, besides what the operating system buffers.
+/// one frame, besides what the operating system buffers. Much smaller batches would cost a system
+/// call for each short message.
 const BATCH_LEN: usize = FRAME_LIMIT;
 
 /// The sending side of a connection.

@@ -12,13 +12,18 @@ use std::time::Duration;
 use lru::LruCache;
 use tokio::time::Instant;
 
-/// Makes packets of 1,228 bytes over IPv4, and 1,248 over IPv6.
+/// Makes packets of 1,228 bytes over IPv4, and 1,248 over IPv6, so TCP works on every path that
+/// carries QUIC. Longer segments would stall in some tunnels, and shorter ones spend more on
+/// headers.
 const USUAL_MSS: u32 = 1_188;
 /// Makes IPv4 packets of 576 bytes (RFC 9293, section 3.7.1). Costs 8 % of an Ethernet link.
 const SAFE_MSS: u32 = 536;
 /// How long an address keeps the safe size. Most stalls have other causes than the MTU, so the
-/// usual size is then tried again.
+/// usual size is then tried again. On a path that is really narrow, each such try stalls a
+/// connection, so it must be rare.
 const SAFE_MSS_DURATION: Duration = Duration::from_secs(3_600);
+/// Bounds the table, which also has an entry for each running handshake of a dial: up to 1,024 by
+/// default. An address that is evicted gets the usual size again, and may stall once more.
 const MAX_STALLED_ADDRS: NonZeroUsize = NonZeroUsize::new(4_096).expect("it is not zero");
 
 /// When a connection to each address last stalled.

@@ -5,14 +5,20 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A socket is reopened when the weights of its consecutive errors reach this sum. That takes 8
-/// errors of the socket itself, or 64 of the host, such as a lack of buffers.
+/// errors of the socket itself, or 64 of the host, such as a lack of buffers: with the pauses,
+/// about 0.1 s or 14 s. Reopening discards unread datagrams, so a passing shortage must not cause
+/// it.
 const BROKEN_WEIGHT: u32 = 64;
-/// The pause after the first error. It doubles with each consecutive one, so that a lasting error
-/// does not make the task spin.
+/// The pause after the first error: the resolution of tokio's timer, so that a single error costs
+/// almost nothing. It doubles with each consecutive one, so that a lasting error does not make the
+/// task spin.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
+/// How long the socket may stay unused after the error has gone: half of the default gossip
+/// interval. Much longer, and the pause itself would cost rounds.
 const LONGEST_PAUSE: Duration = Duration::from_millis(250);
 /// Errors that concern only a peer cause a short pause after this many in a row, so that an endless
-/// series of them cannot make the task spin.
+/// series of them cannot make the task spin. With a much lower number, a few dead peers would delay
+/// the datagrams of all others.
 const HARMLESS_ERRORS_PER_PAUSE: u32 = 32;
 
 #[derive(Debug, Default)]

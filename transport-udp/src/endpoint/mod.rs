@@ -27,9 +27,12 @@ use crate::shared::{Phase, Shared};
 use crate::socket::{Arrival, Datagrams, OpenSocket};
 use chitchat_transport::errno::{Class, Failure, classify};
 
-/// Datagrams to handle in one direction before switching, so that neither starves the other.
+/// Datagrams to handle in one direction before switching, so that neither starves the other. The
+/// task yields after each full batch, so much smaller ones would spend more time in the scheduler.
 const BATCH_LEN: usize = 64;
-/// A datagram is dropped after this many failures of the host or the socket.
+/// A datagram is dropped after this many failures of the host or the socket. With the pauses in
+/// between, that outlasts a shortage of a few milliseconds. Many more would let one datagram hold
+/// up the whole queue.
 const MAX_ATTEMPTS: u8 = 4;
 /// Longer than any datagram, so a datagram that fills it was truncated.
 const RECEIVE_BUFFER_LEN: usize = 65_536;
@@ -339,6 +342,8 @@ impl<O: OpenSocket> Endpoint<O> {
                 _ => paths.failed(addr, now),
             }
         };
+        // Each address gets two attempts. The limit keeps a datagram from cycling among addresses
+        // that all fail.
         let rerouted = usize::from(outgoing.attempts) <= 2 * outgoing.destination.addrs().len()
             && self.shared.reroute(outgoing);
         if !rerouted {

@@ -25,16 +25,30 @@ use probe::{Kind, MIN_PROBE_LEN};
 const SAFE_LEN: usize = 548;
 /// The longest probe. Ethernet fragments it, so it stands for all longer datagrams.
 const FRAGMENTED_LEN: usize = 1_600;
-/// A path is examined when long datagrams have gone to it for this long.
+/// A path is examined when long datagrams have gone to it for this long: four rounds at the default
+/// gossip interval. Much sooner, and every short burst would cause probes. Much later, and a node
+/// would lack keys for longer before the log says why.
 const SUSPECT_AFTER: Duration = Duration::from_secs(2);
-/// A gap of this length between two long datagrams starts a new streak.
+/// A gap of this length between two long datagrams starts a new streak. It spans many rounds,
+/// because a lost reply is repeated only when its peer asks this node again. Without it, any two
+/// long datagrams, however far apart, would make a path suspect.
 const STREAK_GAP: Duration = Duration::from_secs(10);
+/// Bounds the table, because replies may go to any number of forged addresses. With much less room,
+/// a busy node would evict each streak before it has lasted for `SUSPECT_AFTER`.
 const MAX_STREAKS: usize = 256;
-/// The pause after an examination. It doubles each time, up to [`LONGEST_PAUSE`].
+/// The pause after the first examination. It doubles each time, up to [`LONGEST_PAUSE`]. It starts
+/// short, so that a new node soon gets past working paths to a narrow one.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
+/// A busy node always has suspects, so this sets the lasting cost of probes. It must be well below
+/// the five minutes for which a finding stays in the statistics, or a lasting fault would drop out.
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
-/// How long to wait for the first echo, and then for each further one.
+/// How long to wait for the first echo: the longest supported round trip of 2 s, and a margin. With
+/// less, a slow path would never be diagnosed. With more, a silent peer would hold up the
+/// examination of others.
 const FIRST_ECHO_TIMEOUT: Duration = Duration::from_millis(2_500);
+/// How long to wait for each further echo. The probes leave together, so this only has to cover
+/// jitter; with much less, late echoes would count as lost. Every round with a lost probe waits for
+/// all of it.
 const NEXT_ECHO_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// An unbroken series of long datagrams to one address.
@@ -70,6 +84,8 @@ impl MtuWatch {
         Self {
             streaks: Mutex::new(LruCache::unbounded()),
             suspect: watch::Sender::new(None),
+            // Room for the echoes of one round, which has at most 12 probes. An overflow would end
+            // the round early.
             echoes: broadcast::Sender::new(16),
         }
     }

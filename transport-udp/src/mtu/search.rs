@@ -8,7 +8,9 @@ use super::probe::MIN_PROBE_LEN;
 
 /// Common MTUs, descending.
 const COMMON_MTUS: [usize; 8] = [1_500, 1_450, 1_400, 1_350, 1_280, 1_200, 1_000, 576];
-/// A length is blamed only if it is lost this many times in a row, while shorter ones pass.
+/// A length is blamed only if it is lost this many times in a row, while shorter ones pass. With
+/// much fewer rounds, random loss would look like a small MTU. Each further round delays the
+/// diagnosis by a round trip and `NEXT_ECHO_TIMEOUT`.
 const ROUNDS: usize = 10;
 
 /// Examines whether datagrams of `longest` bytes reach `addr`. `probe` sends datagrams of the given

@@ -9,8 +9,9 @@ use std::net::IpAddr;
 /// The low bits of a token hold the socket's index. The others hold the number of the local
 /// address, or 0 if that is unknown.
 const SOCKET_BITS: u32 = 16;
-/// Bounds the table, because a host may accept datagrams for a whole network. Replies for a
-/// forgotten address leave from the default one.
+/// Bounds the table, because a host may accept datagrams for a whole network. It is scanned for
+/// each datagram, so it must stay small. Replies for a forgotten address leave from the default
+/// one, and a firewall may drop them.
 const MAX_LOCAL_ADDRS: usize = 256;
 
 /// The local addresses at which datagrams have arrived, with their numbers, oldest first.

@@ -17,15 +17,25 @@ use tokio::time::Instant;
 
 use super::{Path, PathTable};
 
-/// The shortest step. Twice the round trip of the address's last probe is added to it.
+/// The shortest step, to which twice the round trip of the address's last probe is added. Much
+/// shorter, and a peer that is briefly busy would cause probes. Two steps are shorter than the
+/// default gossip interval, so a failover can finish within the round.
 const MIN_STEP: Duration = Duration::from_millis(150);
-/// How long to wait for an echo: the longest round trip that is supported.
+/// How long to wait for an echo: the longest round trip that is supported. With less, a slow
+/// address would never be found. With more, a dead peer would occupy one of `MAX_WATCHES` for
+/// longer.
 const LONGEST_ROUND_TRIP: Duration = Duration::from_secs(2);
-/// How many of the latest unanswered messages are sent again, and up to which length in bytes.
+/// How many of the latest unanswered messages are sent again. With only one, a push would displace
+/// the request before it. Many more would cost memory for old messages that later rounds make up
+/// for anyway.
 const MAX_RESENT: usize = 4;
+/// Longer messages are not kept for resending. This is well above the default
+/// `preferred_message_len` of 1,400 bytes, so it excludes only single large entries, which could
+/// take 64 KiB each.
 const MAX_RESENT_LEN: usize = 4_096;
 /// How many addresses are watched at a time. With the two limits above, this bounds the messages
-/// that are kept for resending to 4 MiB.
+/// that are kept for resending to 4 MiB. Further addresses get no probes, and fail over only after
+/// `SILENT_AFTER`.
 const MAX_WATCHES: usize = 256;
 
 /// The wait for an answer from one address.

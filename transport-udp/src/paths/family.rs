@@ -7,7 +7,9 @@ use tokio::time::Instant;
 
 use super::RETRY_UNROUTABLE_AFTER;
 
-/// A family counts as unroutable when this many different addresses in a row have no route.
+/// A family counts as unroutable when this many different addresses in a row have no route. With
+/// fewer, one or two peers on an unreachable network would block the family for all. With many
+/// more, a small cluster would never reach the number.
 const UNROUTABLE_ADDRS_TO_BLOCK: usize = 3;
 
 #[derive(Debug, Default)]

@@ -23,20 +23,33 @@ use family::Families;
 use lru::LruCache;
 use tokio::time::Instant;
 
-/// Enough for the largest clusters with several addresses per node. About 2 MiB when full.
+/// Enough for the largest clusters with several addresses per node. About 2 MiB when full. With
+/// less room, the table would forget which addresses work, and ignore ICMP errors about the evicted
+/// ones.
 const MAX_ADDRS: usize = 16_384;
+/// Half of `MAX_ADDRS`, because only peers with at least two addresses have an entry. An evicted
+/// peer has its address chosen again, and its count of unanswered messages is lost.
 const MAX_PEERS: usize = 8_192;
 
 /// The fallback for peers that answer no probes: an address counts as silent after this many
-/// unanswered messages, if the first of them is [`SILENT_AFTER`] old.
+/// unanswered messages, if the first of them is [`SILENT_AFTER`] old. One or two may be lost, or be
+/// pushes, which get no reply. Each further one is another message sent down a broken path.
 const SILENT_AFTER_SENDS: u32 = 3;
-/// Gossip is answered within a round trip, but a restart of the peer takes about this long.
+/// Gossip is answered within a round trip, but a restart of the peer takes about this long. With
+/// less, a restart would move the peer off an address that works. With more, a broken address would
+/// stay in use for longer.
 const SILENT_AFTER: Duration = Duration::from_secs(3);
-/// How long an address counts as working after a message has arrived from it.
+/// How long an address counts as working after a message has arrived from it. It spans many rounds,
+/// because two nodes of a large cluster seldom talk. Much longer, and an address that has since
+/// broken would still be preferred.
 const HEARD_LATELY_FOR: Duration = Duration::from_secs(60);
-/// How long to avoid an address for which the operating system has no route.
+/// How long to avoid an address for which the operating system has no route. Routes seldom change,
+/// and each retry is a failed send. Much longer, and a route that appears after the start would
+/// stay unused.
 const RETRY_UNROUTABLE_AFTER: Duration = Duration::from_secs(30);
-/// Minimum time between two reports about an address, unless it was heard from in between.
+/// Minimum time between two reports about an address, unless it was heard from in between. Without
+/// it, every datagram to a dead peer could cause a report. It equals the interval of the transports
+/// with connections.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A local socket, and an address to send to.
