@@ -15,9 +15,11 @@ use crate::reload::material::TlsMaterial;
 use crate::reload::source::{IdentitySource, SecretSource, Source};
 use crate::settings::Settings;
 
-/// Soon enough for any rotation, and cheap.
+/// Each check reads all files, so much shorter intervals would cost an idle node I/O and CPU time.
+/// Much longer ones would keep a revoked peer connected long after the new list was written.
 const DEFAULT_WATCH_INTERVAL: Duration = Duration::from_secs(10);
-/// Minimum time between two checks.
+/// Minimum time between two checks. It keeps an interval of zero from reading the files in a busy
+/// loop, and is still short enough for tests.
 const MIN_WATCH_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Settings of a [`TlsConfig`].

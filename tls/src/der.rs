@@ -7,7 +7,8 @@ pub(crate) const ED25519_PKCS8_PREFIX: [u8; 16] = [
     0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
 ];
 
-/// No structure of interest has more fields.
+/// No structure of interest has more fields. Without a limit, hostile input could fill memory with
+/// tiny values.
 const MAX_FIELDS: usize = 10;
 
 /// The fields of a sequence, as far as they can be read.

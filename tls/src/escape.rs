@@ -55,7 +55,9 @@ fn push(escaped: &mut String, piece: &str, max_chars: usize) -> bool {
     fits
 }
 
-/// Maximum number of characters of a SAN in an error.
+/// Maximum number of characters of a SAN in an error. A plain id of 255 bytes fits, with room for
+/// the scheme and a short cluster id. A stranger may have written the SAN, so it must not be able
+/// to fill the log.
 pub(crate) const SHOWN_SAN_CHARS: usize = 320;
 
 /// A SAN as shown in errors.

@@ -15,9 +15,13 @@ use crate::notary::TlsNotary;
 use crate::reload::file_watch::{FileWatch, Look};
 use crate::reload::reminder::Reminders;
 
-/// How often to check for expiry if no files are watched.
+/// How often to check for expiry if no files are watched. The check only produces daily warnings,
+/// so a minute's delay does no harm, and checking more often would wake an idle process for
+/// nothing.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(60);
-/// Maximum time between two reads that must be identical.
+/// Maximum time between two reads that must be identical. Much shorter, and both could see the same
+/// half-written file. Without this cap, a long `watch_interval` would delay each reload by another
+/// half of it.
 const MAX_SETTLE: Duration = Duration::from_millis(500);
 
 /// The credentials of one node, which may change while it runs. Cheap to clone.

@@ -23,12 +23,14 @@ use crate::node::NodeTls;
 use crate::verify::common_keys::{has_common_key, is_common_ed25519};
 use crate::verify::identity::{IdentityError, PeerRole};
 
-/// Keeps these signatures apart from those of TLS, which begin with as many spaces and other words
-/// (RFC 8446, 4.4.3).
+/// Prefix of the signed bytes. TLS signs the same 64 spaces followed by a different context string
+/// (RFC 8446, 4.4.3), so neither signature can pass for the other.
 const CONTEXT: &[u8] =
     b"                                                                chitchat credential v1\0";
 
-/// Longer chains do not occur.
+/// Bounds the decoding of a credential, which a stranger may have written. It is above the four
+/// certificates that verification accepts, so that a chain that is merely too long counts as
+/// untrusted, not as forged.
 const MAX_CHAIN_LEN: usize = 10;
 
 /// Signs for one node with its own key, and verifies others with the current trust anchors and
@@ -114,7 +116,7 @@ impl Notary for TlsNotary {
         if is_wrong && it.chain.first().is_some_and(|it| has_common_key(it)) {
             return Err(NotaryError::Forged);
         }
-        // A peer with another provider may have accepted it, so it is no liar.
+        // A sender with another provider may have accepted it, so this proves no forgery.
         let reason = "the certificate's kind of key is not supported everywhere".to_owned();
         Err(NotaryError::Untrusted { reason })
     }
@@ -145,7 +147,8 @@ fn authorize(
     };
     match checked {
         Ok(_) => Ok(()),
-        // The sender may have another template. It lies only if none can give this node (rule A3).
+        // The sender may use another template. The credential is forged only if no template could
+        // read this node id from it (rule A3).
         Err(IdentityError::WrongNode { .. } | IdentityError::WrongCluster { .. })
             if !credentials.template_for(chain).is_dns()
                 && !chain.first().is_some_and(|leaf| could_name(leaf, node_id)) =>

@@ -15,7 +15,8 @@ use super::{CaError, DAY, around, check_id, failed, new_key, random_serial, sinc
 use crate::name::san::SanTemplate;
 use crate::read::Items;
 
-/// How long a development CA is valid.
+/// How long a development CA is valid by default. It outlasts many generations of node
+/// certificates, because a new CA has to be distributed to every node.
 const CA_VALIDITY: Duration = DAY.saturating_mul(3650);
 
 /// Settings of a [`ClusterCa`].

@@ -15,7 +15,9 @@ use super::{
     CaError, ClusterCa, DAY, around, check_id, failed, new_key, random_serial, since_epoch,
 };
 
-/// How long a node's certificate is valid.
+/// How long a node's certificate is valid by default. Nothing renews it automatically, so a much
+/// shorter time would break development clusters. A much longer one would keep a leaked key usable
+/// for years.
 const NODE_VALIDITY: Duration = DAY.saturating_mul(365);
 
 /// What a certificate may be used for (extended key usage).

@@ -12,7 +12,9 @@ use super::certificate::NodeCertificate;
 use super::pem_file::{Secrecy, write};
 use super::{CaError, ClusterCa, DAY, around, failed, since_epoch};
 
-/// How long a list is up to date.
+/// How long a list is up to date by default. After that it stays in use, but nodes warn daily. Much
+/// shorter, and it would need constant reissuing; much longer, and a node that misses newer lists
+/// would go unnoticed.
 const LIST_VALIDITY: Duration = DAY.saturating_mul(7);
 
 /// Settings of a [`RevocationList`].

@@ -289,6 +289,7 @@ impl FromStr for SanTemplate {
 
     fn from_str(text: &str) -> Result<SanTemplate, TemplateError> {
         let template = || text.to_owned();
+        // Leave the other half of a URI for the two ids, which take up to 1,530 bytes encoded.
         let Some((form, rest)) = Form::of(text).filter(|_| text.len() <= MAX_URI_LEN / 2) else {
             return Err(TemplateError::NotAUri { template: template() });
         };

@@ -20,9 +20,12 @@ use crate::error::TlsError;
 use item::Item;
 pub(crate) use pem::plain_text;
 
-/// For certificates, keys and secrets. A bundle of all public CAs has about 200 KiB.
+/// Size limit for files with certificates, keys and secrets. A bundle of all public CAs has about
+/// 200 KiB, so real files fit easily. Without a limit, a wrong path such as `/dev/zero` would fill
+/// the memory.
 pub(crate) const MAX_FILE_MIB: u32 = 16;
-/// For revocation lists: several million certificates.
+/// Size limit for revocation lists, which grow with each revoked certificate. Several million fit.
+/// The whole file is read into memory, so a limit is still needed.
 pub(crate) const MAX_LIST_FILE_MIB: u32 = 256;
 
 /// Reads the certificates in a file, in any form that a node accepts. Returns at least one.

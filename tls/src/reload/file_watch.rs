@@ -7,8 +7,9 @@ use tokio::time::Instant;
 
 use crate::config::{ConfigInner, TlsConfig};
 
-/// If files are replaced one by one, they may not match in between. This is an error only after
-/// this time.
+/// If files are replaced one by one, they may not match in between, so a failed reload is reported
+/// only after this time. Much sooner, and an ordinary rotation would raise an alarm. Much later,
+/// and a broken one would go unnoticed while the old certificate runs out.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The result of a check.

@@ -9,7 +9,8 @@ use crate::node::CredentialsEvent;
 use crate::verify::x509::Validity;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// By default, warnings start at most this long before expiry.
+/// By default, warnings start at most this long before expiry. A month leaves time to renew by
+/// hand. Without this cap, a certificate for a year would cause daily warnings for four months.
 const MAX_WARN_BEFORE: Duration = DAY.saturating_mul(30);
 
 /// How long before expiry warnings start.
@@ -17,6 +18,7 @@ fn warn_before(validity: Validity, setting: Option<Duration>) -> Duration {
     setting.unwrap_or_else(|| {
         let lifetime =
             validity.not_after.duration_since(validity.not_before).unwrap_or(Duration::ZERO);
+        // A fixed time would warn about a short-lived certificate from the moment it is issued.
         (lifetime / 3).min(MAX_WARN_BEFORE)
     })
 }

@@ -9,8 +9,11 @@ use super::{SharedSecret, words};
 use crate::error::TlsError;
 use crate::read::plain_text;
 
+/// Minimum length of a secret: that of the Ed25519 keys that are derived from it. Anyone who
+/// connects can test guesses offline, so a short secret would be the weakest link.
 const MIN_BYTES: usize = 32;
-/// A rotation needs two. Every node announces a fingerprint for each.
+/// A rotation needs two, so this leaves room to spare. Every node announces a fingerprint for each,
+/// so a long list would enlarge every node's state.
 const MAX_SECRETS: usize = 8;
 /// Where `xxd -p`, `openssl` and `base64` break their lines.
 const WRAP_WIDTHS: [usize; 3] = [60, 64, 76];
@@ -113,7 +116,8 @@ fn is_wrapped(entries: &[&str]) -> bool {
     })
 }
 
-/// Whether more than a few bytes are no text in UTF-8 or UTF-16. Of random ones, about half are.
+/// Whether over an eighth of the characters are not text in UTF-8 or UTF-16. Random bytes reach
+/// about half, while text with a few stray bytes stays below.
 fn is_raw(bytes: &[u8]) -> bool {
     let text = String::from_utf8_lossy(bytes);
     let is_binary = |letter: &char| {

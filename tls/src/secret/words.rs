@@ -4,7 +4,8 @@
 //! characters. Whatever the model, at most one random text in 2^n is 2^n times as likely under it.
 //! So false alarms are rare, but a password that looks random passes.
 
-/// One random secret in 16 million is taken for words, at most.
+/// At most one random secret in 16 million is taken for words. A lower threshold would warn about
+/// good secrets more often, and a higher one would let more passwords pass without a warning.
 const EVIDENCE_BITS: f64 = 24.0;
 
 /// How many of 1,000 letters of English are an a, a b, and so on.

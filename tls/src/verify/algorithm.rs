@@ -6,7 +6,8 @@ use x509_parser::asn1_rs::{Oid, Tag};
 
 use crate::der;
 
-/// Longer identifiers do not occur, and a stranger may have written this one.
+/// The identifiers of known algorithms have well below this many bytes. A stranger may have written
+/// a longer one, and formatting it takes quadratic time.
 const MAX_OID_LEN: usize = 16;
 
 /// The name for the content of an `AlgorithmIdentifier`. For a key on a curve, that of the curve.

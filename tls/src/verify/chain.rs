@@ -107,8 +107,8 @@ impl ChainVerifier {
     pub(crate) fn origin(&self, chain: &[CertificateDer<'_>]) -> Option<(&str, Validity)> {
         let (end_entity, intermediates) = chain.split_first()?;
         let end_entity = EndEntityCert::try_from(end_entity).ok()?;
-        // The last moment at which there is a way is the end of one of these certificates. The
-        // others may end earlier without an effect.
+        // The chain stops verifying when one of its certificates expires, so try each expiry,
+        // latest first. Certificates that the path does not need may expire earlier.
         let mut ends: Vec<Validity> = chain.iter().filter_map(|it| Validity::of(it)).collect();
         ends.sort_by_key(|validity| Reverse(validity.not_after));
         ends.into_iter().find_map(|validity| {
@@ -120,7 +120,7 @@ impl ChainVerifier {
         })
     }
 
-    /// The way from a certificate to a trust anchor. `revocation`: the lists to check, if any.
+    /// The path from a certificate to a trust anchor. `revocation` has the lists to check, if any.
     fn path<'a>(
         &'a self,
         end_entity: &'a EndEntityCert<'a>,

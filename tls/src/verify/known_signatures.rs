@@ -14,7 +14,9 @@ use rustls::pki_types::{
 
 use crate::provider::hashing_suite;
 
-/// Above this number, all are forgotten. Only trusted CAs can add one.
+/// Above this number, all signatures are forgotten, so that renewed certificates do not pile up. It
+/// must exceed the number of certificates in a cluster, or the set would keep emptying itself. Only
+/// trusted CAs can add one.
 const MAX_KNOWN: usize = 8_192;
 
 /// The algorithms of a provider, which verify each signature once.

@@ -13,9 +13,11 @@ use crate::name::dns;
 /// Tag of a URI in a general name (RFC 5280, section 4.2.1.6).
 const URI_TAG: u32 = 6;
 
-/// Maximum number of characters of a subject that are shown.
+/// Maximum number of characters of a subject that are shown. Enough to recognise a CA, but not for
+/// a stranger to fill the log with text of its choice.
 const MAX_SUBJECT: usize = 64;
-/// Maximum length of a distinguished name that is formatted, in bytes.
+/// Maximum length of a distinguished name that is formatted, in bytes. Ordinary names are far
+/// shorter, and formatting a much longer one from a stranger could block a thread.
 const MAX_NAME_LEN: usize = 1024;
 
 /// The validity of a certificate.
