@@ -56,7 +56,8 @@ impl SendQueue {
             return Err(SendError::Closed);
         }
         let bytes = state.bytes + outgoing.cost();
-        if bytes > self.limit {
+        // One datagram always fits, even if the longest costs more than the smallest limit.
+        if bytes > self.limit && !state.waiting.is_empty() {
             return Err(SendError::QueueFull);
         }
         state.bytes = bytes;
@@ -113,6 +114,13 @@ mod tests {
         let to = "127.0.0.1:9".parse().unwrap();
         let bytes = Bytes::from(vec![0; len]);
         Outgoing { bytes, to, destination: Destination::addr(to), source: None, attempts: 0 }
+    }
+
+    #[test]
+    fn the_smallest_queue_takes_the_longest_datagram() {
+        let queue = SendQueue::new(64 << 10);
+        assert_eq!(queue.push(outgoing(65_507)), Ok(()));
+        assert_eq!(queue.push(outgoing(0)), Err(SendError::QueueFull));
     }
 
     #[test]
