@@ -34,6 +34,8 @@ const WORKERS: usize = 2;
 
 pub(crate) struct World<S: Subject> {
     runtime: Runtime,
+    /// One for each of the last nodes, if these can [crash](World::crash_last).
+    own_runtimes: Vec<Runtime>,
     pub(crate) network: Arc<S::Network>,
     pub(crate) nodes: Vec<S::Node>,
     pub(crate) peers: Vec<Peer>,
@@ -77,6 +79,7 @@ impl<S: Subject> World<S> {
         let interval = gossip_interval.unwrap_or(Duration::from_secs(1));
         Ok(World {
             runtime: runtime.context("no runtime")?,
+            own_runtimes: Vec::new(),
             network: Arc::new(S::network(kind, common.seed)?),
             nodes: Vec::new(),
             peers: Vec::new(),
@@ -135,6 +138,16 @@ impl<S: Subject> World<S> {
         self.peers.pop()
     }
 
+    /// Ends the last node as `kill -9` ends a process: none of its tasks runs again, and its
+    /// sockets close at once. `None`: it was not started by [`World::spawn_crashable`].
+    pub(crate) fn crash_last(&mut self) -> Option<Peer> {
+        drop(self.own_runtimes.pop()?);
+        // A handle may need a runtime when it is dropped.
+        let _guard = self.runtime.enter();
+        self.nodes.pop();
+        self.peers.pop()
+    }
+
     /// Kills the last node together with its host, which neither answers nor rejects packets any
     /// more. `None`: this process has no network of its own.
     pub(crate) fn silence_last(&mut self) -> anyhow::Result<Option<Peer>> {
@@ -169,6 +182,15 @@ impl<S: Subject> World<S> {
         let spec = self.next_spec(self.nodes.len() + 1, key_values)?;
         let node = self.runtime.block_on(S::spawn(&self.network, spec))?;
         self.nodes.push(node);
+        Ok(())
+    }
+
+    /// Starts a node on a runtime of its own, in real time.
+    pub(crate) fn spawn_crashable(&mut self) -> anyhow::Result<()> {
+        let spec = self.next_spec(self.nodes.len() + 1, Vec::new())?;
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+        self.nodes.push(runtime.block_on(S::spawn(&self.network, spec))?);
+        self.own_runtimes.push(runtime);
         Ok(())
     }
 
@@ -277,7 +299,7 @@ impl<S: Subject> World<S> {
         watched.into_iter().map(|(_, noticed)| noticed).collect()
     }
 
-    /// Nothing runs for so long. In virtual time the clock jumps; in real time all threads of the
+    /// Nothing runs for `length`. In virtual time the clock jumps; in real time all threads of the
     /// runtime are kept busy with nothing.
     pub(crate) fn stop(&self, length: Duration) {
         self.runtime.block_on(async {

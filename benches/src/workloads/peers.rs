@@ -1,7 +1,7 @@
 //! Measures a library for cluster membership, on sockets, with the same interval as the others.
 //!
-//! One cluster starts, rests, publishes values, loses nodes, and stands still, in this order. Then
-//! more clusters start, to see how much that varies.
+//! One cluster starts, rests, publishes values, loses hosts, and stands still, in this order. Then
+//! more clusters start, to see how much that varies. In a last one, nodes crash.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,10 +25,7 @@ const DEATH_LIMIT: Duration = Duration::from_secs(60);
 
 pub(crate) fn peers<S: Subject>(args: &Peers) -> anyhow::Result<Line> {
     let nodes = args.nodes[0];
-    anyhow::ensure!(
-        nodes >= 2 * args.deaths + 2,
-        "of {nodes} nodes, not enough are left in the end"
-    );
+    anyhow::ensure!(nodes >= args.deaths + 2, "of {nodes} nodes, not enough are left in the end");
     let per_node = |figure: f64| figure / f64::from(nodes);
     let name = S::name_over(args.common.transport[0]);
     let mut line = Line::new("peers", &name, format!("{nodes} nodes"));
@@ -45,13 +42,13 @@ pub(crate) fn peers<S: Subject>(args: &Peers) -> anyhow::Result<Line> {
     let memory = resident().saturating_sub(resident_before);
 
     let arrivals = publish(&mut world, args.writes);
-    let crashed = deaths(&mut world, args.deaths, |world| Ok(world.kill_last()))?;
     let silent = deaths(&mut world, args.deaths, World::silence_last)?;
     let false_deaths = stand_still(&world, Duration::from_millis(args.pause));
     drop(world);
     for _ in 1..args.starts {
         starts.start::<S>(args)?;
     }
+    let crashed = crashes::<S>(args)?;
 
     starts.seconds.sort_by(f64::total_cmp);
     line.figure("all see all after all start at once (s)", quantile(&starts.seconds, 0.5));
@@ -84,6 +81,12 @@ fn median(mut figures: Vec<f64>) -> f64 {
     quantile(&figures, 0.5)
 }
 
+/// Waits until all nodes see each other.
+fn all_see_all<S: Subject>(world: &World<S>) -> anyhow::Result<Duration> {
+    let seen = world.until(POLL, PATIENCE, async |world| world.all_see_all().await);
+    seen.with_context(|| format!("not all see all within {PATIENCE:?}"))
+}
+
 /// What it took until all nodes of each cluster saw each other.
 #[derive(Default)]
 struct Starts {
@@ -97,8 +100,7 @@ impl Starts {
         world.start_within = Duration::ZERO;
         let (begin, cpu) = (world.now(), cpu_time());
         world.start(args.nodes[0] as usize, 0)?;
-        let seen = world.until(POLL, PATIENCE, async |world| world.all_see_all().await);
-        seen.with_context(|| format!("not all see all within {PATIENCE:?}"))?;
+        all_see_all(&world)?;
         self.seconds.push((world.now() - begin).as_secs_f64());
         let cpu = cpu_time() - cpu - S::preparations(&world.network);
         self.cpu_ms.push(cpu.as_secs_f64() * 1e3);
@@ -150,7 +152,8 @@ fn publish<S: Subject>(world: &mut World<S>, count: u32) -> Arrivals {
         world.run(S::set(&world.nodes[writer], World::<S>::key(0), value));
         let others = |index: &usize| *index != writer;
         let _ = world.until(POLL, ARRIVAL_LIMIT, async |world| {
-            lock(&published).seen.keys().filter(|it| others(it)).count() + 1 == world.nodes.len()
+            lock(&published).seen.keys().filter(|index| others(index)).count() + 1
+                == world.nodes.len()
         });
         let seen = std::mem::take(&mut lock(&published).seen);
         let after = (0..world.nodes.len()).filter(others).map(|index| {
@@ -161,6 +164,20 @@ fn publish<S: Subject>(world: &mut World<S>, count: u32) -> Arrivals {
         arrivals.at_each.extend(after);
     }
     arrivals
+}
+
+/// Like [`deaths`], for crashed processes. They get a cluster of their own, because their
+/// threads would add to the idle CPU time and memory.
+fn crashes<S: Subject>(args: &Peers) -> anyhow::Result<Vec<f64>> {
+    let mut world = World::<S>::new(&args.common)?;
+    world.start((args.nodes[0] - args.deaths) as usize, 0)?;
+    for _ in 0..args.deaths {
+        world.spawn_crashable()?;
+    }
+    all_see_all(&world)?;
+    // The failure detectors learn the usual heartbeat intervals.
+    world.pass(Duration::from_secs(args.seconds.into()));
+    deaths(&mut world, args.deaths, |world| Ok(world.crash_last()))
 }
 
 /// For each node that died: seconds until all others noticed, or infinity if that took longer than
@@ -175,7 +192,7 @@ fn deaths<S: Subject>(
         let died = world.now();
         if let Some(peer) = die(world)? {
             let noticed = world.notice_death(&[peer], died, DEATH_LIMIT).into_iter();
-            let seconds = noticed.map(|it| it.map_or(f64::INFINITY, |it| it.as_secs_f64()));
+            let seconds = noticed.map(|after| after.map_or(f64::INFINITY, |at| at.as_secs_f64()));
             last.push(seconds.fold(0.0, f64::max));
         }
     }
