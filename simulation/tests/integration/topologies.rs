@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chitchat_protocol::{LinkLimits, Timestamp};
+use chitchat_protocol::{ChitchatId, Event, LinkLimits, Timestamp};
 use chitchat_simulation::{HostId, Sim, SimCa, for_seeds};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -137,6 +137,30 @@ fn no_running_node_is_marked_dead_in_any_connected_topology() {
     });
 }
 
+/// The exception in guarantees.md: the members that joined as dead, and recovered, before a starting
+/// node had learnt of one of the `slower` members. Until then, it cannot know that heartbeats may
+/// be old.
+fn joined_as_dead(
+    events: &[(Timestamp, Event)],
+    slower: &[String],
+) -> Vec<(Timestamp, ChitchatId)> {
+    let first_slower = events.iter().position(|(_, event)| match event {
+        Event::Joined { state } => slower.iter().any(|name| *name == *state.id().node_id),
+        _ => false,
+    });
+    let has_recovered = |member: &ChitchatId| {
+        events.iter().any(|(_, event)| matches!(event, Event::Recovered { id } if id == member))
+    };
+    let pairs = events[..first_slower.unwrap_or(0)].windows(2);
+    let deaths = pairs.filter_map(|pair| match pair {
+        [(_, Event::Joined { state }), (at, Event::Failed { id })] if state.id() == id => {
+            Some((*at, id.clone()))
+        }
+        _ => None,
+    });
+    deaths.filter(|(_, id)| has_recovered(id)).collect()
+}
+
 #[test]
 fn the_interval_can_be_changed_node_by_node_by_a_factor_of_ten() {
     for_seeds(16, |seed| {
@@ -148,14 +172,21 @@ fn the_interval_can_be_changed_node_by_node_by_a_factor_of_ten() {
         }
         start(&mut sim, count, |_| vec![0, 1]);
         sim.run_rounds(40);
+        let mut slower: Vec<_> = (0..count).map(|host| format!("node-{host}")).collect();
+        slower.retain(|_| interval < Duration::from_millis(500));
+        let mut excused = Vec::new();
         for host in (0..count).map(|number| (number * 5 + 3) % count) {
+            slower.retain(|name| *name != format!("node-{host}"));
             sim.with(host, |node, now| node.leave(now));
             sim.run_for(Duration::from_millis(100));
             sim.kill(host);
             sim.reconfigure(host, |config| config.gossip_interval = interval);
             sim.start(host);
             sim.run_for(interval.max(Duration::from_millis(500)) * 6);
-            expect_no_false_death(&sim, (interval, has_nat, host));
+            excused.extend(joined_as_dead(&sim.host(host).events, &slower));
+            let mut deaths = sim.false_deaths_since(Timestamp::MIN);
+            deaths.retain(|(at, _, id)| !excused.contains(&(*at, (*id).clone())));
+            assert!(deaths.is_empty(), "{interval:?}, NAT: {has_nat}, host {host}: {deaths:?}");
         }
         sim.run_rounds(100);
         crash(&mut sim, count - 1, 12);
