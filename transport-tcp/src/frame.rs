@@ -7,12 +7,12 @@
 //! one.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use chitchat_transport::connections::{CloseCode, MESSAGE_LIMIT};
+use chitchat_transport::connections::{BULK_FROM, CloseCode, MESSAGE_LIMIT};
 
 /// Maximum length of a frame's content, which is part of the wire format. It bounds how long a
-/// short message waits for a long one. It must be at least `BULK_FROM`, because a short message is
-/// sent as one frame.
+/// short message waits for a long one.
 pub(crate) const FRAME_LIMIT: usize = 16 << 10;
+const _: () = assert!(FRAME_LIMIT >= BULK_FROM, "a short message is sent as one frame");
 /// Kind and length.
 pub(crate) const HEADER: usize = 3;
 /// Size of the field that gives a long message's total length, in its first frame.

@@ -11,10 +11,9 @@ use crate::name::segment::SanError;
 use crate::verify::identity::IdentityError;
 use crate::verify::x509::Sans;
 
-/// Maximum number of SANs in an error, because a certificate may have any number. It must be at
-/// least 2: `at_most_one` reads no more than this, and would otherwise accept a certificate that
-/// names several nodes.
+/// Maximum number of SANs in an error, because a certificate may have any number.
 const SHOWN_SANS: usize = 4;
+const _: () = assert!(SHOWN_SANS >= 2, "`at_most_one` would accept the names of several nodes");
 
 /// The name that a certificate must have.
 #[derive(Clone, Copy)]

@@ -42,6 +42,9 @@ const LONG_PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 /// it, every repeated dial to an unreachable peer would send probes. Much longer, and a narrow path
 /// would wait long for its turn among dead addresses.
 const COOLDOWN: Duration = Duration::from_secs(2);
+/// Up to this much is added to `COOLDOWN` at random. Without it, nodes that started together would
+/// compete for their seed's resets each time.
+const COOLDOWN_JITTER_MS: u64 = 4_000;
 
 /// Probes the path to `addr` in the background. Does nothing during another probe or its cooldown.
 pub(super) fn examine(hub: &Arc<Hub<Quic>>, local: SocketAddr, addr: SocketAddr) {
@@ -57,9 +60,7 @@ pub(super) fn examine(hub: &Arc<Hub<Quic>>, local: SocketAddr, addr: SocketAddr)
         {
             tracing::warn!("quic: {found}");
         }
-        // Without jitter, nodes that started together would compete for their seed's resets each
-        // time.
-        let jitter = RandomState::new().hash_one(addr) % 4_000;
+        let jitter = RandomState::new().hash_one(addr) % COOLDOWN_JITTER_MS;
         sleep(COOLDOWN + Duration::from_millis(jitter)).await;
         shared.protocol.examines_mtu.store(false, Ordering::Relaxed);
     });

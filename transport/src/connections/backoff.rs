@@ -23,8 +23,7 @@ pub(crate) const LONGEST_DELAY_IF_REJECTED: Duration = Duration::from_secs(5);
 /// For an address that another node has taken over. The missing node seldom returns there, and if
 /// it does, it dials us.
 const FIRST_DELAY_IF_TAKEN: Duration = Duration::from_secs(1);
-/// Long, because each attempt costs an uninvolved node a handshake. It must differ from the other
-/// longest delays, because `back_off` recognises a taken address by it.
+/// Long, because each attempt costs an uninvolved node a handshake.
 const LONGEST_DELAY_IF_TAKEN: Duration = Duration::from_secs(120);
 /// Bounds the table, with room for one address of each peer that can be dialled at a time
 /// (`MAX_WAITING`). An address that is evicted is only dialled again sooner.
@@ -34,7 +33,17 @@ const MAX_ADDRS: NonZeroUsize = NonZeroUsize::new(4_096).expect("it is not zero"
 struct Backoff {
     in_a_row: u32,
     not_before: Instant,
-    is_taken: bool,
+    cause: Cause,
+}
+
+/// Why the last dial failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    Unreachable,
+    /// One side rejected the other.
+    Rejected,
+    /// Another node of the cluster answered.
+    Taken,
 }
 
 /// What a backoff applies to: an address, or with a node id only dials to that node there.
@@ -67,31 +76,36 @@ impl Backoffs {
         rejected: bool,
         now: Instant,
     ) {
-        let longest = if rejected { LONGEST_DELAY_IF_REJECTED } else { LONGEST_DELAY };
-        self.back_off((addr, absent.cloned()), FIRST_DELAY, longest, now);
+        let cause = if rejected { Cause::Rejected } else { Cause::Unreachable };
+        self.back_off((addr, absent.cloned()), cause, now);
     }
 
     /// Another node of the cluster has answered where `absent` was expected.
     pub(crate) fn taken(&mut self, addr: SocketAddr, absent: Option<&Arc<str>>, now: Instant) {
-        self.back_off((addr, absent.cloned()), FIRST_DELAY_IF_TAKEN, LONGEST_DELAY_IF_TAKEN, now);
+        self.back_off((addr, absent.cloned()), Cause::Taken, now);
     }
 
     /// Records that `node` has connected from `addr`, so no other node has taken that address.
     pub(crate) fn found(&mut self, addr: SocketAddr, node: &Arc<str>) {
         let target = (addr, Some(Arc::clone(node)));
-        if self.failing.peek(&target).is_some_and(|failing| failing.is_taken) {
+        if self.failing.peek(&target).is_some_and(|failing| failing.cause == Cause::Taken) {
             self.failing.pop(&target);
         }
     }
 
-    fn back_off(&mut self, target: Target, first: Duration, longest: Duration, now: Instant) {
+    fn back_off(&mut self, target: Target, cause: Cause, now: Instant) {
+        let (first, longest) = match cause {
+            Cause::Unreachable => (FIRST_DELAY, LONGEST_DELAY),
+            Cause::Rejected => (FIRST_DELAY, LONGEST_DELAY_IF_REJECTED),
+            Cause::Taken => (FIRST_DELAY_IF_TAKEN, LONGEST_DELAY_IF_TAKEN),
+        };
         let in_a_row = self.failing.peek(&target).map_or(0, |failing| failing.in_a_row);
         // Ten doublings reach every longest delay, and the cap keeps the shift from overflowing.
         let wait = first.saturating_mul(1 << in_a_row.min(10)).min(longest);
         // One half is fixed and the other random, so that nodes do not dial at the same time.
         let wait = wait / 2 + wait.mul_f64(rand::rng().random_range(0.0..0.5));
-        let (in_a_row, is_taken) = (in_a_row.saturating_add(1), longest == LONGEST_DELAY_IF_TAKEN);
-        let failing = Backoff { in_a_row, not_before: now + wait, is_taken };
+        let failing =
+            Backoff { in_a_row: in_a_row.saturating_add(1), not_before: now + wait, cause };
         self.failing.put(target, failing);
     }
 
