@@ -24,7 +24,8 @@ use crate::readers::watch::is_about_members;
 use crate::seeds::Seeds;
 use crate::stats::{Stats, Tallies};
 
-/// Maximum number of notices kept for slow readers.
+/// Maximum number of notices kept for slow readers: one about each member of a large cluster.
+/// Without a bound, a stream that nobody reads would grow for ever.
 const NOTICE_CAPACITY: usize = 1_024;
 
 /// How many slices of events are computed under the lock. Each takes up to a millisecond.

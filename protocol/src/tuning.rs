@@ -111,6 +111,11 @@ pub(crate) fn probe_lead(interval: Duration, round_trip: Duration) -> Duration {
     (round_trip * 4).min(interval)
 }
 
+/// A timer may be this late on a busy machine. If it is later, the process was paused (rule D6).
+pub(crate) fn tolerated_lateness(interval: Duration) -> Duration {
+    interval / 4
+}
+
 /// How long after its deadline a suspect's reply still counts, in case its machine is busy.
 pub(crate) fn probe_grace(interval: Duration) -> Duration {
     interval / 4

@@ -37,7 +37,8 @@ const INTERVALS_BEFORE_FIRST_TURN: u32 = 1;
 /// Gossip intervals between two turns: one for the restart to reach all holders, and one for the
 /// relayed keys.
 const INTERVALS_PER_TURN: u32 = 2;
-/// Gossip intervals after which orphans that did not fit are tried again.
+/// Gossip intervals after which orphans that did not fit are tried again. Room comes only when keys
+/// expire or are deleted, so a try in every round would mostly fail.
 const INTERVALS_BEFORE_RETRY: u32 = 10;
 /// Entries that are read or written before the driver runs again: about a millisecond of writes.
 const ENTRIES_PER_SLICE: usize = 256;

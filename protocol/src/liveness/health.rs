@@ -5,7 +5,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::time::Timestamp;
-use crate::tuning::{DEAF_AFTER, HURRY_PAUSE, Intervals, PUNCTUAL, QUEUED_AFTER_PAUSE, STRAINED};
+use crate::tuning::{
+    DEAF_AFTER, HURRY_PAUSE, Intervals, PUNCTUAL, QUEUED_AFTER_PAUSE, STRAINED, tolerated_lateness,
+};
 
 /// Bounds the memory of a process that keeps pausing. An older pause is forgotten, and counts as
 /// silence of the peers again.
@@ -72,9 +74,8 @@ impl SelfHealth {
 
     /// When to call [`SelfHealth::tick`] at the latest. Rounds and messages usually come sooner.
     pub(crate) fn next_tick(&self) -> Timestamp {
-        // A tick may be a quarter of an interval late. With three quarters here, every gap of more
-        // than one interval counts as a pause (rule D6).
-        self.last_tick + self.interval * 3 / 4
+        // So every gap of more than one interval counts as a pause (rule D6).
+        self.last_tick + (self.interval - tolerated_lateness(self.interval))
     }
 
     /// Called with every input. Returns the time since the last one if this process was paused:
@@ -84,7 +85,7 @@ impl SelfHealth {
         let gap = now.since(self.last_tick);
         let from = self.last_tick;
         self.last_tick = now;
-        if late <= self.interval / 4 {
+        if late <= tolerated_lateness(self.interval) {
             return None;
         }
         self.record(from, now);

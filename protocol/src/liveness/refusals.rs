@@ -351,6 +351,7 @@ impl Asking {
         left.retain(|addr| !self.refused.contains(addr));
         let have_all_refused = left.is_empty() && !inputs.addrs.is_empty();
         let is_refusing = have_all_refused || self.has_progressed;
+        // Hosts limit their ICMP messages, so a repetition after silence waits longer (rule R1).
         let due = self.asked_at
             + if is_refusing { inputs.patience } else { inputs.patience + interval / 2 };
         if now < due {

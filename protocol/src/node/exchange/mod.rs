@@ -27,7 +27,8 @@ use crate::tuning::{
 use pending::Table;
 pub(crate) use pending::{Pending, Purpose, RequestOptions};
 
-/// How often an unanswered request is repeated, if it is repeated at all.
+/// How often an unanswered request is repeated, if it is repeated at all. Repetitions carry gossip
+/// through heavy loss, but each is wasted on a dead peer, and the next round asks again anyway.
 const MAX_ATTEMPTS: u8 = 3;
 
 /// A *continuation* is a request for the gossip that an earlier message had no room for. At most

@@ -8,7 +8,9 @@ use siphasher::sip::SipHasher13;
 use crate::node::Origin;
 use crate::time::Timestamp;
 
-/// How long a token is valid, at least, in microseconds.
+/// How long a token is valid, at least, in microseconds. A peer whose token has expired must prove
+/// its address again, so this spans many rounds. With much more, a host that has lost an address
+/// could still direct long replies there.
 const EPOCH_MICROS: i64 = 60 * 1_000_000;
 
 /// Issues and checks tokens. Nothing is stored for them, so a flood of requests costs no memory.

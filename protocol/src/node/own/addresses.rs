@@ -18,7 +18,8 @@ use crate::node::own::network::{HostAddr, HostNetwork, is_routable};
 use crate::time::Timestamp;
 use crate::tuning::{LOOP_LIFETIME, VOTE_LIFETIME};
 
-/// Number of votes that are remembered per address family.
+/// Number of votes that are remembered per address family. With few, a handful of peers could
+/// outvote the rest. With many, a new address would take longer to win.
 const MAX_VOTES: usize = 16;
 /// Number of addresses that are remembered as leading back here. A replayed request can add one, so
 /// the list needs a bound.

@@ -17,7 +17,8 @@ use crate::node::{Node, Target};
 use crate::time::Timestamp;
 use crate::tuning::Intervals;
 
-/// Rounds between two checks of the families.
+/// Rounds between two checks of the families. A check looks up routes, which rarely change, so it
+/// would be wasted in every round.
 const CHECK_EVERY: u64 = 4;
 /// After this time without a reply, a candidate is withdrawn. It is longer than a peer's longest
 /// pause between two tests of candidates.

@@ -12,8 +12,10 @@ use crate::node::view::Machines;
 use crate::node::{Node, View};
 use crate::partners::{Network, RoundInputs};
 use crate::time::Timestamp;
+use crate::tuning::tolerated_lateness;
 
-/// A node without live peers asks its seeds this many times per interval (rule P2).
+/// A node without live peers asks its seeds this many times per interval (rule P2). Otherwise a
+/// lost request, or a seed that starts a moment later, would cost a whole interval.
 const JOINS_PER_INTERVAL: u32 = 4;
 
 /// What this node remembers from one round of gossip to the next.
@@ -35,8 +37,7 @@ impl Rounds {
     /// a little late, still runs as many rounds as others. After a pause, missed rounds are skipped
     /// (rule D6).
     fn schedule_next(&mut self, interval: Duration, now: Timestamp) -> Timestamp {
-        // The same limit above which `SelfHealth::tick` counts lateness as a pause.
-        let is_late = now.since(self.due) > interval / 4;
+        let is_late = now.since(self.due) > tolerated_lateness(interval);
         self.due = if is_late { now } else { self.due } + interval;
         self.due
     }

@@ -28,7 +28,8 @@ const FADING: f64 = 0.9;
 /// with more slots. Each try slows that reader down again.
 const COOLDOWN: u8 = 8;
 
-/// Maximum number of hand-outs that are remembered.
+/// Bounds the list of hand-outs, which is searched for each reader. One that is dropped counts as
+/// expired.
 const MAX_HAND_OUTS: usize = 256;
 
 #[derive(Debug)]

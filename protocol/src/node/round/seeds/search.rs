@@ -38,7 +38,8 @@ const LONGEST_PAUSE: u64 = 20;
 const ROUNDS_PER_GROWTH: u64 = 30;
 /// The nodes of a smaller cluster do not ask more often than those of a cluster of this size.
 const MIN_NODES: u64 = 6;
-/// For this many rounds after its start, a node treats all seeds as aliases.
+/// For this many rounds after its start, a node treats all seeds as aliases. Separate groups form
+/// early, and without an end, ordinary seeds would get new connections for ever.
 const YOUNG_ROUNDS: u64 = 240;
 /// A seed is silent after this long without a reply. The transports give up a dial after that time.
 const SILENT_AFTER: Duration = Duration::from_secs(3);
@@ -97,6 +98,8 @@ impl SeedSearch {
         rng: &mut impl RngExt,
     ) -> Vec<SocketAddr> {
         let most = (seeds.len() / STEPS_PER_PASS).min(MAX_PER_STEP);
+        // The more seeds have stayed silent, the more are asked at once, so that a long list of
+        // stale addresses is passed quickly.
         let count = (self.unanswered / 2).min(most).max(fanout);
         if seeds.iter().all(|seed| self.asked.contains(seed)) {
             self.asked.clear();
