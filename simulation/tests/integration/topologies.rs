@@ -137,28 +137,19 @@ fn no_running_node_is_marked_dead_in_any_connected_topology() {
     });
 }
 
-/// The exception in guarantees.md: the members that joined as dead, and recovered, before a starting
-/// node had learnt of one of the `slower` members. Until then, it cannot know that heartbeats may
-/// be old.
-fn joined_as_dead(
-    events: &[(Timestamp, Event)],
-    slower: &[String],
-) -> Vec<(Timestamp, ChitchatId)> {
-    let first_slower = events.iter().position(|(_, event)| match event {
-        Event::Joined { state } => slower.iter().any(|name| *name == *state.id().node_id),
-        _ => false,
-    });
+/// The exception in guarantees.md: the members that joined as dead before `until`, and recovered.
+/// A starting node cannot know yet that slower members make heartbeats look old.
+fn joined_as_dead(events: &[(Timestamp, Event)], until: Timestamp) -> Vec<(Timestamp, ChitchatId)> {
     let has_recovered = |member: &ChitchatId| {
         events.iter().any(|(_, event)| matches!(event, Event::Recovered { id } if id == member))
     };
-    let pairs = events[..first_slower.unwrap_or(0)].windows(2);
-    let deaths = pairs.filter_map(|pair| match pair {
+    let deaths = events.windows(2).filter_map(|pair| match pair {
         [(_, Event::Joined { state }), (at, Event::Failed { id })] if state.id() == id => {
             Some((*at, id.clone()))
         }
         _ => None,
     });
-    deaths.filter(|(_, id)| has_recovered(id)).collect()
+    deaths.filter(|(at, id)| *at < until && has_recovered(id)).collect()
 }
 
 #[test]
@@ -172,18 +163,18 @@ fn the_interval_can_be_changed_node_by_node_by_a_factor_of_ten() {
         }
         start(&mut sim, count, |_| vec![0, 1]);
         sim.run_rounds(40);
-        let mut slower: Vec<_> = (0..count).map(|host| format!("node-{host}")).collect();
-        slower.retain(|_| interval < Duration::from_millis(500));
         let mut excused = Vec::new();
         for host in (0..count).map(|number| (number * 5 + 3) % count) {
-            slower.retain(|name| *name != format!("node-{host}"));
             sim.with(host, |node, now| node.leave(now));
             sim.run_for(Duration::from_millis(100));
             sim.kill(host);
             sim.reconfigure(host, |config| config.gossip_interval = interval);
             sim.start(host);
+            let end_of_first_round = sim.now() + interval;
             sim.run_for(interval.max(Duration::from_millis(500)) * 6);
-            excused.extend(joined_as_dead(&sim.host(host).events, &slower));
+            if interval < Duration::from_millis(500) {
+                excused.extend(joined_as_dead(&sim.host(host).events, end_of_first_round));
+            }
             let mut deaths = sim.false_deaths_since(Timestamp::MIN);
             deaths.retain(|(at, _, id)| !excused.contains(&(*at, (*id).clone())));
             assert!(deaths.is_empty(), "{interval:?}, NAT: {has_nat}, host {host}: {deaths:?}");
