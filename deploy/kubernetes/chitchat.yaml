@@ -42,8 +42,8 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: chitchat
-          # docker build -f deploy/container/Containerfile -t chitchat:0.1.2 .
-          image: chitchat:0.1.2
+          # docker build -f deploy/container/Containerfile -t chitchat:0.1.3 .
+          image: chitchat:0.1.3
           imagePullPolicy: IfNotPresent
           args: [agent]
           env:
