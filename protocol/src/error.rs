@@ -31,7 +31,10 @@ pub enum WriteError {
     #[error("keys that start with a NUL character are reserved; choose another key")]
     ReservedKey,
     /// The key is longer than the limit.
-    #[error("the key has {len} bytes and the limit is {limit}; shorten it or raise max_key_len")]
+    #[error(
+        "the key has {len} bytes and the limit is {limit}; shorten it, or raise max_key_len on all \
+         nodes"
+    )]
     KeyTooLong {
         /// Bytes of the key.
         len: usize,
@@ -40,8 +43,9 @@ pub enum WriteError {
     },
     /// The value is longer than the limit, or than the transport can carry.
     #[error(
-        "key and value have {len} bytes and the limit is {limit}; split the value, raise \
-         max_value_len and max_decompressed_len, or use a transport without a message limit"
+        "key and value have {len} bytes and the limit is {limit}; split the value, or make room \
+         for it on all nodes in max_value_len, max_decompressed_len and the transport's \
+         max_message_len (below 64 KiB over UDP, up to 4 MiB over QUIC and TCP)"
     )]
     ValueTooLong {
         /// Bytes of key and value.
@@ -51,7 +55,8 @@ pub enum WriteError {
     },
     /// The node has as many entries as allowed. Tombstones count until the grace period is over.
     #[error(
-        "the node has reached the limit of {limit} entries; delete some or raise max_keys_per_node"
+        "the node has reached the limit of {limit} entries; raise max_keys_per_node on all nodes, \
+         or delete some and wait: deleted keys count for marked_for_deletion_grace_period"
     )]
     TooManyKeys {
         /// The limit.
@@ -59,7 +64,8 @@ pub enum WriteError {
     },
     /// The node's entries have reached their limit in bytes.
     #[error(
-        "the node's state would exceed {limit} bytes; delete some keys or raise max_bytes_per_node"
+        "the node's state would exceed {limit} bytes; delete some keys, or raise \
+         max_bytes_per_node on all nodes"
     )]
     StateTooLarge {
         /// The limit.

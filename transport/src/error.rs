@@ -56,7 +56,7 @@ impl fmt::Debug for OpenError {
 pub enum SendError {
     /// The queue for this peer or socket is full. The message is lost, but gossip repeats its
     /// content later.
-    #[error("the send queue is full; the peer or the network is slower than what is sent")]
+    #[error("the send queue is full, because the peer or the network is slow; send less or later")]
     QueueFull,
     /// The message is longer than [`max_message_len`](crate::TransportSender::max_message_len).
     #[error("a message of {len} bytes exceeds the transport's limit of {limit} bytes; split it")]
