@@ -4,24 +4,29 @@
 //! and which are alive, and has a copy of their key-values. Each node writes only its own. The
 //! [`guide`] builds a service on it, step by step.
 //!
-//! ```
-//! # #[cfg(feature = "udp")]
-//! use chitchat::{ChitchatConfig, udp::PlainUdpTransport};
+//! Two nodes over QUIC with mutual TLS, which needs the feature `quic`:
 //!
-//! # #[cfg(feature = "udp")]
+//! ```
+//! # #[cfg(feature = "quic")]
+//! use chitchat::{ChitchatConfig, quic::QuicTransport, tls::TlsConfig};
+//!
+//! # #[cfg(feature = "quic")]
 //! #[tokio::main]
 //! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     let secret = chitchat::tls::generate_secret()?; // in production, create it once for all nodes
+//!     let transport = || TlsConfig::from_secret(&secret).map(QuicTransport::new);
+//!
 //!     let config = ChitchatConfig::builder("my-cluster", "node-1")
 //!         .listen(["127.0.0.1:0"]) // in production, for example 0.0.0.0:7280 and [::]:7280
 //!         .initial_key_values([("role", "seed")])
 //!         .build()?;
-//!     let seed = chitchat::spawn(config, PlainUdpTransport::new()).await?;
+//!     let seed = chitchat::spawn(config, transport()?).await?;
 //!
 //!     let config = ChitchatConfig::builder("my-cluster", "node-2")
 //!         .listen(["127.0.0.1:0"])
 //!         .seeds([seed.local_addrs()[0]]) // in production, for example seed.example.org:7280
 //!         .build()?;
-//!     let node = chitchat::spawn(config, PlainUdpTransport::new()).await?;
+//!     let node = chitchat::spawn(config, transport()?).await?;
 //!
 //!     node.set("shard/42", "ready")?;
 //!     let mut watcher = seed.live_nodes_watcher();
@@ -35,7 +40,7 @@
 //!     seed.shutdown().await?;
 //!     Ok(())
 //! }
-//! # #[cfg(not(feature = "udp"))]
+//! # #[cfg(not(feature = "quic"))]
 //! # fn main() {}
 //! ```
 //!
