@@ -81,13 +81,15 @@ fn trouble() -> (Vec<Value>, Value) {
         certified(node(name, &ip(n), role), 89 - 7 * n as u64, trusted)
     };
     let mut nodes: Vec<Value> = names.iter().enumerate().map(member).collect();
-    for (n, ago) in [(3, 252), (7, 17)] {
+    let silent = "no heartbeat within the 3.1 s tolerated";
+    let crashed = "its port is closed: the process has ended";
+    for (n, ago, reason) in [(3, 252, silent), (7, 17, crashed)] {
         nodes[n]["status"] = json!("dead");
         nodes[n]["since"] = json!(at(ago));
-        nodes[n]["reason"] = json!("no heartbeat within the 6.1 s tolerated");
+        nodes[n]["reason"] = json!(reason);
     }
-    let entry = |ago, level, node_id: Option<&str>, text| json!({ "at": at(ago), "level": level, "node_id": node_id, "text": text });
-    let dead = "dead: no heartbeat within the 6.1 s tolerated";
+    let entry = |ago, level, node_id: Option<&str>, text: &str| json!({ "at": at(ago), "level": level, "node_id": node_id, "text": text });
+    let [silent, crashed] = [silent, crashed].map(|reason| format!("dead: {reason}"));
     let timeline = json!([
         entry(5_400, "good", Some("searcher-2"), "joined"),
         entry(4_000, "info", Some("frontend-3"), "left on purpose"),
@@ -98,8 +100,8 @@ fn trouble() -> (Vec<Value>, Value) {
             None,
             "rejected chitchat://prod/old-7 at 10.0.3.9: revoked certificate"
         ),
-        entry(252, "bad", Some("indexer-2"), dead),
-        entry(17, "bad", Some("storage-1"), dead),
+        entry(252, "bad", Some("indexer-2"), &silent),
+        entry(17, "bad", Some("storage-1"), &crashed),
     ]);
     (nodes, timeline)
 }
@@ -112,8 +114,8 @@ async fn pictures_of_a_cluster_with_trouble() {
     let folder = std::env::var("CHITCHAT_PICTURES").expect("CHITCHAT_PICTURES names a folder");
     let browser = Browser::start().await.expect("a browser");
     for (name, scheme, width, height) in [
-        ("page-light", "light", 1_280, 800),
-        ("page-dark", "dark", 1_280, 800),
+        ("page-light", "light", 1_280, 852),
+        ("page-dark", "dark", 1_280, 852),
         ("page-phone-light", "light", 390, 844),
         ("page-phone-dark", "dark", 390, 844),
     ] {
@@ -123,7 +125,7 @@ async fn pictures_of_a_cluster_with_trouble() {
         let rejected = json!({ "certificates: revoked": 12, "malformed messages": 3 });
         let silent = json!({
             "searcher-1": {
-                "phi": 6.3, "silence_ms": 4_800, "tolerated_silence_ms": 6_100, "heartbeat": 9,
+                "phi": 6.2, "silence_ms": 2_400, "tolerated_silence_ms": 3_100, "heartbeat": 9,
             },
         });
         let mut traffic = traffic(0, 120 * 5_600, rejected);
@@ -133,6 +135,7 @@ async fn pictures_of_a_cluster_with_trouble() {
         }]);
         stage.say(json!({ "type": "vitals", "silent": silent, "traffic": traffic }));
         browser.show(scheme, width, height).await;
+        browser.send_to_browser("Emulation.setScrollbarsHidden", json!({ "hidden": true })).await;
         browser.open(&format!("http://{}/", stage.addr)).await;
         browser.until("document.querySelector('#rejected dd')").await;
         // Wait for animations of the rows.
