@@ -157,6 +157,7 @@ fn certificates() -> Errors {
         TlsError::TooManySecrets { origin: "a".into(), limit: 1 },
         TlsError::NotALabel { id: "A".into() },
         TlsError::FixedSetting { name: "a" },
+        TlsError::BadAlpn { protocols: Vec::new() },
         RevocationListError::NotSigned { issuer: "a".into() },
         TemplateError::NoNodeId { template: text() },
         TemplateError::Repeated { template: text(), place: "a" },

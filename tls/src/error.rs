@@ -165,6 +165,16 @@ pub enum TlsError {
         /// The setting.
         name: &'static str,
     },
+    /// The ALPN protocols of an application would not keep its connections apart from gossip, or
+    /// are not valid in TLS.
+    #[error(
+        "cannot use the ALPN protocols {protocols:?}; pass at least one, such as \"http/1.1\", each \
+         of 1 to 255 bytes and without the prefix \"chitchat/\""
+    )]
+    BadAlpn {
+        /// The protocols that were passed.
+        protocols: Vec<String>,
+    },
 }
 
 impl TlsError {

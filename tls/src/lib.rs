@@ -9,8 +9,10 @@
 //!   DER](TlsConfig::from_der). Without a CA, derive them [from a shared
 //!   secret](TlsConfig::from_secret).
 //! - [`TlsConfig::bind`] binds them to a node, and fails if peers would reject that node.
-//! - [`NodeTls`] is for transports: configurations for rustls, the verification of peers
-//!   ([`Credentials::authorize`]), reloads, and warnings before something expires.
+//! - [`NodeTls`] secures your own HTTP, gRPC or QUIC traffic between nodes: see
+//!   [`server_config`](NodeTls::server_config) and [`client_config`](NodeTls::client_config).
+//! - [`Credentials`] is for transports, which verify a peer's name after the handshake
+//!   ([`Credentials::authorize`]), as below.
 //! - `ClusterCa` (feature `dev-ca`) issues and revokes certificates for development and tests.
 //!
 //! ```
@@ -99,6 +101,7 @@
 #[cfg(all(feature = "dev-ca", not(any(feature = "aws-lc-rs", feature = "ring"))))]
 compile_error!("the feature `dev-ca` of chitchat-tls needs `aws-lc-rs` or `ring`");
 
+mod application;
 mod builder;
 mod config;
 mod credentials;

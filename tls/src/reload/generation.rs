@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rustls::client::Resumption;
-use rustls::server::NoServerSessionStorage;
+use rustls::client::{ResolvesClientCert, Resumption};
+use rustls::server::{NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, ConfigBuilder, ServerConfig, WantsVerifier, version};
 
@@ -54,12 +54,12 @@ impl Generation {
         let resolver = Arc::new(SingleCertAndKey::from(own.certified.clone()));
 
         let unfit = |error: rustls::Error| TlsError::Provider { reason: error.to_string().into() };
-        let verifier = HandshakeVerifier { trust: trust.clone(), on_rejected: None };
+        let verifier = HandshakeVerifier::of_chains(&trust, None);
         let mut client = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&version::TLS13])
             .map_err(unfit)?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier))
+            .with_custom_certificate_verifier(verifier)
             .with_client_cert_resolver(resolver.clone());
         // A resumed session would bypass the verifier, and thus revocation and expiry.
         client.resumption = Resumption::disabled();
@@ -77,12 +77,20 @@ impl Generation {
         alpn: &[u8],
         on_rejected: Option<OnRejected>,
     ) -> ClientConfig {
+        let verifier = HandshakeVerifier::of_chains(&self.trust, on_rejected);
+        self.client_config_with(vec![alpn.to_vec()], verifier, self.resolver.clone())
+    }
+
+    pub(crate) fn client_config_with(
+        &self,
+        alpn: Vec<Vec<u8>>,
+        verifier: Arc<HandshakeVerifier>,
+        resolver: Arc<dyn ResolvesClientCert>,
+    ) -> ClientConfig {
         let mut config = self.client.clone();
-        config.alpn_protocols = vec![alpn.to_vec()];
-        if on_rejected.is_some() {
-            let verifier = HandshakeVerifier { trust: self.trust.clone(), on_rejected };
-            config.dangerous().set_certificate_verifier(Arc::new(verifier));
-        }
+        config.alpn_protocols = alpn;
+        config.dangerous().set_certificate_verifier(verifier);
+        config.client_auth_cert_resolver = resolver;
         config
     }
 
@@ -91,13 +99,19 @@ impl Generation {
         alpn: &[u8],
         on_rejected: Option<OnRejected>,
     ) -> ServerConfig {
-        let verifier = HandshakeVerifier { trust: self.trust.clone(), on_rejected };
-        let mut config = self
-            .server
-            .clone()
-            .with_client_cert_verifier(Arc::new(verifier))
-            .with_cert_resolver(self.resolver.clone());
-        config.alpn_protocols = vec![alpn.to_vec()];
+        let verifier = HandshakeVerifier::of_chains(&self.trust, on_rejected);
+        self.server_config_with(vec![alpn.to_vec()], verifier, self.resolver.clone())
+    }
+
+    pub(crate) fn server_config_with(
+        &self,
+        alpn: Vec<Vec<u8>>,
+        verifier: Arc<HandshakeVerifier>,
+        resolver: Arc<dyn ResolvesServerCert>,
+    ) -> ServerConfig {
+        let mut config =
+            self.server.clone().with_client_cert_verifier(verifier).with_cert_resolver(resolver);
+        config.alpn_protocols = alpn;
         // No resumption, as above.
         config.send_tls13_tickets = 0;
         config.session_storage = Arc::new(NoServerSessionStorage {});

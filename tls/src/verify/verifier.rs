@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, PeerIncompatible, SignatureScheme};
@@ -15,28 +16,40 @@ use crate::verify::trust::Trust;
 /// Called when a peer is rejected during a handshake.
 pub(crate) type OnRejected = Arc<dyn Fn(&IdentityError) + Send + Sync>;
 
-/// Verifies chains during handshakes. Names are checked afterwards, see
-/// [`Credentials::authorize`](crate::Credentials::authorize).
+/// Decides about a peer's own certificate, the others that it has sent, its role, and the time.
+type Check = dyn Fn(&CertificateDer<'_>, &[CertificateDer<'_>], PeerRole, UnixTime) -> Result<(), Error>
+    + Send
+    + Sync;
+
+/// Verifies peers during handshakes, on either side.
 pub(crate) struct HandshakeVerifier {
-    pub(crate) trust: Arc<Trust>,
-    pub(crate) on_rejected: Option<OnRejected>,
+    algorithms: WebPkiSupportedAlgorithms,
+    check: Box<Check>,
 }
 
 impl HandshakeVerifier {
-    fn verify(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        role: PeerRole,
-        now: UnixTime,
-    ) -> Result<(), Error> {
-        let verified =
-            self.trust.verifier_for(end_entity).verify(end_entity, intermediates, role, now);
-        let Err(error) = verified else { return Ok(()) };
-        if let Some(on_rejected) = &self.on_rejected {
-            on_rejected(&to_identity(&error, role, end_entity, intermediates, &self.trust));
-        }
-        Err(to_rustls(&error))
+    pub(crate) fn new(trust: &Trust, check: Box<Check>) -> Arc<HandshakeVerifier> {
+        let algorithms = trust.cas.provider.signature_verification_algorithms;
+        Arc::new(HandshakeVerifier { algorithms, check })
+    }
+
+    /// Verifies only chains. Names are checked afterwards, see
+    /// [`Credentials::authorize`](crate::Credentials::authorize).
+    pub(crate) fn of_chains(
+        trust: &Arc<Trust>,
+        on_rejected: Option<OnRejected>,
+    ) -> Arc<HandshakeVerifier> {
+        let trusted = trust.clone();
+        let check: Box<Check> = Box::new(move |end_entity, intermediates, role, now| {
+            let verified =
+                trusted.verifier_for(end_entity).verify(end_entity, intermediates, role, now);
+            let Err(error) = verified else { return Ok(()) };
+            if let Some(on_rejected) = &on_rejected {
+                on_rejected(&to_identity(&error, role, end_entity, intermediates, &trusted));
+            }
+            Err(to_rustls(&error))
+        });
+        HandshakeVerifier::new(trust, check)
     }
 
     fn verify_signature(
@@ -45,12 +58,11 @@ impl HandshakeVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.trust.cas.provider.signature_verification_algorithms;
-        rustls::crypto::verify_tls13_signature(message, certificate, signature, algorithms)
+        rustls::crypto::verify_tls13_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn schemes(&self) -> Vec<SignatureScheme> {
-        self.trust.cas.provider.signature_verification_algorithms.supported_schemes()
+        self.algorithms.supported_schemes()
     }
 }
 
@@ -68,7 +80,7 @@ impl ServerCertVerifier for HandshakeVerifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.verify(end_entity, intermediates, PeerRole::Listener, now)?;
+        (self.check)(end_entity, intermediates, PeerRole::Listener, now)?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -111,7 +123,7 @@ impl ClientCertVerifier for HandshakeVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.verify(end_entity, intermediates, PeerRole::Dialler, now)?;
+        (self.check)(end_entity, intermediates, PeerRole::Dialler, now)?;
         Ok(ClientCertVerified::assertion())
     }
 
