@@ -1,0 +1,60 @@
+//! A sharded store, whose nodes call each other over HTTP with mutual TLS. One secret secures both
+//! gossip and HTTP.
+//!
+//! ```text
+//! cargo run --example sharded_store
+//! ```
+//!
+//! `https.rs` has a server and a client that you can copy as they are. `store.rs` finds the owner
+//! of a key, and forwards requests to it. Here three nodes run in one process, and one crashes.
+
+mod https;
+mod store;
+
+use std::io::{Write as _, stdout};
+
+use axum::http::{Method, StatusCode};
+use chitchat::tls::{TlsConfig, generate_secret};
+use store::{Error, Node};
+
+const NODES: usize = 3;
+const KEYS: [&str; 4] = ["apple", "banana", "cherry", "date"];
+
+fn say(line: String) {
+    let _ = writeln!(stdout(), "{line}");
+}
+
+/// Writes all keys through one node, and reads them through another.
+async fn write_and_read(writer: &Node, reader: &Node) -> Result<(), Error> {
+    for key in KEYS {
+        let value = key.to_uppercase();
+        writer.store.request(Method::PUT, key, value.clone().into()).await;
+        let reply = reader.store.request(Method::GET, key, "".into()).await;
+        if reply != (StatusCode::OK, value.into()) {
+            return Err(format!("unexpected reply for {key}: {reply:?}").into());
+        }
+    }
+    Ok(())
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Error> {
+    // A service reads the secret from its environment, or uses `TlsConfig::from_pem_files`.
+    let secret = generate_secret()?;
+    let mut nodes: Vec<Node> = Vec::new();
+    for index in 0..NODES {
+        let seeds = nodes.first().map(|seed| seed.gossip.local_addrs()).unwrap_or_default();
+        let tls = TlsConfig::from_secret(&secret)?;
+        nodes.push(Node::start(&format!("node-{index}"), seeds, tls, say).await?);
+    }
+    for node in &nodes {
+        node.wait_for_endpoints(NODES).await?;
+    }
+    write_and_read(&nodes[0], &nodes[1]).await?;
+
+    let owner = nodes[0].store.owners(KEYS[0]).remove(0).0;
+    say(format!("\n{owner} crashes. Its values are lost, and its keys move to the next node."));
+    let position = nodes.iter().position(|node| node.gossip.id().node_id == owner);
+    nodes.remove(position.ok_or("the owner is not one of the nodes")?).crash().await?;
+    write_and_read(&nodes[0], &nodes[1]).await
+}
