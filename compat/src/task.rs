@@ -65,9 +65,13 @@ impl ViewUpdater {
         let members = self.copies.read(&self.writer.node, &mut self.earlier_runs);
         let earlier_runs = self.earlier_runs.read(&members);
         #[cfg(feature = "bridge")]
-        let members = match &mut self.old {
-            Some(old) => old.exchange(members).await,
-            None => members,
+        let (members, earlier_runs) = match &mut self.old {
+            Some(old) => {
+                let pulled = view.pulled.replace(Vec::new()).unwrap_or_default();
+                let mut earlier_runs = earlier_runs;
+                (old.exchange(pulled, members, &mut earlier_runs).await, earlier_runs)
+            }
+            None => (members, earlier_runs),
         };
         view.show(members, earlier_runs);
         start.elapsed()

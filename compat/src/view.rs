@@ -36,6 +36,8 @@ pub struct Chitchat {
     /// the predicate hides.
     live_versions: Vec<(ChitchatId, Version)>,
     pub(crate) writes: Arc<WriteQueue>,
+    /// States that wait for the old node of a bridge. `None` without a bridge.
+    pub(crate) pulled: Option<Vec<NodeState>>,
 }
 
 impl Chitchat {
@@ -69,6 +71,7 @@ impl Chitchat {
             live: watch::Sender::default(),
             live_versions: Vec::new(),
             writes: Arc::new(WriteQueue::new(settings.grace_period)),
+            pulled: None,
         };
         view.self_node_state();
         view
@@ -96,7 +99,7 @@ impl Chitchat {
     }
 
     /// The states of all nodes, live or dead. An earlier run of a node is there while it has keys
-    /// with a time to live, and only with these.
+    /// with a time to live, and only with these. A bridge also has those of the old cluster.
     pub fn node_states(&self) -> &BTreeMap<ChitchatId, NodeState> {
         &self.states
     }
@@ -176,35 +179,48 @@ impl Chitchat {
         self.listeners.add(key_prefix.to_string(), Box::new(callback))
     }
 
-    /// Logs a warning, and changes nothing.
-    #[deprecated(
-        note = "has no effect: only a node writes its state, and peers catch up by gossip"
-    )]
+    /// On a bridge, takes a newer state of a node that is only in the old cluster, as 0.13 does.
+    /// The view shows it soon after the lock is released. A node that gossip has not named yet is
+    /// ignored.
+    ///
+    /// For all other nodes, and without a bridge, this has no effect: in the new cluster, only a
+    /// node writes its state, and peers catch up by themselves.
     pub fn reset_node_state_if_update(
         &mut self,
         chitchat_id: &ChitchatId,
-        _key_values: impl Iterator<Item = (String, VersionedValue)>,
-        _max_version: Version,
-        _last_gc_version: Version,
+        key_values: impl Iterator<Item = (String, VersionedValue)>,
+        max_version: Version,
+        last_gc_version: Version,
     ) {
-        tracing::warn!(node = ?chitchat_id, "reset_node_state_if_update has no effect");
+        let is_native = *chitchat_id == self.id
+            || self.peers.get(chitchat_id).is_some_and(|peer| peer.is_native);
+        let Some(pulled) = self.pulled.as_mut().filter(|_| !is_native) else {
+            tracing::debug!(node = ?chitchat_id, "reset_node_state_if_update has no effect");
+            return;
+        };
+        let entries = key_values.map(|(key, entry)| (key.into(), Arc::new(entry)));
+        let (key_values, empty) =
+            (Arc::new(entries.collect()), NodeState::empty(chitchat_id.clone()));
+        pulled.push(NodeState { key_values, max_version, last_gc_version, ..empty });
+        // Like a write, this makes the task update the view.
+        self.writes.on_write.notify_one();
     }
 
-    /// Replaces the view's states with these members, and notifies listeners and watchers. The
-    /// write queue must be empty, or its writes would disappear from the view.
+    /// Replaces the view's states, and notifies listeners and watchers. `members` has one run of
+    /// each node. The write queue must be empty, or its writes would disappear from the view.
     pub(crate) fn show(&mut self, members: Vec<Member>, earlier_runs: Vec<Member>) {
         let mut previous = std::mem::take(&mut self.states);
         let mut changed = Vec::new();
         let previous_peers = std::mem::take(&mut self.peers);
         let mut must_wake = false;
-        let members = best_of_each_node(members);
         let current_runs = members.len();
         for (index, Member { mut state, info }) in
             members.into_iter().chain(earlier_runs).enumerate()
         {
             let is_own = index < current_runs && state.chitchat_id.node_id == self.id.node_id;
             let id = if is_own { self.id.clone() } else { state.chitchat_id.clone() };
-            // After a restart with the same id, the current run hides the earlier one.
+            // After a restart with the same id, the current run hides the earlier one. On a bridge,
+            // a run can also be in both clusters.
             if self.states.contains_key(&id) {
                 continue;
             }
@@ -263,15 +279,4 @@ impl Chitchat {
             self.live_versions = versions;
         }
     }
-}
-
-/// Keeps one copy of each node. On a bridge, a node can be in both clusters, and in the old one
-/// with several runs. Prefers a live copy, then the higher generation, then the native copy.
-fn best_of_each_node(mut members: Vec<Member>) -> Vec<Member> {
-    members.sort_by_cached_key(|Member { state: NodeState { chitchat_id: id, .. }, info }| {
-        let preference = (info.status == Status::Live, id.generation_id, info.is_native);
-        (Arc::clone(&id.node_id), std::cmp::Reverse(preference))
-    });
-    members.dedup_by(|a, b| a.state.chitchat_id.node_id == b.state.chitchat_id.node_id);
-    members
 }

@@ -1,11 +1,11 @@
-//! Nodes of 0.13 copy the states that a bridge shows, as Quickwit does at each start.
+//! Nodes of 0.13 and bridges copy each other's states, as Quickwit does at each start.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use chitchat_compat::native::Batch;
 use chitchat_compat::transport::{Bridge, ChannelTransport};
-use chitchat_compat::{ChitchatHandle, ChitchatId, DeletionStatus, NodeState};
+use chitchat_compat::{ChitchatHandle, ChitchatId, DeletionStatus, NodeState, VersionedValue};
 use chitchat_original as original;
 
 use crate::bridge::reserve;
@@ -142,4 +142,44 @@ async fn new_nodes_can_pass_on_a_copy_from_a_bridge_until_gossip_replaces_it() {
     node.gossip(seeds[0]).unwrap();
     has(&first, &id, &[("e", "v")]).await;
     has(&second, &id, &[("e", "v")]).await;
+}
+
+/// Passes a state with one key to `node`.
+async fn pass(node: &ChitchatHandle, owner: &ChitchatId, value: &str, version: u64) {
+    let entry = VersionedValue { value: value.to_owned(), version, status: DeletionStatus::Set };
+    let entries = [("pulled".to_owned(), entry)].into_iter();
+    node.chitchat().lock().await.reset_node_state_if_update(owner, entries, version, 0);
+}
+
+#[tokio::test]
+async fn a_bridge_takes_the_pulled_states_of_old_nodes_and_no_others() {
+    let network = ChannelTransport::default();
+    let old = old_node(120, &[], INTERVAL * 1_000).await;
+    let old_addr = old.chitchat_id().gossip_advertise_addr;
+    let node = bridge(121, &[old_addr], &network).await;
+    let other = bridge(122, &[node.chitchat_id().gossip_advertise_addr], &network).await;
+    until(&node, "all have met", |view| {
+        view.live_nodes().count() == 3 && view.nodes_only_in_old_cluster().count() == 1
+    })
+    .await;
+    // No datagram carries this value, so it cannot arrive by gossip.
+    let long = "v".repeat(70_000);
+    old.with_chitchat(|view| view.self_node_state().set("pulled", &long)).await;
+
+    let stranger = ChitchatId::new("not-in-the-old-cluster", 1, free_addr(123));
+    for id in [node.chitchat_id(), other.chitchat_id(), &stranger] {
+        pass(&node, id, "false", u64::MAX / 2).await;
+    }
+    let id = ChitchatId::new("old-120", 1, old_addr);
+    pass(&node, &id, &long, 1).await;
+    pass(&node, &id, "outdated", 0).await;
+    shown(&node, "old-120", |state| state.get("pulled") == Some(&long)).await;
+
+    old.with_chitchat(|view| view.self_node_state().set("later", "yes")).await;
+    shown(&node, "old-120", |state| state.monotonic_property() == (0, 2)).await;
+    for bridge in [&node, &other] {
+        bridge.native().set("ready", "yes").unwrap();
+        has(&old, &old_id(bridge.chitchat_id()), &[("ready", "yes")]).await;
+    }
+    assert_eq!(node.with_chitchat(|view| view.node_states().len()).await, 3);
 }

@@ -1,6 +1,6 @@
 //! Moves a running cluster from 0.13 over the bridge to QUIC, on real sockets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, UdpSocket};
 
 use chitchat_compat::native::{quic::QuicTransport, tls::TlsConfig};
@@ -16,6 +16,9 @@ const SECRET: &str = "q3Zt8Xk1vB7nR0sLw5YhC2mJd9FgP4aUe6TiO1xKzVo=";
 
 /// The live nodes, each with its key-values.
 type View = BTreeMap<String, BTreeMap<String, String>>;
+
+/// A node id and a generation.
+type Run = (String, u64);
 
 #[derive(Clone, Copy, Debug)]
 enum Release {
@@ -162,6 +165,58 @@ impl Cluster {
         .await;
     }
 
+    /// Starts some hosts, and waits until they see each other.
+    async fn of(hosts: usize, release: Release) -> Cluster {
+        let mut cluster = Cluster::new();
+        for host in 0..hosts {
+            cluster.start(host, release).await;
+        }
+        for process in cluster.running.values() {
+            eventually("all see all", async || process.view().await == cluster.expected).await;
+        }
+        cluster
+    }
+
+    /// Each node sets a key with a time to live. Returns the runs that own one.
+    async fn lease(&mut self) -> Vec<Run> {
+        for keys in self.expected.values_mut() {
+            keys.insert("lease".to_owned(), "held".to_owned());
+        }
+        let mut runs = Vec::new();
+        for process in self.running.values() {
+            runs.push(locked!(process, |view| {
+                view.self_node_state().set_with_ttl("lease", "held");
+                let id = view.self_chitchat_id();
+                (id.node_id.to_string(), id.generation_id)
+            }));
+        }
+        self.all_hold(&runs).await;
+        runs
+    }
+
+    /// Waits until every node has the leases of just these runs, and sees the current runs only.
+    async fn all_hold(&self, runs: &[Run]) {
+        let runs: BTreeSet<Run> = runs.iter().cloned().collect();
+        for (host, process) in &self.running {
+            eventually(&format!("{host} has the leases of {runs:?}"), async || {
+                let held: BTreeSet<Run> = locked!(process, |view| {
+                    let states = view.node_states().iter();
+                    let owners = states.filter(|(_, state)| state.get("lease") == Some("held"));
+                    owners.map(|(id, _)| (id.node_id.to_string(), id.generation_id)).collect()
+                });
+                held == runs && process.view().await == self.expected
+            })
+            .await;
+        }
+    }
+
+    /// Restarts a host, and waits until all nodes have these leases.
+    async fn restart(&mut self, host: usize, release: Release, leases: &[Run]) {
+        self.stop(host).await;
+        self.start(host, release).await;
+        self.all_hold(leases).await;
+    }
+
     /// Waits until the bridges name just these hosts as missing from the new cluster.
     async fn only_in_old_cluster(&self, hosts: &[usize]) {
         for process in self.running.values() {
@@ -177,14 +232,7 @@ impl Cluster {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn five_nodes_move_from_the_original_to_quic_and_no_view_misses_a_node_or_key() {
-    let mut cluster = Cluster::new();
-    for host in 0..HOSTS {
-        cluster.start(host, Release::Original).await;
-    }
-    for process in cluster.running.values() {
-        eventually("all see all", async || process.view().await == cluster.expected).await;
-    }
-
+    let mut cluster = Cluster::of(HOSTS, Release::Original).await;
     for host in 0..3 {
         cluster.deploy(host, Release::Bridge).await;
     }
@@ -202,5 +250,33 @@ async fn five_nodes_move_from_the_original_to_quic_and_no_view_misses_a_node_or_
     cluster.deploy(1, Release::Bridge).await;
     for host in [1, 3, 4] {
         cluster.deploy(host, Release::Quic).await;
+    }
+}
+
+#[tokio::test]
+async fn keys_with_a_time_to_live_outlast_the_move_to_bridges() {
+    let mut cluster = Cluster::of(4, Release::Original).await;
+    let leases = cluster.lease().await;
+    for host in 0..4 {
+        cluster.restart(host, Release::Bridge, &leases).await;
+    }
+    for process in cluster.running.values() {
+        let counts =
+            locked!(process, |view| (view.live_nodes().count(), view.dead_nodes().count()));
+        assert_eq!(counts, (4, 4));
+    }
+}
+
+#[tokio::test]
+async fn keys_with_a_time_to_live_outlast_a_rollback_and_a_second_move() {
+    let mut cluster = Cluster::of(3, Release::Bridge).await;
+    let leases = cluster.lease().await;
+    // A bridge shows the keys before its old node has them, and only that one can pass them on.
+    cluster.start(3, Release::Original).await;
+    cluster.all_hold(&leases).await;
+    for release in [Release::Original, Release::Bridge] {
+        for host in 0..2 {
+            cluster.restart(host, release, &leases).await;
+        }
     }
 }

@@ -1,8 +1,8 @@
 //! Runs a 0.13 node (the old node) beside the native one.
 //!
 //! Every change to our own keys is copied to the old node, whichever handle made it. In the other
-//! direction, the old node's copies of other nodes are added to the native copies, and the view
-//! picks the best copy of each node.
+//! direction, the old node's copies of other nodes are added to the native copies, and `runs`
+//! picks the best copy of each run.
 //!
 //! Version numbers need care. Programs such as Quickwit pass the states of a view to
 //! `reset_node_state_if_update` of 0.13, which then ignores all writes up to the state's version.
@@ -13,6 +13,8 @@
 //!   counting. A 0.13 node rejects such a state if it has the real one, and otherwise replaces it
 //!   completely in its next round.
 
+mod runs;
+
 use std::collections::{BTreeMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,6 +24,7 @@ use chitchat_original as original;
 use futures_core::future::BoxFuture;
 use tokio::sync::{Mutex, Notify};
 
+use self::runs::RunMerger;
 use crate::config::{Addresses, Settings};
 use crate::copies::{Member, MemberInfo, Status};
 use crate::state::Entries;
@@ -168,11 +171,13 @@ pub(crate) struct OldCopies {
     written: Arc<Entries>,
     /// Each converted state, with the watermark and version that it had in the old cluster.
     states: BTreeMap<original::ChitchatId, ((Version, Version), NodeState)>,
+    merger: RunMerger,
 }
 
 impl OldCopies {
     pub(crate) fn new(node: &original::ChitchatHandle) -> OldCopies {
-        OldCopies { node: node.chitchat(), written: Arc::default(), states: BTreeMap::new() }
+        let (written, states, merger) = Default::default();
+        OldCopies { node: node.chitchat(), written, states, merger }
     }
 
     /// Notifies `changed` whenever a key is set in the old cluster.
@@ -180,16 +185,23 @@ impl OldCopies {
         self.node.lock().await.subscribe_event("", move |_| changed.notify_one()).forever();
     }
 
-    /// Copies our keys to the old node, and adds the members of the old cluster.
-    pub(crate) async fn exchange(&mut self, mut members: Vec<Member>) -> Vec<Member> {
+    /// Copies our keys and the `pulled` states to the old node. Returns the current runs of both
+    /// clusters, and adds the others to `earlier_runs`.
+    pub(crate) async fn exchange(
+        &mut self,
+        pulled: Vec<NodeState>,
+        mut members: Vec<Member>,
+        earlier_runs: &mut Vec<Member>,
+    ) -> Vec<Member> {
         let node = Arc::clone(&self.node);
         let mut node = node.lock().await;
-        let name = &node.self_chitchat_id().node_id;
-        if let Some(own) = members.iter().find(|member| member.state.chitchat_id.node_id == *name) {
+        let name = Arc::clone(&node.self_chitchat_id().node_id);
+        if let Some(own) = members.iter().find(|member| member.state.chitchat_id.node_id == name) {
             self.copy_own_keys(&own.state, node.self_node_state());
         }
+        pulled.iter().for_each(|state| apply_pulled(state, &mut node));
         self.add_old_members(&node, &mut members);
-        members
+        self.merger.merge(&name, members, earlier_runs)
     }
 
     fn copy_own_keys(&mut self, own: &NodeState, old: &mut original::NodeState) {
@@ -231,7 +243,7 @@ impl OldCopies {
         let scheduled: HashSet<_> = node.scheduled_for_deletion_nodes().collect();
         let mut previous = std::mem::take(&mut self.states);
         for (id, old) in node.node_states() {
-            if id.node_id == node.self_chitchat_id().node_id {
+            if id == node.self_chitchat_id() {
                 continue;
             }
             let progress = old.monotonic_property();
@@ -252,6 +264,27 @@ impl OldCopies {
             members.push(Member { state, info });
         }
     }
+}
+
+/// Passes a state that the program has pulled to the old node, if that knows its owner. Any other
+/// state may be of a node that has only the new transport, and must not spread over plain UDP.
+fn apply_pulled(state: &NodeState, node: &mut original::Chitchat) {
+    let ChitchatId { node_id, generation_id, gossip_advertise_addr } = state.chitchat_id.clone();
+    let id = original::ChitchatId::new(node_id, generation_id, gossip_advertise_addr);
+    if node.node_state(&id).is_none_or(|old| old.monotonic_property() >= state.monotonic_property())
+    {
+        return;
+    }
+    let entries = state.key_values_including_deleted().map(|(key, entry)| {
+        let status = match entry.status {
+            DeletionStatus::Set => original::DeletionStatus::Set,
+            DeletionStatus::Deleted(at) => original::DeletionStatus::Deleted(at),
+            DeletionStatus::DeleteAfterTtl(at) => original::DeletionStatus::DeleteAfterTtl(at),
+        };
+        let (value, version) = (entry.value.clone(), entry.version);
+        (key.to_owned(), original::VersionedValue { value, version, status })
+    });
+    node.reset_node_state_if_update(&id, entries, state.max_version, state.last_gc_version);
 }
 
 /// Whether this state belongs to the old node of a bridge, and not to a program on 0.13.
