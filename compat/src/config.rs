@@ -12,7 +12,6 @@ use crate::id::ID_KEY;
 use crate::{ChitchatId, NodeState};
 
 /// The type of [`ChitchatConfig::catchup_callback`].
-#[deprecated(note = "never called: a node catches up by itself, however much it has missed")]
 pub type CatchupCallback = Box<dyn Fn() + Send>;
 
 pub(crate) type Predicate = Box<dyn Fn(&NodeState) -> bool + Send>;

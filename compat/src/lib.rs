@@ -28,9 +28,7 @@ mod writes;
 
 /// The library that this crate runs on, `chitchat-gossip`: its transports, and the API to port to.
 pub use chitchat as native;
-#[allow(deprecated)]
-pub use config::CatchupCallback;
-pub use config::{ChitchatConfig, FailureDetectorConfig, ProtocolVersion};
+pub use config::{CatchupCallback, ChitchatConfig, FailureDetectorConfig, ProtocolVersion};
 pub use handle::{ChitchatHandle, spawn_chitchat};
 pub use id::ChitchatId;
 pub use listeners::{KeyChangeEvent, ListenerHandle};

@@ -152,14 +152,14 @@ impl NodeState {
         }
     }
 
-    /// Overwrites the `max_version` of this copy of the state.
-    #[deprecated(note = "peers never see this: a running node numbers its writes itself")]
+    /// Overwrites the `max_version` of this copy of the state. Peers never see this, because a
+    /// running node numbers its writes itself.
     pub fn set_max_version(&mut self, max_version: Version) {
         self.max_version = max_version;
     }
 
     /// Raises the heartbeat of this copy of the state. True if it had one, and that was lower.
-    #[deprecated(note = "peers never see this: a running node counts its heartbeats itself")]
+    /// Peers never see this, because a running node counts its heartbeats itself.
     pub fn try_set_heartbeat(&mut self, heartbeat: Heartbeat) -> bool {
         let before = self.heartbeat;
         self.heartbeat = before.max(heartbeat);

@@ -145,7 +145,7 @@ impl SocketTask {
                 received = self.socket.recv() => match received {
                     Ok(RecvOutcome { from_addr, envelope, .. }) => {
                         let path = reply_path_to(from_addr);
-                        self.sink.deliver(InboundMessage::new(envelope.message.0, path));
+                        self.sink.deliver(InboundMessage::new(envelope.message.into_bytes(), path));
                     }
                     Err(error) => {
                         error!(error = format!("{error:#}"), "the socket cannot receive; the node stops");

@@ -108,8 +108,9 @@ impl Socket for ChannelSocket {
         to: SocketAddr,
         envelope: ChitchatEnvelope,
     ) -> anyhow::Result<SendOutcome> {
-        let num_bytes_sent = envelope.message.0.len();
-        self.sender.send(&Destination::addr(to), envelope.message.0)?;
+        let bytes = envelope.message.into_bytes();
+        let num_bytes_sent = bytes.len();
+        self.sender.send(&Destination::addr(to), bytes)?;
         Ok(SendOutcome { num_bytes_sent })
     }
 

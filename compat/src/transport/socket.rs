@@ -82,7 +82,7 @@ impl Socket for UdpSocket {
         to: SocketAddr,
         envelope: ChitchatEnvelope,
     ) -> anyhow::Result<SendOutcome> {
-        let sent = self.socket.send_to(&envelope.message.0, to).await;
+        let sent = self.socket.send_to(&envelope.message.into_bytes(), to).await;
         Ok(SendOutcome { num_bytes_sent: sent.with_context(|| format!("cannot send to {to}"))? })
     }
 

@@ -145,3 +145,11 @@ fn foreign_bytes_are_no_message() {
         assert!(ChitchatMessage::deserialize(&mut &*bytes).is_err());
     }
 }
+
+#[test]
+fn the_sample_message_is_valid() {
+    use chitchat_compat::native::protocol::wire::{DecodeLimits, Packet};
+    let bytes = ChitchatMessage::BadCluster.serialize_to_vec();
+    let packet = Packet::decode(&bytes, &DecodeLimits::default()).unwrap();
+    assert_eq!(packet.encode(), bytes);
+}

@@ -309,3 +309,32 @@ async fn an_encrypting_socket_admits_only_nodes_with_its_key() {
         assert_eq!(node.with_chitchat(|view| view.node_states().len()).await, known);
     }
 }
+
+/// Programs such as Quickwit deny warnings.
+#[tokio::test]
+#[deny(deprecated)]
+async fn nothing_is_deprecated() {
+    let node = start(1, 1, &ChannelTransport::default()).await;
+    let mut view = node.chitchat().lock_owned().await;
+    view.reset_node_state_if_update(node.chitchat_id(), std::iter::empty(), 0, 0);
+    let mut state = NodeState::for_test();
+    state.set_max_version(7);
+    assert!(!state.try_set_heartbeat(view.self_node_state().heartbeat()));
+    assert_eq!(state.max_version(), 7);
+    let _: Option<api::CatchupCallback> = None;
+}
+
+#[tokio::test]
+async fn a_test_of_a_socket_can_send_bad_cluster_as_a_sample() {
+    let any_port = "127.0.0.1:0".parse().unwrap();
+    let mut sender = UdpTransport.open(any_port).await.unwrap();
+    let mut receiver = UdpTransport.open(any_port).await.unwrap();
+    let sample = || ChitchatEnvelope {
+        version: api::ProtocolVersion::V0,
+        message: api::ChitchatMessage::BadCluster,
+    };
+    sender.send(receiver.local_addr().unwrap(), sample()).await.unwrap();
+    let received = receiver.recv().await.unwrap().envelope;
+    assert_eq!(received, sample());
+    assert!(matches!(received.message, api::ChitchatMessage::BadCluster));
+}
