@@ -10,7 +10,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use chitchat_transport::connections::{OpenSocket, OpenSockets};
-use chitchat_transport::errno::{Class, Failure, classify};
+use chitchat_transport::errno::{Class, Failure, classify, classify_send};
 use chitchat_transport::{canonical, error_queue};
 use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
 use quinn::{AsyncUdpSocket, UdpPoller};
@@ -171,7 +171,7 @@ impl AsyncUdpSocket for SteadySocket {
             }
         }
         let Err(error) = sent else { return Ok(()) };
-        let failure = classify(&error);
+        let failure = classify_send(&error);
         match failure.class {
             Class::WouldBlock if !self.seems_writable() => Err(error),
             // Treat the next two cases as a lost datagram. In the first, we cannot wait for room,

@@ -6,6 +6,9 @@ use std::io;
 
 use crate::inbound::UnreachableReason;
 
+/// The name under which unknown errors are counted.
+const UNKNOWN: &str = "other";
+
 /// What an error concerns, and thus what to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "a transport has to handle each")]
@@ -58,9 +61,20 @@ pub fn classify(error: &io::Error) -> Failure {
         io::ErrorKind::NetworkDown => ("ENETDOWN", Class::Local),
         io::ErrorKind::OutOfMemory => ("ENOMEM", Class::Local),
         io::ErrorKind::PermissionDenied => ("EACCES", prohibited()),
-        _ => ("other", Class::Socket),
+        _ => (UNKNOWN, Class::Socket),
     };
     Failure { name, class }
+}
+
+/// Like [`classify`], for the error of a send to one address. An unknown error then concerns that
+/// address: tunnels and filters have errors of their own, and those of a broken socket are known.
+#[must_use]
+pub fn classify_send(error: &io::Error) -> Failure {
+    let mut failure = classify(error);
+    if failure.name == UNKNOWN {
+        failure.class = Class::Peer(UnreachableReason::Other(error.to_string().into()));
+    }
+    failure
 }
 
 fn refused() -> Class {
@@ -80,19 +94,21 @@ fn by_number(number: i32) -> Option<Failure> {
     by_winsock_number(number).filter(|_| cfg!(windows))
 }
 
-/// Winsock errors that do not mean a broken socket, and that their `ErrorKind` does not identify.
+/// Winsock errors that their `ErrorKind` does not identify.
 #[cfg(any(test, not(unix)))]
 fn by_winsock_number(number: i32) -> Option<Failure> {
     let (name, class) = match number {
         10_004 => ("EINTR", Class::Interrupted),
         10_022 => ("EINVAL", Class::Route),
         10_024 => ("EMFILE", Class::Local),
+        10_038 => ("ENOTSOCK", Class::Socket),
         10_039 => ("EDESTADDRREQ", Class::Route),
         10_040 => ("EMSGSIZE", Class::TooLong),
         10_047 => ("EAFNOSUPPORT", Class::Family),
         // On a UDP socket: the time to live of an earlier datagram has expired.
         10_052 => ("ENETRESET", host_unreachable()),
         10_055 => ("ENOBUFS", Class::Local),
+        10_058 => ("ESHUTDOWN", Class::Socket),
         10_060 => ("ETIMEDOUT", Class::Peer(UnreachableReason::TimedOut)),
         10_064 => ("EHOSTDOWN", host_unreachable()),
         _ => return None,
@@ -123,6 +139,9 @@ pub fn by_number(number: i32) -> Option<Failure> {
         Errno::PROTO => ("EPROTO", refused()),
         Errno::HOSTUNREACH => ("EHOSTUNREACH", host_unreachable()),
         Errno::HOSTDOWN => ("EHOSTDOWN", host_unreachable()),
+        // WireGuard has no peer with this address.
+        #[cfg(target_os = "linux")]
+        Errno::NOKEY => ("ENOKEY", host_unreachable()),
         // EPERM comes from a local firewall, EACCES from one on the path. Either may change at any
         // moment.
         Errno::PERM => ("EPERM", prohibited()),

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::addr::canonical;
 use crate::counters::TransportCounters;
 use crate::destination::Destination;
-use crate::errno::{Class, Failure, classify};
+use crate::errno::{Class, Failure, classify_send};
 use crate::error::SendError;
 use crate::failure_log::FailureLog;
 use crate::inbound::{Inbound, InboundMessage, Report, UnreachableReason};
@@ -155,7 +155,7 @@ impl EventSink {
                 self.counters.sent(len);
                 return Ok(());
             };
-            let Failure { name, class } = classify(&error);
+            let Failure { name, class } = classify_send(&error);
             outcome = match class {
                 Class::WouldBlock => Err(SendError::QueueFull),
                 _ => Ok(()),

@@ -25,7 +25,7 @@ use crate::paths::Path;
 use crate::queue::{Outgoing, SendQueue};
 use crate::shared::{Phase, Shared};
 use crate::socket::{Arrival, Datagrams, OpenSocket};
-use chitchat_transport::errno::{Class, Failure, classify};
+use chitchat_transport::errno::{Class, Failure, classify, classify_send};
 
 /// Datagrams to handle in one direction before switching, so that neither starves the other. The
 /// task yields after each full batch, so much smaller ones would spend more time in the scheduler.
@@ -273,7 +273,7 @@ impl<O: OpenSocket> Endpoint<O> {
                     self.shared.paths().sent(outgoing.to);
                 }
                 Err(error) => {
-                    let failure = classify(&error);
+                    let failure = classify_send(&error);
                     match failure.class {
                         Class::WouldBlock => {
                             queue.put_back(outgoing);

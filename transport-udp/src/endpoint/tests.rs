@@ -22,6 +22,8 @@ const GUARD: Duration = Duration::from_secs(60);
 pub(super) struct Faults {
     pub(super) send: Mutex<VecDeque<i32>>,
     pub(super) recv: Mutex<VecDeque<i32>>,
+    /// The error of every send to one address.
+    to: Mutex<Option<(SocketAddr, i32)>>,
     open: Mutex<VecDeque<i32>>,
     opened: Mutex<Vec<SocketAddr>>,
 }
@@ -63,6 +65,9 @@ impl Datagrams for FaultySocket {
         source: Option<IpAddr>,
     ) -> io::Result<usize> {
         next(&self.faults.send)?;
+        if let Some((_, errno)) = self.faults.to.lock().unwrap().filter(|(addr, _)| *addr == to) {
+            return Err(io::Error::from_raw_os_error(errno));
+        }
         self.inner.try_send_to(bytes, to, source)
     }
 
@@ -206,6 +211,31 @@ async fn a_socket_that_keeps_failing_is_opened_anew_on_the_same_port() {
         let opened = faults.opened.lock().unwrap().clone();
         assert_eq!(opened, [before[0], before[0]], "on_send: {on_send}");
         assert_eq!(node.0.local_addrs(), before);
+    }
+}
+
+/// WireGuard fails a send to a peer that it does not know with `ENOKEY`. No send is known to fail
+/// with `EXDEV`.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_destination_that_keeps_failing_is_unreachable_and_the_socket_stays_open() {
+    for errno in [Errno::NOKEY, Errno::XDEV] {
+        let ((sender, mut inbox), faults) = faulty();
+        let (removed, mut peer) = (sound().await, sound().await);
+        let addr = removed.0.local_addrs()[0];
+        *faults.to.lock().unwrap() = Some((addr, errno.raw_os_error()));
+        for _ in 0..10 {
+            sender.send(&Destination::node("removed", [addr]), Bytes::new()).unwrap();
+        }
+        flows(&sender, &mut peer, "to another peer").await;
+        assert_eq!(sender.stats().reopened, 0, "{errno:?}");
+        let Some(Inbound::Report(chitchat_transport::Report::Unreachable {
+            addr: reported, ..
+        })) = inbox.try_recv()
+        else {
+            panic!("{errno:?} is not reported");
+        };
+        assert_eq!(reported, addr);
     }
 }
 
