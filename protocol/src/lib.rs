@@ -68,6 +68,7 @@
 //! `docs/algorithm.md` in the repository explains the algorithm and its terms. Its rules have
 //! numbers, such as K1, which the code cites.
 
+mod addresses;
 mod catch_up;
 mod certificate;
 mod changes;
@@ -95,6 +96,7 @@ mod transfers;
 mod tuning;
 pub mod wire;
 
+pub use addresses::{FamilyStatus, HostAddr, Routes};
 pub use certificate::CertificateInfo;
 #[doc(hidden)]
 pub use changes::Changes;
@@ -109,7 +111,7 @@ pub use limits::{Limits, LinkLimits};
 pub use log::{Batch, DeltaEntry, DeltaOp, Head, Lease, LogDelta, Progress, Root, VersionedValue};
 #[doc(hidden)]
 pub use log::{Draft, Writes};
-pub use node::{Counters, FamilyStatus, Footprint, HostAddr, Node, NodeHealth, Routes, Transmit};
+pub use node::{Counters, Footprint, Node, NodeHealth, Transmit};
 pub use path::{Origin, Path, Target};
 pub use snapshot::{ClusterStateSnapshot, NodeState, NodeStatus};
 pub use time::Timestamp;

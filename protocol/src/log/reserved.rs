@@ -45,7 +45,7 @@ pub(crate) fn encode_addrs(addrs: &[SocketAddr]) -> String {
     texts.join(",")
 }
 
-/// Marks a candidate (rule P15). Older nodes cannot parse an address with this mark, and skip it.
+/// Marks a candidate (rule P9). Older nodes cannot parse an address with this mark, and skip it.
 const CANDIDATE: char = '?';
 
 /// Appends candidates to encoded addresses.
@@ -71,7 +71,7 @@ pub(crate) fn decode_addrs(text: &str) -> Vec<SocketAddr> {
     decode(text, |entry| entry.parse().ok())
 }
 
-/// Parses the candidates among the addresses (rule P15).
+/// Parses the candidates among the addresses (rule P9).
 pub(crate) fn decode_candidates(text: &str) -> Vec<SocketAddr> {
     decode(text, |entry| entry.strip_prefix(CANDIDATE)?.parse().ok())
 }

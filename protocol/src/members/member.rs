@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use chitchat_notary::PublicKey;
 
+use crate::addresses::Backoff;
 use crate::digest::{FullHash, LogState};
 use crate::id::Incarnation;
 use crate::liveness::{Check, Vitals};
@@ -198,14 +199,16 @@ pub(crate) struct Contact {
     /// The first of `addrs` again. Each round checks every member for a usable address, and this
     /// saves following the pointer.
     first_addr: Option<SocketAddr>,
-    /// Addresses that it asks its peers to test, before it advertises them (rule P15).
+    /// Addresses that it asks its peers to test, before it advertises them (rule P9).
     pub(crate) candidates: Box<[SocketAddr]>,
-    /// The zone of its link-local addresses, or 0 (rule P16).
+    /// The zone of its link-local addresses, or 0 (rule P15).
     zone: u32,
     /// The path of its last message from a proved address (rule P6).
     pub(crate) path: Option<Path>,
     /// When that message came. Reset when the node announces new addresses.
     path_at: Timestamp,
+    /// The tests of its addresses on the cluster's network, if its messages have taken another one.
+    pub(crate) detour: Option<Box<Backoff>>,
     pub(crate) reach: Reach,
     /// Its latest token. Echoing it proves this node's address to it.
     pub(crate) token: u64,
@@ -236,6 +239,7 @@ impl Default for Contact {
             zone: 0,
             path: None,
             path_at: Timestamp::MIN,
+            detour: None,
             reach: Reach::UNKNOWN,
             token: 0,
             versions: None,
@@ -267,7 +271,7 @@ impl Contact {
     }
 
     /// Updates the addresses that it advertises.
-    pub(super) fn set_addrs(&mut self, mut addrs: Vec<SocketAddr>) {
+    pub(crate) fn set_addrs(&mut self, mut addrs: Vec<SocketAddr>) {
         for addr in &mut addrs {
             if let SocketAddr::V6(addr) = addr
                 && addr.ip().is_unicast_link_local()

@@ -17,7 +17,7 @@ use crate::time::Timestamp;
 use crate::transfers::Incoming;
 
 use current_set::CurrentSet;
-pub(crate) use member::{Credential, Member};
+pub(crate) use member::{Contact, Credential, Member};
 pub(crate) use removed::LeastState;
 use removed::{Removed, RemovedNodes};
 

@@ -54,8 +54,6 @@ use timers::{Timer, Timers};
 use view::View;
 
 pub use outputs::Transmit;
-pub use own::families::FamilyStatus;
-pub use own::network::{HostAddr, Routes};
 pub use stats::{Counters, Footprint, NodeHealth};
 
 /// A node starts its [rotation](Rounds::rotation) at a random number below this, so that nodes do

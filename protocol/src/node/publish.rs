@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
+use crate::addresses::Addresses;
 use crate::certificate::CertificateInfo;
 use crate::config::Config;
 use crate::id::{ChitchatId, NodeId};
 use crate::log::{Bin, InitialEntry, KEY_ADDRS, KEY_CERTIFICATE, KEY_PROTOCOL, Key, encode_addrs};
-use crate::node::own::addresses::OwnAddresses;
 use crate::node::{Node, View};
 use crate::snapshot::{ClusterStateSnapshot, NodeState, NodeStatus};
 
 /// The initial reserved keys.
-pub(crate) fn reserved_entries(addresses: &OwnAddresses, config: &Config) -> Vec<InitialEntry> {
+pub(crate) fn reserved_entries(addresses: &Addresses, config: &Config) -> Vec<InitialEntry> {
     let versions = config.wire_versions.to_string();
     let addrs = encode_addrs(addresses.advertised());
     let certificate = config.certificate.as_ref().map(CertificateInfo::encode);

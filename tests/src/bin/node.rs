@@ -12,8 +12,8 @@
 //! - `key OWNER KEY VALUE` for each key that is set,
 //! - `stats JSON` and `id NODE_ID GENERATION` on request.
 //!
-//! Accepts the commands `set KEY VALUE`, `stats` and `id` on standard input. When that is closed,
-//! the node leaves and exits. Logs to standard error.
+//! Accepts the commands `set KEY VALUE`, `seed ADDR`, `stats` and `id` on standard input. When that
+//! is closed, the node leaves and exits. Logs to standard error.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -114,6 +114,7 @@ fn obey(node: &ChitchatHandle, line: &str) -> Result<(), Failure> {
         ["set", key, value] => {
             node.set(key, value)?;
         }
+        ["seed", addr] => node.set_seeds([addr])?,
         ["stats"] => print(&format!("stats {}", serde_json::to_string(&node.stats())?))?,
         ["id"] => print_id(node)?,
         _ => return Err(format!("{line:?} is no command").into()),

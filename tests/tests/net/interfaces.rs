@@ -3,11 +3,11 @@
 //! Skipped where network namespaces are not permitted.
 
 use crate::namespaces::{BOTH, V4, V6, expect_agreement, expect_at, pass_rounds};
-use crate::netns::Network;
-use crate::node_process::{Process, Starter};
+use crate::netns::{Host, Network};
+use crate::node_process::{Process, Starter, until};
 
 const SEED: [&str; 2] = ["--seed", "10.77.0.1:7280"];
-/// Enough rounds to offer and test a second family several times (rule P15).
+/// Enough rounds to offer and test a second family several times (rule P9).
 const SETTLED: u64 = 24;
 
 /// Checks that the node has never seen another address of `node_id`.
@@ -128,7 +128,8 @@ fn containers_do_not_outvote_a_host(bridge: &str, seeds: &[&str], containers_fir
             assert_eq!(a.addrs_of("a"), ["172.17.0.1:7280"]);
             let _b = start_b();
             pass_rounds(&[&a], 1);
-            let parts = ["advertises", "172.17.0.1:7280", "10.77.0.1:7280", "b sees this node"];
+            let parts =
+                ["advertises", "172.17.0.1:7280", "10.77.0.1:7280", "the host reaches b from"];
             let explains = |line: &String| parts.iter().all(|part| line.contains(part));
             assert!(a.log().iter().any(explains), "{}", a.transcript());
         }
@@ -148,4 +149,96 @@ fn containers_do_not_move_a_node_without_seeds() {
 #[test]
 fn a_node_that_only_containers_knew_moves_for_the_first_other_host_and_logs_why() {
     containers_do_not_outvote_a_host("docker0", &[], true);
+}
+
+/// Hosts with these names, at `10.77.0.1` and the following addresses.
+fn hosts<const N: usize>(
+    network: &mut Network,
+    names: [&'static str; N],
+) -> [(&'static str, Host); N] {
+    std::array::from_fn(|at| {
+        (names[at], network.host(names[at], &[&format!("10.77.0.{}", at + 1)]))
+    })
+}
+
+#[test]
+fn nodes_behind_the_proxies_of_a_mesh_advertise_their_hosts_and_outlive_their_seed() {
+    let Some(mut network) = Network::new() else { return };
+    let starter = Starter::new("tcp-tls");
+    let hosts = hosts(&mut network, ["a", "b", "c"]);
+    // As behind a proxy, all connections seem to come from this address.
+    let disguise = |(_, host): &(_, Host)| {
+        host.firewall("type nat hook input priority 100", "tcp dport 7280 snat ip to 127.0.0.6")
+    };
+    if !hosts.iter().all(disguise) {
+        return;
+    }
+    let args = [&V4[..], &SEED].concat();
+    let [a, b, c] = hosts.each_ref().map(|(name, host)| starter.start(host, name, &args));
+    expect_agreement(&[&a, &b, &c], "meshed");
+    pass_rounds(&[&a, &b, &c], 8);
+    for (node_id, addr) in [("b", "10.77.0.2:7280"), ("c", "10.77.0.3:7280")] {
+        expect_only_ever(&a, node_id, addr);
+        expect_at(&[&b, &c], node_id, &[addr]);
+    }
+    a.kill();
+    expect_agreement(&[&b, &c], "without-seed");
+}
+
+#[test]
+fn the_holder_of_a_floating_seed_address_advertises_its_own_and_outlives_the_move() {
+    let Some(mut network) = Network::new() else { return };
+    let starter = Starter::new("quic");
+    let hosts = hosts(&mut network, ["a", "b", "c"]);
+    let (holder, successor) = (&hosts[0].1, network.host("d", &["10.77.0.4"]));
+    holder.add_addr("10.77.0.100");
+    let args = [&V4[..], &["--seed", "10.77.0.100:7280"]].concat();
+    let nodes = hosts.each_ref().map(|(name, host)| starter.start(host, name, &args));
+    let all = nodes.each_ref();
+    expect_agreement(&all, "held");
+    pass_rounds(&all, 8);
+    expect_only_ever(&nodes[1], "a", "10.77.0.1:7280");
+    expect_at(&all, "a", &["10.77.0.1:7280"]);
+
+    holder.del_addr("10.77.0.100");
+    successor.add_addr("10.77.0.100");
+    hosts.iter().for_each(|(_, host)| host.ip("neigh flush all"));
+    pass_rounds(&all, SETTLED);
+    expect_agreement(&all, "moved");
+}
+
+/// The seed changes from the address of `c` on `eth0` to that on `wg0`. Node `a` advertises both of
+/// its addresses, so it has no reason to move, and the connections that it dials win a tie.
+fn gossip_follows_its_seed_to_a_vpn(transport: &'static str) {
+    let Some(mut network) = Network::new() else { return };
+    let starter = Starter::new(transport);
+    let hosts = hosts(&mut network, ["a", "b", "c", "d", "e", "f"]);
+    for (number, (name, host)) in (1..).zip(&hosts) {
+        network.add_interface(host, &format!("{name}2"), "wg0", &format!("100.64.0.{number}/24"));
+    }
+    let both = ["--advertise", "10.77.0.1:7280", "--advertise", "100.64.0.1:7280"];
+    let nodes = hosts.each_ref().map(|(name, host)| {
+        let advertise = if *name == "a" { &both[..] } else { &[] };
+        starter.start(host, name, &[&V4[..], &["--seed", "10.77.0.3:7280"], advertise].concat())
+    });
+    let all = nodes.each_ref();
+    expect_agreement(&all, "public");
+    pass_rounds(&all, 8);
+
+    all.iter().for_each(|node| node.set_seed("100.64.0.3:7280"));
+    for (number, node) in (1..).zip(&nodes).skip(1) {
+        expect_at(&all, &node.node_id, &[&format!("100.64.0.{number}:7280")]);
+    }
+    let sent = || hosts.each_ref().map(|(_, host)| host.packets_sent());
+    until("the public network is quiet", &all, || {
+        let before = sent();
+        pass_rounds(&all, 12);
+        sent() == before
+    });
+    expect_agreement(&all, "private");
+}
+
+#[test]
+fn gossip_follows_its_seed_to_a_vpn_over_udp() {
+    gossip_follows_its_seed_to_a_vpn("udp");
 }

@@ -1,24 +1,21 @@
 //! This node itself: its incarnation, its log, and what proves them.
 
-pub(super) mod addresses;
+mod addresses;
 pub(super) mod conflict;
 pub(super) mod credential;
-pub(super) mod families;
 pub(super) mod identity;
 pub(super) mod leave;
-pub(super) mod network;
 pub(super) mod wall_clock;
 pub(super) mod writes;
-mod zones;
 
 use rand::RngExt;
 
+use crate::addresses::Addresses;
 use crate::config::{Config, max_entry_len};
 use crate::id::Incarnation;
 use crate::limits::LinkLimits;
 use crate::log::{OwnLog, Owner};
 use crate::node::exchange::tokens::Tokens;
-use crate::node::own::addresses::OwnAddresses;
 use crate::node::own::credential::Credentials;
 use crate::node::own::identity::Identity;
 use crate::node::publish;
@@ -34,7 +31,8 @@ pub(super) struct OwnNode {
     pub(super) identity: Identity,
     pub(super) log: OwnLog,
     pub(super) credentials: Credentials,
-    pub(super) addresses: OwnAddresses,
+    /// Decides what this node advertises, and which addresses of its peers it uses.
+    pub(super) addresses: Addresses,
 }
 
 impl OwnNode {
@@ -46,7 +44,7 @@ impl OwnNode {
     ) -> OwnNode {
         let generation_id = config.generation_id.unwrap_or(config.wall_clock_ms);
         let incarnation = Incarnation { generation_id, boot: rng.random() };
-        let addresses = OwnAddresses::new(config);
+        let addresses = Addresses::new(config);
         let reserved = publish::reserved_entries(&addresses, config);
         let entries = reserved.into_iter().chain(publish::initial_entries(config));
         OwnNode {

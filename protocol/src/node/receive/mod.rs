@@ -205,7 +205,7 @@ impl Node {
             member.contact.interval = Some(header.gossip_interval);
             self.liveness.update_interval(member);
             member.contact.reach.record_heard(self.now);
-            member.contact.set_path(origin.path, self.now);
+            self.own.addresses.record_path(&mut member.contact, origin.path, self.now);
             member.contact.token = token.unwrap_or(member.contact.token);
         }
     }

@@ -84,7 +84,7 @@ impl Node {
         self.judge_suspects();
         self.revisit_aliases();
         self.revisit_untrusted();
-        self.check_families();
+        self.check_addresses();
         if self.members.live() == 0 && !self.seeds.addrs.is_empty() {
             let due = self.now + self.config.gossip_interval / JOINS_PER_INTERVAL;
             self.timers.set(Timer::Join, due);

@@ -2,4 +2,4 @@
 
 mod network;
 
-pub(crate) use network::Network;
+pub(crate) use network::{Host, Network};

@@ -188,6 +188,13 @@ impl Host {
             .unwrap_or_else(|why| panic!("{why}"));
     }
 
+    /// The number of packets that have left through `eth0`.
+    pub(crate) fn packets_sent(&self) -> u64 {
+        let counter = "/sys/class/net/eth0/statistics/tx_packets";
+        let text = run("ip", &["netns", "exec", &self.namespace, "cat", counter]);
+        text.unwrap_or_else(|why| panic!("{why}")).trim().parse().expect("a number")
+    }
+
     /// Skips duplicate address detection (`nodad`), which takes time.
     #[track_caller]
     pub(crate) fn add_addr(&self, addr: &str) {

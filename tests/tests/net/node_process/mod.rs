@@ -165,6 +165,11 @@ impl Process {
         self.send(&format!("set {key} {value}"));
     }
 
+    /// Replaces all its seeds with this one.
+    pub(crate) fn set_seed(&self, addr: &str) {
+        self.send(&format!("seed {addr}"));
+    }
+
     #[track_caller]
     fn request(&self, question: &str) -> String {
         let mark = self.mark();

@@ -133,6 +133,11 @@ impl Node {
         let (None, None, [addr]) = (&target.node_id, target.last_path, &*target.addrs) else {
             return false;
         };
+        // A transport drops a fresh connection to a node that it knows, and would stay on the detour.
+        let member = self.seeds.replied.get(addr).and_then(|peer| self.members.get(peer));
+        if member.is_some_and(|member| self.own.addresses.avoids_detour(&member.contact, *addr)) {
+            return false;
+        }
         self.seeds.search.looped.contains(addr) && !self.own.addresses.advertised().contains(addr)
             || self.may_hide_others(addr)
             // Not always, because a firewall may let only the listening port pass.

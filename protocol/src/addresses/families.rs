@@ -1,6 +1,6 @@
-//! Brings the second address family of a host into use (rule P15).
+//! Brings the second address family of a host into use.
 //!
-//! Peers vote only on the address that they see, and they see none in a family that nobody dials.
+//! Only a reply proves an address, and none comes over a family that nobody dials.
 //! So a node without a reply over a family *offers* its host's address as a candidate, and *tests*
 //! the family with a request to another member's address or candidate. The reply brings the vote.
 //! A candidate gets no other traffic, so one that is behind NAT delays nothing.
@@ -11,15 +11,11 @@ use std::time::Duration;
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 
-use crate::node::exchange::Purpose;
-use crate::node::own::network::is_private;
-use crate::node::{Node, Target};
+use crate::addresses::network::{is_private, is_routable};
+use crate::addresses::{AddressInputs, Addresses, Backoff};
 use crate::time::Timestamp;
 use crate::tuning::Intervals;
 
-/// Rounds between two checks of the families. A check looks up routes, which rarely change, so it
-/// would be wasted in every round.
-const CHECK_EVERY: u64 = 4;
 /// After this time without a reply, a candidate is withdrawn. It is longer than a peer's longest
 /// pause between two tests of candidates.
 const OFFER_LIFETIME: Intervals = Intervals(60);
@@ -51,30 +47,26 @@ pub(super) struct Family {
     /// Another host has replied since this one got its address.
     is_confirmed: bool,
     offered_at: Option<Timestamp>,
-    tests: u32,
-    tested_at: Option<Timestamp>,
+    backoff: Backoff,
 }
 
 impl Family {
     pub(super) fn record_reply(&mut self, from: SocketAddr, now: Timestamp) {
         self.replied_at = Some(now);
         if !from.ip().is_loopback() {
-            (self.is_confirmed, self.tests, self.tested_at) = (true, 0, None);
+            (self.is_confirmed, self.backoff) = (true, Backoff::default());
         }
     }
 
-    /// Starts anew if the host's address has changed, and then returns the former one.
-    pub(super) fn set_host(&mut self, host: Option<IpAddr>) -> Option<IpAddr> {
-        let former = self.host;
-        if former == host {
-            return None;
+    /// Starts anew if the host's address has changed.
+    fn set_host(&mut self, host: Option<IpAddr>) {
+        if self.host != host {
+            *self = Family { host, replied_at: self.replied_at, ..Family::default() };
         }
-        *self = Family { host, replied_at: self.replied_at, ..Family::default() };
-        former
     }
 
     /// The address to offer now.
-    pub(super) fn candidate(&self, interval: Duration, now: Timestamp) -> Option<IpAddr> {
+    fn candidate(&self, interval: Duration, now: Timestamp) -> Option<IpAddr> {
         let is_young = now.since(self.offered_at?) < OFFER_LIFETIME.of(interval);
         self.host.filter(|_| is_young && !self.is_confirmed)
     }
@@ -82,52 +74,69 @@ impl Family {
     /// Whether a test is due, if the pause between tests is at most `longest`.
     fn is_due(&self, longest: Intervals, interval: Duration, now: Timestamp) -> bool {
         let is_fresh = self.replied_at.is_some_and(|at| now.since(at) < RETEST_AFTER.of(interval));
-        let pause = Intervals(2_u32.saturating_pow(self.tests).min(longest.0)).of(interval);
-        !(self.is_confirmed && is_fresh) && self.tested_at.is_none_or(|at| now.since(at) >= pause)
+        !(self.is_confirmed && is_fresh) && self.backoff.is_due(longest, interval, now)
     }
 }
 
-impl Node {
-    /// The status of IPv4 and of IPv6; `None` without a socket of that family.
-    pub fn families(&self, now: Timestamp) -> [Option<FamilyStatus>; 2] {
-        [true, false].map(|ipv4| {
-            let family = self.own.addresses.family(ipv4);
-            self.own.addresses.has_socket(ipv4).then(|| FamilyStatus {
-                host_ip: family.host,
-                since_reply: family.replied_at.map(|at| now.since(at)),
-                unanswered_tests: family.tests,
-            })
+impl Addresses {
+    fn family(&self, ipv4: bool) -> &Family {
+        if ipv4 { &self.ipv4 } else { &self.ipv6 }
+    }
+
+    pub(super) fn family_mut(&mut self, ipv4: bool) -> &mut Family {
+        if ipv4 { &mut self.ipv4 } else { &mut self.ipv6 }
+    }
+
+    /// `None` without a socket of that family.
+    pub(crate) fn family_status(&self, ipv4: bool, now: Timestamp) -> Option<FamilyStatus> {
+        let family = self.family(ipv4);
+        self.has_socket(ipv4).then(|| FamilyStatus {
+            host_ip: family.host,
+            since_reply: family.replied_at.map(|at| now.since(at)),
+            unanswered_tests: family.backoff.tests(),
         })
     }
 
-    /// Offers, withdraws and tests. Called in each round.
-    pub(in crate::node) fn check_families(&mut self) {
-        if !self.out.counters.rounds.is_multiple_of(CHECK_EVERY) {
-            return;
-        }
-        self.forget_routes();
-        if self.own.addresses.update() {
-            self.report_addrs("the interfaces that reach the cluster have changed".to_owned());
-        }
-        // A cluster on loopback stays there, and a join is not disturbed by new connections.
-        if self.own.addresses.has_remote_peers && self.has_caught_up() && self.leaving.is_none() {
-            for ipv4 in [true, false] {
-                self.own.addresses.family_mut(ipv4).offered_at.get_or_insert(self.now);
-                self.test_family(ipv4);
-            }
-            self.announce_addrs();
+    /// The addresses that peers should test.
+    pub(crate) fn candidates(&self, now: Timestamp) -> Vec<SocketAddr> {
+        let candidate = |ipv4| {
+            let ip = self.family(ipv4).candidate(self.interval, now)?;
+            Some(SocketAddr::new(ip, self.wildcard(ipv4)?.port()))
+        };
+        let candidates = [true, false].into_iter().filter_map(candidate);
+        candidates.filter(|addr| !self.advertised.contains(addr)).collect()
+    }
+
+    /// Gives each family the host's address on the cluster's network, or that of its socket.
+    pub(super) fn follow_host(&mut self) {
+        for ipv4 in [true, false] {
+            let sockets =
+                || self.bound.iter().map(SocketAddr::ip).filter(|ip| ip.is_ipv4() == ipv4);
+            let host = if self.bound.is_empty() || sockets().any(|ip| ip.is_unspecified()) {
+                self.network.host_addr(ipv4)
+            } else {
+                sockets().find(|ip| is_routable(*ip) && self.network.host_has(*ip))
+            };
+            self.family_mut(ipv4).set_host(host);
         }
     }
 
-    fn test_family(&mut self, ipv4: bool) {
-        let (interval, now, own) = (self.config.gossip_interval, self.now, &self.own.addresses);
-        let family = own.family(ipv4);
-        let is_due = |longest| family.is_due(longest, interval, now);
-        let Some(host) = family.host.filter(|_| is_due(LONGEST_CANDIDATE_PAUSE)) else { return };
+    /// Offers the candidate of a family, and returns the address to test, if a test is due.
+    pub(super) fn test_family(
+        &mut self,
+        ipv4: bool,
+        AddressInputs { members, now, .. }: AddressInputs<'_>,
+        rng: &mut impl RngExt,
+    ) -> Option<SocketAddr> {
+        self.family_mut(ipv4).offered_at.get_or_insert(now);
+        let family = self.family(ipv4);
+        let is_due = |longest| family.is_due(longest, self.interval, now);
+        let host = family.host.filter(|_| is_due(LONGEST_CANDIDATE_PAUSE))?;
+        let takes_advertised = is_due(RETEST_AFTER);
         // Every other test is left to chance, because the best choice may be the broken one.
-        let (takes_advertised, takes_best) = (is_due(RETEST_AFTER), family.tests.is_multiple_of(2));
+        let takes_best = family.backoff.tests().is_multiple_of(2);
         let mut chosen = None;
-        for (_, member) in self.members.iter().filter(|(_, member)| member.is_live()) {
+        for (_, member) in members.iter().filter(|(_, member)| member.is_live()) {
             let contact = &member.contact;
             let advertised = contact.addrs().iter().filter(|_| takes_advertised);
             // Seen from a public address, a private one is probably a stranger's.
@@ -136,19 +145,18 @@ impl Node {
             let all =
                 advertised.map(|addr| (addr, true)).chain(candidates.map(|addr| (addr, false)));
             for (addr, is_advertised) in all.filter(|(addr, _)| addr.is_ipv4() == ipv4) {
-                if addr.ip() != host && !addr.ip().is_loopback() && own.can_use(addr) {
+                if addr.ip() != host && !addr.ip().is_loopback() && self.can_use(addr) {
                     let merit = takes_best.then(|| (contact.reach.answers(now), is_advertised));
-                    let choice = Some((merit, self.rng.random::<u32>(), *addr));
+                    let choice = Some((merit, rng.random::<u32>(), *addr));
                     // The route comes last, because it may cost system calls.
-                    if choice > chosen && own.network.leads_to(*addr) != Some(false) {
+                    if choice > chosen && self.network.leads_to(*addr) != Some(false) {
                         chosen = choice;
                     }
                 }
             }
         }
-        let Some((.., addr)) = chosen else { return };
-        let family = self.own.addresses.family_mut(ipv4);
-        (family.tests, family.tested_at) = (family.tests.saturating_add(1), Some(now));
-        self.gossip_with(Target::addr(addr), Purpose::Round);
+        let (.., addr) = chosen?;
+        self.family_mut(ipv4).backoff.record_test(now);
+        Some(addr)
     }
 }

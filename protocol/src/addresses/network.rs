@@ -1,4 +1,4 @@
-//! Finds the network that the cluster uses, so that gossip stays on it (rule P17).
+//! Finds the network that the cluster uses, so that gossip stays on it.
 //!
 //! A host may have a private network, a public interface and a bridge for containers. When a peer
 //! replies, the node looks up the route to it. The route's *source* is the local address, and thus
@@ -13,10 +13,10 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use crate::addresses::{AddressInputs, Reply};
 use crate::id::NodeId;
 use crate::log::canonical;
 use crate::members::Member;
-use crate::node::Node;
 
 /// An address from which a host reaches other hosts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +39,8 @@ impl HostAddr {
     }
 }
 
-/// The routes of a host, for [`Node::set_routes`]. The methods must not block.
+/// The routes of a host, for [`Node::set_routes`](crate::Node::set_routes). The methods must not
+/// block.
 pub trait Routes: fmt::Debug + Send + Sync {
     /// The address from which the host would send to `peer` now; `None` without a route.
     fn source_for(&self, peer: SocketAddr) -> Option<HostAddr>;
@@ -69,15 +70,64 @@ pub(super) struct HostNetwork {
 }
 
 impl HostNetwork {
-    /// Maps a temporary IPv6 address of this host to the stable one in the same /64. Returns any
-    /// other address unchanged.
-    pub(super) fn stable(&self, seen: IpAddr) -> IpAddr {
-        let is_same_subnet = |host: &&HostAddr| match (host.ip, seen) {
-            (IpAddr::V6(own), IpAddr::V6(seen)) => own.to_bits() >> 64 == seen.to_bits() >> 64,
-            _ => false,
+    pub(super) fn set_routes(&mut self, routes: Arc<dyn Routes>) {
+        self.routes = Some(routes);
+    }
+
+    pub(super) fn set_host_addrs(&mut self, addrs: &[HostAddr]) {
+        self.host_addrs = addrs.to_vec();
+        self.seeds.retain(|_, source| addrs.iter().any(|host| host.interface == source.interface));
+    }
+
+    /// The source of the route to a peer on another address than loopback.
+    pub(super) fn source_for(&self, peer: SocketAddr) -> Option<HostAddr> {
+        self.routes.as_ref().filter(|_| !canonical(peer).ip().is_loopback())?.source_for(peer)
+    }
+
+    /// Records the `source` of the route to a peer that has replied. True if the interfaces have to
+    /// be [chosen](Self::choose) again.
+    ///
+    /// Only a reply proves a route: while a VPN is down, its addresses take the default route.
+    pub(super) fn record_route(
+        &mut self,
+        reply: Reply<'_>,
+        source: HostAddr,
+        seeds: &[SocketAddr],
+    ) -> bool {
+        // Routes are more recent than the list of addresses.
+        if !self.host_addrs.contains(&source) {
+            self.host_addrs.push(source);
+        }
+        let has_replied = |seed: &&SocketAddr| {
+            Some(**seed) == reply.sent_to || canonical(**seed) == canonical(reply.from)
         };
-        let all = self.sources.iter().chain(&self.host_addrs);
-        all.filter(|host| host.has_temporaries).find(is_same_subnet).map_or(seen, |host| host.ip)
+        let seed = seeds.iter().find(has_replied);
+        // For a seed, record the route to its seed address: the reply may have used an older
+        // connection on another network.
+        match seed.and_then(|seed| Some((*seed, self.source_for(*seed)?))) {
+            Some((seed, source)) => self.seeds.insert(seed, source) != Some(source),
+            None => self.members.insert(reply.peer.into(), source) != Some(source),
+        }
+    }
+
+    /// Forgets the routes to former seeds and to members that are not alive. True if there were any.
+    pub(super) fn forget_routes(&mut self, inputs: AddressInputs<'_>) -> bool {
+        let before = self.seeds.len() + self.members.len();
+        self.seeds.retain(|addr, _| inputs.seeds.binary_search(addr).is_ok());
+        self.members.retain(|peer, _| inputs.members.get(peer).is_some_and(Member::is_live));
+        self.seeds.len() + self.members.len() < before
+    }
+
+    /// The host's address that a peer has `seen`. A temporary IPv6 address counts as the stable one
+    /// in the same /64.
+    pub(super) fn find(&self, seen: IpAddr) -> Option<HostAddr> {
+        let is_seen = |host: &&HostAddr| match (host.ip, seen) {
+            (IpAddr::V6(own), IpAddr::V6(seen)) if host.has_temporaries => {
+                own.to_bits() >> 64 == seen.to_bits() >> 64
+            }
+            _ => host.ip == seen,
+        };
+        self.host_addrs.iter().find(is_seen).copied()
     }
 
     pub(super) fn host_has(&self, ip: IpAddr) -> bool {
@@ -86,14 +136,20 @@ impl HostNetwork {
 
     /// Whether this address is on one of the cluster's interfaces.
     pub(super) fn contains(&self, host: &HostAddr) -> bool {
-        self.sources.iter().any(|source| source.interface == host.interface)
+        self.routes.is_none()
+            || self.sources.iter().any(|source| source.interface == host.interface)
+    }
+
+    /// Whether any interface is known to lead to the cluster.
+    pub(super) fn is_known(&self) -> bool {
+        !self.sources.is_empty()
     }
 
     /// Whether messages to a peer leave through one of the cluster's interfaces. `None` if there is
     /// no route, or if routes are unknown.
     pub(super) fn leads_to(&self, peer: SocketAddr) -> Option<bool> {
         let routes = self.routes.as_ref()?;
-        if self.sources.is_empty() {
+        if !self.is_known() {
             // No interface is known before the first reply. A private address is the safer guess.
             return Some(is_private(peer.ip()));
         }
@@ -113,7 +169,10 @@ impl HostNetwork {
 
     /// Chooses the cluster's interfaces. `is_configured` is true for addresses in the
     /// configuration.
-    fn choose(&mut self, is_configured: impl Fn(IpAddr) -> bool) {
+    pub(super) fn choose(&mut self, is_configured: impl Fn(IpAddr) -> bool) {
+        if self.routes.is_none() {
+            return;
+        }
         let configured = self.host_addrs.iter().filter(|host| is_configured(host.ip));
         let mut sources: Vec<HostAddr> = configured.chain(self.seeds.values()).copied().collect();
         let is_external = |source: &HostAddr| !source.is_local_bridge;
@@ -153,77 +212,4 @@ pub(super) fn is_routable(ip: IpAddr) -> bool {
         IpAddr::V6(ip) => ip.is_unicast_link_local(),
     };
     !is_link_local && !ip.is_loopback() && !ip.is_unspecified()
-}
-
-impl Node {
-    /// Sets the host's current addresses, the preferred one of each family first. They let a node
-    /// that listens on `0.0.0.0` and `[::]` advertise both families, even if its seeds use only
-    /// one. Without them, it advertises only the families over which peers happen to reply.
-    pub fn set_host_addrs(&mut self, addrs: &[HostAddr]) {
-        let network = &mut self.own.addresses.network;
-        network.host_addrs = addrs.to_vec();
-        let has_interface =
-            |source: &HostAddr| addrs.iter().any(|host| host.interface == source.interface);
-        network.seeds.retain(|_, source| has_interface(source));
-        self.own.addresses.outdate_lost_sources();
-        self.choose_interfaces();
-    }
-
-    /// Lets the node look up the host's routes. It then uses only the interfaces that reach its
-    /// cluster. [`Node::set_host_addrs`] must list every address that `routes` can return.
-    pub fn set_routes(&mut self, routes: Arc<dyn Routes>) {
-        self.own.addresses.network.routes = Some(routes);
-    }
-
-    /// Records the route to a peer that has replied from the address `from`, and returns the
-    /// route's source. `sent_to` is the request's destination, if that was a single address rather
-    /// than a member.
-    ///
-    /// Only a reply proves a route: while a VPN is down, its addresses take the default route.
-    pub(super) fn record_route(
-        &mut self,
-        peer: &str,
-        from: SocketAddr,
-        sent_to: Option<SocketAddr>,
-    ) -> Option<HostAddr> {
-        let network = &mut self.own.addresses.network;
-        let routes = network.routes.as_ref().filter(|_| !canonical(from).ip().is_loopback())?;
-        let source = routes.source_for(from)?;
-        let has_replied =
-            |seed: &&SocketAddr| Some(**seed) == sent_to || canonical(**seed) == canonical(from);
-        let seed = self.seeds.addrs.iter().find(has_replied);
-        // For a seed, record the route to its seed address: the reply may have used an older
-        // connection on another network.
-        let unchanged = match seed.and_then(|seed| Some((*seed, routes.source_for(*seed)?))) {
-            Some((seed, source)) => network.seeds.insert(seed, source).filter(|old| *old == source),
-            None => network.members.insert(peer.into(), source).filter(|old| *old == source),
-        };
-        if unchanged.is_none() {
-            self.choose_interfaces();
-        }
-        Some(source)
-    }
-
-    /// Forgets the routes to former seeds and to members that are not alive.
-    pub(super) fn forget_routes(&mut self) {
-        let network = &mut self.own.addresses.network;
-        let before = network.seeds.len() + network.members.len();
-        network.seeds.retain(|addr, _| self.seeds.addrs.binary_search(addr).is_ok());
-        network.members.retain(|peer, _| self.members.get(peer).is_some_and(Member::is_live));
-        if network.seeds.len() + network.members.len() < before {
-            self.choose_interfaces();
-        }
-    }
-
-    fn choose_interfaces(&mut self) {
-        let configured =
-            [&self.config.advertise_addrs, &self.config.bound_addrs, &self.seeds.addrs];
-        let is_configured =
-            |ip| configured.iter().copied().flatten().any(|addr| canonical(*addr).ip() == ip);
-        let addresses = &mut self.own.addresses;
-        if addresses.network.routes.is_some() {
-            addresses.network.choose(is_configured);
-        }
-        addresses.follow_host();
-    }
 }

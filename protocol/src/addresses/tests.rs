@@ -1,0 +1,175 @@
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+
+use super::*;
+use crate::digest::MemberHash;
+use crate::members::Contact;
+use crate::path::Path;
+
+const PUBLIC_SEED: &str = "192.0.2.9:7280";
+const VPN_SEED: &str = "100.64.0.9:7280";
+
+fn addr(text: &str) -> SocketAddr {
+    text.parse().unwrap()
+}
+
+fn host_addr(ip: &str, interface: u64) -> HostAddr {
+    HostAddr { interface, ..HostAddr::new(ip.parse().unwrap(), false) }
+}
+
+/// A host with a public interface, on which it also holds a floating address, and a VPN.
+#[derive(Debug)]
+struct Host;
+
+impl Host {
+    fn addrs() -> [HostAddr; 3] {
+        [host_addr("192.0.2.1", 1), host_addr("192.0.2.100", 1), host_addr("100.64.0.1", 2)]
+    }
+}
+
+impl Routes for Host {
+    fn source_for(&self, peer: SocketAddr) -> Option<HostAddr> {
+        let [public, _, vpn] = Host::addrs();
+        Some(if network::is_private(peer.ip()) { vpn } else { public })
+    }
+}
+
+struct Stage {
+    addresses: Addresses,
+    seeds: Vec<SocketAddr>,
+    members: Members,
+    now: Timestamp,
+}
+
+impl Stage {
+    fn without_routes() -> Stage {
+        let mut config = Config::new("cluster", "node");
+        config.bound_addrs = vec![addr("0.0.0.0:7280")];
+        Stage {
+            addresses: Addresses::new(&config),
+            seeds: vec![addr(PUBLIC_SEED)],
+            members: Members::new(MemberHash::new(0, u64::MAX)),
+            now: Timestamp::from_millis(0),
+        }
+    }
+
+    fn new() -> Stage {
+        let mut stage = Stage::without_routes();
+        stage.addresses.set_routes(Arc::new(Host));
+        stage.addresses.set_host_addrs(&Host::addrs(), &stage.seeds);
+        stage
+    }
+
+    /// A node whose seed has moved from the public network to the VPN.
+    fn moved() -> Stage {
+        let mut stage = Stage::new();
+        stage.reply(PUBLIC_SEED, "192.0.2.1:7280");
+        stage.seeds = vec![addr(VPN_SEED)];
+        stage.pass_interval();
+        stage.reply(VPN_SEED, "100.64.0.1:7280");
+        stage
+    }
+
+    /// Returns the advertised addresses.
+    fn reply(&mut self, from: &str, seen: &str) -> Vec<SocketAddr> {
+        let (peer, from, seen) = (from, addr(from), addr(seen));
+        let reply = Reply { peer, from, sent_to: None, seen, has_temporary_port: false };
+        let inputs = AddressInputs { seeds: &self.seeds, members: &self.members, now: self.now };
+        self.addresses.record_reply(reply, inputs);
+        self.addresses.advertised().to_vec()
+    }
+
+    /// Returns the address of the member's path.
+    fn message(&mut self, contact: &mut Contact, from: &str) -> SocketAddr {
+        self.addresses.record_path(contact, Path { remote: addr(from), handle: 0 }, self.now);
+        contact.path.unwrap().remote
+    }
+
+    /// Returns the tests.
+    fn pass_interval(&mut self) -> Vec<SocketAddr> {
+        self.now = self.now + self.addresses.interval;
+        let inputs = AddressInputs { seeds: &self.seeds, members: &self.members, now: self.now };
+        self.addresses.review(inputs);
+        self.addresses.take_tests(inputs, &mut StdRng::seed_from_u64(1)).into_iter().collect()
+    }
+}
+
+fn member_at(addrs: &[&str]) -> Contact {
+    let mut contact = Contact::default();
+    contact.set_addrs(addrs.iter().copied().map(addr).collect());
+    contact
+}
+
+#[test]
+fn peers_overrule_the_route_only_with_an_address_that_the_host_lacks() {
+    for (seen, advertised) in [
+        ("192.0.2.1:7280", "192.0.2.1:7280"),
+        ("192.0.2.1:40000", "192.0.2.1:7280"),
+        ("192.0.2.100:7280", "192.0.2.1:7280"),
+        ("100.64.0.1:7280", "192.0.2.1:7280"),
+        ("127.0.0.6:7280", "192.0.2.1:7280"),
+        ("203.0.113.5:40000", "203.0.113.5:40000"),
+    ] {
+        assert_eq!(Stage::new().reply(PUBLIC_SEED, seen), [addr(advertised)], "{seen}");
+    }
+}
+
+#[test]
+fn a_proxy_that_connects_over_another_family_does_not_hide_the_route() {
+    assert_eq!(Stage::new().reply(PUBLIC_SEED, "[::1]:7280"), [addr("192.0.2.1:7280")]);
+}
+
+#[test]
+fn without_routes_peers_decide_but_no_other_host_makes_a_node_advertise_loopback() {
+    let mut stage = Stage::without_routes();
+    assert_eq!(stage.reply(PUBLIC_SEED, "127.0.0.6:7280"), []);
+    assert_eq!(stage.reply(PUBLIC_SEED, "192.0.2.100:7280"), [addr("192.0.2.100:7280")]);
+}
+
+#[test]
+fn loopback_is_advertised_only_until_another_host_replies() {
+    let mut stage = Stage::new();
+    let reply_locally = |stage: &mut Stage| stage.reply("127.0.0.1:7281", "127.0.0.1:7280");
+    assert_eq!(reply_locally(&mut stage), [addr("127.0.0.1:7280")]);
+    stage.reply(PUBLIC_SEED, "192.0.2.1:7280");
+    // Not even if the host loses its addresses.
+    stage.addresses.set_host_addrs(&[], &stage.seeds);
+    stage.pass_interval();
+    assert_eq!(reply_locally(&mut stage), [addr("192.0.2.1:7280")]);
+}
+
+#[test]
+fn replies_over_the_former_network_do_not_move_a_node_back() {
+    let mut stage = Stage::moved();
+    for peer in ["192.0.2.2:7280", "192.0.2.3:7280"] {
+        assert_eq!(stage.reply(peer, "192.0.2.1:7280"), [addr("100.64.0.1:7280")]);
+    }
+}
+
+#[test]
+fn a_detour_stays_until_the_member_answers_on_the_network_and_then_does_not_return() {
+    let (public, vpn) = ("192.0.2.2:7280", "100.64.0.2:7280");
+    let (mut stage, mut member) = (Stage::moved(), member_at(&[vpn]));
+    let mut tested_in = Vec::new();
+    for interval in 0..100 {
+        assert_eq!(stage.message(&mut member, public), addr(public));
+        match stage.pass_interval()[..] {
+            [] => {}
+            [tested] if tested == addr(vpn) => tested_in.push(interval),
+            ref others => panic!("{others:?}"),
+        }
+    }
+    assert_eq!(tested_in, [0, 2, 6, 14, 30, 62, 94]);
+    assert!(stage.addresses.avoids_detour(&member, addr(vpn)));
+
+    assert_eq!(stage.message(&mut member, vpn), addr(vpn));
+    assert_eq!(stage.message(&mut member, public), addr(vpn));
+    assert!(!stage.addresses.avoids_detour(&member, addr(vpn)));
+}
+
+#[test]
+fn a_member_without_an_address_on_the_network_keeps_its_path_and_is_not_tested() {
+    let (mut stage, mut member) = (Stage::moved(), member_at(&["192.0.2.2:7280"]));
+    assert_eq!(stage.message(&mut member, "203.0.113.2:9"), addr("203.0.113.2:9"));
+    assert_eq!(stage.pass_interval(), []);
+}

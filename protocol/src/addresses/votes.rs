@@ -1,0 +1,107 @@
+//! Chooses the advertised address of a socket on `0.0.0.0` or `[::]`.
+//!
+//! Each reply is a *vote*: for the source of the route to that peer, or for the address at which the
+//! peer sees this node if the host does not have it. Routes to different peers may have different
+//! sources, and a peer may lie, so the majority decides.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use crate::addresses::network::{HostAddr, HostNetwork};
+use crate::id::NodeId;
+use crate::log::is_link_local;
+use crate::members::{Member, Members};
+use crate::time::Timestamp;
+
+/// Number of votes that are remembered per address family. With few, a handful of peers could
+/// outvote the rest. With many, a new address would take longer to win.
+const MAX_VOTES: usize = 16;
+
+#[derive(Clone, Debug)]
+pub(super) struct Vote {
+    pub(super) voter: NodeId,
+    pub(super) addr: SocketAddr,
+    /// The host's address from which it reached the voter, if that is known.
+    pub(super) source: Option<HostAddr>,
+    pub(super) at: Timestamp,
+}
+
+/// How much a vote says about the way to the cluster, least first. Only the best kind counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Merit {
+    Loopback,
+    /// The host has lost the source since.
+    Outdated,
+    OtherInterface,
+    ClusterInterface,
+}
+
+impl Vote {
+    fn merit(&self, network: &HostNetwork) -> Merit {
+        match self.source {
+            _ if self.addr.ip().is_loopback() => Merit::Loopback,
+            Some(source) if !network.host_has(source.ip) => Merit::Outdated,
+            Some(source) if !network.contains(&source) => Merit::OtherInterface,
+            _ => Merit::ClusterInterface,
+        }
+    }
+}
+
+/// The latest vote of each peer and family, newest last.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Votes(VecDeque<Vote>);
+
+impl Votes {
+    /// Records a vote, unless there are better ones. Votes for other addresses are dropped if they
+    /// are older than `max_age` or come from members that are not alive: otherwise a new address
+    /// would not get a majority for a long time.
+    pub(super) fn record(
+        &mut self,
+        vote: Vote,
+        max_age: Duration,
+        network: &HostNetwork,
+        members: &Members,
+    ) {
+        if self.best_merit(network) > Some(vote.merit(network)) {
+            return;
+        }
+        let ipv4 = vote.addr.is_ipv4();
+        let is_of_family = |other: &Vote| other.addr.is_ipv4() == ipv4;
+        self.0.retain(|earlier| {
+            let is_current = vote.at.since(earlier.at) <= max_age
+                && members.get(&earlier.voter).is_some_and(Member::is_live);
+            let stays = earlier.voter != vote.voter && (earlier.addr == vote.addr || is_current);
+            stays || !is_of_family(earlier)
+        });
+        self.0.push_back(vote);
+        if self.0.iter().filter(|vote| is_of_family(vote)).count() > MAX_VOTES
+            && let Some(oldest) = self.0.iter().position(is_of_family)
+        {
+            self.0.remove(oldest);
+        }
+    }
+
+    /// Drops the votes that are worse than others, of whichever family.
+    pub(super) fn keep_best(&mut self, network: &HostNetwork) {
+        let best = self.best_merit(network);
+        self.0.retain(|vote| Some(vote.merit(network)) == best);
+    }
+
+    fn best_merit(&self, network: &HostNetwork) -> Option<Merit> {
+        self.0.iter().map(|vote| vote.merit(network)).max()
+    }
+
+    pub(super) fn count(&self, addr: SocketAddr) -> usize {
+        self.0.iter().filter(|vote| vote.addr == addr).count()
+    }
+
+    /// The address of a family with the most votes. Others are preferred to link-local ones, and a
+    /// `current` one wins a tie.
+    pub(super) fn winner(&self, ipv4: bool, current: &[SocketAddr]) -> Option<SocketAddr> {
+        let addrs = self.0.iter().map(|vote| vote.addr).filter(|addr| addr.is_ipv4() == ipv4);
+        addrs.max_by_key(|addr| {
+            (!is_link_local(addr), self.count(*addr), current.contains(addr), *addr)
+        })
+    }
+}
