@@ -115,6 +115,18 @@ async fn no_request_fails_while_the_secret_is_replaced() {
             };
             tokio::join!(requests(), reload);
         }
+        // As in any rotation, gossip must finish a step before the next begins. Otherwise a node
+        // drops a member whose state is still signed under the old secret.
+        let identity = credentials[0].bind("store", "a").unwrap().current();
+        let is_done = |state: &chitchat::NodeState| {
+            state.certificate().is_some_and(|it| {
+                it.trust_anchors.keys().eq(identity.trust_anchors().keys())
+                    && it.issuer.as_deref() == identity.issuer()
+            })
+        };
+        while !cluster.nodes.iter().all(|it| it.gossip.snapshot().nodes().all(|it| is_done(it))) {
+            requests().await;
+        }
     }
     requests().await;
     assert_eq!(cluster.lines("trying the next node"), [""; 0]);
