@@ -39,6 +39,11 @@ pub(crate) struct SelfHealth {
     deaths: Vec<(Timestamp, usize)>,
     /// Set after an own pause, until a reply to a later request.
     backlog: Option<Backlog>,
+    /// The end of the last long pause, and of the last equally long time without a message.
+    resumed_at: Timestamp,
+    heard_again_at: Timestamp,
+    /// When the latest request that has a reply was sent.
+    answered_request: Timestamp,
     /// Whether the next round asks many peers at once; see [`SelfHealth::take_hurry`].
     hurries: bool,
     may_hurry_at: Timestamp,
@@ -66,6 +71,9 @@ impl SelfHealth {
             pauses: VecDeque::new(),
             deaths: Vec::new(),
             backlog: None,
+            resumed_at: Timestamp::MIN,
+            heard_again_at: Timestamp::MIN,
+            answered_request: Timestamp::MIN,
             hurries: false,
             may_hurry_at: now,
             lateness: Duration::ZERO,
@@ -96,6 +104,9 @@ impl SelfHealth {
             until: now + QUEUED_AFTER_PAUSE.of(self.interval),
             longest: before.unwrap_or_default().max(gap),
         });
+        if gap > LONG_PAUSE.of(self.interval) {
+            self.resumed_at = now;
+        }
         if gap > LONG_PAUSE.of(self.interval) && now >= self.may_hurry_at {
             self.hurries = true;
             self.may_hurry_at = now + HURRY_PAUSE.of(self.interval);
@@ -110,10 +121,27 @@ impl SelfHealth {
         age.saturating_add(backlog.map_or(Duration::ZERO, |backlog| backlog.longest))
     }
 
+    /// Whether a message may have been queued during a long pause of this process.
+    pub(crate) fn may_be_from_pause(&self, now: Timestamp) -> bool {
+        self.is_draining(self.resumed_at, now)
+    }
+
+    /// Whether a message may have waited in a connection while this node was cut off.
+    pub(crate) fn may_be_from_outage(&self, now: Timestamp) -> bool {
+        self.is_draining(self.heard_again_at, now)
+    }
+
+    /// Whether a long gap has just ended, and no request from about then or later has its reply.
+    fn is_draining(&self, ended_at: Timestamp, now: Timestamp) -> bool {
+        now < ended_at + QUEUED_AFTER_PAUSE.of(self.interval)
+            && self.answered_request < ended_at - LONG_PAUSE.of(self.interval)
+    }
+
     /// Records the reply to a request that was sent at `requested`. If that was after the pause,
     /// the backlog has been drained.
     pub(crate) fn record_reply(&mut self, requested: Timestamp) {
         self.backlog = self.backlog.filter(|backlog| requested < backlog.since);
+        self.answered_request = self.answered_request.max(requested);
     }
 
     /// Whether this round must reach many peers at once: after a long pause, they are about to mark
@@ -161,6 +189,9 @@ impl SelfHealth {
     /// A message has arrived. Returns how long this node was deaf, if it was.
     pub(crate) fn record_message(&mut self, now: Timestamp) -> Option<Duration> {
         let ended = std::mem::take(&mut self.deaf).then(|| now.since(self.last_heard));
+        if now.since(self.last_heard) > LONG_PAUSE.of(self.interval) {
+            self.heard_again_at = now;
+        }
         self.last_heard = now;
         ended
     }

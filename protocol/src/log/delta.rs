@@ -104,6 +104,11 @@ impl DeltaOp<'_> {
 }
 
 impl LogDelta<'_> {
+    /// Whether an entry has a time to live.
+    pub(crate) fn has_lease(&self) -> bool {
+        self.entries.iter().any(|entry| matches!(entry.op, DeltaOp::Set { lease: Some(_), .. }))
+    }
+
     /// The owner as a shared id.
     pub(crate) fn owner(&self) -> NodeId {
         NodeId::new(&*self.node_id)

@@ -82,7 +82,8 @@ pub struct Counters {
     pub deltas_unsigned: u64,
     /// Deltas from a peer that has lied, or has sent too many untrusted credentials.
     pub deltas_distrusted: u64,
-    /// Deltas of a log that has taken too much CPU time, and has to wait.
+    /// Deltas of a log that has taken too much CPU time, and has to wait. Also those with a time to
+    /// live that may have waited in a queue during a pause or an outage.
     pub deltas_postponed: u64,
     /// Credentials that are not trusted here.
     pub credentials_rejected: u64,

@@ -34,7 +34,7 @@ type VerifiedHeads<'a> = BTreeMap<&'a str, Option<&'a Head>>;
 enum Rejected {
     /// The sender has lied before.
     Distrusted,
-    /// The log has taken too much CPU time, and has to wait.
+    /// The log has taken too much CPU time, and has to wait. Or its times to live may be outdated.
     Postponed,
     /// This node's own writes, which have come back in a push.
     Echo,
@@ -159,11 +159,25 @@ impl Node {
         if self.view().is_outdated(&delta.node_id, HeartbeatReport::from(delta)) {
             return Err(Rejected::Superseded);
         }
+        if self.may_have_waited(delta, context) && delta.has_lease() {
+            return Err(Rejected::Postponed);
+        }
         let least = self.members.least_state(&delta.node_id, delta.incarnation);
         if delta.head.version < least.version {
             return Err(Rejected::Stale);
         }
         Ok(())
+    }
+
+    /// Whether a delta may have waited for so long that its times to live are wrong (rule E1).
+    /// Subtracting that time would not do, because the delta may as well be new. The next exchange
+    /// brings the true times.
+    fn may_have_waited(&self, delta: &LogDelta<'_>, context: &Context<'_>) -> bool {
+        let (health, owner) = (&self.liveness.health, self.members.get(&delta.node_id));
+        // Silence is usual before a join, and between the parts of a pull on a slow link.
+        let is_known = owner.is_some_and(|owner| owner.incarnation == delta.incarnation);
+        health.may_be_from_pause(self.now)
+            || health.may_be_from_outage(self.now) && is_known && !context.is_pulled()
     }
 
     fn novelty_of(&self, delta: &LogDelta<'_>) -> Novelty {
