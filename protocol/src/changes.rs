@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use crate::event::Event;
-use crate::log::{Difference, Key, SLICE_ENTRIES, VersionedValue};
+use crate::log::{Difference, Key, SLICE_ENTRIES, VersionedValue, is_hidden};
 use crate::snapshot::{ClusterStateSnapshot, NodeState, NodeStatus};
 
 /// A key that has not changed is only compared, which costs far less than an event. With this
@@ -19,7 +19,8 @@ const UNCHANGED_PER_EVENT: usize = 32;
 
 /// The changes between two snapshots.
 ///
-/// The cost depends on the changes: parts that both snapshots share are skipped.
+/// The cost depends on the changes: parts that both snapshots share are skipped. The keys of
+/// broadcasts are left out, as in [`NodeState::iter_prefix`].
 pub fn diff(before: &ClusterStateSnapshot, after: &ClusterStateSnapshot) -> Vec<Event> {
     Changes::new(before, after).collect()
 }
@@ -116,8 +117,11 @@ impl Changes {
                 }
                 (Some(old), None) => {
                     let requests = requests.get_or_insert_with(|| after.forget_requests());
-                    let forgotten_by =
-                        requests.requested_by(&old.id().node_id, old.incarnation(), 0).cloned();
+                    let node_id = &old.id().node_id;
+                    // A request can outlast the return of its member, which may then restart.
+                    let has_restarted = after.restarting.get(node_id).is_some();
+                    let request = requests.requested_by(node_id, old.incarnation(), 0);
+                    let forgotten_by = request.filter(|_| !has_restarted).cloned();
                     changes.push(Event::Removed { id: old.id().clone(), forgotten_by });
                 }
                 (old, Some(new)) => {
@@ -243,7 +247,7 @@ impl KeyDiff {
                 before.filter(|entry| entry.is_readable()).map(VersionedValue::version);
             let new_version =
                 after.filter(|entry| entry.is_readable()).map(VersionedValue::version);
-            if old_version == new_version || NodeState::is_reserved(key.as_str()) {
+            if old_version == new_version || is_hidden(key.as_str(), prefix) {
                 continue;
             }
             let order = watermark.map_or(0, |watermark| match after {

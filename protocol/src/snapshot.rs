@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::certificate::CertificateInfo;
 use crate::id::{ChitchatId, Incarnation};
 use crate::log::{
-    Bin, ForgetRequests, KEY_CERTIFICATE, RESERVED_PREFIX, SortedMap, VersionedValue,
+    Bin, ForgetRequests, KEY_CERTIFICATE, RESERVED_PREFIX, SortedMap, VersionedValue, is_hidden,
 };
 
 mod serde_form;
@@ -73,6 +73,9 @@ pub struct NodeState {
     /// Includes what readers do not see: tombstones, expired keys, and reserved keys.
     #[serde(rename = "key_values", serialize_with = "key_values")]
     pub(crate) entries: SortedMap<VersionedValue>,
+    /// Times to live in milliseconds, by version.
+    #[serde(skip)]
+    pub(crate) ttls_ms: SortedMap<u64, u64>,
     /// The number of readable keys, once it has been counted.
     #[serde(skip)]
     pub(crate) key_count: OnceLock<usize>,
@@ -83,6 +86,7 @@ pub struct NodeState {
 impl Drop for NodeState {
     fn drop(&mut self) {
         self.bin.take(&mut self.entries);
+        self.bin.take(&mut self.ttls_ms);
     }
 }
 
@@ -174,21 +178,26 @@ impl NodeState {
         (entry.is_readable() && !Self::is_reserved(key)).then_some(entry)
     }
 
-    /// All keys and values, in key order.
-    pub fn key_values(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.iter_from("").filter_map(|(key, entry)| Some((key, entry.value()?)))
+    /// The time to live with which the owner wrote an entry of this state. Not part of the API.
+    #[doc(hidden)]
+    pub fn ttl_of(&self, entry: &VersionedValue) -> Option<Duration> {
+        self.ttls_ms.find(&entry.version()).copied().map(Duration::from_millis)
     }
 
-    /// All keys that start with `prefix`, with their values, in key order.
+    /// All keys and values, in key order, except those of broadcasts.
+    pub fn key_values(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.iter_prefix("").filter_map(|(key, entry)| Some((key, entry.value()?)))
+    }
+
+    /// All keys that start with `prefix`, with their values, in key order. The keys of broadcasts
+    /// are among them only if `prefix` starts with `chitchat:broadcast/`.
     pub fn iter_prefix<'a>(
         &'a self,
         prefix: &'a str,
     ) -> impl Iterator<Item = (&'a str, &'a VersionedValue)> {
-        self.iter_from(prefix).take_while(move |(key, _)| key.starts_with(prefix))
-    }
-
-    fn iter_from(&self, start: &str) -> impl Iterator<Item = (&str, &VersionedValue)> + use<'_> {
-        NodeState::readable(&self.entries, start)
+        NodeState::readable(&self.entries, prefix)
+            .take_while(move |(key, _)| key.starts_with(prefix))
+            .filter(move |(key, _)| !is_hidden(key, prefix))
     }
 
     /// All readable entries with keys from `start` on.
@@ -204,7 +213,7 @@ impl NodeState {
 
     /// Number of keys. The first call counts them, and later ones cost nothing.
     pub fn num_key_values(&self) -> usize {
-        *self.key_count.get_or_init(|| self.iter_from("").count())
+        *self.key_count.get_or_init(|| self.iter_prefix("").count())
     }
 
     /// Bytes of the keys that are set, and of their values. Each call visits all keys.
@@ -255,7 +264,7 @@ impl NodeState {
 /// assert_eq!(serde_json::to_value(&snapshot)?, json);
 /// # Ok::<(), serde_json::Error>(())
 /// ```
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Eq, Serialize, Deserialize)]
 #[serde(try_from = "UncheckedSnapshot")]
 pub struct ClusterStateSnapshot {
     pub(crate) cluster_id: Arc<str>,
@@ -263,6 +272,19 @@ pub struct ClusterStateSnapshot {
     pub(crate) seeds: Arc<[String]>,
     #[serde(rename = "node_states", serialize_with = "node_states")]
     pub(crate) nodes: SortedMap<Arc<NodeState>>,
+    /// The members that are missing from `nodes` because they have restarted, and their new state
+    /// is on its way.
+    #[serde(skip)]
+    pub(crate) restarting: SortedMap<()>,
+}
+
+impl PartialEq for ClusterStateSnapshot {
+    fn eq(&self, other: &ClusterStateSnapshot) -> bool {
+        self.cluster_id == other.cluster_id
+            && self.self_id == other.self_id
+            && self.seeds == other.seeds
+            && self.nodes == other.nodes
+    }
 }
 
 impl ClusterStateSnapshot {

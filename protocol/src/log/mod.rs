@@ -16,6 +16,7 @@ mod delta;
 mod fetch;
 mod forget;
 mod head;
+mod hidden;
 #[cfg(any(test, feature = "__fuzzing"))]
 #[allow(clippy::indexing_slicing)]
 pub(crate) mod model;
@@ -34,6 +35,7 @@ pub use fetch::Progress;
 pub(crate) use forget::{ForgetRequest, ForgetRequests};
 pub use head::Head;
 pub(crate) use head::Owner;
+pub(crate) use hidden::is_hidden;
 pub use own_log::{Draft, Writes};
 pub(crate) use own_log::{InitialEntry, OwnLog};
 pub(crate) use reserved::*;

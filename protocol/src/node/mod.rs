@@ -131,6 +131,7 @@ impl Node {
                 self_id,
                 seeds: config.seeds.clone().into(),
                 nodes: SortedMap::default(),
+                restarting: SortedMap::default(),
             },
             trash: Trash::default(),
             rng,

@@ -56,6 +56,7 @@ impl View<'_> {
                 max_version: own.log.version(),
                 last_gc_version: own.log.watermark(),
                 entries: own.log.state().map().clone(),
+                ttls_ms: own.log.state().store().ttls_ms().clone(),
                 key_count: OnceLock::new(),
                 bin,
             };
@@ -72,6 +73,7 @@ impl View<'_> {
                 max_version: head.version,
                 last_gc_version: head.watermark,
                 entries: member.copy.map().clone(),
+                ttls_ms: member.copy.store().ttls_ms().clone(),
                 key_count: OnceLock::new(),
                 bin,
             };
@@ -133,6 +135,11 @@ impl Node {
             let old = self.published.nodes.get(&node_id);
             let state =
                 self.view().node_state(&node_id, self.leaving.is_some(), old, self.trash.bin());
+            if state.is_some() || self.members.get(&node_id).is_none() {
+                self.published.restarting.remove(&node_id);
+            } else if old.is_some() {
+                self.published.restarting.insert(Key::new(&node_id), ());
+            }
             match state {
                 Some(state) if old.is_some_and(|old| is_same(old, &state)) => {}
                 Some(state) => {

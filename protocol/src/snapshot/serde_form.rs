@@ -74,6 +74,7 @@ impl TryFrom<UncheckedNode> for NodeState {
             max_version: node.max_version,
             last_gc_version: node.last_gc_version,
             entries: node.key_values,
+            ttls_ms: SortedMap::default(),
             key_count: OnceLock::new(),
             bin: Bin::default(),
         })
@@ -105,7 +106,13 @@ impl TryFrom<UncheckedSnapshot> for ClusterStateSnapshot {
             Some(own) if *own.id() == self_id => {}
             _ => return Err(format!("the state of {self_id}, the node itself, is missing")),
         }
-        Ok(ClusterStateSnapshot { cluster_id, self_id, seeds, nodes })
+        Ok(ClusterStateSnapshot {
+            cluster_id,
+            self_id,
+            seeds,
+            nodes,
+            restarting: SortedMap::default(),
+        })
     }
 }
 

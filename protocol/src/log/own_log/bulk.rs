@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::{OwnLog, deadline_of, new_entry};
 use crate::error::WriteError;
 use crate::log::batch::Batch;
+use crate::log::hidden::is_hidden;
 use crate::log::reserved::RESERVED_PREFIX;
 use crate::log::store::key::{Key, sorted_order};
 use crate::log::store::value::VersionedValue;
@@ -144,7 +145,7 @@ impl OwnLog {
         entries
             .take_while(|(key, _)| key.as_bytes().starts_with(prefix.as_bytes()))
             .filter(|(key, entry)| !entry.is_tombstone() && !is_wanted(key.as_bytes()))
-            .filter(|(key, _)| !key.as_bytes().starts_with(RESERVED_PREFIX.as_bytes()))
+            .filter(|(key, _)| !is_hidden(key.as_str(), prefix))
             .map(|(key, _)| key.clone())
             .collect()
     }

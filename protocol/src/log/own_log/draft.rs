@@ -12,7 +12,7 @@
 use super::bulk::Writes;
 use super::{Growth, OwnLog};
 use crate::error::WriteError;
-use crate::log::reserved::RESERVED_PREFIX;
+use crate::log::hidden::is_hidden;
 use crate::log::store::SLICE_ENTRIES;
 use crate::log::store::entries::NewEntry;
 use crate::log::store::key::{Key, sorted_order};
@@ -80,20 +80,20 @@ impl<'a> Draft<'a> {
         let base = log.version;
         let changed = log.write_all(self.writes, now)?;
         self.prepared = Some(Prepared { log, base, changed });
-        if !matches!(self.writes, Writes::Prefix(..)) {
-            let list = self.writes.list();
-            let order = sorted_order(&list, |write| write.key.as_bytes());
-            self.keys = order.into_iter().filter_map(|at| Some(list.get(at)?.key)).collect();
+        let mut list = self.writes.list();
+        if let Writes::Prefix(prefix, _) = self.writes {
+            // The prefix covers the others.
+            list.retain(|write| is_hidden(write.key, prefix));
         }
+        let order = sorted_order(&list, |write| write.key.as_bytes());
+        self.keys = order.into_iter().filter_map(|at| Some(list.get(at)?.key)).collect();
         Ok(())
     }
 
     /// Whether the draft determines the final state of this key.
     fn covers(&self, key: &str) -> bool {
         match self.writes {
-            Writes::Prefix(prefix, _) => {
-                key.starts_with(prefix) && !key.starts_with(RESERVED_PREFIX)
-            }
+            Writes::Prefix(prefix, _) if !is_hidden(key, prefix) => key.starts_with(prefix),
             _ => self.keys.binary_search(&key).is_ok(),
         }
     }

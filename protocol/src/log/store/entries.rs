@@ -218,6 +218,11 @@ impl Entries {
         self.ttls_ms.find(&entry.version()).copied()
     }
 
+    /// The same for all entries, by version.
+    pub(crate) fn ttls_ms(&self) -> &SortedMap<u64, u64> {
+        &self.ttls_ms
+    }
+
     fn iter_signed(&self) -> impl Iterator<Item = SignedEntry<'_>> {
         self.range(0, u64::MAX).map(|(version, key, entry)| SignedEntry {
             version,
