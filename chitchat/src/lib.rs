@@ -231,7 +231,7 @@ pub use readers::subscribe::{KeyEvent, PrefixSubscription};
 pub use readers::value_watcher::ValueWatcher;
 pub use readers::watch::Watcher;
 pub use spawn::spawn;
-pub use stats::{ReportCounts, SeedStats, SendErrors, Stats};
+pub use stats::{BroadcastStats, ReportCounts, SeedStats, SendErrors, Stats};
 
 pub use bytes;
 pub use chitchat_protocol as protocol;

@@ -89,7 +89,8 @@ metrics! {
     /// Deltas received, by outcome: applied, staged (part of a transfer), stale (nothing new),
     /// early (an earlier part is missing), mismatched (does not match the owner's signature),
     /// unsigned, distrusted (from a peer that made false claims), postponed (the log has taken too
-    /// much CPU time), frozen (the owner's state has reached its limit), invalid
+    /// much CPU time, or the delta may have waited in a queue), frozen (the owner's state has
+    /// reached its limit), invalid
     DELTAS: Counter, Count, "chitchat_deltas_total" by "outcome";
     /// Rejected messages, or parts of them, by reason: malformed, unsupported_version,
     /// other_cluster, unsolicited, identity_mismatch, own_message, own_state, superseded,
@@ -134,6 +135,12 @@ metrics! {
     EVENTS: Counter, Count, "chitchat_events_total";
     /// Events and notices that slow readers missed
     EVENTS_MISSED: Counter, Count, "chitchat_events_missed_total";
+    /// Broadcasts, by outcome: sent, received, relayed, missed (too many waited for a reader)
+    BROADCASTS: Counter, Count, "chitchat_broadcasts_total" by "outcome";
+    /// Room for more unexpired broadcasts, by purpose: send, relay
+    BROADCAST_ROOM: Gauge, Count, "chitchat_broadcast_room" by "purpose";
+    /// Room for broadcasts in bytes, by purpose: send, relay
+    BROADCAST_ROOM_BYTES: Gauge, Bytes, "chitchat_broadcast_room_bytes" by "purpose";
 }
 
 /// The name of [`GOSSIP_ROUNDS`].
@@ -285,7 +292,7 @@ impl Meter {
 
 /// All metrics except those whose labels come from transports.
 fn samples(statuses: &[NodeStatus], stats: &Stats) -> impl Iterator<Item = Sample> + use<> {
-    let Stats { protocol, transport, send_errors, reports, seeds, .. } = stats;
+    let Stats { protocol, transport, send_errors, reports, seeds, broadcasts, .. } = stats;
     let nodes = |status| statuses.iter().filter(|other| **other == status).count() as u64;
     let transfers = |value: fn(&TransferStatus) -> u64| stats.transfers.iter().map(value).sum();
     let samples = [
@@ -363,6 +370,14 @@ fn samples(statuses: &[NodeStatus], stats: &Stats) -> impl Iterator<Item = Sampl
         (TRANSPORT_REPORTS, "other", reports.other),
         (EVENTS, "", stats.events),
         (EVENTS_MISSED, "", stats.missed_by_readers),
+        (BROADCASTS, "sent", broadcasts.sent),
+        (BROADCASTS, "received", broadcasts.received),
+        (BROADCASTS, "relayed", broadcasts.relayed),
+        (BROADCASTS, "missed", broadcasts.missed),
+        (BROADCAST_ROOM, "send", broadcasts.room_to_send),
+        (BROADCAST_ROOM, "relay", broadcasts.room_to_relay),
+        (BROADCAST_ROOM_BYTES, "send", broadcasts.room_to_send_bytes),
+        (BROADCAST_ROOM_BYTES, "relay", broadcasts.room_to_relay_bytes),
     ];
     let validity = [
         (CERTIFICATE_START, transport.credentials_valid_from),

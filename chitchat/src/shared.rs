@@ -115,7 +115,7 @@ impl Shared {
     ) -> Shared {
         let snapshot = Arc::new(node.snapshot().clone());
         let tallies = Tallies::default();
-        let broadcasts = Broadcasts::new(&node.config().limits);
+        let broadcasts = Broadcasts::new(node.config(), clock);
         let core = Core {
             node,
             seeds: Seeds::default(),
@@ -238,7 +238,8 @@ impl Shared {
             let node = &self.core_even_if_closed().node;
             (node.counters(), node.transfers(self.clock.now()), node.families(self.clock.now()))
         };
-        Stats { ipv4, ipv6, ..self.tallies.stats(counters, transfers, self.transport_stats()) }
+        let stats = self.tallies.stats(counters, transfers, self.transport_stats());
+        Stats { ipv4, ipv6, broadcasts: self.broadcasts.stats(self.clock.now()), ..stats }
     }
 
     fn transport_stats(&self) -> TransportStats {
@@ -290,6 +291,7 @@ impl Shared {
         let mut core = self.core_even_if_closed();
         core.events.close();
         core.notices.close();
+        self.broadcasts.inbox.close();
         // Under the lock, so that nothing is published afterwards.
         self.published.end(reason.clone());
         drop(core);
@@ -340,7 +342,8 @@ impl Core {
             .add(events.as_ref().map_or(member_events.len(), |(len, _)| *len) as u64);
         let member_events: Vec<_> = member_events.into_iter().filter(is_about_members).collect();
         shared.broadcasts.losses.observe(&before, &after, &member_events);
-        shared.published.replace(after, !member_events.is_empty());
+        shared.published.replace(Arc::clone(&after), !member_events.is_empty());
+        shared.broadcasts.inbox.observe(&before, &after);
         if let Some((len, events)) = events {
             self.events.push_as(len, events);
         }

@@ -145,14 +145,14 @@ impl Drop for CloseOnDrop {
     }
 }
 
-/// Runs the driver and the relay of broadcasts in one task. When the driver ends or either panics,
+/// Runs the driver and the work for broadcasts in one task. When the driver ends or either panics,
 /// closes the node with that reason.
 async fn supervise(close_on_drop: CloseOnDrop, driver: Driver) {
-    let relay = crate::broadcast::relay(Arc::clone(&close_on_drop.0));
+    let broadcasts = crate::broadcast::run(Arc::clone(&close_on_drop.0));
     let mut driver = Box::pin(async {
         tokio::select! {
             biased;
-            never = relay => match never {},
+            never = broadcasts => match never {},
             reason = driver.run() => reason,
         }
     });

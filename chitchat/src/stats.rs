@@ -36,6 +36,31 @@ pub struct Stats {
     pub ipv4: Option<FamilyStatus>,
     /// The same for IPv6.
     pub ipv6: Option<FamilyStatus>,
+    /// Broadcasts, and the room that is left for them.
+    pub broadcasts: BroadcastStats,
+}
+
+/// What a node did with [broadcasts](crate::ChitchatHandle::broadcast), and its room for more.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct BroadcastStats {
+    /// Sent by this node.
+    pub sent: u64,
+    /// Received under any topic, including this node's own. Copies are not counted.
+    pub received: u64,
+    /// Relayed by this node.
+    pub relayed: u64,
+    /// Dropped because too many waited for a reader, counted for each reader.
+    pub missed: u64,
+    /// How many more this node can send before some expire.
+    pub room_to_send: u64,
+    /// The same in bytes, with topics and headers.
+    pub room_to_send_bytes: u64,
+    /// How many more this node can relay before some expire.
+    pub room_to_relay: u64,
+    /// The same in bytes, with topics and headers.
+    pub room_to_relay_bytes: u64,
 }
 
 /// Messages that the transport did not accept, by reason. They are lost, but gossip repeats their
@@ -169,6 +194,7 @@ impl Tallies {
             transport,
             ipv4: None,
             ipv6: None,
+            broadcasts: BroadcastStats::default(),
             send_errors: SendErrors {
                 queue_full: self.send_queue_full.get(),
                 too_large: self.send_too_large.get(),

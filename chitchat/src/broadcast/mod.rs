@@ -11,31 +11,43 @@
 //!                        b ── relayed/0 ──► c, and all others
 //! ```
 //!
-//! Readers follow the keys of all nodes, and skip what they have returned before. The core knows
-//! nothing of all this.
+//! Readers follow the keys of all nodes, and skip what they have returned before. The core only
+//! keeps these keys out of the application's listings.
 
 mod compat_keys;
 mod error;
+mod inbox;
+mod losses;
+mod queue;
 mod record;
 mod relay;
 mod seen;
 mod slots;
 mod stream;
+mod turns;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use chitchat_protocol::{ChitchatId, Limits, Node, NodeId, Timestamp, WriteError};
+use chitchat_protocol::{ChitchatId, Config, Node, NodeId, Timestamp, WriteError};
 use serde::{Deserialize, Serialize};
 
 pub use error::BroadcastError;
+use inbox::Inbox;
+use losses::Losses;
 use record::{Record, SENT_PREFIX};
-pub(crate) use relay::{Losses, relay};
 use slots::{Size, Slots};
 pub use stream::BroadcastStream;
 
+use crate::clock::Clock;
 use crate::error::Error;
 use crate::handle::ChitchatHandle;
+use crate::shared::Shared;
+use crate::stats::{BroadcastStats, Tally};
+
+/// Entries that are read or written before the driver runs again: about a millisecond of writes.
+const ENTRIES_PER_SLICE: usize = 256;
 
 /// A text that a node has [sent](ChitchatHandle::broadcast) to all nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,8 +64,20 @@ pub struct Broadcast {
     pub topic: Arc<str>,
     /// The text.
     pub text: Arc<str>,
-    /// What was left of its time to live when the stream returned it.
+    /// What was left of its time to live when the stream returned it. Zero if it expired while it
+    /// waited for the reader.
     pub time_left: Duration,
+    /// The time since it was sent, when the stream returned it. No wall clock is involved, and its
+    /// time in transit is not counted. If the sender runs 0.1.2, a relay starts this time anew.
+    #[serde(default)]
+    pub age: Duration,
+    /// Whether the stream has already returned a younger broadcast. Skip it if only the latest
+    /// counts.
+    #[serde(default)]
+    pub is_late: bool,
+    /// How many broadcasts the stream dropped just before this one, because too many were waiting.
+    #[serde(default)]
+    pub missed: u64,
 }
 
 impl Broadcast {
@@ -70,13 +94,13 @@ impl ChitchatHandle {
     /// Returns its [id](Broadcast::id), and never waits for the network.
     ///
     /// If one node that stays up has received it, every node that is connected before `ttl` is over
-    /// receives it, even if this node crashes, leaves or restarts. While this node runs, its
-    /// broadcasts arrive in order. After a restart, another node needs a few gossip intervals to
+    /// receives it, even if this node crashes, leaves or restarts. Its broadcasts arrive in
+    /// order unless they are relayed. After a restart, another node needs a few gossip intervals to
     /// take over, so choose a `ttl` well above the outages that it should outlast.
     ///
-    /// Broadcasts are stored in keys that start with `chitchat:broadcast/`. Leave these alone:
-    /// [`replace_prefix`](Self::replace_prefix) with an empty prefix, for example, withdraws the
-    /// broadcasts that this node has sent or relayed.
+    /// Broadcasts are stored in keys that start with `chitchat:broadcast/`. Listings, events,
+    /// subscriptions and [`replace_prefix`](Self::replace_prefix) skip these keys, unless you name
+    /// that prefix.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -114,13 +138,12 @@ impl ChitchatHandle {
             return Err(BroadcastError::TtlOutOfRange { ttl, limit: Broadcast::MAX_TTL }.into());
         }
         shared.with_node(|node, now| {
-            let outbox = shared.broadcasts.outbox.lock();
-            outbox.unwrap_or_else(PoisonError::into_inner).send(node, topic, text, ttl, now)
+            lock(&shared.broadcasts.outbox).send(node, topic, text, ttl, now)
         })?
     }
 
     /// The [broadcasts](Self::broadcast) of all nodes under this topic: first those that have not
-    /// expired, then new ones. The stream returns each broadcast once.
+    /// expired, oldest first, then new ones. The stream returns each broadcast once.
     ///
     /// # Errors
     ///
@@ -128,7 +151,7 @@ impl ChitchatHandle {
     pub fn broadcasts(&self, topic: impl AsRef<str>) -> Result<BroadcastStream, Error> {
         let topic = topic.as_ref();
         check_topic(topic)?;
-        Ok(BroadcastStream::new(topic.into(), self.watcher(), self.shared().clock))
+        Ok(BroadcastStream::new(topic, self.shared()))
     }
 }
 
@@ -140,18 +163,62 @@ fn check_topic(topic: &str) -> Result<(), BroadcastError> {
     if record::is_name(topic) { Ok(()) } else { Err(BroadcastError::BadTopic) }
 }
 
-/// What the handles and the relay of a node share.
+/// Nothing that happens under these locks can panic.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Serves this node's readers, and relays, for as long as it is polled.
+pub(crate) async fn run(shared: Arc<Shared>) -> Infallible {
+    let inbox = &shared.broadcasts.inbox;
+    tokio::select! {
+        biased;
+        never = inbox.keep_sorting() => never,
+        never = inbox.keep_releasing(&shared) => never,
+        never = relay::keep_relaying(&shared) => never,
+    }
+}
+
+/// What the handles, the readers and the relay of a node share.
 pub(crate) struct Broadcasts {
-    /// Locked only under the node's lock, so sequence numbers follow the order of the writes.
+    /// Sends only under the node's lock, so sequence numbers follow the order of the writes.
     outbox: Mutex<Outbox>,
+    pub(crate) inbox: Arc<Inbox>,
     pub(crate) losses: Losses,
+    relayed: Tally,
+    /// How much this node relays now, and at most.
+    relayed_size: Mutex<Size>,
+    share: Size,
 }
 
 impl Broadcasts {
-    pub(crate) fn new(limits: &Limits) -> Broadcasts {
-        let slots = Slots::new(SENT_PREFIX);
-        let outbox = Outbox { slots, quota: Size::sender_quota(limits), sequence: 0 };
-        Broadcasts { outbox: Mutex::new(outbox), losses: Losses::default() }
+    pub(crate) fn new(config: &Config, clock: Clock) -> Broadcasts {
+        let (slots, quota) = (Slots::new(SENT_PREFIX), Size::sender_quota(&config.limits));
+        Broadcasts {
+            outbox: Mutex::new(Outbox { slots, quota, sent: 0 }),
+            inbox: Arc::new(Inbox::new(clock, config.gossip_interval)),
+            losses: Losses::default(),
+            relayed: Tally::default(),
+            relayed_size: Mutex::default(),
+            share: Size::relay_share(&config.limits),
+        }
+    }
+
+    pub(crate) fn stats(&self, now: Timestamp) -> BroadcastStats {
+        let relaying = self.share.without(*lock(&self.relayed_size));
+        let mut outbox = lock(&self.outbox);
+        outbox.slots.release_expired(now);
+        let sending = outbox.quota.without(outbox.slots.used());
+        BroadcastStats {
+            sent: outbox.sent,
+            received: self.inbox.received.get(),
+            relayed: self.relayed.get(),
+            missed: self.inbox.missed.get(),
+            room_to_send: sending.count as u64,
+            room_to_send_bytes: sending.bytes as u64,
+            room_to_relay: relaying.count as u64,
+            room_to_relay_bytes: relaying.bytes as u64,
+        }
     }
 }
 
@@ -159,8 +226,8 @@ impl Broadcasts {
 struct Outbox {
     slots: Slots<()>,
     quota: Size,
-    /// The number of the last broadcast.
-    sequence: u64,
+    /// How many this process has sent.
+    sent: u64,
 }
 
 impl Outbox {
@@ -173,7 +240,7 @@ impl Outbox {
         now: Timestamp,
     ) -> Result<Arc<str>, Error> {
         let (sender, incarnation) = (node.config().node_id.clone(), node.incarnation());
-        let sequence = self.sequence + 1;
+        let sequence = record::sequence(self.sent + 1, ttl);
         let record = Record { sender: &sender, incarnation, sequence, topic, text };
         let value = record.to_string();
         let too_long_by = |excess: usize| {
@@ -190,7 +257,7 @@ impl Outbox {
         }
         match self.slots.write(node, &value, ttl, (), now) {
             Ok(()) => {
-                self.sequence = sequence;
+                self.sent += 1;
                 Ok(record.id())
             }
             Err(WriteError::ValueTooLong { len, limit }) => Err(too_long_by(len - limit)),

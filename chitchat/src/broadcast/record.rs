@@ -6,9 +6,13 @@
 //!
 //! A relay copies the value unchanged, and two broadcasts are the same if their values are equal.
 //! So a member that forges the header of a broadcast cannot make readers skip the real text.
+//!
+//! The time to live is in the last digits of `SEQUENCE`, because nodes of 0.1.2 accept no further
+//! field. With the time that is left, it gives the age of any copy.
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use chitchat_protocol::{Incarnation, NodeId};
 
@@ -18,6 +22,13 @@ pub(super) const PREFIX: &str = "chitchat:broadcast/";
 pub(super) const SENT_PREFIX: &str = "chitchat:broadcast/sent/";
 /// The prefix of the broadcasts that a node relays.
 pub(super) const RELAYED_PREFIX: &str = "chitchat:broadcast/relayed/";
+/// The prefix of a node's claims. The value is the id of the node whose broadcasts it will relay.
+pub(super) const CLAIM_PREFIX: &str = "chitchat:broadcast/claim/";
+
+/// Sequence numbers from here on have a time to live. Those of 0.1.2 are far lower.
+const FIRST_WITH_TTL: u64 = 10_u64.pow(18);
+/// The last seven digits are the time to live in milliseconds.
+const TTL_MODULUS: u64 = 10_u64.pow(7);
 
 /// Readers skip values with another first word.
 const FORMAT: &str = "1";
@@ -41,7 +52,7 @@ impl<'a> Record<'a> {
         (is_own || key.starts_with(RELAYED_PREFIX)).then_some(record)
     }
 
-    fn parse(value: &'a str) -> Option<Record<'a>> {
+    pub(super) fn parse(value: &'a str) -> Option<Record<'a>> {
         let (header, rest) = value.split_once('\n')?;
         let (topic, text) = rest.split_once('\n')?;
         let mut words = header.splitn(5, ' ');
@@ -52,6 +63,12 @@ impl<'a> Record<'a> {
         let sender = words.next().filter(|sender| is_name(sender))?;
         let incarnation = Incarnation { generation_id, boot };
         Some(Record { sender, incarnation, sequence, topic, text })
+    }
+
+    /// The time to live that the sender chose, if it says so.
+    pub(super) fn ttl(&self) -> Option<Duration> {
+        (self.sequence >= FIRST_WITH_TTL)
+            .then(|| Duration::from_millis(self.sequence % TTL_MODULUS))
     }
 
     /// See [`Broadcast::id`](super::Broadcast::id).
@@ -66,6 +83,12 @@ impl fmt::Display for Record<'_> {
         let Incarnation { generation_id, boot } = incarnation;
         write!(f, "{FORMAT} {generation_id} {boot:016x} {sequence} {sender}\n{topic}\n{text}")
     }
+}
+
+/// The sequence number of a process's broadcast, from their count. Rounds `ttl` up, as keys do.
+pub(super) fn sequence(count: u64, ttl: Duration) -> u64 {
+    let ttl_ms = u64::try_from(ttl.as_nanos().div_ceil(1_000_000)).unwrap_or(0);
+    FIRST_WITH_TTL + count * TTL_MODULUS + ttl_ms % TTL_MODULUS
 }
 
 /// Whether a text can be a node id or a topic.
@@ -87,6 +110,15 @@ mod tests {
         assert_eq!(record.to_string(), VALUE);
         assert_eq!(Record::read("node a", "chitchat:broadcast/sent/0", VALUE), Some(record));
         assert_eq!(Record::read("b", "chitchat:broadcast/relayed/0", VALUE), Some(record));
+    }
+
+    #[test]
+    fn the_sequence_number_has_the_time_to_live_unless_it_is_low() {
+        let ttl = Duration::from_secs(3_600);
+        assert_eq!(sequence(3, ttl), 1_000_000_000_033_600_000);
+        let ttl_in = |value| Record::parse(value).unwrap().ttl();
+        assert_eq!(ttl_in("1 7 f 1000000000033600000 a\nt\n"), Some(ttl));
+        assert_eq!(ttl_in("1 7 f 33600000 a\nt\n"), None);
     }
 
     #[test]

@@ -4,126 +4,48 @@
 //! unexpired broadcasts in that state, sent or relayed, become *orphans*, and its owner is their
 //! *source*.
 //!
-//! All nodes that hold orphans take turns. In its turn, a node drops the orphans that it sees in
-//! any state, and writes the rest into its own. If the state that had them is lost later, they
-//! become orphans again. So a broadcast that a running node has seen is always in one of its
-//! copies, or among its orphans.
+//! All nodes that hold orphans take [turns](super::turns). In its turn, a node drops the orphans
+//! that it sees in any state, claims the rest, and then writes them into its own. If the state that
+//! had them is lost later, they become orphans again. So a broadcast that a running node has seen
+//! is always in one of its copies, or among its orphans. A node that leaves does not wait for its
+//! turn.
 //!
 //! The *relay* is the future that does this on each node. It runs in the driver's task, but outside
 //! the node's lock, and in slices.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use chitchat_protocol::{
-    Batch, ClusterStateSnapshot, Event, Node, NodeId, NodeState, NodeStatus, Notice, Timestamp,
+    Batch, ChitchatId, ClusterStateSnapshot, Node, NodeId, NodeState, NodeStatus, Timestamp,
     VersionedValue, WriteError,
 };
-use tokio::sync::Notify;
 use tokio::task::yield_now;
 use tokio::time::sleep_until;
 
-use super::record::{PREFIX, RELAYED_PREFIX, Record};
+use super::losses::Loss;
+use super::record::{CLAIM_PREFIX, PREFIX, RELAYED_PREFIX, Record};
 use super::slots::{Size, Slots};
-use super::{Broadcast, compat_keys};
-use crate::placement::rank;
+use super::{Broadcast, ENTRIES_PER_SLICE, compat_keys, lock, turns};
 use crate::shared::Shared;
 
-/// Gossip intervals before the first turn: a node that returns from an outage should first receive
-/// what others have relayed.
-const INTERVALS_BEFORE_FIRST_TURN: u32 = 1;
-/// Gossip intervals between two turns: one for the restart to reach all holders, and one for the
-/// relayed keys.
-const INTERVALS_PER_TURN: u32 = 2;
 /// Gossip intervals after which orphans that did not fit are tried again. Room comes only when keys
 /// expire or are deleted, so a try in every round would mostly fail.
 const INTERVALS_BEFORE_RETRY: u32 = 10;
-/// Entries that are read or written before the driver runs again: about a millisecond of writes.
-const ENTRIES_PER_SLICE: usize = 256;
-
-/// The queue of lost states and expelled nodes, from the node to its relay.
-#[derive(Default)]
-pub(crate) struct Losses {
-    queue: Mutex<VecDeque<Loss>>,
-    added: Notify,
-}
-
-enum Loss {
-    /// A state that is no longer gossiped.
-    State(Arc<NodeState>),
-    /// A node that was revoked or forgotten.
-    Expelled(NodeId),
-}
-
-impl Losses {
-    /// Queues the losses among the member events of a publication. A watcher would not do: it can
-    /// skip a snapshot, and a reader may already have returned a broadcast from that snapshot.
-    pub(crate) fn observe(
-        &self,
-        before: &ClusterStateSnapshot,
-        after: &ClusterStateSnapshot,
-        member_events: &[Event],
-    ) {
-        for event in member_events {
-            let lost = match event {
-                Event::Removed { id, forgotten_by: Some(_) } => {
-                    self.push(Loss::Expelled(id.node_id.clone()));
-                    continue;
-                }
-                // Our own state is not lost: this node keeps its keys when it raises its
-                // generation.
-                Event::Removed { id, .. } if !after.is_self(id) => before.node(&id.node_id),
-                Event::ScheduledForDeletion { id } => after.node(&id.node_id),
-                _ => None,
-            };
-            if let Some(state) = lost
-                && (state.iter_prefix(PREFIX).next().is_some()
-                    || compat_keys::ended_run(state, after).is_some())
-            {
-                self.push(Loss::State(Arc::clone(state)));
-            }
-        }
-    }
-
-    /// Queues the revocations among `notices`. Call it after the publication that removes the
-    /// revoked nodes.
-    pub(crate) fn observe_notices(&self, notices: &[Notice]) {
-        for notice in notices {
-            if let Notice::NoLongerTrusted { node_id, .. } = notice {
-                self.push(Loss::Expelled(node_id.clone()));
-            }
-        }
-    }
-
-    fn push(&self, loss: Loss) {
-        self.queue().push_back(loss);
-        self.added.notify_one();
-    }
-
-    fn pop(&self) -> Option<Loss> {
-        self.queue().pop_front()
-    }
-
-    fn has_expulsion(&self) -> bool {
-        self.queue().iter().any(|loss| matches!(loss, Loss::Expelled(_)))
-    }
-
-    fn queue(&self) -> MutexGuard<'_, VecDeque<Loss>> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 /// Relays broadcasts for as long as it is polled. Without losses, it has no timer.
-pub(crate) async fn relay(shared: Arc<Shared>) -> Infallible {
-    let mut relay = Relay::new(&shared);
+pub(super) async fn keep_relaying(shared: &Shared) -> Infallible {
+    let mut relay = Relay::new(shared);
     let (losses, clock) = (&shared.broadcasts.losses, shared.clock);
     loop {
-        while let Some(loss) = losses.pop() {
+        while let Some(loss) = losses.pop(!relay.waiting.is_empty()) {
             match loss {
                 Loss::State(state) => relay.adopt(&state).await,
-                Loss::Expelled(node_id) => relay.expel(node_id),
+                Loss::Forgotten(node_id) => relay.expel(node_id, false),
+                Loss::Revoked(node_id) => relay.expel(node_id, true),
+                Loss::Leave => relay.leave().await,
             }
         }
         relay.forget_expired(clock.now());
@@ -152,6 +74,11 @@ struct Orphan {
 struct Orphans {
     /// When it is this node's turn.
     due: Timestamp,
+    /// The lost run, which decides the order of the turns.
+    lost: ChitchatId,
+    /// When this node had its first turn, if it has been waiting for other nodes since.
+    first_turn: Option<Timestamp>,
+    has_claimed: bool,
     by_value: BTreeMap<Arc<str>, Orphan>,
 }
 
@@ -170,6 +97,8 @@ struct Relay<'a> {
     share: Size,
     waiting: BTreeMap<NodeId, Orphans>,
     slots: Slots<Origin>,
+    /// This node's claims, each with its source.
+    claims: Slots<NodeId>,
     /// Revoked and forgotten nodes, until their last broadcast must have expired.
     expelled: BTreeMap<NodeId, Timestamp>,
 }
@@ -186,6 +115,7 @@ impl<'a> Relay<'a> {
             share: Size::relay_share(&config.limits),
             waiting: BTreeMap::new(),
             slots: Slots::new(RELAYED_PREFIX),
+            claims: Slots::new(CLAIM_PREFIX),
             expelled: BTreeMap::new(),
         }
     }
@@ -194,8 +124,13 @@ impl<'a> Relay<'a> {
     async fn adopt(&mut self, state: &NodeState) {
         let (source, now) = (&state.id().node_id, self.shared.clock.now());
         let snapshot = self.shared.snapshot();
+        // If it was expelled, it has come back since.
+        self.expelled.remove(source);
         let mut orphans = self.waiting.remove(source).unwrap_or_else(|| Orphans {
-            due: now + self.interval * intervals_before_turn(&snapshot, state),
+            due: now + self.step() * turns::steps_before_turn(&snapshot, state.id()),
+            lost: state.id().clone(),
+            first_turn: None,
+            has_claimed: false,
             by_value: BTreeMap::new(),
         });
         let values = orphans.by_value.keys();
@@ -206,9 +141,8 @@ impl<'a> Relay<'a> {
         let mut keep = |key: &str, value: &Arc<str>, entry: &VersionedValue| {
             let Some(record) = Record::read(source, key, value) else { return };
             let Some(deadline) = entry.deadline() else { return };
-            let is_expelled = self.expelled.contains_key(record.sender)
-                && record.sender != &**source
-                && snapshot.node(record.sender).is_none();
+            let is_expelled =
+                self.expelled.contains_key(record.sender) && snapshot.node(record.sender).is_none();
             if is_expelled || !size.with(value.len()).fits(limit) {
                 return;
             }
@@ -239,24 +173,27 @@ impl<'a> Relay<'a> {
         }
     }
 
-    /// Drops and withdraws all broadcasts that `node_id` has sent, or that came from its state.
-    fn expel(&mut self, node_id: NodeId) {
-        self.waiting.remove(&node_id);
-        for orphans in self.waiting.values_mut() {
-            orphans.by_value.retain(|_, orphan| orphan.sender != node_id);
+    /// Drops and withdraws all broadcasts that `node_id` has sent. If it `is_revoked`, also those
+    /// that came from its state.
+    fn expel(&mut self, node_id: NodeId, is_revoked: bool) {
+        let goes = |sender: &NodeId, source: &NodeId| {
+            *sender == node_id || is_revoked && *source == node_id
+        };
+        for (source, orphans) in &mut self.waiting {
+            orphans.by_value.retain(|_, orphan| !goes(&orphan.sender, source));
         }
-        let mut batch = Batch::new();
-        for key in self.slots.release(|origin| origin.sender == node_id || origin.source == node_id)
-        {
-            batch.delete(key);
+        let keys = self.slots.release(|origin| goes(&origin.sender, &origin.source));
+        write(self.shared, |node, now| delete(node, keys, now));
+        if is_revoked {
+            self.shared.broadcasts.inbox.withdraw(&node_id);
         }
-        // This fails only if the node has left or ended, and can write nothing any more.
-        let _ = write(self.shared, |node, now| node.apply_batch(&batch, now));
         self.expelled.insert(node_id, self.shared.clock.now() + self.max_ttl);
     }
 
     fn forget_expired(&mut self, now: Timestamp) {
         self.slots.release_expired(now);
+        self.claims.release_expired(now);
+        *lock(&self.shared.broadcasts.relayed_size) = self.slots.used();
         self.expelled.retain(|_, until| *until > now);
     }
 
@@ -267,41 +204,117 @@ impl<'a> Relay<'a> {
 
     fn next_due(&self) -> Option<Timestamp> {
         let turns = self.waiting.values().map(|orphans| orphans.due);
-        turns.chain(self.expelled.values().copied()).chain(self.slots.last_deadline()).min()
+        turns.chain(self.expelled.values().copied()).chain(self.slots.next_deadline()).min()
     }
 
-    /// Publishes the orphans that no other state has. Those that do not fit keep waiting, and a
-    /// holder with a later turn may publish them instead.
+    fn step(&self) -> Duration {
+        turns::step(&self.shared.core_even_if_closed().node, self.shared.clock.now())
+    }
+
+    /// Takes the next step for the orphans that no other state has: waits for another holder, claims
+    /// them, or publishes them.
     async fn take_turn(&mut self, source: NodeId, mut orphans: Orphans) {
-        drop_published(&self.shared.snapshot(), &source, &mut orphans).await;
-        let now = self.shared.clock.now();
+        let snapshot = self.shared.snapshot();
+        drop_published(&snapshot, &source, &mut orphans).await;
+        let (now, step) = (self.shared.clock.now(), self.step());
         orphans.by_value.retain(|_, orphan| orphan.deadline > now);
+        let Some(last) = orphans.by_value.values().map(|orphan| orphan.deadline).max() else {
+            return self.withdraw_claim(&source);
+        };
+        let bytes = orphans.by_value.keys().map(|value| value.len()).sum();
+        let first_turn = *orphans.first_turn.get_or_insert(now);
+        // Keep half of the time to live for the case that nothing comes.
+        let may_wait = |limit: Duration| now.since(first_turn) < limit.min(last.since(now));
+        let patience = turns::patience(step, bytes);
+        let is_claimed = || turns::is_claimed(&snapshot, &source, orphans.has_claimed);
+        let may_be_arriving =
+            || turns::may_be_arriving(&self.shared.core_even_if_closed().node, &source, bytes, now);
+        if may_wait(patience) && is_claimed()
+            || may_wait(turns::transfer_time(bytes)) && may_be_arriving()
+        {
+            self.withdraw_claim(&source);
+            orphans.has_claimed = false;
+            orphans.due = now + step * (1 + turns::steps_before_turn(&snapshot, &orphans.lost));
+        } else if !orphans.has_claimed && self.has_room(&source, &orphans) {
+            // A node whose state is full goes on without a claim.
+            write(self.shared, |node, now| {
+                self.claims.write(node, &source, patience, source.clone(), now)
+            });
+            (orphans.has_claimed, orphans.due) = (true, now + step);
+        } else {
+            self.publish(&source, &mut orphans).await;
+        }
+        if !orphans.by_value.is_empty() {
+            self.waiting.insert(source, orphans);
+        }
+    }
+
+    /// Publishes all orphans that no other state has, and begins the leave.
+    async fn leave(&mut self) {
+        for (source, mut orphans) in std::mem::take(&mut self.waiting) {
+            drop_published(&self.shared.snapshot(), &source, &mut orphans).await;
+            self.publish(&source, &mut orphans).await;
+            self.waiting.insert(source, orphans);
+        }
+        // A publication stops for an expulsion. Try again after that.
+        let losses = &self.shared.broadcasts.losses;
+        if !(losses.has_expulsion() && losses.defer_leave()) {
+            self.waiting.clear();
+            write(self.shared, |node, now| node.leave(now));
+            self.shared.wake.notify_one();
+        }
+    }
+
+    fn withdraw_claim(&mut self, source: &NodeId) {
+        let keys = self.claims.release(|claimed| claimed == source);
+        write(self.shared, |node, now| delete(node, keys, now));
+    }
+
+    /// Whether a value fits beside what this node has `used` for its source.
+    fn fits(&self, used: Size, len: usize) -> bool {
+        // One source must leave room for the others.
+        used.with(len).fits(self.share.scaled(1, 2)) && self.slots.used().with(len).fits(self.share)
+    }
+
+    fn has_room(&self, source: &NodeId, orphans: &Orphans) -> bool {
+        let used = self.slots.used_by(|origin| origin.source == *source);
+        orphans.by_value.keys().any(|value| self.fits(used, value.len()))
+    }
+
+    /// Writes orphans into this node's keys, and ends its claim. Those that do not fit keep waiting,
+    /// and a holder with a later turn may publish them instead.
+    async fn publish(&mut self, source: &NodeId, orphans: &mut Orphans) {
+        let (shared, now) = (self.shared, self.shared.clock.now());
         let mut values: Vec<_> = orphans
             .by_value
             .iter()
             .map(|(value, orphan)| (orphan.order, Arc::clone(value)))
             .collect();
         values.sort_by_key(|(order, _)| *order);
-        let mut used = self.slots.used_by(|origin| origin.source == source);
-        // One source must leave room for the others.
-        let limit = self.share.scaled(1, 2);
+        let mut used = self.slots.used_by(|origin| origin.source == *source);
+        (orphans.first_turn, orphans.has_claimed) = (None, false);
         orphans.due = now + self.interval * INTERVALS_BEFORE_RETRY;
-        for slice in values.chunks(ENTRIES_PER_SLICE) {
-            if self.shared.broadcasts.losses.has_expulsion() {
+        for (index, slice) in values.chunks(ENTRIES_PER_SLICE).enumerate() {
+            if index > 0 {
+                yield_now().await;
+            }
+            if shared.broadcasts.losses.has_expulsion() {
                 orphans.due = now;
                 break;
             }
-            write(self.shared, |node, now| {
+            write(shared, |node, now| {
                 for (_, value) in slice {
                     let Some(orphan) = orphans.by_value.get(value) else { continue };
                     let len = value.len();
-                    if !used.with(len).fits(limit) || !self.slots.used().with(len).fits(self.share)
-                    {
+                    if !self.fits(used, len) {
                         continue;
                     }
                     let origin = Origin { sender: orphan.sender.clone(), source: source.clone() };
                     match self.slots.write(node, value, orphan.deadline.since(now), origin, now) {
-                        Ok(()) => used = used.with(len),
+                        Ok(()) => {
+                            used = used.with(len);
+                            shared.broadcasts.relayed.add(1);
+                        }
                         Err(WriteError::TooManyKeys { .. } | WriteError::StateTooLarge { .. }) => {
                             continue;
                         }
@@ -311,13 +324,10 @@ impl<'a> Relay<'a> {
                     orphans.by_value.remove(value);
                 }
             });
-            yield_now().await;
         }
+        self.withdraw_claim(source);
         let waiting = orphans.by_value.len();
         tracing::debug!(%source, relayed = values.len() - waiting, waiting, "turn to relay broadcasts");
-        if waiting > 0 {
-            self.waiting.insert(source, orphans);
-        }
     }
 }
 
@@ -327,13 +337,13 @@ fn write<T>(shared: &Shared, action: impl FnOnce(&mut Node, Timestamp) -> T) -> 
     shared.with_core(|core, now| (action(&mut core.node, now), core.publish_own(shared))).ok()
 }
 
-/// The wait for this node's turn. Each turn has twice as many nodes as the one before. So the wait
-/// is short even if the only holder ranks last, and few nodes relay if most are holders.
-fn intervals_before_turn(snapshot: &ClusterStateSnapshot, lost: &NodeState) -> u32 {
-    let others = snapshot.live_nodes().filter(|state| state.id().node_id != lost.id().node_id);
-    let ahead =
-        rank(lost.id().to_string(), others).take_while(|state| !snapshot.is_self(state.id()));
-    INTERVALS_BEFORE_FIRST_TURN + INTERVALS_PER_TURN * (ahead.count() + 1).ilog2()
+fn delete(node: &mut Node, keys: Vec<String>, now: Timestamp) {
+    let mut batch = Batch::new();
+    for key in keys {
+        batch.delete(key);
+    }
+    // This fails only if the node has left, and can write nothing any more.
+    let _ = node.apply_batch(&batch, now);
 }
 
 /// Drops the orphans that another gossiped state already has.

@@ -1,13 +1,12 @@
 //! The broadcasts that a reader has returned, so that it skips their relayed copies.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::hash::BuildHasher as _;
 use std::time::Duration;
 
 use chitchat_protocol::{NodeId, Timestamp};
 
 /// How long a broadcast is remembered after its deadline. A copy expires later than its original by
-/// the time that it spent in transit, which includes the queue of a paused process.
+/// the time that it spent in transit, which on a node of 0.1.2 includes its pauses.
 const LINGER: Duration = Duration::from_secs(600);
 /// Bounds the memory that one member can take. It is three times what an honest state can hold, so
 /// only expired broadcasts are forgotten early.
@@ -15,16 +14,15 @@ const MAX_PER_OWNER: usize = 65_536;
 
 #[derive(Debug, Default)]
 pub(super) struct Seen {
-    /// Hashes of the values. The hasher has a random key, so no member can craft a collision.
+    /// Hashes of the values.
     hashes: HashSet<u64>,
     /// The same hashes with their deadlines, by the node in whose state they were first seen.
     by_owner: BTreeMap<NodeId, BTreeSet<(Timestamp, u64)>>,
 }
 
 impl Seen {
-    /// True if the value is new.
-    pub(super) fn insert(&mut self, owner: &NodeId, value: &str, deadline: Timestamp) -> bool {
-        let hash = self.hashes.hasher().hash_one(value);
+    /// True if the hash is new.
+    pub(super) fn insert(&mut self, owner: &NodeId, hash: u64, deadline: Timestamp) -> bool {
         if !self.hashes.insert(hash) {
             return false;
         }
@@ -58,13 +56,13 @@ mod tests {
     #[test]
     fn a_flood_is_bounded_and_displaces_no_broadcast_of_another_node() {
         let (mut seen, honest, flooder) = (Seen::default(), "a".into(), "b".into());
-        assert!(seen.insert(&honest, "text", Timestamp::ZERO));
+        assert!(seen.insert(&honest, u64::MAX, Timestamp::ZERO));
         for number in 0..MAX_PER_OWNER + 10 {
-            seen.insert(&flooder, &number.to_string(), Timestamp::from_millis(1));
+            seen.insert(&flooder, number as u64, Timestamp::from_millis(1));
         }
         assert_eq!(seen.hashes.len(), MAX_PER_OWNER + 1);
         seen.forget_expired(Timestamp::ZERO + LINGER);
-        assert!(!seen.insert(&flooder, "text", Timestamp::ZERO));
+        assert!(!seen.insert(&flooder, u64::MAX, Timestamp::ZERO));
         seen.forget_expired(Timestamp::ZERO + LINGER * 2);
         assert!(seen.hashes.is_empty() && seen.by_owner.is_empty());
     }

@@ -50,6 +50,12 @@ impl Size {
         Size { count: self.count + 1, bytes: self.bytes + len }
     }
 
+    /// What is left of this limit.
+    pub(super) fn without(self, used: Size) -> Size {
+        let left = usize::saturating_sub;
+        Size { count: left(self.count, used.count), bytes: left(self.bytes, used.bytes) }
+    }
+
     pub(super) fn fits(self, limit: Size) -> bool {
         self.count <= limit.count && self.bytes <= limit.bytes
     }
@@ -81,9 +87,9 @@ impl<Label> Slots<Label> {
         matching.fold(Size::default(), |size, (len, _)| size.with(*len))
     }
 
-    /// When the last slot expires.
-    pub(super) fn last_deadline(&self) -> Option<Timestamp> {
-        self.occupied.last_key_value().map(|((deadline, _), _)| *deadline)
+    /// When the next slot expires.
+    pub(super) fn next_deadline(&self) -> Option<Timestamp> {
+        self.occupied.first_key_value().map(|((deadline, _), _)| *deadline)
     }
 
     /// Writes a value into the lowest free slot.

@@ -9,5 +9,5 @@ pub(crate) mod ring;
 pub(crate) mod stream;
 pub(crate) mod subscribe;
 pub(crate) mod value_watcher;
-mod waiter;
+pub(crate) mod waiter;
 pub(crate) mod watch;

@@ -1,4 +1,4 @@
-//! The promise, under random crashes, leaves, restarts, pauses and cuts.
+//! The promise, under random crashes, leaves, restarts, pauses, cuts, `forget` and expiry.
 //!
 //! ```text
 //! CHITCHAT_TEST_SEEDS=1000 cargo test -p chitchat-gossip --features testing --test integration broadcast::faults
@@ -6,22 +6,16 @@
 
 use std::collections::BTreeSet;
 
-use chitchat::testing::{Generation, find_failure, for_each_seed};
-use chitchat::transport::memory::Conditions;
+use chitchat::testing::{Generation, find_failure};
 
 use super::*;
 
 const STEPS: usize = 24;
-
-/// Knuth's linear congruential generator.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, end: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        (self.0 >> 33) as usize % end
-    }
-}
+/// These broadcasts expire during the run, and the others outlast it.
+const BRIEF_TTL: Duration = Duration::from_secs(4);
+const LONG_TTL: Duration = Broadcast::MAX_TTL;
+/// Longer than a reader remembers a broadcast that has expired.
+const LONG_PAUSE: Duration = Duration::from_secs(660);
 
 /// No run gets a broadcast twice, or those in a sender's own state out of order. Texts are numbers
 /// that grow.
@@ -54,20 +48,23 @@ async fn run(seed: u64, withdraws_relays: bool) {
             cluster.running().into_iter().filter(relays).all(|node| withdraw(node).is_ok())
         });
     }
+    // The broadcasts that are not owed to all, and the senders that were forgotten.
+    let (mut brief, mut forgotten) = (BTreeSet::new(), BTreeSet::new());
+    let mut may_pause_long = random.below(4) == 0;
     for step in 0..STEPS {
         let running = cluster.running();
         // A relay is hit more often than chance would have it.
         let relay = running.iter().find(|node| relayed_by(cluster.node(**node)) > 0);
         let node = relay.copied().filter(|_| random.below(3) == 0).unwrap_or(random.below(nodes));
         let generation = [Generation::Next, Generation::Next, Generation::Same, Generation::Lower];
-        match random.below(12) {
+        match random.below(14) {
             _ if !cluster.is_running(node) => cluster.restart(node).await,
             0..4 => {
                 for number in 0..=random.below(3) {
-                    cluster
-                        .node(node)
-                        .broadcast(TOPIC, format!("{step:02}{number}"), TTL * 3)
-                        .unwrap();
+                    let text = format!("{step:02}{number}");
+                    let ttl = [BRIEF_TTL, LONG_TTL, LONG_TTL][random.below(3)];
+                    cluster.node(node).broadcast(TOPIC, &text, ttl).unwrap();
+                    brief.extend((ttl == BRIEF_TTL).then_some(text));
                 }
             }
             4..7 => {
@@ -78,13 +75,32 @@ async fn run(seed: u64, withdraws_relays: bool) {
             7 => drop(cluster.leave(node).await),
             8 => {
                 cluster.pause(node);
-                cluster.run_rounds(random.below(8) as u32).await;
+                let sender = running[random.below(running.len())];
+                if sender != node {
+                    let text = format!("{step:02}0");
+                    cluster.node(sender).broadcast(TOPIC, &text, BRIEF_TTL).unwrap();
+                    brief.insert(text);
+                }
+                cluster.run_rounds(random.below(16) as u32).await;
+                if std::mem::take(&mut may_pause_long) {
+                    cluster.run_for(LONG_PAUSE).await;
+                }
                 cluster.resume(node);
             }
             9 => cluster.isolate(node),
             10 => {
                 let (one, other): (Vec<_>, Vec<_>) = (0..nodes).partition(|_| random.below(2) == 0);
                 cluster.partition(&one, &other);
+            }
+            11 => {
+                // It stays down for long enough that all obey.
+                cluster.crash(node);
+                cluster.run_rounds(20).await;
+                let (asked, node_id) = (cluster.running(), format!("node-{node}"));
+                if asked.iter().any(|asked| cluster.node(*asked).forget(&node_id).is_ok()) {
+                    forgotten.insert(node_id);
+                    cluster.run_rounds(random.below(16) as u32).await;
+                }
             }
             _ => cluster.heal(),
         }
@@ -101,9 +117,12 @@ async fn run(seed: u64, withdraws_relays: bool) {
     cluster.add_node().await;
     cluster.until_converged().await;
     let have_the_same = |cluster: &Cluster<Inbox>| {
-        let sets =
-            cluster.running().into_iter().map(|node| BTreeSet::from_iter(texts(cluster, node)));
-        let sets = BTreeSet::from_iter(sets);
+        let owed = |node: usize| {
+            let inbox = cluster.app(node).lock().unwrap();
+            let kept = inbox.iter().filter(|it| !forgotten.contains(it.sender.node_id.as_str()));
+            &BTreeSet::from_iter(kept.map(|it| it.text.to_string())) - &brief
+        };
+        let sets = BTreeSet::from_iter(cluster.running().into_iter().map(owed));
         if sets.len() == 1 { Ok(()) } else { Err(format!("they have {sets:?}")) }
     };
     // The last turns may bring duplicates.

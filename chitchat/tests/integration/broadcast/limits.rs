@@ -107,3 +107,26 @@ async fn a_full_quota_is_relayed_in_order() {
     cluster.until("all are back", |cluster| cluster.app(0).lock().unwrap().len() == 4_096).await;
     assert_eq!((texts(&cluster, 0), texts(&cluster, 1)), (numbers.clone(), numbers));
 }
+
+#[tokio::test(start_paused = true)]
+async fn stats_count_broadcasts_and_the_room_that_is_left() {
+    let mut cluster = start(small_cluster(2)).await;
+    let counts = |node: &ChitchatHandle| {
+        let stats = node.stats().broadcasts;
+        [stats.sent, stats.received, stats.relayed, stats.room_to_send, stats.room_to_relay]
+    };
+    let idle = cluster.node(1).stats().broadcasts;
+    for topic in [TOPIC, "unread"] {
+        cluster.node(0).broadcast(topic, "text", TTL).unwrap();
+    }
+    cluster.until_converged().await;
+    assert_eq!(counts(cluster.node(0)), [2, 2, 0, 2, 16]);
+    assert!(cluster.node(0).stats().broadcasts.room_to_send_bytes < idle.room_to_send_bytes);
+    restart(&mut cluster, 0).await;
+    cluster.node(1).broadcast(TOPIC, "text", TTL).unwrap();
+    cluster.run_rounds(16).await;
+    assert_eq!(counts(cluster.node(1)), [1, 3, 2, 3, 14]);
+    assert!(cluster.node(1).stats().broadcasts.room_to_relay_bytes < idle.room_to_relay_bytes);
+    cluster.run_for(TTL).await;
+    assert_eq!(counts(cluster.node(1)), [1, 3, 2, 4, 16]);
+}

@@ -1,17 +1,23 @@
 //! Broadcasts, in virtual time.
 
 mod faults;
+mod keys;
 mod limits;
+mod outages;
+mod readers;
 mod relay;
+mod traffic;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use chitchat::testing::{Cluster, ClusterBuilder, TestNode};
+use chitchat::testing::{Cluster, ClusterBuilder, TestNode, for_each_seed};
+use chitchat::transport::memory::Conditions;
 use chitchat::{Broadcast, ChitchatHandle};
 
 const TOPIC: &str = "topic";
 const TTL: Duration = Duration::from_secs(120);
+const PREFIX: &str = "chitchat:broadcast/";
 const RELAYED: &str = "chitchat:broadcast/relayed/";
 
 /// What one run of a node has read.
@@ -42,6 +48,26 @@ fn texts(cluster: &Cluster<Inbox>, node: usize) -> Vec<String> {
 fn unexpired(node: &ChitchatHandle) -> Vec<Broadcast> {
     let mut stream = node.broadcasts(TOPIC).unwrap();
     std::iter::from_fn(|| stream.try_next()).collect()
+}
+
+fn unexpired_texts(node: &ChitchatHandle) -> Vec<String> {
+    unexpired(node).iter().map(|broadcast| broadcast.text.to_string()).collect()
+}
+
+/// Knuth's linear congruential generator.
+struct Random(u64);
+
+impl Random {
+    fn below(&mut self, end: usize) -> usize {
+        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (self.0 >> 33) as usize % end
+    }
+}
+
+/// A text that hardly compresses.
+fn noise(seed: u64, len: usize) -> String {
+    let mut random = Random(seed);
+    (0..len).map(|_| char::from(b'!' + random.below(94) as u8)).collect()
 }
 
 /// How many broadcasts a node relays.

@@ -1,6 +1,6 @@
 //! Who relays what, and when.
 
-use chitchat::testing::{Generation, for_each_seed};
+use chitchat::testing::Generation;
 
 use super::*;
 

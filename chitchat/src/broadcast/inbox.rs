@@ -1,0 +1,275 @@
+//! Sorts the broadcasts that reach this node into the queues of its readers.
+//!
+//! ```text
+//! publication ──► scans ──► new keys ──┬──► queue of a reader of "deploy"
+//! (under the node's lock)  (in slices) └──► queue of a reader of "invalidate"
+//! ```
+//!
+//! The node's task works off the scans, so nothing depends on how fast a reader is. A reader first
+//! finishes those that are left, so it gets whatever the current snapshot has.
+//!
+//! A node that catches up receives the states of the senders one by one, in any order. An old
+//! broadcast shows that, so its readers are *held* until the other states have arrived.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::{Arc, Mutex};
+use std::task::Poll;
+use std::time::Duration;
+
+use chitchat_protocol::{Changes, ClusterStateSnapshot, Event, NodeId, Timestamp};
+use tokio::sync::Notify;
+use tokio::task::yield_now;
+use tokio::time::sleep;
+
+use super::queue::{Arrival, Queue};
+use super::record::PREFIX;
+use super::seen::Seen;
+use super::{Broadcast, ENTRIES_PER_SLICE, lock};
+use crate::clock::Clock;
+use crate::readers::waiter::Waiter;
+use crate::shared::Shared;
+use crate::stats::Tally;
+
+/// Each scan keeps two snapshots in memory. Beyond this many, the last one takes in later changes.
+const MAX_SCANS: usize = 8_192;
+/// A broadcast that is older than this many gossip intervals has missed its pushes and a round.
+const INTERVALS_UNTIL_OLD: u32 = 2;
+/// Gossip intervals for which readers are held at most.
+const MAX_INTERVALS_HELD: u32 = 10;
+
+#[derive(Debug)]
+pub(crate) struct Inbox {
+    /// Apart from `sorting`, because publications must not wait for a slice.
+    scans: Mutex<Scans>,
+    sorting: Mutex<Sorting>,
+    /// Notified when there is a scan, and when a hold begins or ends.
+    pub(super) changed: Arc<Notify>,
+    prefix: Arc<str>,
+    clock: Clock,
+    interval: Duration,
+    pub(super) received: Tally,
+    pub(super) missed: Tally,
+}
+
+#[derive(Debug, Default)]
+struct Scans {
+    queue: VecDeque<Scan>,
+    has_ended: bool,
+}
+
+/// The changes between two snapshots, or the first snapshot of one reader.
+#[derive(Debug)]
+struct Scan {
+    before: Option<Arc<ClusterStateSnapshot>>,
+    after: Arc<ClusterStateSnapshot>,
+    first_of: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+struct Sorting {
+    current: Option<(Scan, Changes)>,
+    readers: BTreeMap<u64, Reader>,
+    next_reader: u64,
+    /// Has a random key, so no member can craft a collision.
+    hasher: RandomState,
+    /// For the count of received broadcasts.
+    seen: Seen,
+    /// Set while readers are held: until when at most.
+    held_until: Option<Timestamp>,
+}
+
+#[derive(Debug)]
+struct Reader {
+    topic: Arc<str>,
+    queue: Queue,
+    seen: Seen,
+    /// Its first scan has begun, so later ones are for it too.
+    has_begun: bool,
+    /// It wants only broadcasts that were sent since then.
+    since: Option<Timestamp>,
+    is_held: bool,
+}
+
+impl Inbox {
+    pub(super) fn new(clock: Clock, interval: Duration) -> Inbox {
+        let (scans, sorting, changed, received, missed) = Default::default();
+        Inbox { scans, sorting, changed, prefix: PREFIX.into(), clock, interval, received, missed }
+    }
+
+    /// Called with each publication, under the node's lock.
+    pub(crate) fn observe(
+        &self,
+        before: &Arc<ClusterStateSnapshot>,
+        after: &Arc<ClusterStateSnapshot>,
+    ) {
+        if matches!(Changes::of_keys(Some(before), after, &self.prefix).poll(), Poll::Ready(None)) {
+            return;
+        }
+        let (queue, after) = (&mut lock(&self.scans).queue, Arc::clone(after));
+        let is_full = queue.len() >= MAX_SCANS;
+        match queue.back_mut() {
+            Some(last) if is_full && last.first_of.is_none() => last.after = after,
+            _ => queue.push_back(Scan { before: Some(Arc::clone(before)), after, first_of: None }),
+        }
+        self.changed.notify_waiters();
+    }
+
+    /// Ends all readers after they have read everything.
+    pub(crate) fn close(&self) {
+        lock(&self.scans).has_ended = true;
+        self.changed.notify_waiters();
+    }
+
+    /// Adds a reader that begins with the current snapshot, and returns its number.
+    pub(super) fn add_reader(&self, topic: &str, shared: &Shared) -> u64 {
+        let (topic, queue, seen) = (topic.into(), Queue::default(), Seen::default());
+        let reader = Reader { topic, queue, seen, has_begun: false, since: None, is_held: false };
+        let number = {
+            let sorting = &mut *lock(&self.sorting);
+            sorting.next_reader += 1;
+            sorting.readers.insert(sorting.next_reader, reader);
+            sorting.next_reader
+        };
+        // Snapshots are published under this lock, so none is missed.
+        let _core = shared.core_even_if_closed();
+        let scan = Scan { before: None, after: shared.snapshot(), first_of: Some(number) };
+        lock(&self.scans).queue.push_back(scan);
+        self.changed.notify_waiters();
+        number
+    }
+
+    pub(super) fn remove_reader(&self, number: u64) {
+        let removed = lock(&self.sorting).readers.remove(&number);
+        // Free a long queue without the lock.
+        drop(removed);
+    }
+
+    /// Makes a reader skip its first snapshot, and whatever else was sent before `since`.
+    pub(super) fn skip_older(&self, number: u64, since: Timestamp) {
+        if let Some(reader) = lock(&self.sorting).readers.get_mut(&number) {
+            reader.since = Some(since);
+            reader.queue.retain(|arrival| arrival.sent_at >= since);
+        }
+    }
+
+    /// Drops the waiting broadcasts that a node has sent or relayed.
+    pub(super) fn withdraw(&self, node_id: &NodeId) {
+        for reader in lock(&self.sorting).readers.values_mut() {
+            reader.queue.retain(|it| it.sender() != node_id && it.relay.as_ref() != Some(node_id));
+        }
+    }
+
+    /// The oldest broadcast that waits for a reader.
+    pub(super) fn pop(&self, number: u64, ignores_hold: bool) -> Option<Broadcast> {
+        let readers = &mut lock(&self.sorting).readers;
+        let reader = readers.get_mut(&number).filter(|reader| ignores_hold || !reader.is_held)?;
+        reader.queue.pop(self.clock.now())
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        lock(&self.scans).has_ended
+    }
+
+    /// Works off a slice of the scans. False if none is left.
+    pub(super) fn sort_slice(&self) -> bool {
+        let (sorting, now) = (&mut *lock(&self.sorting), self.clock.now());
+        for _ in 0..ENTRIES_PER_SLICE {
+            let Some((_, changes)) = &mut sorting.current else {
+                let Some(scan) = lock(&self.scans).queue.pop_front() else { return false };
+                let changes = Changes::of_keys(scan.before.as_deref(), &scan.after, &self.prefix);
+                sorting.begin(scan, changes, now);
+                continue;
+            };
+            match changes.poll() {
+                Poll::Ready(Some(Event::KeySet { id, key, .. })) => {
+                    self.sort(sorting, &id.node_id, &key, now);
+                }
+                Poll::Ready(Some(_)) => {}
+                Poll::Ready(None) => sorting.current = None,
+                Poll::Pending => break,
+            }
+        }
+        true
+    }
+
+    /// Passes the broadcast in a key of the current scan to the readers that lack it.
+    fn sort(&self, sorting: &mut Sorting, owner: &NodeId, key: &str, now: Timestamp) {
+        let Sorting { current: Some((scan, _)), readers, hasher, seen, held_until, .. } = sorting
+        else {
+            return;
+        };
+        let Some(state) = scan.after.node(owner) else { return };
+        let hash = |value: &str| hasher.hash_one(value);
+        let Some((arrival, topic)) = Arrival::read(state, key, hash, now) else { return };
+        let (hash, deadline, age) = (arrival.hash(), arrival.deadline, now.since(arrival.sent_at));
+        let (arrival, is_first_scan) = (Arc::new(arrival), scan.first_of.is_some());
+        if !is_first_scan && seen.insert(owner, hash, deadline) {
+            self.received.add(1);
+        }
+        for (number, reader) in readers {
+            let is_addressed = scan.first_of.map_or(reader.has_begun, |first| first == *number);
+            if !is_addressed
+                || *reader.topic != *topic
+                || !reader.seen.insert(owner, hash, deadline)
+                || reader.since.is_some_and(|since| is_first_scan || arrival.sent_at < since)
+            {
+                continue;
+            }
+            self.missed.add(reader.queue.push(Arc::clone(&arrival)));
+            if !is_first_scan && !reader.is_held && age > self.interval * INTERVALS_UNTIL_OLD {
+                reader.is_held = true;
+                // So a hold at most doubles the time that a broadcast takes.
+                held_until.get_or_insert(now + age.min(self.interval * MAX_INTERVALS_HELD));
+                self.changed.notify_waiters();
+            }
+        }
+    }
+
+    /// Works off the scans for as long as it is polled.
+    pub(super) async fn keep_sorting(&self) -> Infallible {
+        loop {
+            self.wait_for(|| (!lock(&self.scans).queue.is_empty()).then_some(())).await;
+            while self.sort_slice() {
+                yield_now().await;
+            }
+        }
+    }
+
+    /// Ends each hold when the rest of the reply has had time to come, and no state is on its way.
+    pub(super) async fn keep_releasing(&self, shared: &Shared) -> Infallible {
+        loop {
+            let until = self.wait_for(|| lock(&self.sorting).held_until).await;
+            loop {
+                sleep(self.interval / 2).await;
+                let now = self.clock.now();
+                let transfers = shared.core_even_if_closed().node.transfers(now);
+                if now >= until || transfers.iter().all(|transfer| transfer.is_stalled) {
+                    break;
+                }
+            }
+            let sorting = &mut *lock(&self.sorting);
+            sorting.held_until = None;
+            sorting.readers.values_mut().for_each(|reader| reader.is_held = false);
+            self.changed.notify_waiters();
+        }
+    }
+
+    async fn wait_for<T>(&self, check: impl Fn() -> Option<T>) -> T {
+        let mut waiter = Waiter::new(&self.changed);
+        poll_fn(|cx| waiter.poll(cx, &check)).await
+    }
+}
+
+impl Sorting {
+    fn begin(&mut self, scan: Scan, changes: Changes, now: Timestamp) {
+        self.seen.forget_expired(now);
+        for (number, reader) in &mut self.readers {
+            reader.seen.forget_expired(now);
+            reader.has_begun |= scan.first_of == Some(*number);
+        }
+        self.current = Some((scan, changes));
+    }
+}
