@@ -30,19 +30,22 @@ pub(crate) async fn send(
     Ok(Json(BroadcastSent { id, held_back: checkup.held_back() }))
 }
 
-/// `GET /v1/broadcasts/{topic}`
+/// `GET /v1/broadcasts/{topic}?new=true`
 pub(crate) async fn follow(
     State(view): State<Arc<View>>,
     Path(topic): Path<String>,
-    parameters: Parameters,
+    mut parameters: Parameters,
     headers: HeaderMap,
 ) -> Result<Response, ErrorResponse> {
-    parameters.end("no parameters")?;
+    let is_new_only = parameters.take_bool("new")?.unwrap_or(false);
+    parameters.end("new")?;
     if !view.access.shows_all() {
         let error = "broadcasts are not shown here; follow them over the node's Unix socket";
         return Err(ErrorResponse::new(StatusCode::FORBIDDEN, error));
     }
-    Ok(crate::watch::respond(view.node.broadcasts(topic)?.map(describe), &headers))
+    let all = view.node.broadcasts(topic)?;
+    let broadcasts = if is_new_only { all.new_only() } else { all };
+    Ok(crate::watch::respond(broadcasts.map(describe), &headers))
 }
 
 fn describe(broadcast: chitchat::Broadcast) -> Broadcast {
@@ -54,5 +57,8 @@ fn describe(broadcast: chitchat::Broadcast) -> Broadcast {
         id: broadcast.id.to_string(),
         relay: broadcast.relay.map(|relay| relay.to_string()),
         time_left_ms: milliseconds(broadcast.time_left),
+        age_ms: milliseconds(broadcast.age),
+        late: broadcast.is_late,
+        missed: broadcast.missed,
     }
 }

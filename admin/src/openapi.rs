@@ -311,11 +311,14 @@ fn delete() {}
 )]
 fn broadcast() {}
 
-/// The unexpired broadcasts of a topic, followed by each new one. Only on a Unix socket.
+/// The unexpired broadcasts of a topic, oldest first, followed by each new one. Only on a Unix socket.
 #[utoipa::path(
     get,
     path = "/v1/broadcasts/{topic}",
-    params(("topic" = String, Path, description = "Up to 255 bytes; may contain slashes")),
+    params(
+        ("topic" = String, Path, description = "Up to 255 bytes; may contain slashes"),
+        ("new" = Option<bool>, Query, description = "Only those sent from now on. Default: false"),
+    ),
     responses(
         (status = 200, content(
             (Broadcast = "application/x-ndjson"),

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::ProblemKind;
 
-/// An event of `GET /v1/broadcasts/{topic}`, which sends the unexpired broadcasts of a topic and
-/// then each new one.
+/// An event of `GET /v1/broadcasts/{topic}`, which sends the unexpired broadcasts of a topic, oldest
+/// first, and then each new one. With `new=true`, it sends only those that are sent from now on.
 ///
 /// Each is a line of JSON or, with `Accept: text/event-stream`, the data of a server-sent event.
 /// Blank lines keep the connection alive: skip them. A connection has each broadcast once. After
@@ -30,8 +30,17 @@ pub struct Broadcast {
     /// vouches for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub relay: Option<String>,
-    /// Milliseconds until it expires.
+    /// Milliseconds until it expires; 0 if it has expired while it waited for the client.
     pub time_left_ms: u64,
+    /// Milliseconds since it was sent, without its time in transit.
+    #[serde(default)]
+    pub age_ms: u64,
+    /// Whether the client has already had a younger broadcast.
+    #[serde(default)]
+    pub late: bool,
+    /// How many broadcasts were dropped just before this one, because the client read too slowly.
+    #[serde(default)]
+    pub missed: u64,
 }
 
 /// The result of `POST /v1/broadcasts/{topic}`, whose body is the text.

@@ -53,3 +53,18 @@ async fn a_rejection_names_the_limit() {
         assert!(body.contains(limit), "{body}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_client_can_ask_for_new_broadcasts_only() {
+    let [a, _b] = cluster().await;
+    let ttl = std::time::Duration::from_secs(60);
+    a.broadcast("t", "old", ttl).expect("sent");
+    let request = Request::get("/v1/broadcasts/t?new=true").body(Body::empty()).expect("a request");
+    let response = router_with(a.clone(), Access::full()).oneshot(request).await;
+    a.broadcast("t", "new", ttl).expect("sent");
+    tokio::time::sleep(ttl / 2).await;
+    let mut body = response.expect("a response").into_body().into_data_stream();
+    let line = body.next().await.expect("an event").expect("bytes");
+    let Broadcast { text, age_ms, late, missed, .. } = serde_json::from_slice(&line).expect("JSON");
+    assert_eq!((&*text, age_ms, late, missed), ("new", 30_000, false, 0));
+}
