@@ -1,11 +1,9 @@
-//! `chitchat broadcast`, and the broadcasts that `chitchat watch --topic` has handled.
+//! `chitchat broadcast`.
 
-use std::collections::{BTreeSet, HashSet};
-use std::hash::BuildHasher as _;
 use std::io::{IsTerminal as _, Read as _};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use chitchat_admin::api::{Broadcast, BroadcastSent};
+use chitchat_admin::api::BroadcastSent;
 use clap::Args;
 use hyper::Method;
 
@@ -72,33 +70,4 @@ fn read_text() -> Result<String, Failure> {
     }
     String::from_utf8(text)
         .map_err(|_| Failure::usage("the text is not UTF-8; encode it, for example in Base64"))
-}
-
-/// Skips what a new connection repeats: each one begins with all unexpired broadcasts.
-#[derive(Default)]
-pub(super) struct Handled {
-    hashes: HashSet<u64>,
-    by_deadline: BTreeSet<(Instant, u64)>,
-}
-
-impl Handled {
-    /// Bounds the memory to a few MB. Beyond it, those that expire first are forgotten.
-    const CAPACITY: usize = 100_000;
-
-    /// True if the broadcast is new.
-    pub(super) fn insert(&mut self, broadcast: &Broadcast) -> bool {
-        let Broadcast { node_id, id, text, time_left_ms, .. } = broadcast;
-        let hash = self.hashes.hasher().hash_one((node_id, id, text));
-        if !self.hashes.insert(hash) {
-            return false;
-        }
-        let time_left = Duration::from_millis(*time_left_ms).min(chitchat::Broadcast::MAX_TTL);
-        self.by_deadline.insert((Instant::now() + time_left, hash));
-        if self.by_deadline.len() > Handled::CAPACITY
-            && let Some((_, oldest)) = self.by_deadline.pop_first()
-        {
-            self.hashes.remove(&oldest);
-        }
-        true
-    }
 }

@@ -9,6 +9,7 @@ mod config;
 mod demo;
 mod doctor;
 mod document;
+mod handlers;
 mod hold;
 mod inputs;
 mod join;

@@ -1,15 +1,18 @@
 //! `chitchat watch`: prints changes or broadcasts as JSON, or runs a command for them.
 
+mod handled;
+mod handler;
+mod topic;
+
 use std::convert::Infallible;
-use std::process::Stdio;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use chitchat_admin::api::{NodeCondition, WatchEvent};
 use clap::Args;
-use tokio::io::AsyncWriteExt as _;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
-use super::broadcast::{Handled, topic_path};
+use self::handler::Handler;
 use crate::client::{Client, Lines, Target, encoded};
 use crate::config::parse::duration;
 use crate::exit::Failure;
@@ -17,7 +20,7 @@ use crate::output;
 
 /// Changes within this time after the first are passed to the command together.
 const COLLECTION_TIME: Duration = Duration::from_millis(100);
-/// Time between attempts to reconnect.
+/// Time between attempts to reconnect, or to start the command.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Print the current state and then every change, as lines of JSON.
@@ -34,14 +37,22 @@ pub(crate) struct WatchArgs {
     /// With --exec, the command runs once for each broadcast, and gets it as a line of JSON.
     #[arg(long, conflicts_with_all = ["prefix", "no_wait"])]
     topic: Option<String>,
+    /// Only broadcasts that are sent from now on.
+    #[arg(long, requires = "topic")]
+    new: bool,
+    /// Note each broadcast in this file before it is handled, and skip those that are noted there.
+    ///
+    /// A command can then restart `watch`, or reboot its host. Each `watch` needs its own file.
+    #[arg(long, value_name = "FILE", requires = "topic")]
+    remember: Option<PathBuf>,
     /// Run this command, without a shell, for the current state and then for changes. It gets them
     /// on its standard input.
     ///
-    /// Only one instance runs at a time. Changes that happen meanwhile are passed to the next one
-    /// together. Keys and values come from other nodes: do not trust them.
+    /// Only one instance runs at a time, with all processes that it has started. Changes that
+    /// happen meanwhile are passed to the next one together. Keys and values come from other nodes: do not trust them.
     #[arg(long, num_args = 1.., allow_hyphen_values = true, value_names = ["COMMAND", "ARGS"])]
     exec: Vec<String>,
-    /// Kill the command after this time.
+    /// End the command and its processes after this time: with SIGTERM, and 5s later with SIGKILL.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "30s")]
     exec_timeout: Duration,
     /// Begin at once, although a node that has just started may lack running members.
@@ -52,34 +63,56 @@ pub(crate) struct WatchArgs {
 }
 
 pub(crate) async fn watch(args: &WatchArgs) -> Result<(), Failure> {
+    let mut handler = Handler::new(args);
+    let stop_signal = handler::stop_signal(handler.is_some());
+    let follow = async {
+        match &args.topic {
+            Some(topic) => topic::follow(args, topic, handler.as_mut()).await,
+            None => follow_keys(args, handler.as_mut()).await,
+        }
+    };
+    let ended = tokio::select! {
+        biased;
+        signal = stop_signal => Ok(signal),
+        followed = follow => followed.map(|never| match never {}),
+    };
+    if let Some(handler) = &mut handler {
+        handler.stop().await;
+    }
+    Err(handler::die_by(ended?))
+}
+
+async fn follow_keys(
+    args: &WatchArgs,
+    mut handler: Option<&mut Handler<'_>>,
+) -> Result<Infallible, Failure> {
     let client = Client::new(&args.target);
     let wait = if args.no_wait { "&wait=false" } else { "" };
-    let path = match &args.topic {
-        Some(topic) => topic_path(topic)?,
-        None => format!("/v1/watch?prefix={}{wait}", encoded(&args.prefix)),
-    };
-    let mut handled = Handled::default();
+    let path = format!("/v1/watch?prefix={}{wait}", encoded(&args.prefix));
     // If the first attempt fails, the command ends. After that, it reconnects.
     let mut lines = client.stream(&path).await?;
     loop {
         let follow = async {
-            match &args.topic {
-                Some(_) => follow_topic(args, lines, &mut handled).await,
-                None if args.exec.is_empty() => print(lines).await,
-                None => run(args, lines).await,
+            match &mut handler {
+                Some(handler) => run(handler, lines).await,
+                None => print(lines).await,
             }
         };
         let gone = tokio::select! {
             gone = follow => gone?,
-            never = explain_wait(&client), if !args.no_wait && args.topic.is_none() => match never {},
+            never = explain_wait(&client), if !args.no_wait => match never {},
         };
-        output::notice(&format!("{gone}; waiting for it to return"));
-        lines = loop {
-            sleep(RETRY_INTERVAL).await;
-            if let Ok(lines) = client.stream(&path).await {
-                break lines;
-            }
-        };
+        lines = reconnect(&client, &path, &gone).await;
+    }
+}
+
+async fn reconnect<'a>(client: &'a Client, path: &str, gone: &Failure) -> Lines<'a> {
+    output::notice(&format!("{gone}; waiting for it to return"));
+    loop {
+        sleep(RETRY_INTERVAL).await;
+        if let Ok(lines) = client.stream(path).await {
+            return lines;
+        }
     }
 }
 
@@ -112,33 +145,10 @@ async fn print(mut lines: Lines<'_>) -> Result<Failure, Failure> {
     }
 }
 
-/// Prints each new broadcast, or runs the command for it, until the node is gone. Returns the reason.
-async fn follow_topic(
-    args: &WatchArgs,
-    mut lines: Lines<'_>,
-    handled: &mut Handled,
-) -> Result<Failure, Failure> {
-    loop {
-        let line = match lines.next().await {
-            Ok(line) if line.is_empty() => continue,
-            Ok(line) => line,
-            Err(gone) => return Ok(gone),
-        };
-        if !handled.insert(&serde_json::from_str(&line).map_err(|_| args.target.foreign())?) {
-            continue;
-        }
-        if args.exec.is_empty() {
-            output::json_text(&line)?;
-        } else {
-            execute(args, line + "\n").await?;
-        }
-    }
-}
-
 /// Runs the command for events until the node is gone, and returns the reason.
 ///
 /// Reads nothing while the command runs, so the node skips intermediate changes.
-async fn run(args: &WatchArgs, mut lines: Lines<'_>) -> Result<Failure, Failure> {
+async fn run(handler: &mut Handler<'_>, mut lines: Lines<'_>) -> Result<Failure, Failure> {
     // The first run gets the whole state, however long that takes to arrive.
     let mut is_in_snapshot = true;
     loop {
@@ -167,41 +177,10 @@ async fn run(args: &WatchArgs, mut lines: Lines<'_>) -> Result<Failure, Failure>
         };
         // Half a snapshot would look like a smaller cluster.
         if !changes.is_empty() && !is_in_snapshot {
-            execute(args, changes).await?;
+            handler.handle(&changes).await?;
         }
         if let Some(gone) = gone {
             return Ok(gone);
         }
     }
-}
-
-/// Runs the command once. If it fails, prints that and continues.
-async fn execute(args: &WatchArgs, changes: String) -> Result<(), Failure> {
-    let Some((program, arguments)) = args.exec.split_first() else { return Ok(()) };
-    let mut command = super::child::command(program, arguments);
-    command.stdin(Stdio::piped()).kill_on_drop(true);
-    let mut child = command
-        .spawn()
-        .map_err(|error| Failure::usage(format!("cannot run {program}: {error}; check --exec")))?;
-    let mut input = child.stdin.take();
-    let done = timeout(args.exec_timeout, async {
-        if let Some(input) = &mut input {
-            // The command may exit without reading everything.
-            let _ = input.write_all(changes.as_bytes()).await;
-        }
-        drop(input.take());
-        child.wait().await
-    });
-    match done.await {
-        Ok(Ok(status)) if status.success() => {}
-        Ok(Ok(status)) => output::notice(&format!("{program} failed: {status}")),
-        Ok(Err(error)) => output::notice(&format!("{program}: {error}")),
-        Err(_) => {
-            let limit = humantime::format_duration(args.exec_timeout);
-            output::notice(&format!("killed {program} after {limit}"));
-            // Wait until the process has ended before the next one starts.
-            let _ = child.kill().await;
-        }
-    }
-    Ok(())
 }

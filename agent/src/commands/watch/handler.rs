@@ -1,0 +1,168 @@
+//! Runs the command of `watch --exec` as a supervisor would.
+//!
+//! Each run is a process group. It lasts until the last process of the group has ended, so what a
+//! shell has started neither overlaps with the next run, nor outlives a timeout or `watch` itself.
+
+use std::future::poll_fn;
+use std::io::ErrorKind;
+use std::os::unix::process::CommandExt as _;
+use std::process::Stdio;
+use std::task::Poll;
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, test_kill_process_group};
+use tokio::io::AsyncWriteExt as _;
+use tokio::process::Child;
+use tokio::signal::unix::{self, SignalKind};
+use tokio::time::{sleep, timeout};
+
+use super::{RETRY_INTERVAL, WatchArgs};
+use crate::commands::child;
+use crate::exit::Failure;
+use crate::output;
+
+/// Time between SIGTERM and SIGKILL.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often to look whether the rest of a group has ended. No event tells that.
+const GROUP_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The command, and its current run.
+pub(super) struct Handler<'a> {
+    program: &'a str,
+    arguments: &'a [String],
+    timeout: Duration,
+    has_run: bool,
+    /// Why the last attempt to start it has failed.
+    start_error: Option<String>,
+    run: Option<(Child, Pid)>,
+}
+
+impl<'a> Handler<'a> {
+    /// `None` without `--exec`.
+    pub(super) fn new(args: &'a WatchArgs) -> Option<Self> {
+        let (program, arguments) = args.exec.split_first()?;
+        // An orphan that has ended stays in its group until it is reaped, which the first process
+        // of a container may never do.
+        #[cfg(target_os = "linux")]
+        let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
+        let timeout = args.exec_timeout;
+        Some(Handler { program, arguments, timeout, has_run: false, start_error: None, run: None })
+    }
+
+    /// Runs the command once, and waits for as long as it cannot be started.
+    pub(super) async fn handle(&mut self, input: &str) -> Result<(), Failure> {
+        while !self.start()? {
+            sleep(RETRY_INTERVAL).await;
+        }
+        self.finish(input).await;
+        Ok(())
+    }
+
+    /// False if the caller should try again later, for example because the file is being replaced.
+    /// Fails if the command has never run, and is probably misspelt.
+    pub(super) fn start(&mut self) -> Result<bool, Failure> {
+        let program = self.program;
+        let mut command = child::command(program, self.arguments);
+        match command.stdin(Stdio::piped()).process_group(0).spawn() {
+            Ok(child) => {
+                let group = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
+                self.run = group.map(|group| (child, group));
+                (self.has_run, self.start_error) = (true, None);
+                Ok(true)
+            }
+            Err(error) if self.has_run || error.kind() == ErrorKind::ExecutableFileBusy => {
+                let text = format!("cannot run {program}: {error}; trying again");
+                if self.start_error.as_ref() != Some(&text) {
+                    output::notice(self.start_error.insert(text));
+                }
+                Ok(false)
+            }
+            Err(error) => {
+                Err(Failure::usage(format!("cannot run {program}: {error}; check --exec")))
+            }
+        }
+    }
+
+    /// Passes the input to the run that has started, and waits for its end. Reports a failure.
+    pub(super) async fn finish(&mut self, input: &str) {
+        let Some((child, group)) = &mut self.run else { return };
+        let program = self.program;
+        let run = async {
+            if let Some(mut pipe) = child.stdin.take() {
+                // The command may exit without reading everything.
+                let _ = pipe.write_all(input.as_bytes()).await;
+            }
+            match child.wait().await {
+                Ok(status) if status.success() => {}
+                Ok(status) => output::notice(&format!("{program} failed: {status}")),
+                Err(error) => output::notice(&format!("{program}: {error}")),
+            }
+            wait_for_group(child, *group).await;
+        };
+        if timeout(self.timeout, run).await.is_err() {
+            let limit = humantime::format_duration(self.timeout);
+            output::notice(&format!("killed {program} after {limit}"));
+            self.stop().await;
+        }
+        self.run = None;
+    }
+
+    /// Ends the current run, if any.
+    pub(super) async fn stop(&mut self) {
+        let Some((child, group)) = &mut self.run else { return };
+        for signal in [Signal::TERM, Signal::KILL] {
+            // The group may just have ended.
+            let _ = kill_process_group(*group, signal);
+            if timeout(STOP_TIMEOUT, wait_for_group(child, *group)).await.is_ok() {
+                break;
+            }
+        }
+        self.run = None;
+    }
+}
+
+async fn wait_for_group(leader: &mut Child, group: Pid) {
+    let _ = leader.wait().await;
+    loop {
+        // The leader was tokio's only child, so the others are orphans.
+        while let Ok(Some(_)) = rustix::process::wait(WaitOptions::NOHANG) {}
+        if test_kill_process_group(group).is_err() {
+            return;
+        }
+        sleep(GROUP_POLL_INTERVAL).await;
+    }
+}
+
+/// Starts to catch the signals that would end `watch`, and returns a future of the first.
+pub(super) fn stop_signal(catches: bool) -> impl Future<Output = Signal> {
+    let signals = [Signal::TERM, Signal::INT, Signal::QUIT, Signal::HUP].into_iter();
+    let listen =
+        |signal: Signal| Some((signal, unix::signal(SignalKind::from_raw(signal.as_raw())).ok()?));
+    let mut streams: Vec<_> =
+        signals.filter(|signal| catches && !is_ignored(*signal)).filter_map(listen).collect();
+    poll_fn(move |context| {
+        let mut streams = streams.iter_mut();
+        let found =
+            streams.find_map(|(signal, it)| it.poll_recv(context).is_ready().then_some(*signal));
+        found.map_or(Poll::Pending, Poll::Ready)
+    })
+}
+
+/// Whether the parent has made this process ignore a signal, as `nohup` does. Where the system does
+/// not say, assumes `nohup`.
+fn is_ignored(signal: Signal) -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let mask = mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok());
+    mask.map_or(signal == Signal::HUP, |mask| (mask >> (signal.as_raw() - 1)) & 1 == 1)
+}
+
+/// Ends this process by a signal that it has caught: to systemd, that is a clean stop, and an exit
+/// code is not. Only `exec` removes tokio's signal handlers. Without a shell, returns the code that
+/// shells would report.
+pub(super) fn die_by(signal: Signal) -> Failure {
+    let number = signal.as_raw();
+    let _ =
+        std::process::Command::new("/bin/sh").args(["-c", &format!("kill -{number} $$")]).exec();
+    Failure::new(u8::try_from(128 + number).unwrap_or(u8::MAX), "")
+}
