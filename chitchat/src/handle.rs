@@ -495,8 +495,8 @@ impl ChitchatHandle {
     /// Leaves the cluster. Other nodes see this node as left at once, instead of marking it dead
     /// later. Waits until three peers that stay have all of this node's writes, or all such peers if
     /// there are fewer. Gives up when the others are silent for two gossip intervals and some round
-    /// trips, or after 15 s. If nobody has confirmed, the last writes may be lost. Cancel-safe: the
-    /// node leaves anyway.
+    /// trips, or after 15 s. A node that has not joined yet gives its seeds six intervals. If nobody
+    /// has confirmed, the last writes may be lost. Cancel-safe: the node leaves anyway.
     ///
     /// This is final: later writes are rejected. The node still sees the others, and replies to
     /// them, until [`shutdown`](Self::shutdown), which usually follows.

@@ -10,7 +10,8 @@
 //! ```
 //!
 //! A witness may leave a moment after it has confirmed. So every leaving node also asks its
-//! witnesses about the logs of the members that left shortly before it.
+//! witnesses about the logs of the members that left shortly before it. A node that leaves right after
+//! its start knows no witness yet, and waits for its seeds.
 //!
 //! [`Leave`] reads a [`Network`], takes replies and the time, and returns the peers to ask. It
 //! sends nothing.
@@ -26,7 +27,7 @@ use crate::members::{Member, Members};
 use crate::partners::Network;
 use crate::snapshot::NodeStatus;
 use crate::time::Timestamp;
-use crate::tuning::{LEAVE_ROUND_TRIPS, LEAVE_SILENCE, LONGEST_LEAVE, RETRANSMISSION};
+use crate::tuning::{FOUNDING, LEAVE_ROUND_TRIPS, LEAVE_SILENCE, LONGEST_LEAVE, RETRANSMISSION};
 
 /// With three copies, a leave survives the crash of two of its witnesses.
 const CONFIRMATIONS_NEEDED: usize = 3;
@@ -46,8 +47,8 @@ pub struct LeaveOutcome {
     /// Peers that have the leave and all writes before it, and were not leaving themselves.
     pub confirmed: usize,
     /// How many confirmations were needed: 3, or the number of reachable live peers that stay, if
-    /// that is lower. If `confirmed` is below this, other nodes may see a failure instead of the
-    /// leave.
+    /// that is lower. It is 1 if the node has waited in vain for seeds or dead members. If
+    /// `confirmed` is below this, other nodes may see a failure instead of the leave.
     pub needed: usize,
 }
 
@@ -129,9 +130,13 @@ impl Leave {
         &self.recent_leavers
     }
 
-    /// A member has replied to any request, or pulls a log. So it is worth asking, and waiting for.
+    /// A peer has replied to any request, or pulls a log. So it is worth asking, and waiting for.
     pub(crate) fn record_answer(&mut self, members: &Members, peer: &str, now: Timestamp) {
-        let Some((peer, member)) = members.get_key_value(peer) else { return };
+        let Some((peer, member)) = members.get_key_value(peer) else {
+            // The first reply of a seed may have no room for its log.
+            self.answered_at = now;
+            return;
+        };
         let witness = self.witnesses.entry(peer.clone()).or_default();
         (witness.turn, witness.has_answered) = (Turn::Answered, true);
         if !member.has_left() && !self.has_confirmed(peer, member) {
@@ -162,12 +167,13 @@ impl Leave {
         complete_at.is_some_and(|version| member.version() >= version) && !member.has_left()
     }
 
-    /// Ends the leave, or returns the peers to ask. Waits only for members that `may_answer`.
-    /// `usual_round_trip` applies to members whose round-trip time is unknown.
+    /// Ends the leave, or returns the peers to ask. Waits only for members that `may_answer`, and
+    /// for the seeds if this node `is_joining`. `usual_round_trip` applies to members whose round-trip time is unknown.
     pub(crate) fn poll<'a>(
         &mut self,
         network: impl Network<'a>,
         may_answer: impl Fn(&Member) -> bool,
+        is_joining: bool,
         usual_round_trip: Duration,
         rng: &mut impl RngExt,
     ) -> Step {
@@ -189,8 +195,11 @@ impl Leave {
             0 => member.status != NodeStatus::ScheduledForDeletion,
             _ => is_expected(member),
         });
-        let gives_up_at = self.gives_up_at(&unconfirmed, usual_round_trip);
-        if confirmed >= CONFIRMATIONS_NEEDED || unconfirmed.is_empty() || now >= gives_up_at {
+        let awaits_seeds = is_joining && confirmed == 0;
+        let is_waiting = awaits_seeds || !unconfirmed.is_empty();
+        let gives_up_at = self.gives_up_at(&unconfirmed, awaits_seeds, usual_round_trip);
+        if confirmed >= CONFIRMATIONS_NEEDED || !is_waiting || now >= gives_up_at {
+            let needed = needed.max(usize::from(is_waiting));
             self.outcome = Some(LeaveOutcome { confirmed, needed });
             return step;
         }
@@ -203,11 +212,12 @@ impl Leave {
         Step { due: self.asks_at.min(gives_up_at), ..step }
     }
 
-    /// When the `unconfirmed` witnesses have been silent for too long, or the leave reaches its
-    /// limit.
+    /// When the `unconfirmed` witnesses and the seeds have been silent for too long, or the leave
+    /// reaches its limit.
     fn gives_up_at(
         &self,
         unconfirmed: &[(&NodeId, &Member)],
+        awaits_seeds: bool,
         usual_round_trip: Duration,
     ) -> Timestamp {
         let patience = |(peer, member): &(&NodeId, &Member)| {
@@ -217,8 +227,10 @@ impl Leave {
             // A peer that has answered may be fetching the log, and waiting for a lost packet.
             if self.witness(peer).has_answered { patience + RETRANSMISSION } else { patience }
         };
-        (self.answered_at + unconfirmed.iter().map(patience).max().unwrap_or_default())
-            .min(self.ends_at)
+        // The path to a seed is unknown, so it has the time in which any cluster is found.
+        let of_seeds = awaits_seeds.then(|| FOUNDING.of(self.interval));
+        let longest = unconfirmed.iter().map(patience).chain(of_seeds).max();
+        (self.answered_at + longest.unwrap_or_default()).min(self.ends_at)
     }
 
     /// The peers whose turn it is.

@@ -139,7 +139,7 @@ pub(crate) const SHARED_SILENCE: Intervals = Intervals(14);
 /// limit, a peer that states a huge interval could delay the detection of deaths at will.
 pub(crate) const SLOWEST_PEER: f32 = 10.0;
 
-// Refusals (rules R1 to R5).
+// Refusals (rules R1 to R3).
 
 /// Maximum number of checks per round that find no closed port. Each may need a handshake, and any
 /// peer can cause them.
@@ -281,7 +281,7 @@ pub(crate) const LOST_ELDER: Intervals = Intervals(120);
 pub(crate) const LEAVE_SILENCE: Intervals = Intervals(2);
 pub(crate) const LEAVE_ROUND_TRIPS: u32 = 8;
 
-/// The limit of a leave. The systemd unit and the Kubernetes manifests allow 20 s.
+/// The limit of a leave, and of the time for which a verdict waits for a member's last writes. The systemd unit and the Kubernetes manifests allow 20 s.
 pub(crate) const LONGEST_LEAVE: Duration = Duration::from_secs(15);
 
 // The ledger (rules K7 and A3). A price is the time for which the payer has to wait.

@@ -14,20 +14,28 @@
 //! A new cluster has no synced node. So a node *founds* one, and vouches without being synced, if it
 //! has met no *elder* for a while: a member that ran long before it started.
 //!
+//! A seed that is cut off from its cluster vouches too. So if a pass has met dead members, the seeds
+//! among them are heard first, each in a pass of its own.
+//!
 //! [`CatchUp`] reads the members, and takes replies and the time. It sends nothing.
 
 mod pass;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::id::NodeId;
 use crate::members::{Member, Members};
+use crate::snapshot::NodeStatus;
 use crate::time::Timestamp;
 use crate::transfers::Transfer;
 use crate::tuning::{FOUNDING, LOST_ELDER, STALL};
 
-use pass::Pass;
+use pass::{Pass, PassResult};
 pub(crate) use pass::{RangeReply, StateAtPeer};
+
+/// A second seed is given up when it has missed more replies in a row. Fewer may just have been lost.
+const MAX_MISSES: u8 = 3;
 
 /// How far a node has caught up. A node never returns to an earlier stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,6 +59,10 @@ pub(crate) struct CatchUp {
     /// The last seed that replied, and when.
     seed: Option<NodeId>,
     seed_replied_at: Timestamp,
+    /// The peers that have vouched in a pass.
+    vouchers: BTreeSet<NodeId>,
+    /// A seed that those peers took for dead. Only its replies count for the present pass.
+    second_seed: Option<NodeId>,
     /// All seeds are known, and none is an elder.
     are_seeds_new: bool,
     /// Rounds since the start. They measure its time without the pauses of this process.
@@ -69,6 +81,8 @@ impl CatchUp {
             incomplete: Vec::new(),
             seed: None,
             seed_replied_at: now,
+            vouchers: BTreeSet::new(),
+            second_seed: None,
             are_seeds_new: false,
             rounds: 0,
             elder_round: None,
@@ -88,9 +102,9 @@ impl CatchUp {
         &self.incomplete
     }
 
-    /// The seed to ask in every round, until this node has joined.
+    /// The seed to ask in every round, because the present pass needs its replies.
     pub(crate) fn seed(&self) -> Option<&NodeId> {
-        self.seed.as_ref().filter(|_| !self.has_joined())
+        self.second_seed.as_ref().or(self.seed.as_ref().filter(|_| !self.has_joined()))
     }
 
     /// Whether this node may clear the flag `more` in a reply, and so tell the peer that it lacks
@@ -110,11 +124,13 @@ impl CatchUp {
 
     /// Called in each round until this node has synced. Founds a cluster once the wait for an elder
     /// is over.
-    pub(crate) fn start_round(&mut self, members: &Members, are_seeds_new: bool) {
+    pub(crate) fn start_round(&mut self, members: &Members, are_seeds_new: bool, now: Timestamp) {
         (self.rounds, self.are_seeds_new) = (self.rounds.saturating_add(1), are_seeds_new);
         if members.iter().any(|(_, member)| member.is_live() && self.is_elder(member)) {
             self.elder_round = Some(self.rounds);
         }
+        self.second_seed
+            .take_if(|seed| !members.get(seed).is_some_and(|seed| may_vouch(seed, now)));
         let last_round_of_wait = match self.elder_round {
             Some(round) => round.saturating_add(LOST_ELDER.0),
             None if are_seeds_new => FOUNDING.0,
@@ -139,6 +155,9 @@ impl CatchUp {
     /// Whether this peer's replies count for the pass. The operator has chosen the seeds, so other
     /// peers count only once the seeds are of no help.
     fn counts_for_pass(&self, peer: &str, now: Timestamp) -> bool {
+        if let Some(seed) = &self.second_seed {
+            return **seed == *peer;
+        }
         !self.is_synced()
             && (self.seed.as_deref() == Some(peer)
                 || self.are_seeds_new
@@ -177,20 +196,62 @@ impl CatchUp {
         // The first pass must end even if no peer ever vouches.
         let may_give_up = !self.has_joined();
         if self.counts_for_pass(peer, now) {
-            self.pass.record_range(reply, may_give_up, members, now);
+            self.pass.record_range(peer, reply, may_give_up, members, now);
         }
     }
 
-    /// Ends the pass if nothing that it awaits is still arriving. Called before each publication.
-    pub(crate) fn review(
-        &mut self,
+    /// A peer has sent the log of a member that it takes for dead.
+    pub(crate) fn record_dead(&mut self, node_id: &str, members: &Members) {
+        if !self.is_synced()
+            && let Some((node_id, _)) = members.get_key_value(node_id)
+        {
+            self.pass.record_dead(node_id);
+        }
+    }
+
+    /// The result of the pass, once nothing that it awaits is still arriving. Called before each
+    /// publication. Pass the result to [`CatchUp::conclude`].
+    pub(crate) fn end_pass(
+        &self,
         members: &Members,
         has_stalled: impl Fn(&Transfer) -> bool,
         now: Timestamp,
+    ) -> Option<PassResult> {
+        self.pass.end(members, has_stalled, now)
+    }
+
+    /// Enters the stage that a pass has reached, and begins the next pass. `seeds` has the node at
+    /// each seed address, if it is known.
+    pub(crate) fn conclude(
+        &mut self,
+        end: PassResult,
+        seeds: &[Option<NodeId>],
+        members: &Members,
+        now: Timestamp,
     ) {
-        let Some(end) = self.pass.end(members, has_stalled, now) else { return };
+        let mut dead = end.dead;
+        dead.retain(|node_id| members.get(node_id).is_some_and(|member| !member.has_left()));
+        let dead_here = members.iter().filter(|(_, member)| member.status == NodeStatus::Dead);
+        dead.extend(dead_here.map(|(node_id, _)| node_id.clone()));
+        if end.is_conclusive {
+            self.vouchers
+                .extend(end.voucher.filter(|peer| seeds.iter().flatten().any(|seed| seed == peer)));
+            self.second_seed = None;
+        }
+        let is_unheard = |seed: &&Option<NodeId>| match seed {
+            Some(seed) => dead.contains(seed) && !self.vouchers.contains(seed),
+            None => !dead.is_empty(),
+        };
+        let unheard: Vec<_> = seeds.iter().filter(is_unheard).collect();
+        let can_answer = |seed: &&NodeId| {
+            members.get(seed).is_some_and(|member| may_vouch(member, now) && self.is_elder(member))
+        };
+        let next = unheard.iter().copied().flatten().find(can_answer).cloned();
+        self.second_seed = self.second_seed.take().or(next);
+        let is_in_doubt =
+            self.second_seed.is_some() || !unheard.is_empty() && self.rounds <= FOUNDING.0;
         let is_live = |owner: &NodeId| members.get(owner).is_some_and(Member::is_live);
-        let stage = match end.is_conclusive {
+        let stage = match end.is_conclusive && !is_in_doubt {
             false => Stage::Joined,
             true if end.incomplete.iter().any(is_live) => Stage::SyncedWithinLimits,
             true => Stage::Synced,
@@ -200,5 +261,13 @@ impl CatchUp {
         }
         self.stage = self.stage.max(stage);
         self.pass = Pass::new(STALL.of(self.interval), now);
+        if self.second_seed.is_none() && is_in_doubt {
+            dead.iter().for_each(|node_id| self.pass.record_dead(node_id));
+        }
     }
+}
+
+/// Whether a seed is alive, and has not stopped replying to this node.
+fn may_vouch(seed: &Member, now: Timestamp) -> bool {
+    seed.is_live() && seed.contact.reach.misses(now) <= MAX_MISSES
 }

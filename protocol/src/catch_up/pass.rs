@@ -4,7 +4,7 @@
 //! for every range of node ids that they have no more, the pass knows which logs to await. It
 //! awaits each for as long as its transfer makes progress.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::id::{Incarnation, NodeId};
@@ -42,15 +42,21 @@ pub(super) struct Pass {
     ranges: BTreeMap<String, Option<String>>,
     /// Peers have vouched for all of these ranges.
     is_vouched: bool,
+    /// The peer that has completed the ranges.
+    voucher: Option<NodeId>,
     awaited: BTreeMap<NodeId, Awaited>,
+    /// The members that a peer has taken for dead.
+    dead: BTreeSet<NodeId>,
 }
 
 /// How a pass has ended.
-pub(super) struct PassResult {
+pub(crate) struct PassResult {
     /// The members whose awaited state is not in the snapshot.
     pub(super) incomplete: Vec<NodeId>,
     /// Peers have vouched, and all that they had has arrived, or exceeds this node's limits.
     pub(super) is_conclusive: bool,
+    pub(super) voucher: Option<NodeId>,
+    pub(super) dead: BTreeSet<NodeId>,
 }
 
 /// A state that a peer has, and for which the pass waits.
@@ -71,7 +77,9 @@ impl Pass {
             rejected_at: Timestamp::MIN,
             ranges: BTreeMap::new(),
             is_vouched: true,
+            voucher: None,
             awaited: BTreeMap::new(),
+            dead: BTreeSet::new(),
         }
     }
 
@@ -94,6 +102,10 @@ impl Pass {
 
     pub(super) fn record_rejection(&mut self, now: Timestamp) {
         self.rejected_at = now;
+    }
+
+    pub(super) fn record_dead(&mut self, node_id: &NodeId) {
+        self.dead.insert(node_id.clone());
     }
 
     pub(super) fn exclude_pause(&mut self, pause: Duration) {
@@ -132,6 +144,7 @@ impl Pass {
     /// the peer has named no further log for a long time.
     pub(super) fn record_range(
         &mut self,
+        peer: &str,
         reply: RangeReply<'_>,
         may_give_up: bool,
         members: &Members,
@@ -148,7 +161,7 @@ impl Pass {
         if !self.covers_all() {
             return;
         }
-        self.progressed_at = now;
+        (self.progressed_at, self.voucher) = (now, Some(peer.into()));
         // A peer with wire version 1 says nothing of logs that other peers are sending.
         for (owner, member) in members.gossiped() {
             let version = member.incoming.transfer().map_or(1, |transfer| transfer.version());
@@ -168,11 +181,11 @@ impl Pass {
             return None;
         }
         let may_still_start = now.since(self.progressed_at) < self.patience;
-        let mut end = PassResult { incomplete: Vec::new(), is_conclusive: self.is_vouched };
+        let (mut incomplete, mut is_conclusive) = (Vec::new(), self.is_vouched);
         for (owner, awaited) in &self.awaited {
             // Only the next pass can show whether the peers still have a member that is gone here.
             let Some(member) = members.get(owner) else {
-                end.is_conclusive = false;
+                is_conclusive = false;
                 continue;
             };
             if member.status == NodeStatus::ScheduledForDeletion {
@@ -186,11 +199,12 @@ impl Pass {
                 if may_still_start || is_arriving {
                     return None;
                 }
-                end.is_conclusive = false;
+                is_conclusive = false;
             }
-            end.incomplete.extend((member.copy.version() < required).then(|| owner.clone()));
+            incomplete.extend((member.copy.version() < required).then(|| owner.clone()));
         }
-        Some(end)
+        let (voucher, dead) = (self.voucher.clone(), self.dead.clone());
+        Some(PassResult { incomplete, is_conclusive, voucher, dead })
     }
 }
 

@@ -28,6 +28,21 @@ pub(crate) enum Reading {
     Newer(u64, Duration),
 }
 
+impl Cell {
+    /// The same cell, with the sender's doubt that the member lives: its port has refused (rule R2).
+    /// The highest age says that, and makes no reader take the heartbeat for a later one.
+    pub(crate) fn doubted(self) -> Cell {
+        match self {
+            Cell::Live { heartbeat, .. } => Cell::Live { heartbeat, age: MAX_CELL_AGE },
+            Cell::NotAlive => self,
+        }
+    }
+
+    pub(crate) fn is_doubted(self) -> bool {
+        matches!(self, Cell::Live { age: MAX_CELL_AGE, .. })
+    }
+}
+
 /// The cell of a live member. `interval` is this node's.
 pub(crate) fn cell_of(heartbeat: u64, age: Duration, interval: Duration) -> Cell {
     let halves = age.as_micros() / (interval / 2).as_micros().max(1);

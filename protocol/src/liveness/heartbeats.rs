@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::id::Incarnation;
-use crate::liveness::{Liveness, Vitals, is_refused, refusals};
+use crate::liveness::{Liveness, Vitals, is_refused};
 use crate::log::MAX_VERSION;
 use crate::members::Member;
 use crate::message::Header;
@@ -57,9 +57,8 @@ impl Liveness {
         now: Timestamp,
     ) -> NodeStatus {
         let is_newer = member.vitals.record(heartbeat, age, now, &self.health, &mut self.detector);
-        if is_newer && member.check.is_some() {
-            let interval = self.interval_of(member);
-            refusals::record_heartbeat(member, interval);
+        if is_newer && let Some(check) = member.check.as_deref_mut() {
+            check.record_heartbeat(&member.vitals, member.vitals.interval(&self.detector));
         }
         match member.status {
             status if !is_newer || member.is_live() => status,
@@ -93,6 +92,12 @@ impl Liveness {
     /// counts as closed, because the last heartbeats of a crashed process are still spreading.
     pub(crate) fn is_recent(&self, member: &Member, now: Timestamp) -> bool {
         member.vitals.is_recent(now, &self.detector) && !is_refused(member)
+    }
+
+    /// Whether a member would be dead if its latest heartbeat had this age.
+    pub(crate) fn is_too_old(&self, age: Duration) -> bool {
+        let now = Timestamp::ZERO;
+        !Vitals::new(0, now - age, &self.detector).is_recent(now, &self.detector)
     }
 
     /// Updates a member's timeout after it may have announced its gossip interval.

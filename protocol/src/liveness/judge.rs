@@ -91,7 +91,7 @@ impl Liveness {
         for (node_id, before) in suspects {
             let Some(member) = members.get(&node_id) else { continue };
             debug_assert!(member.is_live(), "the suspect {node_id} is {:?}", member.status);
-            let suspect = self.probe_inputs(member, members.live(), reachability, now);
+            let suspect = self.probe_inputs(&node_id, member, members.live(), reachability, now);
             let (node, silence, extra) = (node_id.as_str(), suspect.silence, member.vitals.extra());
             let timeout = member.vitals.timeout(&self.detector);
             if silence + grace > timeout && self.health.turns_deaf(now, members.live()) {
@@ -139,6 +139,7 @@ impl Liveness {
     /// Collects the inputs for a suspect's probe. `live` is the number of live members.
     fn probe_inputs(
         &self,
+        node_id: &str,
         member: &Member,
         live: usize,
         reachability: &Reachability<'_>,
@@ -156,7 +157,7 @@ impl Liveness {
             && (reachability.is_restricted || !detour.is_zero() && !reach.was_heard());
         Suspect {
             silence: vitals.silence(now, &self.health),
-            tolerated: vitals.tolerated(detector),
+            tolerated: self.tolerated(node_id, member, now),
             lead: self.lead(reachability),
             grace: probe_grace(detector.interval),
             reprieve,

@@ -1,4 +1,4 @@
-//! Liveness: when does silence mean death? (Rules D1 to D12 and R1 to R5 in docs/algorithm.md.)
+//! Liveness: when does silence mean death? (Rules D1 to D12 and R1 to R3 in docs/algorithm.md.)
 //!
 //! Each node decides for itself, from the heartbeats that it receives directly or through others.
 //! The timeout is derived from phi-accrual (Hayashibara et al., 2004). Four ideas surround it:
@@ -6,7 +6,7 @@
 //! - **Hearsay only prolongs life** (`heartbeats.rs`). No message makes a member look older.
 //! - **Ask before you judge** (`probe.rs`). Hearsay may dry up because its relays have died, or lie.
 //! - **A shared silence is the network** (`shared.rs`), and an own pause is no silence (`health.rs`).
-//! - **A refusal is evidence** (`refusals.rs`). A crash on a host that stays up needs no timeout.
+//! - **A refusal is evidence** (`refusals/`). A crash on a host that stays up needs no timeout.
 //!
 //! [`Liveness`] owns the [`Vitals`] in each member. It takes heartbeats and the time, and returns
 //! the members to probe and those that are dead. It sends nothing, and changes no status.
@@ -32,13 +32,14 @@ use crate::config::Config;
 use crate::id::NodeId;
 use crate::members::{Member, Members};
 use crate::time::Timestamp;
-use crate::tuning::PROBES_PER_ROUND;
+use crate::tuning::{LONGEST_LEAVE, PROBES_PER_ROUND};
 
 pub(crate) use health::SelfHealth;
 pub(crate) use heartbeats::{MAX_LEAP, cap_hearsay};
 pub(crate) use judge::Reachability;
 use probe::Probe;
-pub(crate) use refusals::{Check, CheckInputs, Hint, Refusals, Step, is_refused};
+use refusals::Refusals;
+pub(crate) use refusals::{Check, Hint, Paths, is_refused};
 pub(crate) use report::HeartbeatReport;
 use vitals::Detector;
 pub(crate) use vitals::{Vitals, steady_timeout};
@@ -65,7 +66,7 @@ pub(crate) struct Liveness {
     /// This node's own pauses, strain and deafness.
     pub(crate) health: SelfHealth,
     /// The checks for closed ports.
-    pub(crate) refusals: Refusals,
+    refusals: Refusals,
     /// The longest extra time that a suspect gets in a shared silence (rule D7).
     max_extra: Duration,
     /// The live members whose timeout is nearly over. Almost always none.
@@ -125,11 +126,19 @@ impl Liveness {
         now: Timestamp,
     ) -> (f64, Duration) {
         let silence = member.vitals.silence(now, &self.health);
-        let mut tolerated = member.vitals.tolerated(&self.detector);
+        let mut tolerated = self.tolerated(node_id, member, now);
         if let Some(probe) = self.suspects.get(node_id).filter(|_| silence > tolerated) {
             tolerated = tolerated.max(probe.limit().unwrap_or_default());
         }
         (self.detector.phi_threshold * silence.div_duration_f64(tolerated), tolerated)
+    }
+
+    /// The silence after which a member is dead. The verdict waits for its last writes, which may end
+    /// with its leave, for as long as a leave may take.
+    fn tolerated(&self, node_id: &str, member: &Member, now: Timestamp) -> Duration {
+        let tolerated = member.vitals.tolerated(&self.detector);
+        let is_waiting = member.is_live() && member.is_relayed(node_id, now);
+        if is_waiting { tolerated.saturating_add(LONGEST_LEAVE) } else { tolerated }
     }
 
     /// For how long a member has been silent beyond what is tolerated.

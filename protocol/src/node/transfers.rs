@@ -11,11 +11,12 @@ use crate::liveness::Liveness;
 use crate::log::LogDelta;
 use crate::members::Member;
 use crate::message::Header;
-use crate::node::receive::Context;
+use crate::node::receive::{Context, GossipKind};
 use crate::node::replication::ledger::Account;
 use crate::node::timers::Timer;
 use crate::node::view::Machines;
 use crate::node::{Node, View};
+use crate::path::Peer;
 use crate::pushes::PushEvent;
 use crate::time::Timestamp;
 use crate::transfers::{
@@ -67,7 +68,11 @@ impl Node {
         let (owner, peer, now) = (&*delta.node_id, &*context.header.sender.node_id, self.now);
         let (in_exchange, is_pulled) = (context.in_exchange, context.is_pulled());
         let arrival = Arrival { peer, piece, in_exchange, is_pulled, now };
-        let (sender, limits) = (|| context.peer(), &self.config.limits);
+        // The nonce of a request is no token.
+        let is_request = context.kind == GossipKind::Request;
+        let known = is_request.then(|| self.members.get(peer).map_or(0, |it| it.contact.token));
+        let sender = || Peer { token: known.unwrap_or(context.header.nonce), ..context.peer() };
+        let limits = &self.config.limits;
         let collected = self.reader.collect(&mut self.members, delta, arrival, sender, limits);
         self.out.counters.deltas_staged += u64::from(collected == Collected::Staged);
         if collected == Collected::Advanced {
@@ -167,6 +172,12 @@ impl Node {
                 }
             }
         }
+    }
+
+    /// Continues without a peer whose port is closed.
+    pub(super) fn replace_source(&mut self, peer: &NodeId) {
+        self.reader.remove_source(&mut self.members, peer, self.now);
+        self.pull_logs();
     }
 
     /// Records a part of the reply to a pull, after its deltas have been applied.

@@ -1,10 +1,10 @@
-//! A refusal is evidence, and silence is not (rules R1 to R5).
+//! A refusal is evidence, and silence is not (rules R1 to R3).
 #![allow(clippy::print_stdout)]
 
 use std::time::Duration;
 
 use chitchat_protocol::{Event, LinkLimits, NodeStatus, Timestamp};
-use chitchat_simulation::{HostId, Sim, for_seeds, text_of};
+use chitchat_simulation::{Bottleneck, HostId, Sim, for_seeds, text_of};
 
 use crate::topologies::{expect_no_false_death, network, start};
 
@@ -72,7 +72,7 @@ fn a_crash_among_a_thousand_nodes_is_noticed_within_three_intervals() {
 
 #[test]
 fn processes_that_crash_together_get_no_extra_time() {
-    for (count, crashed, rounds) in [(3, 2, 4), (6, 2, 5), (60, 20, 8)] {
+    for (count, crashed, rounds) in [(4, 2, 4), (6, 2, 5), (60, 20, 8)] {
         for is_reliable in [false, true] {
             let mut sim = settled(1, count, is_reliable);
             (count - crashed..count).for_each(|host| sim.kill_process(host));
@@ -140,6 +140,109 @@ fn a_node_that_leaves_and_closes_its_port_is_never_dead() {
             sim.expect_within(8, "it has left", has_left);
         }
         assert_eq!(sim.false_deaths(), 0);
+    });
+}
+
+/// Lets a node write and leave, and ends its process as soon as the leave is confirmed.
+fn leave_after_write(sim: &mut Sim, host: HostId, len: usize) {
+    sim.set(host, "handover", &text_of(len, sim.seed()));
+    sim.with(host, |node, now| node.leave(now));
+    while sim.host(host).running().leave_outcome().is_none() {
+        sim.run_for(Duration::from_millis(1));
+    }
+    assert!(sim.host(host).running().leave_outcome().is_some_and(|left| left.confirmed >= 3));
+    sim.kill_process(host);
+    let has_left = |sim: &Sim| sim.all_give(&name(host), Some(NodeStatus::Left));
+    sim.expect_within(30, "it has left", has_left);
+}
+
+#[test]
+fn a_node_that_leaves_after_a_long_write_is_never_dead() {
+    for_seeds(12, |seed| {
+        let count = [10, 30, 80][seed as usize % 3];
+        let mut sim = settled(seed, count, seed % 2 == 0);
+        for (host, len) in (count - 4..count).zip([3_000, 6_000, 20_000, 60_000]) {
+            leave_after_write(&mut sim, host, len);
+            assert_eq!(sim.false_deaths(), 0, "{count} nodes, {len} bytes");
+        }
+    });
+}
+
+#[test]
+fn a_node_that_needs_longer_than_the_timeout_for_the_last_write_still_sees_a_leave() {
+    for_seeds(4, |seed| {
+        let mut sim = settled(seed, 8, seed % 2 == 0);
+        sim.links.downlinks.insert(1, Bottleneck::new(80, INTERVAL / 2));
+        leave_after_write(&mut sim, 7, 60_000);
+        assert_eq!(sim.false_deaths(), 0);
+    });
+}
+
+#[test]
+fn a_host_that_rejects_its_own_messages_marks_nobody_dead() {
+    for_seeds(16, |seed| {
+        let count = 3 + seed as usize % 4;
+        let mut sim = settled(seed, count, seed % 8 < 4);
+        sim.links.rejected.extend((0..count).map(|peer| (1, peer)));
+        // With a proxy that is down, nothing arrives either.
+        (0..count).filter(|_| seed >= 8).for_each(|peer| sim.links.cut(peer, 1));
+        sim.run_rounds(3);
+        sim.links.heal();
+        sim.run_rounds(10);
+        expect_no_false_death(&sim, seed);
+    });
+}
+
+#[test]
+fn two_hosts_that_have_rejected_their_own_messages_do_not_confirm_each_other_afterwards() {
+    for_seeds(24, |seed| {
+        let mut sim = settled(seed, 6, seed % 2 == 0);
+        for (host, peer) in (1..3).flat_map(|host| (0..6).map(move |peer| (host, peer))) {
+            sim.links.rejected.insert((host, peer));
+            sim.links.cut(peer, host);
+        }
+        sim.run_rounds(4);
+        sim.links.heal();
+        sim.run_rounds(10);
+        expect_no_false_death(&sim, seed);
+    });
+}
+
+#[test]
+fn forged_refusals_do_not_get_a_distant_member_marked_dead() {
+    for_seeds(24, |seed| {
+        let near = if seed % 5 == 0 { 40 } else { 8 };
+        let mut sim = settled(seed, near, seed % 2 == 1);
+        let link = if sim.links.is_reliable { Sim::CONNECTED } else { LinkLimits::default() };
+        let far = sim.add_host_with(Sim::config(&name(near)), link, &[0]);
+        let one_way = Duration::from_millis([40, 100, 400][seed as usize % 3]);
+        let pairs = (0..near).flat_map(|host| [(far, host), (host, far)]);
+        sim.links.distances.extend(pairs.map(|pair| (pair, one_way)));
+        sim.start(far);
+        sim.run_rounds(4 + seed as u32 % 12);
+        for _ in 0..10 * 25 {
+            for host in 0..near {
+                sim.with(host, |node, now| node.handle_refusal(&name(far), Sim::addr_of(far), now));
+            }
+            sim.run_for(INTERVAL / 25);
+        }
+        let is_failure = |event: &Event| matches!(event, Event::Failed { .. });
+        assert!((0..near).all(|host| sim.host(host).times_of(is_failure).is_empty()));
+    });
+}
+
+#[test]
+fn a_late_message_does_not_revive_a_crashed_process() {
+    for_seeds(20, |seed| {
+        let mut sim = settled(seed, 5, false);
+        sim.links.distances.extend((0..4).map(|host| ((4, host), Duration::from_millis(900))));
+        sim.run_rounds(1);
+        sim.links.distances.clear();
+        sim.kill_process(4);
+        sim.run_rounds(10);
+        let is_recovery = |event: &Event| matches!(event, Event::Recovered { .. });
+        assert!(sim.running().all(|(_, host)| host.times_of(is_recovery).is_empty()));
+        assert!((0..4).all(|host| is_port_closed(&sim, host, 4)), "{}", sim.describe());
     });
 }
 

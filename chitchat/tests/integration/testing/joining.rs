@@ -322,3 +322,38 @@ fn a_seed_that_dies_during_the_founding_does_not_keep_a_distant_node_from_asking
         cluster.until("it is synced", |cluster| cluster.node(1).is_synced()).await;
     });
 }
+
+#[test]
+fn a_seed_that_is_cut_off_from_its_cluster_does_not_make_a_node_synced() {
+    for_each_seed(40, async |seed| {
+        let mut cluster = ClusterBuilder::new(seed, 5).conditions(network(0.0)).start().await;
+        cluster.run_rounds(20).await;
+        cluster.isolate(0);
+        cluster.until_live(0, &[0]).await;
+        cluster.node(4).set("key", "written after the cut").unwrap();
+        let later = cluster.add_node().await;
+        cluster.partition(&[0], &[later]);
+        cluster.run_rounds(20).await;
+        let newcomer = cluster.add_node().await;
+        cluster.node(newcomer).synced().await.expect("it runs");
+        let (live, snapshot) = (cluster.live(newcomer), cluster.node(newcomer).snapshot());
+        assert!((1..=later).all(|node| live.contains(&node)), "{}", cluster.report());
+        assert!(snapshot.node("node-4").unwrap().get("key").is_some(), "{}", cluster.report());
+    });
+}
+
+#[test]
+fn only_a_dead_seed_delays_a_node_and_only_for_six_intervals() {
+    for_each_seed(6, async |seed| {
+        let mut cluster = ClusterBuilder::new(seed, 5).start().await;
+        cluster.run_rounds(20).await;
+        for (dead, rounds) in [(4, 2), (2, 8)] {
+            cluster.crash(dead);
+            cluster.run_rounds(20).await;
+            let (newcomer, begin) = (cluster.add_node().await, cluster.elapsed());
+            cluster.node(newcomer).synced().await.expect("it runs");
+            let took = cluster.elapsed() - begin;
+            assert!(took <= cluster.gossip_interval() * rounds, "{dead}: {took:?}");
+        }
+    });
+}

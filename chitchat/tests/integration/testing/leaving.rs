@@ -121,3 +121,41 @@ fn a_node_that_takes_all_peers_for_dead_still_tries_them() {
         scale_in(cluster, 2, "word", Duration::ZERO).await;
     });
 }
+
+#[test]
+fn a_write_that_must_be_pulled_does_not_hold_up_a_leave() {
+    for_each_seed(40, async |seed| {
+        let cluster = cluster(seed, 2, 1..3).await;
+        let begin = cluster.elapsed();
+        let value = long_value([6_000, 60_000][seed as usize / 2 % 2]);
+        let outcomes = leave(&cluster, 1..2, &value, Duration::ZERO).await;
+        assert_eq!(outcomes[0].confirmed, 1, "{}", cluster.report());
+        assert!(cluster.elapsed() - begin < 200 * MS, "{}", cluster.report());
+    });
+}
+
+#[test]
+fn a_node_that_leaves_right_after_its_start_hands_its_writes_to_a_seed() {
+    for_each_seed(12, async |seed| {
+        let latency = if seed % 4 < 2 { 1..3 } else { 200..300 };
+        let mut cluster = cluster(seed, 3, latency).await;
+        cluster.add_node().await;
+        let value = long_value([16, 6_000, 50_000][seed as usize % 3]);
+        scale_in(cluster, 3, &value, Duration::ZERO).await;
+    });
+}
+
+#[test]
+fn a_leave_says_so_if_neither_a_seed_nor_a_dead_member_has_answered() {
+    for_each_seed(2, async |seed| {
+        let mut cluster = cluster(seed, 3, 1..3).await;
+        cluster.isolate(2);
+        cluster.until_live(2, &[2]).await;
+        (0..2).for_each(|seed| cluster.crash(seed));
+        cluster.add_node().await;
+        cluster.isolate(3);
+        for outcome in leave(&cluster, 2..4, "word", Duration::ZERO).await {
+            assert_eq!((outcome.confirmed, outcome.needed), (0, 1));
+        }
+    });
+}

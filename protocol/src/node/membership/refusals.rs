@@ -1,5 +1,5 @@
-//! Feeds [`Refusals`](crate::liveness::Refusals) with what transports and peers say, and carries out
-//! its steps (rules R1 to R5).
+//! Passes refusals and the cells of peers to the [checks](crate::liveness::Check), and sends what
+//! they return (rules R1 to R3).
 
 use std::net::SocketAddr;
 
@@ -7,16 +7,15 @@ use rand::RngExt;
 
 use crate::digest::{Digest, Layout};
 use crate::id::NodeId;
-use crate::liveness::{CheckInputs, Hint, Step, is_refused};
+use crate::liveness::{Hint, Paths};
 use crate::members::Member;
 use crate::message::Header;
 use crate::node::exchange::Purpose;
 use crate::node::timers::Timer;
 use crate::node::view::Machines;
 use crate::node::{Node, Target};
-use crate::snapshot::NodeStatus;
 use crate::time::Timestamp;
-use crate::tuning::{LEAST_PATIENCE, NOTIFIED_AT_ONCE};
+use crate::tuning::NOTIFIED_AT_ONCE;
 
 impl Node {
     /// Handles the network's answer that nobody listens at `addr`, where a message for the member
@@ -24,131 +23,74 @@ impl Node {
     /// any other failure. The answer may be forged, so the node checks it.
     pub fn handle_refusal(&mut self, node_id: &str, addr: SocketAddr, now: Timestamp) {
         self.advance(now);
-        self.record_hint(self.members.index(node_id), Hint::Refusal(addr));
+        self.record_hint(node_id, Hint::Refusal(addr));
     }
 
     /// Handles a broken connection to the member `node_id`. That proves nothing, but this node
     /// checks the member at once.
     pub fn handle_connection_loss(&mut self, node_id: &str, now: Timestamp) {
         self.advance(now);
-        self.record_hint(self.members.index(node_id), Hint::Doubt);
+        self.record_hint(node_id, Hint::Doubt);
     }
 
-    /// Records a hint about the member at this index.
-    fn record_hint(&mut self, index: Option<usize>, hint: Hint) {
-        let Some((node_id, member)) = index.and_then(|index| self.members.nth_mut(index)) else {
-            return;
-        };
-        // Where many members cannot be reached, a refusal from one that was not recently heard
-        // directly is no surprise (rule P7).
-        let may_answer =
-            || !self.partners.is_restricted() || member.contact.reach.is_connected(self.now);
-        if member.is_live()
-            && (member.check.is_some() || may_answer())
-            && self.liveness.refusals.record_hint(node_id, member, hint, self.now)
+    fn record_hint(&mut self, node_id: &str, hint: Hint) {
+        let Node { members, liveness, partners, now, .. } = self;
+        if let Some(member) = members.index(node_id).and_then(|index| members.nth_mut(index))
+            && liveness.record_hint(member, hint, partners.is_restricted(), *now)
         {
             self.timers.lower(Timer::Refusals, self.now);
         }
     }
 
-    /// Takes the hints from the cells of a member's request, and notifies the member of any recent
-    /// refusal.
+    /// Takes the hints from the cells of a member's request.
     pub(in crate::node) fn record_hints(
         &mut self,
         layout: &Layout,
         digest: &Digest<'_>,
         header: &Header<'_>,
     ) {
-        let cells = &digest.heartbeats.cells;
-        let Some((peer, sender)) = self.members.get_key_value(&header.sender.node_id) else {
-            return;
-        };
-        if cells.is_empty() || sender.incarnation != header.sender.incarnation {
+        let Node { members, liveness, partners, now, .. } = self;
+        let Some((peer, sender)) = members.get_key_value(&header.sender.node_id) else { return };
+        if digest.heartbeats.cells.is_empty() || sender.incarnation != header.sender.incarnation {
             return;
         }
-        if self.liveness.refusals.notify(peer, self.now) {
+        let (peer, is_restricted) = (peer.clone(), partners.is_restricted());
+        if liveness.record_cells(&peer, (layout, digest), members, is_restricted, *now) {
             self.timers.lower(Timer::Refusals, self.now);
-        }
-        for (position, cell) in (0_u32..).zip(cells) {
-            if let Some(hint) = Hint::of(*cell)
-                && !layout.is_sender(position)
-                && let Some(place) = layout.place(position)
-            {
-                self.record_hint(self.members.index_at(layout.set(), place), hint);
-            }
         }
     }
 
-    /// A message from a proved address shows that its sender lives, whatever has refused.
-    pub(in crate::node) fn disprove_refusal(&mut self, header: &Header<'_>, is_reply: bool) {
+    /// Passes a message from a proved address to the check of its sender, if there is one.
+    pub(in crate::node) fn record_answer(&mut self, header: &Header<'_>, is_reply: bool) {
         let node_id = &*header.sender.node_id;
         let Some(member) = self.members.get_mut(node_id) else { return };
         if member.check.is_none() || member.incarnation != header.sender.incarnation {
             return;
         }
-        let was_closed = member.status == NodeStatus::Dead && is_refused(member);
         let request = self.exchanges.get(header.echo).filter(|_| is_reply);
         let requested_at = request.map(|request| request.reply.started);
-        self.liveness.refusals.record_message(member, requested_at, self.now);
-        if was_closed && self.liveness.is_recent(member, self.now) {
-            self.members.set_status(node_id, NodeStatus::Alive);
+        let status = self.liveness.record_answer(member, requested_at, self.now);
+        if self.members.set_status(node_id, status) {
             self.out.dirty.insert(NodeId::from(node_id));
         }
     }
 
     /// Advances all open checks, and tells peers what they have found.
     pub(in crate::node) fn check_refusals(&mut self) {
-        let open = self.liveness.refusals.take_open();
-        let members = open.iter().filter_map(|node_id| self.members.get(node_id));
-        let refused = members.filter(|member| member.is_live() && is_refused(member)).count();
-        let is_alone = refused == self.members.live();
-        for node_id in open {
-            self.advance_check(node_id, is_alone);
-        }
+        let usable_addrs =
+            |member: &Member| self.own.addresses.usable(member.contact.addrs()).to_vec();
+        let paths =
+            Paths { usable_addrs: &usable_addrs, round_trip: self.exchanges.round_trip_to(None) };
+        let actions = self.liveness.poll_checks(&mut self.members, &paths, self.now);
+        self.timers.lower(Timer::Refusals, actions.due);
+        actions.ask.iter().for_each(|(node_id, addrs)| self.ask_briefly(node_id, addrs));
+        actions.refused.iter().for_each(|node_id| self.replace_source(node_id));
+        actions.dead.into_iter().for_each(|node_id| self.mark_dead(node_id));
         let (view, Machines { liveness, partners, rng, .. }) = self.split();
-        if liveness.refusals.take_unsent_change(view.now) {
-            for peer in partners.for_push(view, NOTIFIED_AT_ONCE, rng) {
-                if !view.members.get(peer).is_some_and(is_refused) {
-                    liveness.refusals.notify(peer, view.now);
-                }
-            }
-        }
-        for peer in self.liveness.refusals.take_to_notify() {
+        let drawn = actions.has_news.then(|| partners.for_push(view, NOTIFIED_AT_ONCE, rng));
+        for peer in liveness.peers_to_notify(&drawn.unwrap_or_default(), view.members, view.now) {
             self.ask(&peer, Purpose::Round);
         }
-    }
-
-    fn advance_check(&mut self, node_id: NodeId, is_alone: bool) {
-        let Some(inputs) =
-            self.members.get(&node_id).map(|member| self.check_inputs(member, is_alone))
-        else {
-            return;
-        };
-        let Some(member) = self.members.get_mut(&node_id) else { return };
-        match self.liveness.refusals.step(&node_id, member, &inputs, self.now) {
-            Step::Wait(due) => self.timers.lower(Timer::Refusals, due),
-            Step::Ask(addrs) => {
-                self.ask_briefly(&node_id, &addrs);
-                self.timers.lower(Timer::Refusals, self.now + inputs.patience);
-            }
-            Step::Dead => self.mark_dead(node_id),
-        }
-    }
-
-    fn check_inputs(&self, member: &Member, is_alone: bool) -> CheckInputs {
-        let contact = &member.contact;
-        let mut addrs = self.own.addresses.usable(contact.addrs()).to_vec();
-        // A member that was last heard from elsewhere is behind a gateway, or has moved. Refusals
-        // at its announced addresses then say nothing.
-        let heard_at = contact.path.map(|path| path.remote).filter(|addr| !addrs.contains(addr));
-        addrs.extend(heard_at);
-        // A member's first sample has a handshake in it, often at a busy start. It would stay in the
-        // smoothed time for long, and for good if the two no longer gossip.
-        let recent = contact.round_trip.min(contact.last_round_trip);
-        let recent = recent.filter(|_| contact.reach.is_connected(self.now));
-        let round_trip = self.exchanges.round_trip_to(recent);
-        let patience = LEAST_PATIENCE + round_trip + self.liveness.health.lateness();
-        CheckInputs { addrs, patience, is_alone }
     }
 
     /// Sends a member the shortest request, for its own log, at one of these addresses.

@@ -6,6 +6,7 @@ use crate::digest::LogState;
 use crate::id::NodeId;
 use crate::leave::{Leave, LeaveOutcome};
 use crate::log::{KEY_STATUS, STATUS_LEFT};
+use crate::members::Member;
 use crate::node::Node;
 use crate::node::exchange::requests::RequestedLog;
 use crate::node::exchange::send::Outgoing;
@@ -20,7 +21,7 @@ use crate::wire::Annex;
 impl Node {
     /// Announces that this node leaves. Keep driving it until [`Node::leave_outcome`] returns a
     /// result: when three peers that stay have all its writes, when the others have been silent for
-    /// two intervals and some round trips, or after 15 s. For as long as you drive it, it still sees
+    /// two intervals and some round trips (six if it has not caught up), or after 15 s. For as long as you drive it, it still sees
     /// the others. Final for this incarnation.
     pub fn leave(&mut self, now: Timestamp) {
         self.advance(now);
@@ -42,15 +43,35 @@ impl Node {
         self.own.log.set_reserved(KEY_STATUS, STATUS_LEFT, self.now);
         self.out.dirty.insert(self.config.node_id.clone());
         self.continue_leave();
+        self.push_leave();
+    }
+
+    /// Sends the last entry of this node's log to all peers that have lately heard it. Only they can
+    /// take its closed port for a crash (rule R2), and a long write may keep the log from them.
+    fn push_leave(&mut self) {
+        let view = self.view();
+        let before_leave = PeerView::at(self.own.log.version().saturating_sub(1));
+        let push = |peer: &NodeId| {
+            let (target, end) = (view.target(peer)?, view.own_to_send(before_leave)?);
+            let (version, len) = (view.version_for(Some(peer)), self.link.preferred_message_len);
+            let push = Outgoing::push(view.header(0, 0), version, vec![end], len);
+            Some((peer.clone(), target, self.encode(peer, push)))
+        };
+        let connected = (self.members.iter())
+            .filter(|(_, member)| member.is_live() && member.contact.reach.is_connected(self.now));
+        let pushes: Vec<_> = connected.filter_map(|(peer, _)| push(peer)).collect();
+        pushes.into_iter().for_each(|(peer, target, encoded)| self.send(&peer, &target, encoded));
     }
 
     /// Ends the leave, or asks the witnesses that are due.
     pub(in crate::node) fn continue_leave(&mut self) {
         let usual_round_trip = self.exchanges.round_trip_to(None);
+        let is_joining = !self.has_caught_up() && self.has_other_seeds();
         let (view, Machines { leave: Some(leave), partners, rng, .. }) = self.split() else {
             return;
         };
-        let step = leave.poll(view, |member| partners.may_answer(member), usual_round_trip, rng);
+        let may_answer = |member: &Member| partners.may_answer(member);
+        let step = leave.poll(view, may_answer, is_joining, usual_round_trip, rng);
         self.timers.set(Timer::Leave, step.due);
         self.own.seal(&self.config);
         step.ask.iter().for_each(|peer| self.ask_witness(peer));

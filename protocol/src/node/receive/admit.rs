@@ -81,7 +81,7 @@ impl Node {
             GossipKind::Push => self.admit_push(&context)?,
         }
         if proven {
-            self.disprove_refusal(header, gossip.is_reply);
+            self.record_answer(header, gossip.is_reply);
         }
         Ok(context)
     }

@@ -36,7 +36,12 @@ impl Node {
 
     /// Whether a reply may say that this node has no more.
     pub(in crate::node) fn vouches(&self) -> bool {
-        self.catch_up.vouches(&self.members) || self.has_resolved_seeds() && self.is_its_only_seed()
+        self.catch_up.vouches(&self.members) || !self.has_other_seeds()
+    }
+
+    /// Whether a seed may be another node.
+    pub(in crate::node) fn has_other_seeds(&self) -> bool {
+        !self.has_resolved_seeds() || !self.is_its_only_seed()
     }
 
     fn has_resolved_seeds(&self) -> bool {
@@ -56,7 +61,7 @@ impl Node {
         };
         let are_seeds_new =
             self.has_resolved_seeds() && self.view().other_seeds(&self.seeds).all(is_new);
-        self.catch_up.start_round(&self.members, are_seeds_new);
+        self.catch_up.start_round(&self.members, are_seeds_new, self.now);
     }
 
     /// Records the states that the digest of a reply names, and that of its sender.
@@ -100,6 +105,13 @@ impl Node {
     /// Ends the current pass if nothing is still arriving. Called before each publication.
     pub(in crate::node) fn review_catch_up(&mut self) {
         let Node { catch_up, members, config, liveness, now, .. } = self;
-        catch_up.review(members, |transfer| has_stalled(transfer, config, liveness, *now), *now);
+        let has_stalled = |transfer: &_| has_stalled(transfer, config, liveness, *now);
+        let Some(end) = catch_up.end_pass(members, has_stalled, *now) else { return };
+        let member_at = |addr| {
+            let advertiser = || self.members.iter().find(|(_, member)| member.contact.is_at(addr));
+            self.seeds.replied.get(addr).or_else(|| Some(advertiser()?.0)).cloned()
+        };
+        let seeds: Vec<_> = self.view().other_seeds(&self.seeds).map(member_at).collect();
+        self.catch_up.conclude(end, &seeds, &self.members, self.now);
     }
 }

@@ -3,7 +3,9 @@
 
 use crate::id::NodeId;
 use crate::limits::{Exceeded, Limits};
-use crate::log::{DropReason, Fetch, Head, LogDelta, RESERVED_BYTES, RESERVED_ENTRIES, Taken};
+use crate::log::{
+    DropReason, Fetch, Head, KEY_STATUS, LogDelta, RESERVED_BYTES, RESERVED_ENTRIES, Taken,
+};
 use crate::members::Members;
 use crate::path::Peer;
 use crate::time::Timestamp;
@@ -99,6 +101,8 @@ impl Reader {
         let Some(member) = members.get_mut(owner) else { return Collected::Unwanted };
         // The size of this state is within the limits, so the log is fetched again.
         member.incoming.oversized = 0;
+        member.incoming.ends_with_leave |=
+            delta.entries.iter().any(|entry| entry.key == KEY_STATUS);
         let is_stale = arrival.piece.is_some() && member.has_entries_of(delta);
         let transfer = member.incoming.transfer_mut();
         let is_wanted =

@@ -25,6 +25,8 @@ pub(crate) struct Incoming {
     pub(super) oversized: u64,
     /// The limit that the last such state exceeded.
     pub(super) exceeded: Option<Exceeded>,
+    /// A delta has had the member's leave, even if it did not continue the copy.
+    pub(super) ends_with_leave: bool,
 }
 
 /// A time in which no state from any peer has matched its head (rule K5).
@@ -46,6 +48,10 @@ impl Incoming {
 
     pub(super) fn transfer_mut(&mut self) -> Option<&mut Transfer> {
         self.transfer.as_deref_mut()
+    }
+
+    pub(crate) fn ends_with_leave(&self) -> bool {
+        self.ends_with_leave
     }
 
     /// The limit that the newest known state exceeds, if any.
@@ -97,6 +103,15 @@ impl Member {
     /// Whether a peer is sending this log.
     pub(crate) fn has_source(&self) -> bool {
         self.incoming.transfer().is_some_and(|transfer| transfer.source().is_some())
+    }
+
+    /// Whether a later state than the copy is arriving, and a peer other than its `owner` has it.
+    pub(crate) fn is_relayed(&self, owner: &str, now: Timestamp) -> bool {
+        self.incoming.transfer().is_some_and(|transfer| {
+            self.is_shown()
+                && transfer.version() > self.version()
+                && transfer.is_relayed(owner, now)
+        })
     }
 
     /// Whether the copy or the fetch has the entries of a delta.

@@ -135,6 +135,13 @@ impl Reader {
         }
     }
 
+    /// Passes the logs of a peer whose port is closed to their next sources.
+    pub(crate) fn remove_source(&self, members: &mut Members, peer: &NodeId, now: Timestamp) {
+        for_each_transfer(&self.owners, members, |transfer| {
+            transfer.remove_sources(|source| source.peer.node_id == *peer, now);
+        });
+    }
+
     /// The pull to this peer that has this nonce, if replies to it are accepted.
     pub(crate) fn expects(&self, peer: &str, nonce: u64) -> Option<Expected> {
         self.pulls.get(peer)?.expects(nonce)

@@ -136,6 +136,12 @@ impl Transfer {
         self.source.iter().chain(&self.waiting).map(|provider| &provider.peer)
     }
 
+    /// Whether the transfer goes on, and would do so without the log's `owner`.
+    pub(super) fn is_relayed(&self, owner: &str, now: Timestamp) -> bool {
+        self.idle_for(now) <= STALL.of(self.interval)
+            && self.sources().any(|source| *source.node_id != *owner)
+    }
+
     pub(super) fn is_from(&self, peer: &str) -> bool {
         self.source().is_some_and(|source| *source.node_id == *peer)
     }
