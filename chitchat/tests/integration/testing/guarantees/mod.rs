@@ -1,13 +1,22 @@
 //! One random test of docs/guarantees.md, through the public API.
 //!
-//! Most faults need two things at once. So a [`Schedule`] lets several nodes write, leave, crash,
-//! restart and join at the same moment, over slow, long and cut links. A failure is shrunk to a
-//! short schedule. `CHITCHAT_TEST_SEED=n` repeats one seed, and `CHITCHAT_TEST_SEEDS=n` runs more.
+//! Most faults need two things at once. So a [`Schedule`] lets several nodes write, broadcast, leave,
+//! crash, pause, restart and join at the same moment, over slow, long, lossy and cut links. The test
+//! knows what it has done to the network (`troubles.rs`), and demands each promise whenever the
+//! network allows it. What a node reports excuses nothing.
+//!
+//! A failure is shrunk to a short schedule. `CHITCHAT_TEST_SEED=n` repeats one seed, and
+//! `CHITCHAT_TEST_SEEDS=n` runs more.
 
+mod broadcasts;
+mod joins;
+mod leaves;
 mod model;
 mod reader;
 mod schedule;
 mod stage;
+mod troubles;
+mod verdicts;
 
 use proptest::test_runner::{Config, RngSeed, TestCaseError, TestRunner};
 

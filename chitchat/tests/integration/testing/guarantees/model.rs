@@ -41,10 +41,12 @@ impl Model {
                 ((key + 1).to_string(), None, None),
                 set((key + 2).to_string(), 20),
             ],
-            Write::Large { kilobytes } => {
-                let entry =
-                    |key| (format!("large/{key}"), Some(text(number << 16 | key, 1_000)), None);
-                (0..kilobytes as u64).map(entry).collect()
+            Write::Sized { bytes, value_len } => {
+                let entry = |start: usize| {
+                    let value = text(number << 32 | start as u64, value_len.min(bytes - start));
+                    (format!("sized/{start}"), Some(value), None)
+                };
+                (0..bytes).step_by(value_len).map(entry).collect()
             }
             Write::Leases { count, seconds } => {
                 let ttl = Some(Duration::from_secs(seconds));
@@ -75,6 +77,11 @@ impl Model {
         self.states.last_key_value().map_or(0, |(version, _)| *version)
     }
 
+    /// The bytes that its latest state takes on the wire, roughly.
+    pub(super) fn bytes(&self) -> usize {
+        self.at(u64::MAX).iter().map(|(key, entry)| key.len() + entry.value.len() + 16).sum()
+    }
+
     fn at(&self, version: u64) -> &State {
         self.states.range(..=version).next_back().expect("version 0 has a state").1
     }
@@ -84,7 +91,7 @@ impl Model {
         let (id, version) = (copy.id(), copy.max_version());
         let (state, mut lasting) = (self.at(version), 0);
         let is_lasting = |entry: &Entry| entry.expires_at.is_none_or(|at| Instant::now() < at);
-        for (key, value) in copy.key_values() {
+        for (key, value) in copy.key_values().filter(|(key, _)| !is_broadcast(key)) {
             lasting += usize::from(is_lasting(self.entry(version, key, value)?));
         }
         if lasting < state.values().filter(|entry| is_lasting(entry)).count() {
@@ -112,10 +119,15 @@ impl Model {
     }
 }
 
+/// Whether the library has written this key for a broadcast.
+pub(super) fn is_broadcast(key: &str) -> bool {
+    key.starts_with("chitchat:broadcast/")
+}
+
 /// Text that compression hardly shortens.
 fn text(seed: u64, len: usize) -> String {
     let word = |index: u64| {
-        let mixed = (seed << 8 | index).wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let mixed = (seed << 16 ^ index).wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         format!("{:016x}", (mixed ^ mixed >> 29).wrapping_mul(0xbf58_476d_1ce4_e5b9))
     };
     (0..len.div_ceil(16) as u64).map(word).collect()

@@ -8,10 +8,16 @@ use chitchat::{
     NodeStatus, PrefixSubscription,
 };
 
-use super::model::Model;
+use super::model::{Model, is_broadcast};
 
 /// The keys of each node.
 type Keys = HashMap<ChitchatId, BTreeMap<Arc<str>, Arc<str>>>;
+
+pub(super) struct Failure {
+    pub(super) id: ChitchatId,
+    /// The node was new, so the verdict is that of the peer which has brought its state.
+    pub(super) is_hearsay: bool,
+}
 
 pub(super) struct Reader {
     node: ChitchatHandle,
@@ -21,6 +27,8 @@ pub(super) struct Reader {
     from_events: Keys,
     subscription: PrefixSubscription,
     from_subscription: Keys,
+    /// The nodes that events have reported as failed, until [`Reader::take_failed`].
+    failed: Vec<Failure>,
 }
 
 impl Reader {
@@ -33,7 +41,12 @@ impl Reader {
             events,
             subscription: node.subscribe("").with_existing(),
             from_subscription: Keys::new(),
+            failed: Vec::new(),
         }
+    }
+
+    pub(super) fn take_failed(&mut self) -> Vec<Failure> {
+        std::mem::take(&mut self.failed)
     }
 
     /// Checks what has changed since the last call.
@@ -46,7 +59,9 @@ impl Reader {
                     self.from_events.insert(state.id().clone(), keys_of_node(&state));
                 }
                 Ok(Event::KeySet { id, key, value, version }) => {
-                    model(&id)?.check_write(version, &key, &value)?;
+                    if !is_broadcast(&key) {
+                        model(&id)?.check_write(version, &key, &value)?;
+                    }
                     self.from_events.entry(id).or_default().insert(key, value);
                 }
                 Ok(Event::KeyDeleted { id, key }) => {
@@ -54,6 +69,11 @@ impl Reader {
                     deleted.ok_or_else(|| format!("deleted, but never set: {key} of {id}"))?;
                 }
                 Ok(Event::Removed { id, .. }) => drop(self.from_events.remove(&id)),
+                Ok(Event::Failed { id }) => {
+                    let is_hearsay =
+                        self.checked.node(&id.node_id).is_none_or(|old| *old.id() != id);
+                    self.failed.push(Failure { id, is_hearsay });
+                }
                 Ok(_) => {}
                 Err(_lagged) => {
                     let (snapshot, events) = self.node.events();

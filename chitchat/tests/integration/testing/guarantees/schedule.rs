@@ -11,6 +11,8 @@ pub(super) struct Schedule {
     pub(super) nodes: usize,
     pub(super) has_connections: bool,
     pub(super) links: Links,
+    /// Whether one message in twenty is lost.
+    pub(super) is_lossy: bool,
     pub(super) steps: Vec<Step>,
 }
 
@@ -37,15 +39,29 @@ pub(super) struct Nodes(u8);
 #[derive(Clone, Debug)]
 pub(super) enum Action {
     Write(Nodes, Write),
+    Broadcast(Nodes),
     /// Each writes, leaves and shuts down.
-    Leave(Nodes, Write),
-    Crash(Nodes),
+    Leave(Nodes, Write, Port),
+    Crash(Nodes, Port),
+    Pause {
+        nodes: Nodes,
+        ms: u64,
+    },
+    /// The first nodes forget the second ones.
+    Forget(Nodes, Nodes),
     /// Starts those that are down.
     Restart(Nodes),
     Join,
     /// Separates these nodes from the others.
     Cut(Nodes),
     Heal,
+}
+
+/// What a host does with messages once its process has ended.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Port {
+    Closed,
+    Silent,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -60,9 +76,10 @@ pub(super) enum Write {
     Batch {
         key: u8,
     },
-    /// A batch that is too long for gossip, and must be pulled.
-    Large {
-        kilobytes: usize,
+    /// A batch of so many bytes, in values of at most `value_len`. Above 4 KiB, it must be pulled.
+    Sized {
+        bytes: usize,
+        value_len: usize,
     },
     Leases {
         count: usize,
@@ -75,25 +92,47 @@ impl Schedule {
         let links = prop_oneof![Just(Links::Local), Just(Links::Long), Just(Links::Slow)];
         // Most promises about leaves hold only without crashes and cuts.
         let steps = prop_oneof![steps(1), steps(30)];
-        (2..=6_usize, any::<bool>(), links, steps).prop_map(
-            |(nodes, has_connections, links, steps)| Schedule {
+        (2..=6_usize, any::<bool>(), links, prop::bool::weighted(0.3), steps).prop_map(
+            |(nodes, has_connections, links, is_lossy, steps)| Schedule {
                 nodes,
                 has_connections,
                 links,
+                is_lossy,
                 steps,
             },
         )
     }
+
+    pub(super) fn conditions(&self) -> Conditions {
+        self.links.conditions().with_loss(if self.is_lossy { 0.05 } else { 0.0 })
+    }
+
+    /// How long the links may take to bring so many bytes to a node: the round trips of a transfer
+    /// and its repairs, and twice the time of the bytes themselves.
+    pub(super) fn time_for(&self, bytes: usize) -> Duration {
+        let transfer = match self.links {
+            Links::Local => Duration::from_secs(1),
+            Links::Long => Duration::from_secs(6) + Duration::from_millis(bytes as u64 / 100),
+            Links::Slow => Duration::from_secs(1) + Duration::from_millis(bytes as u64 * 2 / 50),
+        };
+        transfer * if self.is_lossy { 2 } else { 1 }
+    }
 }
 
 fn steps(weight_of_faults: u32) -> impl Strategy<Value = Vec<Step>> {
+    let port = || prop_oneof![2 => Just(Port::Closed), 1 => Just(Port::Silent)];
+    let pause = (nodes(), prop_oneof![1..1_000_u64, 1..8_000_u64]);
     let action = prop_oneof![
         40 => (nodes(), write()).prop_map(|(nodes, write)| Action::Write(nodes, write)),
-        20 => (nodes(), write()).prop_map(|(nodes, write)| Action::Leave(nodes, write)),
+        15 => nodes().prop_map(Action::Broadcast),
+        25 => (nodes(), write(), port())
+            .prop_map(|(nodes, write, port)| Action::Leave(nodes, write, port)),
+        10 => (nodes(), nodes()).prop_map(|(nodes, others)| Action::Forget(nodes, others)),
         20 => nodes().prop_map(Action::Restart),
         10 => Just(Action::Restart(Nodes::SEEDS)),
         25 => Just(Action::Join),
-        weight_of_faults => nodes().prop_map(Action::Crash),
+        weight_of_faults => (nodes(), port()).prop_map(|(nodes, port)| Action::Crash(nodes, port)),
+        weight_of_faults => pause.prop_map(|(nodes, ms)| Action::Pause { nodes, ms }),
         weight_of_faults => nodes().prop_map(Action::Cut),
         weight_of_faults => Just(Action::Heal),
     ];
@@ -108,11 +147,13 @@ fn nodes() -> impl Strategy<Value = Nodes> {
 }
 
 fn write() -> impl Strategy<Value = Write> {
+    let bytes = prop_oneof![100..4_000_usize, 4_000..20_000_usize, 20_000..=100_000_usize];
     prop_oneof![
         4 => (0..4_u8).prop_map(|key| Write::Set { key }),
         2 => (0..4_u8).prop_map(|key| Write::Delete { key }),
         2 => (0..4_u8).prop_map(|key| Write::Batch { key }),
-        3 => (5..150_usize).prop_map(|kilobytes| Write::Large { kilobytes }),
+        6 => (bytes, prop_oneof![Just(1_000), Just(50_000)])
+            .prop_map(|(bytes, value_len)| Write::Sized { bytes, value_len }),
         2 => (1..8_u64).prop_map(|seconds| Write::Leases { count: 2, seconds }),
         // More than a node hides in one step.
         1 => (1..4_u64).prop_map(|seconds| Write::Leases { count: 1_100, seconds }),
@@ -130,7 +171,7 @@ impl Nodes {
 }
 
 impl Links {
-    pub(super) fn conditions(self) -> Conditions {
+    fn conditions(self) -> Conditions {
         let latency = |from, to| {
             Conditions::default()
                 .with_latency(Duration::from_millis(from)..=Duration::from_millis(to))

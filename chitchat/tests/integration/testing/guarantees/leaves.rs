@@ -1,0 +1,115 @@
+//! A leave ends in time, tells the truth, and takes every write along.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use chitchat::{ChitchatHandle, ChitchatId, LeaveOutcome, NodeStatus};
+
+use super::schedule::Port;
+use super::stage::{PACE, Run, SEEDS, Stage, version_at};
+
+/// The limit of a leave.
+pub(super) const LONGEST_LEAVE: Duration = Duration::from_secs(15);
+/// How long a leave waits for peers that are silent.
+const SILENCE: Duration = Duration::from_secs(3);
+
+pub(super) struct Leave {
+    port: Port,
+    outcome: Arc<OnceLock<LeaveOutcome>>,
+    /// The nodes that it knew when it began.
+    known: Vec<ChitchatId>,
+    /// The runs that had all of its log when it ended, by their index.
+    pub(super) holders: Vec<usize>,
+}
+
+impl Leave {
+    pub(super) fn is_confirmed(&self) -> bool {
+        self.outcome.get().is_some_and(|outcome| outcome.confirmed > 0)
+    }
+}
+
+impl Stage<'_> {
+    pub(super) fn begin_leave(&mut self, host: usize, port: Port) {
+        let (node, now) = (self.cluster.app(host).node.clone(), self.now());
+        let (handle, outcome) = (node.handle().clone(), Arc::new(OnceLock::new()));
+        let known = handle.snapshot().nodes().map(|state| state.id().clone()).collect();
+        let run = self.run_on(host);
+        run.stay.end = now;
+        run.leave = Some(Leave { port, outcome: Arc::clone(&outcome), known, holders: Vec::new() });
+        node.spawn(async move {
+            let left = handle.leave().await.expect("it runs");
+            handle.shutdown().await.expect("it runs");
+            outcome.get_or_init(|| left);
+        });
+    }
+
+    /// Checks the leave of a host's node, and ends the process once the leave has ended.
+    pub(super) fn check_leave(&mut self, host: usize) -> Result<(), String> {
+        let run = self.running().find(|run| run.host == host).expect("it runs");
+        let Some(leave) = &run.leave else { return Ok(()) };
+        let (id, time) = (run.node.id(), run.stay.end..self.now());
+        let (took, needs) = (time.end - time.start, SILENCE + self.transfer_time());
+        let Some(outcome) = leave.outcome.get() else {
+            let limit = if self.troubles.is_calm(&time) { needs } else { LONGEST_LEAVE };
+            if took > limit.min(LONGEST_LEAVE) + PACE {
+                return Err(format!("a leave does not end: of {id}, after {took:?}"));
+            }
+            return Ok(());
+        };
+        let holds = |other: &Run| other.host != host && self.has_all(&other.node, &id);
+        let holders: Vec<_> = (0..self.runs.len()).filter(|at| holds(&self.runs[*at])).collect();
+        if holders.len() < outcome.confirmed && !run.is_forgotten {
+            return Err(format!("a leave claims too much: {outcome:?} of {id}"));
+        }
+        // A node can reach the seeds and the nodes that it knows.
+        let could_confirm = |other: &&Run| {
+            (other.host < SEEDS.len() && leave.known.len() == 1
+                || leave.known.contains(&other.node.id()))
+                && other.stays(&time)
+                && self.troubles.is_clear(host, other.host, &time)
+        };
+        let is_too_much = took >= LONGEST_LEAVE && needs > LONGEST_LEAVE;
+        if let Some(other) = self.runs.iter().find(could_confirm)
+            && outcome.confirmed == 0
+            && !is_too_much
+        {
+            let other = other.node.id();
+            return Err(format!("a leave gave up: of {id}, after {took:?}, beside {other}"));
+        }
+        let port = leave.port;
+        self.run_on(host).leave.as_mut().expect("it leaves").holders = holders;
+        self.end(host, port);
+        Ok(())
+    }
+
+    /// Once the cluster has settled: all have a confirmed leave and the writes before it, unless
+    /// each node that had them is gone too, with a crash or without a confirmation of its own.
+    pub(super) fn check_arrival(&self, run: &Run) -> Result<(), String> {
+        let id = run.node.id();
+        if !self.is_passed_on(run) || run.is_forgotten || self.is_replaced(run) {
+            return Ok(());
+        }
+        match self.running().find(|other| !self.has_all(&other.node, &id)) {
+            Some(other) => Err(format!("a leave was lost: of {id}, at node-{}", other.host)),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether a run has left with confirmations, and so has each holder of its log that is gone
+    /// since, unless another holder still runs.
+    fn is_passed_on(&self, run: &Run) -> bool {
+        let Some(leave) = run.leave.as_ref().filter(|leave| leave.is_confirmed()) else {
+            return false;
+        };
+        let holders = || leave.holders.iter().map(|index| &self.runs[*index]);
+        let mut later = holders().filter(|holder| holder.stay.end > run.stay.end);
+        holders().any(Run::is_running) || later.all(|holder| self.is_passed_on(holder))
+    }
+
+    /// Whether a node has the leave of another one, and all writes before it.
+    fn has_all(&self, node: &ChitchatHandle, id: &ChitchatId) -> bool {
+        let snapshot = node.snapshot();
+        snapshot.with_status(NodeStatus::Left).any(|state| state.id() == id)
+            && version_at(&snapshot, id) > Some(self.models[id].version())
+    }
+}
