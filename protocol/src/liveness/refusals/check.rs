@@ -83,9 +83,9 @@ pub(super) struct Inputs<'a> {
     pub(super) pause: Duration,
     /// How long one reply may take on the member's path.
     pub(super) patience: Duration,
-    /// This node has measured the member's path, and heard it lately. Any other node may only have
-    /// met a long path, or a gateway that refuses strangers.
-    pub(super) is_witness: bool,
+    /// How long after the start of the check this node may be the first to accuse the member. Never,
+    /// unless it has lately heard the member: it may only have met a gateway that refuses strangers.
+    pub(super) witness_after: Option<Duration>,
     /// A later state of its log is on its way, which may end with its leave.
     pub(super) is_log_arriving: bool,
     /// No other member could confirm a refusal.
@@ -247,17 +247,17 @@ impl Refusal {
         if inputs.is_log_arriving || now < evidence.heard_at + interval {
             return Step::Wait(now + inputs.pause);
         }
-        if inputs.is_witness && !std::mem::replace(&mut self.accuses, true) {
-            return Step::Accuse;
-        }
+        let witness_at =
+            inputs.witness_after.map_or(Timestamp::MAX, |wait| evidence.began_at + wait);
         // The peers that were told get one pause too, to offer what they have of its log.
         let due = (evidence.began_at + inputs.patience * ROUND_TRIPS_TO_ANSWER)
             .max(self.at + inputs.pause);
         let is_confirmed = evidence.is_accused || self.accuses && inputs.is_only_peer;
-        match (now < due, is_confirmed) {
-            (true, _) => Step::Wait(due),
-            (false, true) => Step::Dead,
-            (false, false) => Step::Wait(Timestamp::MAX),
+        let is_dead = is_confirmed && now >= due;
+        if (is_dead || now >= witness_at) && !std::mem::replace(&mut self.accuses, true) {
+            return Step::Accuse;
         }
+        let next = [due, witness_at].into_iter().filter(|at| *at > now).min();
+        if is_dead { Step::Dead } else { Step::Wait(next.unwrap_or(Timestamp::MAX)) }
     }
 }

@@ -28,7 +28,7 @@ use crate::liveness::Liveness;
 use crate::members::{Member, Members};
 use crate::snapshot::NodeStatus;
 use crate::time::Timestamp;
-use crate::tuning::{CHECKS_PER_ROUND, FIRST_ROUND_TRIP, LEAST_PATIENCE};
+use crate::tuning::{CHECKS_PER_ROUND, FIRST_ROUND_TRIP, LEAST_PATIENCE, MAX_ROUND_TRIP};
 
 pub(crate) use check::{Check, Hint};
 use check::{Inputs, Step};
@@ -198,8 +198,6 @@ impl Liveness {
                         break Some(check);
                     }
                     Step::Dead => {
-                        // So far, only a witness has called it not alive.
-                        actions.has_news |= !inputs.is_witness;
                         actions.dead.push(node_id);
                         break Some(check);
                     }
@@ -229,8 +227,8 @@ impl Liveness {
         addrs.extend(heard_at);
         // A member's first sample has a handshake in it, often at a busy start. It would stay in the
         // smoothed time for long, and for good if the two no longer gossip.
-        let measured = contact.round_trip.min(contact.last_round_trip);
-        let measured = measured.filter(|_| contact.reach.is_connected(now));
+        let is_connected = contact.reach.is_connected(now);
+        let measured = contact.round_trip.min(contact.last_round_trip).filter(|_| is_connected);
         let slack = LEAST_PATIENCE + self.health.lateness();
         Inputs {
             vitals: &member.vitals,
@@ -238,7 +236,7 @@ impl Liveness {
             addrs,
             pause: slack + measured.unwrap_or(paths.round_trip),
             patience: slack + measured.unwrap_or(paths.round_trip.max(FIRST_ROUND_TRIP)),
-            is_witness: measured.is_some(),
+            witness_after: is_connected.then(|| slack + measured.unwrap_or(MAX_ROUND_TRIP)),
             is_log_arriving: member.incoming.ends_with_leave() || member.is_relayed(node_id, now),
             is_only_peer,
         }
