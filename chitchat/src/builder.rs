@@ -55,8 +55,8 @@ impl ChitchatConfigBuilder {
 
     /// Addresses at which peers reach this node, as text or as [`SocketAddr`]: at most 8.
     ///
-    /// Default: specific listen addresses, and for unspecified ones (`0.0.0.0`, `[::]`) the address
-    /// that peers see.
+    /// Default: specific listen addresses, and for unspecified ones (`0.0.0.0`, `[::]`) the source
+    /// of the route to the cluster, or behind NAT the address that peers see.
     pub fn advertise<T: ToString>(mut self, addrs: impl IntoIterator<Item = T>) -> Self {
         self.advertise = texts(addrs);
         self

@@ -38,7 +38,7 @@ pub struct Config {
     /// kind, switch this off on every node.
     pub reject_future_generations: bool,
     /// Addresses at which peers reach this node: 0 to 8, IPv4, IPv6 or both. If empty, they are
-    /// derived from `bound_addrs` and from what peers observe.
+    /// derived from `bound_addrs`, the host's routes, and what peers observe.
     pub advertise_addrs: Vec<SocketAddr>,
     /// Addresses that the transport is bound to.
     pub bound_addrs: Vec<SocketAddr>,
