@@ -1,8 +1,32 @@
 //! Messages, as the state machine sees them. For their encoding, see [`wire`](crate::wire).
 //!
-//! Members exchange one kind of message. It says what the sender holds, what the recipient lacks,
-//! and how much the sender accepts in reply. An exchange has a request and a reply, and a push if
-//! the responder still lacks something.
+//! On the wire, all gossip has one form, [`Gossip`]: what the sender holds, what the recipient lacks,
+//! and how much the sender accepts in return.
+//!
+//! # Kinds
+//!
+//! | kind | says | on the wire |
+//! | --- | --- | --- |
+//! | request | "this is what I hold" | no reply; `wants` is above 0, and 1 if it accepts no deltas |
+//! | reply | "this is what you lack, and what I lack" | a reply that echoes a request |
+//! | follow-up | "this is what you lacked": it ends an exchange | no reply; `wants` is 0; it echoes a token |
+//! | push | "this has just changed" | like a follow-up, but it echoes no token |
+//! | list | "these logs have just changed" | a push without deltas |
+//! | pull | "send me these long logs" | a request with the annex *pull*; `part.last` unless credit follows |
+//! | credit | "so many parts have arrived; go on" | a pull whose `part.index` is that number |
+//! | part | the entries of a pulled log | a reply that echoes a pull; in a stream, `wants` is above 0 |
+//! | busy | "I have more, but not now" | a part with the annex *busy* |
+//!
+//! Four more meanings are inside a message:
+//!
+//! | element | says | on the wire |
+//! | --- | --- | --- |
+//! | offer | "you can pull this log from me" | a delta with a head, but no range of entries |
+//! | piece | a slice of a long value | the last delta of a part with the annex *piece* |
+//! | doubt | "this member's port is closed to me" | in a request, a cell with the highest age |
+//! | accusation | "this member is not alive" | in a request, that cell for a member that the recipient takes for alive |
+
+mod kind;
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
@@ -14,6 +38,8 @@ use crate::digest::Digest;
 use crate::id::Incarnation;
 use crate::log::{Head, LogDelta};
 use crate::wire::VersionRange;
+
+pub(crate) use kind::{Echo, GossipKind, PullStep, Token, Window};
 
 /// Header and content of a message. A [`Packet`](crate::wire::Packet) adds the wire version, the
 /// compression flag and the annex of a transfer.
@@ -51,7 +77,7 @@ pub struct Gossip<'a> {
     /// What the recipient lacks, as far as the sender knows.
     pub give: Vec<LogDelta<'a>>,
     /// How many bytes of deltas the sender accepts in return. A message that is not a reply is a
-    /// request if this is above 0, and a push otherwise. In a part of a stream, this is the largest
+    /// request if this is above 0, and a follow-up or a push otherwise. In a part of a stream, this is the largest
     /// credit that the source uses.
     pub wants: u64,
 }
@@ -80,7 +106,7 @@ impl Default for Part {
 pub struct Header<'a> {
     /// Hash of the cluster id, see [`cluster_id_hash`](crate::wire::cluster_id_hash).
     pub cluster_id_hash: u64,
-    /// Random in a request. In a reply, and in the push that follows a reply, a token: the
+    /// Random in a request. In a reply and in a follow-up, a token: the
     /// recipient proves its address by echoing it.
     pub nonce: u64,
     /// In a reply, the nonce of the request. Otherwise the last token that the peer sent, or 0.

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::id::NodeId;
+use crate::message::Token;
 use crate::wire::VersionRange;
 
 /// The path of a message, to reply along it.
@@ -57,7 +58,7 @@ pub(crate) struct Peer {
     pub(crate) node_id: NodeId,
     pub(crate) path: Path,
     /// The token that the peer has issued. This node echoes it to prove its own address (rule P6).
-    pub(crate) token: u64,
+    pub(crate) token: Token,
     /// The wire versions that it reads.
     pub(crate) versions: VersionRange,
 }

@@ -60,10 +60,6 @@ pub(crate) const FIRST_WINDOW: usize = 8 << 10;
 /// The smallest window, in bytes. Such a train measures little more than the round trip.
 pub(crate) const LEAST_WINDOW: usize = 2 << 10;
 
-/// A request with this window gets no deltas. The reply only says whether there are any. It is not
-/// 0, which would mean that no reply is wanted.
-pub(crate) const CLOSED_WINDOW: usize = 1;
-
 /// The window of an ordinary request, in bytes. It is small because several peers may reply at once,
 /// with the same changes. The rest follows in trains.
 pub(crate) const GOSSIP_WINDOW: usize = 16 << 10;

@@ -15,6 +15,7 @@ use crate::log::{
     STATUS_LEFT, decode_addrs, decode_candidates,
 };
 use crate::members::LeastState;
+use crate::message::Token;
 use crate::partners::Reach;
 use crate::path::Path;
 use crate::snapshot::NodeStatus;
@@ -211,7 +212,7 @@ pub(crate) struct Contact {
     pub(crate) detour: Option<Box<Backoff>>,
     pub(crate) reach: Reach,
     /// Its latest token. Echoing it proves this node's address to it.
-    pub(crate) token: u64,
+    pub(crate) token: Token,
     /// The wire versions that it reads, according to its last message, or before the first one to
     /// its log (rule W1).
     pub(crate) versions: Option<VersionRange>,
@@ -241,7 +242,7 @@ impl Default for Contact {
             path_at: Timestamp::MIN,
             detour: None,
             reach: Reach::UNKNOWN,
-            token: 0,
+            token: Token::NONE,
             versions: None,
             reported_versions: false,
             round_trip: None,

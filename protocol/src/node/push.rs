@@ -5,7 +5,7 @@ use rand::{RngExt, SeedableRng};
 
 use crate::digest::{Layout, LogState};
 use crate::id::NodeId;
-use crate::message::{Content, Message};
+use crate::message::{Content, Message, Token};
 use crate::node::exchange::requests::RequestedLog;
 use crate::node::exchange::respond::REFLECTION_FACTOR;
 use crate::node::exchange::{Purpose, RequestOptions};
@@ -125,20 +125,8 @@ impl Node {
     }
 
     /// After a push has been applied: forwards what was new, and requests what is missing.
-    pub(super) fn after_push(
-        &mut self,
-        context: &Context<'_>,
-        layout: Option<&Layout>,
-        progressed: bool,
-    ) {
+    pub(super) fn after_push(&mut self, context: &Context<'_>, layout: Option<&Layout>) {
         let Context { header, gossip, .. } = *context;
-        if context.in_exchange {
-            // This was the end of an exchange that the sender had started.
-            if gossip.part.more && progressed {
-                self.request_more(&context.peer(), "", None);
-            }
-            return;
-        }
         self.notify_pushes(PushEvent::Received(&gossip.give));
         let (inputs, _, Machines { pushes, .. }) = self.split_for_pushes();
         let missing = pushes.logs_to_request(header, gossip, layout, inputs);
@@ -176,7 +164,7 @@ impl Node {
 /// How to send a request to the sender of a push.
 struct Route {
     target: Target,
-    token: u64,
+    token: Token,
     max_bytes: usize,
 }
 

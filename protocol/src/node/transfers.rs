@@ -10,13 +10,12 @@ use crate::id::NodeId;
 use crate::liveness::Liveness;
 use crate::log::LogDelta;
 use crate::members::Member;
-use crate::message::Header;
-use crate::node::receive::{Context, GossipKind};
+use crate::message::{GossipKind, Header, PullStep, Window};
+use crate::node::receive::Context;
 use crate::node::replication::ledger::Account;
 use crate::node::timers::Timer;
 use crate::node::view::Machines;
 use crate::node::{Node, View};
-use crate::path::Peer;
 use crate::pushes::PushEvent;
 use crate::time::Timestamp;
 use crate::transfers::{
@@ -24,7 +23,7 @@ use crate::transfers::{
     TransferStatus,
 };
 use crate::tuning::{PRICE_OF_MISMATCH, PRICE_OF_OLD_ENTRY, STALL};
-use crate::wire::{Annex, Held, Piece, Version};
+use crate::wire::{Held, Piece, Version};
 
 impl<'a> Logs<'a> for View<'a> {
     fn header(self, nonce: u64, echo: u64) -> Header<'a> {
@@ -68,11 +67,7 @@ impl Node {
         let (owner, peer, now) = (&*delta.node_id, &*context.header.sender.node_id, self.now);
         let (in_exchange, is_pulled) = (context.in_exchange, context.is_pulled());
         let arrival = Arrival { peer, piece, in_exchange, is_pulled, now };
-        // The nonce of a request is no token.
-        let is_request = context.kind == GossipKind::Request;
-        let known = is_request.then(|| self.members.get(peer).map_or(0, |it| it.contact.token));
-        let sender = || Peer { token: known.unwrap_or(context.header.nonce), ..context.peer() };
-        let limits = &self.config.limits;
+        let (sender, limits) = (|| context.peer(), &self.config.limits);
         let collected = self.reader.collect(&mut self.members, delta, arrival, sender, limits);
         self.out.counters.deltas_staged += u64::from(collected == Collected::Staged);
         if collected == Collected::Advanced {
@@ -181,16 +176,20 @@ impl Node {
     }
 
     /// Records a part of the reply to a pull, after its deltas have been applied.
-    pub(super) fn record_pulled(&mut self, context: &Context<'_>, progressed: bool) {
+    pub(super) fn record_pulled(
+        &mut self,
+        context: &Context<'_>,
+        max_credit: Option<u64>,
+        progressed: bool,
+    ) {
         let Context { header, gossip, .. } = *context;
         let part = PulledPart {
             nonce: header.echo,
             part: gossip.part,
             bytes: gossip.give.iter().map(LogDelta::wire_len).sum(),
-            // A reply in version 1 is ordinary gossip, which may want deltas in return.
-            max_credit: if context.version >= Version::V2 { gossip.wants } else { 0 },
+            max_credit,
             progressed,
-            is_busy: context.annex == Some(&Annex::Busy),
+            is_busy: matches!(context.kind, GossipKind::Busy(_)),
         };
         self.reader.record_part(&mut self.members, &context.peer(), &part, self.now);
     }
@@ -216,7 +215,7 @@ impl Node {
         let (view, peer) = (self.view(), &pull.peer);
         let (version, room) =
             (view.version_towards(peer.versions), self.link.preferred_message_len);
-        let header = view.header(pull.params.nonce, peer.token);
+        let header = view.header(pull.params.nonce, peer.token.echo());
         let bytes = pull.encode(header, view.members, version, room);
         let target = view.target_of(peer);
         if pull.is_first() {
@@ -241,7 +240,9 @@ impl Node {
     pub(super) fn serve(
         &mut self,
         context: &Context<'_>,
-        layout: &Layout,
+        layout: Option<&Layout>,
+        step: PullStep,
+        window: Window,
         held: &[Held],
         conflict: bool,
     ) {
@@ -249,7 +250,9 @@ impl Node {
         let reader = NodeId::from(&*header.sender.node_id);
         let (mut logs, mut wants_more) = (Vec::new(), false);
         for (state, held) in gossip.have.iter().flat_map(|have| &have.versions.listed).zip(held) {
-            let Some(owner) = layout.member(state.position) else { continue };
+            let Some(owner) = layout.and_then(|layout| layout.member(state.position)) else {
+                continue;
+            };
             let (node_id, incarnation) = (owner.node_id.clone(), owner.incarnation);
             if conflict && node_id == self.config.node_id {
                 wants_more = true;
@@ -263,8 +266,8 @@ impl Node {
             target: self.view().reply_to(origin),
             token: self.own.tokens.issue(origin, self.now),
             nonce: header.nonce,
-            part: gossip.part,
-            wants: gossip.wants,
+            step,
+            window,
             logs,
             wants_more,
             is_proven: context.proven,

@@ -52,7 +52,7 @@ impl Pushes {
         if give.is_empty() {
             return None;
         }
-        let gossip = Gossip { have: Some(list), give, ..Gossip::default() };
+        let gossip = Gossip::push(Some(list), give);
         Some(Message { header, content: Content::Gossip(gossip) })
     }
 
@@ -71,8 +71,7 @@ impl Pushes {
         let room = datagram_limits(inputs.link).preferred_message_len;
         let list = self.list_digest(header, room, inputs, rng);
         let has_changes = list.scope.count() > 0 || self.own_changed_at >= inputs.listed_since();
-        (inputs.is_enabled() && has_changes)
-            .then(|| Gossip { have: Some(list), ..Gossip::default() })
+        (inputs.is_enabled() && has_changes).then(|| Gossip::push(Some(list), Vec::new()))
     }
 
     /// Encodes a message for as many of the targets as the budget allows, and charges it.

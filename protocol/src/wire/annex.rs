@@ -36,6 +36,15 @@ pub(crate) enum Annex {
     Busy,
 }
 
+impl Annex {
+    pub(crate) fn piece(&self) -> Option<Piece> {
+        match self {
+            Annex::Piece(piece) => Some(*piece),
+            Annex::Pull(_) | Annex::Busy => None,
+        }
+    }
+}
+
 /// Where a piece belongs in its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Piece {

@@ -187,7 +187,7 @@ impl Exchanges {
         let reply = &pending.reply;
         if let Some(pace) = pending.paced_peer().and_then(|peer| self.paces.get_mut(peer)) {
             pace.used_at = now;
-            pace.record_train(reply, pending.options.window, &self.settings);
+            pace.record_train(reply, pending.options.window.bytes(), &self.settings);
         }
         match pending.purpose {
             Purpose::More { attempt } | Purpose::Urgent { attempt } if pending.has_no_reply() => {
@@ -223,7 +223,7 @@ impl Exchanges {
         }
         let pace = pending.paced_peer().and_then(|peer| self.paces.get(peer));
         let took = pace.map_or(Duration::ZERO, |pace| pace.took);
-        self.settings.end_of_train(&pending.reply, pending.options.window, round_trip, took)
+        self.settings.end_of_train(&pending.reply, pending.options.window.bytes(), round_trip, took)
     }
 
     /// When to check this request next.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::digest::Layout;
 use crate::id::NodeId;
+use crate::message::{Token, Window};
 use crate::path::{Peer, Target};
 use crate::time::Timestamp;
 use crate::transfers::Arrivals;
@@ -42,10 +43,17 @@ pub(crate) struct RequestOptions {
     /// The request identifies members by hashes, which every peer can read. Otherwise by their
     /// places in a member set that the peer should have as well.
     pub(crate) by_hashes: bool,
-    /// The last token of the peer, or 0.
-    pub(crate) token: u64,
+    /// The last token of the peer.
+    pub(crate) token: Token,
     /// Bytes of deltas that the peer may send in reply (rule P4).
-    pub(crate) window: usize,
+    pub(crate) window: Window,
+}
+
+impl RequestOptions {
+    /// The options of each of `count` requests that share the window.
+    pub(super) fn shared_by(self, count: usize) -> RequestOptions {
+        RequestOptions { window: self.window.share(count), ..self }
+    }
 }
 
 /// A request that was sent, and may still get a reply.

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::members::Member;
+use crate::message::Token;
 use crate::node::{Origin, Path, Target, View};
 use crate::path::Peer;
 use crate::tuning::PATH_LIFETIME;
@@ -80,10 +81,10 @@ impl View<'_> {
         has_way && self.may_share_version(member)
     }
 
-    /// The last token of a peer, or 0.
-    pub(in crate::node) fn token_of(self, target: &Target) -> u64 {
+    /// The last token of a peer.
+    pub(in crate::node) fn token_of(self, target: &Target) -> Token {
         let peer = target.node_id.as_deref().and_then(|peer| self.members.get(peer));
-        peer.map_or(0, |member| member.contact.token)
+        peer.map_or(Token::NONE, |member| member.contact.token)
     }
 
     /// Whether this node and a member may have a version in common.

@@ -7,13 +7,13 @@ use std::time::Duration;
 use rand::{RngExt, SeedableRng};
 
 use crate::digest::{Digest, Layout, LogState, MemberSet, Scope, Versions};
-use crate::message::{Content, Gossip, Header, Message};
+use crate::message::{Content, Gossip, Header, Message, Token, Window};
 use crate::node::exchange::draft::DigestDraft;
 use crate::node::exchange::{Next, Pending, Purpose, RequestOptions};
 use crate::node::timers::Timer;
 use crate::node::{Node, Target, View};
 use crate::path::Peer;
-use crate::tuning::{CLOSED_WINDOW, LEAST_WINDOW};
+use crate::tuning::LEAST_WINDOW;
 use crate::wire::{EncodeOptions, size};
 
 /// An encoded request.
@@ -81,13 +81,13 @@ impl View<'_> {
         rng: &mut impl RngExt,
     ) -> Vec<Request> {
         let by_hashes = options.by_hashes;
-        let mut header = self.header(0, options.token);
+        let mut header = self.header(0, options.token.echo());
         if !by_hashes && !self.own.is_observer() {
             let own = set.place_of(&self.config.node_id);
             header.sender.place = own.and_then(|place| u32::try_from(place).ok());
         }
         let drafts = self.draft_digests(set, start, end, peer, &header, by_hashes);
-        let options = self.share_window(options, drafts.len());
+        let options = options.shared_by(drafts.len());
         let next_starts = drafts.iter().skip(1).map(|next| Some(next.start));
         let ends: Vec<Option<&str>> = next_starts.chain([end]).collect();
         let encode = |(draft, end): (DigestDraft<'_>, Option<&str>)| {
@@ -119,9 +119,9 @@ impl View<'_> {
         limit: usize,
         rng: &mut impl RngExt,
     ) -> Vec<Request> {
-        let header = self.header(0, options.token);
+        let header = self.header(0, options.token.echo());
         let groups = self.group_logs(logs, &header, limit);
-        let options = self.share_window(options, groups.len());
+        let options = options.shared_by(groups.len());
         let encode = |group: &[RequestedLog]| {
             let (have, layout) = RequestedLog::digest(group, set, nonce);
             let nonce = rng.random();
@@ -161,12 +161,6 @@ impl View<'_> {
         }
         groups
     }
-
-    /// Options for each of several requests: they share the window.
-    fn share_window(self, options: RequestOptions, count: usize) -> RequestOptions {
-        let window = options.window.div_ceil(count.max(1));
-        RequestOptions { window, ..options }
-    }
 }
 
 /// Encodes a request with this nonce, and otherwise with the fields of `header`.
@@ -176,7 +170,7 @@ fn encode_request(
     have: Digest<'_>,
     options: RequestOptions,
 ) -> Vec<u8> {
-    let gossip = Gossip { have: Some(have), wants: options.window as u64, ..Gossip::default() };
+    let gossip = Gossip::request(Some(have), Vec::new(), options.window);
     let header = Header { nonce, ..header.clone() };
     Message { header, content: Content::Gossip(gossip) }
         .encode_with(&EncodeOptions::in_version(options.version))
@@ -192,9 +186,9 @@ impl Node {
     pub(in crate::node) fn request_options(
         &self,
         peer: Option<&str>,
-        token: u64,
+        token: Token,
     ) -> RequestOptions {
-        let window = self.exchanges.gossip_window();
+        let window = Window::new(self.exchanges.gossip_window());
         RequestOptions {
             version: self.view().version_for(peer),
             is_renegotiated: false,
@@ -207,7 +201,7 @@ impl Node {
     /// The options of a request for the next train of a peer.
     fn train_options(&mut self, peer: &Peer) -> RequestOptions {
         let round_trip = self.measured_round_trip(Some(&peer.node_id));
-        let window = self.exchanges.train_window(&peer.node_id, round_trip, self.now);
+        let window = Window::new(self.exchanges.train_window(&peer.node_id, round_trip, self.now));
         let version = self.view().version_towards(peer.versions);
         RequestOptions { window, version, ..self.request_options(None, peer.token) }
     }
@@ -218,11 +212,11 @@ impl Node {
             self.request_options(target.node_id.as_deref(), self.view().token_of(&target));
         let window = if self.exchanges.awaits(&target) {
             // The previous request has no reply yet, and that may bring the same logs.
-            CLOSED_WINDOW
+            Window::CLOSED
         } else if !self.has_caught_up() {
             // A node that is catching up lacks much, and every peer would send the same logs. They
             // follow in trains instead.
-            options.window.min(LEAST_WINDOW)
+            Window::new(options.window.bytes().min(LEAST_WINDOW))
         } else {
             options.window
         };
@@ -281,8 +275,7 @@ impl Node {
         options: RequestOptions,
         requests: Vec<Request>,
     ) {
-        let options =
-            RequestOptions { window: options.window.div_ceil(requests.len().max(1)), ..options };
+        let options = options.shared_by(requests.len());
         let round_trip = self.measured_round_trip(target.node_id.as_deref());
         if let Some(peer) = &target.node_id {
             self.record_request(peer);
@@ -351,7 +344,7 @@ impl Node {
                 let RequestOptions { token, window, .. } = request.options;
                 let options = self.request_options(request.target.node_id.as_deref(), token);
                 // The first reply may still be on its way.
-                self.repeat(request, RequestOptions { window: window.div_ceil(2), ..options });
+                self.repeat(request, RequestOptions { window: window.share(2), ..options });
             }
             _ => {}
         }

@@ -3,14 +3,13 @@
 
 use crate::digest::{Digest, Heartbeats, Layout, LogState, Scope, SetMember, Versions};
 use crate::log::Progress;
-use crate::message::{Content, Header, Message};
+use crate::message::{Content, Header, Message, Token, Window};
 use crate::node::exchange::requests::RequestedLog;
-use crate::node::exchange::send::Outgoing;
+use crate::node::exchange::send::{Outgoing, Role};
 use crate::node::exchange::{Purpose, RequestOptions};
 use crate::node::receive::{Context, Dropped};
 use crate::node::replication::ledger::Account;
 use crate::node::{Node, Origin, View};
-use crate::tuning::CLOSED_WINDOW;
 use crate::wire::{EncodeOptions, size};
 
 /// An unproved address receives at most this many times the bytes that it has sent.
@@ -76,6 +75,7 @@ impl Node {
         context: &Context<'_>,
         layout: Option<Layout>,
         heartbeats: Heartbeats,
+        window: Window,
         conflict: bool,
     ) {
         let Context { origin, header, gossip, len, proven, .. } = *context;
@@ -102,24 +102,26 @@ impl Node {
             // If there was no room for the digest, there is none for deltas.
             logs.clear();
         }
-        let wants = self.exchanges.gossip_window() as u64;
+        let role = Role::Reply(Some(Window::new(self.exchanges.gossip_window())));
         let version = self.view().version_towards(header.versions);
-        let mut push = Outgoing::push(reply_header, version, logs, self.granted(gossip.wants));
-        let offers = push.offers && context.pulls();
-        if offers && push.budget <= CLOSED_WINDOW {
-            cut |= !std::mem::take(&mut push.logs).is_empty();
+        let mut reply = Outgoing::new(role, reply_header, version, logs, self.granted(window));
+        let offers = reply.offers && context.pulls();
+        if offers && window.is_closed() {
+            cut |= !reply.logs.is_empty();
+            reply.logs.clear();
         }
-        let outgoing = Outgoing { is_reply: true, offers, have, wants, is_cut: cut, limit, ..push };
+        let outgoing = Outgoing { offers, have, is_cut: cut, limit, ..reply };
         let encoded = self.encode(peer, outgoing);
         self.send(&header.sender.node_id, &self.view().reply_to(origin), encoded);
     }
 
-    /// After a reply: pushes what the responder lacks, and requests what this node lacks. True if
+    /// After a reply: sends what the responder lacks within its `window`, and requests what this node lacks. True if
     /// there was any of either.
     pub(in crate::node) fn follow_up(
         &mut self,
         context: &Context<'_>,
         layout: Option<Layout>,
+        window: Window,
         conflict: bool,
         progressed: bool,
     ) -> bool {
@@ -138,12 +140,12 @@ impl Node {
         });
         let differ = !lacking.is_empty() || !logs.is_empty();
         if !logs.is_empty() {
-            let push_header = self.view().reply_header(origin, header.nonce, None);
-            let budget = self.granted(gossip.wants);
+            let own_header = self.view().reply_header(origin, header.nonce, None);
             let peer = &*header.sender.node_id;
-            let push = Outgoing::push(push_header, version, logs, budget);
-            let encoded =
-                self.encode(peer, Outgoing { offers: push.offers && context.pulls(), ..push });
+            let follow_up =
+                Outgoing::new(Role::Push, own_header, version, logs, self.granted(window));
+            let offers = follow_up.offers && context.pulls();
+            let encoded = self.encode(peer, Outgoing { offers, ..follow_up });
             self.send(peer, &self.view().reply_to(origin), encoded);
         }
         let mut requested = self.view().missing_after_reply(context, &layout, lacking);
@@ -173,7 +175,7 @@ impl Node {
         // The set may have changed since the request.
         let options = RequestOptions {
             version,
-            ..self.request_options(target.node_id.as_deref(), header.nonce)
+            ..self.request_options(target.node_id.as_deref(), context.token)
         };
         self.request_logs(&target, layout.set(), header.nonce, &requested, options, usize::MAX);
         true
@@ -195,7 +197,7 @@ impl Node {
         // The reply was cut short because the request had no token, or a closed window. The next
         // request lacks that limit, so it is worth sending even if this reply brought nothing.
         let can_send_more = gossip.part.more
-            && (pending.options.token == 0 || pending.options.window == CLOSED_WINDOW)
+            && (pending.options.token == Token::NONE || pending.options.window.is_closed())
             && !matches!(pending.purpose, Purpose::More { .. } | Purpose::Leave);
         let peer = context.peer();
         let differ = differ || progressed;
@@ -220,7 +222,7 @@ impl Node {
     pub(in crate::node) fn repeat_with_hashes(
         &mut self,
         nonce: u64,
-        token: u64,
+        token: Token,
     ) -> Result<(), Dropped> {
         let Some(pending) = self.exchanges.get_without_reply(nonce).cloned() else {
             // Otherwise the peer could have the same request repeated again and again.

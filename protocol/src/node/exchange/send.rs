@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use crate::digest::Digest;
 use crate::event::Notice;
 use crate::id::NodeId;
-use crate::message::{Content, Gossip, Header, Message, Part, SenderEntry};
+use crate::message::{Content, Gossip, Header, Message, Part, SenderEntry, Window};
 use crate::node::{Node, Target};
 use crate::transfers::{LogToSend, PendingLog, Train, TrainBudget};
 use crate::tuning::BYTES_PER_STEP;
@@ -19,15 +19,31 @@ use crate::wire::{EncodeOptions, Version, size};
 /// their first slice, and the peers ask again.
 const MAX_PENDING_REPLIES: usize = 64;
 
+/// The kind of the messages to send, and what this node accepts in return.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::node) enum Role {
+    Request(Window),
+    Reply(Option<Window>),
+    /// A push, or a follow-up if the header echoes a token.
+    Push,
+}
+
+impl Role {
+    /// The role of the messages after the first, which ask for nothing.
+    fn of_rest(self) -> Role {
+        match self {
+            Role::Reply(_) => Role::Reply(None),
+            Role::Request(_) | Role::Push => Role::Push,
+        }
+    }
+}
+
 /// The content of a message, or of several.
 pub(in crate::node) struct Outgoing<'a> {
     pub(in crate::node) header: Header<'a>,
     pub(in crate::node) version: Version,
-    /// It replies to the message that the header echoes.
-    pub(in crate::node) is_reply: bool,
+    pub(in crate::node) role: Role,
     pub(in crate::node) have: Option<Digest<'a>>,
-    /// Bytes of deltas that this node accepts in reply.
-    pub(in crate::node) wants: u64,
     pub(in crate::node) logs: Vec<LogToSend<'a>>,
     /// Long logs are only offered (rule T1).
     pub(in crate::node) offers: bool,
@@ -42,9 +58,9 @@ pub(in crate::node) struct Outgoing<'a> {
 }
 
 impl<'a> Outgoing<'a> {
-    /// A message with these logs that wants no reply. Replies start from this too, and override
-    /// fields.
-    pub(in crate::node) fn push(
+    /// Messages with these logs, and without a digest.
+    pub(in crate::node) fn new(
+        role: Role,
         header: Header<'a>,
         version: Version,
         logs: Vec<LogToSend<'a>>,
@@ -53,9 +69,8 @@ impl<'a> Outgoing<'a> {
         Outgoing {
             header,
             version,
-            is_reply: false,
+            role,
             have: None,
-            wants: 0,
             logs,
             offers: version >= Version::V2,
             is_cut: false,
@@ -73,10 +88,10 @@ pub(in crate::node) struct Encoded {
     too_large: Vec<(NodeId, u64)>,
 }
 
-/// The rest of a long reply, or of a long push that follows a reply.
+/// The rest of a long reply, or of a long follow-up.
 #[derive(Clone, Debug)]
 pub(in crate::node) struct PendingTrain {
-    is_reply: bool,
+    role: Role,
     offers: bool,
     version: Version,
     /// The nonce of all its messages: a token for the peer's address.
@@ -93,14 +108,13 @@ pub(in crate::node) struct PendingTrain {
 
 impl Node {
     /// How many of the requested bytes a peer gets.
-    pub(in crate::node) fn granted(&self, wants: u64) -> usize {
-        let wants = usize::try_from(wants).unwrap_or(usize::MAX);
-        wants.min(self.config.limits.max_train_bytes)
+    pub(in crate::node) fn granted(&self, window: Window) -> usize {
+        window.bytes().min(self.config.limits.max_train_bytes)
     }
 
     /// Packs the content for a peer into as many messages as needed.
     pub(in crate::node) fn encode(&self, peer: &str, outgoing: Outgoing<'_>) -> Encoded {
-        let Outgoing { header, version, is_reply, mut have, wants, logs, is_cut, .. } = outgoing;
+        let Outgoing { header, version, role, mut have, logs, is_cut, .. } = outgoing;
         let Outgoing { budget, limit, next_part, offers, .. } = outgoing;
         // The report about the recipient is sent only once. So is this node's place, because the
         // recipient forgets the member set after the first part.
@@ -138,7 +152,7 @@ impl Node {
             && self.out.replies.len() < MAX_PENDING_REPLIES
             && self.out.replies.iter().all(|(other, ..)| **other != *peer);
         let rest = continues.then(|| PendingTrain {
-            is_reply,
+            role: role.of_rest(),
             offers,
             version,
             token: header.nonce,
@@ -150,13 +164,17 @@ impl Node {
         });
         // A node that is not synced cannot tell whether the requester lacks anything, so it always
         // says that there is more (rule P14).
-        let more = train.more || is_cut || is_reply && !self.vouches();
+        let more = train.more || is_cut || matches!(role, Role::Reply(_)) && !self.vouches();
         let mut full = Some(header);
         let encode = |(index, give): (usize, Vec<_>)| {
             let last = !continues && index + 1 == count;
             let part = part(next_part + index, last, more);
-            let (have, wants) = (have.take(), if index == 0 { wants } else { 0 });
-            let gossip = Gossip { is_reply, part, have, give, wants };
+            let gossip = match if index == 0 { role } else { role.of_rest() } {
+                Role::Request(window) => Gossip::request(have.take(), give, window),
+                Role::Reply(window) => Gossip::reply(have.take(), give, window),
+                Role::Push => Gossip::push(have.take(), give),
+            };
+            let gossip = Gossip { part, ..gossip };
             let header = full.take().unwrap_or_else(|| bare.clone());
             Message { header, content: Content::Gossip(gossip) }
                 .encode_with(&EncodeOptions::in_version(version))
@@ -192,10 +210,9 @@ impl Node {
         let header = Header { your_addr: reply.remote, ..view.header(reply.token, reply.echo) };
         let logs = reply.logs.iter().filter_map(|log| view.still_to_send(log)).collect();
         let outgoing = Outgoing {
-            is_reply: reply.is_reply,
             offers: reply.offers,
             next_part: reply.next_part,
-            ..Outgoing::push(header, reply.version, logs, reply.left)
+            ..Outgoing::new(reply.role, header, reply.version, logs, reply.left)
         };
         let encoded = self.encode(&peer, outgoing);
         self.send(&peer, &target, encoded);

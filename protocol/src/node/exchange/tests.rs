@@ -3,6 +3,7 @@ use std::net::SocketAddr;
 use super::*;
 use crate::digest::{Layout, MemberHash, MemberSet};
 use crate::limits::LinkLimits;
+use crate::message::{Token, Window};
 use crate::path::{Path, Target};
 use crate::tuning::FIRST_WINDOW;
 use crate::wire::{Version, VersionRange};
@@ -19,7 +20,7 @@ fn exchanges(link: LinkLimits) -> Exchanges {
 
 fn peer(name: &str) -> Peer {
     let path = Path { remote: SocketAddr::from(([10, 0, 0, 1], 7_280)), handle: 0 };
-    Peer { node_id: name.into(), path, token: 1, versions: VersionRange::BUILD }
+    Peer { node_id: name.into(), path, token: Token::NONE, versions: VersionRange::BUILD }
 }
 
 fn window(exchanges: &mut Exchanges, name: &str) -> usize {
@@ -33,8 +34,8 @@ fn request(exchanges: &mut Exchanges, nonce: u64, name: &str, purpose: Purpose) 
         version: Version::V1,
         is_renegotiated: false,
         by_hashes: true,
-        token: 0,
-        window,
+        token: Token::NONE,
+        window: Window::new(window),
     };
     let set = MemberSet::new(Vec::new(), &MemberHash::new(1, u64::MAX));
     let layout = Layout::list(std::sync::Arc::new(set), Vec::new());

@@ -7,16 +7,16 @@ use crate::id::NodeId;
 use crate::leave::{Leave, LeaveOutcome};
 use crate::log::{KEY_STATUS, STATUS_LEFT};
 use crate::members::Member;
+use crate::message::GossipKind;
 use crate::node::Node;
 use crate::node::exchange::requests::RequestedLog;
-use crate::node::exchange::send::Outgoing;
+use crate::node::exchange::send::{Outgoing, Role};
 use crate::node::exchange::{Pending, Purpose, RequestOptions};
 use crate::node::receive::Context;
 use crate::node::timers::Timer;
 use crate::node::view::Machines;
 use crate::time::Timestamp;
 use crate::transfers::PeerView;
-use crate::wire::Annex;
 
 impl Node {
     /// Announces that this node leaves. Keep driving it until [`Node::leave_outcome`] returns a
@@ -54,7 +54,7 @@ impl Node {
         let push = |peer: &NodeId| {
             let (target, end) = (view.target(peer)?, view.own_to_send(before_leave)?);
             let (version, len) = (view.version_for(Some(peer)), self.link.preferred_message_len);
-            let push = Outgoing::push(view.header(0, 0), version, vec![end], len);
+            let push = Outgoing::new(Role::Push, view.header(0, 0), version, vec![end], len);
             Some((peer.clone(), target, self.encode(peer, push)))
         };
         let connected = (self.members.iter())
@@ -103,9 +103,9 @@ impl Node {
         let since = self.pushes.waiting_since(own_id).unwrap_or(version.saturating_sub(1));
         let end = view.own_to_send(PeerView::at(since)).into_iter().collect();
         let one_message = self.link.preferred_message_len;
-        let push = Outgoing::push(view.header(nonce, token), options.version, end, one_message);
-        let wants = options.window as u64;
-        let encoded = self.encode(peer, Outgoing { have: Some(have), wants, ..push });
+        let (role, header) = (Role::Request(options.window), view.header(nonce, token.echo()));
+        let request = Outgoing::new(role, header, options.version, end, one_message);
+        let encoded = self.encode(peer, Outgoing { have: Some(have), ..request });
         let (start, end) = (String::new(), None);
         let pending =
             Pending::new(target.clone(), Purpose::Leave, options, start, end, layout, self.now);
@@ -116,16 +116,16 @@ impl Node {
 
     /// Tells the leave what a message shows of its sender.
     pub(in crate::node) fn record_witness(&mut self, context: &Context<'_>) {
-        let Context { header, gossip, annex, proven, .. } = *context;
+        let Context { header, gossip, kind, proven, .. } = *context;
         let Some(leave) = self.leaving.as_mut().filter(|leave| leave.outcome().is_none()) else {
             return;
         };
-        let (peer, reply) = (&header.sender, gossip.have.as_ref().filter(|_| gossip.is_reply));
+        let (peer, reply) = (&header.sender, gossip.have.as_ref().filter(|_| kind.is_reply()));
         // An observer sends nothing of its log, so no peer lacks anything, and none has its leave.
         if self.own.is_observer() {
             return;
         }
-        if reply.is_some() || proven && matches!(annex, Some(Annex::Pull(_))) {
+        if reply.is_some() || proven && matches!(kind, GossipKind::Pull { .. }) {
             leave.record_answer(&self.members, &peer.node_id, self.now);
         }
         // A reply lists the logs of which the responder has less.

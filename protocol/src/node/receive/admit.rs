@@ -4,12 +4,13 @@ use crate::digest::Scope;
 use crate::event::Notice;
 use crate::id::NodeId;
 use crate::members::Member;
-use crate::message::{Content, Gossip, Header, Message, Rejection};
+use crate::message::{Content, Echo, Gossip, GossipKind, Header, Message, Rejection, Token};
 use crate::node::exchange::smoothed;
 use crate::node::membership::heartbeats::Recognition;
-use crate::node::receive::{Context, Dropped, Encoding, GossipKind};
+use crate::node::receive::{Context, Dropped, Encoding};
 use crate::node::{Node, Origin};
 use crate::snapshot::NodeStatus;
+use crate::wire::Annex;
 
 impl Node {
     /// Checks that the sender is the node that it claims to be, and not this one.
@@ -38,8 +39,7 @@ impl Node {
         if own_name && sender.incarnation == self.own.identity.incarnation {
             // This node's own message came back, probably through a seed address that leads here.
             if let Content::Gossip(gossip) = &message.content
-                && gossip.wants > 0
-                && !gossip.is_reply
+                && gossip.wants_reply()
                 && let Some(request) = self.exchanges.get(header.nonce)
                 && request.target.last_path.is_none()
             {
@@ -58,30 +58,42 @@ impl Node {
         gossip: &'m Gossip<'m>,
         Encoding { len, version, annex }: Encoding<'m>,
     ) -> Result<Context<'m>, Dropped> {
-        let has_token = self.own.tokens.is_valid(origin, header.echo, self.now);
         let pull = self.reader.expects(&header.sender.node_id, header.echo);
-        let kind = match (gossip.is_reply, pull) {
-            (true, Some(pull)) => GossipKind::Pulled { is_trial: pull.is_trial },
-            (true, None) => GossipKind::Reply,
-            (false, _) if gossip.wants == 0 => GossipKind::Push,
-            (false, _) => GossipKind::Request,
+        let echo = Echo {
+            is_token: self.own.tokens.is_valid(origin, header.echo, self.now),
+            is_pull: pull.is_some(),
+            is_trial: pull.is_some_and(|pull| pull.is_trial),
         };
-        let in_exchange = gossip.is_reply || has_token;
-        let proven = in_exchange || origin.peer.is_some();
-        let context =
-            Context { origin, header, gossip, len, version, annex, kind, proven, in_exchange };
+        let kind = GossipKind::of(gossip, annex, version, echo);
+        let in_exchange = kind.is_reply() || echo.is_token;
+        let known_token = || {
+            let member = self.members.get(&header.sender.node_id)?;
+            (member.incarnation == header.sender.incarnation).then_some(member.contact.token)
+        };
+        let context = Context {
+            origin,
+            header,
+            gossip,
+            len,
+            version,
+            kind,
+            piece: annex.and_then(Annex::piece),
+            token: kind.token(header).or_else(known_token).unwrap_or(Token::NONE),
+            proven: in_exchange || origin.peer.is_some(),
+            in_exchange,
+        };
         match kind {
-            GossipKind::Reply => self.admit_reply(&context)?,
-            GossipKind::Pulled { .. } => {
+            GossipKind::Request(_) | GossipKind::Pull { .. } => self.admit_request(&context)?,
+            GossipKind::Reply(_) => self.admit_reply(&context)?,
+            GossipKind::FollowUp | GossipKind::Push => self.admit_push(&context)?,
+            GossipKind::Part(_) | GossipKind::Busy(_) => {
                 if self.record_sender(header, true).is_rejected() {
                     return Err(Dropped::OutdatedSender);
                 }
             }
-            GossipKind::Request => self.admit_request(&context)?,
-            GossipKind::Push => self.admit_push(&context)?,
         }
-        if proven {
-            self.record_answer(header, gossip.is_reply);
+        if context.proven {
+            self.record_answer(header, kind.is_reply());
         }
         Ok(context)
     }
@@ -107,12 +119,12 @@ impl Node {
         // An observer gets a full reply, because it must keep seeing the other nodes.
         if recognition.is_rejected() && !header.observer {
             // A rejected sender learns the reason, and is never ignored silently (rule L4).
-            let reply = Gossip { is_reply: true, ..Gossip::default() };
+            let reply = Gossip::reply(None, Vec::new(), None);
             self.send_back(origin, header, Content::Gossip(reply));
             return Err(Dropped::OutdatedSender);
         }
         if context.proven {
-            self.remember_path(origin, header, None);
+            self.remember_path(context);
         }
         Ok(())
     }
@@ -155,7 +167,7 @@ impl Node {
             // A responder that sends no requests of its own, such as a seed, would otherwise never
             // learn why it is rejected (rule L4).
             if self.view().report_on(&header.sender).is_some() {
-                self.send_back(origin, header, Content::Gossip(Gossip::default()));
+                self.send_back(origin, header, Content::Gossip(Gossip::push(None, Vec::new())));
             }
             return Err(Dropped::OutdatedSender);
         }
@@ -173,17 +185,17 @@ impl Node {
             }
         }
         if gossip.have.as_ref().is_some_and(|have| have.scope == Scope::UnknownSet) {
-            self.repeat_with_hashes(nonce, header.nonce)?;
+            self.repeat_with_hashes(nonce, context.token)?;
             return Err(Dropped::OtherMemberSet);
         }
         Ok(())
     }
 
     fn admit_push(&mut self, context: &Context<'_>) -> Result<(), Dropped> {
-        let Context { origin, header, in_exchange, .. } = *context;
+        let Context { header, in_exchange, .. } = *context;
         let recognition = self.record_sender(header, context.proven);
         if in_exchange && !recognition.is_rejected() {
-            self.remember_path(origin, header, Some(header.nonce));
+            self.remember_path(context);
             return Ok(());
         }
         // Only from members that are alive or have just left: a push may arrive after the leave.

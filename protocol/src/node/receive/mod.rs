@@ -12,10 +12,10 @@ use std::sync::Arc;
 use crate::digest::{Digest, Heartbeats, Layout, Scope};
 use crate::error::DecodeError;
 use crate::id::NodeId;
-use crate::message::{Content, Gossip, Header, Message};
+use crate::message::{Content, Gossip, GossipKind, Header, Message, Token};
 use crate::node::{Node, Origin};
 use crate::path::Peer;
-use crate::wire::{Annex, Body, DecodeLimits, Frame, Packet, Version};
+use crate::wire::{Annex, Body, DecodeLimits, Frame, Packet, Piece, Version};
 
 pub(super) use dropped::Dropped;
 
@@ -35,8 +35,11 @@ pub(super) struct Context<'m> {
     /// Length of the message in bytes.
     pub(super) len: usize,
     pub(super) version: Version,
-    pub(super) annex: Option<&'m Annex>,
-    pub(super) kind: GossipKind,
+    pub(super) kind: GossipKind<'m>,
+    /// The last delta has only this piece of its value.
+    pub(super) piece: Option<Piece>,
+    /// The sender's latest token, from this message or an earlier one.
+    pub(super) token: Token,
     /// The message is a reply, or echoes a token, or the transport has verified the sender.
     pub(super) proven: bool,
     /// The message is a reply, or echoes a token. Only then may it contain a part of a state (rule
@@ -48,17 +51,12 @@ impl Context<'_> {
     /// The sender as a [`Peer`], which is reached along the path of this message.
     pub(super) fn peer(&self) -> Peer {
         let node_id = NodeId::from(&*self.header.sender.node_id);
-        Peer {
-            node_id,
-            path: self.origin.path,
-            token: self.header.nonce,
-            versions: self.header.versions,
-        }
+        Peer { node_id, path: self.origin.path, token: self.token, versions: self.header.versions }
     }
 
     /// Whether the message is a reply to a pull.
     pub(super) fn is_pulled(&self) -> bool {
-        matches!(self.kind, GossipKind::Pulled { .. })
+        self.kind.delivery().is_some()
     }
 
     /// Whether the sender may be one that pulls long logs, which needs wire version 2. A first
@@ -66,19 +64,6 @@ impl Context<'_> {
     pub(super) fn pulls(&self) -> bool {
         self.version >= Version::V2 || self.header.echo == 0
     }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum GossipKind {
-    /// The sender wants a reply.
-    Request,
-    /// A reply to the request whose nonce the header echoes.
-    Reply,
-    /// A reply to a pull. The reply to a trial is only measured, not applied (rule T3).
-    Pulled { is_trial: bool },
-    /// A message that is no reply and wants none. It is either the last step of an exchange, with
-    /// what the recipient lacks, or an eager push or a list (rules N1 and N3).
-    Push,
 }
 
 impl Node {
@@ -128,7 +113,7 @@ impl Node {
             heartbeats = ours;
             conflict |= more;
         }
-        let is_trial = context.kind == GossipKind::Pulled { is_trial: true };
+        let is_trial = context.kind.delivery().is_some_and(|delivery| delivery.is_trial);
         let progressed = !is_trial && self.apply_all(&gossip.give, &context);
         if context.proven {
             self.announce_interval(header.gossip_interval);
@@ -136,26 +121,31 @@ impl Node {
         }
         self.own.seal(&self.config);
         match context.kind {
-            GossipKind::Request => match (context.annex, &layout) {
-                (Some(Annex::Pull(held)), Some(layout)) => {
-                    self.serve(&context, layout, held, conflict)
-                }
-                _ => self.reply(&context, layout, heartbeats, conflict),
-            },
-            GossipKind::Pulled { .. } => {
-                self.remember_path(origin, header, Some(header.nonce));
-                self.find_sources(None, &context);
-                self.record_pulled(&context, progressed);
+            GossipKind::Request(window) => {
+                self.reply(&context, layout, heartbeats, window, conflict);
             }
-            GossipKind::Reply => {
-                self.remember_path(origin, header, Some(header.nonce));
+            GossipKind::Reply(window) => {
+                self.remember_path(&context);
                 self.find_sources(layout.as_ref(), &context);
-                let differ = self.follow_up(&context, layout, conflict, progressed);
+                let differ = self.follow_up(&context, layout, window, conflict, progressed);
                 self.record_reply(&context, progressed, differ);
             }
-            GossipKind::Push => self.after_push(&context, layout.as_ref(), progressed),
+            GossipKind::FollowUp => {
+                if gossip.part.more && progressed {
+                    self.request_more(&context.peer(), "", None);
+                }
+            }
+            GossipKind::Push => self.after_push(&context, layout.as_ref()),
+            GossipKind::Pull { step, window, held } => {
+                self.serve(&context, layout.as_ref(), step, window, held, conflict);
+            }
+            GossipKind::Part(delivery) | GossipKind::Busy(delivery) => {
+                self.remember_path(&context);
+                self.find_sources(None, &context);
+                self.record_pulled(&context, delivery.max_credit, progressed);
+            }
         }
-        self.continue_pulling(gossip.part.last && context.kind != GossipKind::Request);
+        self.continue_pulling(gossip.part.last && !context.kind.wants_reply());
         self.record_witness(&context);
         Ok(())
     }
@@ -172,7 +162,7 @@ impl Node {
         let Some(have) = gossip.have.as_ref().filter(|_| !context.is_pulled()) else {
             return Ok((None, conflict));
         };
-        if context.kind == GossipKind::Reply {
+        if matches!(context.kind, GossipKind::Reply(_)) {
             let Scope::AsRequested { count, same_set } = have.scope else {
                 return Err(Dropped::Malformed);
             };
@@ -190,14 +180,15 @@ impl Node {
         }
         let set = self.member_set();
         let layout = self.view().layout_of(set, header, have);
-        if layout.is_none() && context.kind == GossipKind::Request {
+        if layout.is_none() && context.kind.wants_reply() {
             self.send_back(context.origin, header, unknown_set());
         }
         Ok((Some(layout.ok_or(Dropped::OtherMemberSet)?), conflict))
     }
 
     /// Remembers the path, the token and the wire versions of a peer that has proved its address.
-    fn remember_path(&mut self, origin: &Origin, header: &Header<'_>, token: Option<u64>) {
+    fn remember_path(&mut self, context: &Context<'_>) {
+        let Context { origin, header, token, .. } = *context;
         self.out.incompatible.forget(&origin.path.remote);
         let Some(member) = self.members.get_mut(&header.sender.node_id) else { return };
         if member.incarnation == header.sender.incarnation {
@@ -206,7 +197,7 @@ impl Node {
             self.liveness.update_interval(member);
             member.contact.reach.record_heard(self.now);
             self.own.addresses.record_path(&mut member.contact, origin.path, self.now);
-            member.contact.token = token.unwrap_or(member.contact.token);
+            member.contact.token = token;
         }
     }
 
@@ -245,5 +236,5 @@ impl Node {
 /// The reply to a request about a member set that this node does not have.
 fn unknown_set() -> Content<'static> {
     let have = Some(Digest { scope: Scope::UnknownSet, ..Digest::default() });
-    Content::Gossip(Gossip { is_reply: true, have, ..Gossip::default() })
+    Content::Gossip(Gossip::reply(have, Vec::new(), None))
 }

@@ -21,7 +21,7 @@ use crate::node::timers::Timer;
 use crate::pushes::PushEvent;
 use crate::snapshot::NodeStatus;
 use crate::tuning::PRICE_OF_RESTART;
-use crate::wire::{Annex, Piece, Version};
+use crate::wire::{Piece, Version};
 
 /// The first head that a message has for each owner, or `None` if that head was rejected.
 ///
@@ -75,16 +75,13 @@ impl Node {
         let mut progress = false;
         let (peer, mut verified) = (&context.header.sender.node_id, VerifiedHeads::new());
         for (index, delta) in deltas.iter().enumerate() {
-            let piece = match context.annex {
-                Some(Annex::Piece(piece)) if index + 1 == deltas.len() => Some(*piece),
-                _ => None,
-            };
+            let piece = context.piece.filter(|_| index + 1 == deltas.len());
             match self.apply(delta, piece, context, &mut verified) {
                 Ok(progressed) => progress |= progressed,
                 Err(rejected) => {
                     let is_unwanted =
                         matches!(rejected, Rejected::NotAdmitted | Rejected::Unproven(_));
-                    if is_unwanted && context.gossip.is_reply {
+                    if is_unwanted && context.kind.is_reply() {
                         self.catch_up.record_rejection(peer, self.now);
                     }
                     self.count_rejected(rejected, delta, context);

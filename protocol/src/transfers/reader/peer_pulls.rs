@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::message::Part;
+use crate::message::{Part, PullStep};
 use crate::path::Peer;
 use crate::time::Timestamp;
 use crate::transfers::reader::credit::Credit;
@@ -31,8 +31,8 @@ pub(crate) struct PulledPart {
     pub(crate) part: Part,
     /// Bytes of its deltas.
     pub(crate) bytes: usize,
-    /// The largest credit that the source uses; 0 if it sends only trains.
-    pub(crate) max_credit: u64,
+    /// The largest credit that the source uses; `None` if it sends only trains.
+    pub(crate) max_credit: Option<u64>,
     /// It brought something that this node lacked.
     pub(crate) progressed: bool,
     /// The source serves other readers first.
@@ -52,9 +52,7 @@ pub(crate) struct Expected {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PullParams {
     pub(crate) nonce: u64,
-    /// Reused for flow control: `index` is the number of parts that have arrived, and `last` says
-    /// that no further credit follows.
-    pub(crate) part: Part,
+    pub(crate) step: PullStep,
     pub(crate) window: usize,
 }
 
@@ -170,7 +168,7 @@ impl PeerPulls {
         };
         let arrivals = Arrivals::new(now);
         self.open = Some(Open { nonce, peer, flow, window, round_trip, arrivals });
-        PullParams { nonce, part: Part { last: !offers_credit, ..Part::default() }, window }
+        PullParams { nonce, step: PullStep::Open { offers_credit }, window }
     }
 
     /// Records a part. True if the pull is complete, or its credit should be renewed.
@@ -195,7 +193,7 @@ impl PeerPulls {
             Flow::Train | Flow::Stream(_) => part.progressed,
         };
         open.arrivals.record(part.part, part.bytes, is_useful, now);
-        if let Some(credit) = self.credit.as_mut().filter(|_| part.max_credit > 0) {
+        if let (Some(credit), Some(max_credit)) = (&mut self.credit, part.max_credit) {
             if matches!(open.flow, Flow::Train) {
                 credit.set_round_trip(elapsed, settings.interval);
                 let stream =
@@ -204,7 +202,7 @@ impl PeerPulls {
             }
             if let Flow::Stream(stream) = &mut open.flow {
                 credit.record(part.bytes, now);
-                stream.max_credit = part.max_credit;
+                stream.max_credit = max_credit;
                 // A useless part shows that the source is wrong about what this node has. Only a
                 // new pull corrects that.
                 stream.is_closing |= !is_useful;
@@ -222,11 +220,11 @@ impl PeerPulls {
         let (Flow::Stream(stream), Some(credit)) = (&mut open.flow, &self.credit) else {
             return None;
         };
-        let (index, bytes) = open.arrivals.in_order();
+        let (parts, bytes) = open.arrivals.in_order();
         (stream.confirmed, open.window) = (bytes, credit.bytes(now));
         stream.is_closing |= closes;
-        let part = Part { index, last: stream.is_closing, more: false };
-        Some((open.peer.clone(), PullParams { nonce: open.nonce, part, window: open.window }))
+        let step = PullStep::Credit { parts, closes: stream.is_closing };
+        Some((open.peer.clone(), PullParams { nonce: open.nonce, step, window: open.window }))
     }
 
     /// When the open pull ends, unless more of its reply arrives.
@@ -310,7 +308,12 @@ mod tests {
         let link = LinkLimits::new(64 << 10, 1_100_000).with_max_peers(Some(12));
         let settings = Settings::new(&Limits::default(), link, Duration::from_secs(1));
         let path = Path { remote: ([192, 0, 2, 1], 7_280).into(), handle: 0 };
-        let peer = Peer { node_id: "source".into(), path, token: 0, versions: VersionRange::BUILD };
+        let peer = Peer {
+            node_id: "source".into(),
+            path,
+            token: crate::message::Token::NONE,
+            versions: VersionRange::BUILD,
+        };
         let (round_trip, now) = (Duration::from_millis(100), Timestamp::from_millis(100));
         let mut pulls = PeerPulls::new(Some(round_trip), &settings, Timestamp::ZERO);
         pulls.begin(peer.clone(), round_trip, 1, Flow::Train, &settings, Timestamp::ZERO);
@@ -319,7 +322,7 @@ mod tests {
                 nonce: 1,
                 part: Part { index, last: false, more: false },
                 bytes: 100_000,
-                max_credit: u64::MAX,
+                max_credit: Some(u64::MAX),
                 progressed: true,
                 is_busy: false,
             };

@@ -3,7 +3,7 @@
 use crate::digest::{Digest, LogState, Scope, Versions};
 use crate::id::NodeId;
 use crate::members::{Member, Members};
-use crate::message::{Content, Gossip, Header, Message};
+use crate::message::{Content, Gossip, Header, Message, PullStep, Window};
 use crate::path::Peer;
 use crate::transfers::reader::peer_pulls::PullParams;
 use crate::transfers::reader::status::missing_bytes;
@@ -22,7 +22,7 @@ pub(crate) struct Pull {
 impl Pull {
     /// Whether this opens a pull, rather than renewing its credit.
     pub(crate) fn is_first(&self) -> bool {
-        self.params.part.index == 0
+        matches!(self.params.step, PullStep::Open { .. })
     }
 
     /// The message, of at most `room` bytes unless it names only one log. The source sends the logs
@@ -34,7 +34,7 @@ impl Pull {
         version: Version,
         room: usize,
     ) -> Vec<u8> {
-        let PullParams { nonce, part, window } = self.params;
+        let PullParams { nonce, step, window } = self.params;
         let mut logs: Vec<&Member> =
             self.owners.iter().filter_map(|owner| members.get(owner)).collect();
         logs.sort_by_cached_key(|member| missing_bytes(member));
@@ -58,7 +58,7 @@ impl Pull {
         }
         let versions = Versions { hashes: Vec::new(), listed };
         let have = Digest { scope: Scope::Hashes { nonce, hashes }, versions, ..Digest::default() };
-        let gossip = Gossip { part, have: Some(have), wants: window as u64, ..Gossip::default() };
+        let gossip = Gossip::pull(step, have, Window::new(window));
         Message { header, content: Content::Gossip(gossip) }
             .encode_with_annex(Some(&Annex::Pull(held)), &EncodeOptions::in_version(version))
     }

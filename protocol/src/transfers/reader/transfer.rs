@@ -363,7 +363,8 @@ mod tests {
         for (name, millis) in [("first", 1), ("far", 300), ("near", 2)] {
             let path = crate::Path { remote: ([192, 0, 2, 1], 7_280).into(), handle: 0 };
             let versions = crate::wire::VersionRange::BUILD;
-            let peer = Peer { node_id: name.into(), path, token: 0, versions };
+            let peer =
+                Peer { node_id: name.into(), path, token: crate::message::Token::NONE, versions };
             let provider = Provider::new(peer, 1, Some(Duration::from_millis(millis)));
             transfer.add_source(provider, Timestamp::ZERO);
         }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use crate::id::NodeId;
-use crate::message::{Header, Part};
+use crate::message::{Header, PullStep, Window};
 use crate::path::Target;
 use crate::time::Timestamp;
 use crate::transfers::{LogToSend, PendingLog, Settings};
@@ -44,11 +44,8 @@ pub(crate) struct Request {
     pub(crate) token: u64,
     /// The nonce of the pull.
     pub(crate) nonce: u64,
-    /// Reused for flow control: `index` is the number of parts that the reader has, and `last` says
-    /// that no further credit follows.
-    pub(crate) part: Part,
-    /// Bytes of deltas that the reader accepts.
-    pub(crate) wants: u64,
+    pub(crate) step: PullStep,
+    pub(crate) window: Window,
     /// What the reader has of the logs that it wants.
     pub(crate) logs: Vec<(PendingLog, Held)>,
     /// It also wants a log that this node cannot send yet.
@@ -120,7 +117,7 @@ impl Source {
     ) -> Option<(Target, Vec<u8>)> {
         self.expire(now);
         let mut reply = self.take_reply(&request)?;
-        let (reader, part) = (&request.reader, request.part);
+        let reader = &request.reader;
         let had_slot = self.slots.is_held_by(reader);
         let wanted_count = request.logs.len();
         let cursors = request.logs.into_iter().filter(|(log, _)| {
@@ -132,8 +129,11 @@ impl Source {
         reply.set_logs(cursors.map(|(log, held)| Cursor::new(log, held)).collect());
         reply.has_more = request.wants_more || reply.logs.len() < wanted_count;
         let first = reply.logs.iter().find_map(|cursor| logs.still_to_send(&cursor.log));
-        let is_stream = !part.last && self.settings.link.paces();
-        let is_closed = part.index > 0 && (part.last || first.is_none());
+        let (has_credit, is_closed) = match request.step {
+            PullStep::Open { offers_credit } => (offers_credit, false),
+            PullStep::Credit { closes, .. } => (!closes, closes || first.is_none()),
+        };
+        let is_stream = has_credit && self.settings.link.paces();
         if is_closed {
             self.slots.release(reader);
         }
@@ -154,7 +154,7 @@ impl Source {
         }
         reply.is_stream = is_stream;
         let max_window = if is_stream { self.available_credit() } else { self.settings.max_train };
-        reply.window = usize::try_from(request.wants).unwrap_or(usize::MAX).min(max_window);
+        reply.window = request.window.bytes().min(max_window);
         (reply.target, reply.token, reply.heard_at) = (request.target, request.token, now);
         self.replies.push_back(reply);
         None
@@ -162,15 +162,15 @@ impl Source {
 
     /// The stream that a credit continues, or the reply to a new pull, which replaces the last one.
     fn take_reply(&mut self, request: &Request) -> Option<Reply> {
-        let Request { reader, target, token, nonce, part, is_proven, .. } = request;
+        let Request { reader, target, token, nonce, step, is_proven, .. } = request;
         let known = self.replies.iter().position(|reply| *is_proven && reply.reader == *reader);
-        if part.index == 0 {
+        let PullStep::Credit { parts, .. } = *step else {
             known.map(|index| self.replies.remove(index));
             return Some(Reply::new(reader.clone(), target.clone(), *token, *nonce));
-        }
+        };
         let reply =
             self.replies.get_mut(known?).filter(|reply| reply.is_stream && reply.echo == *nonce)?;
-        self.slots.record_sent(reader, reply.confirm(part.index)?);
+        self.slots.record_sent(reader, reply.confirm(parts)?);
         self.replies.remove(known?)
     }
 

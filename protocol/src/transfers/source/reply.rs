@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::id::{Incarnation, NodeId};
 use crate::limits::LinkLimits;
-use crate::message::{Content, Gossip, Header, Message, Part};
+use crate::log::LogDelta;
+use crate::message::{Content, Gossip, Header, Message, Part, Window};
 use crate::path::Target;
 use crate::time::Timestamp;
 use crate::transfers::pieces::{Cutter, Room};
@@ -197,32 +198,28 @@ impl Reply {
         self.has_more |= is_last && self.done < self.logs.len();
         self.in_flight.push_back(len);
         self.unconfirmed += len;
-        let gossip = Gossip { give, ..Gossip::default() };
-        let bytes = self.encode(header, gossip, is_last, piece.map(Annex::Piece));
+        let bytes = self.encode(header, give, is_last, piece.map(Annex::Piece));
         Sent { bytes, len, is_last, own }
     }
 
     /// The last message, without deltas. If this node has more, it says that it is busy.
     pub(super) fn end<'a>(mut self, logs: impl Logs<'a>) -> (Target, Vec<u8>) {
         let (header, annex) = (logs.header(self.token, self.echo), Annex::Busy);
-        let bytes = self.encode(header, Gossip::default(), true, self.has_more.then_some(annex));
+        let bytes = self.encode(header, Vec::new(), true, self.has_more.then_some(annex));
         (self.target, bytes)
     }
 
     fn encode(
         &mut self,
         header: Header<'_>,
-        gossip: Gossip<'_>,
+        give: Vec<LogDelta<'_>>,
         last: bool,
         annex: Option<Annex>,
     ) -> Vec<u8> {
         let part = Part { index: self.next_part, last, more: last && self.has_more };
         self.next_part = self.next_part.wrapping_add(1);
-        let wants = if self.is_stream { self.window as u64 } else { 0 };
-        Message {
-            header,
-            content: Content::Gossip(Gossip { is_reply: true, part, wants, ..gossip }),
-        }
-        .encode_with_annex(annex.as_ref(), &EncodeOptions::in_version(Version::V2))
+        let gossip = Gossip::part(part, give, self.is_stream.then(|| Window::new(self.window)));
+        Message { header, content: Content::Gossip(gossip) }
+            .encode_with_annex(annex.as_ref(), &EncodeOptions::in_version(Version::V2))
     }
 }

@@ -1,0 +1,199 @@
+//! Reads the kind of a gossip message from its fields, and builds each kind. Only this file knows
+//! which values stand for which kind; [the table](super#kinds) lists them.
+
+use crate::digest::Digest;
+use crate::log::LogDelta;
+use crate::message::{Gossip, Header, Part};
+use crate::wire::{Annex, Held, Version};
+
+/// What a gossip message means.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum GossipKind<'m> {
+    /// The sender accepts so much in reply.
+    Request(Window),
+    /// The sender accepts so much in a follow-up.
+    Reply(Window),
+    FollowUp,
+    /// A push, or a list.
+    Push,
+    /// A pull, or a credit. `held` has one element for each log that the digest lists.
+    Pull {
+        step: PullStep,
+        window: Window,
+        held: &'m [Held],
+    },
+    /// A message of the reply to a pull.
+    Part(Delivery),
+    /// The last message of the reply to a pull, from a source that has more but sends none of it now.
+    Busy(Delivery),
+}
+
+/// What the recipient knows about the number that a message echoes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Echo {
+    /// It is a token that the recipient has issued to the sender.
+    pub(crate) is_token: bool,
+    /// It is the nonce of a pull.
+    pub(crate) is_pull: bool,
+    /// That pull is a trial.
+    pub(crate) is_trial: bool,
+}
+
+/// The bytes of deltas that a node accepts in response to a message (rule P4).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Window(usize);
+
+/// Where a message from a reader stands in its pull.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PullStep {
+    /// It opens the pull. The reply is a train, unless the reader `offers_credit` for a stream.
+    Open { offers_credit: bool },
+    /// So many `parts` of a stream have arrived, at least one. If it `closes`, no credit follows.
+    Credit { parts: u32, closes: bool },
+}
+
+/// What a source says with each message of its reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Delivery {
+    /// The reply is only measured, not applied (rule T3).
+    pub(crate) is_trial: bool,
+    /// The largest credit that the source uses, in bytes; `None` if it sends a train.
+    pub(crate) max_credit: Option<u64>,
+}
+
+/// A number that a peer has issued, and that proves this node's address to it (rule P6). It has a
+/// type of its own, because it travels in the same field as the nonce of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Token(u64);
+
+impl<'m> GossipKind<'m> {
+    pub(crate) fn of(
+        gossip: &Gossip<'_>,
+        annex: Option<&'m Annex>,
+        version: Version,
+        echo: Echo,
+    ) -> GossipKind<'m> {
+        let window = Window(usize::try_from(gossip.wants).unwrap_or(usize::MAX));
+        if gossip.is_reply && echo.is_pull {
+            // A reply in version 1 is ordinary gossip, which may want deltas in return.
+            let max_credit = Some(gossip.wants).filter(|max| *max > 0 && version >= Version::V2);
+            let delivery = Delivery { is_trial: echo.is_trial, max_credit };
+            let is_busy = annex == Some(&Annex::Busy);
+            return if is_busy { GossipKind::Busy(delivery) } else { GossipKind::Part(delivery) };
+        }
+        match annex {
+            _ if gossip.is_reply => GossipKind::Reply(window),
+            _ if gossip.wants == 0 && echo.is_token => GossipKind::FollowUp,
+            _ if gossip.wants == 0 => GossipKind::Push,
+            Some(Annex::Pull(held)) if gossip.have.is_some() => {
+                let step = match gossip.part {
+                    Part { index: 0, last, .. } => PullStep::Open { offers_credit: !last },
+                    Part { index, last, .. } => PullStep::Credit { parts: index, closes: last },
+                };
+                GossipKind::Pull { step, window, held }
+            }
+            _ => GossipKind::Request(window),
+        }
+    }
+
+    /// Whether the sender waits for a reply.
+    pub(crate) fn wants_reply(self) -> bool {
+        matches!(self, GossipKind::Request(_) | GossipKind::Pull { .. })
+    }
+
+    /// Whether it replies to a request or a pull.
+    pub(crate) fn is_reply(self) -> bool {
+        matches!(self, GossipKind::Reply(_)) || self.delivery().is_some()
+    }
+
+    /// Set if it replies to a pull.
+    pub(crate) fn delivery(self) -> Option<Delivery> {
+        match self {
+            GossipKind::Part(delivery) | GossipKind::Busy(delivery) => Some(delivery),
+            _ => None,
+        }
+    }
+
+    /// The token in the header of such a message, if it has one.
+    pub(crate) fn token(self, header: &Header<'_>) -> Option<Token> {
+        (self.is_reply() || self == GossipKind::FollowUp).then_some(Token(header.nonce))
+    }
+}
+
+impl Window {
+    /// The reply has no deltas, and only says whether there are any. It is not 0 on the wire, which
+    /// would mean that no reply is wanted.
+    pub(crate) const CLOSED: Window = Window(1);
+
+    pub(crate) fn new(bytes: usize) -> Window {
+        Window(bytes)
+    }
+
+    pub(crate) fn bytes(self) -> usize {
+        self.0
+    }
+
+    pub(crate) fn is_closed(self) -> bool {
+        self == Window::CLOSED
+    }
+
+    /// The window of each of `count` requests that share this one.
+    pub(crate) fn share(self, count: usize) -> Window {
+        Window(self.0.div_ceil(count.max(1)))
+    }
+}
+
+impl Token {
+    /// What a node echoes before the peer has replied.
+    pub(crate) const NONE: Token = Token(0);
+
+    /// The value for [`Header::echo`].
+    pub(crate) fn echo(self) -> u64 {
+        self.0
+    }
+}
+
+impl<'a> Gossip<'a> {
+    /// Whether this is a request or a pull. For a message that is dropped before it is admitted.
+    pub(crate) fn wants_reply(&self) -> bool {
+        !self.is_reply && self.wants > 0
+    }
+
+    /// A request. Only that of a leave has deltas.
+    pub(crate) fn request(
+        have: Option<Digest<'a>>,
+        give: Vec<LogDelta<'a>>,
+        window: Window,
+    ) -> Self {
+        Gossip { have, give, wants: window.0 as u64, ..Gossip::default() }
+    }
+
+    /// A message of a reply. The first has the digest, and the `window` for a follow-up.
+    pub(crate) fn reply(
+        have: Option<Digest<'a>>,
+        give: Vec<LogDelta<'a>>,
+        window: Option<Window>,
+    ) -> Self {
+        let wants = window.map_or(0, |window| window.0 as u64);
+        Gossip { is_reply: true, have, give, wants, ..Gossip::default() }
+    }
+
+    /// A push, or without deltas a list. It is a follow-up if its header echoes a token.
+    pub(crate) fn push(list: Option<Digest<'a>>, give: Vec<LogDelta<'a>>) -> Self {
+        Gossip { have: list, give, ..Gossip::default() }
+    }
+
+    /// A pull or a credit. Encode it with [`Annex::Pull`].
+    pub(crate) fn pull(step: PullStep, have: Digest<'a>, window: Window) -> Self {
+        let part = match step {
+            PullStep::Open { offers_credit } => Part { last: !offers_credit, ..Part::default() },
+            PullStep::Credit { parts, closes } => Part { index: parts, last: closes, more: false },
+        };
+        Gossip { part, ..Gossip::request(Some(have), Vec::new(), window) }
+    }
+
+    /// A message of the reply to a pull. Encoded with [`Annex::Busy`], it says that.
+    pub(crate) fn part(part: Part, give: Vec<LogDelta<'a>>, max_credit: Option<Window>) -> Self {
+        Gossip { part, ..Gossip::reply(None, give, max_credit) }
+    }
+}
