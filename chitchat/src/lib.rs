@@ -193,8 +193,9 @@
 mod broadcast;
 mod builder;
 mod clock;
+#[doc(hidden)]
+pub mod compat;
 mod config;
-mod deferred;
 mod discovery;
 mod driver;
 mod error;
@@ -218,6 +219,8 @@ mod synced;
 mod taken_address;
 #[cfg(feature = "testing")]
 pub mod testing;
+
+use compat::deferred;
 
 pub use broadcast::{Broadcast, BroadcastError, BroadcastStream};
 pub use builder::ChitchatConfigBuilder;

@@ -4,11 +4,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use chitchat::compat::ID_KEY;
 use chitchat::{ChitchatConfigBuilder, ConfigError, Limits, protocol};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use crate::id::ID_KEY;
 use crate::{ChitchatId, NodeState};
 
 /// The type of [`ChitchatConfig::catchup_callback`].

@@ -4,16 +4,13 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use chitchat::compat::ID_KEY;
 use chitchat::{NodeId, NodeStatus};
 use tokio::time::Instant;
 
 use crate::earlier_runs::EarlierRuns;
-use crate::id::ID_KEY;
 use crate::state::Entries;
 use crate::{ChitchatId, DeletionStatus, Heartbeat, NodeState, VersionedValue};
-
-/// The library keeps broadcasts in keys with this prefix. Programs do not see them.
-const BROADCAST_PREFIX: &str = "chitchat:broadcast/";
 
 /// The statuses of 0.13, from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -108,9 +105,8 @@ fn retire(native: &chitchat::NodeState, converted: &NodeState, runs: &mut Earlie
 /// tombstone here, which is kept until the owner's watermark passes it.
 fn convert(native: &chitchat::NodeState, previous: &NodeState) -> NodeState {
     let now = Instant::now();
-    let is_shown = |key: &str| key != ID_KEY && !key.starts_with(BROADCAST_PREFIX);
     let values =
-        native.iter_prefix("").filter(|(key, _)| is_shown(key)).map(|(key, entry)| match previous
+        native.iter_prefix("").filter(|(key, _)| *key != ID_KEY).map(|(key, entry)| match previous
             .key_values
             .get_key_value(key)
         {

@@ -1,7 +1,7 @@
 //! Shows the expiring keys of a node's earlier runs, as dead nodes under their old ids.
 //!
 //! The native state has only the current run of a node. After a restart, the library relays each
-//! expiring key of the ended run as a broadcast (`chitchat/src/broadcast/compat_keys.rs`). Until
+//! expiring key of the ended run as a broadcast (`chitchat/src/compat/keys.rs`). Until
 //! those broadcasts arrive, each node shows its own last copy of that run. Otherwise a key would
 //! disappear briefly, and listeners would report it a second time.
 
@@ -9,15 +9,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chitchat::compat::RelayedKey;
 use chitchat::{Broadcast, BroadcastStream};
 use tokio::time::Instant;
 
 use crate::copies::{Member, MemberInfo, Status};
 use crate::{ChitchatId, DeletionStatus, NodeState, Version, VersionedValue};
 
-const TOPIC: &str = "chitchat-compat:key";
 /// Gossip intervals for which a key of the last copy is shown without a relay. Even in the largest
-/// cluster, the last holder relays after 29 intervals.
+/// cluster, the last holder relays after about 30, unless links are slow.
 const RELAY_WAIT_INTERVALS: u32 = 40;
 /// Bounds the memory that members can make this node use. It is four times what one node relays.
 const MAX_BYTES: usize = 64 << 20;
@@ -52,7 +52,7 @@ struct Run {
 impl EarlierRuns {
     pub(crate) fn new(node: &chitchat::ChitchatHandle, max_ttl: Duration) -> anyhow::Result<Self> {
         Ok(EarlierRuns {
-            relayed: node.broadcasts(TOPIC)?,
+            relayed: node.broadcasts(RelayedKey::TOPIC)?,
             runs: BTreeMap::new(),
             bytes: 0,
             interval: node.gossip_interval(),
@@ -114,7 +114,7 @@ impl EarlierRuns {
     }
 
     fn apply_relayed(&mut self, broadcast: &Broadcast) {
-        let Some((id, key, entry)) = parse(broadcast) else { return };
+        let Some((id, key, entry)) = convert(broadcast) else { return };
         let deadline = Instant::now() + broadcast.time_left.min(self.max_ttl);
         let Some(run) = self.get_or_add_run(&id) else { return };
         let known = run.state.get_versioned(key).map(|known| known.version);
@@ -198,13 +198,9 @@ fn size(key: &str, entry: &VersionedValue) -> usize {
     key.len() + entry.value.len() + OVERHEAD_BYTES
 }
 
-/// Reads `ANNOUNCEMENT \n VERSION KEY_LEN \n KEYVALUE`. Nothing separates key and value: the key is
-/// the first `KEY_LEN` bytes.
-fn parse(broadcast: &Broadcast) -> Option<(ChitchatId, &str, VersionedValue)> {
-    let mut lines = broadcast.text.splitn(3, '\n');
-    let id = ChitchatId::announced(&broadcast.sender.node_id, lines.next()?)?;
-    let (version, key_len) = lines.next()?.split_once(' ')?;
-    let (key, value) = lines.next()?.split_at_checked(key_len.parse().ok()?)?;
-    let (version, status) = (version.parse().ok()?, DeletionStatus::of_value(true));
+fn convert(broadcast: &Broadcast) -> Option<(ChitchatId, &str, VersionedValue)> {
+    let RelayedKey { run, version, key, value, .. } = RelayedKey::parse(&broadcast.text)?;
+    let id = ChitchatId::announced(&broadcast.sender.node_id, run)?;
+    let status = DeletionStatus::of_value(true);
     Some((id, key, VersionedValue { value: value.to_owned(), version, status }))
 }

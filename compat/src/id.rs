@@ -4,12 +4,8 @@ use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
+use chitchat::compat::ID_KEY;
 use serde::{Deserialize, Serialize};
-
-/// The native key in which a node announces its configured generation and address. The native
-/// generation and address can differ from those: a node may raise its generation while it runs, and
-/// on a bridge it has another port. Programs do not see this key.
-pub(crate) const ID_KEY: &str = "chitchat-compat:id";
 
 /// One run of a node. All nodes of this crate see it exactly as it was configured.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -44,7 +40,8 @@ impl ChitchatId {
         self.gossip_advertise_addr.port()
     }
 
-    /// The value of [`ID_KEY`].
+    /// The value of [`ID_KEY`], which programs do not see. The native generation and address can
+    /// differ: a node may raise its generation while it runs, and on a bridge it has another port.
     pub(crate) fn announcement(&self) -> String {
         format!("{} {}", self.generation_id, self.gossip_advertise_addr)
     }

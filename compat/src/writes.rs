@@ -11,12 +11,12 @@ use std::collections::HashSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use chitchat::compat::ID_KEY;
 use chitchat::{ChitchatHandle, ClusterStateSnapshot, Error, WeakChitchatHandle, WriteError};
 use tokio::sync::Notify;
 use tracing::error;
 
 use crate::VersionedValue;
-use crate::id::ID_KEY;
 
 /// A key, its value or `None` to delete it, and its time to live.
 type Write = (String, Option<String>, Option<Duration>);

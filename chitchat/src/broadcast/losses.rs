@@ -6,8 +6,9 @@ use std::sync::{Arc, Mutex};
 use chitchat_protocol::{ClusterStateSnapshot, Event, NodeId, NodeState, Notice};
 use tokio::sync::Notify;
 
+use super::lock;
 use super::record::PREFIX;
-use super::{compat_keys, lock};
+use crate::compat;
 
 #[derive(Default)]
 pub(crate) struct Losses {
@@ -52,7 +53,7 @@ impl Losses {
             };
             if let Some(state) = lost
                 && (state.iter_prefix(PREFIX).next().is_some()
-                    || compat_keys::ended_run(state, after).is_some())
+                    || compat::keys::ended_run(state, after).is_some())
             {
                 self.push(Loss::State(Arc::clone(state)));
             }

@@ -14,12 +14,11 @@
 //! Readers follow the keys of all nodes, and skip what they have returned before. The core only
 //! keeps these keys out of the application's listings.
 
-mod compat_keys;
 mod error;
 mod inbox;
 mod losses;
 mod queue;
-mod record;
+pub(crate) mod record;
 mod relay;
 mod seen;
 mod slots;

@@ -34,14 +34,14 @@ const TTL_MODULUS: u64 = 10_u64.pow(7);
 const FORMAT: &str = "1";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Record<'a> {
-    pub(super) sender: &'a str,
+pub(crate) struct Record<'a> {
+    pub(crate) sender: &'a str,
     /// The sender's incarnation when it sent the broadcast.
-    pub(super) incarnation: Incarnation,
+    pub(crate) incarnation: Incarnation,
     /// Grows with each broadcast of a process.
-    pub(super) sequence: u64,
-    pub(super) topic: &'a str,
-    pub(super) text: &'a str,
+    pub(crate) sequence: u64,
+    pub(crate) topic: &'a str,
+    pub(crate) text: &'a str,
 }
 
 impl<'a> Record<'a> {

@@ -28,7 +28,8 @@ use tokio::time::sleep_until;
 use super::losses::Loss;
 use super::record::{CLAIM_PREFIX, PREFIX, RELAYED_PREFIX, Record};
 use super::slots::{Size, Slots};
-use super::{Broadcast, ENTRIES_PER_SLICE, compat_keys, lock, turns};
+use super::{Broadcast, ENTRIES_PER_SLICE, lock, turns};
+use crate::compat;
 use crate::shared::Shared;
 
 /// Gossip intervals after which orphans that did not fit are tried again. Room comes only when keys
@@ -160,10 +161,10 @@ impl<'a> Relay<'a> {
                 keep(key, value, entry);
             }
         }
-        if let Some(run) = compat_keys::ended_run(state, &snapshot) {
+        if let Some(run) = compat::keys::ended_run(state, &snapshot) {
             for (index, (key, entry)) in state.iter_prefix("").enumerate() {
                 pause_between_slices(index).await;
-                if let Some(value) = compat_keys::as_broadcast(state, run, key, entry) {
+                if let Some(value) = compat::keys::as_broadcast(state, run, key, entry) {
                     keep(RELAYED_PREFIX, &value, entry);
                 }
             }
