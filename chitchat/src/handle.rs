@@ -282,7 +282,8 @@ impl ChitchatHandle {
 
     /// Replaces all keys of this node that start with `prefix` with these. Other keys with the
     /// prefix are deleted, and unchanged ones keep their version. Nothing changes if an entry is
-    /// rejected. All nodes see the change at once. Returns how many keys changed.
+    /// rejected. All nodes see the change at once. Returns how many keys changed. The keys of
+    /// [broadcasts](Self::broadcast) stay.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -498,6 +499,8 @@ impl ChitchatHandle {
     /// trips, or after 15 s. A node that has not joined yet gives its seeds six intervals. If nobody
     /// has confirmed, the last writes may be lost. Cancel-safe: the node leaves anyway.
     ///
+    /// First it relays the [broadcasts](Self::broadcast) that were waiting for its turn.
+    ///
     /// This is final: later writes are rejected. The node still sees the others, and replies to
     /// them, until [`shutdown`](Self::shutdown), which usually follows.
     ///
@@ -506,7 +509,12 @@ impl ChitchatHandle {
     /// [`Error::Closed`].
     pub async fn leave(&self) -> Result<LeaveOutcome, Error> {
         self.flush_deferred(|_| true);
-        self.shared().with_node(|node, now| node.leave(now))?;
+        let shared = self.shared();
+        // A restart that is not published yet may have left broadcasts to relay.
+        shared.with_core(|core, _| ((), core.publish(shared)))?;
+        if !shared.broadcasts.losses.defer_leave() {
+            shared.with_node(|node, now| node.leave(now))?;
+        }
         // There are messages to send now.
         self.shared().wake.notify_one();
         self.wait_for(|progress| progress.left).await

@@ -70,3 +70,24 @@ async fn what_was_queued_during_a_pause_expires_on_time() {
     assert_eq!(texts(&cluster, 1), ["expired", "recent", "last"]);
     assert_eq!(texts(&cluster, 2), ["recent", "last"]);
 }
+
+#[test]
+fn a_broadcast_outlasts_a_quick_rolling_restart() {
+    for_each_seed(5, async |seed| {
+        let nodes = 3 + seed as usize % 3;
+        let mut cluster = start(ClusterBuilder::new(seed, nodes)).await;
+        cluster.node(0).broadcast(TOPIC, "text", TTL).unwrap();
+        cluster.until_converged().await;
+        for node in 0..nodes {
+            cluster.leave(node).await;
+            cluster.restart(node).await;
+            // A node that has not found its cluster yet could take over nothing.
+            cluster.until("it has joined", |cluster| cluster.live(node).len() > 1).await;
+            cluster.run_for(Duration::from_millis(300)).await;
+        }
+        cluster.run_rounds(16).await;
+        for node in 0..nodes {
+            assert_eq!(texts(&cluster, node), ["text"], "node {node}");
+        }
+    });
+}
