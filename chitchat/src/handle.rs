@@ -9,7 +9,7 @@ use chitchat_protocol::{
     Batch, ChitchatId, ClusterStateSnapshot, LeaveOutcome, NodeHealth, NodeId, Writes,
 };
 
-use crate::deferred::Flush;
+use crate::compat::deferred::Flush;
 use crate::error::{CloseReason, Error};
 use crate::readers::stream::{EventStream, NoticeStream};
 use crate::readers::subscribe::PrefixSubscription;

@@ -220,8 +220,6 @@ mod taken_address;
 #[cfg(feature = "testing")]
 pub mod testing;
 
-use compat::deferred;
-
 pub use broadcast::{Broadcast, BroadcastError, BroadcastStream};
 pub use builder::ChitchatConfigBuilder;
 pub use config::{ChitchatConfig, FailureDetectorConfig};
