@@ -101,10 +101,9 @@ pub(crate) const PROBES_PER_ROUND: usize = 16;
 /// the others hear its heartbeat through gossip.
 pub(crate) const PROBERS: usize = 128;
 
-/// How long before its deadline a suspect is probed: four round trips, which leave room for a
-/// handshake, but at most one interval.
-pub(crate) fn probe_lead(interval: Duration, round_trip: Duration) -> Duration {
-    (round_trip * 4).min(interval)
+/// How long the reply to a probe may take: four round trips, which leave room for a handshake.
+pub(crate) fn probe_time(round_trip: Duration) -> Duration {
+    round_trip * 4
 }
 
 /// A timer may be this late on a busy machine. If it is later, the process was paused (rule D6).

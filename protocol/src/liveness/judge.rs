@@ -15,7 +15,7 @@ use crate::liveness::shared::extra_time;
 use crate::liveness::vitals::SilenceLevel;
 use crate::members::{Member, Members};
 use crate::time::Timestamp;
-use crate::tuning::{PROBERS, PROBES_PER_ROUND, REPRIEVE, probe_grace, probe_lead};
+use crate::tuning::{PROBERS, PROBES_PER_ROUND, REPRIEVE, probe_grace, probe_time};
 
 /// What the rest of the node knows about how its members can be reached.
 pub(crate) struct Reachability<'a> {
@@ -159,6 +159,7 @@ impl Liveness {
             silence: vitals.silence(now, &self.health),
             tolerated: self.tolerated(node_id, member, now),
             lead: self.lead(reachability),
+            reply_time: probe_time(reachability.round_trip),
             grace: probe_grace(detector.interval),
             reprieve,
             asked: Some(now.since(reach.asked_at())).filter(|ago| *ago < detector.interval),
@@ -167,10 +168,10 @@ impl Liveness {
         }
     }
 
-    /// How long before its deadline a suspect is probed. The lead shrinks with a low threshold, so
-    /// that a probe is never due before the member is a suspect.
+    /// How long before its deadline a suspect is probed: at most one interval, and less with a low
+    /// threshold, so that a probe is never due before the member is a suspect.
     fn lead(&self, reachability: &Reachability<'_>) -> Duration {
         let max_lead = self.detector.interval.mul_f32(self.detector.threshold_ratio().min(1.0));
-        probe_lead(max_lead, reachability.round_trip)
+        probe_time(reachability.round_trip).min(max_lead)
     }
 }

@@ -33,7 +33,9 @@ pub(super) struct Suspect {
     pub(super) tolerated: Duration,
     /// The probe is due this long before the end of `tolerated`.
     pub(super) lead: Duration,
-    /// The reply may come this long after the end of `tolerated`.
+    /// How long the reply may take. On a long path, that is more than `lead`.
+    pub(super) reply_time: Duration,
+    /// The reply may come this much later still.
     pub(super) grace: Duration,
     /// How long past `tolerated` the suspect stays alive while its probe has not been sent.
     pub(super) reprieve: Duration,
@@ -81,8 +83,8 @@ impl Probe {
 
     /// The state after a request to the suspect. `ago` is the time since it was sent.
     pub(super) fn sent(ago: Duration, suspect: &Suspect) -> Probe {
-        let Suspect { silence, tolerated, lead, grace, reprieve, .. } = *suspect;
-        let reply_by = silence.saturating_sub(ago).saturating_add(lead + grace);
+        let Suspect { silence, tolerated, reply_time, grace, reprieve, .. } = *suspect;
+        let reply_by = silence.saturating_sub(ago).saturating_add(reply_time + grace);
         Probe::Sent { limit: reply_by.min(tolerated.saturating_add(reprieve)) }
     }
 
@@ -109,6 +111,7 @@ mod tests {
             silence: ms(silence),
             tolerated: ms(3_000),
             lead: ms(200),
+            reply_time: ms(200),
             grace: ms(100),
             reprieve: ms(1_800),
             asked: None,
@@ -132,6 +135,14 @@ mod tests {
         let probe = Probe::Waiting.next(&Suspect { asked: Some(ms(400)), ..after(2_800) });
         assert!(matches!(probe, Probe::Sent { .. }), "{probe:?}");
         assert!(!probe.has_failed(&after(3_000)) && probe.has_failed(&after(3_001)));
+    }
+
+    #[test]
+    fn the_reply_to_a_probe_has_the_time_of_a_long_path_up_to_the_reprieve() {
+        for (reply_time, limit) in [(1_500, 4_400), (8_000, 4_800)] {
+            let suspect = Suspect { reply_time: ms(reply_time), ..after(2_800) };
+            assert_eq!(Probe::sent(Duration::ZERO, &suspect), Probe::Sent { limit: ms(limit) });
+        }
     }
 
     #[test]

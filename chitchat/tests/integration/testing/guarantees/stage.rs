@@ -253,15 +253,15 @@ impl Stage<'_> {
     async fn run_for(&mut self, duration: Duration) -> Result<(), String> {
         let end = self.now() + duration;
         while self.now() < end {
-            // A process ends at once after its leave, while others still pull its log.
-            let is_leaving = self.running().any(|run| run.leave.is_some());
-            let pace = if is_leaving { PACE / 10 } else { PACE };
-            self.cluster.run_for(pace.min(end - self.now())).await;
             let now = self.now();
             for (host, _) in self.paused.iter().filter(|(_, until)| **until <= now) {
                 self.cluster.resume(*host);
             }
             self.paused.retain(|_, until| *until > now);
+            // A process ends at once after its leave, while others still pull its log.
+            let is_leaving = self.running().any(|run| run.leave.is_some());
+            let pace = if is_leaving { PACE / 10 } else { PACE };
+            self.cluster.run_for(pace.min(end - self.now())).await;
             self.check()?;
         }
         Ok(())
