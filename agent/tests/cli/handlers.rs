@@ -143,11 +143,13 @@ fn broadcasts_wait_for_a_busy_command_oldest_first_and_it_learns_what_it_missed(
         json!({
             "topic": "t", "text": "", "node_id": id, "generation_id": 1, "id": id,
             "time_left_ms": 1, "age_ms": age_minutes * 60_000, "missed": missed,
+            "late": id == "v1" || id == "v3",
         })
     };
     writeln!(stream, "HTTP/1.1 200 OK\r\n\r\n{}", line("v2", 20, 0)).expect("taken");
     assert_eq!(watcher.json_line()["id"], "v2");
-    for line in [line("v4", 0, 0), line("v1", 30, 7), line("v3", 10, 0)] {
+    // v5 only looks older than v4, as after the relay of a broadcast from 0.1.2.
+    for line in [line("v4", 0, 0), line("v1", 30, 7), line("v3", 10, 0), line("v5", 5, 0)] {
         writeln!(stream, "{line}").expect("taken");
     }
     drop(stream);
@@ -155,8 +157,8 @@ fn broadcasts_wait_for_a_busy_command_oldest_first_and_it_learns_what_it_missed(
     fs::write(folder.path().join("go"), "").expect("written");
     let fields = |line: Value| json!([line["id"], line["late"], line["missed"]]);
     assert_eq!(
-        json!([(); 3].map(|()| fields(watcher.json_line()))),
-        json!([["v1", true, 7], ["v3", false, 0], ["v4", false, 0]])
+        json!([(); 4].map(|()| fields(watcher.json_line()))),
+        json!([["v1", true, 7], ["v3", false, 0], ["v4", false, 0], ["v5", false, 0]])
     );
     watcher.log_line("missed 7 broadcasts");
 }

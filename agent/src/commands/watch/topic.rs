@@ -61,7 +61,10 @@ async fn read(
                 added.notify_one();
             }
             // Also with --new, ask for all: some may have been sent meanwhile.
-            Err(gone) => lines = reconnect(&client, path, &gone).await,
+            Err(gone) => {
+                lines = reconnect(&client, path, &gone).await;
+                backlog.borrow_mut().connection += 1;
+            }
         }
     }
 }
@@ -105,12 +108,32 @@ struct Waiting {
     broadcast: Broadcast,
     fingerprint: u128,
     read_at: u64,
-    sent_at: i64,
+    sent: Sent,
+}
+
+/// When and by which node a broadcast was sent, and the connection that has said so.
+#[derive(Clone)]
+struct Sent {
+    at: i64,
+    node_id: String,
+    /// `None` if it was handled before this connection.
+    connection: Option<u64>,
+}
+
+impl Sent {
+    /// Whether this broadcast belongs before one that was read earlier. Within a connection, the
+    /// agent knows that better than ages tell, and marks it as `late`. Ages are estimates, so they
+    /// do not reorder the broadcasts of one sender either.
+    fn is_before(&self, other: &Sent, is_late: bool) -> bool {
+        let is_comparable = self.connection != other.connection && self.node_id != other.node_id;
+        self.at < other.at && (is_late || is_comparable)
+    }
 }
 
 /// The broadcasts that wait for the handler, oldest first.
 struct Backlog {
     start: Instant,
+    connection: u64,
     handled: Handled,
     waiting: VecDeque<Waiting>,
     /// The fingerprints of `waiting`, and the bytes of its texts.
@@ -118,15 +141,24 @@ struct Backlog {
     bytes: usize,
     /// How many were dropped since the last one that was handled, here or by the agent.
     missed: u64,
-    /// The youngest one that was handled: when it was sent, and by which node.
-    youngest: Option<(i64, String)>,
+    /// The youngest one that was handled.
+    youngest: Option<Sent>,
 }
 
 impl Backlog {
     fn new(handled: Handled) -> Backlog {
         let (waiting, fingerprints) = Default::default();
         let start = Instant::now();
-        Backlog { start, handled, waiting, fingerprints, bytes: 0, missed: 0, youngest: None }
+        Backlog {
+            start,
+            connection: 0,
+            handled,
+            waiting,
+            fingerprints,
+            bytes: 0,
+            missed: 0,
+            youngest: None,
+        }
     }
 
     fn now(&self) -> u64 {
@@ -135,23 +167,20 @@ impl Backlog {
 
     fn push(&mut self, broadcast: Broadcast, is_new_only: bool) {
         let (fingerprint, read_at) = (fingerprint(&broadcast), self.now());
-        let sent_at = 0_i64.saturating_add_unsigned(read_at);
-        let sent_at = sent_at.saturating_sub_unsigned(broadcast.age_ms);
+        let at = 0_i64.saturating_add_unsigned(read_at).saturating_sub_unsigned(broadcast.age_ms);
+        let sent =
+            Sent { at, node_id: broadcast.node_id.clone(), connection: Some(self.connection) };
         self.missed = self.missed.saturating_add(broadcast.missed);
         if self.handled.contains(fingerprint) {
-            return self.record_handled(sent_at, &broadcast);
+            return self.record_handled(Sent { connection: None, ..sent });
         }
-        if is_new_only && sent_at < 0 || !self.fingerprints.insert(fingerprint) {
+        if is_new_only && at < 0 || !self.fingerprints.insert(fingerprint) {
             return;
         }
-        // Ages are estimates, so they never reorder the broadcasts of one sender.
-        let is_younger = |other: &&Waiting| {
-            let is_comparable = broadcast.late || other.broadcast.node_id != broadcast.node_id;
-            is_comparable && other.sent_at > sent_at
-        };
+        let is_younger = |other: &&Waiting| sent.is_before(&other.sent, broadcast.late);
         let place = self.waiting.len() - self.waiting.iter().rev().take_while(is_younger).count();
         self.bytes += broadcast.text.len();
-        self.waiting.insert(place, Waiting { broadcast, fingerprint, read_at, sent_at });
+        self.waiting.insert(place, Waiting { broadcast, fingerprint, read_at, sent });
         while self.waiting.len() > MAX_COUNT || self.bytes > MAX_BYTES {
             self.remove_oldest();
             self.missed = self.missed.saturating_add(1);
@@ -160,15 +189,14 @@ impl Backlog {
 
     /// The oldest broadcast, with its fields as of now.
     fn pop(&mut self) -> Option<Broadcast> {
-        let Waiting { mut broadcast, read_at, sent_at, .. } = self.remove_oldest()?;
+        let Waiting { mut broadcast, read_at, sent, .. } = self.remove_oldest()?;
         let waited = self.now() - read_at;
         broadcast.age_ms = broadcast.age_ms.saturating_add(waited);
         broadcast.time_left_ms = broadcast.time_left_ms.saturating_sub(waited);
         broadcast.missed = std::mem::take(&mut self.missed);
-        broadcast.late = self.youngest.as_ref().is_some_and(|(youngest, node_id)| {
-            sent_at < *youngest && (broadcast.late || *node_id != broadcast.node_id)
-        });
-        self.record_handled(sent_at, &broadcast);
+        broadcast.late =
+            self.youngest.as_ref().is_some_and(|it| sent.is_before(it, broadcast.late));
+        self.record_handled(sent);
         Some(broadcast)
     }
 
@@ -179,9 +207,9 @@ impl Backlog {
         Some(oldest)
     }
 
-    fn record_handled(&mut self, sent_at: i64, broadcast: &Broadcast) {
-        if self.youngest.as_ref().is_none_or(|(youngest, _)| *youngest <= sent_at) {
-            self.youngest = Some((sent_at, broadcast.node_id.clone()));
+    fn record_handled(&mut self, sent: Sent) {
+        if self.youngest.as_ref().is_none_or(|youngest| youngest.at <= sent.at) {
+            self.youngest = Some(sent);
         }
     }
 }
