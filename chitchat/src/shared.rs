@@ -1,8 +1,10 @@
 //! State shared by the handles and the driver.
 
+mod lock;
+
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::Poll;
 
 use chitchat_protocol::{
@@ -23,6 +25,8 @@ use crate::readers::stream::{Events, OperatorNotice};
 use crate::readers::watch::is_about_members;
 use crate::seeds::Seeds;
 use crate::stats::{Stats, Tallies};
+
+use lock::CoreLock;
 
 /// Maximum number of notices kept for slow readers: one about each member of a large cluster.
 /// Without a bound, a stream that nobody reads would grow for ever.
@@ -75,16 +79,7 @@ pub(crate) struct Core {
 }
 
 pub(crate) struct Shared {
-    core: Mutex<Core>,
-    /// Makes the lock on `core` fair: a thread holds this while it waits for `core`. The driver
-    /// locks `core` again right after releasing it, and would otherwise always beat a waiting
-    /// thread.
-    next: Mutex<()>,
-    /// Lets one large write be prepared at a time. Committing one would outdate the others' drafts.
-    large_writes: Mutex<()>,
-    /// Holds back new writes. A large write that small ones keep overtaking locks it, to catch up
-    /// with them. Each write of the application first waits until it is free.
-    writes: RwLock<()>,
+    lock: CoreLock,
     pub(crate) published: Arc<Published>,
     pub(crate) clock: Clock,
     /// Wakes the driver.
@@ -124,10 +119,7 @@ impl Shared {
             notices: RingWriter::new(NOTICE_CAPACITY, Arc::clone(&tallies.missed)),
         };
         Shared {
-            core: Mutex::new(core),
-            next: Mutex::new(()),
-            large_writes: Mutex::new(()),
-            writes: RwLock::new(()),
+            lock: CoreLock::new(core),
             published: Arc::new(Published::new(snapshot)),
             clock,
             wake: Notify::new(),
@@ -146,8 +138,7 @@ impl Shared {
 
     /// The core of a running node.
     pub(crate) fn core(&self) -> Result<MutexGuard<'_, Core>, CloseReason> {
-        let _next = self.next();
-        let core = self.core.lock();
+        let core = self.lock.lock();
         // Check under the lock. A snapshot published after the end would overwrite the end marker,
         // and readers would wait for ever.
         if let Some(reason) = self.closed.borrow().clone() {
@@ -158,12 +149,7 @@ impl Shared {
 
     /// The core, even if the node has ended: for counters, and for streams, which then end.
     pub(crate) fn core_even_if_closed(&self) -> MutexGuard<'_, Core> {
-        let _next = self.next();
-        self.core.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn next(&self) -> MutexGuard<'_, ()> {
-        self.next.lock().unwrap_or_else(PoisonError::into_inner)
+        self.lock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn snapshot(&self) -> Arc<ClusterStateSnapshot> {
@@ -175,41 +161,39 @@ impl Shared {
         &self,
         action: impl FnOnce(&mut Node, Timestamp) -> T,
     ) -> Result<T, CloseReason> {
-        // Wait for a large write that has precedence.
-        drop(self.writes.read());
+        self.lock.admit_write();
         self.with_core(|core, now| (action(&mut core.node, now), core.publish_own(self)))
     }
 
     /// Applies writes together. Many are prepared without the lock, so the node goes on gossiping.
     pub(crate) fn write_all(&self, writes: Writes<'_>) -> Result<u64, Error> {
         let (mut draft, mut attempts) = (Draft::new(writes), 0);
-        let (mut turn, mut precedence) = (None, None);
-        // Wait for a large write that has precedence.
-        drop(self.writes.read());
+        let mut turn = None;
+        self.lock.admit_write();
         loop {
             let committed = self.with_core(|core, now| {
                 let committed = core.node.commit(&mut draft, now);
                 if committed == Ok(None) {
                     return (committed, Publication::default());
                 }
-                // Unlock now: log lines are written next, and a `tracing` subscriber may write
-                // keys.
-                (precedence, turn) = (None, None);
+                // End the turn now: log lines are written next, and a `tracing` subscriber may
+                // write keys.
+                turn = None;
                 (committed, core.publish_own(self))
             });
             if let Some(changed) = committed?? {
                 return Ok(changed);
             }
-            if turn.is_none() {
-                turn = Some(self.large_writes.lock());
+            let Some(own_turn) = &mut turn else {
+                turn = Some(self.lock.take_turn());
                 // The draft's clone of the log is from before the wait. Try to commit again, which
                 // takes a new one.
                 continue;
-            }
+            };
             draft.prepare()?;
             attempts += 1;
             if attempts == ATTEMPTS_BESIDE_WRITES {
-                precedence = Some(self.writes.write());
+                own_turn.take_precedence();
             }
         }
     }
@@ -410,7 +394,7 @@ mod tests {
     fn a_write_that_waits_while_the_node_ends_does_not_hide_the_end_from_readers() {
         for _ in 0..100 {
             let (shared, handle) = node();
-            let turn = shared.next();
+            let turn = shared.lock.get_in_line();
             let started = Arc::new(AtomicBool::new(false));
             let writer = std::thread::spawn({
                 let started = Arc::clone(&started);
@@ -435,7 +419,7 @@ mod tests {
     fn large_writes_of_several_threads_never_make_small_ones_wait() {
         let (shared, handle) = node();
         // A large write that makes others wait would block on this.
-        let small_write = shared.writes.read();
+        let small_write = shared.lock.forbid_precedence();
         let (done, results) = mpsc::channel();
         let start = Arc::new(Barrier::new(4));
         for thread in 0..4 {
