@@ -1,8 +1,8 @@
 //! Heartbeats in cells of seven bits (rule P12).
 //!
 //! A cell holds a heartbeat modulo [`HEARTBEAT_WRAP`], and a coarse range for its age. The
-//! remainder alone cannot order two heartbeats, because it wraps. So the reader uses both: the ages
-//! say roughly how far apart two heartbeats are, and the remainders give the exact distance.
+//! remainder alone cannot order two heartbeats, because it wraps. So the recipient uses both: the
+//! ages say roughly how far apart two heartbeats are, and the remainders give the exact distance.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -17,10 +17,10 @@ const NARROW_CODES: u8 = 22;
 /// because peers nearly always know a later one.
 const WIDE_CODE_INTERVALS: u8 = 3;
 
-/// How a cell compares with what its reader knows.
+/// How a cell compares with what its recipient knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Reading {
-    /// The reader knows a later heartbeat.
+    /// The recipient knows a later heartbeat.
     Older,
     /// The cell shows no difference.
     Same,
@@ -30,7 +30,7 @@ pub(crate) enum Reading {
 
 impl Cell {
     /// The same cell, with the sender's doubt that the member lives: its port has refused (rule R2).
-    /// The highest age says that, and makes no reader take the heartbeat for a later one.
+    /// The highest age says that, and makes no recipient take the heartbeat for a later one.
     pub(crate) fn doubted(self) -> Cell {
         match self {
             Cell::Live { heartbeat, .. } => Cell::Live { heartbeat, age: MAX_CELL_AGE },
@@ -63,8 +63,8 @@ pub(crate) fn cell_age(code: u8, interval: Duration) -> Range<Duration> {
 }
 
 /// Compares the `heartbeat` and `age` of a cell with the `known` heartbeat of the same member.
-/// `interval` is the reader's gossip interval, stretched if the member or a relay is slower (rule
-/// D11).
+/// `interval` is the recipient's gossip interval, stretched if the member or a relay is slower
+/// (rule D11).
 pub(crate) fn read(
     heartbeat: u8,
     age: &Range<Duration>,

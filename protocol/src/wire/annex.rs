@@ -8,7 +8,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use crate::error::DecodeError;
-use crate::wire::codec::{Reader, Writer, bounded, strictly_above};
+use crate::wire::codec::{Decoder, Encoder, bounded, strictly_above};
 use crate::wire::size::varint;
 
 /// Maximum number of ranges in each list of a [`Held`].
@@ -80,33 +80,33 @@ impl Held {
 }
 
 pub(super) fn encode(annex: &Annex, out: &mut Vec<u8>) {
-    let mut writer = Writer::new(out);
+    let mut encoder = Encoder::new(out);
     match annex {
         Annex::Pull(logs) => {
-            writer.put(&PULL);
-            writer.put_len(logs.len());
+            encoder.put(&PULL);
+            encoder.put_len(logs.len());
             for held in logs {
-                writer.put(&held.credential_version);
-                writer.put_len(held.early.len());
+                encoder.put(&held.credential_version);
+                encoder.put_len(held.early.len());
                 for (from, to) in &held.early {
-                    writer.put(&(from, to.wrapping_sub(*from)));
+                    encoder.put(&(from, to.wrapping_sub(*from)));
                 }
-                writer.put_len(held.pieces.len());
+                encoder.put_len(held.pieces.len());
                 for (version, bytes) in &held.pieces {
-                    writer.put(&(version, bytes.start, bytes.end));
+                    encoder.put(&(version, bytes.start, bytes.end));
                 }
             }
         }
-        Annex::Piece(Piece { offset, total }) => writer.put(&(PIECE, offset, total)),
-        Annex::Busy => writer.put(&BUSY),
+        Annex::Piece(Piece { offset, total }) => encoder.put(&(PIECE, offset, total)),
+        Annex::Busy => encoder.put(&BUSY),
     }
 }
 
-pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Annex, DecodeError> {
-    match reader.take()? {
-        PULL => Ok(Annex::Pull(reader.list(MIN_HELD_LEN, decode_held)?)),
+pub(super) fn decode(decoder: &mut Decoder<'_>) -> Result<Annex, DecodeError> {
+    match decoder.take()? {
+        PULL => Ok(Annex::Pull(decoder.list(MIN_HELD_LEN, decode_held)?)),
         PIECE => {
-            let Range { start: offset, end: total } = decode_byte_range(reader)?;
+            let Range { start: offset, end: total } = decode_byte_range(decoder)?;
             Ok(Annex::Piece(Piece { offset, total }))
         }
         BUSY => Ok(Annex::Busy),
@@ -114,30 +114,31 @@ pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Annex, DecodeError> {
     }
 }
 
-fn decode_held(reader: &mut Reader<'_>) -> Result<Held, DecodeError> {
-    let credential_version = bounded(reader.take()?)?;
-    let early = decode_ranges(reader, |reader| {
-        let from = bounded(reader.take()?)?;
-        Ok((from, strictly_above(from, reader.take()?)?))
+fn decode_held(decoder: &mut Decoder<'_>) -> Result<Held, DecodeError> {
+    let credential_version = bounded(decoder.take()?)?;
+    let early = decode_ranges(decoder, |decoder| {
+        let from = bounded(decoder.take()?)?;
+        Ok((from, strictly_above(from, decoder.take()?)?))
     })?;
-    let pieces =
-        decode_ranges(reader, |reader| Ok((bounded(reader.take()?)?, decode_byte_range(reader)?)))?;
+    let pieces = decode_ranges(decoder, |decoder| {
+        Ok((bounded(decoder.take()?)?, decode_byte_range(decoder)?))
+    })?;
     Ok(Held { credential_version, early, pieces })
 }
 
 fn decode_ranges<'a, T>(
-    reader: &mut Reader<'a>,
-    element: impl FnMut(&mut Reader<'a>) -> Result<T, DecodeError>,
+    decoder: &mut Decoder<'a>,
+    element: impl FnMut(&mut Decoder<'a>) -> Result<T, DecodeError>,
 ) -> Result<Vec<T>, DecodeError> {
-    let count: u64 = reader.take()?;
+    let count: u64 = decoder.take()?;
     if count > MAX_HELD as u64 {
         return Err(DecodeError::Malformed("more than 16 ranges"));
     }
-    reader.items(count, MIN_RANGE_LEN, element)
+    decoder.items(count, MIN_RANGE_LEN, element)
 }
 
-fn decode_byte_range(reader: &mut Reader<'_>) -> Result<Range<usize>, DecodeError> {
-    let (start, end): (u32, u32) = reader.take()?;
+fn decode_byte_range(decoder: &mut Decoder<'_>) -> Result<Range<usize>, DecodeError> {
+    let (start, end): (u32, u32) = decoder.take()?;
     if start >= end {
         return Err(DecodeError::Malformed("an empty range of bytes"));
     }
@@ -149,7 +150,7 @@ mod tests {
     use super::*;
 
     fn read(bytes: &[u8]) -> Result<Annex, DecodeError> {
-        decode(&mut Reader::new(bytes))
+        decode(&mut Decoder::new(bytes))
     }
 
     /// The examples in docs/wire-format.md.

@@ -4,7 +4,7 @@
 
 use crate::digest::{Cell, HEARTBEAT_WRAP, MAX_CELL_AGE};
 use crate::error::DecodeError;
-use crate::wire::codec::{MAX_ELEMENTS, Reader, Writer};
+use crate::wire::codec::{Decoder, Encoder, MAX_ELEMENTS};
 
 /// An age code up to this value takes one digit of four bits. A higher code takes two digits:
 /// [`LONG_AGE`], and then the code minus [`LONG_AGE`].
@@ -27,7 +27,7 @@ pub(super) fn cell_bits(cell: &Cell) -> usize {
 }
 
 /// Appends cells, padded with zeros to a whole byte.
-pub(super) fn encode_cells(cells: impl Iterator<Item = Cell>, writer: &mut Writer<'_>) {
+pub(super) fn encode_cells(cells: impl Iterator<Item = Cell>, encoder: &mut Encoder<'_>) {
     // Holds at most 7 bits of an incomplete byte, plus those of a cell.
     let mut buffer = 0_u32;
     let mut count = 0_usize;
@@ -36,7 +36,7 @@ pub(super) fn encode_cells(cells: impl Iterator<Item = Cell>, writer: &mut Write
         count = count.saturating_add(len);
         while count >= 8 {
             let [low, ..] = buffer.to_le_bytes();
-            writer.put_bytes(&[low]);
+            encoder.put_bytes(&[low]);
             buffer >>= 8;
             count = count.saturating_sub(8);
         }
@@ -57,22 +57,22 @@ pub(super) fn encode_cells(cells: impl Iterator<Item = Cell>, writer: &mut Write
     }
     if count > 0 {
         let [low, ..] = buffer.to_le_bytes();
-        writer.put_bytes(&[low]);
+        encoder.put_bytes(&[low]);
     }
 }
 
 /// Reads `count` cells.
 pub(super) fn decode_cells(
     count: usize,
-    reader: &mut Reader<'_>,
+    decoder: &mut Decoder<'_>,
 ) -> Result<Vec<Cell>, DecodeError> {
-    check_cell_count(count, reader)?;
+    check_cell_count(count, decoder)?;
     let mut cells = Vec::with_capacity(count);
     let mut buffer = 0_u32;
     let mut buffered = 0_usize;
     let mut take = |len: usize| {
         if buffered < len {
-            let [byte] = *reader.array()?;
+            let [byte] = *decoder.array()?;
             buffer |= u32::from(byte).wrapping_shl(u32::try_from(buffered).unwrap_or(0));
             buffered = buffered.saturating_add(8);
         }
@@ -97,8 +97,8 @@ pub(super) fn decode_cells(
 }
 
 /// Checks that the rest of the message is long enough for `count` cells, before they are allocated.
-fn check_cell_count(count: usize, reader: &Reader<'_>) -> Result<(), DecodeError> {
-    if count.saturating_mul(DIGIT_BITS).div_ceil(8) > reader.rest().len() {
+fn check_cell_count(count: usize, decoder: &Decoder<'_>) -> Result<(), DecodeError> {
+    if count.saturating_mul(DIGIT_BITS).div_ceil(8) > decoder.rest().len() {
         return Err(DecodeError::Truncated);
     }
     if count > MAX_CELLS {
@@ -108,7 +108,11 @@ fn check_cell_count(count: usize, reader: &Reader<'_>) -> Result<(), DecodeError
 }
 
 /// Appends one bit per position, which is 1 for the positions in `set`, which must ascend.
-pub(super) fn encode_bitmap(count: usize, set: impl Iterator<Item = u32>, writer: &mut Writer<'_>) {
+pub(super) fn encode_bitmap(
+    count: usize,
+    set: impl Iterator<Item = u32>,
+    encoder: &mut Encoder<'_>,
+) {
     let mut bytes = vec![0_u8; count.div_ceil(8)];
     for position in set {
         let index = usize::try_from(position / 8).unwrap_or(usize::MAX);
@@ -116,7 +120,7 @@ pub(super) fn encode_bitmap(count: usize, set: impl Iterator<Item = u32>, writer
             *byte |= 1 << (position % 8);
         }
     }
-    writer.put_bytes(&bytes);
+    encoder.put_bytes(&bytes);
 }
 
 /// Returns the positions whose bit is 1, ascending. The message must have room for one cell per
@@ -124,12 +128,12 @@ pub(super) fn encode_bitmap(count: usize, set: impl Iterator<Item = u32>, writer
 /// positions.
 pub(super) fn decode_bitmap(
     count: usize,
-    reader: &mut Reader<'_>,
+    decoder: &mut Decoder<'_>,
 ) -> Result<Vec<u32>, DecodeError> {
-    let bytes = reader.bytes(count.div_ceil(8))?;
+    let bytes = decoder.bytes(count.div_ceil(8))?;
     let ones: usize =
         bytes.iter().map(|byte| usize::try_from(byte.count_ones()).unwrap_or(8)).sum();
-    check_cell_count(ones, reader)?;
+    check_cell_count(ones, decoder)?;
     let mut set = Vec::with_capacity(ones);
     for (index, byte) in (0_u32..).zip(bytes) {
         for bit in (0..8_u32).filter(|bit| byte >> bit & 1 == 1) {

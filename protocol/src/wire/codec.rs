@@ -23,15 +23,15 @@ use crate::log::MAX_VERSION;
 pub(super) const MAX_ELEMENTS: usize = MAX_PACKED_LEN;
 
 /// The bytes that are still to be read.
-pub(super) struct Reader<'a> {
+pub(super) struct Decoder<'a> {
     rest: &'a [u8],
     /// How many list elements may follow.
     elements_left: usize,
 }
 
-impl<'a> Reader<'a> {
-    pub(super) fn new(bytes: &'a [u8]) -> Reader<'a> {
-        Reader { rest: bytes, elements_left: MAX_ELEMENTS }
+impl<'a> Decoder<'a> {
+    pub(super) fn new(bytes: &'a [u8]) -> Decoder<'a> {
+        Decoder { rest: bytes, elements_left: MAX_ELEMENTS }
     }
 
     /// Reads the next value. Its strings are borrowed.
@@ -46,7 +46,7 @@ impl<'a> Reader<'a> {
     pub(super) fn list<T>(
         &mut self,
         min_len: usize,
-        element: impl FnMut(&mut Reader<'a>) -> Result<T, DecodeError>,
+        element: impl FnMut(&mut Decoder<'a>) -> Result<T, DecodeError>,
     ) -> Result<Vec<T>, DecodeError> {
         let declared: u64 = self.take()?;
         self.items(declared, min_len, element)
@@ -57,7 +57,7 @@ impl<'a> Reader<'a> {
         &mut self,
         declared: u64,
         min_len: usize,
-        mut element: impl FnMut(&mut Reader<'a>) -> Result<T, DecodeError>,
+        mut element: impl FnMut(&mut Decoder<'a>) -> Result<T, DecodeError>,
     ) -> Result<Vec<T>, DecodeError> {
         let max_count = self.rest.len().checked_div(min_len).unwrap_or(0);
         let count = usize::try_from(declared).unwrap_or(usize::MAX);
@@ -148,7 +148,7 @@ pub(super) fn node_id(text: &str) -> Result<&str, DecodeError> {
     }
 }
 
-/// Rejects unknown bits: a reader that ignored them would misread what follows.
+/// Rejects unknown bits: a decoder that ignored them would misread what follows.
 pub(super) fn known_flags(flags: u8, known: u8) -> Result<(), DecodeError> {
     if flags & !known == 0 { Ok(()) } else { Err(DecodeError::Malformed("unknown flags")) }
 }
@@ -159,13 +159,13 @@ pub(super) fn flags(bits: &[(u8, bool)]) -> u8 {
 }
 
 /// Appends values.
-pub(super) struct Writer<'o> {
+pub(super) struct Encoder<'o> {
     out: &'o mut Vec<u8>,
 }
 
-impl<'o> Writer<'o> {
-    pub(super) fn new(out: &'o mut Vec<u8>) -> Writer<'o> {
-        Writer { out }
+impl<'o> Encoder<'o> {
+    pub(super) fn new(out: &'o mut Vec<u8>) -> Encoder<'o> {
+        Encoder { out }
     }
 
     pub(super) fn put<T: Serialize + ?Sized>(&mut self, value: &T) {

@@ -6,7 +6,7 @@ use lz4_flex::block;
 
 use crate::error::DecodeError;
 use crate::wire::Envelope;
-use crate::wire::codec::{Reader, Writer};
+use crate::wire::codec::{Decoder, Encoder};
 use crate::wire::envelope::{COMPRESSED, ENVELOPE_LEN};
 use crate::wire::size::MAX_VARINT;
 
@@ -35,7 +35,7 @@ fn seems_compressible(body: &[u8]) -> bool {
 }
 
 /// Compresses the body of the message `plain`. `None` if the result is no shorter, or if it would
-/// expand by more than [`MAX_RATIO`], which readers reject.
+/// expand by more than [`MAX_RATIO`], which recipients reject.
 pub(super) fn compress_message(envelope: Envelope, plain: &[u8]) -> Option<Vec<u8>> {
     let body = plain.get(ENVELOPE_LEN..)?;
     if body.len() < MIN_BODY_LEN || !seems_compressible(body) {
@@ -44,7 +44,7 @@ pub(super) fn compress_message(envelope: Envelope, plain: &[u8]) -> Option<Vec<u
     let room = block::get_maximum_output_size(body.len());
     let mut out = Vec::with_capacity(ENVELOPE_LEN.saturating_add(room).saturating_add(MAX_VARINT));
     Envelope { flags: envelope.flags | COMPRESSED, ..envelope }.write(&mut out);
-    Writer::new(&mut out).put(&u64::try_from(body.len()).ok()?);
+    Encoder::new(&mut out).put(&u64::try_from(body.len()).ok()?);
     let start = out.len();
     out.resize(start.checked_add(room)?, 0);
     let written = block::compress_into(body, out.get_mut(start..)?).ok()?;
@@ -59,15 +59,15 @@ pub(super) fn decompress_body(
     message_len: usize,
     limit: usize,
 ) -> Result<Vec<u8>, DecodeError> {
-    let mut reader = Reader::new(body);
-    let declared: u64 = reader.take()?;
+    let mut decoder = Decoder::new(body);
+    let declared: u64 = decoder.take()?;
     let len = usize::try_from(declared).unwrap_or(usize::MAX);
     let limit = limit.min(max_plain_len(message_len));
     if len > limit {
         return Err(DecodeError::TooLarge { len, limit });
     }
     let mut plain = vec![0; len];
-    match block::decompress_into(reader.rest(), &mut plain) {
+    match block::decompress_into(decoder.rest(), &mut plain) {
         Ok(written) if written == len => Ok(plain),
         Ok(_) => Err(DecodeError::Malformed("the compressed body is shorter than declared")),
         Err(_) => Err(DecodeError::Malformed("the compressed body is not an lz4 block")),

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::DecodeError;
 use crate::log::{self, DeltaEntry, DeltaOp, Lease, LogDelta};
 use crate::wire::codec::{
-    AgeUnit, Incarnation, Reader, Writer, above, bounded, flags, known_flags, node_id,
+    AgeUnit, Decoder, Encoder, Incarnation, above, bounded, flags, known_flags, node_id,
     strictly_above,
 };
 
@@ -48,7 +48,7 @@ struct Head {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Part {
+struct Span {
     flags: u8,
     from: u64,
     to_difference: u64,
@@ -71,35 +71,37 @@ enum Op<'a> {
     SetFor { value: &'a str, ttl_ms: u64, spent_ms: u64 },
 }
 
-pub(super) fn encode_list(deltas: &[LogDelta<'_>], unit: AgeUnit, writer: &mut Writer<'_>) {
-    writer.put_len(deltas.len());
+pub(super) fn encode_list(deltas: &[LogDelta<'_>], unit: AgeUnit, encoder: &mut Encoder<'_>) {
+    encoder.put_len(deltas.len());
     for delta in deltas {
-        encode(delta, unit, writer);
+        encode(delta, unit, encoder);
     }
 }
 
 pub(super) fn decode_list<'a>(
     unit: AgeUnit,
-    reader: &mut Reader<'a>,
+    decoder: &mut Decoder<'a>,
 ) -> Result<Vec<LogDelta<'a>>, DecodeError> {
-    reader.list(MIN_DELTA_LEN, |reader| decode(unit, reader))
+    decoder.list(MIN_DELTA_LEN, |decoder| decode(unit, decoder))
 }
 
-pub(super) fn encode_credential(credential: &[u8], writer: &mut Writer<'_>) {
-    writer.put_len(credential.len());
-    writer.put_bytes(credential);
+pub(super) fn encode_credential(credential: &[u8], encoder: &mut Encoder<'_>) {
+    encoder.put_len(credential.len());
+    encoder.put_bytes(credential);
 }
 
-pub(super) fn decode_credential<'a>(reader: &mut Reader<'a>) -> Result<Cow<'a, [u8]>, DecodeError> {
-    let len = usize::try_from(reader.take::<u64>()?).unwrap_or(usize::MAX);
+pub(super) fn decode_credential<'a>(
+    decoder: &mut Decoder<'a>,
+) -> Result<Cow<'a, [u8]>, DecodeError> {
+    let len = usize::try_from(decoder.take::<u64>()?).unwrap_or(usize::MAX);
     if len > MAX_CREDENTIAL_LEN {
         return Err(DecodeError::Malformed("a credential of more than 32 KiB"));
     }
-    Ok(Cow::Borrowed(reader.bytes(len)?))
+    Ok(Cow::Borrowed(decoder.bytes(len)?))
 }
 
-pub(super) fn encode_head(head: &log::Head, writer: &mut Writer<'_>) {
-    writer.put(&Head {
+pub(super) fn encode_head(head: &log::Head, encoder: &mut Encoder<'_>) {
+    encoder.put(&Head {
         flags: flags(&[(SIGNED, head.signature.is_some())]),
         version: head.version,
         watermark: head.watermark,
@@ -107,12 +109,12 @@ pub(super) fn encode_head(head: &log::Head, writer: &mut Writer<'_>) {
         entries: head.entries,
         bytes: head.bytes,
     });
-    writer.put_bytes(&head.root);
-    writer.put_bytes(head.signature.as_ref().map_or(&[], |signature| &signature[..]));
+    encoder.put_bytes(&head.root);
+    encoder.put_bytes(head.signature.as_ref().map_or(&[], |signature| &signature[..]));
 }
 
-pub(super) fn decode_head(reader: &mut Reader<'_>) -> Result<log::Head, DecodeError> {
-    let wire: Head = reader.take()?;
+pub(super) fn decode_head(decoder: &mut Decoder<'_>) -> Result<log::Head, DecodeError> {
+    let wire: Head = decoder.take()?;
     known_flags(wire.flags, SIGNED)?;
     Ok(log::Head {
         version: bounded(wire.version)?,
@@ -120,38 +122,42 @@ pub(super) fn decode_head(reader: &mut Reader<'_>) -> Result<log::Head, DecodeEr
         credential_version: bounded(wire.credential_version)?,
         entries: wire.entries,
         bytes: wire.bytes,
-        root: *reader.array()?,
-        signature: if wire.flags & SIGNED != 0 { Some(*reader.array()?) } else { None },
+        root: *decoder.array()?,
+        signature: if wire.flags & SIGNED != 0 { Some(*decoder.array()?) } else { None },
     })
 }
 
 // Differences wrap if versions do not ascend. The result exceeds the maximum version by far, so
-// readers reject it.
-fn encode(delta: &LogDelta<'_>, unit: AgeUnit, writer: &mut Writer<'_>) {
-    writer.put(&Delta {
+// recipients reject it.
+fn encode(delta: &LogDelta<'_>, unit: AgeUnit, encoder: &mut Encoder<'_>) {
+    encoder.put(&Delta {
         node_id: &delta.node_id,
         incarnation: delta.incarnation.into(),
         heartbeat: delta.heartbeat,
         age: unit.encode_optional(delta.age),
     });
-    encode_head(&delta.head, writer);
+    encode_head(&delta.head, encoder);
     let flags = flags(&[(CREDENTIAL, delta.credential.is_some()), (KEPT, !delta.kept.is_empty())]);
-    writer.put(&Part { flags, from: delta.from, to_difference: delta.to.wrapping_sub(delta.from) });
+    encoder.put(&Span {
+        flags,
+        from: delta.from,
+        to_difference: delta.to.wrapping_sub(delta.from),
+    });
     if let Some(credential) = &delta.credential {
-        encode_credential(credential, writer);
+        encode_credential(credential, encoder);
     }
     if !delta.kept.is_empty() {
-        writer.put_len(delta.kept.len());
+        encoder.put_len(delta.kept.len());
         let mut previous = delta.from;
         for version in &delta.kept {
-            writer.put(&version.wrapping_sub(previous));
+            encoder.put(&version.wrapping_sub(previous));
             previous = *version;
         }
     }
-    writer.put_len(delta.entries.len());
+    encoder.put_len(delta.entries.len());
     let mut previous = delta.from;
     for entry in &delta.entries {
-        writer.put(&Entry {
+        encoder.put(&Entry {
             difference: entry.version.wrapping_sub(previous),
             key: &entry.key,
             op: Op::from(&entry.op),
@@ -160,26 +166,26 @@ fn encode(delta: &LogDelta<'_>, unit: AgeUnit, writer: &mut Writer<'_>) {
     }
 }
 
-fn decode<'a>(unit: AgeUnit, reader: &mut Reader<'a>) -> Result<LogDelta<'a>, DecodeError> {
-    let wire: Delta<'a> = reader.take()?;
-    let head = decode_head(reader)?;
-    let part: Part = reader.take()?;
-    known_flags(part.flags, CREDENTIAL | KEPT)?;
-    let from = bounded(part.from)?;
+fn decode<'a>(unit: AgeUnit, decoder: &mut Decoder<'a>) -> Result<LogDelta<'a>, DecodeError> {
+    let wire: Delta<'a> = decoder.take()?;
+    let head = decode_head(decoder)?;
+    let span: Span = decoder.take()?;
+    known_flags(span.flags, CREDENTIAL | KEPT)?;
+    let from = bounded(span.from)?;
     let credential =
-        if part.flags & CREDENTIAL != 0 { Some(decode_credential(reader)?) } else { None };
+        if span.flags & CREDENTIAL != 0 { Some(decode_credential(decoder)?) } else { None };
     let mut previous = from;
-    let kept = if part.flags & KEPT != 0 {
-        reader.list(1, |reader| {
-            previous = strictly_above(previous, reader.take()?)?;
+    let kept = if span.flags & KEPT != 0 {
+        decoder.list(1, |decoder| {
+            previous = strictly_above(previous, decoder.take()?)?;
             Ok(previous)
         })?
     } else {
         Vec::new()
     };
     let mut previous = from;
-    let entries = reader.list(MIN_ENTRY_LEN, |reader| {
-        let entry = decode_entry(previous, reader)?;
+    let entries = decoder.list(MIN_ENTRY_LEN, |decoder| {
+        let entry = decode_entry(previous, decoder)?;
         previous = entry.version;
         Ok(entry)
     })?;
@@ -191,14 +197,17 @@ fn decode<'a>(unit: AgeUnit, reader: &mut Reader<'a>) -> Result<LogDelta<'a>, De
         credential,
         head,
         from,
-        to: above(from, part.to_difference)?,
+        to: above(from, span.to_difference)?,
         kept,
         entries,
     })
 }
 
-fn decode_entry<'a>(previous: u64, reader: &mut Reader<'a>) -> Result<DeltaEntry<'a>, DecodeError> {
-    let wire: Entry<'a> = reader.take()?;
+fn decode_entry<'a>(
+    previous: u64,
+    decoder: &mut Decoder<'a>,
+) -> Result<DeltaEntry<'a>, DecodeError> {
+    let wire: Entry<'a> = decoder.take()?;
     if wire.key.is_empty() {
         return Err(DecodeError::Malformed("an empty key"));
     }

@@ -14,7 +14,7 @@ use crate::message::{
     Content, Gossip, Header, Message, Part, Proof, Rejection, SelfReport, SenderEntry,
 };
 use crate::wire::codec::{
-    AgeUnit, Incarnation, Reader, Writer, bounded, flags, interval, interval_ms, known_flags,
+    AgeUnit, Decoder, Encoder, Incarnation, bounded, flags, interval, interval_ms, known_flags,
     node_id,
 };
 use crate::wire::{DecodeLimits, EncodeOptions, Envelope, Frame, Kind, compress, size};
@@ -137,16 +137,16 @@ enum WireRejection {
 }
 
 fn encode(message: &Message<'_>, out: &mut Vec<u8>) {
-    let mut writer = Writer::new(out);
-    let unit = encode_header(&message.header, &mut writer);
+    let mut encoder = Encoder::new(out);
+    let unit = encode_header(&message.header, &mut encoder);
     match &message.content {
-        Content::Rejected { reason } => writer.put(match reason {
+        Content::Rejected { reason } => encoder.put(match reason {
             Rejection::GenerationFromTheFuture => &WireRejection::GenerationFromTheFuture,
             Rejection::TooManyNodes => &WireRejection::TooManyNodes,
         }),
         Content::Gossip(gossip) => {
             let Gossip { is_reply, part, have, give, wants } = gossip;
-            writer.put(&flags(&[
+            encoder.put(&flags(&[
                 (REPLY, *is_reply),
                 (NOT_LAST, !part.last),
                 (MORE, part.more),
@@ -156,16 +156,16 @@ fn encode(message: &Message<'_>, out: &mut Vec<u8>) {
                 (GIVE, !give.is_empty()),
             ]));
             if part.index != 0 {
-                writer.put(&part.index);
+                encoder.put(&part.index);
             }
             if *wants != 0 {
-                writer.put(wants);
+                encoder.put(wants);
             }
             if let Some(have) = have {
-                digest::encode(have, unit, &mut writer);
+                digest::encode(have, unit, &mut encoder);
             }
             if !give.is_empty() {
-                log::encode_list(give, unit, &mut writer);
+                log::encode_list(give, unit, &mut encoder);
             }
         }
     }
@@ -192,30 +192,30 @@ pub(super) fn decode<'a>(
     version: Version,
     plain: &'a [u8],
 ) -> Result<(Message<'a>, Option<Annex>), DecodeError> {
-    let mut reader = Reader::new(plain);
-    let (header, unit) = decode_header(envelope, &mut reader)?;
+    let mut decoder = Decoder::new(plain);
+    let (header, unit) = decode_header(envelope, &mut decoder)?;
     let content = match kind {
         Kind::Unsupported => {
             return Err(DecodeError::Malformed("an unsupported response has no message"));
         }
         Kind::Rejected => Content::Rejected {
-            reason: match reader.take()? {
+            reason: match decoder.take()? {
                 WireRejection::GenerationFromTheFuture => Rejection::GenerationFromTheFuture,
                 WireRejection::TooManyNodes => Rejection::TooManyNodes,
             },
         },
         Kind::Gossip => {
-            let present: u8 = reader.take()?;
+            let present: u8 = decoder.take()?;
             known_flags(present, REPLY | NOT_LAST | MORE | INDEX | WANTS | HAVE | GIVE)?;
             let has = |flag| present & flag != 0;
-            let index = if has(INDEX) { reader.take()? } else { 0 };
+            let index = if has(INDEX) { decoder.take()? } else { 0 };
             let part = Part { index, last: !has(NOT_LAST), more: has(MORE) };
-            let wants = if has(WANTS) { reader.take()? } else { 0 };
+            let wants = if has(WANTS) { decoder.take()? } else { 0 };
             if has(INDEX) && index == 0 || has(WANTS) && wants == 0 {
                 return Err(DecodeError::Malformed("an optional number is zero"));
             }
-            let have = if has(HAVE) { Some(digest::decode(unit, &mut reader)?) } else { None };
-            let give = if has(GIVE) { log::decode_list(unit, &mut reader)? } else { Vec::new() };
+            let have = if has(HAVE) { Some(digest::decode(unit, &mut decoder)?) } else { None };
+            let give = if has(GIVE) { log::decode_list(unit, &mut decoder)? } else { Vec::new() };
             if has(GIVE) && give.is_empty() {
                 return Err(DecodeError::Malformed("an empty list"));
             }
@@ -232,9 +232,9 @@ pub(super) fn decode<'a>(
     if header.sender.place.is_some() && !has_set {
         return Err(DecodeError::Malformed("a position without a member set"));
     }
-    let has_annex = version >= Version::V2 && kind == Kind::Gossip && !reader.rest().is_empty();
-    let annex = has_annex.then(|| annex::decode(&mut reader)).transpose()?;
-    reader.end()?;
+    let has_annex = version >= Version::V2 && kind == Kind::Gossip && !decoder.rest().is_empty();
+    let annex = has_annex.then(|| annex::decode(&mut decoder)).transpose()?;
+    decoder.end()?;
     Ok((Message { header, content }, annex))
 }
 
@@ -277,7 +277,7 @@ struct Report {
 }
 
 /// Writes the header. Returns the unit of all ages that follow.
-fn encode_header(header: &Header<'_>, writer: &mut Writer<'_>) -> AgeUnit {
+fn encode_header(header: &Header<'_>, encoder: &mut Encoder<'_>) -> AgeUnit {
     let gossip_interval_ms = interval_ms(header.gossip_interval);
     let unit = AgeUnit::new(gossip_interval_ms);
     let sender = &header.sender;
@@ -289,23 +289,23 @@ fn encode_header(header: &Header<'_>, writer: &mut Writer<'_>) -> AgeUnit {
         (PROOF, proof.is_some()),
         (PLACE, sender.place.is_some()),
     ]);
-    writer.put(&HeaderStart { flags, gossip_interval_ms });
+    encoder.put(&HeaderStart { flags, gossip_interval_ms });
     match &sender.place {
-        Some(place) => writer.put(place),
+        Some(place) => encoder.put(place),
         None => {
-            writer.put(&Name { node_id: &sender.node_id, incarnation: sender.incarnation.into() })
+            encoder.put(&Name { node_id: &sender.node_id, incarnation: sender.incarnation.into() })
         }
     }
-    writer.put(&SenderState {
+    encoder.put(&SenderState {
         heartbeat: sender.heartbeat,
         age: unit.encode(sender.age),
         version: sender.version,
     });
     if let Some(addr) = &header.your_addr {
-        writer.put(addr);
+        encoder.put(addr);
     }
     if let Some(report) = &header.about_you {
-        writer.put(&Report {
+        encoder.put(&Report {
             incarnation: report.incarnation.into(),
             heartbeat: report.heartbeat,
             age: unit.encode_optional(report.age),
@@ -313,8 +313,8 @@ fn encode_header(header: &Header<'_>, writer: &mut Writer<'_>) -> AgeUnit {
         });
     }
     if let Some(proof) = proof {
-        log::encode_credential(&proof.credential, writer);
-        log::encode_head(&proof.head, writer);
+        log::encode_credential(&proof.credential, encoder);
+        log::encode_head(&proof.head, encoder);
     }
     unit
 }
@@ -322,9 +322,9 @@ fn encode_header(header: &Header<'_>, writer: &mut Writer<'_>) -> AgeUnit {
 /// Reads the header, and the unit of all ages that follow.
 fn decode_header<'a>(
     envelope: &Envelope,
-    reader: &mut Reader<'a>,
+    decoder: &mut Decoder<'a>,
 ) -> Result<(Header<'a>, AgeUnit), DecodeError> {
-    let HeaderStart { flags, gossip_interval_ms } = reader.take()?;
+    let HeaderStart { flags, gossip_interval_ms } = decoder.take()?;
     known_flags(flags, OBSERVER | YOUR_ADDR | ABOUT_YOU | PROOF | PLACE)?;
     if flags & (ABOUT_YOU | PROOF) == PROOF {
         return Err(DecodeError::Malformed("a proof without a report"));
@@ -332,12 +332,12 @@ fn decode_header<'a>(
     let gossip_interval = interval(gossip_interval_ms)?;
     let unit = AgeUnit::new(gossip_interval_ms);
     let (name, incarnation, place) = if flags & PLACE != 0 {
-        ("", crate::id::Incarnation::default(), Some(reader.take()?))
+        ("", crate::id::Incarnation::default(), Some(decoder.take()?))
     } else {
-        let name: Name<'a> = reader.take()?;
+        let name: Name<'a> = decoder.take()?;
         (node_id(name.node_id)?, name.incarnation.decode()?, None)
     };
-    let state: SenderState = reader.take()?;
+    let state: SenderState = decoder.take()?;
     let sender = SenderEntry {
         node_id: Cow::Borrowed(name),
         incarnation,
@@ -346,12 +346,12 @@ fn decode_header<'a>(
         age: unit.decode(state.age),
         version: bounded(state.version)?,
     };
-    let your_addr = if flags & YOUR_ADDR != 0 { Some(reader.take::<SocketAddr>()?) } else { None };
+    let your_addr = if flags & YOUR_ADDR != 0 { Some(decoder.take::<SocketAddr>()?) } else { None };
     let mut about_you =
-        if flags & ABOUT_YOU != 0 { Some(reader.take::<Report>()?.decode(unit)?) } else { None };
+        if flags & ABOUT_YOU != 0 { Some(decoder.take::<Report>()?.decode(unit)?) } else { None };
     if let Some(report) = about_you.as_mut().filter(|_| flags & PROOF != 0) {
-        let credential = log::decode_credential(reader)?;
-        report.proof = Some(Proof { credential, head: Cow::Owned(log::decode_head(reader)?) });
+        let credential = log::decode_credential(decoder)?;
+        report.proof = Some(Proof { credential, head: Cow::Owned(log::decode_head(decoder)?) });
     }
     let header = Header {
         cluster_id_hash: envelope.cluster_id_hash,

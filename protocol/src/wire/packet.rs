@@ -136,7 +136,7 @@ impl<'a> Packet<'a> {
         }
     }
 
-    /// Like [`Packet::message`], but mutable. If a change breaks a rule of the format, readers
+    /// Like [`Packet::message`], but mutable. If a change breaks a rule of the format, recipients
     /// reject the bytes.
     pub fn message_mut(&mut self) -> Option<&mut Message<'a>> {
         match &mut self.body {

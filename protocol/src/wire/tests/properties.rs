@@ -300,7 +300,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_the_reader_panic(
+    fn no_bytes_make_the_decoder_panic(
         message in message(),
         changes in vec((any::<prop::sample::Index>(), any::<u8>()), 1..5),
     ) {
