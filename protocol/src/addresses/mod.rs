@@ -1,8 +1,8 @@
 //! Addresses: which to advertise, and which of a member's to use (rule P9 in docs/algorithm.md).
 //!
 //! - **The seeds choose the network** (`network.rs`): the interfaces through which they reply.
-//! - **The address is the source of the route to the cluster** (`votes.rs`). Peers overrule it only
-//!   if they see an address that the host does not have, as behind NAT.
+//! - **The route to the cluster names the address** (`votes.rs`). Peers overrule it only if they
+//!   see an address that the host does not have, as behind NAT.
 //! - **Paths follow the network** (`paths.rs`), and **a second family is tested** before it is used
 //!   (`families.rs`). A *test* is a request to a single address.
 //!
@@ -125,8 +125,8 @@ impl Addresses {
         inputs: AddressInputs<'_>,
     ) -> Option<String> {
         let (peer, from, seen) = (reply.peer, canonical(reply.from), canonical(reply.seen));
-        let route = self.network.source_for(reply.from);
-        if route.is_some_and(|source| self.network.record_route(reply, source, inputs.seeds)) {
+        let route = self.network.local_addr_for(reply.from);
+        if route.is_some_and(|local| self.network.record_route(reply, local, inputs.seeds)) {
             self.choose_interfaces(inputs.seeds);
         }
         self.family_mut(from.is_ipv4()).record_reply(from, inputs.now);
@@ -134,16 +134,16 @@ impl Addresses {
 
         let seen_here = self.network.find(seen.ip());
         // Behind a proxy on this host, a reply comes from loopback and shows no route.
-        let source = route.or(seen_here);
+        let local = route.or(seen_here);
         // A peer on another host that sees loopback sees its own proxy.
         let sees_proxy = seen.ip().is_loopback() && !from.ip().is_loopback();
         let peer_overrules = seen_here.is_none() && !sees_proxy && !seen.ip().is_unspecified();
-        let ip = if peer_overrules { seen.ip() } else { source?.ip };
+        let ip = if peer_overrules { seen.ip() } else { local?.ip };
         let mut addr = SocketAddr::new(ip, self.wildcard(ip.is_ipv4())?.port());
         if peer_overrules && !reply.has_temporary_port {
             addr.set_port(seen.port());
         }
-        let vote = Vote { voter: peer.into(), addr, source, at: inputs.now };
+        let vote = Vote { voter: peer.into(), addr, local, at: inputs.now };
         self.votes.record(vote, VOTE_LIFETIME.of(self.interval), &self.network, inputs.members);
         self.update().then(|| {
             if peer_overrules {

@@ -1,8 +1,8 @@
 //! Finds the network that the cluster uses, so that gossip stays on it.
 //!
 //! A host may have a private network, a public interface and a bridge for containers. When a peer
-//! replies, the node looks up the route to it. The route's *source* is the local address, and thus
-//! the interface, from which the host sends to that peer.
+//! replies, the node looks up the route to it. The route names the *local address*, and thus the
+//! interface, from which the host sends to that peer.
 //!
 //! The *cluster's interfaces* are those with an address in the configuration, and those that lead
 //! to a seed that has replied. If there are none, the routes to live members decide. The node
@@ -59,14 +59,14 @@ pub(super) struct HostNetwork {
     routes: Option<Arc<dyn Routes>>,
     /// The host's current addresses, preferred ones first.
     host_addrs: Vec<HostAddr>,
-    /// The source of the route to each seed address, as of the seed's last reply.
+    /// The local address of the route to each seed address, as of the seed's last reply.
     seeds: BTreeMap<SocketAddr, HostAddr>,
-    /// The source of the route to each live member. This is the fallback: it is cleared if the
-    /// seeds or the configuration select an interface other than a local bridge.
+    /// The local address of the route to each live member. This is the fallback: it is cleared if
+    /// the seeds or the configuration select an interface other than a local bridge.
     members: BTreeMap<NodeId, HostAddr>,
     /// The local addresses that lead to the cluster; their interfaces are the cluster's. Empty
     /// until the first is known.
-    sources: Vec<HostAddr>,
+    cluster_addrs: Vec<HostAddr>,
 }
 
 impl HostNetwork {
@@ -76,27 +76,27 @@ impl HostNetwork {
 
     pub(super) fn set_host_addrs(&mut self, addrs: &[HostAddr]) {
         self.host_addrs = addrs.to_vec();
-        self.seeds.retain(|_, source| addrs.iter().any(|host| host.interface == source.interface));
+        self.seeds.retain(|_, local| addrs.iter().any(|host| host.interface == local.interface));
     }
 
-    /// The source of the route to a peer on another address than loopback.
-    pub(super) fn source_for(&self, peer: SocketAddr) -> Option<HostAddr> {
+    /// The local address of the route to a peer on another address than loopback.
+    pub(super) fn local_addr_for(&self, peer: SocketAddr) -> Option<HostAddr> {
         self.routes.as_ref().filter(|_| !canonical(peer).ip().is_loopback())?.source_for(peer)
     }
 
-    /// Records the `source` of the route to a peer that has replied. True if the interfaces have to
-    /// be [chosen](Self::choose) again.
+    /// Records the `local` address of the route to a peer that has replied. True if the interfaces
+    /// have to be [chosen](Self::choose) again.
     ///
     /// Only a reply proves a route: while a VPN is down, its addresses take the default route.
     pub(super) fn record_route(
         &mut self,
         reply: Reply<'_>,
-        source: HostAddr,
+        local: HostAddr,
         seeds: &[SocketAddr],
     ) -> bool {
         // Routes are more recent than the list of addresses.
-        if !self.host_addrs.contains(&source) {
-            self.host_addrs.push(source);
+        if !self.host_addrs.contains(&local) {
+            self.host_addrs.push(local);
         }
         let has_replied = |seed: &&SocketAddr| {
             Some(**seed) == reply.sent_to || canonical(**seed) == canonical(reply.from)
@@ -104,9 +104,9 @@ impl HostNetwork {
         let seed = seeds.iter().find(has_replied);
         // For a seed, record the route to its seed address: the reply may have used an older
         // connection on another network.
-        match seed.and_then(|seed| Some((*seed, self.source_for(*seed)?))) {
-            Some((seed, source)) => self.seeds.insert(seed, source) != Some(source),
-            None => self.members.insert(reply.peer.into(), source) != Some(source),
+        match seed.and_then(|seed| Some((*seed, self.local_addr_for(*seed)?))) {
+            Some((seed, local)) => self.seeds.insert(seed, local) != Some(local),
+            None => self.members.insert(reply.peer.into(), local) != Some(local),
         }
     }
 
@@ -137,12 +137,12 @@ impl HostNetwork {
     /// Whether this address is on one of the cluster's interfaces.
     pub(super) fn contains(&self, host: &HostAddr) -> bool {
         self.routes.is_none()
-            || self.sources.iter().any(|source| source.interface == host.interface)
+            || self.cluster_addrs.iter().any(|local| local.interface == host.interface)
     }
 
     /// Whether any interface is known to lead to the cluster.
     pub(super) fn is_known(&self) -> bool {
-        !self.sources.is_empty()
+        !self.cluster_addrs.is_empty()
     }
 
     /// Whether messages to a peer leave through one of the cluster's interfaces. `None` if there is
@@ -153,7 +153,7 @@ impl HostNetwork {
             // No interface is known before the first reply. A private address is the safer guess.
             return Some(is_private(peer.ip()));
         }
-        routes.cached_source_for(peer).map(|source| self.contains(&source))
+        routes.cached_source_for(peer).map(|local| self.contains(&local))
     }
 
     /// The host's IPv4 or IPv6 address on the cluster's interfaces. An interface may have several
@@ -163,7 +163,8 @@ impl HostNetwork {
             host.ip.is_ipv4() == ipv4
                 && (self.routes.is_none() || is_routable(host.ip) && self.contains(host))
         };
-        let is_unproved = |host: &&HostAddr| self.sources.iter().all(|other| other.ip != host.ip);
+        let is_unproved =
+            |host: &&HostAddr| self.cluster_addrs.iter().all(|other| other.ip != host.ip);
         self.host_addrs.iter().filter(is_eligible).min_by_key(is_unproved).map(|host| host.ip)
     }
 
@@ -174,23 +175,23 @@ impl HostNetwork {
             return;
         }
         let configured = self.host_addrs.iter().filter(|host| is_configured(host.ip));
-        let mut sources: Vec<HostAddr> = configured.chain(self.seeds.values()).copied().collect();
-        let is_external = |source: &HostAddr| !source.is_local_bridge;
-        if sources.iter().any(is_external) {
+        let mut chosen: Vec<HostAddr> = configured.chain(self.seeds.values()).copied().collect();
+        let is_external = |local: &HostAddr| !local.is_local_bridge;
+        if chosen.iter().any(is_external) {
             self.members.clear();
         }
-        for source in self.members.values() {
-            if !sources.contains(source) {
-                sources.push(*source);
+        for local in self.members.values() {
+            if !chosen.contains(local) {
+                chosen.push(*local);
             }
         }
         // Other hosts cannot reach a bridge, so it counts only for a cluster within this host.
-        if sources.iter().any(is_external) {
-            sources.retain(is_external);
+        if chosen.iter().any(is_external) {
+            chosen.retain(is_external);
         }
         // A node that has lost all its peers keeps its previous interfaces.
-        if !sources.is_empty() {
-            self.sources = sources;
+        if !chosen.is_empty() {
+            self.cluster_addrs = chosen;
         }
     }
 }

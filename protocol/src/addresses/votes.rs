@@ -1,8 +1,8 @@
 //! Chooses the advertised address of a socket on `0.0.0.0` or `[::]`.
 //!
-//! Each reply is a *vote*: for the source of the route to that peer, or for the address at which the
-//! peer sees this node if the host does not have it. Routes to different peers may have different
-//! sources, and a peer may lie, so the majority decides.
+//! Each reply is a *vote*: for the local address of the route to that peer, or for the address at
+//! which the peer sees this node if the host does not have it. Routes to different peers may have
+//! different local addresses, and a peer may lie, so the majority decides.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -23,7 +23,7 @@ pub(super) struct Vote {
     pub(super) voter: NodeId,
     pub(super) addr: SocketAddr,
     /// The host's address from which it reached the voter, if that is known.
-    pub(super) source: Option<HostAddr>,
+    pub(super) local: Option<HostAddr>,
     pub(super) at: Timestamp,
 }
 
@@ -31,7 +31,7 @@ pub(super) struct Vote {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Merit {
     Loopback,
-    /// The host has lost the source since.
+    /// The host has lost the local address since.
     Outdated,
     OtherInterface,
     ClusterInterface,
@@ -39,10 +39,10 @@ enum Merit {
 
 impl Vote {
     fn merit(&self, network: &HostNetwork) -> Merit {
-        match self.source {
+        match self.local {
             _ if self.addr.ip().is_loopback() => Merit::Loopback,
-            Some(source) if !network.host_has(source.ip) => Merit::Outdated,
-            Some(source) if !network.contains(&source) => Merit::OtherInterface,
+            Some(local) if !network.host_has(local.ip) => Merit::Outdated,
+            Some(local) if !network.contains(&local) => Merit::OtherInterface,
             _ => Merit::ClusterInterface,
         }
     }

@@ -38,7 +38,7 @@ pub(crate) struct SelfHealth {
     /// When and how many peers were marked dead, in the last two intervals.
     deaths: Vec<(Timestamp, usize)>,
     /// Set after an own pause, until a reply to a later request.
-    backlog: Option<Backlog>,
+    queued: Option<QueuedMessages>,
     /// The end of the last long pause, and of the last equally long time without a message.
     resumed_at: Timestamp,
     heard_again_at: Timestamp,
@@ -53,8 +53,8 @@ pub(crate) struct SelfHealth {
 
 /// Messages that were queued during a pause of this process. They look younger than they are.
 #[derive(Clone, Copy, Debug)]
-struct Backlog {
-    /// The end of the pause. The reply to a later request cannot be part of the backlog.
+struct QueuedMessages {
+    /// The end of the pause. The reply to a later request cannot be among them.
     since: Timestamp,
     until: Timestamp,
     /// No message was queued for longer than this.
@@ -70,7 +70,7 @@ impl SelfHealth {
             deaf: false,
             pauses: VecDeque::new(),
             deaths: Vec::new(),
-            backlog: None,
+            queued: None,
             resumed_at: Timestamp::MIN,
             heard_again_at: Timestamp::MIN,
             answered_request: Timestamp::MIN,
@@ -98,8 +98,8 @@ impl SelfHealth {
         }
         self.record(from, now);
         let before =
-            self.backlog.filter(|backlog| now < backlog.until + gap).map(|backlog| backlog.longest);
-        self.backlog = Some(Backlog {
+            self.queued.filter(|queued| now < queued.until + gap).map(|queued| queued.longest);
+        self.queued = Some(QueuedMessages {
             since: now,
             until: now + QUEUED_AFTER_PAUSE.of(self.interval),
             longest: before.unwrap_or_default().max(gap),
@@ -117,8 +117,8 @@ impl SelfHealth {
     /// Corrects a heartbeat `age` from a message: adds the time for which the message may have been
     /// queued during a pause of this process.
     pub(crate) fn add_queue_time(&self, age: Duration, now: Timestamp) -> Duration {
-        let backlog = self.backlog.filter(|backlog| now < backlog.until);
-        age.saturating_add(backlog.map_or(Duration::ZERO, |backlog| backlog.longest))
+        let queued = self.queued.filter(|queued| now < queued.until);
+        age.saturating_add(queued.map_or(Duration::ZERO, |queued| queued.longest))
     }
 
     /// Whether a message may have been queued during a long pause of this process.
@@ -138,9 +138,9 @@ impl SelfHealth {
     }
 
     /// Records the reply to a request that was sent at `requested`. If that was after the pause,
-    /// the backlog has been drained.
+    /// all queued messages have been handled.
     pub(crate) fn record_reply(&mut self, requested: Timestamp) {
-        self.backlog = self.backlog.filter(|backlog| requested < backlog.since);
+        self.queued = self.queued.filter(|queued| requested < queued.since);
         self.answered_request = self.answered_request.max(requested);
     }
 

@@ -85,7 +85,7 @@ pub(super) struct Inputs<'a> {
     pub(super) patience: Duration,
     /// How long after the start of the check this node may be the first to accuse the member. Never,
     /// unless it has lately heard the member: it may only have met a gateway that refuses strangers.
-    pub(super) witness_after: Option<Duration>,
+    pub(super) accuse_after: Option<Duration>,
     /// A later state of its log is on its way, which may end with its leave.
     pub(super) is_log_arriving: bool,
     /// No other member could confirm a refusal.
@@ -247,17 +247,16 @@ impl Refusal {
         if inputs.is_log_arriving || now < evidence.heard_at + interval {
             return Step::Wait(now + inputs.pause);
         }
-        let witness_at =
-            inputs.witness_after.map_or(Timestamp::MAX, |wait| evidence.began_at + wait);
+        let accuse_at = inputs.accuse_after.map_or(Timestamp::MAX, |wait| evidence.began_at + wait);
         // The peers that were told get one pause too, to offer what they have of its log.
         let due = (evidence.began_at + inputs.patience * ROUND_TRIPS_TO_ANSWER)
             .max(self.at + inputs.pause);
         let is_confirmed = evidence.is_accused || self.accuses && inputs.is_only_peer;
         let is_dead = is_confirmed && now >= due;
-        if (is_dead || now >= witness_at) && !std::mem::replace(&mut self.accuses, true) {
+        if (is_dead || now >= accuse_at) && !std::mem::replace(&mut self.accuses, true) {
             return Step::Accuse;
         }
-        let next = [due, witness_at].into_iter().filter(|at| *at > now).min();
+        let next = [due, accuse_at].into_iter().filter(|at| *at > now).min();
         if is_dead { Step::Dead } else { Step::Wait(next.unwrap_or(Timestamp::MAX)) }
     }
 }

@@ -236,7 +236,7 @@ impl Liveness {
             addrs,
             pause: slack + measured.unwrap_or(paths.round_trip),
             patience: slack + measured.unwrap_or(paths.round_trip.max(FIRST_ROUND_TRIP)),
-            witness_after: is_connected.then(|| slack + measured.unwrap_or(MAX_ROUND_TRIP)),
+            accuse_after: is_connected.then(|| slack + measured.unwrap_or(MAX_ROUND_TRIP)),
             is_log_arriving: member.incoming.ends_with_leave() || member.is_relayed(node_id, now),
             is_only_peer,
         }
