@@ -187,7 +187,7 @@ impl<C: Choices> World<'_, C> {
         }
         let mut sent = Vec::new();
         let mut log = self.log(from, peer);
-        while let Planned::Part { delta, len } = log.plan(room, self.now) {
+        while let Planned::Delta { delta, len } = log.plan(room, self.now) {
             if len > room || !delta.is_valid() {
                 return Err(format!("{len} bytes in a room of {room}: {delta:?}"));
             }

@@ -76,7 +76,7 @@ impl Cutter {
         now: Timestamp,
     ) -> Option<(Planned<'a>, Option<Piece>)> {
         let mut after = log.clone();
-        let Planned::Part { mut delta, .. } = after.plan(whole_len, now) else { return None };
+        let Planned::Delta { mut delta, .. } = after.plan(whole_len, now) else { return None };
         let (version, Cow::Borrowed(value)) = only_value(&mut delta)? else { return None };
         let whole: &'a str = value;
         let start = if self.next.0 == version { self.next.1 } else { 0 };
@@ -95,7 +95,7 @@ impl Cutter {
             *log = after;
         }
         let piece = Piece { offset: gap.start, total: whole.len() };
-        Some((Planned::Part { delta, len: header + end - gap.start }, Some(piece)))
+        Some((Planned::Delta { delta, len: header + end - gap.start }, Some(piece)))
     }
 
     /// The first range of bytes at or after `start` that the peer lacks of a value.

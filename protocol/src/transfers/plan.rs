@@ -87,9 +87,9 @@ pub(crate) enum Planned<'a> {
         /// Version of the next entry.
         version: u64,
     },
-    /// The part to send.
-    Part {
-        /// The part.
+    /// The next part of the state.
+    Delta {
+        /// The delta to send.
         delta: LogDelta<'a>,
         /// Its maximum encoded length.
         len: usize,
@@ -144,7 +144,7 @@ impl<'a> LogToSend<'a> {
             _ => {}
         }
         self.advance(Progress { to, head: head.version, early, ..start });
-        Planned::Part { delta: LogDelta { from: start.to, to, kept, entries, ..empty }, len }
+        Planned::Delta { delta: LogDelta { from: start.to, to, kept, entries, ..empty }, len }
     }
 
     /// A delta without entries, and its maximum encoded length.

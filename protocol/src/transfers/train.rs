@@ -115,7 +115,7 @@ impl<'a> Train<'a> {
             let share = if queue.is_empty() { usize::MAX } else { deficit.saturating_add(quantum) };
             match owner.plan(share.min(packer.room).min(left), now) {
                 Planned::Nothing => {}
-                Planned::Part { delta, len } => {
+                Planned::Delta { delta, len } => {
                     train.spent += len;
                     packer.push(delta, len);
                     queue.push_back((owner, share.saturating_sub(len).min(budget.room)));
@@ -136,7 +136,7 @@ impl<'a> Train<'a> {
                 // Each owner that is served gets at least one whole entry. If it exceeds the
                 // preferred length, it gets its own message.
                 Planned::TooSmall { needed, .. } => {
-                    if let Planned::Part { delta, len } = owner.plan(needed, now) {
+                    if let Planned::Delta { delta, len } = owner.plan(needed, now) {
                         train.spent += len;
                         packer.push(delta, len);
                         queue.push_back((owner, 0));
@@ -246,7 +246,7 @@ impl<'a> LogToSend<'a> {
         loop {
             match log.plan(room, now) {
                 Planned::Nothing => return Some(parts),
-                Planned::Part { delta, len } => {
+                Planned::Delta { delta, len } => {
                     parts.push((delta, len));
                     room = budget.room;
                 }
@@ -260,7 +260,7 @@ impl<'a> LogToSend<'a> {
     fn has_more(&self, room: usize, now: Timestamp) -> bool {
         match self.clone().plan(MIN_QUANTUM, now) {
             Planned::Nothing => false,
-            Planned::Part { .. } => true,
+            Planned::Delta { .. } => true,
             Planned::TooSmall { needed, .. } => needed <= room,
         }
     }

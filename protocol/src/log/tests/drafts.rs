@@ -40,7 +40,7 @@ fn follow(own: &mut OwnLog, copy: &mut LogCopy) {
         urgent: false,
     };
     let mut fetch = None;
-    while let Planned::Part { delta, .. } = log.plan(8_000, NOW) {
+    while let Planned::Delta { delta, .. } = log.plan(8_000, NOW) {
         copy.take(&mut fetch, &delta, &Limits::default(), NOW).unwrap();
     }
     assert_eq!(copy.head(), log.copy.head());

@@ -193,7 +193,7 @@ impl Explorer {
         };
         for room in smallest..smallest + 8 * copy.len() + 8 {
             let mut log = self.log(&copy, peer);
-            let Planned::Part { delta, .. } = log.plan(room, Timestamp::ZERO) else { continue };
+            let Planned::Delta { delta, .. } = log.plan(room, Timestamp::ZERO) else { continue };
             let mut key = vec![2, delta.head.version, delta.from, delta.to];
             key.extend(&delta.kept);
             if world.seen.insert(key) {
@@ -248,7 +248,7 @@ impl Explorer {
         let newest = world.signed.last().expect("one");
         for _ in 0..1 + usize::from(self.bounds.early) {
             let mut log = self.log(newest, receiver.view());
-            while let Planned::Part { delta, .. } = log.plan(10_000, Timestamp::ZERO) {
+            while let Planned::Delta { delta, .. } = log.plan(10_000, Timestamp::ZERO) {
                 _ = receiver.copy.take(
                     &mut receiver.fetch,
                     &delta,

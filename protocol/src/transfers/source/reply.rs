@@ -164,7 +164,7 @@ impl Reply {
                 (log.copy, log.credential) = (&pin.state, pin.credential.as_deref());
             }
             match cursor.cutter.plan(&mut log, room, now) {
-                (Planned::Part { delta, len: delta_len }, cut) => {
+                (Planned::Delta { delta, len: delta_len }, cut) => {
                     give.push(delta);
                     (piece, len) = (cut, len + delta_len);
                     // A piece ends its message.
