@@ -1,4 +1,4 @@
-//! Publishes snapshots for readers.
+//! Publishes snapshots for readers, and hides the expired keys of members from them.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -8,8 +8,10 @@ use crate::certificate::CertificateInfo;
 use crate::config::Config;
 use crate::id::{ChitchatId, NodeId};
 use crate::log::{Bin, InitialEntry, KEY_ADDRS, KEY_CERTIFICATE, KEY_PROTOCOL, Key, encode_addrs};
+use crate::node::timers::Timer;
 use crate::node::{Node, View};
 use crate::snapshot::{ClusterStateSnapshot, NodeState, NodeStatus};
+use crate::time::Timestamp;
 
 /// The initial reserved keys.
 pub(crate) fn reserved_entries(addresses: &Addresses, config: &Config) -> Vec<InitialEntry> {
@@ -110,6 +112,19 @@ impl Node {
             self.review_catch_up();
         }
         self.publish_nodes(dirty)
+    }
+
+    /// Hides a slice of the expired keys of each member, and sets the timer for the next ones.
+    pub(super) fn expire_entries(&mut self) {
+        let mut next = Timestamp::MAX;
+        for (node_id, member) in self.members.iter_mut() {
+            if member.copy.next_deadline().is_some_and(|due| due <= self.now) {
+                member.incoming.expire_with(&mut member.copy, self.now);
+                self.out.dirty.insert(node_id.clone());
+            }
+            next = next.min(member.copy.next_deadline().unwrap_or(Timestamp::MAX));
+        }
+        self.timers.set(Timer::Expiry, next);
     }
 
     /// Hides a slice of a member's expired keys. False if more are left: its state is published when

@@ -142,17 +142,4 @@ impl Node {
         self.push_own(before);
         self.update_own_timer();
     }
-
-    /// Hides expired entries of other nodes.
-    pub(in crate::node) fn expire_entries(&mut self) {
-        let mut next = Timestamp::MAX;
-        for (node_id, member) in self.members.iter_mut() {
-            if member.copy.next_deadline().is_some_and(|due| due <= self.now) {
-                member.incoming.expire_with(&mut member.copy, self.now);
-                self.out.dirty.insert(node_id.clone());
-            }
-            next = next.min(member.copy.next_deadline().unwrap_or(Timestamp::MAX));
-        }
-        self.timers.set(Timer::Expiry, next);
-    }
 }
