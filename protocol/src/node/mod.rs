@@ -248,7 +248,7 @@ impl Node {
 
     /// Whether there are long replies of which more slices have to be created.
     pub fn is_replying(&self) -> bool {
-        !self.out.replies.is_empty() || self.source.unsent() > 0
+        !self.out.trains.is_empty() || self.source.unsent() > 0
     }
 
     /// The next notice. At most 1,024 are kept; later ones are counted and dropped.

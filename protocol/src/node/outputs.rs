@@ -25,8 +25,10 @@ pub struct Transmit {
 #[derive(Debug, Default)]
 pub(super) struct Outputs {
     pub(super) transmits: VecDeque<Transmit>,
-    /// Replies that are not completely in `transmits` yet, and their targets.
-    pub(super) replies: VecDeque<(NodeId, Target, PendingTrain)>,
+    /// Gossip replies and follow-ups that are not completely in `transmits` yet, and their targets.
+    /// Replies to pulls wait in the [`Source`](crate::transfers::Source) instead: they need a slot,
+    /// and may stop until their reader sends credit. These never wait for the peer.
+    pub(super) trains: VecDeque<(NodeId, Target, PendingTrain)>,
     pub(super) notices: VecDeque<Notice>,
     pub(super) counters: Counters,
     /// Nodes whose state may differ from the published snapshot.

@@ -167,7 +167,7 @@ impl Node {
             most_bytes: copies().map(|(_, bytes)| bytes).max().unwrap_or_default(),
             early_bytes: self.members.early_bytes(),
             pending: self.exchanges.pending_len(),
-            unsent: self.out.transmits.len() + self.out.replies.len() + self.source.unsent(),
+            unsent: self.out.transmits.len() + self.out.trains.len() + self.source.unsent(),
             notices: self.out.notices.len(),
         }
     }

@@ -15,9 +15,9 @@ use crate::transfers::{LogToSend, PendingLog, Train, TrainBudget};
 use crate::tuning::BYTES_PER_STEP;
 use crate::wire::{EncodeOptions, Version, size};
 
-/// Maximum number of unfinished replies, of which a peer gets one at a time. Further ones end after
+/// Maximum number of unfinished trains, of which a peer gets one at a time. Further ones end after
 /// their first slice, and the peers ask again.
-const MAX_PENDING_REPLIES: usize = 64;
+const MAX_PENDING_TRAINS: usize = 64;
 
 /// The kind of the messages to send, and what this node accepts in return.
 #[derive(Clone, Copy, Debug)]
@@ -149,8 +149,8 @@ impl Node {
         let continues = train.more
             && train.spent > 0
             && left >= min_slice
-            && self.out.replies.len() < MAX_PENDING_REPLIES
-            && self.out.replies.iter().all(|(other, ..)| **other != *peer);
+            && self.out.trains.len() < MAX_PENDING_TRAINS
+            && self.out.trains.iter().all(|(other, ..)| **other != *peer);
         let rest = continues.then(|| PendingTrain {
             role: role.of_rest(),
             offers,
@@ -188,7 +188,7 @@ impl Node {
             self.transmit(Some(peer), target.clone(), bytes);
         }
         // At the end of the queue, so that all peers get their share.
-        self.out.replies.extend(encoded.rest.map(|rest| (peer.into(), target.clone(), rest)));
+        self.out.trains.extend(encoded.rest.map(|rest| (peer.into(), target.clone(), rest)));
         self.report_too_large(encoded.too_large);
     }
 
@@ -205,7 +205,7 @@ impl Node {
 
     /// Sends the next slice of the reply whose turn it is.
     pub(in crate::node) fn continue_reply(&mut self) {
-        let Some((peer, target, reply)) = self.out.replies.pop_front() else { return };
+        let Some((peer, target, reply)) = self.out.trains.pop_front() else { return };
         let view = self.view();
         let header = Header { your_addr: reply.remote, ..view.header(reply.token, reply.echo) };
         let logs = reply.logs.iter().filter_map(|log| view.still_to_send(log)).collect();
