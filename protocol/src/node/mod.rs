@@ -65,27 +65,49 @@ const FIRST_ROTATIONS: usize = 1_024;
 ///
 /// It is deterministic: the same seed and inputs give the same outputs.
 pub struct Node {
+    /// The settings.
     config: Config,
+    /// The transport's limits, as far as `config.limits` lets the node use them.
     link: LinkLimits,
+    /// The only source of randomness.
     rng: StdRng,
+    /// The latest time that the driver has passed in.
     now: Timestamp,
+    /// This node's incarnation, log, credentials and addresses.
     own: OwnNode,
+    /// All other nodes: a copy of each one's log, and what the machines know about it.
     members: Members,
+    /// Decides whom to probe and who is dead, and notices pauses of this process.
     liveness: Liveness,
+    /// The requests that wait for a reply, and the usual round-trip time.
     exchanges: Exchanges,
+    /// Decides which peers a round or a push goes to.
     partners: Partners,
+    /// When the next round is due.
     rounds: Rounds,
+    /// The seed addresses, and who has replied at each.
     seeds: Seeds,
+    /// Addresses to ask that belong neither to members nor to seeds.
     contacts: Contacts,
+    /// Decides when this node has joined, and when it is synced.
     catch_up: CatchUp,
+    /// The progress of this node's leave, once that has begun. Writes are then rejected.
     leaving: Option<Leave>,
+    /// Decides when to pass on a change, and what to request after a push.
     pushes: Pushes,
+    /// Pulls long logs from peers.
     reader: Reader,
+    /// Serves the pulls of peers.
     source: Source,
+    /// The CPU time that each peer and log has cost, so that none can take it all.
     ledger: Ledger,
+    /// When each kind of work is due.
     timers: Timers,
+    /// What the driver has not fetched yet: messages, notices, and which states have changed.
     out: Outputs,
+    /// The latest snapshot. The next one shares all that has not changed with it.
     published: ClusterStateSnapshot,
+    /// Old states, which are freed in slices.
     trash: Trash,
 }
 
