@@ -7,6 +7,7 @@ mod removed;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use crate::digest::{FullHash, MemberHash, MemberSet};
 use crate::id::{ChitchatId, Incarnation, NodeId};
@@ -198,6 +199,11 @@ impl Members {
 
     pub(crate) fn get(&self, node_id: &str) -> Option<&Member> {
         self.get_key_value(node_id).map(|(_, member)| member)
+    }
+
+    /// The smoothed round-trip time to a member; `None` before its first reply.
+    pub(crate) fn measured_round_trip(&self, node_id: &str) -> Option<Duration> {
+        self.get(node_id)?.contact.round_trip
     }
 
     /// The public id of a member.

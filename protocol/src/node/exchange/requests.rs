@@ -200,7 +200,7 @@ impl Node {
 
     /// The options of a request for the next train of a peer.
     fn train_options(&mut self, peer: &Peer) -> RequestOptions {
-        let round_trip = self.measured_round_trip(Some(&peer.node_id));
+        let round_trip = self.members.measured_round_trip(&peer.node_id);
         let window = Window::new(self.exchanges.train_window(&peer.node_id, round_trip, self.now));
         let version = self.view().version_towards(peer.versions);
         RequestOptions { window, version, ..self.request_options(None, peer.token) }
@@ -276,7 +276,8 @@ impl Node {
         requests: Vec<Request>,
     ) {
         let options = options.shared_by(requests.len());
-        let round_trip = self.measured_round_trip(target.node_id.as_deref());
+        let round_trip =
+            target.node_id.as_deref().and_then(|peer| self.members.measured_round_trip(peer));
         if let Some(peer) = &target.node_id {
             self.record_request(peer);
         }
@@ -299,13 +300,9 @@ impl Node {
         member.contact.reach.record_request(patience, self.now);
     }
 
-    fn measured_round_trip(&self, peer: Option<&str>) -> Option<Duration> {
-        self.members.get(peer?)?.contact.round_trip
-    }
-
     /// The measured round-trip time to a peer, or else the average over all peers.
     pub(in crate::node) fn expected_round_trip(&self, peer: &str) -> Duration {
-        self.exchanges.round_trip_to(self.measured_round_trip(Some(peer)))
+        self.exchanges.round_trip_to(self.members.measured_round_trip(peer))
     }
 
     /// Asks a peer for the gossip that its last message had no room for.

@@ -123,7 +123,7 @@ impl Reader {
         peer: &Peer,
         now: Timestamp,
     ) {
-        let round_trip = round_trip_to(members, peer);
+        let round_trip = members.measured_round_trip(&peer.node_id);
         let member = members.get_mut(owner).filter(|member| member.version() < version);
         if let Some(transfer) = member.and_then(|member| member.incoming.transfer_mut())
             && transfer.add_source(Provider::new(peer.clone(), version, round_trip), now)
@@ -185,7 +185,7 @@ impl Reader {
         let mut to_send = Vec::new();
         let settings = self.settings;
         let mut begin = |by_peer: &mut BTreeMap<NodeId, PeerPulls>, peer: Peer, owners, flow| {
-            let measured = round_trip_to(members, &peer);
+            let measured = members.measured_round_trip(&peer.node_id);
             let pulls = by_peer.entry(peer.node_id.clone());
             let pulls = pulls.or_insert_with(|| PeerPulls::new(measured, &settings, now));
             let round_trip = measured.unwrap_or(default_round_trip);
@@ -375,10 +375,6 @@ impl Reader {
         self.pulls.retain(|_, pulls| !pulls.is_old(&self.settings, now));
         stalled
     }
-}
-
-fn round_trip_to(members: &Members, peer: &Peer) -> Option<Duration> {
-    members.get(&peer.node_id)?.contact.round_trip
 }
 
 fn for_each_transfer(
