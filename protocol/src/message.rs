@@ -77,8 +77,8 @@ pub struct Gossip<'a> {
     /// What the recipient lacks, as far as the sender knows.
     pub give: Vec<LogDelta<'a>>,
     /// How many bytes of deltas the sender accepts in return. A message that is not a reply is a
-    /// request if this is above 0, and a follow-up or a push otherwise. In a part of a stream, this is the largest
-    /// credit that the source uses.
+    /// request if this is above 0, and a follow-up or a push otherwise. In a part of a stream, this
+    /// is the largest credit that the source uses.
     pub wants: u64,
 }
 
@@ -106,8 +106,8 @@ impl Default for Part {
 pub struct Header<'a> {
     /// Hash of the cluster id, see [`cluster_id_hash`](crate::wire::cluster_id_hash).
     pub cluster_id_hash: u64,
-    /// Random in a request. In a reply and in a follow-up, a token: the
-    /// recipient proves its address by echoing it.
+    /// Random in a request. In a reply and in a follow-up, a token: the recipient proves its
+    /// address by echoing it.
     pub nonce: u64,
     /// In a reply, the nonce of the request. Otherwise the last token that the peer sent, or 0.
     pub echo: u64,

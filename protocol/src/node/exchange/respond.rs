@@ -115,8 +115,8 @@ impl Node {
         self.send(&header.sender.node_id, &self.view().reply_to(origin), encoded);
     }
 
-    /// After a reply: sends what the responder lacks within its `window`, and requests what this node lacks. True if
-    /// there was any of either.
+    /// After a reply: sends what the responder lacks within its `window`, and requests what this
+    /// node lacks. True if there was any of either.
     pub(in crate::node) fn follow_up(
         &mut self,
         context: &Context<'_>,
