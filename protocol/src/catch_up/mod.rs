@@ -185,6 +185,11 @@ impl CatchUp {
         }
     }
 
+    /// This node has postponed the log of an incarnation that is no member yet.
+    pub(crate) fn record_postponement(&mut self, now: Timestamp) {
+        self.pass.record_postponement(now);
+    }
+
     /// A peer has sent all parts of its reply about a range of node ids.
     pub(crate) fn record_range(
         &mut self,

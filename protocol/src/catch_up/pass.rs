@@ -38,6 +38,8 @@ pub(super) struct Pass {
     progressed_at: Timestamp,
     /// When a reply last had a log that this node does not accept.
     rejected_at: Timestamp,
+    /// When a peer last sent a log that this node will accept only later, and cannot await yet.
+    postponed_at: Timestamp,
     /// The start and end of the ranges that are done.
     ranges: BTreeMap<String, Option<String>>,
     /// Peers have vouched for all of these ranges.
@@ -75,6 +77,7 @@ impl Pass {
             patience,
             progressed_at: now,
             rejected_at: Timestamp::MIN,
+            postponed_at: Timestamp::MIN,
             ranges: BTreeMap::new(),
             is_vouched: true,
             voucher: None,
@@ -102,6 +105,10 @@ impl Pass {
 
     pub(super) fn record_rejection(&mut self, now: Timestamp) {
         self.rejected_at = now;
+    }
+
+    pub(super) fn record_postponement(&mut self, now: Timestamp) {
+        self.postponed_at = now;
     }
 
     pub(super) fn record_dead(&mut self, node_id: &NodeId) {
@@ -152,7 +159,8 @@ impl Pass {
     ) {
         let is_stuck = now.since(self.progressed_at) > self.patience;
         // A peer always has more if this node rejects many logs, for example because it is full.
-        let is_vouched = !reply.has_more || is_stuck && self.rejected_at >= reply.asked_at;
+        let has_more = reply.has_more || self.postponed_at >= reply.asked_at;
+        let is_vouched = !has_more || is_stuck && self.rejected_at >= reply.asked_at;
         if self.covers_all() || !(is_vouched || is_stuck && may_give_up) {
             return;
         }

@@ -357,3 +357,24 @@ fn only_a_dead_seed_delays_a_node_and_only_for_six_intervals() {
         }
     });
 }
+
+/// Times to live that have waited in a queue are postponed, and with them a new member.
+#[test]
+fn a_node_that_is_paused_while_it_joins_is_synced_only_with_the_nodes_that_have_leases() {
+    for_each_seed(12, async |seed| {
+        let latency = Duration::from_millis(50);
+        let mut cluster = ClusterBuilder::new(seed, 5)
+            .conditions(Conditions::default().with_latency(latency..=latency))
+            .start()
+            .await;
+        cluster.node(4).set_with_ttl("lease", "value", Duration::from_secs(600)).unwrap();
+        cluster.run_rounds(20).await;
+        let newcomer = cluster.add_node().await;
+        cluster.run_for(latency * (seed % 6) as u32 + latency / 2).await;
+        cluster.pause(newcomer);
+        cluster.run_rounds(4).await;
+        cluster.resume(newcomer);
+        let snapshot = joined(&cluster, newcomer).await;
+        assert!(snapshot.node("node-4").is_some(), "{}", cluster.report());
+    });
+}

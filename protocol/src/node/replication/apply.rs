@@ -84,6 +84,11 @@ impl Node {
                     if is_unwanted && context.kind.is_reply() {
                         self.catch_up.record_rejection(peer, self.now);
                     }
+                    let owner = self.members.get(&delta.node_id);
+                    let is_new = owner.is_none_or(|owner| owner.incarnation < delta.incarnation);
+                    if is_new && matches!(rejected, Rejected::Postponed) {
+                        self.catch_up.record_postponement(self.now);
+                    }
                     self.count_rejected(rejected, delta, context);
                 }
             }
