@@ -30,6 +30,8 @@ pub(crate) async fn listen(hub: Arc<Hub<Quic>>, listener: Listener, config: Arc<
     }
 }
 
+/// If this future is dropped before it is polled, quinn sends CONNECTION_REFUSED, which tells the
+/// client that this node is busy. That packet is much shorter than the one that it answers.
 async fn accept_handshake(
     hub: Arc<Hub<Quic>>,
     incoming: Incoming,

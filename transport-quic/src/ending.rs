@@ -55,6 +55,10 @@ pub(crate) fn handshake_failed(
         // rustls calls no verifier if there is no certificate, so `rejection` is empty.
         return ConnectError::Identity(IdentityError::NoCertificate);
     }
+    let refused = TransportErrorCode::CONNECTION_REFUSED;
+    if matches!(error, ConnectionError::ConnectionClosed(close) if close.error_code == refused) {
+        return ConnectError::Unreachable(UnreachableReason::Busy);
+    }
     match end_of(error, false, dialled) {
         End::RejectedByPeer(reason) => ConnectError::RejectedByPeer(reason),
         End::Orderly => ConnectError::Gone,

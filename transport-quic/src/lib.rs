@@ -31,6 +31,7 @@
 compile_error!("QUIC needs cryptography: turn on the feature `aws-lc-rs` of chitchat, or `ring`");
 
 mod accept;
+mod busy;
 mod code;
 mod config;
 mod congestion;

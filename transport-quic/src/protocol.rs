@@ -3,7 +3,7 @@
 mod dial;
 mod mtu;
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -15,9 +15,9 @@ use chitchat_transport::connections::{
     CloseCode, ConnectError, End, Established, Hub, Links, OpenSockets, Proof, Protocol, RemoteNode,
 };
 use chitchat_transport::errno::{Class, Failure};
-use quinn::{Connection, Endpoint};
+use quinn::{Connection, ConnectionId, Endpoint};
 use rustls::pki_types::CertificateDer;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use crate::code::varint;
@@ -53,6 +53,8 @@ pub(crate) struct Quic {
     listeners: Mutex<Vec<Listener>>,
     /// The last failed send. A dial watches it, so that it fails at once instead of timing out.
     send_failures: watch::Sender<Option<(SocketAddr, UnreachableReason)>>,
+    /// The running dials, by their first connection id. Each learns here that its peer is busy.
+    dials: Mutex<HashMap<ConnectionId, oneshot::Sender<()>>>,
     /// Peers that have no route from the source address which their connection must use.
     unroutable: Mutex<HashSet<SocketAddr>>,
 }
@@ -73,6 +75,7 @@ impl Quic {
             examines_mtu: AtomicBool::new(false),
             listeners: Mutex::default(),
             send_failures: watch::Sender::new(None),
+            dials: Mutex::default(),
             unroutable: Mutex::default(),
         }
     }
@@ -102,6 +105,15 @@ impl Quic {
             }
             UnreachableReason::NetworkUnreachable
         }
+    }
+
+    /// Resolves when the dial with this first connection id is turned away.
+    fn turned_away(&self, dial: ConnectionId) -> oneshot::Receiver<()> {
+        let (sender, receiver) = oneshot::channel();
+        let mut dials = lock(&self.dials);
+        dials.retain(|_, sender| !sender.is_closed());
+        dials.insert(dial, sender);
+        receiver
     }
 
     /// Reports a failed send to the dials that wait for `to`, and to `look_after`.
@@ -141,6 +153,19 @@ impl SocketObserver for Observer {
     fn refused(&self, addr: SocketAddr) {
         if let Some(hub) = self.0.upgrade() {
             hub.refused(addr);
+        }
+    }
+
+    fn turns_away(&self, client: SocketAddr, is_behind: bool) -> bool {
+        self.0.upgrade().is_some_and(|hub| hub.turns_away(client, is_behind))
+    }
+
+    fn turned_away(&self, dial: ConnectionId) {
+        if let Some(sender) =
+            self.0.upgrade().and_then(|hub| lock(&hub.protocol.dials).remove(&dial))
+        {
+            // The dial may have ended meanwhile.
+            let _ = sender.send(());
         }
     }
 

@@ -10,6 +10,7 @@ use quinn::{ClientConfig, EndpointConfig, IdleTimeout, ServerConfig, TransportCo
 
 use quinn_proto::RandomConnectionIdGenerator;
 
+use crate::busy::ISSUED_ID_LEN;
 use crate::config::QuicConfig;
 use crate::congestion::Congestion;
 use crate::reset_key::ResetKey;
@@ -44,8 +45,8 @@ const INITIAL_RTT: Duration = Duration::from_millis(100);
 /// usual rule of three later acknowledged packets. Some paths reorder packets, and each false loss
 /// cuts the congestion window. With 1.25 round trips, a jitter of 10 ms still causes false losses.
 const LOST_AFTER_ROUND_TRIPS: f32 = 2.0;
-/// Maximum connections that wait to be accepted. The accept loop takes them immediately, so only an
-/// attack reaches this number.
+/// Maximum connections that wait to be accepted. Only a node that is short of CPU time lets them
+/// wait. Beyond this number, quinn drops the packets of new clients without reading them.
 const MAX_INCOMING: usize = 512;
 /// Bytes of packets that quinn buffers for a connection that is not accepted yet. A dozen full
 /// packets fit, which is ample for the start of a handshake. Anyone can send these packets, so
@@ -122,7 +123,7 @@ impl Setup {
         // With quinn's default, this node would not recognise connection ids of its previous run.
         // Peers that use one would get no reset, and their messages would be lost until the
         // connection times out.
-        config.cid_generator(|| Box::new(RandomConnectionIdGenerator::default()));
+        config.cid_generator(|| Box::new(RandomConnectionIdGenerator::new(ISSUED_ID_LEN)));
         config
     }
 }

@@ -13,11 +13,12 @@ use chitchat_transport::connections::{OpenSocket, OpenSockets};
 use chitchat_transport::errno::{Class, Failure, classify, classify_send};
 use chitchat_transport::{canonical, error_queue};
 use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
-use quinn::{AsyncUdpSocket, UdpPoller};
+use quinn::{AsyncUdpSocket, ConnectionId, UdpPoller};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::io::Interest;
 use tokio::time::{Sleep, sleep};
 
+use crate::busy::{Screen, Treatment, turned_away_dial};
 use crate::train::{datagrams_per_buffer, receive};
 
 /// After this many errors in a row, receiving pauses briefly. A single error can concern one
@@ -44,6 +45,10 @@ pub(crate) trait SocketObserver: Send + Sync + 'static {
     fn send_failed(&self, to: SocketAddr, failure: Failure);
     /// An ICMP error says that nobody listens at this address.
     fn refused(&self, addr: SocketAddr);
+    /// Whether to turn a new client away. `is_behind` is true if datagrams wait long in the socket.
+    fn turns_away(&self, client: SocketAddr, is_behind: bool) -> bool;
+    /// The peer of the dial with this first connection id is busy.
+    fn turned_away(&self, dial: ConnectionId);
     /// Receiving failed, and will continue.
     fn recv_failed(&self, failure: Failure);
     /// Whether there is enough bulk to pass several datagrams to the kernel at once (GSO).
@@ -96,6 +101,7 @@ pub(crate) struct SteadySocket {
 
 #[derive(Default)]
 struct Receiving {
+    screen: Screen,
     errors_in_a_row: u32,
     pause: Option<Pin<Box<Sleep>>>,
     /// Waits for an ICMP error, which does not make the socket readable.
@@ -135,12 +141,37 @@ impl SteadySocket {
         }
     }
 
+    /// Empties a buffer if it comes from a new client for which this node is too busy.
+    fn screen(&self, screen: &mut Screen, buffer: &[u8], meta: &mut RecvMeta) {
+        // The datagrams of a buffer have one sender, so the first stands for all.
+        let datagram = buffer.get(..meta.len.min(meta.stride)).unwrap_or_default();
+        if let Some(dial) = turned_away_dial(datagram) {
+            self.observer.turned_away(dial);
+        }
+        let is_too_busy = |is_behind| self.observer.turns_away(canonical(meta.addr), is_behind);
+        match screen.treat(datagram, is_too_busy) {
+            Treatment::Pass => return,
+            Treatment::Drop => {}
+            Treatment::TurnAway(answer) => {
+                // If the answer is lost, the client only dials again sooner.
+                let _ = self.try_send(&Transmit {
+                    destination: meta.addr,
+                    ecn: None,
+                    contents: &answer,
+                    segment_size: None,
+                    src_ip: meta.dst_ip,
+                });
+            }
+        }
+        meta.len = 0;
+    }
+
     fn send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
         self.io.try_io(Interest::WRITABLE, || self.state.try_send((&*self.io).into(), transmit))
     }
 
-    /// Whether the runtime believes that the socket is writable. If an ICMP error arrives while the
-    /// send buffer is full, it believes that for ever.
+    /// Whether the runtime believes that the socket is writable. After any ICMP error it believes
+    /// that for ever, even while the send buffer is full.
     fn seems_writable(&self) -> bool {
         self.io.try_io(Interest::WRITABLE, || Ok(())).is_ok()
     }
@@ -212,6 +243,9 @@ impl AsyncUdpSocket for SteadySocket {
             match received {
                 Ok(count) => {
                     receiving.errors_in_a_row = 0;
+                    for (buffer, meta) in bufs.iter().zip(&mut meta[..count]) {
+                        self.screen(&mut receiving.screen, buffer, meta);
+                    }
                     for run in meta[..count].chunk_by(|left, right| left.addr == right.addr) {
                         self.observer.received(canonical(run[0].addr));
                     }
@@ -220,6 +254,7 @@ impl AsyncUdpSocket for SteadySocket {
                 Err(error) => {
                     let failure = classify(&error);
                     if failure.class == Class::WouldBlock {
+                        receiving.screen.note_empty();
                         receiving.errors_in_a_row = 0;
                         continue;
                     }

@@ -11,6 +11,7 @@ use chitchat_transport::errno::{Class, classify};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 
+use crate::busy::WaitingClient;
 use crate::greeting::greet_client;
 use crate::socket::{self, prepare};
 use crate::transport::Tcp;
@@ -107,8 +108,9 @@ fn admit(hub: &Arc<Hub<Tcp>>, stream: TcpStream, addr: SocketAddr, local: Socket
     if let Err(error) = prepare(&stream, hub.config.keep_alive) {
         return hub.sink.os_failure(&classify(&error));
     }
-    let shared = Arc::clone(hub);
+    let (shared, client) = (Arc::clone(hub), WaitingClient::new(stream, &hub.protocol.security));
     hub.welcome(addr, place, async move {
+        let stream = client.into_stream();
         greet_client(stream, &shared.protocol.security, &Tcp::preface(&shared.own_id, local), addr)
             .await
     });

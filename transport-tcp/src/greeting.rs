@@ -121,6 +121,9 @@ async fn read_goodbye(
     let mut decoder = Decoder::default();
     loop {
         match decoder.next(input) {
+            Ok(Some(Received::Goodbye { code: Some(CloseCode::Overloaded), .. })) => {
+                return ConnectError::Unreachable(UnreachableReason::Busy);
+            }
             Ok(Some(Received::Goodbye { code, reason })) => {
                 return match End::closed_by_peer(code, &reason, dialled_by_us) {
                     End::RejectedByPeer(reason) => ConnectError::RejectedByPeer(reason),

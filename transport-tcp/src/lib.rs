@@ -45,6 +45,7 @@
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::panic))]
 
 mod accept;
+mod busy;
 mod frame;
 #[cfg(feature = "__fuzzing")]
 #[doc(hidden)]

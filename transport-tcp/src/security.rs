@@ -6,12 +6,16 @@ use std::sync::Arc;
 #[cfg(feature = "tls")]
 use chitchat_tls::{IdentityError, NodeTls, PeerRole};
 #[cfg(feature = "tls")]
+use chitchat_transport::UnreachableReason;
+#[cfg(feature = "tls")]
 use chitchat_transport::connections::{CloseCode, Proof, RejectionSlot, alert_in_words};
 use chitchat_transport::connections::{ConnectError, RemoteNode};
 use tokio::net::TcpStream;
 #[cfg(feature = "tls")]
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
+#[cfg(feature = "tls")]
+use crate::busy::is_turned_away;
 #[cfg(feature = "tls")]
 use crate::greeting::{broken, linger, send_goodbye};
 use crate::stream::Stream;
@@ -95,7 +99,17 @@ impl Security {
                     credentials.client_config_reporting(ALPN, move |error| rejection.put(error))
                 };
                 let connector = TlsConnector::from(Arc::new(config));
-                let connecting = connector.connect(credentials.server_name(), stream);
+                let mut hello = Vec::new();
+                let mut connecting =
+                    connector.connect_with(credentials.server_name(), stream, |session| {
+                        // Writing to memory cannot fail.
+                        let _ = session.write_tls(&mut hello);
+                    });
+                if let Some(stream) = connecting.get_mut().filter(|_| !hello.is_empty())
+                    && is_turned_away(stream, &hello).await.map_err(|error| broken(&error))?
+                {
+                    return Err(ConnectError::Unreachable(UnreachableReason::Busy));
+                }
                 match connecting.into_fallible().await {
                     Ok(stream) => {
                         let role = PeerRole::Listener;

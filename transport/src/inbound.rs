@@ -195,6 +195,9 @@ pub enum UnreachableReason {
     ConnectionLost,
     /// Another reason.
     Other(Arc<str>),
+    /// The peer runs, but has no time for a handshake. It is dialled again after a pause of up to
+    /// 8 s.
+    Busy,
 }
 
 impl fmt::Display for UnreachableReason {
@@ -207,6 +210,7 @@ impl fmt::Display for UnreachableReason {
             Self::TimedOut => "timed out",
             Self::ConnectionLost => "connection lost",
             Self::Other(words) => words,
+            Self::Busy => "too busy for a handshake",
         })
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::counters::TransportCounters;
-use crate::inbound::{Inbound, Report};
+use crate::inbound::{Inbound, Report, UnreachableReason};
 use crate::inbox::InboxSender;
 
 /// Minimum time between two reports of one kind about one address. A failed address is dialled
@@ -19,7 +19,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// may invent any number of addresses, so the table needs a bound. With a much smaller one, an
 /// outage of many peers would be reported for only a few of them.
 const REMEMBERED: usize = 1_024;
-const KINDS: usize = 5;
+const KINDS: usize = 6;
 
 /// Delivers reports to the node, with a rate limit for each kind: in ten seconds, at most one per
 /// address, and 1,024 in all. The kinds are limited separately, so clients, who may have any number
@@ -35,6 +35,8 @@ fn subject(report: &Report) -> Option<(usize, SocketAddr)> {
     // Ignore the port of a client, because it changes with each connection.
     let client = |addr: &SocketAddr| SocketAddr::new(addr.ip(), 0);
     match report {
+        // A seed that has just started is often busy, and was unreachable a moment ago.
+        Report::Unreachable { addr, reason: UnreachableReason::Busy, .. } => Some((5, *addr)),
         Report::Unreachable { addr, .. } => Some((0, *addr)),
         Report::RejectedByPeer { addr, .. } => Some((1, *addr)),
         Report::IdentityRejected { addr, expected: Some(_), .. } => Some((2, *addr)),
@@ -82,7 +84,6 @@ fn is_new(recent: &mut HashMap<SocketAddr, Instant>, addr: SocketAddr, now: Inst
 mod tests {
     use super::*;
     use crate::contract::TransportReceiver;
-    use crate::inbound::UnreachableReason;
     use crate::inbox::{InboxLimits, inbox};
 
     fn unreachable(port: u16) -> Report {

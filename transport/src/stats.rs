@@ -30,8 +30,8 @@ pub struct TransportStats {
     pub rejected_too_large: u64,
     /// Rejected with [`SendError::NoUsableAddress`](crate::SendError::NoUsableAddress).
     pub rejected_no_usable_address: u64,
-    /// Accepted for sending but dropped later, because the network rejected them or the transport
-    /// was closed.
+    /// Accepted for sending but dropped later, because the network rejected them, they went stale
+    /// during a dial, or the transport was closed.
     pub dropped_sending: u64,
     /// Received but dropped, because the node reads too slowly.
     pub dropped_receive_queue_full: u64,

@@ -8,7 +8,9 @@ use chitchat_tls::PeerRole;
 use chitchat_transport::UnreachableReason;
 use chitchat_transport::connections::{ConnectError, Established, Hub, RejectionSlot};
 use quinn::Endpoint;
+use quinn_proto::{ConnectionIdGenerator as _, RandomConnectionIdGenerator};
 
+use crate::busy::FIRST_ID_LEN;
 use crate::ending::handshake_failed;
 use crate::protocol::{Observer, Quic, verify};
 use crate::quinn_tasks::guarded;
@@ -33,7 +35,10 @@ pub(crate) async fn connect(
 ) -> Result<Established<Quic>, ConnectError> {
     let credentials = quic.tls.current();
     let rejection = RejectionSlot::default();
-    let config = quic.setup.client(&credentials, &rejection).map_err(dial_error)?;
+    let mut config = quic.setup.client(&credentials, &rejection).map_err(dial_error)?;
+    let first_id = RandomConnectionIdGenerator::new(FIRST_ID_LEN).generate_cid();
+    config.initial_dst_cid_provider(Arc::new(move || first_id));
+    let turned_away = quic.turned_away(first_id);
     let failure = quic.send_failure(addr);
     let server_name = credentials.server_name();
     let (connecting, guard) =
@@ -41,6 +46,7 @@ pub(crate) async fn connect(
     let connecting = connecting.map_err(dial_error)?;
     let connected = tokio::select! {
         connected = connecting => connected,
+        Ok(()) = turned_away => return Err(ConnectError::Unreachable(UnreachableReason::Busy)),
         reason = failure => return Err(ConnectError::Unreachable(reason)),
     };
     let connection = connected.map_err(|error| handshake_failed(&error, &rejection, true))?;

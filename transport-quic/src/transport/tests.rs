@@ -1,3 +1,5 @@
+mod busy;
+
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 

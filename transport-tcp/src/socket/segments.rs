@@ -9,6 +9,8 @@ use std::num::NonZeroUsize;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use chitchat_transport::UnreachableReason::Busy;
+use chitchat_transport::connections::ConnectError;
 use lru::LruCache;
 use tokio::time::Instant;
 
@@ -50,19 +52,19 @@ impl Segments {
         self.lock().put(addr, Instant::now());
     }
 
-    /// Runs a handshake, and records a stall unless it succeeds.
-    pub(crate) async fn watch<T, E>(
+    /// Runs a handshake, and records a stall unless it succeeds, or the peer is only busy.
+    pub(crate) async fn watch<T>(
         &self,
         addr: SocketAddr,
-        handshake: impl Future<Output = Result<T, E>>,
-    ) -> Result<T, E> {
+        handshake: impl Future<Output = Result<T, ConnectError>>,
+    ) -> Result<T, ConnectError> {
         let uses_usual_mss = self.size_for(addr) == Some(USUAL_MSS);
         if uses_usual_mss {
             // Record the stall in advance, because a timeout drops this future.
             self.stalled(addr);
         }
         let ended = handshake.await;
-        if uses_usual_mss && ended.is_ok() {
+        if uses_usual_mss && matches!(ended, Ok(_) | Err(ConnectError::Unreachable(Busy))) {
             self.lock().pop(&addr);
         }
         ended

@@ -1,5 +1,7 @@
 //! Tests with two transports, or with one and a scripted peer.
 
+mod busy;
+
 use std::time::Duration;
 
 use bytes::BytesMut;

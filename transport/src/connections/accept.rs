@@ -4,12 +4,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::Report;
 use crate::connections::admission::{Place, Verdict};
 use crate::connections::hub::Hub;
 use crate::connections::protocol::{ConnectError, Established, Protocol};
+use crate::connections::turns::{LONGEST_WAIT, Ticket};
 
 /// How long a client may take for its handshake: two round trips of 2 s, the longest supported, and
 /// a second to spare. Without a limit, a client that stalls would keep its socket and its place
@@ -19,8 +20,24 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// janitor tolerates busy connections up to twice that setting, so a lower factor would reject
 /// clients before it makes room. A higher one would only let a flood take more memory.
 const HARD_LIMIT_FACTOR: usize = 3;
+/// The name under which clients that were turned away are counted.
+const TOO_BUSY: &str = "too busy for a handshake";
 
 impl<P: Protocol> Hub<P> {
+    /// Whether to turn a new client away before [`judge`](Self::judge), because others have long been
+    /// waiting for their handshake, or because the transport `is_behind` with its input. Nodes that
+    /// have connected before are never turned away here.
+    ///
+    /// Optional, for transports in which a client that waits causes work.
+    #[must_use]
+    pub fn turns_away(&self, addr: SocketAddr, is_behind: bool) -> bool {
+        let is_too_busy = (is_behind || self.turns.is_crowded()) && !self.admission.is_known(addr);
+        if is_too_busy {
+            self.sink.failure(TOO_BUSY);
+        }
+        is_too_busy
+    }
+
     /// Decides whether a new client may start its handshake. `proven` is true if the client has
     /// shown that it receives packets at its address.
     pub fn judge(&self, addr: SocketAddr, proven: bool) -> Verdict {
@@ -38,6 +55,11 @@ impl<P: Protocol> Hub<P> {
 
     /// Runs the handshake of a new client, and adds the connection. If the handshake fails, `place`
     /// stays taken for a while, so that a client cannot evade the limits by failing fast.
+    ///
+    /// A node that is short of CPU time lets the client wait for up to 1.5 s. If its turn has not
+    /// come by then, `handshake` is dropped without having been polled. So do all work inside that
+    /// future. If dropping it tells the client so, the client's `dial` should fail with
+    /// [`UnreachableReason::Busy`](crate::UnreachableReason::Busy).
     pub fn welcome(
         self: &Arc<Self>,
         addr: SocketAddr,
@@ -46,12 +68,17 @@ impl<P: Protocol> Hub<P> {
     ) {
         let hub = Arc::clone(self);
         self.spawn(async move {
+            let Some(turn) = hub.wait_for_turn(addr, &mut place).await else {
+                return hub.sink.failure(TOO_BUSY);
+            };
+            place.begin();
             let begun = Instant::now();
             let deadline = begun + HANDSHAKE_TIMEOUT;
             let ended = tokio::select! {
                 ended = timeout_at(deadline, handshake) => ended,
                 () = place.lost() => return hub.sink.failure("too many handshakes"),
             };
+            drop(turn);
             match ended {
                 Ok(Ok(established)) => {
                     if hub.add_link(established, None, begun.elapsed()).is_some() {
@@ -65,6 +92,20 @@ impl<P: Protocol> Hub<P> {
             // keeps its place for the same time, unless another client needs it.
             let _ = timeout_at(deadline, place.lost()).await;
         });
+    }
+
+    /// `None` if the client is turned away.
+    async fn wait_for_turn(&self, addr: SocketAddr, place: &mut Place) -> Option<Ticket> {
+        let (mut ticket, is_first) = self.turns.line_up(self.admission.is_known(addr));
+        if is_first {
+            self.spawn(Arc::clone(&self.turns).keep_time());
+        }
+        tokio::select! {
+            biased;
+            () = place.lost() => return None,
+            called = timeout(LONGEST_WAIT, ticket.called()) => called.ok()?,
+        }
+        Some(ticket)
     }
 
     fn note_failed_handshake(&self, addr: SocketAddr, error: ConnectError) {

@@ -79,7 +79,9 @@ enum Client {
 #[derive(Debug)]
 struct Occupant {
     client: Client,
+    /// When it arrived, or when its handshake began.
     since: Instant,
+    has_begun: bool,
     /// Dropping this tells the [`Place`] that it was evicted.
     _evict_on_drop: oneshot::Sender<()>,
 }
@@ -122,6 +124,11 @@ impl Admission {
         lock(&self.places).known.put(Arc::clone(node_id), addr.ip().to_canonical());
     }
 
+    /// Whether a node with a certificate has last connected from this address.
+    pub(crate) fn is_known(&self, addr: SocketAddr) -> bool {
+        matches!(lock(&self.places).client(addr.ip().to_canonical()), Client::Known(_))
+    }
+
     /// Decides about a new client. `proven` says whether it has proved its address.
     pub(crate) fn judge(&self, addr: SocketAddr, proven: bool) -> Verdict {
         let (ip, now) = (addr.ip().to_canonical(), Instant::now());
@@ -148,21 +155,31 @@ impl Admission {
                     is_old || is_known(&client) && !is_known(&taken.client)
                 }
             };
-            // Evict the oldest that qualifies.
-            let found = places.taken.iter().find(|(_, taken)| is_evictable(taken));
+            // Evict the oldest that qualifies, and if possible one that has cost nothing yet.
+            let evictable = places.taken.iter().filter(|(_, taken)| is_evictable(taken));
+            let found = evictable.min_by_key(|(_, taken)| taken.has_begun);
             let Some(number) = found.map(|(number, _)| *number) else { return Verdict::Ignore };
             places.taken.remove(&number);
         }
         let number = places.next;
         places.next += 1;
         let (evict_on_drop, evicted) = oneshot::channel();
-        places.taken.insert(number, Occupant { client, since: now, _evict_on_drop: evict_on_drop });
+        let occupant =
+            Occupant { client, since: now, has_begun: false, _evict_on_drop: evict_on_drop };
+        places.taken.insert(number, occupant);
         drop(places);
         Verdict::Accept(Place { number, evicted, places: Arc::clone(&self.places) })
     }
 }
 
 impl Place {
+    /// The handshake begins, so the time for which the client has waited does not count against it.
+    pub(crate) fn begin(&self) {
+        if let Some(taken) = lock(&self.places).taken.get_mut(&self.number) {
+            (taken.since, taken.has_begun) = (Instant::now(), true);
+        }
+    }
+
     /// Returns when another client has taken the place. The caller must then abandon its handshake.
     pub(crate) async fn lost(&mut self) {
         // Nothing is sent. This returns when the other end is dropped.
@@ -287,5 +304,16 @@ mod tests {
             held.extend([admission.judge(own, true), admission.judge(own, true)]);
         }
         accept(&admission, "192.0.2.1:2", true);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_that_only_waits_gives_way_before_a_handshake_that_has_begun() {
+        let admission = admission();
+        let mut begun = accept(&admission, "192.0.2.9:1", true);
+        let mut waiting = accept(&admission, "192.0.2.9:2", true);
+        begun.begin();
+        advance(EVICTABLE_AFTER).await;
+        accept(&admission, "192.0.2.9:3", true);
+        assert!(is_lost(&mut waiting).await && !is_lost(&mut begun).await);
     }
 }

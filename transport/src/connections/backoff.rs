@@ -15,11 +15,17 @@ use tokio::time::Instant;
 const FIRST_DELAY: Duration = Duration::from_millis(100);
 /// Short, so that a node that starts is found within this time plus one gossip interval. Much
 /// shorter, and each message for a dead peer would cause a dial.
-const LONGEST_DELAY: Duration = Duration::from_secs(1);
+pub(crate) const LONGEST_DELAY: Duration = Duration::from_secs(1);
 /// Longer, because a rejection lasts until someone changes a certificate or a setting, and each
 /// attempt costs both ends a handshake. It is also how long the repair may go unnoticed, and the
 /// longest backoff for which queued messages are kept.
 pub(crate) const LONGEST_DELAY_IF_REJECTED: Duration = Duration::from_secs(5);
+/// For a peer that has turned this node away. It is no longer than the ordinary delay, because a node
+/// that shuts down turns clients away too, and must be found as soon as ever after its restart.
+const FIRST_DELAY_IF_BUSY: Duration = LONGEST_DELAY;
+/// Turning a client away costs about a twentieth of letting it join. With much less, a crowd would
+/// take all the time of a busy seed. With much more, the seed would be idle while the last ones wait.
+const LONGEST_DELAY_IF_BUSY: Duration = Duration::from_secs(8);
 /// For an address that another node has taken over. The missing node seldom returns there, and if
 /// it does, it dials us.
 const FIRST_DELAY_IF_TAKEN: Duration = Duration::from_secs(1);
@@ -31,7 +37,11 @@ const MAX_ADDRS: NonZeroUsize = NonZeroUsize::new(4_096).expect("it is not zero"
 
 #[derive(Debug, Clone, Copy)]
 struct Backoff {
+    /// Failures since the peer last said that it is busy.
     in_a_row: u32,
+    /// How often it has said so. Other failures do not reset this: a busy peer may be too slow even
+    /// for that answer.
+    times_busy: u32,
     not_before: Instant,
     cause: Cause,
 }
@@ -44,6 +54,8 @@ enum Cause {
     Rejected,
     /// Another node of the cluster answered.
     Taken,
+    /// The peer has no time for a handshake.
+    Busy,
 }
 
 /// What a backoff applies to: an address, or with a node id only dials to that node there.
@@ -80,6 +92,11 @@ impl Backoffs {
         self.back_off((addr, absent.cloned()), cause, now);
     }
 
+    /// The peer at `addr` has turned this node away.
+    pub(crate) fn busy(&mut self, addr: SocketAddr, now: Instant) {
+        self.back_off((addr, None), Cause::Busy, now);
+    }
+
     /// Another node of the cluster has answered where `absent` was expected.
     pub(crate) fn taken(&mut self, addr: SocketAddr, absent: Option<&Arc<str>>, now: Instant) {
         self.back_off((addr, absent.cloned()), Cause::Taken, now);
@@ -98,15 +115,19 @@ impl Backoffs {
             Cause::Unreachable => (FIRST_DELAY, LONGEST_DELAY),
             Cause::Rejected => (FIRST_DELAY, LONGEST_DELAY_IF_REJECTED),
             Cause::Taken => (FIRST_DELAY_IF_TAKEN, LONGEST_DELAY_IF_TAKEN),
+            Cause::Busy => (FIRST_DELAY_IF_BUSY, LONGEST_DELAY_IF_BUSY),
         };
-        let in_a_row = self.failing.peek(&target).map_or(0, |failing| failing.in_a_row);
+        let before = self.failing.peek(&target);
+        let (in_a_row, times_busy) = before.map_or((0, 0), |it| (it.in_a_row, it.times_busy));
+        let (doublings, in_a_row, times_busy) = match cause {
+            Cause::Busy => (times_busy, 0, times_busy.saturating_add(1)),
+            _ => (in_a_row, in_a_row.saturating_add(1), times_busy),
+        };
         // Ten doublings reach every longest delay, and the cap keeps the shift from overflowing.
-        let wait = first.saturating_mul(1 << in_a_row.min(10)).min(longest);
+        let wait = first.saturating_mul(1 << doublings.min(10)).min(longest);
         // One half is fixed and the other random, so that nodes do not dial at the same time.
         let wait = wait / 2 + wait.mul_f64(rand::rng().random_range(0.0..0.5));
-        let failing =
-            Backoff { in_a_row: in_a_row.saturating_add(1), not_before: now + wait, cause };
-        self.failing.put(target, failing);
+        self.failing.put(target, Backoff { in_a_row, times_busy, not_before: now + wait, cause });
     }
 
     /// Drops the backoffs that ended long ago. Nothing dials those addresses any more.
@@ -140,7 +161,8 @@ impl Backoffs {
         at(None).max(node.and_then(|node| at(Some(node)))).filter(|at| *at > now)
     }
 
-    /// How often dialling the address has failed in a row.
+    /// How often dialling the address has failed in a row. A peer that is busy has answered, so
+    /// that ends the row.
     #[must_use]
     pub fn in_a_row(&self, addr: SocketAddr) -> u32 {
         self.failing.peek(&(addr, None)).map_or(0, |failing| failing.in_a_row)
@@ -204,5 +226,20 @@ mod tests {
         backoffs.succeeded(addr, &here);
         assert_eq!(backoffs.not_before(addr, Some(&here), now), None);
         assert!(backoffs.not_before(addr, Some(&gone), now).is_some());
+    }
+
+    #[test]
+    fn a_busy_peer_gets_longer_pauses_until_it_seems_to_be_down() {
+        let mut backoffs = Backoffs::default();
+        let (addr, now) = ("192.0.2.1:7".parse().unwrap(), Instant::now());
+        let wait = |backoffs: &Backoffs| backoffs.not_before(addr, None, now).unwrap() - now;
+        for seconds in [1, 2, 4, 8, 8] {
+            backoffs.failed(addr, None, false, now);
+            assert!(wait(&backoffs) <= FIRST_DELAY, "after a restart it is found at once");
+            backoffs.busy(addr, now);
+            let longest = Duration::from_secs(seconds);
+            assert!((longest / 2..=longest).contains(&wait(&backoffs)), "{seconds}");
+            assert_eq!(backoffs.in_a_row(addr), 0);
+        }
     }
 }

@@ -128,6 +128,11 @@ fn record_failure<P: Protocol>(
         sink.tell(Report::another_node(addr, expected.cloned(), presented, detail));
     };
     match error {
+        ConnectError::Unreachable(UnreachableReason::Busy) => {
+            hub.connections().backoffs.busy(addr, Instant::now());
+            sink.counters.failure("peer is busy");
+            sink.unreachable(addr, expected.cloned(), UnreachableReason::Busy);
+        }
         ConnectError::Unreachable(reason) => {
             back_off(None, false);
             unreachable(reason);

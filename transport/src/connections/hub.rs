@@ -19,6 +19,7 @@ use crate::connections::pulse::Pulse;
 use crate::connections::queue::{SendQueue, TotalBytes};
 use crate::connections::table::{Connections, Enqueued, NextDial};
 use crate::connections::tasks::Tasks;
+use crate::connections::turns::Turns;
 use crate::connections::waiting::Peer;
 use crate::connections::{dial, failover};
 use crate::{
@@ -57,6 +58,7 @@ pub struct Hub<P: Protocol> {
     pub sink: EventSink,
     pub(crate) sockets: OpenSockets,
     pub(crate) admission: Admission,
+    pub(crate) turns: Arc<Turns>,
     pub(crate) pulse: Pulse,
     rate_limits: RateLimits,
     phase: watch::Sender<Phase>,
@@ -98,6 +100,7 @@ impl<P: Protocol> Hub<P> {
                 total: config.max_handshakes,
                 per_network: config.max_handshakes_per_network,
             }),
+            turns: Turns::new(config.max_handshakes),
             attempts: dial::Attempts::new(config.max_handshakes),
             config,
             pulse: Pulse::new(),
@@ -422,6 +425,7 @@ impl<P: Protocol> Hub<P> {
         let mut stats = self.sink.stats();
         stats.send_queue_bytes = self.queued.get();
         stats.ip_protocol = P::IP_PROTOCOL.map(Into::into);
+        stats.dropped_sending += self.connections().waiting.stale;
         stats.connections = self.connections().len();
         #[cfg(feature = "tls")]
         if let Some(tls) = self.protocol.tls() {

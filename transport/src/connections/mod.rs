@@ -14,6 +14,7 @@
 //! - One connection is in use for each node, whichever end has dialled it. A second one drains.
 //! - Addresses are dialled in parallel, with staggered starts (Happy Eyeballs, RFC 8305), and with
 //!   a backoff after failures.
+//! - A node that is short of CPU time lets clients wait for their handshake, or turns them away.
 //! - If a request stays unanswered, the peer's other addresses are dialled beside its connection.
 //! - Gossip overtakes bulk in the queue of each peer, and all queues are bounded.
 //! - Broken, idle and surplus connections are closed. With the feature `tls`, so are those whose
@@ -51,6 +52,7 @@ mod table;
 mod tasks;
 #[cfg(feature = "tls")]
 mod trust;
+mod turns;
 mod waiting;
 
 pub use admission::{Place, Verdict};

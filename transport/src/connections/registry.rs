@@ -106,6 +106,11 @@ impl<W: Wire> Registry<W> {
         surplus
     }
 
+    /// Whether a connection leads to this node itself.
+    pub(crate) fn is_own(&self, link: &Link<W>) -> bool {
+        *link.node_id() == self.own_id
+    }
+
     /// Stops sending on a connection. It is used again if its replacement ends first.
     pub(crate) fn supersede(&mut self, token: u64) {
         if let Some(entry) = self.links.get_mut(&token).filter(|entry| !entry.is_draining()) {

@@ -8,7 +8,7 @@ use crate::{AddressFamily, Destination, SendError};
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::connections::backoff::{Backoffs, LONGEST_DELAY_IF_REJECTED};
+use crate::connections::backoff::{Backoffs, LONGEST_DELAY, LONGEST_DELAY_IF_REJECTED};
 use crate::connections::code::CloseCode;
 use crate::connections::failover::alternatives;
 use crate::connections::link::{Link, PlannedClose};
@@ -58,7 +58,7 @@ pub(crate) enum NextDial {
 #[derive(Debug)]
 pub struct Connections<W> {
     registry: Registry<W>,
-    waiting: WaitingRoom,
+    pub(crate) waiting: WaitingRoom,
     /// When to dial failed addresses again.
     pub backoffs: Backoffs,
     pub(crate) order: DialOrder,
@@ -157,8 +157,12 @@ impl<W: Wire> Connections<W> {
         }
         match to.node_id() {
             Some(node_id) => self.registry.of_node(node_id),
-            None if to.wants_fresh_dial() => None,
-            None => to.addrs().first().and_then(|addr| self.registry.of_addr(*addr)),
+            None => {
+                let link = self.registry.of_addr(*to.addrs().first()?)?;
+                // A slow peer that has yet to answer on one connection needs no second handshake.
+                let is_fresh = !link.is_confirmed() && !self.registry.is_own(link);
+                (is_fresh || !to.wants_fresh_dial()).then_some(link)
+            }
         }
     }
 
@@ -168,10 +172,10 @@ impl<W: Wire> Connections<W> {
         let not_before = |addr: &SocketAddr| self.backoffs.not_before(*addr, peer.node_id(), now);
         let resumes = addrs.iter().filter_map(not_before).min();
         let ready: Vec<_> = addrs.into_iter().filter(|addr| not_before(addr).is_none()).collect();
+        // A node repeats its request to a seed for as long as it needs that seed.
+        let patience = peer.node_id().map_or(LONGEST_DELAY, |_| LONGEST_DELAY_IF_REJECTED);
         Some(match resumes {
-            Some(at) if ready.is_empty() && at > now + LONGEST_DELAY_IF_REJECTED => {
-                NextDial::GiveUp
-            }
+            Some(at) if ready.is_empty() && at > now + patience => NextDial::GiveUp,
             Some(at) if ready.is_empty() => NextDial::At(at),
             _ => NextDial::Now(ready),
         })

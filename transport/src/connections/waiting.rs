@@ -1,18 +1,28 @@
 //! Messages for peers to which there is no connection yet.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::SendError;
 use bytes::Bytes;
+use tokio::time::Instant;
 
-use crate::connections::queue::{SendQueue, TotalBytes};
+use crate::connections::queue::{BULK_FROM, SendQueue, TotalBytes};
 
 /// Maximum number of peers that are being dialled. Each costs a task and a queue, so they need a
 /// bound. Beyond it, messages for further peers are rejected, so it is far above the default
 /// `max_connections`.
 const MAX_WAITING: usize = 4_096;
+
+/// A short message that has waited this long is dropped when another one follows it. Gossip repeats
+/// its requests, and a slow peer would otherwise get them all at once, with heartbeats that look
+/// younger than they are. Messages that were sent together stay together.
+const STALE_AFTER: Duration = Duration::from_secs(1);
+/// The same for a bare address, which gets only requests that replace each other. It is below the
+/// default gossip interval, so that a seed gets one.
+const STALE_AFTER_AT_ADDR: Duration = Duration::from_millis(400);
 
 /// The recipient of a message.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -41,6 +51,28 @@ struct Waiting {
     /// Its latest addresses.
     addrs: Vec<SocketAddr>,
     queue: SendQueue,
+    /// When each short message in the queue was added.
+    queued_at: VecDeque<Instant>,
+}
+
+impl Waiting {
+    fn push(&mut self, message: Bytes) -> Result<(), SendError> {
+        let is_short = message.len() <= BULK_FROM;
+        self.queue.push(message).map_err(|(error, _)| error)?;
+        self.queued_at.extend(is_short.then(Instant::now));
+        Ok(())
+    }
+
+    /// Returns the number of messages that were dropped.
+    fn drop_stale(&mut self, peer: &Peer) -> u64 {
+        let stale_after = peer.node_id().map_or(STALE_AFTER_AT_ADDR, |_| STALE_AFTER);
+        let mut dropped = 0;
+        while self.queued_at.front().is_some_and(|at| at.elapsed() >= stale_after) {
+            self.queued_at.pop_front();
+            dropped += u64::from(self.queue.pop_small().is_some());
+        }
+        dropped
+    }
 }
 
 /// All peers that are being dialled, each by one task.
@@ -49,11 +81,13 @@ pub(crate) struct WaitingRoom {
     peers: HashMap<Peer, Waiting>,
     queue_bytes: usize,
     total: Arc<TotalBytes>,
+    /// How many stale messages have been dropped.
+    pub(crate) stale: u64,
 }
 
 impl WaitingRoom {
     pub(crate) fn new(queue_bytes: usize, total: Arc<TotalBytes>) -> Self {
-        Self { peers: HashMap::new(), queue_bytes, total }
+        Self { peers: HashMap::new(), queue_bytes, total, stale: 0 }
     }
 
     /// Stores a message until the peer is reached. True if the caller has to dial the peer.
@@ -69,14 +103,16 @@ impl WaitingRoom {
             if !addrs.iter().all(|addr| waiting.addrs.contains(addr)) {
                 waiting.addrs = addrs;
             }
-            return waiting.queue.push(message).map(|()| false).map_err(|(error, _)| error);
+            self.stale += waiting.drop_stale(peer);
+            return waiting.push(message).map(|()| false);
         }
         if self.peers.len() >= MAX_WAITING {
             return Err(SendError::QueueFull);
         }
         let queue = SendQueue::new(self.queue_bytes, Arc::clone(&self.total));
-        queue.push(message).map_err(|(error, _)| error)?;
-        self.peers.insert(peer.clone(), Waiting { addrs, queue });
+        let mut waiting = Waiting { addrs, queue, queued_at: VecDeque::new() };
+        waiting.push(message)?;
+        self.peers.insert(peer.clone(), waiting);
         Ok(true)
     }
 
@@ -93,7 +129,8 @@ impl WaitingRoom {
 
     /// Takes the messages for a peer, which is still being dialled.
     pub(crate) fn take_messages(&mut self, peer: &Peer) -> Vec<Bytes> {
-        let Some(waiting) = self.peers.get(peer) else { return Vec::new() };
+        let Some(waiting) = self.peers.get_mut(peer) else { return Vec::new() };
+        waiting.queued_at.clear();
         let next = || waiting.queue.pop_small().or_else(|| waiting.queue.pop_bulk());
         std::iter::from_fn(next).collect()
     }
@@ -156,5 +193,21 @@ mod tests {
         let rejected = room.push(&one_more, Vec::new(), Bytes::new());
         assert_eq!(rejected, Err(SendError::QueueFull));
         assert_eq!(room.clear(), 4_096);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_newer_message_replaces_stale_ones_but_the_last_ones_wait_for_as_long_as_it_takes() {
+        let mut room = WaitingRoom::new(1 << 20, TotalBytes::new(1 << 20));
+        let peer = Peer::Node("n".into());
+        room.push(&peer, Vec::new(), vec![9; BULK_FROM + 1].into()).unwrap();
+        for round in 0..5 {
+            for _ in 0..2 {
+                room.push(&peer, Vec::new(), vec![round].into()).unwrap();
+            }
+            tokio::time::advance(STALE_AFTER / 2).await;
+        }
+        tokio::time::advance(STALE_AFTER * 5).await;
+        let left: Vec<u8> = room.remove(&peer).iter().map(|message| message[0]).collect();
+        assert_eq!((left, room.stale), (vec![3, 3, 4, 4, 9], 6));
     }
 }

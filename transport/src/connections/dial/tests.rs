@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::*;
 use crate::connections::{
-    CloseCode, ConnectionConfig, End, Link, Links, OpenSockets, RemoteNode, Wire, janitor,
+    CloseCode, ConnectionConfig, End, Link, Links, OpenSockets, RemoteNode, Verdict, Wire, janitor,
 };
 use crate::{Destination, Inbox};
 
@@ -197,6 +197,7 @@ async fn a_fresh_dial_finds_another_node_and_replaces_no_connection() {
     stage.place(7, "first", Duration::ZERO);
     stage.dial([7]).await;
     let first = stage.link("first").unwrap();
+    first.confirm();
     stage.send([fresh.clone()]).await;
     assert_eq!(std::iter::from_fn(|| first.queue.pop_small()).count(), 2);
 
@@ -300,4 +301,41 @@ async fn a_slow_handshake_does_not_slow_the_failover_for_good() {
     stage.ask("was-busy").await;
     sleep(SECOND / 2).await;
     assert_eq!(stage.link("was-busy").unwrap().remote(), addr(8));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_node_begins_only_the_handshakes_that_end_while_their_clients_wait() {
+    let (stage, begin) = (Stage::new(), Instant::now());
+    let ends = Arc::new(Mutex::new(Vec::new()));
+    for host in 0..100 {
+        let (client, ends) = (SocketAddr::from(([198, 51, 100, host], 7)), Arc::clone(&ends));
+        let Verdict::Accept(place) = stage.hub.judge(client, true) else { panic!("not admitted") };
+        stage.hub.welcome(client, place, async move {
+            // Each of its two steps takes the whole process.
+            for _ in 0..2 {
+                tokio::time::advance(MOMENT * 5).await;
+            }
+            ends.lock().unwrap().push(begin.elapsed());
+            Ok(established(&format!("n{host}"), None))
+        });
+    }
+    sleep(SECOND * 20).await;
+    let ends = ends.lock().unwrap();
+    assert!(ends.len() >= 10 && ends.iter().all(|end| *end < SECOND * 3), "{ends:?}");
+    let failures = [("too busy for a handshake".into(), 100 - ends.len() as u64)];
+    assert_eq!(stage.hub.stats().failures, failures.into());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fresh_dial_waits_until_the_last_one_has_brought_an_answer() {
+    let stage = Stage::new();
+    stage.place(7, "slow", Duration::ZERO);
+    let fresh = || [Destination::addr(addr(7)).with_fresh_dial(true)];
+    stage.dial([7]).await;
+    stage.place(7, "another", Duration::ZERO);
+    stage.send(fresh()).await;
+    assert!(stage.link("another").is_none());
+    stage.link("slow").unwrap().confirm();
+    stage.send(fresh()).await;
+    assert!(stage.link("another").is_some());
 }

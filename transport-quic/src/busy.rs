@@ -1,0 +1,185 @@
+//! Turns new clients away at the socket, before quinn sees their packets.
+//!
+//! quinn derives keys for each first packet, even to refuse it. A node that is short of CPU time would
+//! fall so far behind that every refusal came after its client had given up and dialled again, and
+//! the packets of its members would wait in the same queue.
+//!
+//! So the answer is a Version Negotiation packet (RFC 9000, section 17.2.1), which needs no keys. It
+//! lists QUIC version 1, so a client that does not know better ignores it, and a reserved version
+//! that means "busy".
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use quinn::ConnectionId;
+use tokio::time::Instant;
+
+/// The length of the connection ids that this node issues.
+pub(crate) const ISSUED_ID_LEN: usize = 8;
+/// The length of the connection id that a client makes up for its first packets.
+pub(crate) const FIRST_ID_LEN: usize = 20;
+const VERSION_1: [u8; 4] = [0, 0, 0, 1];
+/// Version 1, and one of those that are reserved for tests of the negotiation (RFC 9000, section 15).
+const BUSY_VERSIONS: [u8; 8] = [0, 0, 0, 1, 0xba, 0x5a, 0xba, 0x5a];
+/// Shorter datagrams begin no connection (RFC 9000, section 14.1). The answer has 43 bytes.
+const FIRST_DATAGRAM_LEN: usize = 1_200;
+
+/// A node is behind if its socket has not been empty for this long. One stop by a CPU quota is
+/// shorter.
+const BEHIND_AFTER: Duration = Duration::from_millis(500);
+/// A client sends several first packets, and all get the same treatment for this long. It covers the
+/// wait for a turn. A handshake that began with half of them would stall.
+const DECISION_LIFETIME: Duration = Duration::from_secs(2);
+/// Bounds the decisions, which are searched for each first packet.
+const MAX_DECISIONS: usize = 256;
+
+/// The fields that every long header has.
+struct LongHeader<'a> {
+    first: u8,
+    version: [u8; 4],
+    destination: &'a [u8],
+    source: &'a [u8],
+    rest: &'a [u8],
+}
+
+impl LongHeader<'_> {
+    fn parse(datagram: &[u8]) -> Option<LongHeader<'_>> {
+        fn id(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+            let (len, rest) = bytes.split_first()?;
+            rest.split_at_checked(usize::from(*len)).filter(|(id, _)| id.len() <= FIRST_ID_LEN)
+        }
+        let (&first, rest) = datagram.split_first().filter(|(first, _)| *first & 0x80 != 0)?;
+        let (&version, rest) = rest.split_first_chunk()?;
+        let (destination, rest) = id(rest)?;
+        let (source, rest) = id(rest)?;
+        Some(LongHeader { first, version, destination, source, rest })
+    }
+}
+
+/// The first connection id of the dial that this datagram turns away. Only a host on the path knows it.
+pub(crate) fn turned_away_dial(datagram: &[u8]) -> Option<ConnectionId> {
+    let header = LongHeader::parse(datagram)?;
+    (header.version == [0; 4] && header.rest == BUSY_VERSIONS)
+        .then(|| ConnectionId::new(header.source))
+}
+
+/// What to do with a datagram.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Treatment {
+    Pass,
+    /// Drop it, and send this to its sender.
+    TurnAway(Vec<u8>),
+    /// Its sender has just been turned away.
+    Drop,
+}
+
+/// Screens the datagrams of one socket.
+#[derive(Debug, Default)]
+pub(crate) struct Screen {
+    /// When the first datagram was read after the socket had been empty.
+    reading_since: Option<Instant>,
+    /// The first connection ids of recent clients, oldest first, and whether each was turned away.
+    decisions: VecDeque<(Instant, ConnectionId, bool)>,
+}
+
+impl Screen {
+    pub(crate) fn note_empty(&mut self) {
+        self.reading_since = None;
+    }
+
+    /// `is_too_busy` decides about a new client. It is told whether this socket is behind.
+    pub(crate) fn treat(
+        &mut self,
+        datagram: &[u8],
+        is_too_busy: impl FnOnce(bool) -> bool,
+    ) -> Treatment {
+        let now = Instant::now();
+        let is_behind = now - *self.reading_since.get_or_insert(now) >= BEHIND_AFTER;
+        // Packets of a handshake that has begun, and of a client that has proved its address, have a
+        // connection id that this node has issued.
+        let Some(header) = LongHeader::parse(datagram).filter(|header| {
+            let is_initial = header.version == VERSION_1 && header.first & 0x30 == 0;
+            is_initial
+                && header.destination.len() != ISSUED_ID_LEN
+                && datagram.len() >= FIRST_DATAGRAM_LEN
+        }) else {
+            return Treatment::Pass;
+        };
+        while self.decisions.len() >= MAX_DECISIONS
+            || self.decisions.front().is_some_and(|(at, ..)| now - *at >= DECISION_LIFETIME)
+        {
+            self.decisions.pop_front();
+        }
+        let id = ConnectionId::new(header.destination);
+        if let Some((.., is_turned_away)) = self.decisions.iter().find(|(_, known, _)| *known == id)
+        {
+            return if *is_turned_away { Treatment::Drop } else { Treatment::Pass };
+        }
+        let is_turned_away = is_too_busy(is_behind);
+        self.decisions.push_back((now, id, is_turned_away));
+        if !is_turned_away {
+            return Treatment::Pass;
+        }
+        let mut answer = vec![0xc0, 0, 0, 0, 0];
+        for id in [header.source, header.destination] {
+            answer.extend(u8::try_from(id.len()));
+            answer.extend(id);
+        }
+        answer.extend(BUSY_VERSIONS);
+        Treatment::TurnAway(answer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    fn packet(first: u8, id: &[u8]) -> Vec<u8> {
+        let id_len = u8::try_from(id.len()).unwrap();
+        let mut packet = [&[first, 0, 0, 0, 1, id_len][..], id, &[8], &[7; 8]].concat();
+        packet.resize(FIRST_DATAGRAM_LEN, 0);
+        packet
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_client_gets_one_short_answer_and_one_that_was_let_in_stays_in() {
+        let mut screen = Screen::default();
+        let (early, late) = (packet(0xc3, &[1; 20]), packet(0xc3, &[2; 20]));
+        assert_eq!(screen.treat(&early, |_| false), Treatment::Pass);
+        let Treatment::TurnAway(answer) = screen.treat(&late, |_| true) else { panic!("let in") };
+        assert_eq!(turned_away_dial(&answer), Some(ConnectionId::new(&[2; 20])));
+        assert_eq!(answer.len(), 43);
+        assert_eq!(screen.treat(&late, |_| false), Treatment::Drop);
+        assert_eq!(screen.treat(&early, |_| true), Treatment::Pass);
+        advance(DECISION_LIFETIME).await;
+        assert_eq!(screen.treat(&late, |_| false), Treatment::Pass, "it has ignored the answer");
+    }
+
+    #[tokio::test]
+    async fn nothing_else_is_answered_or_dropped() {
+        let mut screen = Screen::default();
+        let (begun, handshake) = (packet(0xc3, &[1; 8]), packet(0xe3, &[1; 20]));
+        let (of_member, too_long_id) = (packet(0x43, &[1; 20]), packet(0xc3, &[1; 21]));
+        let first = packet(0xc3, &[1; 20]);
+        let cut = (0..first.len()).map(|len| &first[..len]);
+        for datagram in cut.chain([&*begun, &handshake, &of_member, &too_long_id]) {
+            assert_eq!(screen.treat(datagram, |_| true), Treatment::Pass);
+            assert_eq!(turned_away_dial(datagram), None);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_socket_is_behind_until_it_has_been_empty() {
+        let mut screen = Screen::default();
+        let is_behind = |screen: &mut Screen, id| {
+            screen.treat(&packet(0xc3, &[id; 20]), |is_behind| is_behind) != Treatment::Pass
+        };
+        assert!(!is_behind(&mut screen, 1));
+        advance(BEHIND_AFTER).await;
+        assert!(is_behind(&mut screen, 2));
+        screen.note_empty();
+        assert!(!is_behind(&mut screen, 3));
+    }
+}

@@ -1,0 +1,46 @@
+//! A node that is short of CPU time, on real sockets.
+
+use std::future::pending;
+
+use chitchat_transport::UnreachableReason;
+use chitchat_transport::connections::Verdict;
+
+use super::*;
+
+/// Gives a node a client that stalls.
+fn stall(end: &End, host: u8) {
+    let addr = SocketAddr::from(([192, 0, 2, host], 7));
+    let Verdict::Accept(place) = end.hub.judge(addr, true) else { panic!("not admitted") };
+    end.hub.welcome(addr, place, pending());
+}
+
+async fn is_turned_away_and_comes_back(mut client: End, mut slow: End) {
+    (0..20).for_each(|host| stall(&slow, host));
+    let (mut hosts, mut report) = (20..=u8::MAX, None);
+    while report.is_none() {
+        let host = hosts.next().expect("the client is never told");
+        stall(&slow, host);
+        sleep(Duration::from_millis(1)).await;
+        pause();
+        advance(Duration::from_millis(60)).await;
+        resume();
+        if host == 22 {
+            client.send(&slow.to("slow"), b"too early");
+        }
+        report = client.receiver.try_recv();
+    }
+    let (node_id, reason) = (Some("slow".into()), UnreachableReason::Busy);
+    let busy = Report::Unreachable { node_id, addr: slow.addr(), reason };
+    assert!(matches!(&report, Some(Inbound::Report(report)) if *report == busy), "{report:?}");
+    assert_eq!(slow.sender.stats().connections_opened, 0);
+
+    client.send(&slow.to("slow"), b"later");
+    assert_eq!(slow.message().await.bytes, "later");
+    assert!(client.receiver.try_recv().is_none(), "busy is no closed port");
+}
+
+#[tokio::test]
+async fn a_client_learns_that_a_node_is_busy_and_connects_when_it_has_time() {
+    let ca = ClusterCa::generate("c").unwrap();
+    is_turned_away_and_comes_back(End::open(&ca, "a").await, End::open(&ca, "slow").await).await;
+}

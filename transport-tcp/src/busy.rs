@@ -1,0 +1,64 @@
+//! How a node tells a client that it has no time for a handshake.
+//!
+//! A bare close would not do: a crashed node and a proxy without a backend close connections too,
+//! and those must be dialled again soon.
+
+use std::io::{Read as _, Write as _};
+
+use bytes::BytesMut;
+use chitchat_transport::connections::CloseCode;
+use socket2::SockRef;
+use tokio::net::TcpStream;
+
+use crate::frame::put_goodbye;
+use crate::security::Security;
+
+/// A TLS record with the warning `user_canceled` (RFC 8446, section 6.1). Clients that do not look
+/// for it ignore it. They would report any other alert as a rejection of their certificate.
+#[cfg(feature = "tls")]
+const BUSY_ALERT: [u8; 7] = [21, 3, 3, 0, 2, 1, 90];
+
+/// A client that waits for its handshake. If this is dropped, the client is turned away.
+pub(crate) struct WaitingClient {
+    stream: Option<TcpStream>,
+    /// What to tell it.
+    busy: BytesMut,
+}
+
+impl WaitingClient {
+    pub(crate) fn new(stream: TcpStream, security: &Security) -> Self {
+        let mut busy = BytesMut::new();
+        match security {
+            Security::None => put_goodbye(&mut busy, CloseCode::Overloaded, ""),
+            #[cfg(feature = "tls")]
+            Security::Tls(_) => busy.extend_from_slice(&BUSY_ALERT),
+        }
+        Self { stream: Some(stream), busy }
+    }
+
+    /// The client's turn has come.
+    pub(crate) fn into_stream(mut self) -> TcpStream {
+        self.stream.take().expect("only this method takes the stream")
+    }
+}
+
+impl Drop for WaitingClient {
+    fn drop(&mut self) {
+        let Some(stream) = &self.stream else { return };
+        // Best effort, and neither call waits. Closing with the client's greeting unread would send
+        // a reset, which may discard the answer.
+        let mut socket = &*SockRef::from(stream);
+        let _ = socket.read(&mut [0; 4_096]);
+        let _ = socket.write(&self.busy);
+    }
+}
+
+/// Sends the first TLS message, and waits for the start of the answer, which stays unread. True if
+/// the peer is busy.
+#[cfg(feature = "tls")]
+pub(crate) async fn is_turned_away(stream: &mut TcpStream, hello: &[u8]) -> std::io::Result<bool> {
+    tokio::io::AsyncWriteExt::write_all(stream, hello).await?;
+    let mut start = [0; BUSY_ALERT.len()];
+    stream.peek(&mut start).await?;
+    Ok(start == BUSY_ALERT)
+}
