@@ -244,6 +244,12 @@ impl Checkup {
             let remedy = "wait, or see /v1/transfers for its progress";
             return Finding::new(ProblemKind::Joining, reason, remedy).may_pass();
         }
+        // The seed runs, so this node is not the first member.
+        if let Some(seed) = self.rejections.busy_seed() {
+            let remedy = "wait; if this lasts, give the seed more CPU time";
+            let finding = Finding::new(ProblemKind::Joining, "the seed is busy", remedy);
+            return finding.details(seed.to_string()).may_pass();
+        }
         let ports = seeds.iter().filter_map(|seed| seed.rsplit_once(':')?.1.parse().ok()).collect();
         let remedy =
             &format!("check that a seed is running, and that {}", self.firewall_advice(ports));

@@ -4,11 +4,12 @@
 //! connect, so one that is not repeated is over.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use chitchat::protocol::message::Rejection;
-use chitchat::transport::Report;
+use chitchat::transport::{Report, UnreachableReason};
 use chitchat::{ChitchatHandle, Notice, OperatorNotice};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -28,7 +29,11 @@ pub(crate) enum Cause {
 
 /// The last rejection of each cause: its time, and who was involved.
 #[derive(Debug, Default)]
-pub(crate) struct Rejections(Mutex<BTreeMap<Cause, (Instant, String)>>);
+pub(crate) struct Rejections {
+    last: Mutex<BTreeMap<Cause, (Instant, String)>>,
+    /// The last seed that had no time for a handshake.
+    busy_seed: Mutex<Option<(Instant, SocketAddr)>>,
+}
 
 impl Rejections {
     /// Follows the node's notices, if there is a runtime.
@@ -37,9 +42,8 @@ impl Rejections {
         let (weak, mut notices) = (Arc::downgrade(&rejections), node.notices());
         let record = async move {
             while let (Some(notice), Some(rejections)) = (notices.next().await, weak.upgrade()) {
-                if let Some((cause, details)) = notice.ok().and_then(classify) {
-                    let mut last = rejections.0.lock().unwrap_or_else(PoisonError::into_inner);
-                    last.insert(cause, (Instant::now(), details));
+                if let Ok(notice) = notice {
+                    rejections.record(notice);
                 }
             }
         };
@@ -49,8 +53,26 @@ impl Rejections {
         rejections
     }
 
+    fn record(&self, notice: OperatorNotice) {
+        if let OperatorNotice::Transport(Report::Unreachable { node_id: None, addr, reason }) =
+            &notice
+            && *reason == UnreachableReason::Busy
+        {
+            *self.busy_seed.lock().unwrap_or_else(PoisonError::into_inner) =
+                Some((Instant::now(), *addr));
+        } else if let Some((cause, details)) = classify(notice) {
+            let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+            last.insert(cause, (Instant::now(), details));
+        }
+    }
+
+    pub(crate) fn busy_seed(&self) -> Option<SocketAddr> {
+        let last = *self.busy_seed.lock().unwrap_or_else(PoisonError::into_inner);
+        last.filter(|(at, _)| at.elapsed() < LIFETIME).map(|(_, addr)| addr)
+    }
+
     pub(crate) fn recent(&self) -> Vec<(Cause, String)> {
-        let last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         let recent = last.iter().filter(|(_, (at, _))| at.elapsed() < LIFETIME);
         recent.map(|(cause, (_, details))| (*cause, details.clone())).collect()
     }

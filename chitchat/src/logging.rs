@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use chitchat_protocol::message::Rejection;
 use chitchat_protocol::{Event, NodeHealth, NodeId, Notice};
-use chitchat_transport::{CredentialsReport, Report};
+use chitchat_transport::{CredentialsReport, Report, UnreachableReason};
 
 use crate::error::CloseReason;
 
@@ -363,6 +363,9 @@ pub(crate) fn report_line(report: &Report, joined: bool) -> Option<Line> {
 /// Writes a report that has a line. `ip_protocol` is that of the transport, if it names one.
 pub(crate) fn write_report(report: &Report, ip_protocol: Option<&str>, suppressed: u64) {
     match report {
+        Report::Unreachable { addr, reason: UnreachableReason::Busy, .. } => tracing::warn!(
+            %addr, suppressed, "seed is busy: waiting for a turn; if this lasts, give it more CPU time"
+        ),
         Report::Unreachable { addr, reason, .. } => tracing::warn!(
             %addr, %reason, suppressed,
             firewall_must_allow = ip_protocol.map(|name| format!("{name} port {}", addr.port())),

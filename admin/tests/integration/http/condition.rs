@@ -167,3 +167,36 @@ async fn peers_that_have_left_are_no_problem_and_lost_ones_are_until_their_remov
         }
     }
 }
+
+/// Answers each QUIC dial as `wire-format.md` says that a busy node does.
+async fn busy_seed(socket: tokio::net::UdpSocket) {
+    let mut packet = [0; 1_500];
+    while let Ok((_, client)) = socket.recv_from(&mut packet).await {
+        let (destination, source) = (&packet[5..26], &packet[26..35]);
+        let versions = [0, 0, 0, 1, 0xba, 0x5a, 0xba, 0x5a];
+        let answer = [&[0xc0, 0, 0, 0, 0], source, destination, &versions].concat();
+        socket.send_to(&answer, client).await.expect("the answer is sent");
+    }
+}
+
+#[tokio::test]
+async fn a_node_whose_seed_is_busy_says_so_and_blames_no_firewall() {
+    let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.expect("a free port");
+    let seed = socket.local_addr().expect("an address");
+    let ca = chitchat::tls::ClusterCa::generate("test").expect("a CA");
+    let identity = ca.issue("b").expect("a certificate").tls_config().expect("an identity");
+    let config = ChitchatConfig::builder("test", "b").listen(["127.0.0.1:0"]).seeds([seed]).build();
+    let transport = chitchat::quic::QuicTransport::new(identity);
+    let node = chitchat::spawn(config.expect("a configuration"), transport).await;
+    let app = app(&node.expect("the node starts"));
+    tokio::spawn(busy_seed(socket));
+    let is_joining = async {
+        while kinds(&get(&app, "/v1/condition").await) != serde_json::json!(["joining"]) {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), is_joining).await.expect("it never says so");
+    let problem = expect(&app, false, None).await.problems.remove(0);
+    assert_eq!((&*problem.reason, problem.details), ("the seed is busy", Some(seed.to_string())));
+    assert!(!problem.remedy.contains("firewall"), "{}", problem.remedy);
+}
