@@ -48,6 +48,26 @@ impl Liveness {
         Member::new(incarnation, vitals, if is_live { NodeStatus::Alive } else { NodeStatus::Dead })
     }
 
+    /// Gives a new member that looks dead the time for a probe, if the news or this node is slow, and
+    /// a shared silence could last that long. True if it did: the member must then be alive.
+    pub(crate) fn admit_as_suspect(
+        &self,
+        member: &mut Member,
+        is_news_slow: bool,
+        now: Timestamp,
+    ) -> bool {
+        let health = &self.health;
+        let was_paused = !health.add_queue_time(Duration::ZERO, now).is_zero();
+        let overdue = self.overdue(member, now);
+        let is_suspect = !member.is_live()
+            && (is_news_slow || was_paused || health.is_strained())
+            && overdue < self.max_extra;
+        if is_suspect {
+            member.vitals.set_extra(overdue);
+        }
+        is_suspect
+    }
+
     /// Records a heartbeat of this age. Returns the status that the member must have now.
     pub(crate) fn record_heartbeat(
         &mut self,

@@ -261,6 +261,10 @@ impl Vitals {
         Duration::try_from_secs_f32(self.extra).unwrap_or(Duration::MAX)
     }
 
+    pub(crate) fn set_extra(&mut self, extra: Duration) {
+        self.extra = extra.as_secs_f32();
+    }
+
     /// Drops the extra time, because the member is no longer a suspect.
     pub(crate) fn end_extra(&mut self) {
         self.extra = 0.0;

@@ -5,7 +5,7 @@
 //! draw only explores: the node gossips with peers that it has heard directly, first with those
 //! that bring most of the heartbeats. If the transport cannot hold connections with all peers, they
 //! are drawn from a set that changes slowly (`active_set.rs`). Dead members are tried less and less
-//! often (`retries.rs`).
+//! often (`retries.rs`). Seeds are spared what other members can do (`seeds.rs`).
 //!
 //! [`Partners`] reads a [`Network`], takes replies and the time, and returns the peers to ask. It
 //! sends nothing.
@@ -16,6 +16,7 @@ mod peers;
 mod reach;
 mod retries;
 mod round;
+mod seeds;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -35,8 +36,8 @@ pub(crate) use reach::Reach;
 pub(crate) use retries::Retries;
 pub(crate) use round::RoundInputs;
 
-/// While the active set is provisional, a node opens at most this many connections, including the
-/// one to its seed. The set keeps changing then, so further handshakes would be wasted.
+/// A node that saves handshakes opens connections only until it has this many, including the one to
+/// its seed.
 const FIRST_PARTNERS: usize = 3;
 
 /// What the choice of partners reads of its node.
@@ -59,6 +60,10 @@ pub(crate) struct Partners {
     census: Census,
     active: ActiveSet,
     retries: Retries,
+    /// The seeds through which this node has joined.
+    seeds: Vec<NodeId>,
+    /// This node is short of CPU time (rule D12).
+    is_strained: bool,
     /// The live peers of this round that have not been asked yet.
     waiting: VecDeque<NodeId>,
     /// The peer of this round whose reply is awaited.
@@ -74,6 +79,8 @@ impl Partners {
             census: Census::default(),
             active: ActiveSet::default(),
             retries: Retries::default(),
+            seeds: Vec::new(),
+            is_strained: false,
             waiting: VecDeque::new(),
             awaited: None,
         }
@@ -116,6 +123,7 @@ impl Partners {
     ) -> Vec<&'a NodeId> {
         let mut drawn = match self.active_peers(peers, rng) {
             Some(mut set) => {
+                set.retain(|peer| !self.is_slow_seed(peers, peer));
                 set.shuffle(rng);
                 set.truncate(count);
                 set
@@ -125,10 +133,16 @@ impl Partners {
                 peers.sample(count, rng)
             }
         };
-        if self.max_peers.is_some() && self.active.is_provisional(peers.now) {
-            let mut connected: Vec<&NodeId> = peers.connected().collect();
-            drawn.retain(|peer| !connected.contains(peer));
-            drawn.truncate(FIRST_PARTNERS.saturating_sub(connected.len()));
+        // A provisional set keeps changing, so its handshakes would be wasted. A strained node has no
+        // time for them.
+        if self.max_peers.is_some() && (self.active.is_provisional(peers.now) || self.is_strained) {
+            let (seeds, mut connected): (Vec<&NodeId>, Vec<_>) =
+                peers.connected().partition(|peer| self.is_spared(peers.members, peer));
+            drawn.retain(|peer| !connected.contains(peer) && !seeds.contains(peer));
+            drawn.truncate(FIRST_PARTNERS.saturating_sub(connected.len() + seeds.len().min(1)));
+            if !connected.iter().any(|peer| peers.answers(peer)) {
+                connected.extend(seeds);
+            }
             connected.shuffle(rng);
             drawn.append(&mut connected);
             drawn.truncate(count);

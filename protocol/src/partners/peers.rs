@@ -1,6 +1,7 @@
 //! The members that can be partners now, and ways to pick some of them.
 
 use std::cmp::Reverse;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use rand::RngExt;
@@ -43,6 +44,15 @@ impl<'a, N: Network<'a>> Peers<'a, N> {
         self.members.get(peer).is_some_and(|member| member.contact.reach.answers(self.now))
     }
 
+    pub(super) fn is_awaited(self, peer: &str) -> bool {
+        self.members.get(peer).is_some_and(|member| member.contact.reach.is_awaited(self.now))
+    }
+
+    /// Whether a live member advertises this address.
+    pub(super) fn has_live_at(self, addr: &SocketAddr) -> bool {
+        self.all(|member| member.is_live() && member.contact.is_at(addr)).next().is_some()
+    }
+
     pub(super) fn eligible(self) -> impl Iterator<Item = &'a NodeId> {
         self.all(move |member| self.is_eligible(member))
     }
@@ -50,8 +60,10 @@ impl<'a, N: Network<'a>> Peers<'a, N> {
     /// The peers with which a connection is open, or is being opened.
     pub(super) fn connected(self) -> impl Iterator<Item = &'a NodeId> {
         self.all(move |member| {
+            let reach = &member.contact.reach;
             member.contact.bytes_sent > 0
-                && member.contact.reach.misses(self.now) == 0
+                && (reach.is_connected(self.now) || !reach.was_heard())
+                && reach.misses(self.now) == 0
                 && self.is_eligible(member)
         })
     }

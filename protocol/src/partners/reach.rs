@@ -64,6 +64,11 @@ impl Reach {
         self.tries.saturating_sub(u8::from(now < self.due_at))
     }
 
+    /// Whether a reply is outstanding, and not overdue.
+    pub(crate) fn is_awaited(&self, now: Timestamp) -> bool {
+        self.tries > 0 && now < self.due_at
+    }
+
     pub(crate) fn answers(&self, now: Timestamp) -> bool {
         self.was_heard() && self.misses(now) == 0
     }

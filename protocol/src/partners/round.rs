@@ -69,6 +69,7 @@ impl Partners {
         rng: &mut impl RngExt,
     ) -> Plan {
         self.census.update(network);
+        self.is_strained = inputs.mode == Mode::Strained;
         let peers = Peers::new(network, self.interval);
         let at_once = match inputs.mode {
             Mode::Normal | Mode::Strained => 0,
@@ -85,13 +86,24 @@ impl Partners {
         // member counts twice, to make up for that member's pause (`retries.rs`).
         let weight = seeds.len() + seeds.len().min(dead.len());
         let chance = if is_cut_off { 1.0 } else { ratio(weight, self.census.live) };
-        let is_chosen = rng.random_bool(chance.clamp(SEED_PROBABILITY, 1.0));
-        let seed = seeds.choose(rng).filter(|_| is_chosen).map(|(addr, _)| *addr);
+        let draw: f64 = rng.random();
+        // If a live member advertises the address, a request only tests that claim. The nodes share
+        // that work, because each request costs the seed a handshake.
+        let is_chosen = |addr: &SocketAddr| {
+            draw < chance || draw < SEED_PROBABILITY && !peers.has_live_at(addr)
+        };
+        let seed = seeds.choose(rng).map(|(addr, _)| *addr).filter(is_chosen);
         if let Some(catch_up_seed) = inputs.catch_up_seed {
-            // The seed goes first, because the round ends with the first peer that has the same
-            // logs.
             live.retain(|peer| *peer != catch_up_seed);
-            live.insert(0, catch_up_seed);
+            others.retain(|peer| *peer != catch_up_seed);
+            if live.is_empty() || !self.is_spared(peers.members, catch_up_seed) {
+                // The seed goes first, because the round ends with the first peer that has the same
+                // logs.
+                live.insert(0, catch_up_seed);
+            } else if !peers.is_awaited(catch_up_seed) {
+                // The others do not wait for its reply, which may be slow.
+                others.push(catch_up_seed);
+            }
         }
 
         let mut live = live.into_iter().cloned();

@@ -9,12 +9,17 @@ use crate::liveness::{HeartbeatReport, cap_hearsay};
 use crate::log::KEY_INTERVAL;
 use crate::message::{Header, SelfReport};
 use crate::node::membership::compare::HeartbeatComparison;
+use crate::node::timers::Timer;
 use crate::node::{Node, View};
-use crate::tuning::CERTAINLY_LATER;
+use crate::snapshot::NodeStatus;
+use crate::tuning::{CERTAINLY_LATER, tolerated_lateness};
 
 /// A late message may have a heartbeat that is up to this far below the recorded one of a removed
 /// node. If a lower one was certainly emitted later, the record is false.
 const MAX_LATE: u64 = 64;
+
+/// From this many live members on, heartbeats take several hops, and any of them may be slow.
+const LARGE_CLUSTER: usize = 32;
 
 /// How this node classifies a node id and incarnation that a message names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -161,6 +166,23 @@ impl Node {
         {
             // If the log is full, only the peers that hear this node directly know.
             let _ = self.write(self.now, |log, now| log.announce_interval(interval, now));
+        }
+    }
+
+    /// If the heartbeat of a new member is old because news is slow, the member
+    /// is probed before it counts as dead (rule D10).
+    pub(in crate::node) fn doubt_slow_news(&mut self, node_id: &str, header: &Header<'_>) {
+        let reporter = self.members.get(&header.sender.node_id);
+        let took = match self.exchanges.get(header.echo) {
+            Some(request) => Some(self.now.since(request.reply.started)),
+            None => reporter.and_then(|peer| peer.contact.last_round_trip),
+        };
+        let is_slow = self.members.live() >= LARGE_CLUSTER
+            || took > Some(tolerated_lateness(self.config.gossip_interval));
+        let Some(member) = self.members.get_mut(node_id) else { return };
+        if self.liveness.admit_as_suspect(member, is_slow, self.now) {
+            self.members.set_status(node_id, NodeStatus::Alive);
+            self.timers.lower(Timer::Liveness, self.now);
         }
     }
 

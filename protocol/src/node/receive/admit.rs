@@ -173,6 +173,7 @@ impl Node {
         }
         if !self.is_synced() && self.seeds.is_seed(&header.sender.node_id) {
             self.catch_up.record_seed(&header.sender.node_id, self.now);
+            self.partners.record_seed(&header.sender.node_id);
         }
         if is_first_part {
             if !is_train && let Some(member) = self.members.get_mut(&header.sender.node_id) {

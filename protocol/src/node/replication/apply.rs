@@ -115,6 +115,9 @@ impl Node {
         let novelty = self.novelty_of(delta);
         let new_credential = self.verify_once(delta, novelty, reporter, verified)?;
         let is_new_member = self.record_owner(delta, reporter)?;
+        if is_new_member {
+            self.doubt_slow_news(&delta.node_id, context.header);
+        }
         if !novelty.is_later {
             let is_other = novelty.is_other_history;
             return Err(if is_other { Rejected::TwoHistories } else { Rejected::Stale });

@@ -61,6 +61,8 @@ pub(crate) struct SeedSearch {
     met_balancer: bool,
     /// When each address got the first request that it has not replied to.
     unanswered_since: BTreeMap<SocketAddr, Timestamp>,
+    /// When each address was first and last asked since this node last had a peer.
+    asked_alone: BTreeMap<SocketAddr, (Timestamp, Timestamp)>,
     /// When each address was last asked while it was silent, if that connection may still be open.
     silent_at: BTreeMap<SocketAddr, Timestamp>,
 }
@@ -72,6 +74,17 @@ impl SeedSearch {
             addrs.retain(&keep);
         }
         self.unanswered_since.retain(|addr, _| keep(addr));
+    }
+
+    /// Whether a node without peers asks this address again now. The pause doubles, up to an interval.
+    fn is_due(&mut self, addr: SocketAddr, interval: Duration, now: Timestamp) -> bool {
+        let (first, last) = self.asked_alone.entry(addr).or_insert((now, Timestamp::MIN));
+        // A little less, because the timer that asks is not exact.
+        let is_due = now.since(*last) >= last.since(*first).min(interval) * 7 / 8;
+        if is_due {
+            *last = now;
+        }
+        is_due
     }
 
     fn is_silent(&self, addr: &SocketAddr, now: Timestamp) -> bool {
@@ -118,6 +131,14 @@ impl Node {
     /// Starts an exchange with whichever node is at a seed address.
     pub(in crate::node) fn ask_seed(&mut self, addr: SocketAddr) {
         let search = &mut self.seeds.search;
+        // A transport with connections keeps a request until its dial has ended, so further ones
+        // would only pile up. One in each interval keeps it dialling as often as its backoff allows.
+        if self.link.max_peers.is_some()
+            && self.members.live() == 0
+            && !search.is_due(addr, self.config.gossip_interval, self.now)
+        {
+            return;
+        }
         search.unanswered_since.entry(addr).or_insert(self.now);
         if search.is_silent(&addr, self.now) {
             search.silent_at.insert(addr, self.now);
@@ -169,7 +190,9 @@ impl Node {
         let search = &mut self.seeds.search;
         if self.members.live() > 0 {
             search.unanswered = 0;
+            search.asked_alone.clear();
         }
+        search.asked_alone.retain(|addr, _| self.seeds.addrs.binary_search(addr).is_ok());
         search.silent_at.retain(|_, at| self.now.since(*at) < CONNECTION_LIFETIME);
         search.met_balancer = search.has_met_balancer(&self.seeds.replied);
         search.first.retain(|addr, _| self.seeds.addrs.binary_search(addr).is_ok());
