@@ -8,7 +8,7 @@ use std::time::Duration;
 use chitchat_protocol::{ClusterStateSnapshot, NodeId, Origin, Path, Timestamp};
 use rand::RngExt;
 
-use crate::{Captured, HostId, Observer, Sim};
+use crate::{Captured, HostId, Observer, Sim, Work};
 
 /// A message on its way.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,6 +26,7 @@ pub(super) enum Scheduled {
     Refusal { to: HostId, node_id: NodeId, addr: SocketAddr },
     Pump { from: HostId, to: HostId },
     Wake { host: HostId },
+    Read { host: HostId },
 }
 
 /// Scheduled events, by time and order of insertion.
@@ -67,7 +68,10 @@ impl Sim {
             return;
         };
         let path = Path { remote: from, handle: 0 };
+        let checks = || self.ca.as_ref().map_or(0, |ca| ca.checks());
+        let before = checks();
         node.handle_message(&Origin { path, peer }, bytes, clock);
+        self.charge(host, Work { messages: 1, signatures: checks() - before, handshakes: 0 });
         self.after(host);
     }
 
@@ -100,6 +104,7 @@ impl Sim {
         let is_verified = self.verified || self.ca.is_some();
         let peer = is_verified.then(|| self.hosts[host].config.node_id.clone());
         let link = self.hosts[host].link;
+        self.charge(host, Work { messages: outputs.messages.len() as u64, ..Work::default() });
         for message in outputs.messages {
             self.traffic.messages += 1;
             self.traffic.bytes += message.bytes.len() as u64;
@@ -154,7 +159,7 @@ impl Sim {
         let now = self.now;
         let (id, is_message) = match &due {
             Scheduled::Deliver(message) => (message.to, true),
-            Scheduled::Refusal { to, .. } => (*to, true),
+            Scheduled::Refusal { to, .. } | Scheduled::Read { host: to } => (*to, true),
             Scheduled::Pump { from, to } => {
                 self.pump(*from, *to);
                 return true;
@@ -166,9 +171,17 @@ impl Sim {
             // An earlier wake-up has replaced this one, and scheduled the next.
             return true;
         }
-        if is_message && host.suspended_until > now {
+        let is_read = matches!(due, Scheduled::Read { .. });
+        if is_message && !is_read && host.suspended_until > now {
             return true;
         }
+        let due = match due {
+            Scheduled::Deliver(message) if host.core_parts > 0 || !host.inbox.is_empty() => {
+                self.put_in_inbox(message);
+                return true;
+            }
+            due => due,
+        };
         let free = host.stopped_until.max(host.suspended_until).max(host.busy_until);
         if free > now {
             // A stopped process handles all events in order when it resumes.
@@ -181,10 +194,12 @@ impl Sim {
         if let Some(longest) = host.starved {
             host.busy_until = now + self.rng.random_range(Duration::ZERO..longest);
         }
+        let due = if is_read { self.read_inbox(id).map_or(due, Scheduled::Deliver) } else { due };
         if let Scheduled::Deliver(Delivery { to, from, peer, bytes }) = due {
             self.deliver(to, from, peer, &bytes);
             return true;
         }
+        let host = &mut self.hosts[id];
         if !is_message {
             host.wake_at = Timestamp::MAX;
         }

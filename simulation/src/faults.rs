@@ -1,8 +1,9 @@
 //! Faults of hosts: suspended processes and stopped clocks.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::{Checker, HostId, Sim, View};
+use crate::{Checker, HostId, Sim, SimCa, View};
 
 /// Number of latest faults in failure messages.
 const TRACE: usize = 24;
@@ -29,6 +30,18 @@ impl Sim {
     /// Delays the process of a host by up to `longest` after each event. `None` stops this.
     pub fn starve(&mut self, host: HostId, longest: Option<Duration>) {
         self.hosts[host].starved = longest.filter(|longest| !longest.is_zero());
+    }
+
+    /// Gives all running nodes certificates of another CA at once, which ends their connections.
+    pub fn replace_ca(&mut self, ca: Arc<SimCa>) {
+        self.ca = Some(Arc::clone(&ca));
+        let running: Vec<HostId> = self.running().map(|(host, _)| host).collect();
+        for host in running {
+            let notary = ca.notary(self.hosts[host].node_id());
+            self.hosts[host].notary = Some(Arc::clone(&notary));
+            self.links.connections.close_all(host);
+            self.with(host, |node, now| node.set_notary(notary, now));
+        }
     }
 
     /// Whether the process of a host is suspended.

@@ -1,5 +1,6 @@
 //! A simulated host with its addresses and node.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +10,8 @@ use chitchat_protocol::{
     Timestamp, Transmit, diff,
 };
 
-use crate::SimNotary;
+use crate::events::Delivery;
+use crate::{SimNotary, Work};
 
 /// Index of a host in its [`Sim`](crate::Sim).
 pub type HostId = usize;
@@ -42,9 +44,14 @@ pub struct Host {
     pub(crate) starved: Option<Duration>,
     /// Until then, the process waits for CPU time.
     pub(crate) busy_until: Timestamp,
+    /// The process has one part in this many of a core; 0 if its work takes no time.
+    pub(crate) core_parts: u32,
+    pub(crate) work: Work,
+    /// The messages that a slow process has not read yet.
+    pub(crate) inbox: VecDeque<Delivery>,
     /// The earliest scheduled wake-up.
     pub(crate) wake_at: Timestamp,
-    notary: Option<Arc<SimNotary>>,
+    pub(crate) notary: Option<Arc<SimNotary>>,
     snapshot: Option<ClusterStateSnapshot>,
     first: Option<ClusterStateSnapshot>,
     /// How often a node has been started on this host.
@@ -81,6 +88,9 @@ impl Host {
             lag: Duration::ZERO,
             starved: None,
             busy_until: Timestamp::MIN,
+            core_parts: 0,
+            work: Work::default(),
+            inbox: VecDeque::new(),
             wake_at: Timestamp::MAX,
             notary: None,
             snapshot: None,

@@ -12,7 +12,7 @@ use rand::RngExt;
 
 use crate::bottleneck::PACKET;
 use crate::events::{Delivery, Scheduled};
-use crate::{HostId, Sim};
+use crate::{HostId, Sim, Work};
 
 /// Bytes that each lane of a send queue holds.
 const LANE_BYTES: usize = 3 << 20;
@@ -40,8 +40,14 @@ impl Sim {
     pub(super) fn send_on_stream(&mut self, from: HostId, message: Delivery) {
         let (to, now, len) = (message.to, self.now, message.bytes.len());
         let is_new = !self.links.connections.exists(from, to, now);
+        if is_new && self.is_too_busy(to) {
+            return;
+        }
         if !self.can_stream(from, to) || !self.links.connections.connect(from, to, now) {
             return;
+        }
+        for host in [from, to] {
+            self.charge(host, Work { handshakes: is_new.into(), ..Work::default() });
         }
         let empty = Stream { lanes: Default::default(), arrives_at: now };
         let stream = self.streams.entry((from, to)).or_insert(empty);

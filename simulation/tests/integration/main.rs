@@ -24,6 +24,7 @@ mod membership;
 mod moving;
 mod network;
 mod outages;
+mod overload;
 mod packets;
 mod refusals;
 mod rules;
