@@ -78,7 +78,11 @@ pub(crate) fn read(
         // The true heartbeat may be higher by a multiple of the modulus. That does no harm: in
         // cells both look the same.
         let expected = known_age.saturating_sub(interval * u32::from(ahead));
-        Reading::Newer(known + u64::from(ahead), expected.clamp(age.start, age.end))
+        // A guess within a wide range could make the heartbeat younger with each relay, faster than
+        // it ages, and keep a dead node alive.
+        let is_wide = age.end.saturating_sub(age.start) > interval * 2;
+        let least = if is_wide { age.end } else { age.start };
+        Reading::Newer(known + u64::from(ahead), expected.clamp(least, age.end))
     } else if is_later(behind, age.start, known_age, interval) {
         Reading::Older
     } else {
@@ -193,5 +197,17 @@ mod tests {
             assert!(width <= T / 2 || age >= T * 11, "{age:?}: {range:?}");
         }
         assert_eq!(cell_of(0, Duration::MAX, T), Cell::Live { heartbeat: 0, age: MAX_CELL_AGE });
+    }
+
+    #[test]
+    fn an_old_heartbeat_never_gets_younger_by_a_relay() {
+        for (tenths, ahead) in (110..300).flat_map(|age| (1..=8).map(move |ahead| (age, ahead))) {
+            let age = T * tenths / 10;
+            for known_age in (0..80).map(|error| age + T * error / 10) {
+                let reading = read_cell(cell_of(40 + ahead, age, T), 40, known_age);
+                let is_younger = matches!(reading, Reading::Newer(_, read) if read < age);
+                assert!(!is_younger, "{age:?} beside {known_age:?}: {reading:?}");
+            }
+        }
     }
 }
