@@ -48,11 +48,11 @@ fn work_after(event: fn(&mut Sim, usize), parts: u32) -> Work {
 /// The fast hosts have one part in `parts` of a core.
 fn a_tenth_of_the_speed_makes_little_work(event: fn(&mut Sim, usize), parts: u32) {
     let (fast, slow) = (work_after(event, parts), work_after(event, parts * 10));
-    println!("{fast:?}, and at a tenth of the speed {slow:?}");
     assert!(
         slow.signatures <= fast.signatures
             && slow.handshakes * 2 <= fast.handshakes * 3
-            && slow.messages <= fast.messages * 2
+            && slow.messages <= fast.messages * 2,
+        "{fast:?}, and at a tenth of the speed {slow:?}"
     );
 }
 
