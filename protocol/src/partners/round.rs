@@ -60,6 +60,12 @@ pub(crate) struct Plan {
     pub(crate) suspects: Vec<NodeId>,
 }
 
+/// A partner that a round asks besides the live peers that take turns.
+enum OtherPartner {
+    Member(NodeId),
+    Seed(SocketAddr),
+}
+
 impl Partners {
     /// Begins a round.
     pub(crate) fn plan<'a>(
@@ -164,13 +170,16 @@ impl Partners {
 
     /// Leaves a single exchange of a round, mostly with a live peer (rule D12).
     fn keep_one(&mut self, plan: &mut Plan, rng: &mut impl RngExt) {
-        let others = plan.members.len() + usize::from(plan.seed.is_some());
+        let members = std::mem::take(&mut plan.members).into_iter().map(OtherPartner::Member);
+        let others = members.chain(plan.seed.take().map(OtherPartner::Seed));
         let is_other = self.waiting.is_empty() || rng.random_ratio(1, STRAINED_OTHER_ONE_IN);
-        let chosen = (0..others).choose(rng).filter(|_| is_other);
+        let chosen = others.choose(rng).filter(|_| is_other);
         self.waiting.truncate(usize::from(chosen.is_none()));
-        plan.seed = plan.seed.filter(|_| chosen == Some(plan.members.len()));
-        plan.members =
-            chosen.and_then(|index| plan.members.get(index)).into_iter().cloned().collect();
+        match chosen {
+            Some(OtherPartner::Member(peer)) => plan.members.push(peer),
+            Some(OtherPartner::Seed(addr)) => plan.seed = Some(addr),
+            None => {}
+        }
     }
 
     /// The next live peer of this round. They are asked one after the other, so that each request
