@@ -53,7 +53,7 @@ pub(crate) struct Failover {
     received: Notify,
     /// Notified when the peer's port seems to be closed.
     refused: Notify,
-    /// Set only while `silent_since` calls `Protocol::look_after`, to ask for a ping.
+    /// Set only during [`Failover::while_overdue`].
     is_overdue: AtomicBool,
 }
 
@@ -134,6 +134,14 @@ impl Failover {
         self.is_overdue.load(Ordering::Relaxed)
     }
 
+    /// Calls `action` while [`Link::is_overdue`] holds. That public method is how a protocol learns
+    /// which connection needs a ping: [`Protocol::look_after`] gets all of them.
+    fn while_overdue(&self, action: impl FnOnce()) {
+        self.is_overdue.store(true, Ordering::Relaxed);
+        action();
+        self.is_overdue.store(false, Ordering::Relaxed);
+    }
+
     fn take_unanswered(&self) -> VecDeque<Bytes> {
         let mut state = self.lock();
         state.asked_at = None;
@@ -206,9 +214,7 @@ async fn long_silence<P: Protocol>(hub: &Hub<P>, link: &Link<P::Wire>) -> Option
 fn silent_since<P: Protocol>(hub: &Hub<P>, link: &Link<P::Wire>) -> Option<Instant> {
     link.unanswered.start()?;
     let links = hub.connections().open();
-    link.failover.is_overdue.store(true, Ordering::Relaxed);
-    P::look_after(hub, &links, Instant::now());
-    link.failover.is_overdue.store(false, Ordering::Relaxed);
+    link.failover.while_overdue(|| P::look_after(hub, &links, Instant::now()));
     link.unanswered.start()
 }
 
