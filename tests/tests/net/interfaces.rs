@@ -239,6 +239,16 @@ fn gossip_follows_its_seed_to_a_vpn(transport: &'static str) {
 }
 
 #[test]
+fn gossip_follows_its_seed_to_a_vpn_over_quic() {
+    gossip_follows_its_seed_to_a_vpn("quic");
+}
+
+#[test]
+fn gossip_follows_its_seed_to_a_vpn_over_tcp() {
+    gossip_follows_its_seed_to_a_vpn("tcp");
+}
+
+#[test]
 fn gossip_follows_its_seed_to_a_vpn_over_udp() {
     gossip_follows_its_seed_to_a_vpn("udp");
 }

@@ -196,6 +196,14 @@ impl<W: Wire> Connections<W> {
         reached: Option<&Peer>,
         now: Instant,
     ) -> usize {
+        // A dial to a bare address asks for that path, as when the cluster has moved to another
+        // network. So it replaces a connection to another IP address, whichever side dialled that.
+        if let Some(Peer::Addr(addr)) = reached
+            && let Some(old) = self.registry.of_node(link.node_id()).map(Arc::clone)
+            && old.remote().ip() != addr.ip()
+        {
+            self.supersede(&old, now);
+        }
         for surplus in self.registry.admit(Arc::clone(link)) {
             match surplus {
                 Surplus::Drain(token) => {
