@@ -72,7 +72,11 @@ impl Probe {
             (Probe::Waiting, None) if suspect.is_prober => {
                 Probe::Queued { limit: tolerated.saturating_add(reprieve) }
             }
-            (Probe::Waiting, None) => Probe::Skipped { limit: tolerated.saturating_add(grace) },
+            (Probe::Waiting, None) => {
+                // The probes of others take longer than their lead on a long or overloaded path.
+                let late = suspect.reply_time.saturating_sub(lead).min(reprieve);
+                Probe::Skipped { limit: tolerated.saturating_add(late + grace) }
+            }
             _ => self,
         };
         match suspect.hearsay_limit {
@@ -143,6 +147,8 @@ mod tests {
             let suspect = Suspect { reply_time: ms(reply_time), ..after(2_800) };
             assert_eq!(Probe::sent(Duration::ZERO, &suspect), Probe::Sent { limit: ms(limit) });
         }
+        let skips = Suspect { reply_time: ms(1_500), is_prober: false, ..after(2_800) };
+        assert_eq!(Probe::Waiting.next(&skips), Probe::Skipped { limit: ms(4_400) });
     }
 
     #[test]

@@ -8,7 +8,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::digest::Cell;
+use crate::digest::{Cell, HEARTBEAT_WRAP};
 use crate::liveness::Vitals;
 use crate::time::Timestamp;
 use crate::tuning::DISPROVED;
@@ -66,7 +66,7 @@ pub(crate) struct Requests {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Refusal {
     at: Timestamp,
-    /// The highest heartbeat that the member can have emitted by then.
+    /// The highest heartbeat that can be reported of a member that had crashed by then.
     last_heartbeat: u64,
     /// This node's requests call the member not alive. Otherwise they only doubt that it lives.
     accuses: bool,
@@ -229,9 +229,10 @@ impl Requests {
 impl Refusal {
     fn new(inputs: &Inputs<'_>, now: Timestamp) -> Refusal {
         let silence = now.since(inputs.vitals.last_heartbeat_at());
-        // One more, because the known heartbeat may be older than it looks.
         let missed = silence.div_duration_f64(inputs.heartbeat_interval).ceil() as u64;
-        let last_heartbeat = inputs.vitals.heartbeat().saturating_add(missed).saturating_add(1);
+        // The cell of a very late message can be misread by one wrap.
+        let margin = missed.saturating_add(HEARTBEAT_WRAP.into());
+        let last_heartbeat = inputs.vitals.heartbeat().saturating_add(margin);
         Refusal { at: now, last_heartbeat, accuses: false }
     }
 
