@@ -72,9 +72,12 @@ async fn a_message_has_its_verified_sender_and_keeps_the_connection_without_a_re
 #[tokio::test]
 async fn a_spare_connection_ends_without_a_failure() {
     let ca = ClusterCa::generate("c").unwrap();
-    let (alice, mut bob) = (Peer::of(&ca, "alice").await, Peer::of(&ca, "bob").await);
+    let (mut alice, mut bob) = (Peer::of(&ca, "alice").await, Peer::of(&ca, "bob").await);
     alice.greet("bob", &bob);
     bob.message().await;
+    // A peer that has not answered yet gets no second connection.
+    bob.greet("alice", &alice);
+    alice.message().await;
     let seed = Destination::addr(bob.sender.local_addrs()[0]).with_fresh_dial(true);
     alice.sender.send(&seed, Bytes::new()).unwrap();
     bob.message().await;
