@@ -15,7 +15,7 @@ use crate::liveness::shared::extra_time;
 use crate::liveness::vitals::SilenceLevel;
 use crate::members::{Member, Members};
 use crate::time::Timestamp;
-use crate::tuning::{PROBERS, PROBES_PER_ROUND, REPRIEVE, probe_grace, probe_time};
+use crate::tuning::{LONGEST_LEAVE, PROBERS, PROBES_PER_ROUND, REPRIEVE, probe_grace, probe_time};
 
 /// What the rest of the node knows about how its members can be reached.
 pub(crate) struct Reachability<'a> {
@@ -23,6 +23,8 @@ pub(crate) struct Reachability<'a> {
     pub(crate) is_within_reach: &'a dyn Fn(&Member) -> bool,
     /// Many members do not answer (rule P7).
     pub(crate) is_restricted: bool,
+    /// The transport needs a handshake before the first message to a peer.
+    pub(crate) has_connections: bool,
     /// The smoothed round-trip time over all peers.
     pub(crate) round_trip: Duration,
     /// A number that differs from node to node. Hashed with a suspect's, it decides whether this
@@ -65,7 +67,9 @@ impl Liveness {
         let extra = extra_time(self.max_extra, late, members.live());
         for node_id in self.suspects.keys() {
             let Some(member) = members.get_mut(node_id) else { continue };
-            member.vitals.extend(extra, now, health, detector);
+            // The verdict also waits for a member's last writes, which may end with its leave.
+            let for_log = if member.is_relayed(node_id, now) { LONGEST_LEAVE } else { extra };
+            member.vitals.extend(extra.max(for_log), now, health, detector);
         }
     }
 
@@ -91,7 +95,7 @@ impl Liveness {
         for (node_id, before) in suspects {
             let Some(member) = members.get(&node_id) else { continue };
             debug_assert!(member.is_live(), "the suspect {node_id} is {:?}", member.status);
-            let suspect = self.probe_inputs(&node_id, member, members.live(), reachability, now);
+            let suspect = self.probe_inputs(member, members.live(), reachability, now);
             let (node, silence, extra) = (node_id.as_str(), suspect.silence, member.vitals.extra());
             let timeout = member.vitals.timeout(&self.detector);
             if silence + grace > timeout && self.health.turns_deaf(now, members.live()) {
@@ -139,7 +143,6 @@ impl Liveness {
     /// Collects the inputs for a suspect's probe. `live` is the number of live members.
     fn probe_inputs(
         &self,
-        node_id: &str,
         member: &Member,
         live: usize,
         reachability: &Reachability<'_>,
@@ -155,11 +158,13 @@ impl Liveness {
         // through a slower member (rule D11).
         let is_unreachable = !reach.is_connected(now)
             && (reachability.is_restricted || !detour.is_zero() && !reach.was_heard());
+        let lead = self.lead(reachability);
+        let needs_handshake = reachability.has_connections && !reach.is_connected(now);
         Suspect {
             silence: vitals.silence(now, &self.health),
-            tolerated: self.tolerated(node_id, member, now),
-            lead: self.lead(reachability),
-            reply_time: probe_time(reachability.round_trip),
+            tolerated: vitals.tolerated(detector),
+            lead,
+            reply_time: if needs_handshake { probe_time(reachability.round_trip) } else { lead },
             grace: probe_grace(detector.interval),
             reprieve,
             asked: Some(now.since(reach.asked_at())).filter(|ago| *ago < detector.interval),

@@ -32,7 +32,7 @@ use crate::config::Config;
 use crate::id::NodeId;
 use crate::members::{Member, Members};
 use crate::time::Timestamp;
-use crate::tuning::{LONGEST_LEAVE, PROBES_PER_ROUND};
+use crate::tuning::PROBES_PER_ROUND;
 
 pub(crate) use health::SelfHealth;
 pub(crate) use heartbeats::{MAX_LEAP, cap_hearsay};
@@ -126,19 +126,11 @@ impl Liveness {
         now: Timestamp,
     ) -> (f64, Duration) {
         let silence = member.vitals.silence(now, &self.health);
-        let mut tolerated = self.tolerated(node_id, member, now);
+        let mut tolerated = member.vitals.tolerated(&self.detector);
         if let Some(probe) = self.suspects.get(node_id).filter(|_| silence > tolerated) {
             tolerated = tolerated.max(probe.limit().unwrap_or_default());
         }
         (self.detector.phi_threshold * silence.div_duration_f64(tolerated), tolerated)
-    }
-
-    /// The silence after which a member is dead. The verdict waits for its last writes, which may end
-    /// with its leave, for as long as a leave may take.
-    fn tolerated(&self, node_id: &str, member: &Member, now: Timestamp) -> Duration {
-        let tolerated = member.vitals.tolerated(&self.detector);
-        let is_waiting = member.is_live() && member.is_relayed(node_id, now);
-        if is_waiting { tolerated.saturating_add(LONGEST_LEAVE) } else { tolerated }
     }
 
     /// For how long a member has been silent beyond what is tolerated.

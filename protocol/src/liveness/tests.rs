@@ -316,6 +316,7 @@ fn about_128_of_a_thousand_nodes_probe_a_suspect() {
         let network = Reachability {
             is_within_reach: &|_| true,
             is_restricted: false,
+            has_connections: false,
             round_trip: millis(1),
             salt,
         };

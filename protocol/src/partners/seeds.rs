@@ -26,14 +26,14 @@ impl Partners {
     }
 
     /// Whether to fetch from other members what a reply had no room for. `took` is the time since
-    /// its request.
+    /// its request. Up to an interval, that may be the fault of this node's own link.
     pub(crate) fn leaves_rest_to_others(
         &self,
         members: &Members,
         peer: &NodeId,
         took: Duration,
     ) -> bool {
-        took > tolerated_lateness(self.interval) && self.is_spared(members, peer)
+        took > self.interval && self.is_spared(members, peer)
     }
 
     /// Whether a peer is a seed whose last reply was slow. It is then not drawn for a while.

@@ -21,6 +21,7 @@ impl Node {
         let network = Reachability {
             is_within_reach: &|member| view.is_within_reach(member),
             is_restricted: partners.is_restricted(),
+            has_connections: view.link.max_peers.is_some(),
             round_trip,
             salt: view.own.identity.incarnation.boot,
         };

@@ -48,6 +48,11 @@ fn nobody_can_end_a_key_of_another_that_has_no_time_to_live() {
         let value = "of 2, changed".into();
         let lease = Some(Lease { ttl_ms: 1_000, left_ms: 1 });
         forged.entries[0].op = DeltaOp::Set { value, lease };
+        // Right after a silence, host 0 would postpone any time to live without checking it.
+        for _ in 0..4 {
+            mallory.beat(&mut sim, 0);
+            sim.run_rounds(1);
+        }
         // Host 0 has not heard of the key's new value, the others have it.
         let before = sim.host(0).running().counters().deltas_mismatched;
         for host in [0, 1, 3] {
