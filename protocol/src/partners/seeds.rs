@@ -1,8 +1,6 @@
 //! Spares the seeds (rule P8). All new nodes are connected to them, and pay them a handshake. So in a
 //! large cluster, a node leaves to other members whatever they can do as well.
 
-use std::time::Duration;
-
 use crate::id::NodeId;
 use crate::members::Members;
 use crate::partners::peers::Peers;
@@ -23,17 +21,6 @@ impl Partners {
     /// Whether a peer is a seed, in a cluster that has enough other members.
     pub(super) fn is_spared(&self, members: &Members, peer: &NodeId) -> bool {
         self.capacity(members).is_some() && !self.census.is_restricted && self.seeds.contains(peer)
-    }
-
-    /// Whether to fetch from other members what a reply had no room for. `took` is the time since
-    /// its request. Up to an interval, that may be the fault of this node's own link.
-    pub(crate) fn leaves_rest_to_others(
-        &self,
-        members: &Members,
-        peer: &NodeId,
-        took: Duration,
-    ) -> bool {
-        took > self.interval && self.is_spared(members, peer)
     }
 
     /// Whether a peer is a seed whose last reply was slow. It is then not drawn for a while.

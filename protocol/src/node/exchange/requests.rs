@@ -332,10 +332,7 @@ impl Node {
         let Some(mut request) = ended.cloned() else { return };
         match (next, &request.responder, &mut request.purpose) {
             (Next::Continue, Some(peer), _) => {
-                let took = self.now.since(request.reply.started);
-                if !self.partners.leaves_rest_to_others(&self.members, &peer.node_id, took) {
-                    self.request_more(peer, &request.start, request.end.as_deref());
-                }
+                self.request_more(peer, &request.start, request.end.as_deref());
             }
             (Next::Repeat, _, Purpose::More { attempt } | Purpose::Urgent { attempt })
                 if !self.liveness.health.is_strained() =>
