@@ -90,6 +90,12 @@ impl Liveness {
         }
     }
 
+    /// Lets the heartbeat in a member's own message count, however far it is ahead.
+    pub(crate) fn trust_heartbeat(&self, member: &mut Member, header: &Header<'_>, now: Timestamp) {
+        let age = self.health.add_queue_time(header.sender.age, now);
+        member.vitals.skip_to(header.sender.heartbeat, age, now, &self.detector);
+    }
+
     /// Corrects the heartbeat of a message's verified sender, if others have overstated it.
     pub(crate) fn correct_heartbeat(
         &self,

@@ -240,6 +240,22 @@ impl Vitals {
         true
     }
 
+    /// Prepares for a `heartbeat` from the peer itself, which needs no margin for the wrap of cells.
+    /// After a suspension that stopped this node's clock, its age would not be lower by that margin.
+    pub(crate) fn skip_to(
+        &mut self,
+        heartbeat: u64,
+        age: Duration,
+        now: Timestamp,
+        detector: &Detector,
+    ) {
+        if heartbeat <= MAX_VERSION
+            && is_later(1, now.since(self.last_heartbeat_at), age, detector.interval)
+        {
+            self.heartbeat = self.heartbeat.max(heartbeat.saturating_sub(1));
+        }
+    }
+
     /// Time since the latest heartbeat, without own pauses.
     pub(crate) fn silence(&self, now: Timestamp, health: &SelfHealth) -> Duration {
         let paused = health.paused_between(self.last_heartbeat_at, now);

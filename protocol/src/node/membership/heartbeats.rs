@@ -147,11 +147,15 @@ impl Node {
             heartbeat: if header.observer { 0 } else { sender.heartbeat },
             age: Some(sender.age),
         };
-        if self.own.credentials.is_on()
-            && let Some(member) = self.members.get_mut(&sender.node_id)
+        if let Some(member) = self.members.get_mut(&sender.node_id)
             && member.incarnation == sender.incarnation
         {
-            self.liveness.correct_heartbeat(member, header, self.now);
+            if self.own.credentials.is_on() {
+                self.liveness.correct_heartbeat(member, header, self.now);
+            }
+            if proven && !header.observer && member.is_live() {
+                self.liveness.trust_heartbeat(member, header, self.now);
+            }
         }
         // The node itself confirms that it exists.
         self.record_heartbeat(&sender.node_id, report, &sender.node_id)
