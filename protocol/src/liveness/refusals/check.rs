@@ -132,11 +132,11 @@ impl Check {
                 requests.refused.push(addr);
                 requests.has_progressed = true;
             }
-            // The port may have opened since, or this host's own firewall.
             (Check::Refused(evidence, refusal), Hint::Accusation)
                 if !evidence.is_accused && now.since(refusal.at) > interval =>
             {
-                *self = Check::Asking(Evidence { is_accused: true, ..*evidence }, Requests::NONE);
+                evidence.is_accused = true;
+                self.ask_again();
             }
             (Check::Asking(evidence, _) | Check::Refused(evidence, _), Hint::Accusation)
                 if !evidence.is_accused =>
@@ -146,6 +146,14 @@ impl Check {
             _ => return false,
         }
         true
+    }
+
+    /// Tests a refusal that may be out of date: the port may have opened since, or a gateway, or
+    /// this host's own firewall.
+    pub(super) fn ask_again(&mut self) {
+        if let Check::Refused(evidence, _) = self {
+            *self = Check::Asking(*evidence, Requests::NONE);
+        }
     }
 
     /// A message has come from the member itself. If it is a reply, its request was sent at

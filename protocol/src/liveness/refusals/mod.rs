@@ -158,6 +158,9 @@ impl Liveness {
         let was_refused = member.status == NodeStatus::Dead && is_refused(member);
         if let Some(check) = member.check.as_deref_mut() {
             check.record_message(requested_at, self.refusals.interval, now);
+            if member.status == NodeStatus::Alive {
+                check.ask_again();
+            }
         }
         if was_refused && self.is_recent(member, now) { NodeStatus::Alive } else { member.status }
     }

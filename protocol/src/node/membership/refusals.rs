@@ -7,7 +7,7 @@ use rand::RngExt;
 
 use crate::digest::{Digest, Layout};
 use crate::id::NodeId;
-use crate::liveness::{Hint, Paths};
+use crate::liveness::{Hint, Paths, is_refused};
 use crate::members::Member;
 use crate::message::Header;
 use crate::node::exchange::Purpose;
@@ -69,6 +69,9 @@ impl Node {
         }
         let request = self.exchanges.get(header.echo).filter(|_| is_reply);
         let requested_at = request.map(|request| request.reply.started);
+        if is_refused(member) {
+            self.timers.lower(Timer::Refusals, self.now);
+        }
         let status = self.liveness.record_answer(member, requested_at, self.now);
         if self.members.set_status(node_id, status) {
             self.out.dirty.insert(NodeId::from(node_id));
