@@ -66,7 +66,9 @@ impl Node {
     /// Ends the leave, or asks the witnesses that are due.
     pub(in crate::node) fn continue_leave(&mut self) {
         let usual_round_trip = self.exchanges.round_trip_to(None);
-        let is_joining = !self.has_caught_up() && self.has_other_seeds();
+        // A join that has waited long ends with any reply, even one without room for the seed's log.
+        let knows_nobody = self.members.len() == 0 && !self.is_synced();
+        let is_joining = (!self.has_caught_up() || knows_nobody) && self.has_other_seeds();
         let (view, Machines { leave: Some(leave), partners, rng, .. }) = self.split() else {
             return;
         };
