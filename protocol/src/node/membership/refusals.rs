@@ -34,6 +34,10 @@ impl Node {
     }
 
     fn record_hint(&mut self, node_id: &str, hint: Hint) {
+        // A member that has left needs no check: its end is expected.
+        if self.members.get(node_id).is_some_and(Member::has_left) {
+            return self.replace_source(&NodeId::from(node_id));
+        }
         let Node { members, liveness, partners, now, .. } = self;
         if let Some(member) = members.index(node_id).and_then(|index| members.nth_mut(index))
             && liveness.record_hint(member, hint, partners.is_restricted(), *now)
