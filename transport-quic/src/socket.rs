@@ -19,7 +19,7 @@ use tokio::io::Interest;
 use tokio::time::{Sleep, sleep};
 
 use crate::busy::{Screen, Treatment, turned_away_dial};
-use crate::train::{datagrams_per_buffer, receive};
+use crate::train::{Rest, datagrams_per_buffer, receive};
 
 /// After this many errors in a row, receiving pauses briefly. A single error can concern one
 /// datagram, but this many concern the socket. With a much lower number, ICMP errors about a few
@@ -102,6 +102,7 @@ pub(crate) struct SteadySocket {
 #[derive(Default)]
 struct Receiving {
     screen: Screen,
+    rest: Option<Rest>,
     errors_in_a_row: u32,
     pause: Option<Pin<Box<Sleep>>>,
     /// Waits for an ICMP error, which does not make the socket readable.
@@ -138,6 +139,56 @@ impl SteadySocket {
         }
         if is_open {
             cx.waker().wake_by_ref();
+        }
+    }
+
+    /// Receives the next train, and returns the number of buffers that contain it.
+    fn poll_train(
+        &self,
+        receiving: &mut Receiving,
+        cx: &mut Context<'_>,
+        bufs: &mut [IoSliceMut<'_>],
+        meta: &mut [RecvMeta],
+    ) -> Poll<usize> {
+        let count = loop {
+            if let Some(rest) = receiving.rest.take() {
+                break rest.deliver(bufs, meta);
+            }
+            if let Some(pause) = &mut receiving.pause {
+                ready!(pause.as_mut().poll(cx));
+                receiving.pause = None;
+            }
+            let received = match ready!(self.io.poll_recv_ready(cx)) {
+                Ok(()) => self.io.try_io(Interest::READABLE, || {
+                    receive(&self.state, (&*self.io).into(), bufs, meta)
+                }),
+                Err(error) => Err(error),
+            };
+            match received {
+                Ok((count, rest)) => {
+                    (receiving.errors_in_a_row, receiving.rest) = (0, rest);
+                    break count;
+                }
+                Err(error) => self.survive(receiving, classify(&error)),
+            }
+        };
+        for (buffer, meta) in bufs.iter().zip(&mut meta[..count]) {
+            self.screen(&mut receiving.screen, buffer, meta);
+        }
+        Poll::Ready(count)
+    }
+
+    fn survive(&self, receiving: &mut Receiving, failure: Failure) {
+        if failure.class == Class::WouldBlock {
+            receiving.screen.note_empty();
+            receiving.errors_in_a_row = 0;
+            return;
+        }
+        self.observer.recv_failed(failure);
+        receiving.errors_in_a_row += 1;
+        if receiving.errors_in_a_row >= ERRORS_IN_A_ROW {
+            receiving.errors_in_a_row = 0;
+            receiving.pause = Some(Box::pin(sleep(PAUSE)));
         }
     }
 
@@ -229,44 +280,21 @@ impl AsyncUdpSocket for SteadySocket {
         if cfg!(target_os = "linux") {
             self.poll_icmp_errors(&mut receiving, cx);
         }
-        loop {
-            if let Some(pause) = &mut receiving.pause {
-                ready!(pause.as_mut().poll(cx));
-                receiving.pause = None;
-            }
-            let received = match ready!(self.io.poll_recv_ready(cx)) {
-                Ok(()) => self.io.try_io(Interest::READABLE, || {
-                    receive(&self.state, (&*self.io).into(), bufs, meta)
-                }),
-                Err(error) => Err(error),
-            };
-            match received {
-                Ok(count) => {
-                    receiving.errors_in_a_row = 0;
-                    for (buffer, meta) in bufs.iter().zip(&mut meta[..count]) {
-                        self.screen(&mut receiving.screen, buffer, meta);
-                    }
-                    for run in meta[..count].chunk_by(|left, right| left.addr == right.addr) {
-                        self.observer.received(canonical(run[0].addr));
-                    }
-                    return Poll::Ready(Ok(count));
-                }
-                Err(error) => {
-                    let failure = classify(&error);
-                    if failure.class == Class::WouldBlock {
-                        receiving.screen.note_empty();
-                        receiving.errors_in_a_row = 0;
-                        continue;
-                    }
-                    self.observer.recv_failed(failure);
-                    receiving.errors_in_a_row += 1;
-                    if receiving.errors_in_a_row >= ERRORS_IN_A_ROW {
-                        receiving.errors_in_a_row = 0;
-                        receiving.pause = Some(Box::pin(sleep(PAUSE)));
-                    }
-                }
-            }
+        // quinn reads for only 50 µs before it lets all other tasks run, but it takes a whole batch.
+        // With a single datagram per batch, a node on a busy runtime would fall behind its peers.
+        let mut filled = ready!(self.poll_train(&mut receiving, cx, bufs, meta));
+        let mut was_single = filled == 1;
+        while was_single
+            && filled < bufs.len()
+            && let Poll::Ready(count) =
+                self.poll_train(&mut receiving, cx, &mut bufs[filled..], &mut meta[filled..])
+        {
+            (filled, was_single) = (filled + count, count == 1);
         }
+        for run in meta[..filled].chunk_by(|left, right| left.addr == right.addr) {
+            self.observer.received(canonical(run[0].addr));
+        }
+        Poll::Ready(Ok(filled))
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {

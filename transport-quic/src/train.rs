@@ -22,18 +22,28 @@ pub(crate) fn datagrams_per_buffer(state: &UdpSocketState) -> usize {
     state.gro_segments().div_ceil(BATCH_SIZE)
 }
 
+/// The end of a train, for which the buffers had no room.
+pub(crate) struct Rest(Vec<u8>, RecvMeta);
+
+impl Rest {
+    /// Returns the number of buffers that now contain it.
+    pub(crate) fn deliver(self, buffers: &mut [IoSliceMut<'_>], metas: &mut [RecvMeta]) -> usize {
+        distribute(&self.0, self.1, buffers, metas).0
+    }
+}
+
 /// Receives a train, and returns the number of buffers that contain it.
 pub(crate) fn receive(
     state: &UdpSocketState,
     socket: UdpSockRef<'_>,
     buffers: &mut [IoSliceMut<'_>],
     metas: &mut [RecvMeta],
-) -> io::Result<usize> {
+) -> io::Result<(usize, Option<Rest>)> {
     BUFFER.with_borrow_mut(|train| {
         train.resize(MAX_LEN, 0);
         let mut meta = [RecvMeta::default()];
         if state.recv(socket, &mut [IoSliceMut::new(train)], &mut meta)? == 0 {
-            return Ok(0);
+            return Ok((0, None));
         }
         let [meta] = meta;
         Ok(distribute(train.get(..meta.len).unwrap_or_default(), meta, buffers, metas))
@@ -46,21 +56,21 @@ fn distribute(
     meta: RecvMeta,
     buffers: &mut [IoSliceMut<'_>],
     metas: &mut [RecvMeta],
-) -> usize {
+) -> (usize, Option<Rest>) {
     let mut filled = 0;
     for (buffer, part) in buffers.iter_mut().zip(metas) {
         let room = buffer.len() - buffer.len() % meta.stride.max(1);
         let (datagrams, rest) = train.split_at(room.min(train.len()));
         let Some(target) = buffer.get_mut(..datagrams.len()) else { break };
         if datagrams.is_empty() {
-            break;
+            return (filled, None);
         }
         target.copy_from_slice(datagrams);
         *part = RecvMeta { len: datagrams.len(), ..meta };
         train = rest;
         filled += 1;
     }
-    filled
+    (filled, (!train.is_empty()).then(|| Rest(train.to_vec(), meta)))
 }
 
 #[cfg(test)]
@@ -73,7 +83,7 @@ mod tests {
         let mut metas = vec![RecvMeta::default(); BATCH_SIZE];
         let meta = RecvMeta { len: train.len(), stride, ..RecvMeta::default() };
         let mut buffers: Vec<_> = memory.iter_mut().map(|buffer| IoSliceMut::new(buffer)).collect();
-        let filled = distribute(train, meta, &mut buffers, &mut metas);
+        let (filled, _) = distribute(train, meta, &mut buffers, &mut metas);
         let parts = memory.iter().zip(&metas).take(filled);
         parts.flat_map(|(part, meta)| part[..meta.len].chunks(meta.stride)).map(Vec::from).collect()
     }

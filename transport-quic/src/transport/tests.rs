@@ -1,4 +1,6 @@
 mod busy;
+#[cfg(target_os = "linux")]
+mod socket;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;

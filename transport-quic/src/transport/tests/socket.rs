@@ -1,0 +1,47 @@
+//! What the socket hands to quinn. Linux delivers on loopback at once, and passes on trains.
+
+use std::future::poll_fn;
+use std::io::IoSliceMut;
+use std::sync::Weak;
+
+use chitchat_transport::connections::OpenSockets;
+use quinn::AsyncUdpSocket as _;
+use quinn::udp::{RecvMeta, Transmit};
+
+use super::*;
+use crate::protocol::Observer;
+use crate::socket::{BoundSocket, SteadySocket};
+
+fn open() -> SteadySocket {
+    let bound = BoundSocket::bind("127.0.0.1:0".parse().unwrap(), 0).unwrap();
+    SteadySocket::new(bound, Arc::new(Observer(Weak::new())), &OpenSockets::default()).unwrap()
+}
+
+/// The datagrams of the next batch, in eight buffers with room for two each.
+async fn batch(socket: &SteadySocket) -> Vec<Vec<u8>> {
+    let (mut memory, mut metas) = ([[0; 200]; 8], [RecvMeta::default(); 8]);
+    let mut buffers = memory.each_mut().map(|buffer| IoSliceMut::new(buffer));
+    let count = poll_fn(|cx| socket.poll_recv(cx, &mut buffers, &mut metas)).await.unwrap();
+    let parts = memory.iter().zip(&metas).take(count);
+    parts.flat_map(|(part, meta)| part[..meta.len].chunks(meta.stride)).map(Vec::from).collect()
+}
+
+#[tokio::test]
+async fn waiting_datagrams_come_in_one_batch_and_a_train_that_overflows_it_stays_whole() {
+    let (sender, receiver) = (Arc::new(open()), open());
+    let datagrams: Vec<Vec<u8>> = (0..17).map(|number| vec![number; 100]).collect();
+    let (destination, train) = (receiver.local_addr().unwrap(), datagrams[6..16].concat());
+    let singles = datagrams[..6].iter().map(|datagram| (datagram, None));
+    let mut poller = Arc::clone(&sender).create_io_poller();
+    poll_fn(|cx| poller.as_mut().poll_writable(cx)).await.unwrap();
+    for (contents, segment_size) in singles.chain([(&train, Some(100)), (&datagrams[16], None)]) {
+        let transmit = Transmit { destination, ecn: None, contents, segment_size, src_ip: None };
+        sender.try_send(&transmit).unwrap();
+    }
+    let mut received = batch(&receiver).await;
+    assert!(received.len() >= 8, "{} in the first batch", received.len());
+    while received.len() < datagrams.len() {
+        received.extend(timeout(GUARD, batch(&receiver)).await.expect("datagrams are lost"));
+    }
+    assert_eq!(received, datagrams);
+}
