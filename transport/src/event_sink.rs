@@ -43,7 +43,7 @@ pub struct EventSink {
     log: Mutex<FailureLog>,
     /// Removed on closing, so that the receiver ends.
     inbox: Mutex<Option<InboxSender>>,
-    gauge: InboxGauge,
+    pub(crate) gauge: InboxGauge,
 }
 
 impl EventSink {

@@ -12,6 +12,9 @@ use crate::inbound::Inbound;
 
 /// Bytes charged for each entry on top of its length, so that empty messages fill the queue too.
 const ENTRY_OVERHEAD: usize = 64;
+/// A node is behind for this long after a peer has waited as long for its turn. One stop by a CPU
+/// quota is shorter. A peer that floods the queue cannot cause this, because the others go first.
+const BEHIND_AFTER: Duration = Duration::from_millis(500);
 
 /// Limits of the queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,6 +64,8 @@ struct FairQueue {
     /// peers. A new or idle peer starts from here, so that it cannot save up time and then starve
     /// others.
     min_time_spent: Duration,
+    /// When a peer last got its turn after more than [`BEHIND_AFTER`].
+    late_at: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -69,6 +74,8 @@ struct PeerQueue {
     bytes: usize,
     /// How long the node has been busy with this peer's entries.
     time_spent: Duration,
+    /// Since when its first entry has been first.
+    waits_since: Option<Instant>,
 }
 
 /// The queue is full, or the node no longer reads it. The entry was dropped: count it.
@@ -161,6 +168,7 @@ impl FairQueue {
         }
         if queue.entries.is_empty() {
             queue.time_spent = queue.time_spent.max(self.min_time_spent);
+            queue.waits_since = Some(Instant::now());
         }
         queue.entries.push_back(inbound);
         queue.bytes += cost;
@@ -181,7 +189,10 @@ impl FairQueue {
         let waiting = self.queues.iter_mut().filter(|(_, queue)| !queue.entries.is_empty());
         let (peer, queue) = waiting.min_by_key(|(_, queue)| queue.time_spent)?;
         let inbound = queue.entries.pop_front()?;
-        let cost = cost(&inbound);
+        let (cost, now) = (cost(&inbound), Instant::now());
+        if queue.waits_since.replace(now).is_some_and(|since| now - since > BEHIND_AFTER) {
+            self.late_at = Some(now);
+        }
         queue.bytes -= cost;
         self.bytes -= cost;
         let (peer, min_time_spent) = (peer.clone(), queue.time_spent);
@@ -190,7 +201,7 @@ impl FairQueue {
             !queue.entries.is_empty() || queue.time_spent > min_time_spent || *other == peer
         });
         self.min_time_spent = min_time_spent;
-        self.serving = Some((peer, Instant::now()));
+        self.serving = Some((peer, now));
         Some(inbound)
     }
 }
@@ -206,6 +217,13 @@ impl InboxGauge {
     #[must_use]
     pub fn queued_bytes(&self) -> usize {
         lock(&self.fair_queue).bytes
+    }
+
+    /// Whether the node does not keep up with the peers that it has.
+    #[cfg(feature = "connections")]
+    pub(crate) fn is_behind(&self) -> bool {
+        let fair_queue = lock(&self.fair_queue);
+        fair_queue.bytes > 0 && fair_queue.late_at.is_some_and(|at| at.elapsed() < BEHIND_AFTER)
     }
 }
 
@@ -341,5 +359,23 @@ mod tests {
         calm.push(message(2)).unwrap();
         let Some(Inbound::Message(first)) = inbox.recv().await else { panic!("no message") };
         assert_eq!(first.bytes.len(), 2);
+    }
+
+    #[cfg(feature = "connections")]
+    #[tokio::test(start_paused = true)]
+    async fn a_node_is_behind_while_many_peers_wait_and_not_because_one_floods_it() {
+        for (peers, each, is_behind) in [(1, 100, false), (100, 1, true)] {
+            let (sender, mut inbox) = inbox(InboxLimits::default());
+            for share in (0..peers).map(|peer| sender.share(&peer.to_string().into())) {
+                (0..each).for_each(|_| share.push(message(1)).unwrap());
+            }
+            for _ in 0..50 {
+                assert!(inbox.try_recv().is_some());
+                tokio::time::advance(BEHIND_AFTER / 10).await;
+            }
+            assert_eq!(sender.gauge().is_behind(), is_behind, "{peers} peers");
+            while inbox.try_recv().is_some() {}
+            assert!(!sender.gauge().is_behind());
+        }
     }
 }

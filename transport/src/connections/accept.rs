@@ -31,6 +31,7 @@ impl<P: Protocol> Hub<P> {
     /// Optional, for transports in which a client that waits causes work.
     #[must_use]
     pub fn turns_away(&self, addr: SocketAddr, is_behind: bool) -> bool {
+        let is_behind = is_behind || self.sink.gauge.is_behind();
         let is_too_busy = (is_behind || self.turns.is_crowded()) && !self.admission.is_known(addr);
         if is_too_busy {
             self.sink.failure(TOO_BUSY);
@@ -96,7 +97,11 @@ impl<P: Protocol> Hub<P> {
 
     /// `None` if the client is turned away.
     async fn wait_for_turn(&self, addr: SocketAddr, place: &mut Place) -> Option<Ticket> {
-        let (mut ticket, is_first) = self.turns.line_up(self.admission.is_known(addr));
+        let is_member = self.admission.is_known(addr);
+        if !is_member && self.sink.gauge.is_behind() {
+            return None;
+        }
+        let (mut ticket, is_first) = self.turns.line_up(is_member);
         if is_first {
             self.spawn(Arc::clone(&self.turns).keep_time());
         }
