@@ -158,7 +158,9 @@ impl Inbox {
     /// Drops the waiting broadcasts that a node has sent or relayed.
     pub(super) fn withdraw(&self, node_id: &NodeId) {
         for reader in lock(&self.sorting).readers.values_mut() {
-            reader.queue.retain(|it| it.sender() != node_id && it.relay.as_ref() != Some(node_id));
+            reader.queue.retain(|waiting| {
+                waiting.sender() != node_id && waiting.relay.as_ref() != Some(node_id)
+            });
         }
     }
 

@@ -111,7 +111,9 @@ impl Queue {
     /// Drops the broadcasts that the reader should not get. They do not count as missed.
     pub(super) fn retain(&mut self, keeps: impl Fn(&Arrival) -> bool) {
         (self.fronts, self.bytes) = Default::default();
-        for arrival in std::mem::take(&mut self.waiting).into_values().filter(|it| keeps(it)) {
+        for arrival in
+            std::mem::take(&mut self.waiting).into_values().filter(|arrival| keeps(arrival))
+        {
             self.push(arrival);
         }
     }

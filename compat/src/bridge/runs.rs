@@ -31,7 +31,7 @@ impl RunMerger {
         self.relayed.extend(earlier_runs.iter().map(|run| run.state.chitchat_id.clone()));
         let old_copies = members.iter().filter(|member| !member.info.is_native);
         self.relayed =
-            old_copies.filter_map(|it| self.relayed.take(&it.state.chitchat_id)).collect();
+            old_copies.filter_map(|copy| self.relayed.take(&copy.state.chitchat_id)).collect();
 
         members.sort_by_cached_key(|Member { state: NodeState { chitchat_id: id, .. }, info }| {
             let is_own = info.is_native && *id.node_id == *own_name;
@@ -72,8 +72,9 @@ mod tests {
     }
 
     fn summary(members: &[Member]) -> Vec<(u64, bool, Status)> {
-        let of =
-            |it: &Member| (it.state.chitchat_id.generation_id, it.info.is_native, it.info.status);
+        let of = |member: &Member| {
+            (member.state.chitchat_id.generation_id, member.info.is_native, member.info.status)
+        };
         members.iter().map(of).collect()
     }
 

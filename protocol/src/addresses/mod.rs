@@ -181,7 +181,8 @@ impl Addresses {
 
     fn choose_interfaces(&mut self, seeds: &[SocketAddr]) {
         let named = [&*self.configured, &*self.bound, seeds];
-        self.network.choose(|ip| named.into_iter().flatten().any(|it| canonical(*it).ip() == ip));
+        self.network
+            .choose(|ip| named.into_iter().flatten().any(|addr| canonical(*addr).ip() == ip));
         self.follow_host();
     }
 

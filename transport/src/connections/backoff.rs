@@ -118,7 +118,7 @@ impl Backoffs {
             Cause::Busy => (FIRST_DELAY_IF_BUSY, LONGEST_DELAY_IF_BUSY),
         };
         let before = self.failing.peek(&target);
-        let (in_a_row, times_busy) = before.map_or((0, 0), |it| (it.in_a_row, it.times_busy));
+        let (in_a_row, times_busy) = before.map_or((0, 0), |last| (last.in_a_row, last.times_busy));
         let (doublings, in_a_row, times_busy) = match cause {
             Cause::Busy => (times_busy, 0, times_busy.saturating_add(1)),
             _ => (in_a_row, in_a_row.saturating_add(1), times_busy),

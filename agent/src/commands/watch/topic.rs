@@ -75,7 +75,8 @@ async fn handle(
     added: &Notify,
 ) -> Result<Infallible, Failure> {
     loop {
-        let Some(fingerprint) = backlog.borrow().waiting.front().map(|it| it.fingerprint) else {
+        let Some(fingerprint) = backlog.borrow().waiting.front().map(|first| first.fingerprint)
+        else {
             added.notified().await;
             continue;
         };
@@ -195,7 +196,7 @@ impl Backlog {
         broadcast.time_left_ms = broadcast.time_left_ms.saturating_sub(waited);
         broadcast.missed = std::mem::take(&mut self.missed);
         broadcast.late =
-            self.youngest.as_ref().is_some_and(|it| sent.is_before(it, broadcast.late));
+            self.youngest.as_ref().is_some_and(|youngest| sent.is_before(youngest, broadcast.late));
         self.record_handled(sent);
         Some(broadcast)
     }
