@@ -207,9 +207,7 @@ impl CatchUp {
 
     /// A peer has sent the log of a member that it takes for dead.
     pub(crate) fn record_dead(&mut self, node_id: &str, members: &Members) {
-        if !self.is_synced()
-            && let Some((node_id, _)) = members.get_key_value(node_id)
-        {
+        if let Some((node_id, _)) = members.get_key_value(node_id) {
             self.pass.record_dead(node_id);
         }
     }

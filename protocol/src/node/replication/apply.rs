@@ -95,7 +95,7 @@ impl Node {
             let (incarnation, version) = (delta.incarnation, delta.head.version);
             let state = StateAtPeer { owner: &delta.node_id, incarnation, version };
             self.catch_up.record_state(peer, state, &self.members, self.now);
-            if delta.age.is_some_and(|age| self.liveness.is_too_old(age)) {
+            if !self.is_synced() && delta.age.is_some_and(|age| self.liveness.is_too_old(age)) {
                 self.catch_up.record_dead(&delta.node_id, &self.members);
             }
         }
