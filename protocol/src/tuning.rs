@@ -106,6 +106,11 @@ pub(crate) fn probe_time(round_trip: Duration) -> Duration {
     round_trip * 4
 }
 
+/// On an overloaded machine, a probe may take this many times the lateness of timers in addition.
+/// Each of its eight messages waits for a CPU at both ends, and far longer than a timer does:
+/// schedulers prefer a process that has slept to one that has much to do.
+pub(crate) const LATENESS_PER_PROBE: u32 = 128;
+
 /// A timer may be this late on a busy machine. If it is later, the process was paused (rule D6).
 pub(crate) fn tolerated_lateness(interval: Duration) -> Duration {
     interval / 4
@@ -193,9 +198,10 @@ pub(crate) const DELAYS_PER_LOAD: f64 = 0.125;
 /// that is short of CPU time, where more exchanges would delay the heartbeats.
 pub(crate) const LATENESS_FACTOR: u32 = 16;
 
-/// A node is strained if its timers are late by more than `interval / STRAINED` on average. One
-/// pause is not enough.
-pub(crate) const STRAINED: u32 = 7;
+/// Whether a node is strained, if its timers have this `lateness` on average. One pause is not enough.
+pub(crate) fn is_strained(lateness: Duration, interval: Duration) -> bool {
+    lateness > interval / 7
+}
 
 /// Timers are this late on an idle machine.
 pub(crate) const PUNCTUAL: Duration = Duration::from_millis(2);

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use crate::time::Timestamp;
 use crate::tuning::{
-    DEAF_AFTER, HURRY_PAUSE, Intervals, PUNCTUAL, QUEUED_AFTER_PAUSE, STRAINED, tolerated_lateness,
+    DEAF_AFTER, HURRY_PAUSE, Intervals, LATENESS_PER_PROBE, PUNCTUAL, QUEUED_AFTER_PAUSE,
+    is_strained, tolerated_lateness,
 };
 
 /// Bounds the memory of a process that keeps pausing. An older pause is forgotten, and counts as
@@ -22,7 +23,7 @@ const MASS_FAILURE_TIME: Intervals = Intervals(2);
 const LONG_PAUSE: Intervals = Intervals(2);
 
 /// A new sample of lateness has the weight 1/4. Samples are capped at half an interval, so a single
-/// pause stays below the limit of [`STRAINED`].
+/// pause stays below the limit of [`is_strained`].
 const LATENESS_SMOOTHING: u32 = 4;
 
 /// The health of this node itself. While it is paused, deaf or overloaded, silence says little
@@ -161,9 +162,14 @@ impl SelfHealth {
         self.lateness
     }
 
+    /// How much longer a probe may take because the machine is busy (rule D10).
+    pub(crate) fn overload_time(&self) -> Duration {
+        self.lateness * LATENESS_PER_PROBE
+    }
+
     /// Whether the machine lacks the CPU time for what this node already does.
     pub(crate) fn is_strained(&self) -> bool {
-        self.lateness > self.interval / STRAINED
+        is_strained(self.lateness, self.interval)
     }
 
     /// Remembers a pause. If it begins where the previous pause ended, the two are merged.

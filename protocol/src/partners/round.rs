@@ -102,13 +102,16 @@ impl Partners {
         if let Some(catch_up_seed) = inputs.catch_up_seed {
             live.retain(|peer| *peer != catch_up_seed);
             others.retain(|peer| *peer != catch_up_seed);
-            if live.is_empty() || !self.is_spared(peers.members, catch_up_seed) {
-                // The seed goes first, because the round ends with the first peer that has the same
-                // logs.
-                live.insert(0, catch_up_seed);
-            } else if !peers.is_awaited(catch_up_seed) {
-                // The others do not wait for its reply, which may be slow.
-                others.push(catch_up_seed);
+            // A connection seldom loses a request, so a seed that has one is only slow.
+            if self.max_peers.is_none() || !peers.is_awaited(catch_up_seed) {
+                if live.is_empty() || !self.is_spared(peers.members, catch_up_seed) {
+                    // The seed goes first, because the round ends with the first peer that has the
+                    // same logs.
+                    live.insert(0, catch_up_seed);
+                } else {
+                    // The others do not wait for its reply, which may be slow.
+                    others.push(catch_up_seed);
+                }
             }
         }
 

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use crate::config::Config;
 use crate::time::Timestamp;
-use crate::tuning::{BUSY_CHANGES, BUSY_DELAYS, DELAYS_PER_LOAD, LATENESS_FACTOR, LOAD_MEMORY};
+use crate::tuning::{
+    BUSY_CHANGES, BUSY_DELAYS, DELAYS_PER_LOAD, LATENESS_FACTOR, LOAD_MEMORY, is_strained,
+};
 
 /// One delta counts as at most this many changes. Otherwise a single batch of writes would make the
 /// whole cluster look busy.
@@ -50,7 +52,7 @@ impl Load {
     /// The mode for the present load. `lateness` is how late this node's timers have recently fired.
     pub(super) fn mode(&self, config: &Config, lateness: Duration, now: Timestamp) -> Mode {
         let (min_delay, load) = (config.push_delay, self.changes(config, now) / BUSY_CHANGES);
-        if load <= 1.0 {
+        if load <= 1.0 && !is_strained(lateness, config.gossip_interval) {
             return Mode::Push(min_delay);
         }
         let paced = min_delay.mul_f64(BUSY_DELAYS + DELAYS_PER_LOAD * load);
@@ -82,5 +84,11 @@ mod tests {
         assert_eq!(load.mode(&config, late, now + Duration::from_secs(3)), fastest, "quiet again");
         config.max_push_delay = Some(config.push_delay);
         assert_eq!(load.mode(&config, late, now), fastest);
+    }
+
+    #[test]
+    fn a_strained_node_leaves_even_rare_changes_to_the_rounds() {
+        let (config, now) = (Config::lan("cluster", "node"), Timestamp::ZERO);
+        assert_eq!(Load::new(now).mode(&config, config.gossip_interval / 6, now), Mode::Rounds);
     }
 }

@@ -146,6 +146,14 @@ impl Node {
         self.gossip_with(Target::addr(addr), Purpose::Round);
     }
 
+    /// Whether this is a silent seed over connections. The transport has then dropped the earlier
+    /// requests, so they will bring nothing.
+    pub(in crate::node) fn is_still_dialling(&self, target: &Target) -> bool {
+        self.link.max_peers.is_some()
+            && target.node_id.is_none()
+            && target.addrs.iter().all(|addr| self.seeds.search.is_silent(addr, self.now))
+    }
+
     /// Whether a message to this target should take a new connection, even if there is one to its
     /// address. True for seeds that may be load balancers, and at times for those that do not reply. A
     /// driver may ignore this; then parts of a cluster that share only such a seed may not find each
