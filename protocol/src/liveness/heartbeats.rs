@@ -15,6 +15,9 @@ use crate::tuning::OVERSTATED_AFTER;
 /// raises its own heartbeat above what it hears (rule C2), so a liar could otherwise use up all
 /// numbers with one message.
 pub(crate) const MAX_LEAP: u64 = 1 << 20;
+/// A late message may have a heartbeat that is up to this far below the known one. If it is lower
+/// still, the known one is false.
+pub(crate) const MAX_LATE: u64 = 64;
 
 /// Limits a heartbeat that another peer reports ([`MAX_LEAP`]).
 pub(crate) fn cap_hearsay(heartbeat: u64, member: &Member, node_id: &str, reporter: &str) -> u64 {
@@ -56,12 +59,10 @@ impl Liveness {
         is_news_slow: bool,
         now: Timestamp,
     ) -> bool {
-        let health = &self.health;
-        let was_paused = !health.add_queue_time(Duration::ZERO, now).is_zero();
+        // An own pause makes timers late too.
+        let is_slow = is_news_slow || self.health.overload_time() > self.detector.interval;
         let overdue = self.overdue(member, now);
-        let is_suspect = !member.is_live()
-            && (is_news_slow || was_paused || health.is_strained())
-            && overdue < self.max_extra;
+        let is_suspect = !member.is_live() && is_slow && overdue < self.max_extra;
         if is_suspect {
             member.vitals.set_extra(overdue);
         }
@@ -88,6 +89,24 @@ impl Liveness {
             NodeStatus::ScheduledForDeletion => NodeStatus::Dead,
             status => status,
         }
+    }
+
+    /// How long a message has probably been on its way, including the time in this node's own queue.
+    pub(crate) fn transit_time(&self, round_trip: Option<Duration>, now: Timestamp) -> Duration {
+        self.health.add_queue_time(round_trip.unwrap_or_default() / 2, now)
+    }
+
+    /// Whether a member's message has waited somewhere, for a handshake or in a queue: by the known
+    /// heartbeat, the one in its header was due more than an interval earlier than it seems (rule P12).
+    pub(crate) fn seems_late(&self, member: &Member, header: &Header<'_>, now: Timestamp) -> bool {
+        let (known, known_at) = (member.vitals.heartbeat(), member.vitals.last_heartbeat_at());
+        let sender = &header.sender;
+        let distance = u32::try_from(sender.heartbeat.abs_diff(known)).unwrap_or(u32::MAX);
+        let span = header.gossip_interval.saturating_mul(distance);
+        let due = if sender.heartbeat < known { known_at - span } else { known_at + span };
+        let emitted = now - self.transit_time(member.contact.round_trip, now) - sender.age;
+        emitted.since(due) > header.gossip_interval
+            && known <= sender.heartbeat.saturating_add(MAX_LATE)
     }
 
     /// Lets the heartbeat in a member's own message count, however far it is ahead.

@@ -160,11 +160,12 @@ impl Liveness {
             && (reachability.is_restricted || !detour.is_zero() && !reach.was_heard());
         let lead = self.lead(reachability);
         let needs_handshake = reachability.has_connections && !reach.is_connected(now);
+        let reply_time = if needs_handshake { probe_time(reachability.round_trip) } else { lead };
         Suspect {
             silence: vitals.silence(now, &self.health),
             tolerated: vitals.tolerated(detector),
             lead,
-            reply_time: if needs_handshake { probe_time(reachability.round_trip) } else { lead },
+            reply_time: reply_time + self.health.overload_time(),
             grace: probe_grace(detector.interval),
             reprieve,
             asked: Some(now.since(reach.asked_at())).filter(|ago| *ago < detector.interval),

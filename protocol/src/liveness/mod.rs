@@ -35,7 +35,7 @@ use crate::time::Timestamp;
 use crate::tuning::PROBES_PER_ROUND;
 
 pub(crate) use health::SelfHealth;
-pub(crate) use heartbeats::{MAX_LEAP, cap_hearsay};
+pub(crate) use heartbeats::{MAX_LATE, MAX_LEAP, cap_hearsay};
 pub(crate) use judge::Reachability;
 use probe::Probe;
 use refusals::Refusals;

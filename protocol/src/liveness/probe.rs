@@ -33,7 +33,7 @@ pub(super) struct Suspect {
     pub(super) tolerated: Duration,
     /// The probe is due this long before the end of `tolerated`.
     pub(super) lead: Duration,
-    /// How long the reply may take. With a handshake on a long path, that is more than `lead`.
+    /// How long the reply may take. With a long handshake or overload, that is more than `lead`.
     pub(super) reply_time: Duration,
     /// The reply may come this much later still.
     pub(super) grace: Duration,

@@ -226,9 +226,8 @@ pub(crate) struct Contact {
     pub(crate) interval: Option<Duration>,
     pub(crate) bytes_sent: u64,
     pub(crate) bytes_received: u64,
-    /// The highest heartbeat in the header of its own digests, and when it emitted that. If members
-    /// have certificates, no other node can forge this.
-    own_heartbeat: Option<(u64, Timestamp)>,
+    /// When a message from it was last found to be late (rule P12).
+    pub(crate) late_at: Timestamp,
 }
 
 impl Default for Contact {
@@ -250,7 +249,7 @@ impl Default for Contact {
             interval: None,
             bytes_sent: 0,
             bytes_received: 0,
-            own_heartbeat: None,
+            late_at: Timestamp::MIN,
         }
     }
 }
@@ -301,22 +300,6 @@ impl Contact {
     pub(crate) fn set_path(&mut self, path: Path, now: Timestamp) {
         self.path = Some(path);
         self.path_at = now;
-    }
-
-    /// Records the heartbeat in the header of a digest that it has sent.
-    pub(crate) fn set_own_heartbeat(&mut self, heartbeat: u64, emitted_at: Timestamp) {
-        if self.own_heartbeat.is_none_or(|(known, _)| heartbeat > known) {
-            self.own_heartbeat = Some((heartbeat, emitted_at));
-        }
-    }
-
-    /// Whether the heartbeat after this one was due by `then`, if it emits one per `interval`.
-    pub(crate) fn is_next_due(&self, heartbeat: u64, interval: Duration, then: Timestamp) -> bool {
-        self.own_heartbeat.is_some_and(|(known, emitted_at)| {
-            let intervals = heartbeat.saturating_add(1).saturating_sub(known);
-            let intervals = u32::try_from(intervals).unwrap_or(u32::MAX);
-            emitted_at + interval.saturating_mul(intervals) <= then
-        })
     }
 
     /// The path of its last message, unless that was before `since`.

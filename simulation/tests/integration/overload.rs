@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use chitchat_protocol::NodeStatus;
-use chitchat_simulation::{HostId, Sim, SimCa, Work, text_of};
+use chitchat_protocol::{Event, NodeStatus};
+use chitchat_simulation::{HostId, Sim, SimCa, Work, for_seeds, text_of};
 
 const NODES: usize = 40;
 
@@ -156,4 +156,76 @@ fn a_joining_node_fetches_from_other_members_what_a_slow_seed_had_no_room_for() 
     let of_members = received.filter(|message| message.from != Sim::addr_of(0));
     let bytes: usize = of_members.map(|message| message.bytes.len()).sum();
     assert!(bytes > NODES * 300 / 3, "{bytes}");
+}
+
+/// Lets time pass, in which a CPU quota stops these hosts for most of each `period`.
+fn run_throttled(sim: &mut Sim, hosts: Range<HostId>, period: Duration, time: Duration) {
+    let end = sim.now() + time;
+    while sim.now() < end {
+        hosts.clone().for_each(|host| sim.stop_for(host, period * 9 / 10));
+        sim.run_for(period);
+    }
+}
+
+#[test]
+fn a_slow_seed_leaves_it_to_the_members_to_spread_the_joins() {
+    let (mut sim, period) = (hosts(1, NODES), Duration::from_millis(370));
+    settle(&mut sim, NODES / 2);
+    run_throttled(&mut sim, 0..1, period, Duration::from_secs(5));
+    let pushes = |sim: &Sim| sim.host(0).running().counters().pushes;
+    let before = pushes(&sim);
+    for host in NODES / 2..NODES {
+        sim.start(host);
+        run_throttled(&mut sim, 0..1, period, Duration::from_secs(2));
+    }
+    assert!(pushes(&sim) - before <= NODES as u64 / 10, "{}", pushes(&sim) - before);
+    sim.expect_within(10, "one cluster", is_one_cluster);
+}
+
+#[test]
+fn a_node_that_has_waited_long_for_its_seed_learns_of_it_from_the_first_reply() {
+    let mut sim = hosts(1, 2);
+    sim.start(1);
+    sim.run_rounds(10);
+    sim.links.distances.insert((0, 1), Duration::from_millis(200));
+    sim.start(0);
+    let is_answered = |sim: &Sim| sim.host(1).running().counters().messages_received > 0;
+    sim.expect_within(10, "a reply", is_answered);
+    sim.run_for(Duration::from_millis(100));
+    assert!(sim.host(1).lists_live("node-0"));
+}
+
+/// As if the messages of host 0 to host 1 waited for handshakes, or in a queue.
+#[test]
+fn a_series_of_late_messages_invents_no_heartbeat_of_a_crashed_member() {
+    for_seeds(10, |seed| {
+        let mut sim = hosts(seed, 4);
+        settle(&mut sim, 4);
+        sim.links.distances.insert((0, 1), Duration::from_secs(4));
+        sim.run_rounds(4);
+        let health = |sim: &Sim, host| sim.host(host).running().node_health("node-3", sim.now());
+        let highest =
+            |sim: &Sim| (0..3).filter_map(|host| Some(health(sim, host)?.heartbeat)).max();
+        sim.kill(3);
+        sim.run_for(Duration::from_millis(100));
+        let last = highest(&sim);
+        sim.run_rounds(30);
+        assert_eq!(highest(&sim), last);
+    });
+}
+
+#[test]
+fn a_member_that_stalls_gets_more_time_from_nodes_whose_own_machines_are_busy() {
+    for_seeds(10, |seed| {
+        for (busy, is_marked_dead) in [(0..11, false), (0..0, true)] {
+            let (mut sim, period) = (hosts(seed, 12), Duration::from_millis(70));
+            settle(&mut sim, 12);
+            run_throttled(&mut sim, busy.clone(), period, Duration::from_secs(10));
+            sim.stop_for(11, Duration::from_millis(3_200));
+            run_throttled(&mut sim, busy, period, Duration::from_secs(10));
+            let is_failure = |event: &Event| matches!(event, Event::Failed { .. });
+            let has_failed = sim.running().any(|(_, host)| !host.times_of(is_failure).is_empty());
+            assert_eq!(has_failed, is_marked_dead);
+        }
+    });
 }

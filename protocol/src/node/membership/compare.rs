@@ -21,8 +21,7 @@ pub(in crate::node) struct HeartbeatComparison<'a> {
     own_place: Option<usize>,
     /// The estimated time for which the digest was in transit.
     delay: Duration,
-    /// The digest took longer than `delay`, because its sender had already emitted a later
-    /// heartbeat by then. The ages in its cells are too low.
+    /// The digest took much longer than `delay`, so the ages in its cells are too low.
     is_late: bool,
     /// What the sender does not know yet.
     pub(in crate::node) ours: Heartbeats,
@@ -38,25 +37,16 @@ pub(in crate::node) struct HeartbeatComparison<'a> {
 }
 
 impl<'a> View<'a> {
-    /// Compares the heartbeats of a digest, which was on its way for about as long as `delay`, with
-    /// the known ones.
+    /// Compares the heartbeats of a digest, which was on its way for about as long as `delay`
+    /// unless it `is_late`, with the known ones.
     pub(in crate::node) fn compare_heartbeats(
         self,
         layout: &'a Layout,
         digest: &Digest<'_>,
         header: &'a Header<'a>,
-        delay: Duration,
+        (delay, is_late): (Duration, bool),
         liveness: &'a Liveness,
     ) -> HeartbeatComparison<'a> {
-        let sender = self.members.get(&header.sender.node_id);
-        let sender = sender.filter(|member| member.incarnation == header.sender.incarnation);
-        let (heartbeat, interval) = (header.sender.heartbeat, header.gossip_interval);
-        // A later heartbeat counts only if it was due by then. Otherwise a liar could overstate the
-        // sender's heartbeat, and make all its digests look late.
-        let is_late = |member: &Member| {
-            member.vitals.heartbeat() > heartbeat
-                && member.contact.is_next_due(heartbeat, interval, self.now - delay)
-        };
         let mut comparison = HeartbeatComparison {
             view: self,
             liveness,
@@ -64,7 +54,7 @@ impl<'a> View<'a> {
             layout,
             own_place: layout.set().place_of(&self.config.node_id),
             delay,
-            is_late: sender.is_some_and(is_late),
+            is_late,
             ours: Heartbeats::default(),
             newer: Vec::new(),
             own: None,
@@ -155,7 +145,8 @@ impl HeartbeatComparison<'_> {
         }
         let Some(member) = view.members.at(set, place) else { return };
         let (known, incarnation) = (member.vitals.heartbeat(), member.incarnation);
-        if theirs.heartbeat > known {
+        // Of members that are not alive, all nodes must agree on the highest (rule P13).
+        if theirs.heartbeat > known && !(self.is_late && member.is_live()) {
             let age = theirs.age.map(|age| age.saturating_add(self.delay));
             let report = HeartbeatReport { incarnation, heartbeat: theirs.heartbeat, age };
             self.newer.push((place, report));

@@ -5,18 +5,15 @@ use std::time::Duration;
 use crate::digest::{Digest, Heartbeat, Heartbeats, Layout};
 use crate::event::Notice;
 use crate::id::NodeId;
-use crate::liveness::{HeartbeatReport, cap_hearsay};
+use crate::liveness::{HeartbeatReport, MAX_LATE, cap_hearsay};
 use crate::log::KEY_INTERVAL;
 use crate::message::{Header, SelfReport};
+use crate::node::exchange::Pending;
 use crate::node::membership::compare::HeartbeatComparison;
 use crate::node::timers::Timer;
 use crate::node::{Node, View};
 use crate::snapshot::NodeStatus;
 use crate::tuning::{CERTAINLY_LATER, tolerated_lateness};
-
-/// A late message may have a heartbeat that is up to this far below the recorded one of a removed
-/// node. If a lower one was certainly emitted later, the record is false.
-const MAX_LATE: u64 = 64;
 
 /// From this many live members on, heartbeats take several hops, and any of them may be slow.
 const LARGE_CLUSTER: usize = 32;
@@ -77,19 +74,10 @@ impl Node {
         proven: bool,
     ) -> (Heartbeats, bool) {
         let reporter = &*header.sender.node_id;
-        let sender = self.members.get(reporter);
-        let round_trip = sender.and_then(|member| member.contact.round_trip).unwrap_or_default();
-        // The message has probably been on its way for this long, including the time in this node's
-        // own queue.
-        let delay = self.liveness.health.add_queue_time(round_trip / 2, self.now);
+        let round_trip = self.members.get(reporter).and_then(|sender| sender.contact.round_trip);
+        let transit = (self.liveness.transit_time(round_trip, self.now), self.is_late(header));
         let HeartbeatComparison { ours, newer, own, .. } =
-            self.view().compare_heartbeats(layout, digest, header, delay, &self.liveness);
-        if let Some(sender) = self.members.get_mut(reporter)
-            && sender.incarnation == header.sender.incarnation
-        {
-            let emitted_at = self.now - delay - header.sender.age;
-            sender.contact.set_own_heartbeat(header.sender.heartbeat, emitted_at);
-        }
+            self.view().compare_heartbeats(layout, digest, header, transit, &self.liveness);
         if self.is_forger(reporter) {
             return (ours, false);
         }
@@ -147,18 +135,45 @@ impl Node {
             heartbeat: if header.observer { 0 } else { sender.heartbeat },
             age: Some(sender.age),
         };
-        if let Some(member) = self.members.get_mut(&sender.node_id)
-            && member.incarnation == sender.incarnation
-        {
-            if self.own.credentials.is_on() {
-                self.liveness.correct_heartbeat(member, header, self.now);
-            }
-            if proven && !header.observer && member.is_live() {
-                self.liveness.trust_heartbeat(member, header, self.now);
-            }
+        if proven && !header.observer {
+            self.record_own_word(header);
         }
         // The node itself confirms that it exists.
         self.record_heartbeat(&sender.node_id, report, &sender.node_id)
+    }
+
+    /// Compares the heartbeat that a member gives of itself with the one that others have reported.
+    fn record_own_word(&mut self, header: &Header<'_>) {
+        let (sender, now) = (&header.sender, self.now);
+        let Some(member) = self.members.get_mut(&sender.node_id) else { return };
+        if member.incarnation != sender.incarnation {
+            return;
+        }
+        if self.liveness.seems_late(member, header, now) {
+            member.contact.late_at = now;
+        }
+        let may_correct = self.own.credentials.is_on() && !self.is_late(header);
+        let Some(member) = self.members.get_mut(&sender.node_id) else { return };
+        if may_correct {
+            self.liveness.correct_heartbeat(member, header, now);
+        }
+        if member.is_live() {
+            self.liveness.trust_heartbeat(member, header, now);
+        }
+    }
+
+    /// Whether a message has taken much longer than it seems (rule P12). Those behind a late one are
+    /// late too, although its heartbeat now hides that. But no reply is older than its request,
+    /// whatever a liar says about its sender.
+    fn is_late(&self, header: &Header<'_>) -> bool {
+        let Some(sender) = self.members.get(&header.sender.node_id) else { return false };
+        let interval = self.config.gossip_interval;
+        let is_prompt = |request: &Pending| {
+            let transit = self.liveness.transit_time(sender.contact.round_trip, self.now);
+            self.now.since(request.reply.started) <= transit * 2 + interval
+        };
+        self.now.since(sender.contact.late_at) < interval
+            && !self.exchanges.get(header.echo).is_some_and(is_prompt)
     }
 
     /// Tells all nodes this node's interval if a peer has a shorter one. Those that hear of this node

@@ -223,7 +223,9 @@ fn a_node_that_was_forgotten_while_it_was_away_returns_whatever_heartbeat_others
 /// A new node has nothing to compare the claim with.
 #[test]
 fn a_joiner_that_hears_of_a_node_from_a_liar_first_lists_it_live() {
-    for (seed, heartbeat) in (0..SEEDS).flat_map(|seed| [(seed, 1 << 50), (seed, 1 << 62)]) {
+    for (seed, heartbeat) in
+        (0..SEEDS).flat_map(|seed| [70, 1 << 50, 1 << 62].map(|lie| (seed, lie)))
+    {
         let mut sim = cluster(seed, 40);
         let mut mallory = mallory(&mut sim);
         let joiner = sim.add_host(Sim::config("joiner"), &[0]);
