@@ -446,7 +446,7 @@ fn a_slow_peer_does_not_keep_a_closed_connection_in_memory() {
         // In virtual time, which stands still while a blocking task runs.
         pause();
         a.send(&b.to("b"), b"hello");
-        sleep(Duration::from_millis(1_900)).await;
+        sleep(Duration::from_millis(2_050)).await;
         let stands = Arc::clone(&stands);
         let peer = tokio::task::spawn_blocking(move || {
             stands.block_on(b.message());
