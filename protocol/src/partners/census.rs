@@ -25,6 +25,7 @@ impl Census {
         let has_grown = is_many(live.saturating_sub(self.live), live);
         let grown_at = if has_grown { Some(now) } else { self.grown_at };
         let (mut counted, mut out_of_reach, mut asked, mut silent) = (0, 0, 0, 0);
+        let (mut samples, mut never_heard) = (0, 0);
         for (_, member) in members.iter().filter(|(_, member)| member.is_live()) {
             counted += 1;
             let reach = &member.contact.reach;
@@ -34,10 +35,16 @@ impl Census {
             {
                 asked += 1;
                 silent += usize::from(reach.misses(now) > 0);
+                samples += usize::from(reach.is_sample);
+                never_heard += usize::from(reach.misses(now) > 0 && !reach.was_heard());
             }
         }
         debug_assert_eq!(counted, live, "the count of live members is wrong");
-        let is_restricted = is_many(silent, asked) || is_many(out_of_reach, live);
+        // Once restricted, a node prefers the peers that it has heard. Their replies would hide
+        // that the others still do not answer.
+        let is_restricted = is_many(silent, asked)
+            || is_many(out_of_reach, live)
+            || self.is_restricted && is_many(never_heard, samples);
         if is_restricted != self.is_restricted {
             tracing::debug!(
                 is_restricted,

@@ -18,6 +18,8 @@ pub(crate) struct Reach {
     /// Tries since it was last heard. Requests until `due_at` belong to the same try.
     tries: u8,
     due_at: Timestamp,
+    /// It was first asked before it had been heard, so nothing said whether it would answer.
+    pub(super) is_sample: bool,
 }
 
 impl Reach {
@@ -26,6 +28,7 @@ impl Reach {
         asked_at: Timestamp::MIN,
         tries: 0,
         due_at: Timestamp::MIN,
+        is_sample: false,
     };
 
     /// A request has been sent, whose reply should come within `patience`.
@@ -34,6 +37,7 @@ impl Reach {
             (self.tries, self.due_at) = (self.tries.saturating_add(1), now + patience);
         }
         self.asked_at = now;
+        self.is_sample |= !self.was_heard();
     }
 
     pub(crate) fn record_heard(&mut self, now: Timestamp) {

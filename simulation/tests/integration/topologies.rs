@@ -111,30 +111,38 @@ fn random_topology(count: usize, shape: u64, rng: &mut StdRng) -> Vec<Vec<HostId
 
 #[test]
 fn no_running_node_is_marked_dead_in_any_connected_topology() {
-    for_seeds(16, |seed| {
-        let mut rng = StdRng::seed_from_u64(seed);
-        let count =
-            if seed % 16 == 1 { 200 } else { 10.0_f64.powf(rng.random_range(1.0..2.0)) as usize };
-        let dials = random_topology(count, seed % 4, &mut rng);
-        let mut sim = network(seed, rng.random());
-        // One link of each host with an earlier one is configured as a seed.
-        let mut seeds = vec![Vec::new(); count];
-        for host in 0..count {
-            for other in (0..count).filter(|other| !dials[host].contains(other)) {
-                sim.links.connections.forbid_dial(host, other);
-            }
-            if let Some(early) = (0..host).find(|early| dials[host].contains(early)) {
-                seeds[host].push(early);
-            } else if let Some(early) = (0..host).find(|&early| dials[early].contains(&host)) {
-                seeds[early].push(host);
-            }
+    for_seeds(16, expect_no_false_death_in_random_topology);
+}
+
+/// With this seed, most of the peers that the smaller site's gateway asks are those of its own site.
+#[test]
+fn a_gateway_keeps_asking_the_other_site_although_its_own_site_answers() {
+    expect_no_false_death_in_random_topology(20_814_000_001);
+}
+
+fn expect_no_false_death_in_random_topology(seed: u64) {
+    let mut rng = StdRng::seed_from_u64(seed);
+    let count =
+        if seed % 16 == 1 { 200 } else { 10.0_f64.powf(rng.random_range(1.0..2.0)) as usize };
+    let dials = random_topology(count, seed % 4, &mut rng);
+    let mut sim = network(seed, rng.random());
+    // One link of each host with an earlier one is configured as a seed.
+    let mut seeds = vec![Vec::new(); count];
+    for host in 0..count {
+        for other in (0..count).filter(|other| !dials[host].contains(other)) {
+            sim.links.connections.forbid_dial(host, other);
         }
-        start(&mut sim, count, |host| seeds[host].clone());
-        sim.run_rounds(if count < 50 { 200 } else { 40 });
-        // An open network needs six intervals with ten nodes, and nine with 200.
-        crash(&mut sim, count - 1, if count < 30 { 12 } else { 16 });
-        expect_no_false_death(&sim, (count, seed % 4, sim.links.is_reliable));
-    });
+        if let Some(early) = (0..host).find(|early| dials[host].contains(early)) {
+            seeds[host].push(early);
+        } else if let Some(early) = (0..host).find(|&early| dials[early].contains(&host)) {
+            seeds[early].push(host);
+        }
+    }
+    start(&mut sim, count, |host| seeds[host].clone());
+    sim.run_rounds(if count < 50 { 200 } else { 40 });
+    // An open network needs six intervals with ten nodes, and nine with 200.
+    crash(&mut sim, count - 1, if count < 30 { 12 } else { 16 });
+    expect_no_false_death(&sim, (count, seed % 4, sim.links.is_reliable));
 }
 
 /// The exception in guarantees.md: the members that joined as dead before `until`, and recovered.
