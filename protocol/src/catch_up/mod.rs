@@ -94,6 +94,11 @@ impl CatchUp {
         self.stage >= Stage::Joined
     }
 
+    /// Whether this node has been trying to join for a long time.
+    pub(crate) fn is_slow(&self) -> bool {
+        !self.has_joined() && self.rounds > STALL.0
+    }
+
     pub(crate) fn is_synced(&self) -> bool {
         self.stage == Stage::Synced
     }

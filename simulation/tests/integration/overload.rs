@@ -141,6 +141,25 @@ fn a_new_node_asks_a_member_before_it_believes_the_old_news_of_a_slow_seed() {
     }
 }
 
+/// Its turn comes with a prompt reply that names few members, as in a small and healthy cluster.
+#[test]
+fn a_node_that_has_waited_long_to_join_asks_a_member_before_it_believes_old_news() {
+    let mut sim = hosts(1, 3);
+    settle(&mut sim, 2);
+    sim.links.partition(&[0], &[2]);
+    sim.start(2);
+    sim.run_rounds(10);
+    sim.links.partition(&[0], &[1, 2]);
+    sim.run_rounds(8);
+    sim.links.heal();
+    sim.links.partition(&[0], &[1]);
+    let since = sim.now();
+    sim.expect_within(10, "host 1", |sim| sim.host(2).lists_live("node-1"));
+    let mut deaths = sim.false_deaths_since(since);
+    deaths.retain(|(_, by, _)| *by == "node-2");
+    assert_eq!(deaths, []);
+}
+
 #[test]
 fn a_joining_node_fetches_from_other_members_what_a_slow_seed_had_no_room_for() {
     let mut sim = hosts(1, NODES + 1);

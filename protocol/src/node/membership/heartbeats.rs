@@ -197,6 +197,7 @@ impl Node {
             None => reporter.and_then(|peer| peer.contact.last_round_trip),
         };
         let is_slow = self.members.live() >= LARGE_CLUSTER
+            || self.catch_up.is_slow()
             || took > Some(tolerated_lateness(self.config.gossip_interval));
         let Some(member) = self.members.get_mut(node_id) else { return };
         if self.liveness.admit_as_suspect(member, is_slow, self.now) {
