@@ -42,8 +42,8 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: chitchat
-          # docker build -f deploy/container/Containerfile -t chitchat:0.1.3 .
-          image: chitchat:0.1.3
+          # docker build -f deploy/container/Containerfile -t chitchat:0.1.4 .
+          image: chitchat:0.1.4
           imagePullPolicy: IfNotPresent
           args: [agent]
           env:
