@@ -99,9 +99,3 @@ impl From<clap::Error> for Failure {
         })
     }
 }
-
-impl From<crate::config::ConfigError> for Failure {
-    fn from(error: crate::config::ConfigError) -> Self {
-        Self::usage(error)
-    }
-}

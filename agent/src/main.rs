@@ -1,20 +1,30 @@
 //! The `chitchat` command: runs a node, and controls running ones.
 
-#[cfg(not(unix))]
-compile_error!("chitchat-agent needs Unix sockets and signals; the library runs everywhere");
+// Shared modules also have items for the commands that need Unix.
+#![cfg_attr(not(unix), allow(dead_code))]
 
-mod agent;
-mod cert;
-mod client;
-mod commands;
-mod config;
 mod demo;
-mod doctor;
 mod exit;
-mod families;
 mod output;
+mod platform;
 mod runtime;
 mod secret;
+
+#[cfg(unix)]
+mod agent;
+#[cfg(unix)]
+mod cert;
+#[cfg(unix)]
+mod client;
+#[cfg(unix)]
+mod commands;
+#[cfg(unix)]
+mod config;
+#[cfg(unix)]
+mod doctor;
+#[cfg(unix)]
+mod families;
+#[cfg(unix)]
 mod state;
 
 use std::process::ExitCode;
@@ -36,20 +46,9 @@ struct Cli {
 #[derive(Subcommand)]
 enum Command {
     Demo(demo::DemoArgs),
-    Agent(agent::Args),
-    Members(commands::MembersArgs),
-    Get(commands::GetArgs),
-    Set(commands::SetArgs),
-    Delete(commands::DeleteArgs),
-    Hold(commands::HoldArgs),
-    Broadcast(commands::BroadcastArgs),
-    Forget(commands::ForgetArgs),
-    Join(commands::JoinArgs),
-    Leave(commands::LeaveArgs),
-    Watch(commands::WatchArgs),
-    Doctor(doctor::DoctorArgs),
+    #[command(flatten)]
+    Platform(Box<platform::Command>),
     Secret(secret::SecretArgs),
-    Cert(cert::CertArgs),
     Completions(CompletionsArgs),
     /// Write the manual pages into a folder, for packages.
     #[command(hide = true)]
@@ -67,9 +66,8 @@ struct CompletionsArgs {
 
 fn run(command: Command) -> Result<(), Failure> {
     match command {
-        Command::Agent(args) => agent::run(&args),
+        Command::Platform(command) => command.run(),
         Command::Secret(_) => secret::run(),
-        Command::Cert(args) => cert::run(&args),
         Command::Completions(CompletionsArgs { shell }) => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "chitchat", &mut script);
@@ -78,17 +76,6 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::ManPages { folder } => clap_mangen::generate_to(Cli::command(), &folder)
             .map_err(|error| Failure::failed(format!("cannot write to {folder:?}: {error}"))),
         Command::Demo(args) => block_on(demo::run(&args)),
-        Command::Members(args) => block_on(commands::members(&args)),
-        Command::Get(args) => block_on(commands::get(&args)),
-        Command::Set(args) => block_on(commands::set(&args)),
-        Command::Delete(args) => block_on(commands::delete(&args)),
-        Command::Hold(args) => block_on(commands::hold(&args)),
-        Command::Broadcast(args) => block_on(commands::broadcast(&args)),
-        Command::Forget(args) => block_on(commands::forget(&args)),
-        Command::Join(args) => block_on(commands::join(&args)),
-        Command::Leave(args) => block_on(commands::leave(&args)),
-        Command::Watch(args) => block_on(commands::watch(&args)),
-        Command::Doctor(args) => block_on(doctor::doctor(&args)),
     }
 }
 
@@ -98,7 +85,7 @@ fn is_help(error: &clap::Error) -> bool {
 }
 
 fn main() -> ExitCode {
-    let matches = config::with_effective_variables(Cli::command()).try_get_matches();
+    let matches = platform::with_effective_variables(Cli::command()).try_get_matches();
     let ended = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => run(cli.command),
         Err(error) if is_help(&error) => error.exit(),

@@ -33,7 +33,7 @@ pub(crate) struct Args {
     /// Print JSON.
     #[arg(long)]
     json: bool,
-    /// For nodes of the demo: exit when the demo ends, and remove this folder.
+    /// For nodes of the demo: report to it, exit when it ends, and remove this folder.
     #[arg(long, hide = true)]
     demo_folder: Option<PathBuf>,
     #[command(flatten)]

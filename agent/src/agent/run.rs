@@ -223,7 +223,7 @@ impl Running {
         let mut left = std::pin::pin!(left);
         let demo_is_gone = async {
             match &args.demo_folder {
-                Some(folder) => demo::wait_and_clean_up(folder).await,
+                Some(folder) => demo::serve_parent(&node, folder).await,
                 None => std::future::pending().await,
             }
         };

@@ -2,7 +2,6 @@
 
 mod connect;
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -37,10 +36,6 @@ pub(crate) struct Client {
 impl Client {
     pub(crate) fn new(target: &Target) -> Client {
         Client { target: target.or_configured() }
-    }
-
-    pub(crate) fn at(socket: PathBuf) -> Client {
-        Client { target: Target::socket(socket) }
     }
 
     /// Sends a GET request. `path` starts with a slash and must be encoded.

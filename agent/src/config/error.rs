@@ -50,3 +50,9 @@ pub(crate) enum ConfigError {
     #[error(transparent)]
     Tls(#[from] chitchat::tls::TlsError),
 }
+
+impl From<ConfigError> for crate::exit::Failure {
+    fn from(error: ConfigError) -> Self {
+        Self::usage(error)
+    }
+}

@@ -1,13 +1,17 @@
-//! `chitchat demo --check`: performs the actions of the page, and checks that all other nodes
-//! detect them.
+//! `chitchat demo --check`: performs each action of the page, and checks what the nodes report.
 
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use chitchat_admin::api::{Nodes, Status};
+use chitchat_admin::api::Status;
 
-use super::cluster::{Action, Cluster, name};
+use super::cluster::{Action, Cluster};
+use super::links::SIDES;
+use super::messages::Request;
+use super::overview::{Node, Overview};
+use super::process::Condition;
+use super::settings::{MEMBERS, NAMES, STRANGER};
 use super::story::Story;
-use crate::client::Client;
 use crate::exit::Failure;
 use crate::output::Style;
 
@@ -15,64 +19,147 @@ use crate::output::Style;
 const PATIENCE: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-pub(super) async fn run(cluster: &mut Cluster, story: &Story) -> Result<(), Failure> {
-    let steps = [
-        (2, Action::Kill, "is killed"),
-        (3, Action::Pause, "is suspended, as on an overloaded machine"),
-        (1, Action::CutOff, "is cut off from all others"),
-    ];
-    for (node, action, what) in steps {
-        let name = name(node);
-        story.say(Style::Plain, &format!("{name} {what}"))?;
-        cluster.act(node, action).await?;
-        until_others_see(cluster, node, Status::Dead).await?;
-        story.say(Style::Good, &format!("all others mark {name} dead"))?;
-        cluster.act(node, Action::BringBack).await?;
-        until_others_see(cluster, node, Status::Alive).await?;
-        story.say(Style::Good, &format!("{name} is back, and all others mark it alive"))?;
-    }
-    Ok(())
+pub(super) struct Check<'a> {
+    pub(super) cluster: &'a mut Cluster,
+    pub(super) story: Story,
 }
 
-async fn until_others_see(
-    cluster: &mut Cluster,
-    node: usize,
-    status: Status,
-) -> Result<(), Failure> {
-    let victim = name(node);
-    for other in (0..Cluster::SIZE).filter(|other| *other != node) {
-        let client = Client::at(cluster.socket(other));
-        until(&format!("{} to see {victim} as {status:?}", name(other)), async || {
-            // A node that has just returned is listed only after its state has arrived.
-            let nodes: Nodes = client.get("/v1/nodes").await?;
-            Ok(nodes.nodes.iter().any(|it| *it.node_id == *victim && it.status == status))
+impl Check<'_> {
+    pub(super) async fn run(&mut self) -> Result<(), Failure> {
+        self.write(0, "backup").await?;
+        self.until_arrived("backup", 0..MEMBERS).await?;
+        self.split_and_heal().await?;
+        self.broadcast(1, "hello").await?;
+        self.until_arrived("hello", 0..MEMBERS).await?;
+        self.disturb(2, Action::Kill, "is killed").await?;
+        self.disturb(3, Action::Pause, "is suspended, as on an overloaded machine").await?;
+        self.disturb(1, Action::CutOff, "is cut off from all others").await?;
+        self.leave(4).await?;
+        self.start_stranger().await
+    }
+
+    async fn write(&mut self, node: usize, value: &str) -> Result<(), Failure> {
+        self.story.say(Style::Plain, &format!("{} writes task={value}", NAMES[node]))?;
+        let request = Request::Write { key: "task".to_owned(), value: value.to_owned() };
+        self.cluster.responsive(node)?.call(request).await.map_err(Failure::failed)
+    }
+
+    async fn broadcast(&mut self, node: usize, text: &str) -> Result<(), Failure> {
+        self.story.say(Style::Plain, &format!("{} broadcasts {text:?}", NAMES[node]))?;
+        let request = Request::Broadcast { text: text.to_owned() };
+        self.cluster.responsive(node)?.call(request).await.map_err(Failure::failed)
+    }
+
+    async fn split_and_heal(&mut self) -> Result<(), Failure> {
+        let values = ["merge", "reindex"];
+        self.story.say(Style::Plain, "the network is split")?;
+        self.cluster.links.set_split(true);
+        self.until("each side to mark the other dead", |overview| {
+            let sees_half = |node: &Node| node.view.live_members().count() == MEMBERS / 2;
+            overview.distinct_views == 2 && overview.nodes.iter().all(sees_half)
         })
         .await?;
-    }
-    Ok(())
-}
-
-/// Waits until every node sees all others alive.
-pub(super) async fn until_converged(cluster: &Cluster) -> Result<(), Failure> {
-    for node in 0..Cluster::SIZE {
-        let client = Client::at(cluster.socket(node));
-        until(&format!("{} to see all others", name(node)), async || {
-            let alive: Nodes = client.get("/v1/nodes?status=alive").await?;
-            Ok(alive.nodes.len() == Cluster::SIZE + 1)
-        })
-        .await?;
-    }
-    Ok(())
-}
-
-async fn until(what: &str, holds: impl AsyncFn() -> Result<bool, Failure>) -> Result<(), Failure> {
-    let end = Instant::now() + PATIENCE;
-    while !holds().await? {
-        if Instant::now() > end {
-            let seconds = PATIENCE.as_secs();
-            return Err(Failure::failed(format!("timed out after {seconds} s: waited for {what}")));
+        self.story.say(Style::Good, "each side marks the other dead")?;
+        for (side, value) in SIDES.into_iter().zip(values) {
+            self.write(side.start, value).await?;
+            self.until_arrived(value, side).await?;
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        self.story.say(Style::Plain, "the network is healed")?;
+        self.cluster.links.set_split(false);
+        for value in values {
+            self.until_arrived(value, 0..MEMBERS).await?;
+        }
+        self.until_converged().await?;
+        self.story.say(Style::Good, "all views agree again")
     }
-    Ok(())
+
+    async fn disturb(&mut self, node: usize, action: Action, what: &str) -> Result<(), Failure> {
+        let name = NAMES[node];
+        self.story.say(Style::Plain, &format!("{name} {what}"))?;
+        self.cluster.act(node, action).await?;
+        self.until_others_see(name, Status::Dead).await?;
+        self.story.say(Style::Good, &format!("all others mark {name} dead"))?;
+        self.bring_back(node).await
+    }
+
+    async fn leave(&mut self, node: usize) -> Result<(), Failure> {
+        let name = NAMES[node];
+        self.story.say(Style::Plain, &format!("{name} leaves"))?;
+        self.cluster.act(node, Action::Leave).await?;
+        self.until_others_see(name, Status::Left).await?;
+        let has_exited = |overview: &Overview| overview.nodes[node].condition == Condition::Left;
+        self.until(&format!("{name} to exit"), has_exited).await?;
+        self.story.say(Style::Good, &format!("all others know that {name} has left"))?;
+        self.bring_back(node).await
+    }
+
+    async fn bring_back(&mut self, node: usize) -> Result<(), Failure> {
+        let name = NAMES[node];
+        self.cluster.act(node, Action::BringBack).await?;
+        self.until_converged().await?;
+        self.story.say(Style::Good, &format!("{name} is back, and all others mark it alive"))
+    }
+
+    async fn start_stranger(&mut self) -> Result<(), Failure> {
+        self.story.say(Style::Plain, "a stranger starts, with a certificate from another CA")?;
+        self.cluster.act(STRANGER, Action::BringBack).await?;
+        self.until("all members to reject the stranger", |overview| {
+            let is_rejected = overview.stranger.as_ref().is_some_and(|stranger| {
+                stranger.rejected_by.len() == MEMBERS && stranger.known_members == 0
+            });
+            is_rejected && overview.nodes.iter().all(|node| node.view.members.len() == MEMBERS)
+        })
+        .await?;
+        self.cluster.act(STRANGER, Action::Kill).await?;
+        self.story.say(Style::Good, "all members reject the stranger, and it knows none of them")
+    }
+
+    /// Waits until these nodes have a key or broadcast with this value, and no others.
+    async fn until_arrived(&mut self, value: &str, nodes: Range<usize>) -> Result<(), Failure> {
+        let delay = |node: &Node| node.view.entries().find(|entry| entry.value == value)?.delay_ms;
+        let names = &NAMES[nodes];
+        let has_arrived = |overview: &Overview| {
+            overview.nodes.iter().all(|node| delay(node).is_some() == names.contains(&node.name))
+        };
+        let place = match names.len() {
+            MEMBERS => "on all nodes".to_owned(),
+            _ => format!("only on {}", names.join(", ")),
+        };
+        let overview = self.until(&format!("{value:?} to be {place}"), has_arrived).await?;
+        let longest = overview.nodes.iter().filter_map(delay).fold(0.0, f64::max);
+        self.story.say(Style::Good, &format!("{value:?} is {place} after {longest:.0} ms"))
+    }
+
+    async fn until_others_see(&mut self, name: &str, status: Status) -> Result<(), Failure> {
+        let sees = |node: &Node| node.view.members.get(name).is_some_and(|it| it.status == status);
+        let all_see =
+            |overview: &Overview| overview.nodes.iter().filter(|node| node.name != name).all(sees);
+        self.until(&format!("all others to see {name} as {status:?}"), all_see).await.map(drop)
+    }
+
+    /// Waits until every node sees all others alive, with the same keys.
+    pub(super) async fn until_converged(&mut self) -> Result<(), Failure> {
+        let sees_all = |node: &Node| node.view.live_members().count() == MEMBERS;
+        let all_agree = |overview: &Overview| {
+            overview.distinct_views == 1 && overview.nodes.iter().all(sees_all)
+        };
+        self.until("all nodes to see each other", all_agree).await.map(drop)
+    }
+
+    async fn until(
+        &mut self,
+        what: &str,
+        holds: impl Fn(&Overview) -> bool,
+    ) -> Result<Overview, Failure> {
+        let end = Instant::now() + PATIENCE;
+        while Instant::now() < end {
+            let overview = self.cluster.overview();
+            if holds(&overview) {
+                return Ok(overview);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        let seconds = PATIENCE.as_secs();
+        Err(Failure::failed(format!("timed out after {seconds} s: waited for {what}")))
+    }
 }

@@ -1,28 +1,21 @@
-//! Starts, kills, suspends and disconnects the processes of the demo.
+//! The nodes of the demo, and what can be done to them.
 
-use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-use std::process::Stdio;
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
 
-use chitchat::quic::QuicTransport;
-use chitchat::tls::ClusterCa;
-use chitchat::{ChitchatConfig, ChitchatHandle};
-use rustix::process::{Pid, Signal, kill_process};
+use chitchat::ChitchatHandle;
 use serde::Deserialize;
 use tempfile::TempDir;
-use tokio::io::{AsyncBufReadExt as _, BufReader};
-use tokio::process::{Child, ChildStdin, Command};
 
 use super::links::Links;
+use super::overview::{Node, Overview, Stranger};
+use super::process::{Condition, Process};
+use super::remote::Remote;
+use super::reporter;
+use super::settings::{MEMBERS, NAMES, NodeSettings, OBSERVER, STRANGER, write_credentials};
 use crate::exit::Failure;
-
-pub(super) const CLUSTER: &str = "demo";
-/// The node in this process, which serves the page. It cannot be killed.
-pub(super) const OBSERVER: &str = "observer";
-/// Short, so that dead nodes are detected quickly.
-const GOSSIP_INTERVAL: &str = "200ms";
-const ROLES: [&str; 5] = ["frontend", "frontend", "indexer", "indexer", "storage"];
+use crate::platform;
 
 /// An action on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -34,216 +27,128 @@ pub(super) enum Action {
     Pause,
     /// Drops all its network traffic.
     CutOff,
+    /// Makes it announce its leave, and exit.
+    Leave,
     /// Undoes the other actions.
     BringBack,
 }
 
-/// A node's process and its state.
-struct Process {
-    child: Child,
-    /// Closed when the demo ends, even if it is killed. The node then stops.
-    _stdin: Option<ChildStdin>,
-    paused: bool,
-}
-
-/// The state of a node's process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Condition {
-    Running,
-    Killed,
-    Paused,
-    CutOff,
-}
-
-/// Five node processes, the observer in this process, and the links between them.
+/// The processes, the observer in this process, and the links between them.
 pub(super) struct Cluster {
-    processes: Vec<Option<Process>>,
-    links: Links,
+    /// The last process of each node, also if it has ended.
+    processes: BTreeMap<usize, Process>,
+    pub(super) links: Links,
     pub(super) observer: ChitchatHandle,
+    observer_remote: Remote,
+    /// Last, so that it is removed when the processes have ended.
     folder: TempDir,
 }
 
-/// Formats a list of strings in TOML.
-fn quoted(texts: &[impl ToString]) -> String {
-    let texts: Vec<String> = texts.iter().map(|text| format!("{:?}", text.to_string())).collect();
-    texts.join(", ")
-}
-
-pub(super) fn name(node: usize) -> String {
-    format!("node-{}", node + 1)
-}
-
 impl Cluster {
-    pub(super) const SIZE: usize = ROLES.len();
-
-    /// Creates certificates, configurations and links, and starts the observer.
+    /// Creates certificates and links, and starts the observer.
     pub(super) async fn prepare() -> Result<Cluster, Failure> {
-        let folder = tempfile::Builder::new().prefix("chitchat-demo-").tempdir();
-        let folder = folder.map_err(|error| {
-            Failure::failed(format!("cannot create a temporary folder: {error}; set TMPDIR"))
+        let folder = platform::demo_folder().map_err(|error| {
+            Failure::failed(format!("cannot create a temporary folder: {error}"))
         })?;
-        let links = Links::new(Self::SIZE + 1).await.map_err(Failure::failed)?;
-        let ca = ClusterCa::generate(CLUSTER).map_err(Failure::failed)?;
-        for (node, role) in ROLES.iter().enumerate() {
-            let (name, folder) = (name(node), folder.path().join(name(node)));
-            let certificate = ca.issue(&name).map_err(Failure::failed)?;
-            certificate.write_pem_files(&folder).map_err(Failure::failed)?;
-            let config = format!(
-                r#"cluster = "{CLUSTER}"
-node = "{name}"
-listen = ["127.0.0.1:0"]
-# A link that the demo can cut.
-advertise = [{advertise}]
-seeds = [{seeds}]
-gossip_interval = "{GOSSIP_INTERVAL}"
-[tls]
-ca = "ca.pem"
-cert = "cert.pem"
-key = "key.pem"
-[admin]
-socket = "admin.sock"
-[keys]
-role = "{role}"
-"#,
-                advertise = quoted(&links.addrs()[node..=node]),
-                seeds = quoted(links.addrs()),
-            );
-            std::fs::write(folder.join("chitchat.toml"), config).map_err(Failure::failed)?;
+        write_credentials(folder.path()).map_err(Failure::failed)?;
+        let links = Links::new(NAMES.len()).map_err(Failure::failed)?;
+        let observer = NodeSettings::new(OBSERVER, links.addrs(), folder.path()).spawn().await?;
+        if let Some(addr) = observer.local_addrs().first() {
+            links.lead_to(OBSERVER, *addr);
         }
-        let observer = observe(&ca, &links).await?;
-        let processes = (0..Self::SIZE).map(|_| None).collect();
-        Ok(Cluster { processes, links, observer, folder })
+        let (observer_remote, requests) = Remote::new();
+        let remote = observer_remote.clone();
+        let receive = move |report| remote.receive(report);
+        tokio::spawn(reporter::run(observer.clone(), requests, receive));
+        Ok(Cluster { processes: BTreeMap::new(), links, observer, observer_remote, folder })
     }
 
     pub(super) fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    pub(super) fn socket(&self, node: usize) -> PathBuf {
-        self.folder().join(name(node)).join("admin.sock")
+    pub(super) fn settings(&self, node: usize) -> NodeSettings {
+        NodeSettings::new(node, self.links.addrs(), self.folder())
     }
 
     pub(super) fn condition(&mut self, node: usize) -> Condition {
-        // It may have been killed from outside the demo.
-        let process = &mut self.processes[node];
-        process.take_if(|process| matches!(process.child.try_wait(), Ok(Some(_))));
-        match process {
+        match self.processes.get_mut(&node).map(Process::condition) {
+            Some(Condition::Running) if self.links.is_cut_off(node) => Condition::CutOff,
+            Some(condition) => condition,
+            None if node == OBSERVER => Condition::Running,
             None => Condition::Killed,
-            Some(process) if process.paused => Condition::Paused,
-            Some(_) if self.links.is_cut_off(node) => Condition::CutOff,
-            Some(_) => Condition::Running,
         }
+    }
+
+    fn remote(&self, node: usize) -> Option<&Remote> {
+        match node {
+            OBSERVER => Some(&self.observer_remote),
+            _ => self.processes.get(&node).map(|process| &process.remote),
+        }
+    }
+
+    /// An error if the node cannot carry out a request now.
+    pub(super) fn responsive(&mut self, node: usize) -> Result<Remote, Failure> {
+        let is_responsive = self.condition(node).is_responsive();
+        self.remote(node).filter(|_| is_responsive).cloned().ok_or_else(|| {
+            let name = NAMES[node];
+            Failure::failed(format!("{name} is not running; bring it back, or choose another node"))
+        })
+    }
+
+    pub(super) fn overview(&mut self) -> Overview {
+        let describe = |node| Node {
+            name: NAMES[node],
+            condition: self.condition(node),
+            view: self.remote(node).map(Remote::view).unwrap_or_default(),
+            links: (0..MEMBERS).map(|peer| self.links.connects(node, peer)).collect(),
+        };
+        let nodes: Vec<Node> = (0..MEMBERS).map(describe).collect();
+        let has_stranger = !self.condition(STRANGER).has_ended();
+        let stranger = self.processes.get(&STRANGER).filter(|_| has_stranger);
+        let stranger = stranger
+            .map(|process| Stranger::new(&process.remote.view(), process.started_at_ms, &nodes));
+        Overview::new(nodes, stranger, self.links.is_split())
     }
 
     pub(super) async fn act(&mut self, node: usize, action: Action) -> Result<(), Failure> {
-        match action {
-            Action::Kill => {
-                if let Some(mut process) = self.processes[node].take() {
-                    process.child.kill().await.map_err(Failure::failed)?;
-                }
-                if !self.links.is_cut_off(node) {
+        let process = self.processes.get_mut(&node);
+        match (action, process) {
+            (Action::Kill, Some(process)) => {
+                process.kill().await.map_err(Failure::failed)?;
+                // A closed port would also answer nodes that cannot reach its host.
+                if (0..MEMBERS).all(|peer| self.links.connects(node, peer)) {
                     self.links.close(node).await;
                 }
             }
-            Action::Pause => self.set_paused(node, true)?,
-            Action::CutOff => self.links.cut_off(node, true),
-            Action::BringBack => {
-                self.links.cut_off(node, false);
-                self.set_paused(node, false)?;
-                if self.condition(node) == Condition::Killed {
-                    self.start(node).await?;
-                }
+            (Action::Pause, Some(process)) => process.set_paused(true).map_err(Failure::failed)?,
+            (Action::Leave, Some(process)) => {
+                process.set_paused(false).map_err(Failure::failed)?;
+                process.leave();
             }
+            (Action::Kill | Action::Pause | Action::Leave, None) => {}
+            (Action::CutOff, _) => self.links.cut_off(node, true),
+            (Action::BringBack, _) => self.bring_back(node).await.map_err(|error| {
+                Failure::failed(format!("{} did not start: {error}", NAMES[node]))
+            })?,
         }
         Ok(())
     }
 
-    fn set_paused(&mut self, node: usize, paused: bool) -> Result<(), Failure> {
-        let Some(process) = &mut self.processes[node] else { return Ok(()) };
-        let id = process.child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
-        if let Some(id) = id {
-            let signal = if paused { Signal::STOP } else { Signal::CONT };
-            kill_process(id, signal).map_err(Failure::failed)?;
+    async fn bring_back(&mut self, node: usize) -> io::Result<()> {
+        self.links.cut_off(node, false);
+        if let Some(process) = self.processes.get_mut(&node) {
+            process.set_paused(false)?;
+            if process.condition() == Condition::Running {
+                return Ok(());
+            }
+            // A leave is final, and may still wait for its confirmation.
+            process.kill().await?;
         }
-        process.paused = paused;
+        self.links.open(node)?;
+        let process = Process::start(&self.settings(node)).await?;
+        self.links.lead_to(node, process.listen_addr);
+        self.processes.insert(node, process);
         Ok(())
     }
-
-    /// Starts a node's process, and waits until it listens.
-    async fn start(&mut self, node: usize) -> Result<(), Failure> {
-        #[derive(Deserialize)]
-        struct Started {
-            listen: Vec<SocketAddr>,
-        }
-        self.links.open(node).await.map_err(|error| {
-            Failure::failed(format!("cannot open the port of {} again: {error}", name(node)))
-        })?;
-        let folder = self.folder().join(name(node));
-        let log = std::fs::File::create(folder.join("log")).map_err(Failure::failed)?;
-        let program = std::env::current_exe().map_err(Failure::failed)?;
-        let mut command = Command::new(program);
-        command.args(["agent", "--json", "--config"]).arg(folder.join("chitchat.toml"));
-        command.arg("--demo-folder").arg(self.folder());
-        for (variable, _) in std::env::vars_os() {
-            if variable.to_string_lossy().starts_with("CHITCHAT_") {
-                command.env_remove(variable);
-            }
-        }
-        // In its own process group, so that Ctrl-C stops only the demo, which then stops the nodes.
-        command.process_group(0).kill_on_drop(true);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log);
-        let mut child = command.spawn().map_err(Failure::failed)?;
-        let stdin = child.stdin.take();
-        let mut line = String::new();
-        if let Some(stdout) = child.stdout.take() {
-            BufReader::new(stdout).read_line(&mut line).await.map_err(Failure::failed)?;
-        }
-        let Ok(Started { listen }) = serde_json::from_str(&line) else {
-            let log = std::fs::read_to_string(folder.join("log")).unwrap_or_default();
-            let reason = log.lines().last().unwrap_or("it logged nothing");
-            return Err(Failure::failed(format!("{} did not start: {reason}", name(node))));
-        };
-        if let Some(addr) = listen.first() {
-            self.links.lead_to(node, *addr);
-        }
-        self.processes[node] = Some(Process { child, _stdin: stdin, paused: false });
-        Ok(())
-    }
-}
-
-impl Drop for Cluster {
-    /// Kills all processes before their folder is removed, because they would recreate files.
-    fn drop(&mut self) {
-        let mut processes: Vec<Process> = self.processes.drain(..).flatten().collect();
-        for process in &mut processes {
-            // Fails if the process has already ended.
-            let _ = process.child.start_kill();
-        }
-        for process in &mut processes {
-            while let Ok(None) = process.child.try_wait() {
-                std::thread::sleep(Duration::from_millis(1));
-            }
-        }
-    }
-}
-
-/// Starts the node in this process.
-async fn observe(ca: &ClusterCa, links: &Links) -> Result<ChitchatHandle, Failure> {
-    let identity = ca.issue(OBSERVER).map_err(Failure::failed)?;
-    let identity = identity.tls_config().map_err(Failure::failed)?;
-    let interval = humantime::parse_duration(GOSSIP_INTERVAL).map_err(Failure::failed)?;
-    let config = ChitchatConfig::builder(CLUSTER, OBSERVER)
-        .listen(["127.0.0.1:0"])
-        .advertise(&links.addrs()[Cluster::SIZE..])
-        .seeds(links.addrs())
-        .gossip_interval(interval)
-        .initial_key_values([("role", "serves this page")])
-        .build()
-        .map_err(Failure::failed)?;
-    let node = chitchat::spawn(config, QuicTransport::new(identity)).await;
-    let node = node.map_err(Failure::failed)?;
-    if let Some(addr) = node.local_addrs().first() {
-        links.lead_to(Cluster::SIZE, *addr);
-    }
-    Ok(node)
 }

@@ -8,14 +8,20 @@
 //! ```
 //!
 //! The relay of a node that is cut off drops everything. That of a killed node closes its port.
+//! During a split, relays drop what comes from the other side.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::net::UdpSocket;
 use tokio::task::JoinHandle;
 
+use super::settings::MEMBERS;
+
+/// The nodes on each side of a split. The stranger reaches both.
+pub(super) const SIDES: [Range<usize>; 2] = [0..MEMBERS / 2, MEMBERS / 2..MEMBERS];
 /// Larger than any datagram.
 const BUFFER: usize = 65_536;
 
@@ -25,6 +31,15 @@ struct End {
     addr: Option<SocketAddr>,
     socket: Option<Arc<UdpSocket>>,
     cut_off: bool,
+    /// Its side during a split.
+    side: Option<usize>,
+}
+
+impl End {
+    fn reaches(&self, other: &End) -> bool {
+        let is_same_side = self.side.zip(other.side).is_none_or(|(own, other)| own == other);
+        is_same_side && !self.cut_off && !other.cut_off
+    }
 }
 
 #[derive(Debug)]
@@ -38,8 +53,8 @@ impl Ends {
     /// The relay of `sender` and the listen address of `node`, if datagrams between them may pass.
     fn route(&self, sender: SocketAddr, node: usize) -> Option<(Arc<UdpSocket>, SocketAddr)> {
         let ends = self.lock();
-        let from = ends.iter().find(|end| end.addr == Some(sender) && !end.cut_off)?;
-        let to = ends.get(node).filter(|end| !end.cut_off)?;
+        let from = ends.iter().find(|end| end.addr == Some(sender))?;
+        let to = ends.get(node).filter(|end| from.reaches(end))?;
         from.socket.clone().zip(to.addr)
     }
 }
@@ -54,14 +69,14 @@ pub(super) struct Links {
 }
 
 impl Links {
-    pub(super) async fn new(nodes: usize) -> io::Result<Links> {
+    pub(super) fn new(nodes: usize) -> io::Result<Links> {
         let mut links = Links {
             ends: Arc::new(Ends(Mutex::new(vec![End::default(); nodes]))),
             addrs: vec![(Ipv4Addr::LOCALHOST, 0).into(); nodes],
             relays: (0..nodes).map(|_| None).collect(),
         };
         for node in 0..nodes {
-            links.open(node).await?;
+            links.open(node)?;
         }
         Ok(links)
     }
@@ -72,9 +87,12 @@ impl Links {
     }
 
     /// Opens a node's relay, at the port that it had before.
-    pub(super) async fn open(&mut self, node: usize) -> io::Result<()> {
+    pub(super) fn open(&mut self, node: usize) -> io::Result<()> {
         if self.relays[node].is_none() {
-            let socket = Arc::new(UdpSocket::bind(self.addrs[node]).await?);
+            // On no system do child processes inherit a socket of std, and keep its port open.
+            let socket = std::net::UdpSocket::bind(self.addrs[node])?;
+            socket.set_nonblocking(true)?;
+            let socket = Arc::new(UdpSocket::from_std(socket)?);
             self.addrs[node] = socket.local_addr()?;
             self.ends.lock()[node].socket = Some(Arc::clone(&socket));
             self.relays[node] = Some(tokio::spawn(relay(Arc::clone(&self.ends), node, socket)));
@@ -94,7 +112,12 @@ impl Links {
 
     /// Sets a node's listen address, which changes with every start.
     pub(super) fn lead_to(&self, node: usize, addr: SocketAddr) {
-        self.ends.lock()[node].addr = Some(addr);
+        let mut ends = self.ends.lock();
+        // A node that has ended may have had the same port.
+        for end in ends.iter_mut() {
+            end.addr.take_if(|old| *old == addr);
+        }
+        ends[node].addr = Some(addr);
     }
 
     /// Disconnects a node from all others, or reconnects it.
@@ -104,6 +127,23 @@ impl Links {
 
     pub(super) fn is_cut_off(&self, node: usize) -> bool {
         self.ends.lock()[node].cut_off
+    }
+
+    /// Separates the two [`SIDES`], or reconnects them.
+    pub(super) fn set_split(&self, is_split: bool) {
+        for (node, end) in self.ends.lock().iter_mut().enumerate() {
+            end.side = SIDES.iter().position(|side| is_split && side.contains(&node));
+        }
+    }
+
+    pub(super) fn is_split(&self) -> bool {
+        self.ends.lock().iter().any(|end| end.side.is_some())
+    }
+
+    /// Whether datagrams pass between two nodes.
+    pub(super) fn connects(&self, node: usize, peer: usize) -> bool {
+        let ends = self.ends.lock();
+        ends[node].reaches(&ends[peer])
     }
 }
 

@@ -1,31 +1,47 @@
-//! `chitchat demo`: a local cluster with nodes that can be killed, paused and disconnected.
+//! `chitchat demo`: a local cluster, and a page that shows how gossip spreads in it.
+//!
+//! Each node reports its own view outside the gossip, so the page sees both sides of a split:
+//!
+//! ```text
+//! page ── routes ── cluster ── remote ── requests, on standard input ──► reporter ── node
+//!                      │              ◄── views, on standard output ───               │
+//!                    links ◄─────────────────────── QUIC ─────────────────────────────┘
+//! ```
 
-mod buttons;
 mod check;
 mod cluster;
 mod links;
-mod orphan;
+mod messages;
+mod overview;
+mod page;
+mod pipes;
+mod process;
+mod remote;
+mod reporter;
+mod routes;
+pub(crate) mod settings;
 mod story;
+mod token;
 
 use std::future::pending;
 use std::net::Ipv4Addr;
-use std::sync::Arc;
 
 use chitchat_admin::{Access, router_with, serve};
 use clap::Args;
 use tokio::net::TcpListener;
-use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::Mutex;
 
-pub(crate) use orphan::wait_and_clean_up;
+pub(crate) use pipes::serve_parent;
 
 use crate::exit::Failure;
 use crate::output::{self, Style};
-use buttons::{Buttons, new_token, one_time_redirect};
-use cluster::{Action, Cluster, name};
+use crate::platform;
+use check::Check;
+use cluster::{Action, Cluster};
+use settings::{NAMES, OBSERVER};
 use story::Story;
+use token::{new_token, one_time_redirect, require_token};
 
-/// Start five nodes and an observer, whose page lets you kill, pause and disconnect them.
+/// Start six nodes, with a page on which you write keys, split the network and kill nodes.
 ///
 /// The nodes are separate processes that use QUIC with temporary certificates. They are reachable
 /// only from this machine, and everything is removed at the end.
@@ -40,16 +56,11 @@ pub(crate) struct DemoArgs {
 }
 
 pub(crate) async fn run(args: &DemoArgs) -> Result<(), Failure> {
-    let listen = |kind| signal(kind).map_err(Failure::failed);
-    let mut interrupt = listen(SignalKind::interrupt())?;
-    let mut terminate = listen(SignalKind::terminate())?;
-    let mut hang_up = listen(SignalKind::hangup())?;
+    let stop = platform::stop_signal().map_err(Failure::failed)?;
     // When one branch completes, the others are dropped, and with them all processes and files.
     tokio::select! {
         outcome = show(args) => outcome,
-        _ = interrupt.recv() => Ok(()),
-        _ = terminate.recv() => Ok(()),
-        _ = hang_up.recv() => Ok(()),
+        () = stop => Ok(()),
     }
 }
 
@@ -58,41 +69,50 @@ async fn show(args: &DemoArgs) -> Result<(), Failure> {
     let mut cluster = Cluster::prepare().await?;
     let folder = cluster.folder().display();
     story.say(Style::Plain, &format!("certificates and configurations are in {folder}"))?;
-    for node in 0..Cluster::SIZE {
+    for node in 0..OBSERVER {
         cluster.act(node, Action::BringBack).await?;
     }
     story.say(
         Style::Plain,
         &format!(
             "{} to {} are running, and a sixth node observes them",
-            name(0),
-            name(Cluster::SIZE - 1)
+            NAMES[0],
+            NAMES[OBSERVER - 1]
         ),
     )?;
-    check::until_converged(&cluster).await?;
+    let mut check = Check { cluster: &mut cluster, story };
+    check.until_converged().await?;
     story.say(Style::Good, "all of them see each other")?;
     if args.check {
-        return check::run(&mut cluster, &story).await;
+        return check.run().await;
     }
+    serve_page(cluster, story, args).await
+}
 
+async fn serve_page(cluster: Cluster, story: Story, args: &DemoArgs) -> Result<(), Failure> {
     let observer = cluster.observer.clone();
-    let socket = cluster.socket(0);
-    let (token, redirect_path) = (new_token()?, format!("/demo/open/{}", new_token()?));
-    let buttons = Buttons { cluster: Arc::new(Mutex::new(cluster)), story };
-    let app = router_with(observer.clone(), Access::full())
-        .merge(buttons.router(&token))
-        .merge(one_time_redirect(&redirect_path, format!("/#token={token}")));
+    let socket = platform::admin_socket(&cluster.settings(0));
+    let token = new_token()?;
+    let redirect_path = format!("/demo/open/{}", new_token()?);
+    let api = router_with(observer.clone(), Access::full())
+        .merge(require_token(routes::router(cluster, story), &token));
+    let app = page::router()
+        .merge(one_time_redirect(&redirect_path, format!("/#token={token}")))
+        .nest_service("/operator", api.clone())
+        .fallback_service(api);
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.map_err(Failure::failed)?;
     let addr = listener.local_addr().map_err(Failure::failed)?;
     let page = format!("http://{addr}/#token={token}");
     output::line("")?;
     output::line(&format!("  {}  {page}", Style::Bold.paint("Open:")))?;
-    output::line(&format!(
-        "  {}  {} members --socket {}",
-        Style::Bold.paint("Or run:"),
-        std::env::args().next().as_deref().unwrap_or("chitchat"),
-        socket.display()
-    ))?;
+    if let Some(socket) = socket {
+        output::line(&format!(
+            "  {}  {} members --socket {}",
+            Style::Bold.paint("Or run:"),
+            std::env::args().next().as_deref().unwrap_or("chitchat"),
+            socket.display()
+        ))?;
+    }
     output::line(&format!("  {}  Ctrl-C", Style::Bold.paint("To stop:")))?;
     output::line("")?;
     if !args.no_browser && open::that_detached(format!("http://{addr}{redirect_path}")).is_err() {

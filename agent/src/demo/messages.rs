@@ -1,0 +1,89 @@
+//! What the demo and its nodes send each other, as lines of JSON.
+
+use std::collections::BTreeMap;
+use std::time::UNIX_EPOCH;
+
+use chitchat_admin::api::Status;
+use serde::{Deserialize, Serialize};
+
+/// From the demo to a node, which sends one [`Report::Reply`] for each.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Request {
+    Write {
+        key: String,
+        value: String,
+    },
+    Broadcast {
+        text: String,
+    },
+    Leave,
+    /// Blocks the node's thread until the next request, where a process cannot be suspended.
+    Pause,
+    Resume,
+}
+
+/// From a node to the demo.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Report {
+    Reply(Result<(), String>),
+    View(View),
+}
+
+/// The cluster as one node sees it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct View {
+    /// By name, including the node itself.
+    pub(super) members: BTreeMap<String, Member>,
+    /// The latest to arrive, newest first.
+    pub(super) broadcasts: Vec<Entry>,
+    /// When the node last rejected a peer's certificate.
+    pub(super) rejected_at_ms: Option<f64>,
+}
+
+/// What a node knows about a member.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Member {
+    pub(super) status: Status,
+    pub(super) port_closed: bool,
+    pub(super) bytes_received: u64,
+    /// Equal on all nodes that have the same keys of this member.
+    pub(super) checksum: String,
+    /// The latest, newest first.
+    pub(super) keys: Vec<Entry>,
+}
+
+/// A key or a broadcast on one node. Long texts are cut.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Entry {
+    /// The same on all nodes.
+    pub(super) id: String,
+    pub(super) owner: String,
+    /// `None` for a broadcast.
+    pub(super) key: Option<String>,
+    pub(super) value: String,
+    /// When the node wrote or first read it.
+    pub(super) seen_at_ms: f64,
+    /// Whether the node has written it since its start.
+    pub(super) written_here: bool,
+    /// From the write to its arrival. The demo adds this, if the owner still reports the entry.
+    pub(super) delay_ms: Option<f64>,
+}
+
+impl View {
+    pub(super) fn live_members(&self) -> impl Iterator<Item = (&String, &Member)> {
+        self.members.iter().filter(|(_, member)| member.status == Status::Alive)
+    }
+
+    pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.members.values().flat_map(|member| &member.keys).chain(&self.broadcasts)
+    }
+
+    pub(super) fn entries_mut(&mut self) -> impl Iterator<Item = &mut Entry> {
+        self.members.values_mut().flat_map(|member| &mut member.keys).chain(&mut self.broadcasts)
+    }
+}
+
+/// The wall clock, which all processes of the demo share.
+pub(super) fn now_ms() -> f64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64() * 1e3
+}

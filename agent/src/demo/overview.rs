@@ -1,0 +1,77 @@
+//! The views of all nodes side by side. The page draws this, and `--check` examines it.
+
+use std::collections::{BTreeSet, HashMap};
+
+use serde::Serialize;
+
+use super::messages::View;
+use super::process::Condition;
+
+#[derive(Debug, Serialize)]
+pub(super) struct Overview {
+    /// The members.
+    pub(super) nodes: Vec<Node>,
+    /// `None` unless it runs.
+    pub(super) stranger: Option<Stranger>,
+    is_split: bool,
+    /// 1 if the responsive nodes agree on who is alive, and on the keys of those members.
+    pub(super) distinct_views: usize,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Node {
+    pub(super) name: &'static str,
+    pub(super) condition: Condition,
+    /// The last one that it has reported.
+    pub(super) view: View,
+    /// For each member, whether datagrams pass between the two.
+    pub(super) links: Vec<bool>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Stranger {
+    /// The members that have rejected a certificate since its start.
+    pub(super) rejected_by: Vec<&'static str>,
+    /// The number of members in its own view.
+    pub(super) known_members: usize,
+}
+
+impl Stranger {
+    pub(super) fn new(view: &View, started_at_ms: f64, members: &[Node]) -> Stranger {
+        let has_rejected = |node: &&Node| node.view.rejected_at_ms > Some(started_at_ms);
+        let is_known = |node: &&Node| view.members.contains_key(node.name);
+        Stranger {
+            rejected_by: members.iter().filter(has_rejected).map(|node| node.name).collect(),
+            known_members: members.iter().filter(is_known).count(),
+        }
+    }
+}
+
+impl Overview {
+    pub(super) fn new(mut nodes: Vec<Node>, stranger: Option<Stranger>, is_split: bool) -> Self {
+        add_delays(&mut nodes);
+        Overview { distinct_views: count_distinct_views(&nodes), nodes, stranger, is_split }
+    }
+}
+
+fn add_delays(nodes: &mut [Node]) {
+    let written_at: HashMap<String, f64> = nodes
+        .iter()
+        .flat_map(|node| node.view.entries())
+        .filter(|entry| entry.written_here)
+        .map(|entry| (entry.id.clone(), entry.seen_at_ms))
+        .collect();
+    for entry in nodes.iter_mut().flat_map(|node| node.view.entries_mut()) {
+        // The owner may notice a write through its socket later than a peer does.
+        entry.delay_ms = written_at.get(&entry.id).map(|at| (entry.seen_at_ms - at).max(0.0));
+    }
+}
+
+fn count_distinct_views(nodes: &[Node]) -> usize {
+    let mut views = BTreeSet::<Vec<_>>::new();
+    for node in nodes.iter().filter(|node| node.condition.is_responsive()) {
+        let members = node.view.live_members();
+        views.insert(members.map(|(name, member)| (name, &member.checksum)).collect());
+    }
+    views.len()
+}

@@ -1,0 +1,198 @@
+// Draws the nodes and their links.
+
+/** @import { ClusterNode, Entry, Overview, Stranger } from './overview.js' */
+import { byId, draw, setAttribute, show } from './dom.js';
+import { copyOf, isResponsive } from './overview.js';
+import { arrivalText } from './words.js';
+
+/** @typedef {{ x: number, y: number }} Point */
+
+/** A hexagon, in which each node is beside its card. */
+const PLACES = [
+  { x: 132, y: 125 },
+  { x: 56, y: 275 },
+  { x: 132, y: 425 },
+  { x: 308, y: 125 },
+  { x: 384, y: 275 },
+  { x: 308, y: 425 },
+];
+const STRANGER_PLACE = { x: 220, y: 519 };
+const WIDTH = 440;
+const RADIUS = 41;
+const ANIMATION_MS = 800;
+
+const reducedMotion = matchMedia('(prefers-reduced-motion: reduce)');
+
+/**
+ * @param {Point} from
+ * @param {Point} to
+ * @param {string} classes
+ */
+function drawLine(from, to, classes) {
+  const ends = { x1: from.x, y1: from.y, x2: to.x, y2: to.y };
+  return draw(byId('links', SVGElement), 'line', { ...ends, class: classes });
+}
+
+/**
+ * Shows a circle for one animation. With CSS animations, each circle would get a layer of its own.
+ * @param {string} classes
+ * @param {(progress: number) => Record<string, number>} attributesAt for a progress from 0 to 1
+ */
+function flash(classes, attributesAt) {
+  if (reducedMotion.matches || document.hidden) return;
+  const circle = draw(byId('dots', SVGElement), 'circle', { class: classes });
+  const start = performance.now();
+  const step = () => {
+    const progress = (performance.now() - start) / ANIMATION_MS;
+    if (progress >= 1) {
+      circle.remove();
+      return;
+    }
+    for (const [name, value] of Object.entries(attributesAt(progress))) {
+      setAttribute(circle, name, value);
+    }
+    requestAnimationFrame(step);
+  };
+  step();
+}
+
+/** The circle of a node. */
+class Disc {
+  /**
+   * @param {string} name
+   * @param {Point} place
+   */
+  constructor(name, place) {
+    this.place = place;
+    this.element = draw(byId('nodes', SVGElement), 'g', { id: `disc-${name}` });
+    setAttribute(this.element, 'transform', `translate(${place.x} ${place.y})`);
+    draw(this.element, 'circle', { class: 'disc', r: RADIUS });
+    show(draw(this.element, 'text', { y: -3 }), name, 'name');
+    this.state = draw(this.element, 'text', { y: 15 });
+    this.lastArrival = '';
+  }
+
+  /**
+   * @param {ClusterNode} node
+   * @param {Entry | undefined} latest
+   */
+  update(node, latest) {
+    const copy = node.condition === 'running' ? copyOf(node, latest) : undefined;
+    const classes = ['node', node.condition];
+    if (copy) classes.push('reached');
+    if (copy?.written_here) classes.push('origin');
+    setAttribute(this.element, 'class', classes.join(' '));
+    const showsWrite = latest && node.condition === 'running';
+    const state = showsWrite ? arrivalText(copy) || 'not yet' : node.condition.replace('_', ' ');
+    show(this.state, state, 'state');
+    if (copy && copy.id !== this.lastArrival) {
+      this.lastArrival = copy.id;
+      flash('ripple', progress => ({
+        cx: this.place.x,
+        cy: this.place.y,
+        r: RADIUS * (1 + 0.7 * progress),
+        opacity: 0.6 * (1 - progress),
+      }));
+    }
+  }
+}
+
+/** The line between two nodes, which are given by their positions. */
+class Link {
+  /**
+   * @param {number} first
+   * @param {number} second
+   */
+  constructor(first, second) {
+    this.first = first;
+    this.second = second;
+    this.line = drawLine(PLACES[first], PLACES[second], 'link');
+    /** @type {Map<number, number>} By receiver. */
+    this.bytesReceived = new Map();
+  }
+
+  /**
+   * @param {ClusterNode[]} nodes
+   * @param {Entry | undefined} latest
+   */
+  update(nodes, latest) {
+    const ends = [nodes[this.first], nodes[this.second]];
+    const isUp = ends[0].links[this.second] && ends.every(isResponsive);
+    const hasOwner = ends.some(node => node.name === latest?.owner);
+    const hasArrived = ends.every(node => copyOf(node, latest));
+    this.line.classList.toggle('down', !isUp);
+    this.line.classList.toggle('reached', isUp && hasOwner && hasArrived);
+    if (isUp) {
+      this.showTraffic(nodes, this.first, this.second);
+      this.showTraffic(nodes, this.second, this.first);
+    }
+  }
+
+  /**
+   * Sends a dot along the line if the receiver has counted more bytes from the sender.
+   * @param {ClusterNode[]} nodes
+   * @param {number} sender
+   * @param {number} receiver
+   */
+  showTraffic(nodes, sender, receiver) {
+    const bytes = nodes[receiver].view.members[nodes[sender].name]?.bytes_received ?? 0;
+    if (bytes > (this.bytesReceived.get(receiver) ?? bytes)) {
+      const from = PLACES[sender];
+      const to = PLACES[receiver];
+      flash('dot', progress => ({
+        cx: from.x + (to.x - from.x) * progress,
+        cy: from.y + (to.y - from.y) * progress,
+        r: 2.5,
+      }));
+    }
+    this.bytesReceived.set(receiver, bytes);
+  }
+}
+
+export class Graph {
+  /**
+   * @param {string[]} names
+   * @param {(name: string) => void} choose
+   */
+  constructor(names, choose) {
+    this.discs = names.map((name, position) => {
+      const place = PLACES[position];
+      drawLine(place, { x: place.x < WIDTH / 2 ? -10 : WIDTH + 10, y: place.y }, 'stem');
+      const disc = new Disc(name, place);
+      disc.element.onclick = () => choose(name);
+      return disc;
+    });
+    this.links = names.flatMap((_, second) =>
+      Array.from({ length: second }, (_, first) => new Link(first, second)),
+    );
+    this.stranger = new Disc('stranger', STRANGER_PLACE);
+    this.rejections = names.map((name, position) => ({
+      name,
+      line: drawLine(STRANGER_PLACE, PLACES[position], 'link rejected'),
+    }));
+  }
+
+  /**
+   * @param {Overview} overview
+   * @param {Entry | undefined} latest
+   */
+  update({ nodes, stranger, is_split }, latest) {
+    byId('graph', SVGElement).classList.toggle('split', is_split);
+    for (const [position, disc] of this.discs.entries()) {
+      disc.update(nodes[position], latest);
+    }
+    for (const link of this.links) {
+      link.update(nodes, latest);
+    }
+    this.updateStranger(stranger);
+  }
+
+  /** @param {Stranger | null} stranger */
+  updateStranger(stranger) {
+    setAttribute(this.stranger.element, 'class', stranger ? 'node stranger' : 'absent');
+    show(this.stranger.state, stranger?.rejected_by.length ? 'rejected' : 'dialling', 'state');
+    for (const { name, line } of this.rejections) {
+      line.classList.toggle('absent', !stranger?.rejected_by.includes(name));
+    }
+  }
+}

@@ -1,0 +1,149 @@
+// Sends the visitor's actions to the demo, and keeps the picture up to date.
+
+/** @import { Overview } from './overview.js' */
+import { Card } from './cards.js';
+import { byId, show } from './dom.js';
+import { Graph } from './graph.js';
+import { latestWrite } from './overview.js';
+import { caption, verdict } from './words.js';
+
+/** The nodes measure all delays themselves, so this does not affect them. */
+const POLL_INTERVAL_MS = 120;
+const RETRY_INTERVAL_MS = 1000;
+const TIMEOUT_MS = 40_000;
+/** Suggested in turn, because writing the same value again changes nothing. */
+const TASKS = ['backup', 'merge', 'reindex', 'compact', 'upload', 'verify'];
+
+const token = new URLSearchParams(location.hash.slice(1)).get('token');
+const chosenNode = byId('node', HTMLSelectElement);
+const splitButton = byId('split', HTMLButtonElement);
+const strangerButton = byId('stranger', HTMLButtonElement);
+const verdictLine = byId('verdict', HTMLElement);
+const captionLine = byId('caption', HTMLElement);
+
+/** What the caption is about. */
+let lastAction = { subject: 'write', error: '' };
+/** @type {{ cards: Card[], graph: Graph } | undefined} */
+let picture;
+
+/**
+ * @param {string} path
+ * @param {object} [body] makes it a POST
+ */
+async function request(path, body) {
+  const response = await fetch(`/demo/${path}`, {
+    method: body ? 'POST' : 'GET',
+    headers: { authorization: `Bearer ${token}`, 'content-type': 'application/json' },
+    body: JSON.stringify(body),
+    signal: AbortSignal.timeout(TIMEOUT_MS),
+  }).catch(() => {
+    throw new Error('if it has stopped, run “chitchat demo” again');
+  });
+  if (!response.ok) throw new Error((await response.json()).error);
+  return response;
+}
+
+/** @param {unknown} error */
+function messageOf(error) {
+  return error instanceof Error ? error.message : String(error);
+}
+
+/**
+ * Returns whether the action has succeeded.
+ * @param {string} subject
+ * @param {string} path
+ * @param {object} body
+ */
+async function act(subject, path, body) {
+  const error = await request(path, body).then(() => '', messageOf);
+  lastAction = { subject, error };
+  return !error;
+}
+
+/**
+ * @param {string} node
+ * @param {string} action
+ */
+function actOnNode(node, action) {
+  return act(node, `actions/${node}/${action}`, {});
+}
+
+byId('write', HTMLFormElement).onsubmit = async event => {
+  event.preventDefault();
+  const key = byId('key', HTMLInputElement).value;
+  const field = byId('value', HTMLInputElement);
+  const { value } = field;
+  const command = { type: 'write', node: chosenNode.value, key, value };
+  const isWritten = await act('write', 'commands', command);
+  if (isWritten && field.value === value && TASKS.includes(value)) {
+    field.value = TASKS[(TASKS.indexOf(value) + 1) % TASKS.length];
+  }
+};
+
+byId('broadcast', HTMLFormElement).onsubmit = event => {
+  event.preventDefault();
+  const text = byId('text', HTMLInputElement).value;
+  act('write', 'commands', { type: 'broadcast', node: chosenNode.value, text });
+};
+
+splitButton.onclick = () => {
+  act('network', 'commands', { type: splitButton.matches('.undo') ? 'heal' : 'split' });
+};
+
+strangerButton.onclick = () => {
+  const type = strangerButton.matches('.undo') ? 'stop_stranger' : 'start_stranger';
+  act('stranger', 'commands', { type });
+};
+
+/** @param {string[]} names */
+function createPicture(names) {
+  chosenNode.append(...names.map(name => new Option(name)));
+  return {
+    cards: names.map(name => new Card(name, names, actOnNode)),
+    graph: new Graph(names, name => {
+      chosenNode.value = name;
+    }),
+  };
+}
+
+/** @param {Overview} overview */
+function paint(overview) {
+  const { nodes, stranger, is_split } = overview;
+  const latest = latestWrite(overview);
+  picture ??= createPicture(nodes.map(node => node.name));
+  picture.graph.update(overview, latest);
+  for (const [position, card] of picture.cards.entries()) {
+    card.update(nodes[position], latest, chosenNode.value);
+  }
+  show(splitButton, is_split ? 'Heal the network' : 'Split the network', is_split ? 'undo' : '');
+  show(strangerButton, stranger ? 'Stop the stranger' : 'Start a stranger', stranger ? 'undo' : '');
+  show(verdictLine, verdict(overview), overview.distinct_views > 1 ? 'warning' : 'good');
+  if (lastAction.error) {
+    show(captionLine, `Not done: ${lastAction.error}.`, 'bad');
+  } else {
+    show(captionLine, caption(overview, lastAction.subject), '');
+  }
+}
+
+async function poll() {
+  try {
+    const response = await request('overview');
+    paint(await response.json());
+    document.body.classList.remove('stale');
+    setTimeout(poll, POLL_INTERVAL_MS);
+  } catch (error) {
+    show(verdictLine, 'No connection to the demo', 'bad');
+    show(captionLine, messageOf(error), '');
+    document.body.classList.add('stale');
+    setTimeout(poll, RETRY_INTERVAL_MS);
+  }
+}
+
+// A browser does not load the page again if only the token of its address changes.
+addEventListener('hashchange', () => location.reload());
+
+if (token) {
+  poll();
+} else {
+  location.replace('/operator');
+}

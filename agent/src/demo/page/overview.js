@@ -1,0 +1,69 @@
+// The response of /demo/overview, as in overview.rs and messages.rs, and what follows from it.
+
+/**
+ * @typedef {object} Overview
+ * @property {ClusterNode[]} nodes
+ * @property {Stranger | null} stranger
+ * @property {boolean} is_split
+ * @property {number} distinct_views
+ */
+
+/** @typedef {{ rejected_by: string[], known_members: number }} Stranger */
+
+/** @typedef {'running' | 'killed' | 'paused' | 'cut_off' | 'leaving' | 'left'} Condition */
+
+/**
+ * @typedef {object} ClusterNode
+ * @property {string} name
+ * @property {Condition} condition
+ * @property {{ members: Partial<Record<string, Member>>, broadcasts: Entry[] }} view
+ * @property {boolean[]} links
+ */
+
+/**
+ * @typedef {object} Member
+ * @property {'alive' | 'dead' | 'left'} status
+ * @property {boolean} port_closed
+ * @property {number} bytes_received
+ * @property {Entry[]} keys
+ */
+
+/**
+ * @typedef {object} Entry
+ * @property {string} id
+ * @property {string} owner
+ * @property {string | null} key
+ * @property {string} value
+ * @property {number} seen_at_ms
+ * @property {boolean} written_here
+ * @property {number | null} delay_ms
+ */
+
+/** @param {ClusterNode} node */
+export function isResponsive(node) {
+  return node.condition === 'running' || node.condition === 'cut_off';
+}
+
+/** @param {ClusterNode} node */
+function entries(node) {
+  const keys = Object.values(node.view.members).flatMap(member => member?.keys ?? []);
+  return [...keys, ...node.view.broadcasts];
+}
+
+/**
+ * The newest key or broadcast of any node.
+ * @param {Overview} overview
+ */
+export function latestWrite(overview) {
+  const writes = overview.nodes.flatMap(entries).filter(entry => entry.written_here);
+  return writes.sort((a, b) => a.seen_at_ms - b.seen_at_ms).at(-1);
+}
+
+/**
+ * A node's copy of a write, if that has arrived.
+ * @param {ClusterNode} node
+ * @param {Entry | undefined} write
+ */
+export function copyOf(node, write) {
+  return entries(node).find(entry => entry.id === write?.id);
+}

@@ -1,0 +1,108 @@
+// Says what the nodes report.
+
+/** @import { ClusterNode, Condition, Entry, Overview, Stranger } from './overview.js' */
+import { copyOf, isResponsive, latestWrite } from './overview.js';
+
+/** In characters, so that the caption fits its box. */
+const MAX_QUOTE_LENGTH = 30;
+
+/** @type {Record<Condition, string>} */
+const CONDITIONS = {
+  running: 'is running again',
+  killed: 'was killed without a word to its peers',
+  paused: 'is paused, so its own view stands still',
+  cut_off: 'runs on, but reaches nobody',
+  leaving: 'is telling its peers that it leaves',
+  left: 'has left on purpose',
+};
+
+/** @param {number} milliseconds */
+function duration(milliseconds) {
+  if (milliseconds < 10) return `${milliseconds.toFixed(1)} ms`;
+  if (milliseconds < 1000) return `${milliseconds.toFixed(0)} ms`;
+  if (milliseconds < 120_000) return `${(milliseconds / 1000).toFixed(1)} s`;
+  return `${Math.floor(milliseconds / 60_000)} min`;
+}
+
+/** @param {Entry} entry */
+export function entryText(entry) {
+  return entry.key === null ? `“${entry.value}”` : `${entry.key}=${entry.value}`;
+}
+
+/** @param {Entry | undefined} entry */
+export function arrivalText(entry) {
+  if (!entry || entry.delay_ms === null) return '';
+  if (entry.written_here) return entry.key === null ? 'sent it' : 'wrote it';
+  return duration(entry.delay_ms);
+}
+
+/** @param {Overview} overview */
+export function verdict({ nodes, distinct_views }) {
+  const count = nodes.filter(isResponsive).length;
+  if (distinct_views > 1) return `${count} nodes have ${distinct_views} different views`;
+  if (count === nodes.length) return `All ${count} nodes agree`;
+  return count === 1 ? 'Only the observer is running' : `The ${count} running nodes agree`;
+}
+
+/**
+ * What has come of the visitor's last action.
+ * @param {Overview} overview
+ * @param {string} subject `write`, `network`, `stranger`, or the name of a node
+ */
+export function caption(overview, subject) {
+  const node = overview.nodes.find(({ name }) => name === subject);
+  if (node) return aboutNode(node, overview.nodes);
+  if (subject === 'stranger' && overview.stranger) return aboutStranger(overview.stranger);
+  if (subject === 'network') return aboutNetwork(overview);
+  const write = latestWrite(overview);
+  if (write) return aboutWrite(write, overview);
+  return 'Each card is one node’s own view: who is alive, and what each member has written.';
+}
+
+/** @param {Overview} overview */
+function aboutNetwork({ is_split, distinct_views }) {
+  if (is_split)
+    return 'Nothing passes between left and right. Write on a node of each side, then heal the network.';
+  if (distinct_views > 1) return 'The network is healed, and the sides are looking for each other.';
+  return 'The network is healed, and each side has caught up with the other.';
+}
+
+/**
+ * @param {Entry} write
+ * @param {Overview} overview
+ */
+function aboutWrite(write, { nodes, is_split }) {
+  const letters = [...entryText(write)];
+  const quote =
+    letters.slice(0, MAX_QUOTE_LENGTH).join('') + (letters.length > MAX_QUOTE_LENGTH ? '…' : '');
+  // Isolated, so that right-to-left text cannot reorder the sentence.
+  const subject = `\u2068${quote}\u2069 from ${write.owner}`;
+  const others = nodes.filter(node => node.name !== write.owner);
+  const delays = others.flatMap(node => copyOf(node, write)?.delay_ms ?? []);
+  if (delays.length === 0) return `${subject} has reached no other node yet.`;
+  const time = duration(Math.max(...delays)).replace(' ', '\u00a0');
+  if (delays.length === others.length)
+    return `${subject} reached all ${others.length} other nodes in ${time}.`;
+  const advice = is_split ? ' Heal the network to let it cross.' : '';
+  return `${subject} reached ${delays.length} of ${others.length} other nodes in ${time}.${advice}`;
+}
+
+/**
+ * @param {ClusterNode} node
+ * @param {ClusterNode[]} nodes
+ */
+function aboutNode({ name, condition }, nodes) {
+  const peers = nodes.filter(peer => peer.name !== name && isResponsive(peer));
+  const statuses = peers.map(peer => peer.view.members[name]?.status ?? 'unknown');
+  const opinions = [...new Set(statuses)].sort().map(status => {
+    const count = statuses.filter(other => other === status).length;
+    return `${count} ${count === 1 ? 'node sees' : 'nodes see'} it as ${status}`;
+  });
+  return `${name} ${CONDITIONS[condition]}. ${opinions.join(', and ')}.`;
+}
+
+/** @param {Stranger} stranger */
+function aboutStranger({ rejected_by, known_members }) {
+  const outcome = `${rejected_by.length} of the nodes turned it away, and it has learned about ${known_members || 'none'} of them`;
+  return `The stranger’s certificate is from another CA. ${outcome}.`;
+}

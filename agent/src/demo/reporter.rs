@@ -1,0 +1,188 @@
+//! Runs beside each node: carries out the demo's requests, and reports the node's own view.
+
+use std::collections::HashMap;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::time::Duration;
+
+use chitchat::{Broadcast, ChitchatHandle, ChitchatId, NodeState, NodeStatus};
+use chitchat_admin::api::Status;
+use tokio::sync::mpsc::UnboundedReceiver;
+
+use super::messages::{Entry, Member, Report, Request, View, now_ms};
+
+const TOPIC: &str = "demo";
+/// Long enough to heal a split at leisure, and see the broadcast arrive.
+const BROADCAST_TTL: Duration = Duration::from_secs(600);
+/// Counters change without an event, so a node reports at least this often.
+const REPORT_INTERVAL: Duration = Duration::from_millis(400);
+/// Maximum number of reported keys per member, and of reported broadcasts.
+const MAX_ENTRIES: usize = 8;
+/// Maximum length of a reported text, in characters.
+const MAX_TEXT_LEN: usize = 200;
+
+/// Runs until the sender of `requests` is dropped.
+pub(super) async fn run(
+    node: ChitchatHandle,
+    mut requests: UnboundedReceiver<Request>,
+    report: impl Fn(Report),
+) {
+    let mut changes = node.watcher();
+    let mut broadcasts = node.broadcasts(TOPIC).ok();
+    let mut reporter = Reporter::new(node);
+    loop {
+        report(Report::View(reporter.view()));
+        tokio::select! {
+            request = requests.recv() => match request {
+                Some(request) => report(Report::Reply(reporter.carry_out(request))),
+                None => return,
+            },
+            Some(broadcast) = async { broadcasts.as_mut()?.next().await } => {
+                reporter.record(&broadcast);
+            }
+            Ok(_) = changes.changed() => {}
+            () = tokio::time::sleep(REPORT_INTERVAL) => {}
+        }
+    }
+}
+
+struct Reporter {
+    node: ChitchatHandle,
+    /// The node had its keys up to this version from the start.
+    initial_version: u64,
+    /// When the node first had each current key, by the id of its entry.
+    keys_seen_at: HashMap<String, f64>,
+    /// When the node sent the broadcasts that it has not read back yet.
+    broadcasts_sent_at: HashMap<String, f64>,
+    broadcasts: Vec<Entry>,
+    rejections: u64,
+    rejected_at_ms: Option<f64>,
+}
+
+impl Reporter {
+    fn new(node: ChitchatHandle) -> Reporter {
+        Reporter {
+            initial_version: node.snapshot().self_state().map_or(0, |state| state.max_version()),
+            node,
+            keys_seen_at: HashMap::new(),
+            broadcasts_sent_at: HashMap::new(),
+            broadcasts: Vec::new(),
+            rejections: 0,
+            rejected_at_ms: None,
+        }
+    }
+
+    fn carry_out(&mut self, request: Request) -> Result<(), String> {
+        // Before the write, because peers may have it before this task runs again.
+        let now = now_ms();
+        match request {
+            Request::Write { key, value } => {
+                let version = self.node.set(key, value).map_err(|error| error.to_string())?;
+                let version = version.ok_or("the key already has this value; type another one")?;
+                self.keys_seen_at.insert(key_id(&self.node.id(), version), now);
+            }
+            Request::Broadcast { text } => {
+                let sent = self.node.broadcast(TOPIC, text, BROADCAST_TTL);
+                let id = sent.map_err(|error| error.to_string())?;
+                self.broadcasts_sent_at.insert(broadcast_id(&self.node.id(), &id), now);
+            }
+            Request::Leave => {
+                let node = self.node.clone();
+                // The process notices the leave, waits for its outcome, and exits.
+                tokio::spawn(async move { node.leave().await });
+            }
+            // The thread that reads the requests has acted on these.
+            Request::Pause | Request::Resume => {}
+        }
+        Ok(())
+    }
+
+    fn record(&mut self, broadcast: &Broadcast) {
+        let id = broadcast_id(&broadcast.sender, &broadcast.id);
+        let entry = Entry {
+            seen_at_ms: self.broadcasts_sent_at.remove(&id).unwrap_or_else(now_ms),
+            id,
+            owner: broadcast.sender.node_id.to_string(),
+            key: None,
+            value: shorten(&broadcast.text),
+            written_here: broadcast.sender == self.node.id(),
+            delay_ms: None,
+        };
+        self.broadcasts.insert(0, entry);
+        self.broadcasts.truncate(MAX_ENTRIES);
+    }
+
+    fn view(&mut self) -> View {
+        let snapshot = self.node.snapshot();
+        let now = now_ms();
+        let seen_before = std::mem::take(&mut self.keys_seen_at);
+        let mut view = View { broadcasts: self.broadcasts.clone(), ..View::default() };
+        for state in snapshot.nodes() {
+            let keys = self.keys(state, |id| seen_before.get(id).copied().unwrap_or(now));
+            self.keys_seen_at.extend(keys.iter().map(|key| (key.id.clone(), key.seen_at_ms)));
+            view.members.insert(state.id().node_id.to_string(), self.member(state, keys));
+        }
+        let rejections = self.node.stats().transport.identities_rejected.values().sum();
+        if rejections > self.rejections {
+            self.rejections = rejections;
+            self.rejected_at_ms = Some(now);
+        }
+        view.rejected_at_ms = self.rejected_at_ms;
+        view
+    }
+
+    /// All keys of a member, newest first.
+    fn keys(&self, state: &NodeState, seen_at: impl Fn(&str) -> f64) -> Vec<Entry> {
+        let is_own = *state.id() == self.node.id();
+        let mut keys: Vec<_> = state.iter_prefix("").collect();
+        keys.sort_by_key(|(_, value)| value.version());
+        let entries = keys.into_iter().rev().filter_map(|(key, value)| {
+            let id = key_id(state.id(), value.version());
+            Some(Entry {
+                seen_at_ms: seen_at(&id),
+                id,
+                owner: state.id().node_id.to_string(),
+                key: Some(shorten(key)),
+                value: shorten(value.value()?),
+                written_here: is_own && value.version() > self.initial_version,
+                delay_ms: None,
+            })
+        });
+        entries.collect()
+    }
+
+    fn member(&self, state: &NodeState, mut keys: Vec<Entry>) -> Member {
+        let health = self.node.node_health(&*state.id().node_id).ok().flatten();
+        let mut checksum = DefaultHasher::new();
+        for key in &keys {
+            key.id.hash(&mut checksum);
+        }
+        keys.truncate(MAX_ENTRIES);
+        Member {
+            status: match state.status() {
+                NodeStatus::Alive => Status::Alive,
+                NodeStatus::Left => Status::Left,
+                _ if health.is_some_and(|health| health.has_left) => Status::Left,
+                _ => Status::Dead,
+            },
+            port_closed: health.is_some_and(|health| health.port_closed),
+            bytes_received: health.map_or(0, |health| health.bytes_received),
+            checksum: format!("{:x}", checksum.finish()),
+            keys,
+        }
+    }
+}
+
+fn key_id(owner: &ChitchatId, version: u64) -> String {
+    format!("{}/{}/{version}", owner.node_id, owner.generation_id)
+}
+
+fn broadcast_id(sender: &ChitchatId, id: &str) -> String {
+    format!("{}/broadcast/{id}", sender.node_id)
+}
+
+fn shorten(text: &str) -> String {
+    match text.char_indices().nth(MAX_TEXT_LEN) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
+    }
+}

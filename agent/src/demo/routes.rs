@@ -1,0 +1,184 @@
+//! The routes behind the page's controls. They exist only in the demo.
+//!
+//! Those under `/demo/actions` are described in `chitchat_admin::api`. The others serve only the
+//! demo's own page, and change with it.
+
+use std::sync::Arc;
+
+use axum::extract::rejection::JsonRejection;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use chitchat_admin::api;
+use serde::Deserialize;
+use tokio::sync::Mutex;
+
+use super::cluster::{Action, Cluster};
+use super::messages::Request;
+use super::overview::Overview;
+use super::process::Condition;
+use super::settings::{MEMBERS, NAMES, OBSERVER, STRANGER};
+use super::story::Story;
+use crate::exit::Failure;
+use crate::output::Style;
+
+pub(super) fn router(cluster: Cluster, story: Story) -> Router {
+    Router::new()
+        .route("/demo/actions", get(list))
+        .route("/demo/actions/{node_id}/{action}", post(press))
+        .route("/demo/overview", get(overview))
+        .route("/demo/commands", post(command))
+        .with_state(Demo { cluster: Arc::new(Mutex::new(cluster)), story })
+}
+
+/// The cluster, locked for one request at a time.
+#[derive(Clone)]
+struct Demo {
+    cluster: Arc<Mutex<Cluster>>,
+    story: Story,
+}
+
+/// The body of `POST /demo/commands`.
+#[derive(Deserialize)]
+#[serde(tag = "type", rename_all = "snake_case")]
+enum Command {
+    Write { node: String, key: String, value: String },
+    Broadcast { node: String, text: String },
+    Split,
+    Heal,
+    StartStranger,
+    StopStranger,
+}
+
+pub(super) struct ErrorResponse {
+    status: StatusCode,
+    text: String,
+}
+
+impl ErrorResponse {
+    pub(super) fn new(status: StatusCode, text: impl ToString) -> Self {
+        Self { status, text: text.to_string() }
+    }
+}
+
+impl From<Failure> for ErrorResponse {
+    fn from(failure: Failure) -> Self {
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, failure)
+    }
+}
+
+impl IntoResponse for ErrorResponse {
+    fn into_response(self) -> Response {
+        (self.status, Json(serde_json::json!({ "error": self.text }))).into_response()
+    }
+}
+
+impl Demo {
+    fn say(&self, text: &str) {
+        // The action succeeds even if standard output is closed.
+        let _ = self.story.say(Style::Bold, text);
+    }
+
+    /// Does not lock the cluster while it waits for the reply.
+    async fn call(&self, name: &str, request: Request) -> Result<(), ErrorResponse> {
+        let node = find(name, &NAMES[..MEMBERS])?;
+        let remote = self.cluster.lock().await.responsive(node);
+        let remote = remote.map_err(|error| ErrorResponse::new(StatusCode::CONFLICT, error))?;
+        let reply = remote.call(request).await;
+        reply.map_err(|error| ErrorResponse::new(StatusCode::BAD_REQUEST, error))
+    }
+}
+
+fn find(name: &str, names: &[&str]) -> Result<usize, ErrorResponse> {
+    names.iter().position(|other| *other == name).ok_or_else(|| {
+        ErrorResponse::new(StatusCode::NOT_FOUND, format!("the demo has no node {name:?}"))
+    })
+}
+
+impl Action {
+    fn describe(self) -> api::Action {
+        let (action, label, title) = match self {
+            Self::Kill => ("kill", "Kill", "Kill its process: its port closes"),
+            Self::Pause => ("pause", "Pause", "Suspend its process, as on an overloaded machine"),
+            Self::CutOff => ("cut_off", "Cut off", "Drop all its traffic: it falls silent"),
+            Self::Leave => ("leave", "Leave", "Make it tell its peers, and exit"),
+            Self::BringBack => ("bring_back", "Bring back", "Restart, resume and reconnect it"),
+        };
+        api::Action { action: action.into(), label: label.into(), title: title.into() }
+    }
+}
+
+/// The possible actions for each node.
+fn actions(cluster: &mut Cluster) -> api::Actions {
+    let mut of = |node| {
+        let possible: &[Action] = match cluster.condition(node) {
+            Condition::Running => &[Action::Kill, Action::Pause, Action::CutOff, Action::Leave],
+            Condition::Paused | Condition::CutOff => &[Action::Kill, Action::BringBack],
+            Condition::Killed | Condition::Leaving | Condition::Left => &[Action::BringBack],
+        };
+        possible.iter().map(|action| action.describe()).collect()
+    };
+    (0..OBSERVER).map(|node| (NAMES[node].to_owned(), of(node))).collect()
+}
+
+async fn list(State(demo): State<Demo>) -> Json<api::Actions> {
+    Json(actions(&mut *demo.cluster.lock().await))
+}
+
+async fn press(
+    State(demo): State<Demo>,
+    Path((name, action)): Path<(String, Action)>,
+) -> Result<Json<api::Actions>, ErrorResponse> {
+    let node = find(&name, &NAMES[..OBSERVER])?;
+    let done = match action {
+        Action::Kill => "you killed it",
+        Action::Pause => "you paused it",
+        Action::CutOff => "you cut it off from the others",
+        Action::Leave => "you made it leave",
+        Action::BringBack => "you brought it back",
+    };
+    let mut cluster = demo.cluster.lock().await;
+    demo.say(&format!("{name}: {done}"));
+    cluster.act(node, action).await?;
+    Ok(Json(actions(&mut cluster)))
+}
+
+async fn overview(State(demo): State<Demo>) -> Json<Overview> {
+    Json(demo.cluster.lock().await.overview())
+}
+
+async fn command(
+    State(demo): State<Demo>,
+    body: Result<Json<Command>, JsonRejection>,
+) -> Result<StatusCode, ErrorResponse> {
+    let Json(command) = body.map_err(|error| ErrorResponse::new(error.status(), error))?;
+    match command {
+        Command::Write { node, key, value } => {
+            demo.call(&node, Request::Write { key, value }).await?;
+            demo.say(&format!("{node}: you wrote a key"));
+        }
+        Command::Broadcast { node, text } => {
+            demo.call(&node, Request::Broadcast { text }).await?;
+            demo.say(&format!("{node}: you sent a broadcast"));
+        }
+        Command::Split => {
+            demo.cluster.lock().await.links.set_split(true);
+            demo.say("you split the network");
+        }
+        Command::Heal => {
+            demo.cluster.lock().await.links.set_split(false);
+            demo.say("you healed the network");
+        }
+        Command::StartStranger => {
+            demo.cluster.lock().await.act(STRANGER, Action::BringBack).await?;
+            demo.say("you started a stranger");
+        }
+        Command::StopStranger => {
+            demo.cluster.lock().await.act(STRANGER, Action::Kill).await?;
+            demo.say("you stopped the stranger");
+        }
+    }
+    Ok(StatusCode::NO_CONTENT)
+}

@@ -1,0 +1,148 @@
+//! Unix has all commands, and the nodes of the demo are agents.
+
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
+use tokio::process;
+use tokio::signal::unix::{SignalKind, signal};
+
+pub(crate) use crate::config::with_effective_variables;
+use crate::demo::settings::{CLUSTER, GOSSIP_INTERVAL, NodeSettings};
+use crate::exit::Failure;
+use crate::runtime::block_on;
+use crate::{agent, cert, commands, doctor};
+
+const SOCKET_FILE: &str = "admin.sock";
+/// In bytes, on macOS and the BSDs. Linux allows four more.
+const MAX_SOCKET_PATH_LEN: usize = 103;
+/// An agent first creates its socket under a name with its process id.
+const LONGEST_SOCKET_PATH: &str = "chitchat-demo-123456/stranger/admin.4194304.new";
+
+#[derive(clap::Subcommand)]
+pub(crate) enum Command {
+    Agent(agent::Args),
+    Members(commands::MembersArgs),
+    Get(commands::GetArgs),
+    Set(commands::SetArgs),
+    Delete(commands::DeleteArgs),
+    Hold(commands::HoldArgs),
+    Broadcast(commands::BroadcastArgs),
+    Forget(commands::ForgetArgs),
+    Join(commands::JoinArgs),
+    Leave(commands::LeaveArgs),
+    Watch(commands::WatchArgs),
+    Doctor(doctor::DoctorArgs),
+    Cert(cert::CertArgs),
+}
+
+impl Command {
+    pub(crate) fn run(&self) -> Result<(), Failure> {
+        match self {
+            Self::Agent(args) => agent::run(args),
+            Self::Members(args) => block_on(commands::members(args)),
+            Self::Get(args) => block_on(commands::get(args)),
+            Self::Set(args) => block_on(commands::set(args)),
+            Self::Delete(args) => block_on(commands::delete(args)),
+            Self::Hold(args) => block_on(commands::hold(args)),
+            Self::Broadcast(args) => block_on(commands::broadcast(args)),
+            Self::Forget(args) => block_on(commands::forget(args)),
+            Self::Join(args) => block_on(commands::join(args)),
+            Self::Leave(args) => block_on(commands::leave(args)),
+            Self::Watch(args) => block_on(commands::watch(args)),
+            Self::Doctor(args) => block_on(doctor::doctor(args)),
+            Self::Cert(args) => cert::run(args),
+        }
+    }
+}
+
+/// Listens from now on for a signal that stops the demo.
+pub(crate) fn stop_signal() -> io::Result<impl Future<Output = ()>> {
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut hang_up = signal(SignalKind::hangup())?;
+    Ok(async move {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+            _ = hang_up.recv() => {}
+        }
+    })
+}
+
+/// A private folder in `TMPDIR`, or in `/tmp` if the paths of sockets would be too long there.
+pub(crate) fn demo_folder() -> io::Result<TempDir> {
+    let preferred = std::path::absolute(std::env::temp_dir()).ok();
+    let parent = preferred
+        .filter(|parent| parent.join(LONGEST_SOCKET_PATH).as_os_str().len() <= MAX_SOCKET_PATH_LEN)
+        .unwrap_or_else(|| PathBuf::from("/tmp"));
+    tempfile::Builder::new()
+        .prefix("chitchat-demo-")
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir_in(parent)
+        .map_err(|error| io::Error::other(format!("{error}; set TMPDIR to a short, writable path")))
+}
+
+/// Where commands reach a node of the demo.
+pub(crate) fn admin_socket(node: &NodeSettings) -> Option<PathBuf> {
+    Some(node.folder().join(SOCKET_FILE))
+}
+
+/// The command that runs a node of the demo.
+pub(crate) fn demo_node_command(node: &NodeSettings) -> io::Result<process::Command> {
+    let config = node.folder().join("chitchat.toml");
+    // The user may have edited it since the last start.
+    if !config.exists() {
+        write_config(&config, node)?;
+    }
+    let mut command = process::Command::new(std::env::current_exe()?);
+    command.args(["agent", "--json", "--config"]).arg(config);
+    command.arg("--demo-folder").arg(&node.demo_folder);
+    // Ctrl-C must stop only the demo, which then stops the nodes.
+    command.process_group(0);
+    Ok(command)
+}
+
+fn write_config(path: &Path, node: &NodeSettings) -> io::Result<()> {
+    let NodeSettings { name, role, advertise, .. } = node;
+    let seeds: Vec<String> = node.seeds.iter().map(ToString::to_string).collect();
+    let interval = humantime::format_duration(GOSSIP_INTERVAL);
+    let config = format!(
+        r#"cluster = "{CLUSTER}"
+node = "{name}"
+listen = ["127.0.0.1:0"]
+# A link that the demo can cut.
+advertise = ["{advertise}"]
+seeds = {seeds:?}
+gossip_interval = "{interval}"
+[tls]
+ca = "ca.pem"
+cert = "cert.pem"
+key = "key.pem"
+[admin]
+socket = "{SOCKET_FILE}"
+[keys]
+role = "{role}"
+"#
+    );
+    fs::write(path, config)
+}
+
+/// Suspends or resumes a process, unless it has ended.
+pub(crate) fn set_suspended(child: &process::Child, suspended: bool) -> io::Result<()> {
+    let Some(pid) = child.id().and_then(|id| Pid::from_raw(id.cast_signed())) else {
+        return Ok(());
+    };
+    let signal = if suspended { Signal::STOP } else { Signal::CONT };
+    Ok(kill_process(pid, signal)?)
+}
+
+/// A suspended process could not detect the end of its parent. POSIX resumes an orphaned process
+/// group, but on Linux a subreaper in the same session may adopt it.
+pub(crate) fn resume_when_orphaned() {
+    #[cfg(target_os = "linux")]
+    let _ = rustix::process::set_parent_process_death_signal(Some(Signal::CONT));
+}
