@@ -1,4 +1,6 @@
-//! Tests the `chitchat` command in its own processes.
+//! Tests the `chitchat` command in its own processes. `portable` has the commands that need no Unix.
+
+#![cfg(unix)]
 
 mod agent;
 mod broadcast;
@@ -6,7 +8,6 @@ mod cert;
 mod commands;
 mod condition;
 mod config;
-mod demo;
 mod doctor;
 mod document;
 mod handlers;

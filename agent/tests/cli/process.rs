@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::io::{BufRead, BufReader, Read};
+#[cfg(unix)]
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, ChildStderr, ChildStdout, Command, Stdio};
 
@@ -22,6 +23,7 @@ pub(crate) fn chitchat(args: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Com
 }
 
 /// The command without the privileges of root: as the user `nobody`, if the tests run as root.
+#[cfg(unix)]
 pub(crate) fn without_privileges(args: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Command {
     let mut command = chitchat(args);
     if rustix::process::getuid().is_root() {

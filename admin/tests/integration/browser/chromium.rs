@@ -1,10 +1,8 @@
 //! Runs a headless Chromium for each test.
 
-use std::fs::metadata;
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::ops::Deref;
-use std::os::unix::fs::MetadataExt;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -71,6 +69,11 @@ impl Drop for Server {
     }
 }
 
+/// Only on Linux, where Chromium's sandbox does not run as root.
+fn is_root() -> bool {
+    std::fs::read_to_string("/proc/self/status").is_ok_and(|status| status.contains("\nUid:\t0\t"))
+}
+
 impl Deref for Browser {
     type Target = Session;
 
@@ -97,7 +100,7 @@ impl Browser {
             "--disable-sync".to_owned(),
             format!("--user-data-dir={}", server.profile.path().display()),
         ];
-        if metadata("/proc/self").is_ok_and(|process| process.uid() == 0) {
+        if is_root() {
             flags.push("--no-sandbox".to_owned());
         }
         let session = Session::start(server.port, &flags).await;

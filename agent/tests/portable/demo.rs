@@ -1,0 +1,193 @@
+//! Runs the demo without a browser.
+
+use std::io::{Read as _, Write as _};
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::process::{Running, chitchat, run};
+
+/// A running demo. Killed on drop.
+pub(crate) struct Demo {
+    process: Running,
+    folder: PathBuf,
+    pub(crate) url: String,
+    pub(crate) token: String,
+}
+
+impl Demo {
+    pub(crate) fn start() -> Demo {
+        Demo::start_with(&mut chitchat(["demo", "--no-browser"]))
+    }
+
+    fn start_with(command: &mut Command) -> Demo {
+        let mut process = Running::start(command);
+        let folder = printed_folder(&process.line());
+        loop {
+            if let Some((_, address)) = process.line().split_once("Open:") {
+                let (url, token) = address.trim().split_once("/#token=").expect("a token");
+                return Demo { process, folder, url: url.to_owned(), token: token.to_owned() };
+            }
+        }
+    }
+
+    /// Checks the status of the response, and returns its JSON, if any.
+    #[track_caller]
+    fn call(&self, route: &str, body: &Value, status: u16) -> Value {
+        let (method, path) = route.split_once(' ').expect("a method and a path");
+        let response = send(method, &format!("{}{path}", self.url), &self.token, body);
+        assert!(response.starts_with(&format!("HTTP/1.0 {status} ")), "{route}: {response}");
+        let (_, body) = response.split_once("\r\n\r\n").expect("a head");
+        serde_json::from_str(body).unwrap_or_default()
+    }
+
+    fn node(&self, position: usize) -> Value {
+        self.call("GET /demo/overview", &Value::Null, 200)["nodes"][position].take()
+    }
+}
+
+fn printed_folder(output: &str) -> PathBuf {
+    let found = output.lines().find_map(|line| line.split_once(" are in "));
+    found.expect("it names its folder").1.into()
+}
+
+/// With HTTP/1.0, which has no chunks.
+fn send(method: &str, url: &str, token: &str, body: &Value) -> String {
+    let (host, path) = url.strip_prefix("http://").expect("HTTP").split_once('/').expect("a path");
+    let mut stream = std::net::TcpStream::connect(host).expect("it listens");
+    let body = if body.is_null() { String::new() } else { body.to_string() };
+    let request = format!(
+        "{method} /{path} HTTP/1.0\r\nhost: {host}\r\nauthorization: Bearer {token}\r\n\
+         content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    stream.write_all(request.as_bytes()).expect("the request is sent");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("a response");
+    response
+}
+
+fn until(holds: impl Fn() -> bool) {
+    while !holds() {
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+#[test]
+fn the_check_performs_each_action_and_cleans_up() {
+    let told = run(&mut chitchat(["demo", "--check"])).success();
+    for node in ["node-2", "node-3", "node-4"] {
+        assert!(told.contains(&format!("all others mark {node} dead")), "{told}");
+        assert!(told.contains(&format!("{node} is back, and all others mark it alive")), "{told}");
+    }
+    for result in [
+        r#""backup" is on all nodes after "#,
+        r#""merge" is only on node-1, node-2, node-3 after "#,
+        r#""reindex" is only on node-4, node-5, observer after "#,
+        "all views agree again",
+        r#""hello" is on all nodes after "#,
+        "all others know that node-5 has left",
+        "all members reject the stranger",
+    ] {
+        assert!(told.contains(result), "{result} is missing:\n{told}");
+    }
+    assert!(!printed_folder(&told).exists(), "it cleans up");
+}
+
+#[test]
+fn a_killed_demo_leaves_nothing_behind_even_if_all_nodes_are_paused() {
+    let demo = Demo::start();
+    for number in 1..=5 {
+        demo.call(&format!("POST /demo/actions/node-{number}/pause"), &Value::Null, 200);
+    }
+    assert!(demo.folder.exists());
+    drop(demo.process);
+    // The nodes detect it, remove the folder, and exit.
+    until(|| !demo.folder.exists());
+}
+
+#[test]
+fn routes_check_their_input_and_need_the_token() {
+    let mut demo = Demo::start();
+    let write = |node, key: &str| json!({ "type": "write", "node": node, "key": key, "value": "é\n".repeat(40_000) });
+    for (body, status) in [
+        (write("stranger", "key"), 404),
+        (write("node-1", &"k".repeat(2_000)), 400),
+        (json!({ "type": "broadcast", "node": "node-1", "text": "t".repeat(40_000) }), 400),
+        (json!({ "type": "dance" }), 422),
+    ] {
+        assert!(demo.call("POST /demo/commands", &body, status)["error"].is_string());
+    }
+    demo.call("POST /demo/actions/observer/kill", &Value::Null, 404);
+    assert_eq!(demo.call("GET /demo/actions", &Value::Null, 200)["node-5"][0]["action"], "kill");
+    let large = write("node-1", "large");
+    demo.call("POST /demo/commands", &large, 204);
+    until(|| demo.node(5)["view"]["members"]["node-1"]["keys"][0]["key"] == "large");
+
+    demo.token = "wrong".to_owned();
+    let owner = demo.call("GET /v1/nodes/node-1", &Value::Null, 200);
+    assert_eq!(owner["keys"]["large"], large["value"]);
+    for route in [
+        "GET /demo/overview",
+        "POST /demo/commands",
+        "POST /demo/actions/node-1/kill",
+        "POST /operator/demo/commands",
+    ] {
+        demo.call(route, &Value::Null, 401);
+    }
+    demo.call("PUT /v1/keys/key", &Value::Null, 404);
+}
+
+#[cfg(unix)]
+#[test]
+fn commands_reach_the_nodes_however_long_the_temporary_path_is() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let folder = tempfile::tempdir().expect("a folder");
+    let long = folder.path().join("long".repeat(30));
+    std::fs::create_dir(&long).expect("a folder");
+    let mut demo = Demo::start_with(chitchat(["demo", "--no-browser"]).env("TMPDIR", long));
+    assert_eq!(demo.folder.metadata().expect("a folder").permissions().mode() & 0o777, 0o700);
+    let line = demo.process.line();
+    let (_, socket) = line.trim().split_once("--socket ").expect("it names a socket");
+
+    assert!(run(&mut chitchat(["members", "--socket", socket])).success().contains("observer"));
+    run(&mut chitchat(["set", "shard", "7", "--socket", socket])).success();
+    until(|| {
+        let key = &demo.node(3)["view"]["members"]["node-1"]["keys"][0];
+        key["key"] == "shard" && key["delay_ms"].is_number()
+    });
+    run(&mut chitchat(["leave", "--socket", socket])).success();
+    until(|| demo.node(0)["condition"] == "left");
+
+    demo.process.signal("INT");
+    assert_eq!(demo.process.wait(), Some(0));
+    assert!(!demo.folder.exists());
+}
+
+/// All users of a machine can see the arguments of its processes.
+#[cfg(target_os = "linux")]
+#[test]
+fn the_browser_gets_an_address_that_works_once() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let folder = tempfile::tempdir().expect("a folder");
+    let (browser, seen) = (folder.path().join("xdg-open"), folder.path().join("seen"));
+    let script = format!("#!/bin/sh\necho \"$1\" > {0}.new && mv {0}.new {0}\n", seen.display());
+    std::fs::write(&browser, script).expect("the browser is written");
+    std::fs::set_permissions(&browser, PermissionsExt::from_mode(0o700)).expect("it may run");
+    let path = std::env::var("PATH").expect("a path");
+    let path = format!("{}:{path}", folder.path().display());
+    let demo = Demo::start_with(chitchat(["demo"]).env("PATH", path));
+    let token = demo.token.clone();
+    let get = |url| send("GET", url, "", &Value::Null);
+    until(|| seen.exists());
+    let address = std::fs::read_to_string(seen).expect("an address");
+    assert!(!address.contains(&token), "{address}");
+    let first = get(address.trim());
+    assert!(first.contains(&format!("location: /#token={token}\r\n")), "{first}");
+    let second = get(address.trim());
+    assert!(second.starts_with("HTTP/1.0 410 ") && !second.contains(&token), "{second}");
+}

@@ -1,0 +1,19 @@
+//! Tests what the `chitchat` command does on every platform, above all the demo.
+
+#![allow(clippy::print_stdout, reason = "it says what is skipped")]
+
+mod commands;
+mod demo;
+mod page;
+mod pictures;
+mod visit;
+
+#[allow(dead_code, reason = "shared with other tests")]
+#[path = "../../../admin/tests/integration/browser/chromium.rs"]
+mod chromium;
+#[allow(dead_code, reason = "shared with other tests")]
+#[path = "../cli/process.rs"]
+mod process;
+#[allow(dead_code, reason = "shared with other tests")]
+#[path = "../../../admin/tests/integration/browser/webdriver.rs"]
+mod webdriver;
