@@ -52,6 +52,7 @@ pub struct ClusterBuilder {
     pub(super) conditions: Conditions,
     configure: Box<Configure>,
     configure_transport: Box<ConfigureTransport>,
+    clock_skew_ms: Box<dyn Fn(usize) -> i64>,
 }
 
 impl ClusterBuilder {
@@ -77,6 +78,7 @@ impl ClusterBuilder {
             conditions: default_conditions(),
             configure: Box::new(|_, builder| builder),
             configure_transport: Box::new(|_, transport| transport),
+            clock_skew_ms: Box::new(|_| 0),
         }
     }
 
@@ -100,6 +102,15 @@ impl ClusterBuilder {
         configure_transport: impl Fn(usize, MemoryTransport) -> MemoryTransport + 'static,
     ) -> Self {
         self.configure_transport = Box::new(configure_transport);
+        self
+    }
+
+    /// Gives nodes wrong wall clocks. The closure gets a node's number when it starts, and returns
+    /// the milliseconds by which its clock is ahead, or behind if negative. Default: 0.
+    ///
+    /// The wall clock decides generations, and the order of broadcasts that are sent at once.
+    pub fn clock_skew_ms(mut self, skew: impl Fn(usize) -> i64 + 'static) -> Self {
+        self.clock_skew_ms = Box::new(skew);
         self
     }
 
@@ -203,8 +214,14 @@ impl ClusterBuilder {
         let mut config = builder
             .build()
             .unwrap_or_else(|error| panic!("invalid configuration of {}: {error}", node_id(index)));
-        config.wall_clock_ms = Some(wall_clock_ms(elapsed));
+        config.wall_clock_ms = Some(self.wall_clock_ms(index, elapsed));
         config
+    }
+
+    /// The wall clock of a node, this long after the start of the cluster.
+    pub(super) fn wall_clock_ms(&self, index: usize, elapsed: Duration) -> u64 {
+        let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
+        START_MS.saturating_add(elapsed_ms).saturating_add_signed((self.clock_skew_ms)(index))
     }
 
     pub(super) fn transport_of(&self, index: usize, network: &MemoryNetwork) -> MemoryTransport {
@@ -215,11 +232,6 @@ impl ClusterBuilder {
 /// A healthy local network, whose varying latency still reorders messages.
 fn default_conditions() -> Conditions {
     Conditions::default().with_latency(Duration::from_millis(1)..=Duration::from_millis(10))
-}
-
-/// The wall clock this long after the start of the cluster.
-pub(super) fn wall_clock_ms(elapsed: Duration) -> u64 {
-    START_MS.saturating_add(u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX))
 }
 
 pub(super) fn node_id(index: usize) -> String {

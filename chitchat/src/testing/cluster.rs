@@ -10,7 +10,7 @@ use chitchat_transport::memory::{Conditions, MemoryNetwork};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::builder::{ClusterBuilder, addr_of, mix, node_id, wall_clock_ms};
+use super::builder::{ClusterBuilder, addr_of, mix, node_id};
 use super::history::{History, HistoryEntry};
 use super::node::TestNode;
 use super::process::Process;
@@ -107,7 +107,7 @@ impl<A> Cluster<A> {
     pub(super) async fn launch(&mut self, index: usize, generation: Option<u64>) {
         let elapsed = self.history.elapsed();
         let host = &self.hosts[index];
-        let next = wall_clock_ms(elapsed).max(host.generation.saturating_add(1));
+        let next = self.setup.wall_clock_ms(index, elapsed).max(host.generation.saturating_add(1));
         let (generation, run) = (generation.unwrap_or(next), host.runs);
         let config = self.setup.config(index, run, generation, elapsed);
         let transport = self.setup.transport_of(index, &self.network);
