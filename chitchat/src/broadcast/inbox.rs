@@ -93,10 +93,25 @@ struct Reader {
     is_held: bool,
 }
 
+/// Whether a reader that is held waits.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Hold {
+    Respect,
+    Ignore,
+}
+
 impl Inbox {
     pub(super) fn new(clock: Clock, interval: Duration) -> Inbox {
-        let (scans, sorting, changed, received, missed) = Default::default();
-        Inbox { scans, sorting, changed, prefix: PREFIX.into(), clock, interval, received, missed }
+        Inbox {
+            scans: Mutex::default(),
+            sorting: Mutex::default(),
+            changed: Arc::default(),
+            prefix: PREFIX.into(),
+            clock,
+            interval,
+            received: Tally::default(),
+            missed: Tally::default(),
+        }
     }
 
     /// Called with each publication, under the node's lock.
@@ -108,7 +123,8 @@ impl Inbox {
         if matches!(Changes::of_keys(Some(before), after, &self.prefix).poll(), Poll::Ready(None)) {
             return;
         }
-        let (queue, after) = (&mut lock(&self.scans).queue, Arc::clone(after));
+        let queue = &mut lock(&self.scans).queue;
+        let after = Arc::clone(after);
         let is_full = queue.len() >= MAX_SCANS;
         match queue.back_mut() {
             Some(last) if is_full && last.first_of.is_none() => last.after = after,
@@ -125,8 +141,14 @@ impl Inbox {
 
     /// Adds a reader that begins with the current snapshot, and returns its number.
     pub(super) fn add_reader(&self, topic: &str, shared: &Shared) -> u64 {
-        let (topic, queue, seen) = (topic.into(), Queue::default(), Seen::default());
-        let reader = Reader { topic, queue, seen, has_begun: false, since: None, is_held: false };
+        let reader = Reader {
+            topic: topic.into(),
+            queue: Queue::default(),
+            seen: Seen::default(),
+            has_begun: false,
+            since: None,
+            is_held: false,
+        };
         let number = {
             let sorting = &mut *lock(&self.sorting);
             sorting.next_reader += 1;
@@ -165,9 +187,12 @@ impl Inbox {
     }
 
     /// The oldest broadcast that waits for a reader.
-    pub(super) fn pop(&self, number: u64, ignores_hold: bool) -> Option<Broadcast> {
+    pub(super) fn pop(&self, number: u64, hold: Hold) -> Option<Broadcast> {
         let readers = &mut lock(&self.sorting).readers;
-        let reader = readers.get_mut(&number).filter(|reader| ignores_hold || !reader.is_held)?;
+        let reader = readers.get_mut(&number)?;
+        if reader.is_held && hold == Hold::Respect {
+            return None;
+        }
         reader.queue.pop(self.clock.now())
     }
 
@@ -177,7 +202,8 @@ impl Inbox {
 
     /// Works off a slice of the scans. False if none is left.
     pub(super) fn sort_slice(&self) -> bool {
-        let (sorting, now) = (&mut *lock(&self.sorting), self.clock.now());
+        let sorting = &mut *lock(&self.sorting);
+        let now = self.clock.now();
         for _ in 0..ENTRIES_PER_SLICE {
             let Some((_, changes)) = &mut sorting.current else {
                 let Some(scan) = lock(&self.scans).queue.pop_front() else { return false };
@@ -206,8 +232,11 @@ impl Inbox {
         let Some(state) = scan.after.node(owner) else { return };
         let hash = |value: &str| hasher.hash_one(value);
         let Some((arrival, topic)) = Arrival::read(state, key, hash, now) else { return };
-        let (hash, deadline, age) = (arrival.hash(), arrival.deadline, now.since(arrival.sent_at));
-        let (arrival, is_first_scan) = (Arc::new(arrival), scan.first_of.is_some());
+        let hash = arrival.hash();
+        let deadline = arrival.deadline;
+        let age = now.since(arrival.sent_at);
+        let arrival = Arc::new(arrival);
+        let is_first_scan = scan.first_of.is_some();
         if !is_first_scan && seen.insert(owner, hash, deadline) {
             self.received.add(1);
         }

@@ -20,18 +20,24 @@ pub(crate) struct Losses {
 struct Pending {
     queue: VecDeque<Loss>,
     /// The relay holds orphans, or is handling a loss.
-    is_busy: bool,
+    may_have_orphans: bool,
 }
 
 pub(super) enum Loss {
     /// A state that is no longer gossiped.
     State(Arc<NodeState>),
-    /// A node that was forgotten. Its own broadcasts go with it.
-    Forgotten(NodeId),
-    /// A node that was revoked. Its word for the broadcasts of others no longer counts either.
-    Revoked(NodeId),
+    /// A node that was removed from the cluster.
+    Expelled(NodeId, Expulsion),
     /// This node itself, which leaves as soon as it has relayed its orphans.
     Leave,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Expulsion {
+    /// The node's own broadcasts go with it.
+    Forgotten,
+    /// The node's word for the broadcasts of others no longer counts either.
+    Revoked,
 }
 
 impl Losses {
@@ -58,7 +64,7 @@ impl Losses {
                 self.push(Loss::State(Arc::clone(state)));
             }
             if let Event::Removed { id, forgotten_by: Some(_) } = event {
-                self.push(Loss::Forgotten(id.node_id.clone()));
+                self.push(Loss::Expelled(id.node_id.clone(), Expulsion::Forgotten));
             }
         }
     }
@@ -68,7 +74,7 @@ impl Losses {
     pub(crate) fn observe_notices(&self, notices: &[Notice]) {
         for notice in notices {
             if let Notice::NoLongerTrusted { node_id, .. } = notice {
-                self.push(Loss::Revoked(node_id.clone()));
+                self.push(Loss::Expelled(node_id.clone(), Expulsion::Revoked));
             }
         }
     }
@@ -77,7 +83,7 @@ impl Losses {
     pub(crate) fn defer_leave(&self) -> bool {
         let has_work = {
             let pending = lock(&self.pending);
-            pending.is_busy || !pending.queue.is_empty()
+            pending.may_have_orphans || !pending.queue.is_empty()
         };
         if has_work {
             self.push(Loss::Leave);
@@ -93,12 +99,12 @@ impl Losses {
     pub(super) fn pop(&self, has_orphans: bool) -> Option<Loss> {
         let mut pending = lock(&self.pending);
         let loss = pending.queue.pop_front();
-        pending.is_busy = has_orphans || loss.is_some();
+        pending.may_have_orphans = has_orphans || loss.is_some();
         loss
     }
 
     pub(super) fn has_expulsion(&self) -> bool {
-        let is_expulsion = |loss: &Loss| matches!(loss, Loss::Forgotten(_) | Loss::Revoked(_));
+        let is_expulsion = |loss: &Loss| matches!(loss, Loss::Expelled(..));
         lock(&self.pending).queue.iter().any(is_expulsion)
     }
 }

@@ -7,13 +7,14 @@
 //!
 //! ```text
 //! a, run 1 ── sent/0 ──► b          c is cut off
-//! a, run 2 ── no keys ─► b          b loses run 1, and waits for its turn
+//! a, run 2 ── no keys ─► b          b loses run 1, and is elected
 //!                        b ── relayed/0 ──► c, and all others
 //! ```
 //!
 //! Readers follow the keys of all nodes, and skip what they have returned before. The core only
 //! keeps these keys out of the application's listings.
 
+mod election;
 mod error;
 mod inbox;
 mod losses;
@@ -23,7 +24,6 @@ mod relay;
 mod seen;
 mod slots;
 mod stream;
-mod turns;
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -127,7 +127,8 @@ impl ChitchatHandle {
         text: impl AsRef<str>,
         ttl: Duration,
     ) -> Result<Arc<str>, Error> {
-        let (topic, text, shared) = (topic.as_ref(), text.as_ref(), self.shared());
+        let topic = topic.as_ref();
+        let text = text.as_ref();
         check_topic(topic)?;
         if text.len() > Broadcast::MAX_TEXT_LEN {
             let limit = Broadcast::MAX_TEXT_LEN;
@@ -136,6 +137,7 @@ impl ChitchatHandle {
         if ttl.is_zero() || ttl > Broadcast::MAX_TTL {
             return Err(BroadcastError::TtlOutOfRange { ttl, limit: Broadcast::MAX_TTL }.into());
         }
+        let shared = self.shared();
         shared.with_node(|node, now| {
             lock(&shared.broadcasts.outbox).send(node, topic, text, ttl, now)
         })?
@@ -192,7 +194,8 @@ pub(crate) struct Broadcasts {
 
 impl Broadcasts {
     pub(crate) fn new(config: &Config, clock: Clock) -> Broadcasts {
-        let (slots, quota) = (Slots::new(SENT_PREFIX), Size::sender_quota(&config.limits));
+        let slots = Slots::new(SENT_PREFIX);
+        let quota = Size::sender_quota(&config.limits);
         Broadcasts {
             outbox: Mutex::new(Outbox { slots, quota, sent: 0 }),
             inbox: Arc::new(Inbox::new(clock, config.gossip_interval)),
@@ -238,12 +241,14 @@ impl Outbox {
         ttl: Duration,
         now: Timestamp,
     ) -> Result<Arc<str>, Error> {
-        let (sender, incarnation) = (node.config().node_id.clone(), node.incarnation());
+        let sender = node.config().node_id.clone();
+        let incarnation = node.incarnation();
         let sequence = record::sequence(self.sent + 1, ttl);
         let record = Record { sender: &sender, incarnation, sequence, topic, text };
         let value = record.to_string();
         let too_long_by = |excess: usize| {
-            let (len, limit) = (text.len(), text.len().saturating_sub(excess));
+            let len = text.len();
+            let limit = len.saturating_sub(excess);
             Error::from(BroadcastError::TextTooLong { len, limit })
         };
         if value.len() > self.quota.bytes {

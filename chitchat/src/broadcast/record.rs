@@ -105,8 +105,13 @@ mod tests {
     #[test]
     fn the_format_is_fixed() {
         let incarnation = Incarnation { generation_id: 7, boot: 255 };
-        let (sender, topic, text) = ("node a", "my topic", "two\nlines");
-        let record = Record { sender, incarnation, sequence: 3, topic, text };
+        let record = Record {
+            sender: "node a",
+            incarnation,
+            sequence: 3,
+            topic: "my topic",
+            text: "two\nlines",
+        };
         assert_eq!(record.to_string(), VALUE);
         assert_eq!(Record::read("node a", "chitchat:broadcast/sent/0", VALUE), Some(record));
         assert_eq!(Record::read("b", "chitchat:broadcast/relayed/0", VALUE), Some(record));

@@ -4,11 +4,11 @@
 //! unexpired broadcasts in that state, sent or relayed, become *orphans*, and its owner is their
 //! *source*.
 //!
-//! All nodes that hold orphans take [turns](super::turns). In its turn, a node drops the orphans
-//! that it sees in any state, claims the rest, and then writes them into its own. If the state that
-//! had them is lost later, they become orphans again. So a broadcast that a running node has seen
-//! is always in one of its copies, or among its orphans. A node that leaves does not wait for its
-//! turn.
+//! The nodes that hold orphans [elect](super::election) a relay. After its backoff, a node drops the
+//! orphans that it sees in any state, claims the rest, and then writes them into its own. If the
+//! state that had them is lost later, they become orphans again. So a broadcast that a running node
+//! has seen is always in one of its copies, or among its orphans. A node that leaves skips the
+//! election.
 //!
 //! The *relay* is the future that does this on each node. It runs in the driver's task, but outside
 //! the node's lock, and in slices.
@@ -25,10 +25,10 @@ use chitchat_protocol::{
 use tokio::task::yield_now;
 use tokio::time::sleep_until;
 
-use super::losses::Loss;
+use super::losses::{Expulsion, Loss};
 use super::record::{CLAIM_PREFIX, PREFIX, RELAYED_PREFIX, Record};
 use super::slots::{Size, Slots};
-use super::{Broadcast, ENTRIES_PER_SLICE, lock, turns};
+use super::{Broadcast, ENTRIES_PER_SLICE, election, lock};
 use crate::compat;
 use crate::shared::Shared;
 
@@ -39,19 +39,19 @@ const INTERVALS_BEFORE_RETRY: u32 = 10;
 /// Relays broadcasts for as long as it is polled. Without losses, it has no timer.
 pub(super) async fn keep_relaying(shared: &Shared) -> Infallible {
     let mut relay = Relay::new(shared);
-    let (losses, clock) = (&shared.broadcasts.losses, shared.clock);
+    let losses = &shared.broadcasts.losses;
+    let clock = shared.clock;
     loop {
         while let Some(loss) = losses.pop(!relay.waiting.is_empty()) {
             match loss {
                 Loss::State(state) => relay.adopt(&state).await,
-                Loss::Forgotten(node_id) => relay.expel(node_id, false),
-                Loss::Revoked(node_id) => relay.expel(node_id, true),
+                Loss::Expelled(node_id, expulsion) => relay.expel(node_id, expulsion),
                 Loss::Leave => relay.leave().await,
             }
         }
         relay.forget_expired(clock.now());
         if let Some((source, orphans)) = relay.take_due(clock.now()) {
-            relay.take_turn(source, orphans).await;
+            relay.advance_election(source, orphans).await;
         } else if let Some(due) = relay.next_due() {
             tokio::select! {
                 biased;
@@ -66,19 +66,19 @@ pub(super) async fn keep_relaying(shared: &Shared) -> Infallible {
 
 struct Orphan {
     sender: NodeId,
-    /// The sender's generation, and the sequence number.
-    order: (u64, u64),
+    generation_id: u64,
+    sequence: u64,
     deadline: Timestamp,
 }
 
 /// The orphans of one source.
 struct Orphans {
-    /// When it is this node's turn.
+    /// When this node takes its next step in the election.
     due: Timestamp,
-    /// The lost run, which decides the order of the turns.
+    /// The lost run, which decides the ranks of the holders.
     lost: ChitchatId,
-    /// When this node had its first turn, if it has been waiting for other nodes since.
-    first_turn: Option<Timestamp>,
+    /// When this node's first backoff ended, if it has been waiting for other nodes since.
+    contending_since: Option<Timestamp>,
     has_claimed: bool,
     by_value: BTreeMap<Arc<str>, Orphan>,
 }
@@ -121,16 +121,17 @@ impl<'a> Relay<'a> {
         }
     }
 
-    /// Keeps the broadcasts of a lost state until this node's turn.
+    /// Keeps the broadcasts of a lost state until some node has relayed them.
     async fn adopt(&mut self, state: &NodeState) {
-        let (source, now) = (&state.id().node_id, self.shared.clock.now());
+        let source = &state.id().node_id;
+        let now = self.shared.clock.now();
         let snapshot = self.shared.snapshot();
         // If it was expelled, it has come back since.
         self.expelled.remove(source);
         let mut orphans = self.waiting.remove(source).unwrap_or_else(|| Orphans {
-            due: now + self.step() * turns::steps_before_turn(&snapshot, state.id()),
+            due: now + self.step() * election::backoff_steps(&snapshot, state.id()),
             lost: state.id().clone(),
-            first_turn: None,
+            contending_since: None,
             has_claimed: false,
             by_value: BTreeMap::new(),
         });
@@ -150,7 +151,8 @@ impl<'a> Relay<'a> {
             size = size.with(value.len());
             let orphan = Orphan {
                 sender: record.sender.into(),
-                order: (record.incarnation.generation_id, record.sequence),
+                generation_id: record.incarnation.generation_id,
+                sequence: record.sequence,
                 deadline: deadline.min(now + self.max_ttl),
             };
             orphans.by_value.insert(Arc::clone(value), orphan);
@@ -174,16 +176,17 @@ impl<'a> Relay<'a> {
         }
     }
 
-    /// Drops and withdraws all broadcasts that `node_id` has sent. If it `is_revoked`, also those
+    /// Drops and withdraws all broadcasts that `node_id` has sent. If it is revoked, also those
     /// that came from its state.
-    fn expel(&mut self, node_id: NodeId, is_revoked: bool) {
-        let goes = |sender: &NodeId, source: &NodeId| {
+    fn expel(&mut self, node_id: NodeId, expulsion: Expulsion) {
+        let is_revoked = expulsion == Expulsion::Revoked;
+        let is_withdrawn = |sender: &NodeId, source: &NodeId| {
             *sender == node_id || is_revoked && *source == node_id
         };
         for (source, orphans) in &mut self.waiting {
-            orphans.by_value.retain(|_, orphan| !goes(&orphan.sender, source));
+            orphans.by_value.retain(|_, orphan| !is_withdrawn(&orphan.sender, source));
         }
-        let keys = self.slots.release(|origin| goes(&origin.sender, &origin.source));
+        let keys = self.slots.release(|origin| is_withdrawn(&origin.sender, &origin.source));
         write(self.shared, |node, now| delete(node, keys, now));
         if is_revoked {
             self.shared.broadcasts.inbox.withdraw(&node_id);
@@ -204,44 +207,47 @@ impl<'a> Relay<'a> {
     }
 
     fn next_due(&self) -> Option<Timestamp> {
-        let turns = self.waiting.values().map(|orphans| orphans.due);
-        turns.chain(self.expelled.values().copied()).chain(self.slots.next_deadline()).min()
+        let elections = self.waiting.values().map(|orphans| orphans.due);
+        elections.chain(self.expelled.values().copied()).chain(self.slots.next_deadline()).min()
     }
 
     fn step(&self) -> Duration {
-        turns::step(&self.shared.core_even_if_closed().node, self.shared.clock.now())
+        election::step(&self.shared.core_even_if_closed().node, self.shared.clock.now())
     }
 
     /// Takes the next step for the orphans that no other state has: waits for another holder, claims
     /// them, or publishes them.
-    async fn take_turn(&mut self, source: NodeId, mut orphans: Orphans) {
+    async fn advance_election(&mut self, source: NodeId, mut orphans: Orphans) {
         let snapshot = self.shared.snapshot();
         drop_published(&snapshot, &source, &mut orphans).await;
-        let (now, step) = (self.shared.clock.now(), self.step());
+        let now = self.shared.clock.now();
+        let step = self.step();
         orphans.by_value.retain(|_, orphan| orphan.deadline > now);
         let Some(last) = orphans.by_value.values().map(|orphan| orphan.deadline).max() else {
             return self.withdraw_claim(&source);
         };
         let bytes = orphans.by_value.keys().map(|value| value.len()).sum();
-        let first_turn = *orphans.first_turn.get_or_insert(now);
+        let contending_since = *orphans.contending_since.get_or_insert(now);
         // Keep half of the time to live for the case that nothing comes.
-        let may_wait = |limit: Duration| now.since(first_turn) < limit.min(last.since(now));
-        let patience = turns::patience(step, bytes);
-        let is_claimed = || turns::is_claimed(&snapshot, &source, orphans.has_claimed);
-        let may_be_arriving =
-            || turns::may_be_arriving(&self.shared.core_even_if_closed().node, &source, bytes, now);
-        if may_wait(patience) && is_claimed()
-            || may_wait(turns::transfer_time(bytes)) && may_be_arriving()
+        let may_wait = |limit: Duration| now.since(contending_since) < limit.min(last.since(now));
+        let claim_timeout = election::claim_timeout(step, bytes);
+        let is_claimed = || election::is_claimed(&snapshot, &source, orphans.has_claimed);
+        let may_be_arriving = || {
+            election::may_be_arriving(&self.shared.core_even_if_closed().node, &source, bytes, now)
+        };
+        if may_wait(claim_timeout) && is_claimed()
+            || may_wait(election::transfer_time(bytes)) && may_be_arriving()
         {
             self.withdraw_claim(&source);
             orphans.has_claimed = false;
-            orphans.due = now + step * (1 + turns::steps_before_turn(&snapshot, &orphans.lost));
+            orphans.due = now + step * (1 + election::backoff_steps(&snapshot, &orphans.lost));
         } else if !orphans.has_claimed && self.has_room(&source, &orphans) {
             // A node whose state is full goes on without a claim.
             write(self.shared, |node, now| {
-                self.claims.write(node, &source, patience, source.clone(), now)
+                self.claims.write(node, &source, claim_timeout, source.clone(), now)
             });
-            (orphans.has_claimed, orphans.due) = (true, now + step);
+            orphans.has_claimed = true;
+            orphans.due = now + step;
         } else {
             self.publish(&source, &mut orphans).await;
         }
@@ -283,17 +289,16 @@ impl<'a> Relay<'a> {
     }
 
     /// Writes orphans into this node's keys, and ends its claim. Those that do not fit keep waiting,
-    /// and a holder with a later turn may publish them instead.
+    /// and a holder with a longer backoff may publish them instead.
     async fn publish(&mut self, source: &NodeId, orphans: &mut Orphans) {
-        let (shared, now) = (self.shared, self.shared.clock.now());
-        let mut values: Vec<_> = orphans
-            .by_value
-            .iter()
-            .map(|(value, orphan)| (orphan.order, Arc::clone(value)))
-            .collect();
-        values.sort_by_key(|(order, _)| *order);
+        let shared = self.shared;
+        let now = shared.clock.now();
+        let mut in_order: Vec<_> = orphans.by_value.iter().collect();
+        in_order.sort_by_key(|(_, orphan)| (orphan.generation_id, orphan.sequence));
+        let values: Vec<_> = in_order.into_iter().map(|(value, _)| Arc::clone(value)).collect();
         let mut used = self.slots.used_by(|origin| origin.source == *source);
-        (orphans.first_turn, orphans.has_claimed) = (None, false);
+        orphans.contending_since = None;
+        orphans.has_claimed = false;
         orphans.due = now + self.interval * INTERVALS_BEFORE_RETRY;
         for (index, slice) in values.chunks(ENTRIES_PER_SLICE).enumerate() {
             if index > 0 {
@@ -304,7 +309,7 @@ impl<'a> Relay<'a> {
                 break;
             }
             write(shared, |node, now| {
-                for (_, value) in slice {
+                for value in slice {
                     let Some(orphan) = orphans.by_value.get(value) else { continue };
                     let len = value.len();
                     if !self.fits(used, len) {
@@ -328,7 +333,7 @@ impl<'a> Relay<'a> {
         }
         self.withdraw_claim(source);
         let waiting = orphans.by_value.len();
-        tracing::debug!(%source, relayed = values.len() - waiting, waiting, "turn to relay broadcasts");
+        tracing::debug!(%source, relayed = values.len() - waiting, waiting, "relayed broadcasts");
     }
 }
 

@@ -55,7 +55,9 @@ mod tests {
 
     #[test]
     fn a_flood_is_bounded_and_displaces_no_broadcast_of_another_node() {
-        let (mut seen, honest, flooder) = (Seen::default(), "a".into(), "b".into());
+        let mut seen = Seen::default();
+        let honest = "a".into();
+        let flooder = "b".into();
         assert!(seen.insert(&honest, u64::MAX, Timestamp::ZERO));
         for number in 0..MAX_PER_OWNER + 10 {
             seen.insert(&flooder, number as u64, Timestamp::from_millis(1));

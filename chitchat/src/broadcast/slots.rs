@@ -65,11 +65,17 @@ impl Size {
 /// caller-defined label.
 pub(super) struct Slots<Label> {
     prefix: &'static str,
-    /// The length of the value and the label, by deadline and number.
-    occupied: BTreeMap<(Timestamp, usize), (usize, Label)>,
+    /// By deadline and number.
+    occupied: BTreeMap<(Timestamp, usize), Slot<Label>>,
     /// Numbers that were used before.
     free: BTreeSet<usize>,
     bytes: usize,
+}
+
+struct Slot<Label> {
+    /// Bytes of the value.
+    len: usize,
+    label: Label,
 }
 
 impl<Label> Slots<Label> {
@@ -83,8 +89,8 @@ impl<Label> Slots<Label> {
 
     /// What the slots with a matching label use.
     pub(super) fn used_by(&self, matches: impl Fn(&Label) -> bool) -> Size {
-        let matching = self.occupied.values().filter(|(_, label)| matches(label));
-        matching.fold(Size::default(), |size, (len, _)| size.with(*len))
+        let matching = self.occupied.values().filter(|slot| matches(&slot.label));
+        matching.fold(Size::default(), |size, slot| size.with(slot.len))
     }
 
     /// When the next slot expires.
@@ -106,16 +112,17 @@ impl<Label> Slots<Label> {
         node.set_with_ttl(&key, value, ttl, now)?;
         let deadline = node.get(&key).and_then(VersionedValue::deadline).unwrap_or(now + ttl);
         self.free.remove(&number);
-        self.occupied.insert((deadline, number), (value.len(), label));
+        self.occupied.insert((deadline, number), Slot { len: value.len(), label });
         self.bytes += value.len();
         Ok(())
     }
 
     pub(super) fn release_expired(&mut self, now: Timestamp) {
-        while let Some(slot) = self.occupied.first_entry().filter(|slot| slot.key().0 <= now) {
-            let ((_, number), (len, _)) = slot.remove_entry();
+        while self.next_deadline().is_some_and(|deadline| deadline <= now)
+            && let Some(((_, number), slot)) = self.occupied.pop_first()
+        {
             self.free.insert(number);
-            self.bytes -= len;
+            self.bytes -= slot.len;
         }
         if self.occupied.is_empty() {
             self.free.clear();
@@ -125,12 +132,12 @@ impl<Label> Slots<Label> {
     /// Releases the slots with a matching label, and returns their keys, which are still set.
     pub(super) fn release(&mut self, matches: impl Fn(&Label) -> bool) -> Vec<String> {
         let mut keys = Vec::new();
-        self.occupied.retain(|(_, number), (len, label)| {
-            let is_released = matches(label);
+        self.occupied.retain(|(_, number), slot| {
+            let is_released = matches(&slot.label);
             if is_released {
                 keys.push(format!("{}{number}", self.prefix));
                 self.free.insert(*number);
-                self.bytes -= *len;
+                self.bytes -= slot.len;
             }
             !is_released
         });

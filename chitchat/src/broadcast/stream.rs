@@ -9,7 +9,7 @@ use chitchat_protocol::Timestamp;
 use futures_core::Stream;
 
 use super::Broadcast;
-use super::inbox::Inbox;
+use super::inbox::{Hold, Inbox};
 use crate::readers::waiter::Waiter;
 use crate::shared::Shared;
 
@@ -45,8 +45,10 @@ impl Drop for Registration {
 
 impl BroadcastStream {
     pub(super) fn new(topic: &str, shared: &Shared) -> Self {
-        let (inbox, created_at) = (Arc::clone(&shared.broadcasts.inbox), shared.clock.now());
-        let (number, waiter) = (inbox.add_reader(topic, shared), Waiter::new(&inbox.changed));
+        let inbox = Arc::clone(&shared.broadcasts.inbox);
+        let created_at = shared.clock.now();
+        let number = inbox.add_reader(topic, shared);
+        let waiter = Waiter::new(&inbox.changed);
         Self { reader: Registration { inbox, number }, created_at, waiter }
     }
 
@@ -72,7 +74,7 @@ impl BroadcastStream {
     pub fn try_next(&mut self) -> Option<Broadcast> {
         let Registration { inbox, number } = &self.reader;
         while inbox.sort_slice() {}
-        inbox.pop(*number, true)
+        inbox.pop(*number, Hold::Ignore)
     }
 }
 
@@ -87,7 +89,8 @@ impl Stream for BroadcastStream {
             if inbox.sort_slice() {
                 return Some(Poll::Pending);
             }
-            let broadcast = inbox.pop(*number, has_ended);
+            let hold = if has_ended { Hold::Ignore } else { Hold::Respect };
+            let broadcast = inbox.pop(*number, hold);
             (broadcast.is_some() || has_ended).then_some(Poll::Ready(broadcast))
         }));
         if next.is_pending() {

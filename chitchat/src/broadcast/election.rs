@@ -1,4 +1,6 @@
-//! Which of the nodes that hold the same orphans relays them.
+//! Elects the relay among the nodes that hold the same orphans.
+//!
+//! Each holder waits for a *backoff* that grows with its rank, so the first usually acts alone.
 //!
 //! Orphans can take long to reach the other holders, so a holder first writes a short *claim*. It
 //! deletes the claim together with writing the orphans. A state arrives whole, so the others see
@@ -6,7 +8,7 @@
 //!
 //! ```text
 //! b ── claim ──► ·········· orphans, no claim ══════════════►
-//! c        its turn: sees the claim, waits ...     sees the orphans, drops its own
+//! c        backoff ends: sees the claim, waits ... sees the orphans, drops its own
 //! ```
 
 use std::time::Duration;
@@ -16,12 +18,12 @@ use chitchat_protocol::{ChitchatId, ClusterStateSnapshot, Node, NodeId, Timestam
 use super::record::CLAIM_PREFIX;
 use crate::placement::rank;
 
-/// Steps between two turns: one for the restart to reach all holders, and one for the claim.
-const STEPS_PER_TURN: u32 = 2;
+/// Steps between two waves of holders: one for the restart to reach all holders, and one for the claim.
+const STEPS_PER_WAVE: u32 = 2;
 /// A write reaches all nodes within about this many round trips.
 const ROUND_TRIPS_PER_STEP: u32 = 2;
 /// Steps for which a claim is honoured, besides the time for its orphans to arrive.
-const STEPS_OF_PATIENCE: u32 = 20;
+const CLAIM_TIMEOUT_STEPS: u32 = 20;
 /// The slowest link for which holders wait, in bytes per second.
 const MIN_RATE: f64 = 8_192.0;
 
@@ -34,12 +36,12 @@ pub(super) fn step(node: &Node, now: Timestamp) -> Duration {
     node.config().gossip_interval.max(median.unwrap_or_default() * ROUND_TRIPS_PER_STEP)
 }
 
-/// The wait for this node's turn. Each turn has twice as many nodes as the one before. So the wait
+/// This node's backoff. Each wave has twice as many nodes as the one before. So the wait
 /// is short even if the only holder ranks last, and few nodes claim if most are holders.
-pub(super) fn steps_before_turn(snapshot: &ClusterStateSnapshot, lost: &ChitchatId) -> u32 {
+pub(super) fn backoff_steps(snapshot: &ClusterStateSnapshot, lost: &ChitchatId) -> u32 {
     let others = snapshot.live_nodes().filter(|state| state.id().node_id != lost.node_id);
     let ahead = rank(lost.to_string(), others).take_while(|state| !snapshot.is_self(state.id()));
-    STEPS_PER_TURN * (ahead.count() + 1).ilog2()
+    STEPS_PER_WAVE * (ahead.count() + 1).ilog2()
 }
 
 /// The longest time in which orphans of this size should arrive from another node.
@@ -48,8 +50,8 @@ pub(super) fn transfer_time(bytes: usize) -> Duration {
 }
 
 /// For how long claims are honoured. They may be lies.
-pub(super) fn patience(step: Duration, bytes: usize) -> Duration {
-    step * STEPS_OF_PATIENCE + transfer_time(bytes)
+pub(super) fn claim_timeout(step: Duration, bytes: usize) -> Duration {
+    step * CLAIM_TIMEOUT_STEPS + transfer_time(bytes)
 }
 
 /// Whether another live node has claimed the orphans of `source`. If this node `has_claimed` them
