@@ -75,6 +75,28 @@ impl Clock {
     }
 }
 
+/// Where a node reads the time of day.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum WallClock {
+    Host,
+    /// In a test cluster. It shows `start_ms` when the node starts.
+    Simulated {
+        start_ms: u64,
+    },
+}
+
+impl WallClock {
+    /// Milliseconds since 1970.
+    pub(crate) fn ms(self, clock: Clock) -> u64 {
+        match self {
+            WallClock::Host => clock.wall_clock_ms(),
+            WallClock::Simulated { start_ms } => {
+                start_ms.saturating_add_signed(clock.now().as_micros() / 1_000)
+            }
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

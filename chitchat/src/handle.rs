@@ -499,7 +499,7 @@ impl ChitchatHandle {
     /// trips, or after 15 s. A node that has not joined yet gives its seeds six intervals. If nobody
     /// has confirmed, the last writes may be lost. Cancel-safe: the node leaves anyway.
     ///
-    /// First it relays the [broadcasts](Self::broadcast) that were waiting for its turn.
+    /// First it relays the [broadcasts](Self::broadcast) that still wait for a relay.
     ///
     /// This is final: later writes are rejected. The node still sees the others, and replies to
     /// them, until [`shutdown`](Self::shutdown), which usually follows.

@@ -220,6 +220,8 @@ mod taken_address;
 #[cfg(feature = "testing")]
 pub mod testing;
 
+#[doc(hidden)]
+pub use broadcast::__backlog;
 pub use broadcast::{Broadcast, BroadcastError, BroadcastStream};
 pub use builder::ChitchatConfigBuilder;
 pub use config::{ChitchatConfig, FailureDetectorConfig};

@@ -15,7 +15,7 @@ use chitchat_transport::TransportStats;
 use tokio::sync::{Notify, watch};
 
 use crate::broadcast::Broadcasts;
-use crate::clock::Clock;
+use crate::clock::{Clock, WallClock};
 use crate::error::{CloseReason, Error};
 use crate::link::Sender;
 use crate::logging;
@@ -103,6 +103,7 @@ impl Shared {
     pub(crate) fn new(
         node: Node,
         clock: Clock,
+        wall_clock: WallClock,
         event_capacity: usize,
         local_addrs: Vec<SocketAddr>,
         transport: Weak<dyn Sender>,
@@ -110,7 +111,7 @@ impl Shared {
     ) -> Shared {
         let snapshot = Arc::new(node.snapshot().clone());
         let tallies = Tallies::default();
-        let broadcasts = Broadcasts::new(node.config(), clock);
+        let broadcasts = Broadcasts::new(node.config(), clock, wall_clock);
         let core = Core {
             node,
             seeds: Seeds::default(),
@@ -385,7 +386,8 @@ mod tests {
         let node = Node::new(config, LinkLimits::default(), 1, Timestamp::ZERO).unwrap();
         let (clock, span) = (Clock::system(), tracing::Span::none());
         let gone: Weak<MemorySender> = Weak::new();
-        let shared = Arc::new(Shared::new(node, clock, 16, Vec::new(), gone, span));
+        let shared =
+            Arc::new(Shared::new(node, clock, WallClock::Host, 16, Vec::new(), gone, span));
         let handle = ChitchatHandle::new(Arc::clone(&shared));
         (shared, handle)
     }

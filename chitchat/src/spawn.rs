@@ -11,7 +11,7 @@ use chitchat_transport::{OpenOptions, Transport};
 use futures_core::future::BoxFuture;
 use tracing::Instrument as _;
 
-use crate::clock::Clock;
+use crate::clock::{Clock, WallClock};
 use crate::config::ChitchatConfig;
 use crate::driver::Driver;
 use crate::error::{CloseReason, ConfigError, SpawnError};
@@ -93,7 +93,11 @@ fn create(
         protocol.bound_addrs.clone_from(&local_addrs);
         protocol.certificate = sender.certificate();
         let clock = if config.tokio_clock { Clock::tokio() } else { Clock::system() };
-        protocol.wall_clock_ms = config.wall_clock_ms.unwrap_or_else(|| clock.wall_clock_ms());
+        let wall_clock = match config.wall_clock_ms {
+            Some(start_ms) => WallClock::Simulated { start_ms },
+            None => WallClock::Host,
+        };
+        protocol.wall_clock_ms = wall_clock.ms(clock);
         let mut node = Node::new(protocol, sender.limits(), random_seed, clock.now())
             .map_err(ConfigError::Protocol)?;
         if let Some(notary) = sender.notary() {
@@ -114,6 +118,7 @@ fn create(
         let shared = Arc::new(Shared::new(
             node,
             clock,
+            wall_clock,
             event_capacity,
             local_addrs,
             weak_sender,

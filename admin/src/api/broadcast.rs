@@ -35,7 +35,7 @@ pub struct Broadcast {
     /// Milliseconds since it was sent, without its time in transit.
     #[serde(default)]
     pub age_ms: u64,
-    /// Whether the client has already had a younger broadcast.
+    /// Whether the client has already had a newer broadcast.
     #[serde(default)]
     pub late: bool,
     /// How many broadcasts were dropped just before this one, because the client read too slowly.

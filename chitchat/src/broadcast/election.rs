@@ -1,4 +1,4 @@
-//! Elects the relay among the nodes that hold the same orphans.
+//! Elects the relay among the nodes that hold the same orphans (B3).
 //!
 //! Each holder waits for a *backoff* that grows with its rank, so the first usually acts alone.
 //!

@@ -24,11 +24,13 @@ use tokio::sync::Notify;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
-use super::queue::{Arrival, Queue};
+use super::arrival::{Arrival, describe};
+use super::queue::Queue;
 use super::record::PREFIX;
 use super::seen::Seen;
+use super::stamp::HybridClock;
 use super::{Broadcast, ENTRIES_PER_SLICE, lock};
-use crate::clock::Clock;
+use crate::clock::{Clock, WallClock};
 use crate::readers::waiter::Waiter;
 use crate::shared::Shared;
 use crate::stats::Tally;
@@ -49,6 +51,9 @@ pub(crate) struct Inbox {
     pub(super) changed: Arc<Notify>,
     prefix: Arc<str>,
     clock: Clock,
+    wall_clock: WallClock,
+    /// Witnesses every broadcast that is sorted, also of topics without a reader.
+    pub(super) stamps: HybridClock,
     interval: Duration,
     pub(super) received: Tally,
     pub(super) missed: Tally,
@@ -84,7 +89,7 @@ struct Sorting {
 #[derive(Debug)]
 struct Reader {
     topic: Arc<str>,
-    queue: Queue,
+    queue: Queue<Arc<Arrival>>,
     seen: Seen,
     /// Its first scan has begun, so later ones are for it too.
     has_begun: bool,
@@ -101,13 +106,15 @@ pub(super) enum Hold {
 }
 
 impl Inbox {
-    pub(super) fn new(clock: Clock, interval: Duration) -> Inbox {
+    pub(super) fn new(clock: Clock, wall_clock: WallClock, interval: Duration) -> Inbox {
         Inbox {
             scans: Mutex::default(),
             sorting: Mutex::default(),
             changed: Arc::default(),
             prefix: PREFIX.into(),
             clock,
+            wall_clock,
+            stamps: HybridClock::default(),
             interval,
             received: Tally::default(),
             missed: Tally::default(),
@@ -173,7 +180,7 @@ impl Inbox {
     pub(super) fn skip_older(&self, number: u64, since: Timestamp) {
         if let Some(reader) = lock(&self.sorting).readers.get_mut(&number) {
             reader.since = Some(since);
-            reader.queue.retain(|arrival| arrival.sent_at >= since);
+            reader.queue.retain(|arrival| arrival.position.sent_at >= since);
         }
     }
 
@@ -193,11 +200,20 @@ impl Inbox {
         if reader.is_held && hold == Hold::Respect {
             return None;
         }
-        reader.queue.pop(self.clock.now())
+        describe(reader.queue.pop()?, self.clock.now())
     }
 
     pub(super) fn has_ended(&self) -> bool {
         lock(&self.scans).has_ended
+    }
+
+    pub(super) fn wall_clock_ms(&self) -> u64 {
+        self.wall_clock.ms(self.clock)
+    }
+
+    /// Works off all scans.
+    pub(super) fn sort_all(&self) {
+        while self.sort_slice() {}
     }
 
     /// Works off a slice of the scans. False if none is left.
@@ -230,11 +246,14 @@ impl Inbox {
             return;
         };
         let Some(state) = scan.after.node(owner) else { return };
-        let hash = |value: &str| hasher.hash_one(value);
-        let Some((arrival, topic)) = Arrival::read(state, key, hash, now) else { return };
-        let hash = arrival.hash();
+        let wall_clock_ms = self.wall_clock_ms();
+        let Some((arrival, topic)) = Arrival::read(state, key, now, wall_clock_ms) else { return };
+        if let Some(stamp) = arrival.position.id.stamp() {
+            self.stamps.witness(stamp, wall_clock_ms);
+        }
+        let hash = hasher.hash_one(&arrival.value);
         let deadline = arrival.deadline;
-        let age = now.since(arrival.sent_at);
+        let age = now.since(arrival.position.sent_at);
         let arrival = Arc::new(arrival);
         let is_first_scan = scan.first_of.is_some();
         if !is_first_scan && seen.insert(owner, hash, deadline) {
@@ -245,11 +264,14 @@ impl Inbox {
             if !is_addressed
                 || *reader.topic != *topic
                 || !reader.seen.insert(owner, hash, deadline)
-                || reader.since.is_some_and(|since| is_first_scan || arrival.sent_at < since)
+                || reader
+                    .since
+                    .is_some_and(|since| is_first_scan || arrival.position.sent_at < since)
             {
                 continue;
             }
-            self.missed.add(reader.queue.push(Arc::clone(&arrival)));
+            let dropped = reader.queue.push(Arc::clone(&arrival));
+            self.missed.add(dropped.len() as u64);
             if !is_first_scan && !reader.is_held && age > self.interval * INTERVALS_UNTIL_OLD {
                 reader.is_held = true;
                 // So a hold at most doubles the time that a broadcast takes.

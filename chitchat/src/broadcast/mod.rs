@@ -1,4 +1,4 @@
-//! Reliable broadcast on top of keys with a time to live.
+//! Reliable broadcast on top of keys with a time to live (B1 to B6).
 //!
 //! A sender writes each broadcast into a key of its own, and gossip carries that key like any other,
 //! also after the sender has crashed or left. But a restart erases the keys of the earlier run. So a
@@ -11,19 +11,33 @@
 //!                        b ── relayed/0 ──► c, and all others
 //! ```
 //!
-//! Readers follow the keys of all nodes, and skip what they have returned before. The core only
-//! keeps these keys out of the application's listings.
+//! Readers follow the keys of all nodes, and skip what they have returned before. The sender
+//! stamps each broadcast, so all readers agree on the newest. The core only keeps these keys out of
+//! the application's listings.
 
+mod arrival;
 mod election;
 mod error;
 mod inbox;
 mod losses;
+mod order;
 mod queue;
 pub(crate) mod record;
 mod relay;
 mod seen;
 mod slots;
+mod stamp;
 mod stream;
+
+/// The queue of a reader, for the agent's `watch`. Not part of the API.
+#[doc(hidden)]
+pub mod __backlog {
+    pub use chitchat_protocol::Timestamp;
+
+    pub use super::order::Position;
+    pub use super::queue::{Delivery, Queue, Queued};
+    pub use super::record::Id;
+}
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -39,7 +53,7 @@ use record::{Record, SENT_PREFIX};
 use slots::{Size, Slots};
 pub use stream::BroadcastStream;
 
-use crate::clock::Clock;
+use crate::clock::{Clock, WallClock};
 use crate::error::Error;
 use crate::handle::ChitchatHandle;
 use crate::shared::Shared;
@@ -70,8 +84,12 @@ pub struct Broadcast {
     /// time in transit is not counted. If the sender runs 0.1.2, a relay starts this time anew.
     #[serde(default)]
     pub age: Duration,
-    /// Whether the stream has already returned a younger broadcast. Skip it if only the latest
-    /// counts.
+    /// Whether the stream has already returned a newer broadcast. Skip it if only the newest counts:
+    /// readers that have received the same broadcasts then end on the same one.
+    ///
+    /// A broadcast is newer than all that its sender had received. Otherwise the senders' wall clocks
+    /// decide. If a sender runs 0.1.3 or earlier, each reader goes by [`age`](Self::age), and readers
+    /// may disagree.
     #[serde(default)]
     pub is_late: bool,
     /// How many broadcasts the stream dropped just before this one, because too many were waiting.
@@ -138,8 +156,14 @@ impl ChitchatHandle {
             return Err(BroadcastError::TtlOutOfRange { ttl, limit: Broadcast::MAX_TTL }.into());
         }
         let shared = self.shared();
+        let Broadcasts { inbox, outbox, .. } = &shared.broadcasts;
+        // The stamp must outrank every broadcast that this node has received.
+        inbox.sort_all();
         shared.with_node(|node, now| {
-            lock(&shared.broadcasts.outbox).send(node, topic, text, ttl, now)
+            let stamp = inbox.stamps.next(inbox.wall_clock_ms());
+            let id = lock(outbox).send(node, topic, text, ttl, stamp, now)?;
+            inbox.stamps.advance_to(stamp);
+            Ok(id)
         })?
     }
 
@@ -193,12 +217,12 @@ pub(crate) struct Broadcasts {
 }
 
 impl Broadcasts {
-    pub(crate) fn new(config: &Config, clock: Clock) -> Broadcasts {
+    pub(crate) fn new(config: &Config, clock: Clock, wall_clock: WallClock) -> Broadcasts {
         let slots = Slots::new(SENT_PREFIX);
         let quota = Size::sender_quota(&config.limits);
         Broadcasts {
             outbox: Mutex::new(Outbox { slots, quota, sent: 0 }),
-            inbox: Arc::new(Inbox::new(clock, config.gossip_interval)),
+            inbox: Arc::new(Inbox::new(clock, wall_clock, config.gossip_interval)),
             losses: Losses::default(),
             relayed: Tally::default(),
             relayed_size: Mutex::default(),
@@ -239,11 +263,12 @@ impl Outbox {
         topic: &str,
         text: &str,
         ttl: Duration,
+        stamp: u64,
         now: Timestamp,
     ) -> Result<Arc<str>, Error> {
         let sender = node.config().node_id.clone();
         let incarnation = node.incarnation();
-        let sequence = record::sequence(self.sent + 1, ttl);
+        let sequence = record::sequence(stamp, ttl);
         let record = Record { sender: &sender, incarnation, sequence, topic, text };
         let value = record.to_string();
         let too_long_by = |excess: usize| {
@@ -262,7 +287,7 @@ impl Outbox {
         match self.slots.write(node, &value, ttl, (), now) {
             Ok(()) => {
                 self.sent += 1;
-                Ok(record.id())
+                Ok(record.id().to_string().into())
             }
             Err(WriteError::ValueTooLong { len, limit }) => Err(too_long_by(len - limit)),
             Err(error) => Err(error.into()),

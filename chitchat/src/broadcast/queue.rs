@@ -1,156 +1,203 @@
-//! The broadcasts that wait for one reader, oldest first.
+//! The broadcasts that wait for one reader, oldest first, and which of them are late (B6). The
+//! agent's `watch` keeps its backlog in the same queue.
 //!
-//! Each node estimates when a broadcast was sent from the time to live that is left, so no wall
-//! clock is involved. The estimates are off by the time in transit, and must not reorder the
-//! broadcasts of one run of a sender. So each run has a line of its own, in the order of sending,
-//! and the oldest of their fronts is next.
+//! The [order](super::order) compares some broadcasts by stamp and others by age, so no single key
+//! sorts them. The queue merges the runs of the senders instead. Each run waits in the order of
+//! sending, and its first broadcast is its *head*. Next is the head with the lowest stamp or the one
+//! with the highest age, whichever is older.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
-use chitchat_protocol::{ChitchatId, NodeId, NodeState, Timestamp};
+use chitchat_protocol::Timestamp;
 
-use super::Broadcast;
-use super::record::{RELAYED_PREFIX, Record};
+use super::order::{Position, Run};
 use super::slots::Size;
 
 /// What waits for one reader at most: the quotas of 16 senders.
-pub(super) const CAPACITY: Size = Size { count: 65_536, bytes: 64 << 20 };
+const CAPACITY: Size = Size { count: 65_536, bytes: 64 << 20 };
 
-/// A sender's node id and boot.
-type Run = (NodeId, u64);
-/// A run, the sequence number, and the hash, because a forged copy can have the same number.
-type Place = (Run, u64, u64);
+/// A broadcast in the form in which a reader keeps it.
+pub trait Queued {
+    /// Its place in the order.
+    fn position(&self) -> &Position;
+    /// What it counts against the queue's capacity.
+    fn bytes(&self) -> usize;
+}
 
-/// A broadcast that has reached this node.
+/// A broadcast that leaves the queue.
 #[derive(Debug)]
-pub(super) struct Arrival {
-    /// Shared with the state that had it.
-    value: Arc<str>,
-    place: Place,
-    pub(super) relay: Option<NodeId>,
-    pub(super) deadline: Timestamp,
-    /// No earlier than the truth, if the nodes are honest.
-    pub(super) sent_at: Timestamp,
-    /// False if `sent_at` is only when it was relayed, because its sender runs 0.1.2.
-    is_dated: bool,
+pub struct Delivery<T> {
+    /// The broadcast.
+    pub item: T,
+    /// Whether a newer one was delivered before.
+    pub is_late: bool,
+    /// How many were dropped since the last delivery.
+    pub missed: u64,
 }
 
-impl Arrival {
-    /// The broadcast in a key of `owner`, if any, and its topic.
-    pub(super) fn read<'a>(
-        owner: &'a NodeState,
-        key: &str,
-        hash: impl FnOnce(&str) -> u64,
-        now: Timestamp,
-    ) -> Option<(Arrival, &'a str)> {
-        let (entry, owner_id) = (owner.get_versioned(key)?, &owner.id().node_id);
-        let (value, deadline) = (entry.value_arc()?, entry.deadline()?);
-        let record = Record::read(owner_id, key, value)?;
-        let relay = key.starts_with(RELAYED_PREFIX).then(|| owner_id.clone());
-        let ttl = record.ttl().or_else(|| owner.ttl_of(entry))?;
-        let arrival = Arrival {
-            value: Arc::clone(value),
-            place: ((record.sender.into(), record.incarnation.boot), record.sequence, hash(value)),
-            is_dated: record.ttl().is_some() || relay.is_none(),
-            relay,
-            deadline,
-            sent_at: (deadline - ttl).min(now),
-        };
-        Some((arrival, record.topic))
-    }
-
-    pub(super) fn sender(&self) -> &NodeId {
-        &self.place.0.0
-    }
-
-    pub(super) fn hash(&self) -> u64 {
-        self.place.2
-    }
-
-    /// The position among the fronts. Undated broadcasts come first, because their run has ended.
-    fn front(&self) -> (bool, Timestamp, Place) {
-        (self.is_dated, self.sent_at, self.place.clone())
-    }
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    run: Run,
+    sequence: u64,
+    /// Counts the pushes, because a forged copy can have the same sequence number.
+    serial: u64,
 }
 
+/// The runs that wait, in both orders of their heads.
 #[derive(Debug, Default)]
-pub(super) struct Queue {
-    waiting: BTreeMap<Place, Arc<Arrival>>,
-    /// The first broadcast of each run.
-    fronts: BTreeSet<(bool, Timestamp, Place)>,
-    bytes: usize,
-    /// How many were dropped since the last one that was returned.
-    missed: u64,
-    /// The youngest one that was returned.
-    youngest: Option<(Timestamp, Place)>,
+struct Heads {
+    by_stamp: BTreeSet<(u64, Run)>,
+    /// Undated heads come first, because their run has ended.
+    by_age: BTreeSet<(Option<Timestamp>, Run)>,
 }
 
-impl Queue {
-    /// Adds a broadcast, and returns how many were dropped to make room.
-    pub(super) fn push(&mut self, arrival: Arc<Arrival>) -> u64 {
-        let run = arrival.place.0.clone();
-        if let Some(front) = self.first_of(&run).map(Arrival::front) {
-            self.fronts.remove(&front);
+impl Heads {
+    fn insert(&mut self, head: &Position) {
+        if let Some(stamp) = head.stamp {
+            self.by_stamp.insert((stamp, head.run.clone()));
         }
-        self.bytes += arrival.value.len();
-        if let Some(same) = self.waiting.insert(arrival.place.clone(), arrival) {
-            self.bytes -= same.value.len();
+        self.by_age.insert(Heads::age_key(head));
+    }
+
+    fn remove(&mut self, head: &Position) {
+        if let Some(stamp) = head.stamp {
+            self.by_stamp.remove(&(stamp, head.run.clone()));
         }
-        self.fronts.extend(self.first_of(&run).map(Arrival::front));
-        let mut dropped = 0;
-        while !(Size { count: self.waiting.len(), bytes: self.bytes }).fits(CAPACITY)
-            && self.remove_oldest().is_some()
+        self.by_age.remove(&Heads::age_key(head));
+    }
+
+    fn age_key(head: &Position) -> (Option<Timestamp>, Run) {
+        (head.is_dated.then_some(head.sent_at), head.run.clone())
+    }
+}
+
+/// A bounded queue of broadcasts. The caller keeps duplicates out.
+#[derive(Debug)]
+pub struct Queue<T> {
+    waiting: BTreeMap<Key, T>,
+    heads: Heads,
+    pushes: u64,
+    bytes: usize,
+    /// How many were dropped since the last delivery.
+    missed: u64,
+    /// The newest one that was delivered.
+    newest: Option<Position>,
+}
+
+impl<T> Default for Queue<T> {
+    fn default() -> Self {
+        Queue {
+            waiting: BTreeMap::new(),
+            heads: Heads::default(),
+            pushes: 0,
+            bytes: 0,
+            missed: 0,
+            newest: None,
+        }
+    }
+}
+
+impl<T: Queued> Queue<T> {
+    /// Adds a broadcast, and returns those that were dropped to make room.
+    pub fn push(&mut self, item: T) -> Vec<T> {
+        let position = item.position();
+        let run = position.run.clone();
+        let key = Key { run: run.clone(), sequence: position.id.sequence, serial: self.pushes };
+        self.pushes += 1;
+        self.bytes += item.bytes();
+        self.change_run(&run, |waiting| waiting.insert(key, item));
+
+        let mut dropped = Vec::new();
+        while !self.size().fits(CAPACITY)
+            && let Some(oldest) = self.remove_oldest()
         {
-            dropped += 1;
+            dropped.push(oldest);
         }
-        self.missed += dropped;
+        self.record_missed(dropped.len() as u64);
         dropped
     }
 
+    /// The broadcast that [`pop`](Self::pop) would deliver.
+    pub fn peek(&self) -> Option<&T> {
+        self.oldest().map(|(_, item)| item)
+    }
+
+    /// Delivers the oldest broadcast.
+    pub fn pop(&mut self) -> Option<Delivery<T>> {
+        let item = self.remove_oldest()?;
+        let is_late = self.is_late(item.position());
+        self.record_delivered(item.position());
+        Some(Delivery { item, is_late, missed: std::mem::take(&mut self.missed) })
+    }
+
+    /// Whether a broadcast would be the newest one delivered.
+    pub fn is_newest(&self, position: &Position) -> bool {
+        position.is_dated && !self.is_late(position)
+    }
+
+    /// Records that the reader has had a broadcast, so that older ones are late.
+    pub fn record_delivered(&mut self, position: &Position) {
+        if self.is_newest(position) {
+            self.newest = Some(position.clone());
+        }
+    }
+
+    /// Records dropped broadcasts for the next delivery.
+    pub fn record_missed(&mut self, count: u64) {
+        self.missed = self.missed.saturating_add(count);
+    }
+
     /// Drops the broadcasts that the reader should not get. They do not count as missed.
-    pub(super) fn retain(&mut self, keeps: impl Fn(&Arrival) -> bool) {
-        (self.fronts, self.bytes) = Default::default();
-        for arrival in
-            std::mem::take(&mut self.waiting).into_values().filter(|arrival| keeps(arrival))
+    pub(super) fn retain(&mut self, keeps: impl Fn(&T) -> bool) {
+        self.heads = Heads::default();
+        self.bytes = 0;
+        for item in std::mem::take(&mut self.waiting).into_values().filter(keeps) {
+            self.push(item);
+        }
+    }
+
+    fn is_late(&self, position: &Position) -> bool {
+        self.newest.as_ref().is_some_and(|newest| position.is_older_than(newest))
+    }
+
+    fn size(&self) -> Size {
+        Size { count: self.waiting.len(), bytes: self.bytes }
+    }
+
+    fn oldest(&self) -> Option<(&Key, &T)> {
+        let (_, run) = self.heads.by_age.first()?;
+        let (key, by_age) = head_of(&self.waiting, run)?;
+        if by_age.position().is_dated
+            && let Some((_, run)) = self.heads.by_stamp.first()
+            && let Some((key, by_stamp)) = head_of(&self.waiting, run)
+            && by_stamp.position().is_older_than(by_age.position())
         {
-            self.push(arrival);
+            return Some((key, by_stamp));
         }
+        Some((key, by_age))
     }
 
-    pub(super) fn pop(&mut self, now: Timestamp) -> Option<Broadcast> {
-        let arrival = self.remove_oldest()?;
-        let Arrival { place, sent_at, .. } = &*arrival;
-        let is_late = self.youngest.as_ref().is_some_and(|(latest, youngest)| {
-            if youngest.0 == place.0 { place.1 < youngest.1 } else { sent_at < latest }
-        });
-        if !is_late && arrival.is_dated {
-            self.youngest = Some((*sent_at, place.clone()));
+    fn remove_oldest(&mut self) -> Option<T> {
+        let key = self.oldest().map(|(key, _)| key.clone())?;
+        let item = self.change_run(&key.run, |waiting| waiting.remove(&key))?;
+        self.bytes -= item.bytes();
+        Some(item)
+    }
+
+    /// Changes the broadcasts of one run, and updates its head.
+    fn change_run<R>(&mut self, run: &Run, change: impl FnOnce(&mut BTreeMap<Key, T>) -> R) -> R {
+        if let Some((_, head)) = head_of(&self.waiting, run) {
+            self.heads.remove(head.position());
         }
-        let record = Record::parse(&arrival.value)?;
-        Some(Broadcast {
-            id: record.id(),
-            sender: ChitchatId::new(arrival.sender().clone(), record.incarnation.generation_id),
-            relay: arrival.relay.clone(),
-            topic: record.topic.into(),
-            text: record.text.into(),
-            time_left: arrival.deadline.since(now),
-            age: now.since(*sent_at),
-            is_late,
-            missed: std::mem::take(&mut self.missed),
-        })
+        let result = change(&mut self.waiting);
+        if let Some((_, head)) = head_of(&self.waiting, run) {
+            self.heads.insert(head.position());
+        }
+        result
     }
+}
 
-    fn remove_oldest(&mut self) -> Option<Arc<Arrival>> {
-        let (.., place) = self.fronts.pop_first()?;
-        let arrival = self.waiting.remove(&place)?;
-        self.bytes -= arrival.value.len();
-        self.fronts.extend(self.first_of(&place.0).map(Arrival::front));
-        Some(arrival)
-    }
-
-    fn first_of(&self, run: &Run) -> Option<&Arrival> {
-        let (place, arrival) = self.waiting.range((run.clone(), 0, 0)..).next()?;
-        (place.0 == *run).then_some(arrival)
-    }
+fn head_of<'a, T>(waiting: &'a BTreeMap<Key, T>, run: &Run) -> Option<(&'a Key, &'a T)> {
+    let lowest = Key { run: run.clone(), sequence: 0, serial: 0 };
+    waiting.range(lowest..).next().filter(|(key, _)| key.run == *run)
 }

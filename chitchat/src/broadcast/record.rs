@@ -7,11 +7,11 @@
 //! A relay copies the value unchanged, and two broadcasts are the same if their values are equal.
 //! So a member that forges the header of a broadcast cannot make readers skip the real text.
 //!
-//! The time to live is in the last digits of `SEQUENCE`, because nodes of 0.1.2 accept no further
-//! field. With the time that is left, it gives the age of any copy.
+//! Nodes of 0.1.2 accept no further field, so `SEQUENCE` is 10^18 + stamp × 10^7 + the time to live
+//! in milliseconds. The [stamp](super::stamp) gives the order. The time to live, with the time that
+//! is left, gives the age of any copy.
 
 use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
 use chitchat_protocol::{Incarnation, NodeId};
@@ -65,15 +65,8 @@ impl<'a> Record<'a> {
         Some(Record { sender, incarnation, sequence, topic, text })
     }
 
-    /// The time to live that the sender chose, if it says so.
-    pub(super) fn ttl(&self) -> Option<Duration> {
-        (self.sequence >= FIRST_WITH_TTL)
-            .then(|| Duration::from_millis(self.sequence % TTL_MODULUS))
-    }
-
-    /// See [`Broadcast::id`](super::Broadcast::id).
-    pub(super) fn id(&self) -> Arc<str> {
-        format!("{:016x}-{}", self.incarnation.boot, self.sequence).into()
+    pub(super) fn id(&self) -> Id {
+        Id { boot: self.incarnation.boot, sequence: self.sequence }
     }
 }
 
@@ -85,10 +78,43 @@ impl fmt::Display for Record<'_> {
     }
 }
 
-/// The sequence number of a process's broadcast, from their count. Rounds `ttl` up, as keys do.
-pub(super) fn sequence(count: u64, ttl: Duration) -> u64 {
+/// The parts of [`Broadcast::id`](super::Broadcast::id).
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Id {
+    pub(super) boot: u64,
+    pub(super) sequence: u64,
+}
+
+impl Id {
+    /// `None` if the text is no id.
+    pub fn parse(text: &str) -> Option<Id> {
+        let (boot, sequence) = text.split_once('-')?;
+        Some(Id { boot: u64::from_str_radix(boot, 16).ok()?, sequence: sequence.parse().ok()? })
+    }
+
+    /// The time to live that the sender chose, if it says so.
+    pub(super) fn ttl(self) -> Option<Duration> {
+        let digits = self.sequence.checked_sub(FIRST_WITH_TTL)?;
+        Some(Duration::from_millis(digits % TTL_MODULUS))
+    }
+
+    /// The stamp that the sender claims. From a node of 0.1.3, it is a low count.
+    pub(super) fn stamp(self) -> Option<u64> {
+        let digits = self.sequence.checked_sub(FIRST_WITH_TTL)?;
+        Some(digits / TTL_MODULUS)
+    }
+}
+
+impl fmt::Display for Id {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}-{}", self.boot, self.sequence)
+    }
+}
+
+/// The sequence number of a broadcast. Rounds `ttl` up, as keys do.
+pub(super) fn sequence(stamp: u64, ttl: Duration) -> u64 {
     let ttl_ms = u64::try_from(ttl.as_nanos().div_ceil(1_000_000)).unwrap_or(0);
-    FIRST_WITH_TTL + count * TTL_MODULUS + ttl_ms % TTL_MODULUS
+    FIRST_WITH_TTL + stamp * TTL_MODULUS + ttl_ms % TTL_MODULUS
 }
 
 /// Whether a text can be a node id or a topic.
@@ -121,9 +147,16 @@ mod tests {
     fn the_sequence_number_has_the_time_to_live_unless_it_is_low() {
         let ttl = Duration::from_secs(3_600);
         assert_eq!(sequence(3, ttl), 1_000_000_000_033_600_000);
-        let ttl_in = |value| Record::parse(value).unwrap().ttl();
+        let ttl_in = |value| Record::parse(value).unwrap().id().ttl();
         assert_eq!(ttl_in("1 7 f 1000000000033600000 a\nt\n"), Some(ttl));
         assert_eq!(ttl_in("1 7 f 33600000 a\nt\n"), None);
+    }
+
+    #[test]
+    fn an_id_has_the_stamp() {
+        let id = Id { boot: 255, sequence: sequence(180_000_000_001, Duration::from_secs(60)) };
+        assert_eq!(id.to_string(), "00000000000000ff-2800000000010060000");
+        assert_eq!(Id::parse(&id.to_string()).unwrap().stamp(), Some(180_000_000_001));
     }
 
     #[test]

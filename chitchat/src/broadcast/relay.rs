@@ -1,4 +1,4 @@
-//! Publishes the broadcasts of states that are no longer gossiped.
+//! Publishes the broadcasts of states that are no longer gossiped (B2).
 //!
 //! A node *loses* a state when the state's owner restarts, or has been dead for too long. The
 //! unexpired broadcasts in that state, sent or relayed, become *orphans*, and its owner is their

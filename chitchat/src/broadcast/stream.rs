@@ -16,8 +16,8 @@ use crate::shared::Shared;
 /// The broadcasts of one topic, each once. Created by
 /// [`ChitchatHandle::broadcasts`](crate::ChitchatHandle::broadcasts).
 ///
-/// Those that wait come oldest first. There is no total order: one can still arrive after a younger
-/// one, and is then marked as [late](Broadcast::is_late).
+/// Those that wait come oldest first. One can still arrive after a newer one, and is then marked as
+/// [late](Broadcast::is_late).
 ///
 /// A slow reader blocks nothing. Up to 65,536 broadcasts with 64 MiB wait for it, also after they
 /// have expired. Beyond that, the oldest are dropped, and counted in [`Broadcast::missed`].
@@ -73,7 +73,7 @@ impl BroadcastStream {
     /// The next broadcast, if there is one now. `None` does not mean that the node has ended.
     pub fn try_next(&mut self) -> Option<Broadcast> {
         let Registration { inbox, number } = &self.reader;
-        while inbox.sort_slice() {}
+        inbox.sort_all();
         inbox.pop(*number, Hold::Ignore)
     }
 }

@@ -3,6 +3,7 @@
 mod faults;
 mod keys;
 mod limits;
+mod order;
 mod outages;
 mod readers;
 mod relay;

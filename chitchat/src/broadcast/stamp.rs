@@ -1,0 +1,83 @@
+//! The hybrid logical clock that stamps broadcasts (B4).
+//!
+//! A stamp is the wall clock in hundredths of a second, or one more than the highest stamp that the
+//! node has sent or received, if that is higher. The wall clock orders senders that know nothing of
+//! each other, and the increment orders those that do, whatever their clocks say.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+const MS_PER_TICK: u64 = 10;
+const TICKS_PER_DAY: u64 = 86_400_000 / MS_PER_TICK;
+/// The lowest stamp, a day in 2001. Nodes of 0.1.3 count from 1 in the same digits.
+const FIRST: u64 = 100_000_000_000;
+/// The highest reading of a wall clock, a day in 2350. The format has room for 5 × 10^11 more.
+const LAST_READING: u64 = 1_200_000_000_000;
+/// Readers ignore a stamp that is further ahead of their clock. Otherwise one liar could use up all
+/// stamps, and one broken clock could put the cluster ahead for years.
+const MAX_LEAD: u64 = 7 * TICKS_PER_DAY;
+/// Senders must outrank whatever some reader accepts, and its clock may be a day ahead (L3).
+const MAX_LEAD_WITNESSED: u64 = MAX_LEAD + TICKS_PER_DAY;
+
+#[derive(Debug, Default)]
+pub(super) struct HybridClock {
+    highest: AtomicU64,
+}
+
+impl HybridClock {
+    /// The stamp of this node's next broadcast.
+    pub(super) fn next(&self, wall_clock_ms: u64) -> u64 {
+        reading(wall_clock_ms).max(self.highest.load(Ordering::Relaxed) + 1)
+    }
+
+    /// Records a stamp that this node has sent. Its stamps must grow even if its clock is set back.
+    pub(super) fn advance_to(&self, stamp: u64) {
+        self.highest.fetch_max(stamp, Ordering::Relaxed);
+    }
+
+    /// Records a stamp that this node has received.
+    pub(super) fn witness(&self, stamp: u64, wall_clock_ms: u64) {
+        if stamp <= reading(wall_clock_ms) + MAX_LEAD_WITNESSED {
+            self.advance_to(stamp);
+        }
+    }
+}
+
+/// Whether a reader orders a broadcast by this stamp.
+pub(super) fn is_plausible(stamp: u64, wall_clock_ms: u64) -> bool {
+    (FIRST..=reading(wall_clock_ms) + MAX_LEAD).contains(&stamp)
+}
+
+fn reading(wall_clock_ms: u64) -> u64 {
+    (wall_clock_ms / MS_PER_TICK).clamp(FIRST, LAST_READING)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::broadcast::{Broadcast, record};
+
+    const NOW_MS: u64 = 1_800_000_000_000;
+
+    #[test]
+    fn sequence_numbers_grow_whatever_the_wall_clock_does() {
+        let clock = HybridClock::default();
+        let mut last = 0;
+        for wall_clock_ms in [0, NOW_MS, NOW_MS, NOW_MS + 18_000_000, NOW_MS, u64::MAX, 0] {
+            clock.witness(u64::MAX, wall_clock_ms);
+            let stamp = clock.next(wall_clock_ms);
+            clock.advance_to(stamp);
+            let sequence = record::sequence(stamp, Broadcast::MAX_TTL);
+            assert!(sequence > last, "at {wall_clock_ms}");
+            last = sequence;
+        }
+    }
+
+    #[test]
+    fn a_clock_that_is_years_ahead_does_not_spread() {
+        let wrong = HybridClock::default().next(NOW_MS * 2);
+        let clock = HybridClock::default();
+        clock.witness(wrong, NOW_MS);
+        assert_eq!(clock.next(NOW_MS), NOW_MS / 10);
+        assert!(!is_plausible(wrong, NOW_MS));
+    }
+}

@@ -1,0 +1,172 @@
+//! On which broadcast readers end if they skip the late ones.
+
+use super::*;
+
+const HOUR_MS: i64 = 3_600_000;
+/// Stamps are hundredths of a second.
+const STAMPS_PER_HOUR: u64 = 360_000;
+
+fn newest(cluster: &Cluster<Inbox>, node: usize) -> String {
+    let inbox = cluster.app(node).lock().unwrap();
+    inbox.iter().rfind(|broadcast| !broadcast.is_late).unwrap().text.to_string()
+}
+
+async fn until_all_have(cluster: &mut Cluster<Inbox>, text: &str) {
+    let all_have = |cluster: &Cluster<Inbox>| {
+        let has = |node| cluster.app(node).lock().unwrap().iter().any(|it| *it.text == *text);
+        cluster.running().into_iter().all(has)
+    };
+    cluster.until("all have the broadcast", all_have).await;
+}
+
+async fn expect_newest(cluster: &mut Cluster<Inbox>, text: &str) {
+    until_all_have(cluster, text).await;
+    for node in cluster.running() {
+        assert_eq!(newest(cluster, node), text, "at node {node}");
+    }
+}
+
+/// Sends a broadcast on which all must end, and returns its id.
+async fn send_newest(cluster: &mut Cluster<Inbox>, node: usize, text: &str) -> Arc<str> {
+    let id = cluster.node(node).broadcast(TOPIC, text, TTL).unwrap();
+    expect_newest(cluster, text).await;
+    id
+}
+
+/// Writes a broadcast with any sequence number, as another release or a liar does.
+fn write_broadcast(cluster: &Cluster<Inbox>, node: usize, sequence: u64, text: &str) {
+    let value = format!("1 1 00000000000000ff {sequence} node-{node}\n{TOPIC}\n{text}");
+    cluster.node(node).set_with_ttl(format!("{PREFIX}sent/{sequence}"), value, TTL).unwrap();
+}
+
+/// Three nodes, of which the first has a wrong clock.
+async fn start_with_wrong_clock(hours: i64) -> Cluster<Inbox> {
+    let skew = move |node| if node == 0 { hours * HOUR_MS } else { 0 };
+    start(ClusterBuilder::new(1, 3).clock_skew_ms(skew)).await
+}
+
+#[test]
+fn readers_agree_on_broadcasts_that_are_sent_at_once() {
+    for_each_seed(4, async |seed| {
+        let mut cluster = start(ClusterBuilder::new(seed, 4)).await;
+        cluster.node(0).broadcast(TOPIC, "one", TTL).unwrap();
+        cluster.node(1).broadcast(TOPIC, "other", TTL).unwrap();
+        until_all_have(&mut cluster, "one").await;
+        until_all_have(&mut cluster, "other").await;
+        let winner = newest(&cluster, 0);
+        expect_newest(&mut cluster, &winner).await;
+    });
+}
+
+#[test]
+fn a_reader_that_was_paused_ends_on_the_newest() {
+    for_each_seed(4, async |seed| {
+        let mut cluster = start(ClusterBuilder::new(seed, 4)).await;
+        for first in [0, 1] {
+            let older = format!("older {first}");
+            let newer = format!("newer {first}");
+            cluster.pause(2);
+            cluster.node(first).broadcast(TOPIC, &older, TTL).unwrap();
+            cluster.run_for(Duration::from_millis(400)).await;
+            cluster.node(1 - first).broadcast(TOPIC, &newer, TTL).unwrap();
+            cluster.run_for(Duration::from_millis(100)).await;
+            cluster.resume(2);
+            until_all_have(&mut cluster, &older).await;
+            expect_newest(&mut cluster, &newer).await;
+        }
+    });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_sends_before_it_has_joined_is_not_late() {
+    let mut cluster = start(ClusterBuilder::new(1, 2)).await;
+    for text in ["v1", "v2", "v3"] {
+        send_newest(&mut cluster, 0, text).await;
+    }
+    let job = cluster.add_node().await;
+    assert_eq!(cluster.node(job).snapshot().len(), 1);
+    send_newest(&mut cluster, job, "v4").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_does_not_outrank_a_node_that_has_received_it_without_a_reader() {
+    let mut cluster = ClusterBuilder::new(1, 2).start().await;
+    for number in 0..4_096 {
+        cluster.node(0).broadcast(TOPIC, number.to_string(), TTL).unwrap();
+    }
+    cluster.until_converged().await;
+    cluster.node(1).broadcast(TOPIC, "after", TTL).unwrap();
+    cluster.until_converged().await;
+    let last = unexpired(cluster.node(0)).pop().unwrap();
+    assert_eq!(&*last.text, "after");
+    assert!(!last.is_late);
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_whose_clocks_are_hours_apart_outrank_each_other_in_turn() {
+    for hours in [-5, 5] {
+        let mut cluster = start_with_wrong_clock(hours).await;
+        for (version, node) in [0, 1, 0, 2, 1, 0].into_iter().enumerate() {
+            send_newest(&mut cluster, node, &version.to_string()).await;
+        }
+        for node in [0, 1] {
+            restart(&mut cluster, node).await;
+            cluster.node(node).synced().await.unwrap();
+            send_newest(&mut cluster, node, &format!("after the restart of {node}")).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_expired_stamp_does_not_outrank_a_node_that_never_saw_it() {
+    for (hours, ahead, behind) in [(5, 0, 1), (-5, 1, 0)] {
+        let mut cluster = start_with_wrong_clock(hours).await;
+        let mut slow = cluster.node(2).broadcasts(TOPIC).unwrap();
+        send_newest(&mut cluster, ahead, "v1").await;
+        cluster.run_for(TTL + Duration::from_secs(1)).await;
+        restart(&mut cluster, behind).await;
+        send_newest(&mut cluster, behind, "v2").await;
+        for text in ["v1", "v2"] {
+            let broadcast = slow.try_next().unwrap();
+            assert_eq!((&*broadcast.text, broadcast.is_late), (text, false));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_stamp_of_a_liar_makes_later_broadcasts_late() {
+    // Some lie between the limits of the nodes, whose clocks differ.
+    for hours_ahead in [1, 7 * 24 - 2, 7 * 24, 8 * 24 - 2, 8 * 24, 100_000, u64::MAX] {
+        let mut cluster = start_with_wrong_clock(-5).await;
+        let id = send_newest(&mut cluster, 1, "honest").await;
+        let sequence: u64 = id.split_once('-').unwrap().1.parse().unwrap();
+        let lead = hours_ahead.saturating_mul(STAMPS_PER_HOUR * 10_000_000);
+        // The highest number that ends in the time to live.
+        let highest = u64::MAX - u64::MAX % 10_000_000 + 120_000;
+        write_broadcast(&cluster, 2, sequence.checked_add(lead).unwrap_or(highest), "lie");
+        expect_newest(&mut cluster, "lie").await;
+        for (version, node) in [0, 1, 0, 1].into_iter().enumerate() {
+            send_newest(&mut cluster, node, &format!("{version}, {hours_ahead} hours")).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn senders_without_stamps_are_ordered_by_age() {
+    // The first numbers of 0.1.2 and of 0.1.3.
+    for sequence in [1, 1_000_000_000_010_120_000] {
+        let mut cluster = start_with_wrong_clock(5).await;
+        send_newest(&mut cluster, 0, "v1").await;
+        write_broadcast(&cluster, 2, sequence, "v2");
+        expect_newest(&mut cluster, "v2").await;
+        cluster.isolate(2);
+        write_broadcast(&cluster, 2, sequence + 10_000_000, "v3");
+        cluster.run_rounds(2).await;
+        cluster.node(1).broadcast(TOPIC, "v4", TTL).unwrap();
+        cluster.run_rounds(2).await;
+        cluster.heal();
+        until_all_have(&mut cluster, "v3").await;
+        expect_newest(&mut cluster, "v4").await;
+        assert_eq!(unexpired_texts(cluster.node(0)), ["v1", "v2", "v3", "v4"]);
+    }
+}
