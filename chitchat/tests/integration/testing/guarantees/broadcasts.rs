@@ -1,10 +1,11 @@
 //! A stream returns each broadcast once, and what one node that stays has received reaches all.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chitchat::{Broadcast, BroadcastStream, ChitchatHandle, ChitchatId};
 
+use super::agreement::{Agreement, Received};
 use super::stage::Stage;
 
 const TOPIC: &str = "topic";
@@ -13,14 +14,15 @@ const TOPIC: &str = "topic";
 pub(super) struct Broadcasts {
     /// The sender of each broadcast, by its id.
     sent: BTreeMap<Arc<str>, ChitchatId>,
-    /// The stream of each running node and the ids that it has returned, by host.
-    readers: BTreeMap<usize, (BroadcastStream, BTreeSet<Arc<str>>)>,
+    /// The stream of each running node and what it has returned, by host.
+    readers: BTreeMap<usize, (BroadcastStream, Received)>,
+    agreement: Agreement,
 }
 
 impl Broadcasts {
     pub(super) fn follow(&mut self, host: usize, node: &ChitchatHandle) {
         let stream = node.broadcasts(TOPIC).expect("it is a valid topic");
-        self.readers.insert(host, (stream, BTreeSet::new()));
+        self.readers.insert(host, (stream, Received::default()));
     }
 
     pub(super) fn unfollow(&mut self, host: usize) {
@@ -28,19 +30,24 @@ impl Broadcasts {
     }
 
     /// Sends a broadcast that outlasts the test.
-    pub(super) fn send(&mut self, node: &ChitchatHandle) {
+    pub(super) fn send(&mut self, host: usize, node: &ChitchatHandle) {
         let id = node.broadcast(TOPIC, "text", Broadcast::MAX_TTL).expect("there is room");
+        let (_, received) = &self.readers[&host];
+        self.agreement.record_send(Arc::clone(&id), received);
         self.sent.insert(id, node.id());
     }
 
     pub(super) fn read(&mut self) -> Result<(), String> {
         for (host, (stream, received)) in &mut self.readers {
-            while let Some(Broadcast { id, sender, .. }) = stream.try_next() {
-                if self.sent.get(&id) != Some(&sender) || !received.insert(Arc::clone(&id)) {
+            while let Some(Broadcast { id, sender, is_late, .. }) = stream.try_next() {
+                if self.sent.get(&id) != Some(&sender) || received.ids.contains(&id) {
                     return Err(format!(
                         "a broadcast is invented or repeated: {id} at node-{host}"
                     ));
                 }
+                self.agreement
+                    .check(received, id, is_late)
+                    .map_err(|complaint| format!("{complaint}, at node-{host}"))?;
             }
         }
         Ok(())
@@ -50,17 +57,29 @@ impl Broadcasts {
 impl Stage<'_> {
     /// Each running node has what any of them has received, except from nodes that were forgotten.
     pub(super) fn check_broadcasts(&self) -> Result<(), String> {
-        let Broadcasts { sent, readers } = &self.broadcasts;
-        for (id, sender) in sent {
-            let has = |(_, received): &(_, BTreeSet<_>)| received.contains(id);
-            let sender = self.runs.iter().find(|run| run.node.id() == *sender).expect("it has run");
-            let is_promised =
-                sender.is_running() || !sender.is_forgotten && readers.values().any(has);
-            if let Some((host, _)) = readers.iter().find(|(_, reader)| is_promised && !has(reader))
-            {
-                return Err(format!("a broadcast is missing: {id} at node-{host}"));
+        for id in self.broadcasts.sent.keys().filter(|id| self.is_promised(id)) {
+            for (host, (_, received)) in &self.broadcasts.readers {
+                if !received.ids.contains(id) {
+                    return Err(format!("a broadcast is missing: {id} at node-{host}"));
+                }
             }
         }
         Ok(())
+    }
+
+    pub(super) fn count_excused_broadcasts(&self) {
+        for id in self.broadcasts.sent.keys() {
+            self.excuses.count(
+                "broadcast: its sender is forgotten, or no holder stays",
+                !self.is_promised(id),
+            );
+        }
+    }
+
+    fn is_promised(&self, id: &str) -> bool {
+        let Broadcasts { sent, readers, .. } = &self.broadcasts;
+        let sender = self.runs.iter().find(|run| run.node.id() == sent[id]).expect("it has run");
+        let has_holder = readers.values().any(|(_, received)| received.ids.contains(id));
+        sender.is_running() || !sender.is_forgotten && has_holder
     }
 }

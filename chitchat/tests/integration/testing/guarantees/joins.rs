@@ -22,8 +22,6 @@ pub(super) struct Joins {
     open: BTreeMap<usize, Join>,
     /// What the seeds have seen, oldest first.
     seed_views: VecDeque<(Duration, SeedView)>,
-    /// Some node may have founded a second cluster, after which `synced()` promises nothing.
-    may_have_split: bool,
 }
 
 struct Join {
@@ -34,13 +32,11 @@ struct Join {
     /// dead.
     seed_views: BTreeMap<usize, Arc<ClusterStateSnapshot>>,
     has_met_cluster: bool,
+    /// The node may have founded a second cluster, so its `synced()` promises nothing.
+    may_have_split: bool,
 }
 
 impl Joins {
-    pub(super) fn record_one_cluster(&mut self) {
-        self.may_have_split = false;
-    }
-
     pub(super) fn record_end(&mut self, host: usize) {
         self.open.remove(&host);
     }
@@ -57,7 +53,8 @@ impl Stage<'_> {
         let (started_at, age) = (self.now(), DETECTION + self.transfer_time());
         let views = self.joins.seed_views.iter().filter(|(at, _)| *at + age <= started_at);
         let seed_views = views.map(|(_, view)| view.clone()).collect();
-        let join = Join { started_at, common, seed_views, has_met_cluster: false };
+        let join =
+            Join { started_at, common, seed_views, has_met_cluster: false, may_have_split: false };
         self.joins.open.insert(host, join);
     }
 
@@ -80,10 +77,17 @@ impl Stage<'_> {
                     || run.host < SEEDS.len() && is_within_reach(run) && age >= FOUNDING - PACE)
         };
         let has_met_cluster = join.has_met_cluster || self.running().any(shows_cluster);
-        let may_have_split = self.joins.may_have_split
-            || age >= if has_met_cluster { LONGEST_JOIN } else { FOUNDING };
+        let may_have_split =
+            join.may_have_split || age >= if has_met_cluster { LONGEST_JOIN } else { FOUNDING };
         let synced = self.cluster.app(host).synced.get();
-        if let Some(snapshot) = synced.filter(|_| !may_have_split) {
+        let excuse = if join.started_at < FOUNDING {
+            "first start: the cluster is new"
+        } else {
+            "join: it may take its cluster for new"
+        };
+        if let Some(snapshot) = synced
+            && !self.excuses.count(excuse, may_have_split)
+        {
             let seeds =
                 join.seed_views.iter().filter(|(seed, _)| is_within_reach(&self.runs[**seed]));
             let of_seeds = seeds.flat_map(|(_, view)| view.nodes());
@@ -104,11 +108,11 @@ impl Stage<'_> {
                 }
             }
         }
-        self.joins.may_have_split = may_have_split;
         if synced.is_some() {
             self.joins.open.remove(&host);
         } else if let Some(join) = self.joins.open.get_mut(&host) {
             join.has_met_cluster = has_met_cluster;
+            join.may_have_split = may_have_split;
         }
         Ok(())
     }

@@ -58,7 +58,9 @@ impl Stage<'_> {
         };
         let holds = |other: &Run| other.host != host && self.has_all(&other.node, &id);
         let holders: Vec<_> = (0..self.runs.len()).filter(|at| holds(&self.runs[*at])).collect();
-        if holders.len() < outcome.confirmed && !run.is_forgotten {
+        let is_forgotten = self.excuses.count("leave: the node is forgotten", run.is_forgotten);
+        self.excuses.count("leave: a cut or pause may delay it", !self.troubles.is_calm(&time));
+        if holders.len() < outcome.confirmed && !is_forgotten {
             return Err(format!("a leave claims too much: {outcome:?} of {id}"));
         }
         // A node can reach the seeds and the nodes that it knows.
@@ -69,9 +71,11 @@ impl Stage<'_> {
                 && self.troubles.is_clear(host, other.host, &time)
         };
         let is_too_much = took >= LONGEST_LEAVE && needs > LONGEST_LEAVE;
-        if let Some(other) = self.runs.iter().find(could_confirm)
+        let witness = self.runs.iter().find(could_confirm);
+        self.excuses.count("leave: no witness is within reach", witness.is_none());
+        if let Some(other) = witness
+            && !self.excuses.count("leave: the states are too large for the link", is_too_much)
             && outcome.confirmed == 0
-            && !is_too_much
         {
             let other = other.node.id();
             return Err(format!("a leave gave up: of {id}, after {took:?}, beside {other}"));
@@ -86,7 +90,11 @@ impl Stage<'_> {
     /// each node that had them is gone too, with a crash or without a confirmation of its own.
     pub(super) fn check_arrival(&self, run: &Run) -> Result<(), String> {
         let id = run.node.id();
-        if !self.is_passed_on(run) || run.is_forgotten || self.is_replaced(run) {
+        if run.leave.is_none()
+            || self.excuses.count("last writes: not passed on", !self.is_passed_on(run))
+            || self.excuses.count("last writes: the node is forgotten", run.is_forgotten)
+            || self.excuses.count("last writes: the node has restarted", self.is_replaced(run))
+        {
             return Ok(());
         }
         match self.running().find(|other| !self.has_all(&other.node, &id)) {

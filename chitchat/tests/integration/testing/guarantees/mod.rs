@@ -1,14 +1,16 @@
 //! One random test of docs/guarantees.md, through the public API.
 //!
 //! Most faults need two things at once. So a [`Schedule`] lets several nodes write, broadcast, leave,
-//! crash, pause, restart and join at the same moment, over slow, long, lossy and cut links. The test
-//! knows what it has done to the network (`troubles.rs`), and demands each promise whenever the
-//! network allows it. What a node reports excuses nothing.
+//! crash, pause, restart and join at the same moment, with wrong clocks, over slow, long, lossy and
+//! cut links. The test knows what it has done to the network (`troubles.rs`), and demands each
+//! promise whenever the network allows it. What a node reports excuses nothing.
 //!
 //! A failure is shrunk to a short schedule. `CHITCHAT_TEST_SEED=n` repeats one seed, and
-//! `CHITCHAT_TEST_SEEDS=n` runs more.
+//! `CHITCHAT_TEST_SEEDS=n` runs more. `--nocapture` shows how often each excuse applied.
 
+mod agreement;
 mod broadcasts;
+mod excuses;
 mod joins;
 mod leaves;
 mod model;
@@ -20,30 +22,35 @@ mod verdicts;
 
 use proptest::test_runner::{Config, RngSeed, TestCaseError, TestRunner};
 
+use excuses::Excuses;
 use schedule::Schedule;
 
 /// About 20 s in a debug build.
 const SEEDS: u64 = 200;
 
 #[test]
+#[allow(clippy::print_stdout, reason = "the table of excuses")]
 fn random_schedules_keep_the_guarantees() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect(name));
     let seeds = match number("CHITCHAT_TEST_SEED") {
         Some(seed) => seed..seed + 1,
         None => 0..number("CHITCHAT_TEST_SEEDS").unwrap_or(SEEDS),
     };
-    let failures: Vec<_> = seeds.filter_map(|seed| Some((seed, run(seed, 0).err()?))).collect();
+    let excuses = Excuses::default();
+    let failures: Vec<_> =
+        seeds.filter_map(|seed| Some((seed, run(seed, 0, &excuses).err()?))).collect();
+    println!("{excuses}");
     let Some((first, _)) = failures.first() else { return };
     let first_line = |(seed, failure): &(u64, String)| {
         format!("seed {seed}: {}\n", failure.lines().next().unwrap_or_default())
     };
     let list: String = failures.iter().map(first_line).collect();
-    let shrunk = run(*first, 200).expect_err("a seed gives the same run each time");
+    let shrunk = run(*first, 200, &excuses).expect_err("a seed gives the same run each time");
     panic!("{list}\nCHITCHAT_TEST_SEED={first}, shrunk: {shrunk}");
 }
 
 /// Runs the schedule of a seed. After a failure, tries up to `shrinks` simpler ones.
-fn run(seed: u64, shrinks: u32) -> Result<(), String> {
+fn run(seed: u64, shrinks: u32, excuses: &Excuses) -> Result<(), String> {
     let mut runner = TestRunner::new(Config {
         cases: 1,
         max_shrink_iters: shrinks,
@@ -56,7 +63,7 @@ fn run(seed: u64, shrinks: u32) -> Result<(), String> {
             tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
         runtime
             .expect("a runtime")
-            .block_on(stage::play(seed, &schedule))
+            .block_on(stage::play(seed, &schedule, excuses))
             .map_err(TestCaseError::fail)
     });
     outcome.map_err(|error| error.to_string())

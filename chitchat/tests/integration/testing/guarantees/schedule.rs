@@ -6,9 +6,17 @@ use std::time::Duration;
 use chitchat::transport::memory::Conditions;
 use proptest::prelude::*;
 
+const MOST_NODES: usize = 8;
+/// Clocks that differ by more than a day keep nodes apart.
+const MAX_SKEW_MS: i64 = 11 * 3_600_000;
+
 #[derive(Clone, Debug)]
 pub(super) struct Schedule {
     pub(super) nodes: usize,
+    /// No node joins beyond this number.
+    pub(super) most_nodes: usize,
+    /// How far the wall clock of each host is ahead.
+    pub(super) clock_skews_ms: [i64; MOST_NODES],
     pub(super) has_connections: bool,
     pub(super) links: Links,
     /// Whether one message in twenty is lost.
@@ -91,14 +99,23 @@ impl Schedule {
     pub(super) fn any() -> impl Strategy<Value = Schedule> {
         let links = prop_oneof![Just(Links::Local), Just(Links::Long), Just(Links::Slow)];
         // Most promises about leaves hold only without crashes and cuts.
-        let steps = prop_oneof![steps(1), steps(30)];
-        (2..=6_usize, any::<bool>(), links, prop::bool::weighted(0.3), steps).prop_map(
-            |(nodes, has_connections, links, is_lossy, steps)| Schedule {
-                nodes,
-                has_connections,
-                links,
-                is_lossy,
-                steps,
+        let steps = prop_oneof![2 => steps(1), 2 => steps(30), 1 => racing_broadcasts()];
+        // In a cluster that stays at two or three nodes, a verdict may have no second witness.
+        let size =
+            prop_oneof![1 => Just((2, 2)), 1 => Just((3, 3)), 6 => (2..=6_usize, Just(MOST_NODES))];
+        let skew = prop_oneof![Just(0), -2_000..2_000_i64, -MAX_SKEW_MS..MAX_SKEW_MS];
+        let skews = prop_oneof![Just([0; MOST_NODES]), prop::array::uniform(skew)];
+        (size, skews, any::<bool>(), links, prop::bool::weighted(0.3), steps).prop_map(
+            |((nodes, most_nodes), clock_skews_ms, has_connections, links, is_lossy, steps)| {
+                Schedule {
+                    nodes,
+                    most_nodes,
+                    clock_skews_ms,
+                    has_connections,
+                    links,
+                    is_lossy,
+                    steps,
+                }
             },
         )
     }
@@ -131,6 +148,7 @@ fn steps(weight_of_faults: u32) -> impl Strategy<Value = Vec<Step>> {
         20 => nodes().prop_map(Action::Restart),
         10 => Just(Action::Restart(Nodes::SEEDS)),
         25 => Just(Action::Join),
+        10 => short_pause(),
         weight_of_faults => (nodes(), port()).prop_map(|(nodes, port)| Action::Crash(nodes, port)),
         weight_of_faults => pause.prop_map(|(nodes, ms)| Action::Pause { nodes, ms }),
         weight_of_faults => nodes().prop_map(Action::Cut),
@@ -139,6 +157,26 @@ fn steps(weight_of_faults: u32) -> impl Strategy<Value = Vec<Step>> {
     let pause = prop_oneof![3 => Just(0), 2 => 0..20_u64, 3 => 0..3_000_u64, 1 => 0..20_000_u64];
     let step = (action, pause).prop_map(|(action, then_ms)| Step { action, then_ms });
     prop::collection::vec(step, 1..14)
+}
+
+/// Broadcasts that cross each other, wait in paused nodes, and are relayed.
+fn racing_broadcasts() -> impl Strategy<Value = Vec<Step>> {
+    let action = prop_oneof![
+        6 => nodes().prop_map(Action::Broadcast),
+        3 => short_pause(),
+        1 => nodes().prop_map(|nodes| Action::Crash(nodes, Port::Silent)),
+        1 => nodes().prop_map(Action::Restart),
+        1 => Just(Action::Join),
+    ];
+    let gap = prop_oneof![0..20_u64, 0..500_u64];
+    let step = (action, gap).prop_map(|(action, then_ms)| Step { action, then_ms });
+    prop::collection::vec(step, 1..14)
+}
+
+/// A pause below the timeout, as a healthy host has them.
+fn short_pause() -> impl Strategy<Value = Action> {
+    (nodes(), prop_oneof![50..800_u64, 800..2_000_u64])
+        .prop_map(|(nodes, ms)| Action::Pause { nodes, ms })
 }
 
 fn nodes() -> impl Strategy<Value = Nodes> {

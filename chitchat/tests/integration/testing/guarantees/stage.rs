@@ -9,6 +9,7 @@ use chitchat::testing::{Cluster, ClusterBuilder, TestNode};
 use chitchat::{ChitchatHandle, ChitchatId, ClusterStateSnapshot, Error, ForgetError};
 
 use super::broadcasts::Broadcasts;
+use super::excuses::Excuses;
 use super::joins::{FOUNDING, Joins, LONGEST_JOIN};
 use super::leaves::Leave;
 use super::model::Model;
@@ -17,7 +18,6 @@ use super::schedule::{Action, Nodes, Port, Schedule};
 use super::troubles::Troubles;
 
 pub(super) const SEEDS: [&str; 2] = ["10.0.0.1:7280", "10.0.0.2:7280"];
-const MOST_NODES: usize = 8;
 /// How often everything is checked.
 pub(super) const PACE: Duration = Duration::from_millis(100);
 /// The longest time to notice a silent host, with the extra time of a shared silence.
@@ -53,6 +53,7 @@ impl Run {
 
 pub(super) struct Stage<'a> {
     schedule: &'a Schedule,
+    pub(super) excuses: &'a Excuses,
     pub(super) cluster: Cluster<App>,
     pub(super) troubles: Troubles,
     /// In the order of their starts.
@@ -66,14 +67,16 @@ pub(super) struct Stage<'a> {
     pub(super) broadcasts: Broadcasts,
 }
 
-pub(super) async fn play(seed: u64, schedule: &Schedule) -> Result<(), String> {
+pub(super) async fn play(seed: u64, schedule: &Schedule, excuses: &Excuses) -> Result<(), String> {
     let has_connections = schedule.has_connections;
+    let clock_skews_ms = schedule.clock_skews_ms;
     let cluster = ClusterBuilder::new(seed, schedule.nodes)
         .configure(|_, node| {
             node.seeds(SEEDS).marked_for_deletion_grace_period(Duration::from_secs(20))
         })
         .transport(move |_, plain| if has_connections { plain.with_connections() } else { plain })
         .conditions(schedule.conditions())
+        .clock_skew_ms(move |host| clock_skews_ms[host])
         .pace(PACE)
         .start_with(|node| {
             let app = App { node: node.clone(), synced: Arc::default() };
@@ -88,6 +91,7 @@ pub(super) async fn play(seed: u64, schedule: &Schedule) -> Result<(), String> {
         .await;
     let mut stage = Stage {
         schedule,
+        excuses,
         cluster,
         troubles: Troubles::default(),
         runs: Vec::new(),
@@ -106,7 +110,6 @@ impl Stage<'_> {
         (0..self.schedule.nodes).for_each(|host| self.record_start(host));
         self.run_for(FOUNDING * 2).await?;
         self.settle().await?;
-        self.joins.record_one_cluster();
         for step in &self.schedule.steps {
             self.act(&step.action).await;
             self.run_for(Duration::from_millis(step.then_ms)).await?;
@@ -122,6 +125,7 @@ impl Stage<'_> {
         self.settle().await?;
         self.runs.iter().try_for_each(|run| self.check_arrival(run))?;
         self.wait_until(DETECTION + self.transfer_time(), Stage::check_broadcasts).await?;
+        self.count_excused_broadcasts();
         self.readers.values_mut().try_for_each(|reader| reader.check_all(&self.models))
     }
 
@@ -136,7 +140,7 @@ impl Stage<'_> {
             }
             Action::Broadcast(nodes) => {
                 for host in self.acting(nodes) {
-                    self.broadcasts.send(self.cluster.node(host));
+                    self.broadcasts.send(host, self.cluster.node(host));
                 }
             }
             Action::Leave(nodes, write, port) => {
@@ -165,7 +169,7 @@ impl Stage<'_> {
                     }
                 }
             }
-            Action::Join if self.cluster.len() < MOST_NODES => {
+            Action::Join if self.cluster.len() < self.schedule.most_nodes => {
                 let host = self.cluster.add_node().await;
                 self.record_start(host);
             }
