@@ -12,12 +12,12 @@ use serde_json::{Value, json};
 use crate::agent::Agent;
 use crate::process::{Running, chitchat};
 
-fn watch(agent: &Agent, folder: &Path, args: &[&str]) -> Running {
+pub(crate) fn watch(agent: &Agent, folder: &Path, args: &[&str]) -> Running {
     let mut command = chitchat(["watch", "--topic", "t", "--socket"]);
     Running::start(command.arg(agent.socket()).args(args).current_dir(folder))
 }
 
-fn send(agent: &Agent, text: &str) {
+pub(crate) fn send(agent: &Agent, text: &str) {
     agent.run(&["broadcast", "t", text, "--ttl", "1h"]).success();
 }
 

@@ -18,6 +18,7 @@ mod keys;
 mod log;
 mod node;
 mod process;
+mod remember;
 mod secret;
 mod state;
 mod state_faults;

@@ -3,14 +3,21 @@
 //!
 //! The file of `--remember` has a header, and a line with the fingerprint of each broadcast. It
 //! keeps the latest ones instead of the unexpired ones, because no clock can be trusted after a
-//! reboot.
+//! reboot. Lines of JSON between them name the newest broadcast so far; 0.1.3 skips these.
+//!
+//! The file is locked while it is in use. It stays empty until a `watch` has reached its agent, so
+//! `--new` still applies after a start that failed.
 
 use std::collections::{HashSet, VecDeque};
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Seek as _, Write as _};
+use std::io::{self, ErrorKind, Read as _, Seek as _, Write as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use chitchat_admin::api::Broadcast;
+use rustix::fs::{FlockOperation, flock};
+use rustix::io::Errno;
+use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 
 use crate::exit::Failure;
@@ -20,6 +27,8 @@ const HEADER: &str = "chitchat handled broadcasts 1\n";
 const LINE_LEN: usize = 33;
 /// How many are remembered. Bounds the memory and the file to a few MB.
 const CAPACITY: usize = 100_000;
+/// A longer file is compacted.
+const MAX_FILE_LEN: u64 = (2 * CAPACITY * LINE_LEN) as u64;
 
 /// Identifies a broadcast. Includes the text, so that a forged copy does not hide the real one.
 pub(super) fn fingerprint(broadcast: &Broadcast) -> u128 {
@@ -32,16 +41,36 @@ pub(super) fn fingerprint(broadcast: &Broadcast) -> u128 {
     u128::from_be_bytes(bytes)
 }
 
+/// The newest broadcast that was handled. Older ones are late, also after a restart.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Newest {
+    pub(super) node_id: String,
+    pub(super) id: String,
+    /// Milliseconds since 1970, by this host's clock.
+    pub(super) sent_at_ms: u64,
+}
+
+/// The state before the last entry.
+#[derive(Default)]
+struct Undo {
+    file_len: u64,
+    newest: Option<Newest>,
+}
+
 #[derive(Default)]
 pub(super) struct Handled {
     fingerprints: HashSet<u128>,
     /// The same, oldest first.
     order: VecDeque<u128>,
+    newest: Option<Newest>,
+    /// Whether this `watch` or an earlier one has reached its agent with this file.
+    has_begun: bool,
     file: Option<(PathBuf, File)>,
+    undo: Undo,
 }
 
 impl Handled {
-    /// Reads a file, or creates it.
+    /// Locks and reads a file, or creates it.
     pub(super) fn open(path: &Path) -> Result<Handled, Failure> {
         Handled::read(path).map_err(|error| {
             Failure::usage(format!("cannot use {path:?}: {error}; check --remember"))
@@ -50,29 +79,46 @@ impl Handled {
 
     fn read(path: &Path) -> io::Result<Handled> {
         let foreign = || io::Error::other("it is not a list of handled broadcasts");
-        // Follow links, because the file is replaced.
-        let (path, content) = match path.canonicalize() {
-            Ok(path) if !path.is_file() => return Err(foreign()),
-            Ok(path) => (path.clone(), fs::read(path)?),
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                (std::path::absolute(path)?, Vec::new())
-            }
-            Err(error) => return Err(error),
-        };
+        if path.exists() && !path.is_file() {
+            return Err(foreign());
+        }
+        let mut file = open_locked(path)?;
+        let mut content = Vec::new();
+        file.read_to_end(&mut content)?;
         if !content.is_empty() && !content.starts_with(HEADER.as_bytes()) {
             return Err(foreign());
         }
-        let mut handled = Handled::default();
+        let mut handled = Handled { has_begun: !content.is_empty(), ..Handled::default() };
         // A crash may have cut the last line. Its command has not run then.
         for line in String::from_utf8_lossy(&content).lines() {
             if let Ok(fingerprint) = u128::from_str_radix(line, 16)
                 && line.len() + 1 == LINE_LEN
             {
                 handled.keep(fingerprint);
+            } else if let Ok(newest) = serde_json::from_str(line) {
+                handled.newest = Some(newest);
             }
         }
-        handled.file = Some((path.clone(), write_file(&path, &handled.order)?));
+        // Follow links, because the file is replaced.
+        handled.file = Some((path.canonicalize()?, file));
+        handled.compact()?;
         Ok(handled)
+    }
+
+    pub(super) fn is_first_use(&self) -> bool {
+        !self.has_begun
+    }
+
+    /// Records that `watch` has reached its agent.
+    pub(super) fn begin(&mut self) -> Result<(), Failure> {
+        if std::mem::replace(&mut self.has_begun, true) {
+            return Ok(());
+        }
+        self.compact().map_err(|error| self.not_written(&error))
+    }
+
+    pub(super) fn newest(&self) -> Option<&Newest> {
+        self.newest.as_ref()
     }
 
     pub(super) fn contains(&self, fingerprint: u128) -> bool {
@@ -80,28 +126,67 @@ impl Handled {
     }
 
     /// Adds a broadcast, and waits for the disk: its command may reboot the host.
-    pub(super) fn insert(&mut self, fingerprint: u128) -> Result<(), Failure> {
-        self.keep(fingerprint);
-        let Some((path, file)) = &mut self.file else { return Ok(()) };
-        let mut append = || {
-            if file.stream_position()? > (2 * CAPACITY * LINE_LEN) as u64 {
-                *file = write_file(path, &self.order)?;
-                return Ok(());
-            }
-            file.write_all(line(fingerprint).as_bytes())?;
-            file.sync_data()
-        };
-        append().map_err(|error| not_written(path, &error))
+    pub(super) fn insert(
+        &mut self,
+        fingerprint: u128,
+        newest: Option<Newest>,
+    ) -> Result<(), Failure> {
+        let written = self.append(fingerprint, newest).and_then(|()| self.sync());
+        written.map_err(|error| self.not_written(&error))
     }
 
-    /// Takes back the last [`insert`](Self::insert).
+    /// Adds a broadcast for which no command runs. Thousands may come at once, so this does not wait
+    /// for the disk.
+    pub(super) fn skip(&mut self, fingerprint: u128) -> Result<(), Failure> {
+        self.append(fingerprint, None).map_err(|error| self.not_written(&error))
+    }
+
+    /// Takes back the [`insert`](Self::insert) that has just been made.
     pub(super) fn remove_last(&mut self) -> Result<(), Failure> {
         let Some(fingerprint) = self.order.pop_back() else { return Ok(()) };
         self.fingerprints.remove(&fingerprint);
-        let Some((path, file)) = &mut self.file else { return Ok(()) };
-        let len = file.seek(io::SeekFrom::Current(-(LINE_LEN as i64)));
+        self.newest = self.undo.newest.take();
+        let Some((_, file)) = &mut self.file else { return Ok(()) };
+        let len = file.seek(io::SeekFrom::Start(self.undo.file_len));
         let cut = len.and_then(|len| file.set_len(len)).and_then(|()| file.sync_data());
-        cut.map_err(|error| not_written(path, &error))
+        cut.map_err(|error| self.not_written(&error))
+    }
+
+    fn append(&mut self, fingerprint: u128, newest: Option<Newest>) -> io::Result<()> {
+        if let Some((_, file)) = &mut self.file
+            && file.stream_position()? > MAX_FILE_LEN
+        {
+            self.compact()?;
+        }
+        if let Some((_, file)) = &mut self.file {
+            self.undo = Undo { file_len: file.stream_position()?, newest: self.newest.clone() };
+            file.write_all(lines(newest.as_ref(), [&fingerprint])?.as_bytes())?;
+        }
+        self.keep(fingerprint);
+        if newest.is_some() {
+            self.newest = newest;
+        }
+        Ok(())
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.file.as_ref().map_or(Ok(()), |(_, file)| file.sync_data())
+    }
+
+    /// Writes the file anew, with only what is remembered.
+    fn compact(&mut self) -> io::Result<()> {
+        let Some((path, file)) = &mut self.file else { return Ok(()) };
+        let header = if self.has_begun { HEADER } else { "" };
+        let lines = lines(self.newest.as_ref(), &self.order)?;
+        *file = replace_file(path, &[header, &lines].concat())?;
+        Ok(())
+    }
+
+    fn not_written(&self, error: &io::Error) -> Failure {
+        let path = self.file.as_ref().map(|(path, _)| path.clone()).unwrap_or_default();
+        Failure::failed(format!(
+            "cannot write {path:?}: {error}; mend that, and start `watch` again"
+        ))
     }
 
     fn keep(&mut self, fingerprint: u128) {
@@ -115,21 +200,43 @@ impl Handled {
     }
 }
 
-fn line(fingerprint: u128) -> String {
-    format!("{fingerprint:032x}\n")
+fn lines<'a>(
+    newest: Option<&Newest>,
+    fingerprints: impl IntoIterator<Item = &'a u128>,
+) -> io::Result<String> {
+    let mut lines = match newest {
+        Some(newest) => serde_json::to_string(newest)? + "\n",
+        None => String::new(),
+    };
+    lines.extend(fingerprints.into_iter().map(|fingerprint| format!("{fingerprint:032x}\n")));
+    Ok(lines)
 }
 
-fn not_written(path: &Path, error: &io::Error) -> Failure {
-    Failure::failed(format!("cannot write {path:?}: {error}; mend that, and start `watch` again"))
+fn open_locked(path: &Path) -> io::Result<File> {
+    loop {
+        let file = File::options().read(true).append(true).create(true).open(path)?;
+        lock(&file)?;
+        // Another `watch` may have replaced the file meanwhile, and holds the lock of the new one.
+        if file.metadata()?.ino() == fs::metadata(path)?.ino() {
+            return Ok(file);
+        }
+    }
 }
 
-/// Replaces the file atomically, and returns it, open at its end.
-fn write_file(path: &Path, fingerprints: &VecDeque<u128>) -> io::Result<File> {
+fn lock(file: &File) -> io::Result<()> {
+    flock(file, FlockOperation::NonBlockingLockExclusive).map_err(|error| match error {
+        Errno::WOULDBLOCK => io::Error::other("another `watch` uses it, and each needs its own"),
+        other => other.into(),
+    })
+}
+
+/// Replaces the file atomically, and returns it, locked and open at its end.
+fn replace_file(path: &Path, content: &str) -> io::Result<File> {
     let folder = path.parent().ok_or(ErrorKind::NotFound)?;
     // Its errors would name the temporary file.
     let mut draft = NamedTempFile::new_in(folder).map_err(|error| error.kind())?;
-    let lines: String = fingerprints.iter().copied().map(line).collect();
-    draft.write_all([HEADER, &lines].concat().as_bytes())?;
+    lock(draft.as_file())?;
+    draft.write_all(content.as_bytes())?;
     draft.as_file().sync_all()?;
     let file = draft.persist(path)?;
     File::open(folder)?.sync_all()?;

@@ -1,5 +1,6 @@
 //! `chitchat watch`: prints changes or broadcasts as JSON, or runs a command for them.
 
+mod backlog;
 mod handled;
 mod handler;
 mod topic;
