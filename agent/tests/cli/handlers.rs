@@ -57,6 +57,34 @@ fn a_signal_ends_the_run_with_sigterm_and_what_ignores_that_with_sigkill() {
 }
 
 #[test]
+fn a_signal_that_ends_a_run_names_its_broadcast() {
+    let agent = Agent::start("a", &[]);
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut watcher = watch(&agent, folder.path(), &["--exec", "sh", "-c", "cat; sleep 60"]);
+    send(&agent, "text");
+    let broadcast = watcher.json_line();
+    let id = broadcast["id"].as_str().expect("an id");
+    watcher.signal("TERM");
+    watcher.log_line(&format!("sh has not finished broadcast {id} of a"));
+    watcher.wait();
+}
+
+#[test]
+fn flags_after_the_command_are_passed_to_it_with_a_notice() {
+    let agent = Agent::start("a", &[]);
+    let folder = tempfile::tempdir().expect("a folder");
+    let args = ["--exec", "echo", "--newer", "--remember", "file", "--exec-timeout=1s"];
+    let mut watcher = watch(&agent, folder.path(), &args);
+    send(&agent, "text");
+    assert_eq!(watcher.line(), "--newer --remember file --exec-timeout=1s\n");
+    watcher.signal("TERM");
+    for flag in ["--remember", "--exec-timeout"] {
+        let notice = watcher.log_line("put it before --exec");
+        assert!(notice.contains(&format!("{flag} is passed to echo")), "{notice}");
+    }
+}
+
+#[test]
 fn a_run_lasts_until_its_last_process_has_ended() {
     let (agent, folder) = (Agent::start("a", &[]), tempfile::tempdir().expect("a folder"));
     send(&agent, "first");

@@ -22,4 +22,5 @@ mod remember;
 mod secret;
 mod state;
 mod state_faults;
+mod terminal;
 mod unsigned;

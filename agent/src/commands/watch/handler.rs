@@ -3,7 +3,7 @@
 //! Each run is a process group. It lasts until the last process of the group has ended, so what a
 //! shell has started neither overlaps with the next run, nor outlives a timeout or `watch` itself.
 
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::io::ErrorKind;
 use std::os::unix::process::CommandExt as _;
 use std::process::Stdio;
@@ -16,6 +16,7 @@ use tokio::process::Child;
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::{sleep, timeout};
 
+use super::terminal::Terminal;
 use super::{RETRY_INTERVAL, WatchArgs};
 use crate::commands::child;
 use crate::exit::Failure;
@@ -34,7 +35,15 @@ pub(super) struct Handler<'a> {
     has_run: bool,
     /// Why the last attempt to start it has failed.
     start_error: Option<String>,
-    run: Option<(Child, Pid)>,
+    run: Option<Run>,
+}
+
+struct Run {
+    child: Child,
+    group: Pid,
+    terminal: Option<Terminal>,
+    /// What it handles, if no later run gets that again.
+    input_name: Option<String>,
 }
 
 impl<'a> Handler<'a> {
@@ -66,7 +75,12 @@ impl<'a> Handler<'a> {
         match command.stdin(Stdio::piped()).process_group(0).spawn() {
             Ok(child) => {
                 let group = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
-                self.run = group.map(|group| (child, group));
+                self.run = group.map(|group| Run {
+                    child,
+                    group,
+                    terminal: Terminal::open(group),
+                    input_name: None,
+                });
                 (self.has_run, self.start_error) = (true, None);
                 Ok(true)
             }
@@ -83,9 +97,17 @@ impl<'a> Handler<'a> {
         }
     }
 
+    /// Names the input of the run that has started, for the notice if that run is cut short.
+    pub(super) fn name_input(&mut self, name: String) {
+        if let Some(run) = &mut self.run {
+            run.input_name = Some(name);
+        }
+    }
+
     /// Passes the input to the run that has started, and waits for its end. Reports a failure.
     pub(super) async fn finish(&mut self, input: &str) {
-        let Some((child, group)) = &mut self.run else { return };
+        let Some(Run { child, group, terminal, .. }) = &mut self.run else { return };
+        let terminal = terminal.as_ref();
         let program = self.program;
         let run = async {
             if let Some(mut pipe) = child.stdin.take() {
@@ -94,12 +116,26 @@ impl<'a> Handler<'a> {
             }
             match child.wait().await {
                 Ok(status) if status.success() => {}
+                // The signal is about to end `watch`, which must not begin another run.
+                Ok(status) if terminal.is_some_and(|it| it.pass_on_interrupt(status)) => {
+                    pending().await
+                }
                 Ok(status) => output::notice(&format!("{program} failed: {status}")),
                 Err(error) => output::notice(&format!("{program}: {error}")),
             }
             wait_for_group(child, *group).await;
         };
-        if timeout(self.timeout, run).await.is_err() {
+        let lend_terminal = async {
+            match terminal {
+                Some(terminal) => terminal.keep_lending().await,
+                None => pending().await,
+            }
+        };
+        let has_timed_out = tokio::select! {
+            ended = timeout(self.timeout, run) => ended.is_err(),
+            never = lend_terminal => match never {},
+        };
+        if has_timed_out {
             let limit = humantime::format_duration(self.timeout);
             output::notice(&format!("killed {program} after {limit}"));
             self.stop().await;
@@ -109,10 +145,18 @@ impl<'a> Handler<'a> {
 
     /// Ends the current run, if any.
     pub(super) async fn stop(&mut self) {
-        let Some((child, group)) = &mut self.run else { return };
+        let Some(Run { child, group, input_name, .. }) = &mut self.run else { return };
+        if let Some(name) = input_name.take() {
+            let program = self.program;
+            output::notice(&format!(
+                "{program} has not finished {name}; send that again if it is needed"
+            ));
+        }
         for signal in [Signal::TERM, Signal::KILL] {
             // The group may just have ended.
             let _ = kill_process_group(*group, signal);
+            // A process that waits for the terminal is stopped, and would not handle the signal.
+            let _ = kill_process_group(*group, Signal::CONT);
             if timeout(STOP_TIMEOUT, wait_for_group(child, *group)).await.is_ok() {
                 break;
             }

@@ -3,6 +3,7 @@
 mod backlog;
 mod handled;
 mod handler;
+mod terminal;
 mod topic;
 
 use std::convert::Infallible;
@@ -38,16 +39,17 @@ pub(crate) struct WatchArgs {
     /// With --exec, the command runs once for each broadcast, and gets it as a line of JSON.
     #[arg(long, conflicts_with_all = ["prefix", "no_wait"])]
     topic: Option<String>,
-    /// Only broadcasts that are sent from now on.
+    /// Only broadcasts that are sent from now on. With --remember, from the first use of its file on.
     #[arg(long, requires = "topic")]
     new: bool,
     /// Note each broadcast in this file before it is handled, and skip those that are noted there.
     ///
-    /// A command can then restart `watch`, or reboot its host. Each `watch` needs its own file.
+    /// A command can then have a supervisor restart `watch`, or reboot its host.
+    /// Each `watch` needs its own file.
     #[arg(long, value_name = "FILE", requires = "topic")]
     remember: Option<PathBuf>,
     /// Run this command, without a shell, for the current state and then for changes. It gets them
-    /// on its standard input.
+    /// on its standard input. All further arguments are the command's, so put --exec last.
     ///
     /// Only one instance runs at a time, with all processes that it has started. Changes that
     /// happen meanwhile are passed to the next one together. Keys and values come from other nodes: do not trust them.
@@ -64,6 +66,7 @@ pub(crate) struct WatchArgs {
 }
 
 pub(crate) async fn watch(args: &WatchArgs) -> Result<(), Failure> {
+    report_misplaced_flags(&args.exec);
     let mut handler = Handler::new(args);
     let stop_signal = handler::stop_signal(handler.is_some());
     let follow = async {
@@ -81,6 +84,20 @@ pub(crate) async fn watch(args: &WatchArgs) -> Result<(), Failure> {
         handler.stop().await;
     }
     Err(handler::die_by(ended?))
+}
+
+/// Points out flags of `watch` among the command's arguments. The command may have such flags too.
+fn report_misplaced_flags(exec: &[String]) {
+    let Some((program, arguments)) = exec.split_first() else { return };
+    let watch = WatchArgs::augment_args(clap::Command::new("watch"));
+    for name in watch.get_arguments().filter_map(clap::Arg::get_long) {
+        let flag = format!("--{name}");
+        if arguments.iter().any(|argument| argument.split('=').next() == Some(&flag)) {
+            output::notice(&format!(
+                "{flag} is passed to {program}; if it is meant for `watch`, put it before --exec"
+            ));
+        }
+    }
 }
 
 async fn follow_keys(

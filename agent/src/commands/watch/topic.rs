@@ -92,6 +92,7 @@ async fn handle(
         let line = serde_json::to_string(&broadcast).map_err(Failure::failed)?;
         match &mut handler {
             Some(handler) => {
+                handler.name_input(format!("broadcast {} of {}", broadcast.id, broadcast.node_id));
                 handler.finish(&(line + "\n")).await;
             }
             // The reader of the output may be slow too.

@@ -1,0 +1,81 @@
+//! `chitchat watch --exec` on a terminal, which util-linux's `script` provides.
+
+#![cfg(target_os = "linux")]
+
+use std::io::{PipeWriter, Write as _};
+use std::process::Command;
+
+use crate::agent::Agent;
+use crate::handlers::send;
+use crate::process::Running;
+
+/// Asks for a password, as sudo does.
+const HANDLER: &str = "exec </dev/tty; stty -echo; echo asks; read word; echo \"got $word\"";
+const WATCH: &str = r#""$PROGRAM" watch --socket "$SOCKET" --topic t --exec sh -c "$HANDLER""#;
+
+struct Session {
+    screen: Running,
+    keyboard: PipeWriter,
+}
+
+impl Session {
+    #[allow(clippy::print_stderr, reason = "a skipped test says so")]
+    fn start(agent: &Agent, shell_command: &str) -> Option<Session> {
+        if Command::new("script").arg("--version").output().is_err() {
+            eprintln!("skipped: `script` is missing");
+            return None;
+        }
+        let (input, keyboard) = std::io::pipe().expect("a pipe");
+        // The tests may run as a background job, which ignores the keyboard's signals.
+        let mut command = Command::new("env");
+        command
+            .args(["--default-signal", "script", "--quiet", "--return"])
+            .args(["--command", shell_command, "/dev/null"])
+            .env("SHELL", "/bin/sh")
+            .env("PROGRAM", env!("CARGO_BIN_EXE_chitchat"))
+            .env("SOCKET", agent.socket())
+            .env("HANDLER", HANDLER)
+            .stdin(input);
+        Some(Session { screen: Running::start(&mut command), keyboard })
+    }
+
+    fn press(&mut self, keys: &str) {
+        self.keyboard.write_all(keys.as_bytes()).expect("taken");
+    }
+
+    #[track_caller]
+    fn expect_line(&mut self, text: &str) {
+        let line = self.screen.line();
+        assert!(line.contains(text), "{line:?} instead of {text:?}");
+    }
+}
+
+#[test]
+fn each_run_can_read_the_terminal_and_ctrl_c_still_ends_the_watch() {
+    let agent = Agent::start("a", &[]);
+    let Some(mut session) = Session::start(&agent, &format!("exec {WATCH}")) else { return };
+    for word in ["one", "two"] {
+        send(&agent, word);
+        session.expect_line("asks");
+        session.press(&format!("{word}\n"));
+        session.expect_line(&format!("got {word}"));
+    }
+    send(&agent, "three");
+    session.expect_line("asks");
+    session.press("\x03");
+    session.expect_line("has not finished broadcast");
+    assert_eq!(session.screen.wait(), Some(130));
+}
+
+#[test]
+fn ctrl_z_at_a_prompt_suspends_the_watch_until_fg() {
+    let agent = Agent::start("a", &[]);
+    let job = format!("set -m; {WATCH}; echo suspended; fg >/dev/null");
+    let Some(mut session) = Session::start(&agent, &job) else { return };
+    send(&agent, "text");
+    session.expect_line("asks");
+    session.press("\x1a");
+    while !session.screen.line().contains("suspended") {}
+    session.press("word\n");
+    while !session.screen.line().contains("got word") {}
+}
