@@ -207,10 +207,18 @@ impl Checkup {
         }
         let theirs = lost.iter().flat_map(|state| state.advertise_addrs().iter());
         let ports = theirs.chain(self.node.local_addrs()).map(|addr| addr.port()).collect();
-        let remedy = format!(
-            "check this node's own network first, then that its peers are running, and that {}",
-            self.firewall_advice(ports)
-        );
+        let is_closed =
+            |state: &Arc<NodeState>| self.health_of(state).is_some_and(|health| health.port_closed);
+        // With a single peer, no other node has confirmed a refusal, which may be a firewall's.
+        let have_ended = lost.len() > 1 && snapshot.nodes().filter(is_lost).all(is_closed);
+        let remedy = if have_ended {
+            "start them again: their ports are closed".to_owned()
+        } else {
+            format!(
+                "check this node's own network first, then that its peers are running, and that {}",
+                self.firewall_advice(ports)
+            )
+        };
         let names: Vec<_> = lost.iter().map(|state| state.id().node_id.to_string()).collect();
         let finding =
             Finding::new(ProblemKind::Isolated, "this node has lost all its peers", &remedy);

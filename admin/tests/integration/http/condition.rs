@@ -146,6 +146,22 @@ async fn a_node_that_has_lost_all_peers_says_so_and_stays_ready() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_whose_peers_all_have_closed_ports_does_not_blame_its_network() {
+    let network = MemoryNetwork::new(1);
+    let seed = spawn(&network, "10.0.0.1", "a", &[]).await;
+    let third = spawn(&network, "10.0.0.3", "c", &[]).await;
+    let app = app(&second(&network, |builder| builder).await);
+    sleep(Duration::from_secs(5)).await;
+    for peer in [seed, third] {
+        peer.shutdown().await.expect("it stops");
+        network.refuse_at(peer.local_addrs()[0]);
+        sleep(Duration::from_secs(30)).await;
+    }
+    let condition = expect(&app, true, Some(ProblemKind::Isolated)).await;
+    assert_eq!(condition.problems[0].remedy, "start them again: their ports are closed");
+}
+
+#[tokio::test(start_paused = true)]
 async fn peers_that_have_left_are_no_problem_and_lost_ones_are_until_their_removal() {
     let grace_period = Duration::from_secs(200);
     for leaves in [true, false] {
