@@ -273,6 +273,7 @@ fn traffic(view: &View) -> Traffic {
         ("generations in the future", counters.rejected_future),
         ("nodes over the limit", counters.rejected_nodes),
         ("writes to this node's keys", counters.rejected_foreign_writes),
+        // The page looks for these words.
         ("pushes from unknown nodes", counters.rejected_pushes),
         ("untrusted credentials", counters.credentials_rejected),
         ("forged statements", counters.forgeries),

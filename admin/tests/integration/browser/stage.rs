@@ -140,6 +140,29 @@ async fn the_page_shows_buttons_only_with_the_token() {
     assert_eq!(browser.text("#node-a .actions").await, "");
     browser.click("#node-b .actions button:last-child").await;
     browser.until("document.querySelector('#node-b .actions').innerText === 'Bring back'").await;
+
+    // The row stays under the pointer when its node dies.
+    let top = "return document.getElementById('node-b').getBoundingClientRect().top";
+    let at_rest = "document.getAnimations().length === 0";
+    browser.until(at_rest).await;
+    let before: f64 = browser.run(top).await;
+    stage.say(json!({ "type": "status", "node_id": "b", "status": "dead", "since": at(0) }));
+    browser.until_verdict("b is dead").await;
+    browser.until(at_rest).await;
+    assert_eq!(browser.run::<f64>(top).await, before);
+    browser.end(&[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_push_that_overtakes_a_join_is_no_complaint() {
+    let Some(browser) = crate::browser::chromium::Browser::start().await else { return };
+    let stage = Stage::open(Router::new()).await;
+    stage.begin(&[node("a", "10.0.0.1", "x")], json!([]));
+    let rejected = json!({ "pushes from unknown nodes": 1, "malformed messages": 2 });
+    stage.say(json!({ "type": "vitals", "silent": {}, "traffic": traffic(0, 0, rejected) }));
+    browser.open(&format!("http://{}/", stage.addr)).await;
+    browser.until("document.querySelector('#rejected dd')").await;
+    assert_eq!(browser.text("#rejected").await, "2 rejected\nmalformed messages");
     browser.end(&[]).await;
 }
 
