@@ -12,6 +12,9 @@ async fn take(visit: &Visit, scene: &str) {
         ("light", "light", 1_280, 810),
     ] {
         visit.show(scheme, width, height).await;
+        let sharp =
+            json!({ "width": width, "height": height, "deviceScaleFactor": 1.5, "mobile": false });
+        visit.send_to_browser("Emulation.setDeviceMetricsOverride", sharp).await;
         let path = format!("{folder}/demo-{scene}-{name}.png");
         std::fs::write(path, visit.screenshot().await).expect("a picture");
     }

@@ -104,5 +104,5 @@ function aboutNode({ name, condition }, nodes) {
 /** @param {Stranger} stranger */
 function aboutStranger({ rejected_by, known_members }) {
   const outcome = `${rejected_by.length} of the nodes turned it away, and it has learned about ${known_members || 'none'} of them`;
-  return `The stranger’s certificate is from another CA. ${outcome}.`;
+  return `The stranger’s certificate is from another CA. So far, ${outcome}.`;
 }
