@@ -1,22 +1,59 @@
 # Alert rules for Prometheus on the metrics of chitchat; docs/prometheus.md explains them.
+# They need a scrape interval of at most one minute.
 groups:
   - name: chitchat
     rules:
-      # Each node counts the live nodes that it sees, including itself. All counts should be equal, and
-      # not smaller than the number of nodes that Prometheus scrapes.
+      # Nodes are scraped at different moments, so their counts differ throughout a rollout. What can be
+      # compared are the steady nodes: those that were running 150 s ago, have been scraped in the last
+      # 75 s, and have not restarted. All of them ran in the 75 s between, when each was scraped.
+      - record: chitchat:steady_node
+        expr: |
+          present_over_time(chitchat_gossip_rounds_total[75s])
+            and chitchat_gossip_rounds_total offset 150s
+            unless resets(chitchat_gossip_rounds_total[4m]) > 0
+
+      # So each steady node must have seen at least that many live nodes, itself included.
       - alert: ChitchatNodesDisagree
         expr: |
-          max by (cluster_id) (chitchat_nodes{status="alive"})
-            != min by (cluster_id) (chitchat_nodes{status="alive"})
+          min by (cluster_id) (
+            max_over_time(chitchat_nodes{status="alive"}[150s]) and ignoring (status) chitchat:steady_node
+          ) < count by (cluster_id) (group by (cluster_id, node_id) (chitchat:steady_node))
           or
-          min by (cluster_id) (chitchat_nodes{status="alive"})
-            < count by (cluster_id) (chitchat_nodes{status="alive"})
-        for: 2m
+          max by (cluster_id) (
+            min_over_time(chitchat_nodes{status="duplicate"}[150s]) and ignoring (status) chitchat:steady_node
+          ) > 0
         labels:
           severity: critical
         annotations:
           summary: "Nodes of cluster {{ $labels.cluster_id }} disagree on which nodes are alive"
           description: "The network is partitioned, a node is cut off, or two processes run under one node id. Compare chitchat_nodes of the nodes."
+
+      # In a rollout, some nodes are always down. Each node that has just started makes up for one.
+      - record: chitchat:present_nodes
+        expr: |
+          max by (cluster_id) (chitchat_nodes{status="alive"})
+            + count by (cluster_id) (
+              group by (cluster_id, node_id) (
+                present_over_time(chitchat_gossip_rounds_total[75s]) unless chitchat:steady_node
+              )
+            )
+          or
+          max by (cluster_id) (chitchat_nodes{status="alive"})
+
+      # Unless you record chitchat:expected_nodes, all members that have not left are expected.
+      - alert: ChitchatNodesMissing
+        expr: |
+          (
+            max by (cluster_id) (chitchat:expected_nodes)
+            or
+            min by (cluster_id) (sum without (status) (chitchat_nodes{status=~"alive|dead"}))
+          ) > (chitchat:present_nodes or 0 * max by (cluster_id) (chitchat:expected_nodes))
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Cluster {{ $labels.cluster_id }} has fewer than {{ $value }} live nodes"
+          description: "`chitchat members` lists the nodes that are dead or have left. Start them, or check their network. If they are gone for good, use `chitchat forget`, or lower the expected size."
 
       # Issuers renew when a third of the lifetime is left. For nodes that do not report the start of
       # their certificate, the seven days alone count.
@@ -29,7 +66,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The certificate of {{ $labels.node_id }} in cluster {{ $labels.cluster_id }} expires in {{ $value | humanizeDuration }}"
+          summary: "The certificate of {{ $labels.node_id }} in cluster {{ $labels.cluster_id }} {{ if gt $value 0.0 }}expires in {{ $value | humanizeDuration }}{{ else }}has expired{{ end }}"
           description: "Replace the certificate's files; the node reloads them automatically. After the certificate has expired, peers reject the node."
 
       # The side that rejects a certificate closes the connection, and the other side gets the reason.
@@ -45,7 +82,7 @@ groups:
           summary: "{{ $labels.node_id }} in cluster {{ $labels.cluster_id }} and a peer rejected each other's certificate"
           description: "The log of {{ $labels.node_id }} names the peer and the reason. If the peer belongs to the cluster, one of the two lacks a CA or has a bad certificate; if not, an outsider tries to connect."
 
-      # A few percent are normal while nodes try to reach a dead peer.
+      # Messages to dead peers and seeds are lost: a third of all, if one of three nodes is a dead seed.
       - alert: ChitchatSendsFail
         expr: |
           sum by (cluster_id, node_id) (rate(chitchat_send_errors_total[5m]))
@@ -58,4 +95,4 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $value | humanize }} messages per second of {{ $labels.node_id }} in cluster {{ $labels.cluster_id }} are not sent"
-          description: "See chitchat_send_errors_total by reason: queue_full means that peers or the network are too slow, no_usable_address that this node reaches no address of its peers. Without send errors, the network of the node is down, or most of its peers are."
+          description: "See chitchat_send_errors_total by reason: queue_full means that peers or the network are too slow, no_usable_address that this node reaches no address of its peers. Without send errors, the network of the node is down, or most of its peers and seeds are."

@@ -1,10 +1,14 @@
 # promtool test rules deploy/prometheus/alerts_test.yml
+# Rollouts, scaling and partitions with staggered scrapes are in tests/monitoring.
 rule_files: [alerts.yml]
 evaluation_interval: 30s
 tests:
-  - name: a cluster that is well, with one dead node, fires nothing
+  - name: one dead node is missing, and fires nothing else
     interval: 30s
     input_series:
+      - { series: 'chitchat_gossip_rounds_total{cluster_id="c", node_id="a"}', values: "0+60x40" }
+      - { series: 'chitchat_gossip_rounds_total{cluster_id="c", node_id="b"}', values: "0+60x40" }
+      - { series: 'chitchat_nodes{cluster_id="c", node_id="b", status="dead"}', values: "1x40" }
       - { series: 'chitchat_nodes{cluster_id="c", node_id="a", status="alive"}', values: "2x40" }
       - { series: 'chitchat_nodes{cluster_id="c", node_id="b", status="alive"}', values: "2x40" }
       - { series: 'chitchat_nodes{cluster_id="c", node_id="a", status="dead"}', values: "1x40" }
@@ -20,10 +24,20 @@ tests:
       - { eval_time: 15m, alertname: ChitchatCertificateExpires }
       - { eval_time: 15m, alertname: ChitchatIdentityRejected }
       - { eval_time: 15m, alertname: ChitchatSendsFail }
+      - eval_time: 15m
+        alertname: ChitchatNodesMissing
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster_id: c }
+            exp_annotations:
+              summary: "Cluster c has fewer than 3 live nodes"
+              description: "`chitchat members` lists the nodes that are dead or have left. Start them, or check their network. If they are gone for good, use `chitchat forget`, or lower the expected size."
 
-  - name: a node that nobody sees is a disagreement, after two minutes
+  - name: a node that nobody sees is a disagreement, after 150 s
     interval: 30s
     input_series:
+      - { series: 'chitchat_gossip_rounds_total{cluster_id="c", node_id="a"}', values: "0+60x40" }
+      - { series: 'chitchat_gossip_rounds_total{cluster_id="c", node_id="b"}', values: "0+60x40" }
+      - { series: 'chitchat_gossip_rounds_total{cluster_id="c", node_id="c"}', values: "0+60x40" }
       - { series: 'chitchat_nodes{cluster_id="c", node_id="a", status="alive"}', values: "3x5 2x40" }
       - { series: 'chitchat_nodes{cluster_id="c", node_id="b", status="alive"}', values: "3x5 2x40" }
       - { series: 'chitchat_nodes{cluster_id="c", node_id="c", status="alive"}', values: "3x5 1x40" }
@@ -40,6 +54,8 @@ tests:
   - name: two equal halves that do not see each other are a disagreement
     interval: 30s
     input_series:
+      - { series: 'chitchat_gossip_rounds_total{cluster_id="c", node_id="a"}', values: "0+60x40" }
+      - { series: 'chitchat_gossip_rounds_total{cluster_id="c", node_id="b"}', values: "0+60x40" }
       - { series: 'chitchat_nodes{cluster_id="c", node_id="a", status="alive"}', values: "1x40" }
       - { series: 'chitchat_nodes{cluster_id="c", node_id="b", status="alive"}', values: "1x40" }
     alert_rule_test:
@@ -75,6 +91,13 @@ tests:
           - exp_labels: { severity: critical, cluster_id: c, node_id: a }
             exp_annotations:
               summary: "The certificate of a in cluster c expires in 10m 0s"
+              description: *replace
+      - eval_time: 62m
+        alertname: ChitchatCertificateExpires
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster_id: c, node_id: a }
+            exp_annotations:
+              summary: "The certificate of a in cluster c has expired"
               description: *replace
 
   - name: the dashboard's query shows the first rejection, whose series starts at 1
@@ -120,7 +143,7 @@ tests:
           - exp_labels: { severity: warning, cluster_id: c, node_id: a }
             exp_annotations:
               summary: "1 messages per second of a in cluster c are not sent"
-              description: &sends "See chitchat_send_errors_total by reason: queue_full means that peers or the network are too slow, no_usable_address that this node reaches no address of its peers. Without send errors, the network of the node is down, or most of its peers are."
+              description: &sends "See chitchat_send_errors_total by reason: queue_full means that peers or the network are too slow, no_usable_address that this node reaches no address of its peers. Without send errors, the network of the node is down, or most of its peers and seeds are."
           - exp_labels: { severity: warning, cluster_id: c, node_id: b }
             exp_annotations:
               summary: "10 messages per second of b in cluster c are not sent"
