@@ -155,7 +155,7 @@ impl Checkup {
             }
             _ => {}
         }
-        // With a live peer, a rejection is about one link, or about a stranger.
+        // With a live peer, a rejection is about one link.
         if snapshot.live_nodes().nth(1).is_some() && !self.is_unheard() {
             return Vec::from_iter((!caught_up).then(|| self.joining(snapshot.seeds())));
         }
@@ -259,8 +259,10 @@ impl Checkup {
             return finding.details(seed.to_string()).may_pass();
         }
         let ports = seeds.iter().filter_map(|seed| seed.rsplit_once(':')?.1.parse().ok()).collect();
-        let remedy =
-            &format!("check that a seed is running, and that {}", self.firewall_advice(ports));
+        let remedy = &format!(
+            "check that a seed is running, with the same transport and cluster id, and that {}",
+            self.firewall_advice(ports)
+        );
         let finding = if self.since.elapsed() < ALONE_AFTER {
             Finding::new(ProblemKind::Alone, "no seed has responded yet", remedy).may_pass()
         } else {
@@ -297,7 +299,8 @@ fn listed(names: &[String]) -> String {
     names[..names.len().min(MAX_NAMED)].join(", ") + more
 }
 
-/// Strangers can make this node reject them, so that takes no working node out of service.
+/// If this node is the one that rejects, the peer may be at fault, or a stranger may have got its
+/// address. So that takes no working node out of service.
 fn rejection(cause: Cause, caught_up: bool) -> Finding {
     let clock =
         |reason| Finding::new(ProblemKind::Clock, reason, "synchronize both clocks with NTP");

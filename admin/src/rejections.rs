@@ -2,6 +2,8 @@
 //!
 //! A rejection leaves no state in the node, only a notice. It is repeated with each attempt to
 //! connect, so one that is not repeated is over.
+//!
+//! Only seeds and members count. Anybody can fail a handshake, which says nothing about this node.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -23,13 +25,14 @@ pub(crate) enum Cause {
     OwnClockAhead,
     OwnClockBehind,
     ByPeer,
-    /// This node does not trust the credentials of a peer, which may be any stranger.
+    /// This node does not trust the credentials of a seed or member.
     UntrustedPeer,
 }
 
 /// The last rejection of each cause: its time, and who was involved.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Rejections {
+    node: ChitchatHandle,
     last: Mutex<BTreeMap<Cause, (Instant, String)>>,
     /// The last seed that had no time for a handshake.
     busy_seed: Mutex<Option<(Instant, SocketAddr)>>,
@@ -38,7 +41,11 @@ pub(crate) struct Rejections {
 impl Rejections {
     /// Follows the node's notices, if there is a runtime.
     pub(crate) fn follow(node: &ChitchatHandle) -> Arc<Rejections> {
-        let rejections = Arc::new(Rejections::default());
+        let rejections = Arc::new(Rejections {
+            node: node.clone(),
+            last: Mutex::default(),
+            busy_seed: Mutex::default(),
+        });
         let (weak, mut notices) = (Arc::downgrade(&rejections), node.notices());
         let record = async move {
             while let (Some(notice), Some(rejections)) = (notices.next().await, weak.upgrade()) {
@@ -53,7 +60,22 @@ impl Rejections {
         rejections
     }
 
+    /// Whether the notice is about an address that is neither a member's nor a seed's.
+    fn is_about_stranger(&self, notice: &OperatorNotice) -> bool {
+        match notice {
+            OperatorNotice::Transport(
+                Report::IdentityRejected { addr, expected: None, .. }
+                | Report::RejectedByPeer { addr, node_id: None, .. }
+                | Report::Unreachable { addr, node_id: None, .. },
+            ) => !self.node.seed_addrs().contains(addr),
+            _ => false,
+        }
+    }
+
     fn record(&self, notice: OperatorNotice) {
+        if self.is_about_stranger(&notice) {
+            return;
+        }
         if let OperatorNotice::Transport(Report::Unreachable { node_id: None, addr, reason }) =
             &notice
             && *reason == UnreachableReason::Busy

@@ -51,6 +51,12 @@ impl ChitchatHandle {
         Ok(seeds::set(self.shared(), names)?)
     }
 
+    /// The addresses of the seeds, as far as their names have been resolved.
+    #[must_use]
+    pub fn seed_addrs(&self) -> Vec<SocketAddr> {
+        self.shared().core_even_if_closed().seeds.addrs()
+    }
+
     /// Gossips with the node at `host:port` now, which merges the members that both know. Returns
     /// the id of that node, which is this node's own if the address leads only here. All addresses
     /// of a name are tried, for up to ten seconds. A node with another secret or an untrusted

@@ -47,6 +47,12 @@ impl Seeds {
         }
     }
 
+    /// Sorted, and each only once.
+    pub(crate) fn addrs(&self) -> Vec<SocketAddr> {
+        let addrs: BTreeSet<_> = self.0.values().flat_map(|seed| &seed.addrs).collect();
+        addrs.into_iter().copied().collect()
+    }
+
     pub(crate) fn are_resolved(&self) -> bool {
         self.0.values().all(|seed| !seed.addrs.is_empty())
     }
@@ -88,9 +94,9 @@ pub(crate) fn set(shared: &Shared, names: Vec<String>) -> Result<(), CloseReason
 
 /// Passes the known addresses to the protocol.
 fn pass_addrs(core: &mut Core, shared: &Shared) {
-    let addrs: BTreeSet<&SocketAddr> = core.seeds.0.values().flat_map(|seed| &seed.addrs).collect();
+    let addrs = core.seeds.addrs();
     shared.tallies.seed_addresses.set(addrs.len() as u64);
-    core.node.set_seed_addrs(addrs.into_iter().copied().collect());
+    core.node.set_seed_addrs(addrs);
     shared.wake.notify_one();
 }
 

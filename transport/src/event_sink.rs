@@ -89,6 +89,14 @@ impl EventSink {
         self.try_tell(report);
     }
 
+    /// Like [`tell`](Self::tell), for the rejected identity of a peer that was dialled at `addr`.
+    #[cfg(feature = "tls")]
+    pub(crate) fn tell_of_dial(&self, addr: SocketAddr, report: Report) {
+        if let Some(inbox) = self.inbox().as_ref() {
+            self.reports.tell_of_dial(addr, report, inbox, &self.counters);
+        }
+    }
+
     /// Like [`tell`](Self::tell), but returns whether the report was delivered.
     pub(crate) fn try_tell(&self, report: Report) -> bool {
         let inbox = self.inbox();

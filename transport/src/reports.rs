@@ -20,6 +20,8 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// outage of many peers would be reported for only a few of them.
 const REMEMBERED: usize = 1_024;
 const KINDS: usize = 6;
+/// The kind of a rejected identity, if the peer is a member or was dialled.
+const REJECTED_PEER: usize = 2;
 
 /// Delivers reports to the node, with a rate limit for each kind: in ten seconds, at most one per
 /// address, and 1,024 in all. The kinds are limited separately, so clients, who may have any number
@@ -39,8 +41,7 @@ fn subject(report: &Report) -> Option<(usize, SocketAddr)> {
         Report::Unreachable { addr, reason: UnreachableReason::Busy, .. } => Some((5, *addr)),
         Report::Unreachable { addr, .. } => Some((0, *addr)),
         Report::RejectedByPeer { addr, .. } => Some((1, *addr)),
-        Report::IdentityRejected { addr, expected: Some(_), .. } => Some((2, *addr)),
-        // A client, or a seed.
+        Report::IdentityRejected { addr, expected: Some(_), .. } => Some((REJECTED_PEER, *addr)),
         Report::IdentityRejected { addr, expected: None, .. } => Some((3, client(addr))),
         Report::RejectedByUnauthenticatedClient { addr, .. } => Some((4, client(addr))),
         // Rare, because files seldom change.
@@ -52,10 +53,33 @@ impl Reports {
     /// Delivers a report, unless the same was reported recently or the queue is full, which is
     /// counted. Returns whether it was delivered.
     pub fn tell(&self, report: Report, inbox: &InboxSender, counters: &TransportCounters) -> bool {
+        self.tell_about(subject(&report), report, inbox, counters)
+    }
+
+    /// Like [`tell`](Self::tell), for the rejected identity of a peer that was dialled at `addr`. A
+    /// report about a seed names no node, and would otherwise share the limit of clients.
+    #[cfg(feature = "tls")]
+    pub(crate) fn tell_of_dial(
+        &self,
+        addr: SocketAddr,
+        report: Report,
+        inbox: &InboxSender,
+        counters: &TransportCounters,
+    ) -> bool {
+        self.tell_about(Some((REJECTED_PEER, addr)), report, inbox, counters)
+    }
+
+    fn tell_about(
+        &self,
+        subject: Option<(usize, SocketAddr)>,
+        report: Report,
+        inbox: &InboxSender,
+        counters: &TransportCounters,
+    ) -> bool {
         let now = Instant::now();
         let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut recent = subject(&report)
-            .and_then(|(kind, addr)| told.get_mut(kind).map(|recent| (recent, addr)));
+        let mut recent =
+            subject.and_then(|(kind, addr)| told.get_mut(kind).map(|recent| (recent, addr)));
         let is_new = recent.as_mut().is_none_or(|(recent, addr)| is_new(recent, *addr, now));
         if !is_new || inbox.push(Inbound::Report(report)).is_err() {
             counters.reports_suppressed.add(1);
@@ -157,6 +181,25 @@ mod tests {
         while inbox.try_recv().is_some() {}
         reports.tell(unreachable(1), &sender, &counters);
         assert!(inbox.try_recv().is_some());
+    }
+
+    #[cfg(feature = "tls")]
+    #[tokio::test(start_paused = true)]
+    async fn a_client_on_the_host_of_a_seed_does_not_suppress_the_report_about_the_seed() {
+        let (sender, _inbox) = inbox(InboxLimits::default());
+        let reports = Reports::default();
+        let counters = TransportCounters::default();
+        let rejected = |addr| Report::IdentityRejected {
+            addr,
+            expected: None,
+            presented: None,
+            reason: "no".into(),
+        };
+        let client = SocketAddr::from(([127, 0, 0, 1], 50_000));
+        let seed = SocketAddr::from(([127, 0, 0, 1], 7280));
+        assert!(reports.tell(rejected(client), &sender, &counters));
+        assert!(reports.tell_of_dial(seed, rejected(seed), &sender, &counters));
+        assert!(!reports.tell_of_dial(seed, rejected(seed), &sender, &counters));
     }
 
     #[tokio::test]

@@ -127,6 +127,17 @@ fn advice_names_the_protocol_and_port_that_a_firewall_must_open() {
 }
 
 #[test]
+fn advice_names_the_transport_if_the_seed_has_another() {
+    let seed = Agent::start("seed", &[]);
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut command = crate::agent::command(folder.path(), "a");
+    command.env("CHITCHAT_SECRET", crate::process::run(&mut chitchat(["secret"])).success());
+    command.args(["--transport=quic", "--seeds", seed.addr()]);
+    let agent = Agent::start_command(&mut command, folder);
+    assert_found(&doctor(&agent), &["fault peers", "same transport"]);
+}
+
+#[test]
 fn a_node_that_its_expired_certificate_cuts_off_is_not_ready_until_the_renewal() {
     let ca = ClusterCa::generate("test").expect("a CA");
     let issue = |agent_folder: &Path, name: &str, lifetime: Duration| {

@@ -22,5 +22,6 @@ mod remember;
 mod secret;
 mod state;
 mod state_faults;
+mod strangers;
 mod terminal;
 mod unsigned;

@@ -153,7 +153,8 @@ fn record_failure<P: Protocol>(
         #[cfg(feature = "tls")]
         ConnectError::Identity(error) => {
             back_off(None, true);
-            crate::connections::trust::report_rejected(sink, addr, expected.cloned(), &error);
+            let report = super::trust::count_rejected(sink, addr, expected.cloned(), &error);
+            sink.tell_of_dial(addr, report);
         }
         ConnectError::AnotherNode(node_id) => {
             another_node(Some(node_id), &"nothing proves that it is, without TLS");

@@ -107,13 +107,23 @@ pub(crate) fn report_rejected(
     expected: Option<Arc<str>>,
     error: &IdentityError,
 ) {
+    sink.tell(count_rejected(sink, addr, expected, error));
+}
+
+/// Counts such a rejection, and returns its report.
+pub(crate) fn count_rejected(
+    sink: &EventSink,
+    addr: SocketAddr,
+    expected: Option<Arc<str>>,
+    error: &IdentityError,
+) -> Report {
     sink.counters.identity_rejected(error.kind());
-    sink.tell(Report::IdentityRejected {
+    Report::IdentityRejected {
         addr,
         expected,
         presented: error.presented().map(Arc::from),
         reason: error.to_string().into(),
-    });
+    }
 }
 
 /// Starts to watch the certificates, and to close connections that they no longer allow.
