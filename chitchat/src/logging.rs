@@ -408,12 +408,16 @@ fn write_credentials(report: &CredentialsReport, suppressed: u64) {
     }
 }
 
+/// A thousand years. Certificates from a shared secret end in the year 9999.
+const NEVER: Duration = Duration::from_secs(1_000 * 365 * 86_400);
+
 /// Displays a time relative to now, because the standard library cannot format dates.
 struct Moment(SystemTime);
 
 impl fmt::Display for Moment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0.duration_since(SystemTime::now()) {
+            Ok(left) if left > NEVER => f.write_str("never"),
             Ok(left) => write!(f, "in {}", Span(left)),
             Err(past) => write!(f, "{} ago", Span(past.duration())),
         }

@@ -274,6 +274,15 @@ fn a_cluster_without_its_seed_survives_a_new_secret_for_all_at_once() {
 }
 
 #[test]
+fn the_log_says_that_a_secret_never_expires() {
+    let mut member = Member::start("a", "quic", &new_secret(), None);
+    fs::write(member.folder.path().join("secret"), new_secret()).expect("written");
+    member.process.signal("HUP");
+    let line = member.process.log_line("credentials reloaded");
+    assert!(line.contains("expires=never"), "{line}");
+}
+
+#[test]
 fn a_secret_in_the_wrong_place_is_never_printed() {
     let secret = new_secret();
     let secret = secret.trim();
