@@ -70,6 +70,11 @@ impl Failure {
         !self.text.is_empty()
     }
 
+    /// For a failure whose message has been printed.
+    pub(crate) fn without_message(self) -> Self {
+        Self::new(self.code, "")
+    }
+
     pub(crate) fn code(&self) -> ExitCode {
         ExitCode::from(self.code)
     }

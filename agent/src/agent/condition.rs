@@ -7,7 +7,7 @@ use std::time::Duration;
 use chitchat::ChitchatHandle;
 use chitchat_admin::api::{Level, NodeCondition, ProblemKind};
 use chitchat_admin::{Access, Admin};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
@@ -26,18 +26,20 @@ pub(super) struct Reporter {
     pub(super) admin: Admin,
     pub(super) access: Access,
     pub(super) keys: Option<Arc<StoredKeys>>,
+    /// Why the last reload has failed, in whole or in part.
+    pub(super) reload_error: watch::Receiver<Option<String>>,
 }
 
 impl Reporter {
     /// Signals `started` when the node has caught up, when it is clear that it cannot, or at the
     /// deadline.
-    pub(super) async fn run(self, started: oneshot::Sender<()>, deadline: Instant) {
+    pub(super) async fn run(mut self, started: oneshot::Sender<()>, deadline: Instant) {
         let mut started = Some(started);
         let (mut logged, mut last_status) = (BTreeSet::new(), String::new());
         loop {
             let condition = self.admin.condition(&self.access);
             logged = log_changes(&condition, &logged);
-            let status = status(&condition);
+            let status = status(&condition, self.reload_error.borrow_and_update().as_deref());
             if status != last_status {
                 service::status(&status);
                 last_status = status;
@@ -55,6 +57,7 @@ impl Reporter {
             tokio::select! {
                 () = sleep(if started.is_some() { STARTING_INTERVAL } else { INTERVAL }) => {}
                 Ok(()) = self.node.synced(), if !condition.caught_up => {}
+                Ok(()) = self.reload_error.changed() => {}
             }
         }
     }
@@ -81,10 +84,9 @@ fn log_changes(condition: &NodeCondition, logged: &BTreeSet<ProblemKind>) -> BTr
     present
 }
 
-fn status(condition: &NodeCondition) -> String {
+fn status(condition: &NodeCondition, reload_error: Option<&str>) -> String {
     let ready = if condition.ready { "ready" } else { "not ready" };
-    match condition.problems.first() {
-        Some(problem) => printable(&format!("{ready}: {problem}")),
-        None => ready.to_owned(),
-    }
+    let problem = condition.problems.first().map(|problem| format!(": {problem}"));
+    let reload = reload_error.map(|error| format!("; the last reload failed: {error}"));
+    printable(&format!("{ready}{}{}", problem.unwrap_or_default(), reload.unwrap_or_default()))
 }

@@ -37,11 +37,10 @@ impl Credentials {
             && matches!(setting, "secret_file" | "tls.ca" | "tls.cert" | "tls.key" | "tls.crls")
     }
 
-    pub(super) fn reload(&self, config: &Config) {
-        if let (Some(tls), Some(files)) = (&self.0, config.transport.tls())
-            && let Err(error) = tls.reconfigure(files.builder())
-        {
-            tracing::error!(%error, "the previous credentials stay in use");
+    pub(super) fn reload(&self, config: &Config) -> Result<(), TlsError> {
+        match (&self.0, config.transport.tls()) {
+            (Some(tls), Some(files)) => tls.reconfigure(files.builder()),
+            _ => Ok(()),
         }
     }
 }

@@ -12,9 +12,11 @@ use tracing_appender::non_blocking::{ErrorCounter, NonBlockingBuilder, WorkerGua
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
+use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{Registry, reload};
 
+use super::journal::{self, WithPriority};
 use crate::config::LogFormat;
 
 /// Enough for a line about each member of a large cluster at once.
@@ -36,6 +38,12 @@ impl Log {
             .finish(Output(Arc::clone(&dropped)));
         dropped.counter.get_or_init(|| queue.error_counter());
 
+        let is_journal = journal::is_connected();
+        let queue = if is_journal {
+            BoxMakeWriter::new(WithPriority(queue))
+        } else {
+            BoxMakeWriter::new(queue)
+        };
         // The module says nothing to operators.
         let lines = tracing_subscriber::fmt::layer().with_writer(queue).with_target(false);
         let lines = match format {
@@ -43,7 +51,7 @@ impl Log {
             LogFormat::Text => {
                 // The systemd journal adds its own timestamps.
                 let timer: fn(&mut Writer<'_>) -> fmt::Result =
-                    if is_journal() { |_| Ok(()) } else { |writer| SystemTime.format_time(writer) };
+                    if is_journal { |_| Ok(()) } else { |writer| SystemTime.format_time(writer) };
                 let has_colour = stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
                 lines.with_ansi(has_colour).with_timer(timer).boxed()
             }
@@ -66,12 +74,6 @@ impl Drop for Log {
             std::mem::forget(self.guard.take());
         }
     }
-}
-
-/// Children of a service inherit the variable, so systemd.exec(5) says to compare device and inode.
-fn is_journal() -> bool {
-    let own = rustix::fs::fstat(stderr()).map(|file| format!("{}:{}", file.st_dev, file.st_ino));
-    own.is_ok_and(|own| std::env::var("JOURNAL_STREAM") == Ok(own))
 }
 
 /// Counts the lines that found the queue full.

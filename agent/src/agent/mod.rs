@@ -5,6 +5,7 @@ mod check;
 mod condition;
 mod credentials;
 mod http;
+mod journal;
 mod log;
 mod progress;
 mod run;
@@ -15,6 +16,7 @@ use std::path::PathBuf;
 
 use crate::config::{Config, Flags};
 use crate::exit::Failure;
+use crate::output::printable;
 use crate::runtime::block_on_with_node_thread;
 
 /// Run a node until it is stopped.
@@ -52,6 +54,24 @@ const EXAMPLE: &str = r#"Example of a configuration file:
   role = "indexer""#;
 
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
+    load_and_run(args).map_err(report_to_systemd)
+}
+
+/// Shows why the agent ends in `systemctl status`, and as an error in the journal.
+fn report_to_systemd(failure: Failure) -> Failure {
+    if !failure.has_message() {
+        return failure;
+    }
+    let text = printable(&failure.to_string());
+    service::status(&text);
+    if !journal::is_connected() {
+        return failure;
+    }
+    journal::write_error(&format!("chitchat: {text}"));
+    failure.without_message()
+}
+
+fn load_and_run(args: &Args) -> Result<(), Failure> {
     let config = Config::load(args.config.as_deref(), &args.flags)?;
     if args.check {
         return check::run(&config, args.json);

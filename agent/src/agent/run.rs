@@ -110,11 +110,18 @@ pub(super) async fn run(config: Config, args: &Args, node_thread: &Handle) -> Re
     let served = listeners.serve(&config.admin, &admin, doctor);
     // The node runs even if standard output is closed.
     let _ = announce(&config, &node, http, args.json);
-    let reporter = Reporter { node: node.clone(), admin, access: full_access(&config.admin), keys };
+    let reload_error = watch::Sender::new(None);
+    let reporter = Reporter {
+        node: node.clone(),
+        admin,
+        access: full_access(&config.admin),
+        keys,
+        reload_error: reload_error.subscribe(),
+    };
     let (started, has_started) = oneshot::channel();
     let reporter = tokio::spawn(reporter.run(started, start_deadline));
 
-    let mut running = Running { config, node, log, credentials, stored };
+    let mut running = Running { config, node, log, credentials, stored, reload_error };
     let end = running.until_end(&mut signals, has_started, args).await;
     reporter.abort();
     service::stopping();
@@ -199,6 +206,7 @@ struct Running {
     log: Log,
     credentials: Credentials,
     stored: Option<Stored>,
+    reload_error: watch::Sender<Option<String>>,
 }
 
 /// With a state folder, a reload goes through these.
@@ -248,9 +256,11 @@ impl Running {
                         service::reloading();
                     }
                     let rest = self.reload(args);
-                    reloading.spawn_blocking(|| rest.map(KeyUpdate::apply));
+                    reloading.spawn_blocking(|| rest.and_then(KeyUpdate::apply));
                 }
-                Some(_) = reloading.join_next() => {
+                Some(ended) = reloading.join_next() => {
+                    let outcome = ended.unwrap_or_else(|panic| Err(panic.to_string()));
+                    self.reload_error.send_replace(outcome.err());
                     if has_started {
                         service::ready();
                     }
@@ -267,10 +277,11 @@ impl Running {
     }
 
     /// Reloads the configuration, and applies what can be changed at runtime.
-    fn reload(&mut self, args: &Args) -> Option<KeyUpdate> {
+    fn reload(&mut self, args: &Args) -> Result<KeyUpdate, String> {
         let loaded = Config::load(args.config.as_deref(), &args.flags);
         let report = |error: &_| tracing::error!(%error, "the previous configuration stays in use");
-        loaded.inspect_err(report).ok().map(|new| self.apply(new))
+        let new = loaded.inspect_err(report).map_err(|error| error.to_string())?;
+        Ok(self.apply(new))
     }
 
     fn apply(&mut self, new: Config) -> KeyUpdate {
@@ -281,15 +292,20 @@ impl Running {
         }
         self.log.set_level(&new.log);
         log_warnings(&new);
-        self.credentials.reload(&new);
+        let mut outcome = Ok(());
+        if let Err(error) = self.credentials.reload(&new) {
+            tracing::error!(%error, "the previous credentials stay in use");
+            outcome = Err(error.to_string());
+        }
         if let Some(stored) = &self.stored {
             stored.seeds.send_replace(new.node.seeds().to_vec());
         } else if let Err(error) = self.node.set_seeds(new.node.seeds()) {
             tracing::error!(%error, "the previous seeds stay in use");
+            outcome = Err(error.to_string());
         }
         let old = std::mem::replace(&mut self.config, new).keys;
         let stored = self.stored.as_ref().map(|stored| Arc::clone(&stored.keys));
-        KeyUpdate { node: self.node.clone(), stored, old, new: self.config.keys.clone() }
+        KeyUpdate { node: self.node.clone(), stored, old, new: self.config.keys.clone(), outcome }
     }
 
     async fn stop(&self, leaves: bool) -> Result<(), Failure> {
@@ -318,13 +334,15 @@ struct KeyUpdate {
     stored: Option<Arc<StoredKeys>>,
     old: BTreeMap<String, String>,
     new: BTreeMap<String, String>,
+    /// That of the reload so far.
+    outcome: Result<(), String>,
 }
 
 impl KeyUpdate {
     /// Applies only keys that changed in the configuration, so that keys set by clients are kept.
     /// This ends the reload.
-    fn apply(self) {
-        let KeyUpdate { node, stored, old, new } = &self;
+    fn apply(self) -> Result<(), String> {
+        let KeyUpdate { node, stored, old, new, mut outcome } = self;
         let gone = old.keys().filter(|key| !new.contains_key(*key));
         let changed = new.iter().filter(|(key, value)| old.get(*key) != Some(value));
         let deleted = gone.map(|key| (key, None));
@@ -333,14 +351,16 @@ impl KeyUpdate {
                 let written = value.map_or_else(|| node.delete(key), |value| node.set(key, value));
                 written.map(drop).map_err(io::Error::other)
             };
-            let written = match stored {
+            let written = match &stored {
                 Some(stored) => stored.reconfigure((key, value), apply),
                 None => apply(),
             };
             if let Err(error) = written {
                 tracing::error!(key, %error, "cannot set a key from the configuration");
+                outcome = Err(format!("cannot set the key {key:?}: {error}"));
             }
         }
-        tracing::info!("configuration reloaded");
+        tracing::info!(complete = outcome.is_ok(), "configuration reloaded");
+        outcome
     }
 }

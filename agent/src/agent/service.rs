@@ -5,6 +5,9 @@ use std::time::Duration;
 use sd_notify::NotifyState;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
+/// systemd drops a notification of more than 4 KiB, and errors may quote long values.
+const MAX_STATUS_CHARS: usize = 1_000;
+
 fn notify(states: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(states) {
         tracing::warn!(%error, "cannot notify the service manager");
@@ -17,7 +20,8 @@ pub(super) fn ready() {
 
 /// One line for `systemctl status`.
 pub(super) fn status(text: &str) {
-    notify(&[NotifyState::Status(text)]);
+    let text: String = text.chars().take(MAX_STATUS_CHARS).collect();
+    notify(&[NotifyState::Status(&text)]);
 }
 
 pub(super) fn stopping() {

@@ -57,3 +57,25 @@ fn lines_lack_the_time_only_if_they_go_to_the_journal() {
         assert_eq!(fs::read(&path).expect("the log")[0].is_ascii_digit(), !is_journal);
     }
 }
+
+#[test]
+fn lines_in_the_journal_have_their_priority() {
+    for format in ["text", "json"] {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("log");
+        let file = File::create(&path).expect("a file");
+        let about = file.metadata().expect("it exists");
+        let mut command = command(folder.path(), "a");
+        command.env("JOURNAL_STREAM", format!("{}:{}", about.dev(), about.ino())).stderr(file);
+        // A warning, and then an error that ends the agent.
+        command.env("CHITCHAT_SEEDZ", "a").args(["--state-dir=/dev/null", "--log-format", format]);
+        assert_eq!(command.status().expect("it starts").code(), Some(1));
+        let log = fs::read_to_string(&path).expect("the log");
+        let priority = |text| {
+            let lines = log.lines().filter(|line| line.contains(text));
+            lines.map(|line| &line[..3]).collect::<Vec<_>>()
+        };
+        assert_eq!(priority("CHITCHAT_SEEDZ"), ["<4>"], "{log}");
+        assert_eq!(priority("state folder"), ["<3>"], "{log}");
+    }
+}

@@ -110,10 +110,25 @@ impl Manager {
     fn start(&self, args: &[&str]) -> Running {
         let folder = self.folder.path();
         let mut command = chitchat(["agent", "--json", "--cluster", "test", "--node", "a"]);
-        command.args(["--transport", "udp", "--insecure", "--listen", "127.0.0.1:0"]).args(args);
+        command.args(["--insecure", "--listen", "127.0.0.1:0"]).args(args);
+        command.env("CHITCHAT_TRANSPORT", "udp");
         command.arg("--admin-socket").arg(folder.join("admin.sock"));
         command.env("NOTIFY_SOCKET", folder.join("notify")).env("WATCHDOG_USEC", "100000");
         Running::start(&mut command)
+    }
+
+    /// Waits for the next line for `systemctl status`.
+    fn status(&self) -> String {
+        // As long as that of systemd.
+        let mut buffer = [0; 4_096];
+        loop {
+            let len = self.socket.recv(&mut buffer).expect("a notification");
+            assert!(len < buffer.len(), "systemd would drop it");
+            let text = std::str::from_utf8(&buffer[..len]).expect("text");
+            if let Some(status) = text.strip_prefix("STATUS=") {
+                return status.trim_end().to_owned();
+            }
+        }
     }
 
     /// Waits for this notification. False if none arrives any more.
@@ -139,6 +154,40 @@ fn the_service_manager_is_notified_of_the_nodes_state() {
     agent.signal("TERM");
     assert!(manager.hears("STOPPING=1"));
     assert_eq!(agent.wait(), Some(0));
+}
+
+#[test]
+fn the_status_names_a_failed_reload_until_one_succeeds() {
+    let manager = Manager::new();
+    let secret = crate::process::run(&mut chitchat(["secret"])).success();
+    std::fs::write(manager.folder.path().join("secret"), secret).expect("it is written");
+    let file = manager.folder.path().join("chitchat.toml");
+    let good = "secret_file = 'secret'";
+    std::fs::write(&file, good).expect("it is written");
+    let agent = manager.start(&["--transport=quic", "--config", file.to_str().expect("text")]);
+    while manager.status() != "ready" {}
+    let reload = |text: &str| {
+        std::fs::write(&file, text).expect("it is written");
+        agent.signal("HUP");
+        manager.status()
+    };
+    let long = format!("on_sigterm = '{}'", "é".repeat(3_000));
+    for (mistake, named) in
+        [("seedz = []", "seedz"), ("secret_file = 'gone'", "gone"), (&long, "é")]
+    {
+        let status = reload(mistake);
+        assert!(status.starts_with("ready; the last reload failed: "), "{status}");
+        assert!(status.contains(named), "{status}");
+        assert_eq!(reload(good), "ready");
+    }
+}
+
+#[test]
+fn the_status_says_why_a_start_has_failed() {
+    let manager = Manager::new();
+    assert_eq!(manager.start(&["--fanout=many"]).wait(), Some(2));
+    manager.socket.set_nonblocking(true).expect("it is set");
+    assert!(manager.status().contains("--fanout"));
 }
 
 #[test]
