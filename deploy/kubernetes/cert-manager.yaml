@@ -49,6 +49,9 @@ spec:
             - { name: CHITCHAT_CLUSTER, value: prod }
             - name: CHITCHAT_NODE
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            # The pod's addresses of both families. Peers may see that of its machine instead.
+            - name: CHITCHAT_ADVERTISE
+              valueFrom: { fieldRef: { fieldPath: status.podIPs } }
             - { name: CHITCHAT_SEEDS, value: "chitchat:7280" }
             # A new pod may get outdated addresses from DNS. A rollout must wait until it has found a
             # peer. For a single replica, set 1.
@@ -58,6 +61,10 @@ spec:
             - { name: CHITCHAT_TLS_KEY, value: /tls/tls.key }
             # IPv4 and IPv6, because the kubelet probes the pod's primary address.
             - { name: CHITCHAT_ADMIN_HTTP, value: "[::]:7281" }
+            # The names of the Service and its pods.
+            - { name: CHITCHAT_ADMIN_HTTP_HOSTS, value: "chitchat,*.chitchat,*.svc,*.svc.cluster.local" }
+            # Keys that were set outlive a crash of the container, and end with the pod.
+            - { name: CHITCHAT_STATE_DIR, value: /var/lib/chitchat }
           ports:
             - { name: gossip, containerPort: 7280, protocol: UDP }
             - { name: admin, containerPort: 7281, protocol: TCP }
@@ -79,7 +86,10 @@ spec:
           volumeMounts:
             - { name: tls, mountPath: /tls, readOnly: true }
             - { name: run, mountPath: /run/chitchat }
+            - { name: state, mountPath: /var/lib/chitchat }
       volumes:
+        - name: state
+          emptyDir: {}
         - name: run
           emptyDir: {}
         - name: tls

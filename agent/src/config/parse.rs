@@ -1,6 +1,6 @@
 //! Parsers for the values of settings, whatever their origin. Their errors say what to write.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use chitchat::protocol::LinkLimits;
@@ -30,6 +30,17 @@ pub(crate) fn with_port(address: &str) -> String {
         _ if has_zone => format!("[{address}]:{DEFAULT_PORT}"),
         _ if is_name || address.ends_with(']') => format!("{address}:{DEFAULT_PORT}"),
         _ => address.to_owned(),
+    }
+}
+
+/// Like [`with_port`], for an address of this node.
+///
+/// Kubernetes passes a pod's addresses without brackets. If this host has `fd00::1:5`, that does
+/// not mean port 5.
+pub(super) fn own_with_port(address: &str) -> String {
+    match address.parse::<Ipv6Addr>() {
+        Ok(ip) if UdpSocket::bind((ip, 0)).is_ok() => format!("[{ip}]:{DEFAULT_PORT}"),
+        _ => with_port(address),
     }
 }
 

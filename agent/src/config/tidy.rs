@@ -3,7 +3,7 @@
 //! What has only one meaning is put into its clean form. What is valid but probably not meant stays
 //! as it is and gets a warning, because a running cluster may depend on it.
 
-use super::parse::{split_addresses, with_port};
+use super::parse::{own_with_port, split_addresses, with_port};
 use super::settings::{Given, Origin, SETTINGS, Setting, Takes, Values};
 
 /// Splits lists, and adds default ports.
@@ -24,7 +24,8 @@ fn items(setting: &Setting, Given { text, origin }: &Given) -> Vec<String> {
     };
     let addresses = parts.iter().flat_map(|part| split_addresses(part));
     match setting.name {
-        "seeds" | "listen" | "advertise" => addresses.map(with_port).collect(),
+        "seeds" => addresses.map(with_port).collect(),
+        "listen" | "advertise" => addresses.map(own_with_port).collect(),
         "admin.http_hosts" => addresses.map(str::to_owned).collect(),
         _ => parts.clone(),
     }

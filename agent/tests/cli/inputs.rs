@@ -141,6 +141,19 @@ fn commands_find_the_agent_that_was_meant() {
 }
 
 #[test]
+fn an_own_address_that_seems_to_end_in_a_port_is_taken_whole() {
+    if std::net::UdpSocket::bind("[::1]:0").is_err() {
+        let _ = writeln!(std::io::stderr(), "skipped: this host has no IPv6");
+        return;
+    }
+    // As Kubernetes writes the addresses of a pod. `::0:1` is `::1`.
+    let settings = check("CHITCHAT_ADVERTISE=127.0.0.1,::0:1").json();
+    assert_eq!(setting(&settings, "advertise").0[1], "[::1]:7280");
+    let error = check("CHITCHAT_ADVERTISE=2001:db8::7:7280").failure(2);
+    assert!(error.contains("[2001:db8::7]:7280"), "{error}");
+}
+
+#[test]
 fn the_default_socket_needs_neither_root_nor_a_session() {
     let folder = tempfile::tempdir().expect("a folder");
     fs::set_permissions(&folder, Permissions::from_mode(0o777)).expect("changed");
