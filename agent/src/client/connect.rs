@@ -12,7 +12,10 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 
-use crate::config::paths::{claim_socket_folder, configured_socket, default_socket, expand_home};
+use crate::config::paths::{
+    SERVICE_FOLDER, claim_socket_folder, configured_socket, default_socket, expand_home,
+    is_service_installed,
+};
 use crate::exit::Failure;
 use crate::output;
 
@@ -149,19 +152,31 @@ impl Target {
                 "permission denied for {name}; use sudo, or join the socket's group"
             ));
         }
+        let start = self.start_command();
         Failure::unreachable(match (&self.url, error.kind()) {
             (None, ErrorKind::NotFound) => format!(
-                "no agent is running: {name} does not exist; start one with `chitchat agent`, or \
+                "no agent is running: {name} does not exist; start one with `{start}`, or \
                  name its socket with --socket"
             ),
             (None, ErrorKind::ConnectionRefused) => {
-                format!("the agent at {name} has stopped; start it with `chitchat agent`")
+                format!("the agent at {name} has stopped; start it with `{start}`")
             }
             (Some(_), ErrorKind::ConnectionRefused) => {
                 format!("connection refused by {name}; set `http` in [admin] of that node's agent")
             }
             _ => format!("cannot reach {name}: {error}; check the address"),
         })
+    }
+
+    /// The command that starts the agent of this socket.
+    fn start_command(&self) -> &'static str {
+        let may_be_service =
+            self.socket.as_ref().is_none_or(|path| path.starts_with(SERVICE_FOLDER));
+        if may_be_service && is_service_installed() {
+            "systemctl start chitchat"
+        } else {
+            "chitchat agent"
+        }
     }
 
     pub(super) fn silent(&self) -> Failure {

@@ -2,12 +2,18 @@
 
 use std::path::PathBuf;
 
+use super::paths::DEFAULT_FILE;
 use super::settings::Origin;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConfigError {
     #[error("cannot read {}: {reason}; check the path and its permissions", path.display())]
     Unreadable { path: PathBuf, reason: std::io::Error },
+    #[error(
+        "cannot read {DEFAULT_FILE}: {0}; check its permissions, or use `--config /dev/null` for \
+         an agent without that file"
+    )]
+    DefaultUnreadable(std::io::Error),
     #[error("{origin}: invalid TOML: {}; correct the line", reason.replace('\n', " "))]
     Syntax { origin: Origin, reason: String },
     #[error(

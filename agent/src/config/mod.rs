@@ -113,7 +113,12 @@ impl Config {
     /// Reads `file` or, without one, the [`default_file`], and overrides it with `flags`.
     pub(crate) fn load(file: Option<&Path>, flags: &Flags) -> Result<Config, ConfigError> {
         let in_file = match file.or(default_file()) {
-            Some(file) => file::read(file)?,
+            Some(path) => file::read(path).map_err(|error| match error {
+                ConfigError::Unreadable { reason, .. } if file.is_none() => {
+                    ConfigError::DefaultUnreadable(reason)
+                }
+                other => other,
+            })?,
             None => Values::default(),
         };
         let mut values = defaults().overlaid_with(in_file).overlaid_with(flags.0.clone());

@@ -13,6 +13,8 @@ use super::{ConfigError, file};
 
 /// Read if no other file is given.
 pub(crate) const DEFAULT_FILE: &str = "/etc/chitchat/chitchat.toml";
+/// Has the socket of the system's agent.
+pub(crate) const SERVICE_FOLDER: &str = "/run/chitchat";
 
 /// The path of [`DEFAULT_FILE`]; `None` if it does not exist.
 ///
@@ -32,7 +34,7 @@ pub(crate) fn expand_home(path: &Path) -> PathBuf {
 
 /// The socket of the system's agent if there is one, otherwise that of the user.
 pub(crate) fn default_socket() -> PathBuf {
-    let service = PathBuf::from("/run/chitchat");
+    let service = PathBuf::from(SERVICE_FOLDER);
     let is_writable = |folder: &Path| access(folder, Access::WRITE_OK).is_ok();
     // After `su`, the variable may name the folder of another user.
     let session = variable("XDG_RUNTIME_DIR").map(PathBuf::from);
@@ -45,6 +47,12 @@ pub(crate) fn default_socket() -> PathBuf {
         None => temporary_folder(),
     };
     folder.join("admin.sock")
+}
+
+/// Whether this host has the systemd unit, from the package or installed by hand.
+pub(crate) fn is_service_installed() -> bool {
+    let has_unit = |root| Path::new(root).join("systemd/system/chitchat.service").exists();
+    ["/etc", "/lib", "/usr/lib"].into_iter().any(has_unit)
 }
 
 fn temporary_folder() -> PathBuf {

@@ -13,6 +13,7 @@ mod document;
 mod handlers;
 mod hold;
 mod inputs;
+mod installed;
 mod join;
 mod keys;
 mod log;
