@@ -15,6 +15,7 @@ use webpki::{
 use crate::error::TlsError;
 use crate::settings::Settings;
 use crate::verify::identity::PeerRole;
+use crate::verify::known_chains::KnownChains;
 use crate::verify::known_signatures::Algorithms;
 use crate::verify::reason::reason;
 use crate::verify::revocation::{RevocationListError, RevocationLists};
@@ -39,6 +40,8 @@ pub(crate) struct ChainVerifier {
     pub(crate) lists: RevocationLists,
     /// Whether to reject issuers without a revocation list.
     pub(crate) crl_required: bool,
+    /// Relies on the other fields, which must not change after the first verification.
+    known: KnownChains,
 }
 
 impl ChainVerifier {
@@ -59,6 +62,7 @@ impl ChainVerifier {
             names,
             lists: RevocationLists::default(),
             crl_required: false,
+            known: KnownChains::new(settings.suite.common.hash_provider),
         })
     }
 
@@ -68,6 +72,18 @@ impl ChainVerifier {
 
     /// Verifies a chain, and returns when the first of its certificates expires.
     pub(crate) fn verify(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        role: PeerRole,
+        now: UnixTime,
+    ) -> Result<SystemTime, Error> {
+        let chain = std::iter::once(end_entity).chain(intermediates);
+        let verify = || self.verify_in_full(end_entity, intermediates, role, now);
+        self.known.get_or_verify(chain, role, now, verify)
+    }
+
+    fn verify_in_full(
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],

@@ -1,6 +1,6 @@
-//! Remembers which signatures in certificate chains are valid, because a node verifies each
-//! certificate several times: during a handshake, after it, on the next connection, and when the
-//! peer's credential arrives. The signature is what costs CPU time.
+//! Remembers which signatures in certificate chains are valid. A node verifies a peer's chain once
+//! for each role and again to name its CA, and chains share their intermediate CAs and revocation
+//! lists. The signature is what costs CPU time.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -22,7 +22,7 @@ const MAX_KNOWN: usize = 8_192;
 /// The algorithms of a provider, which verify each signature once.
 ///
 /// Whether a signature is valid depends only on the key, the message and the signature, so this
-/// changes no result. Validity periods, revocation lists and names are checked every time.
+/// changes no result.
 #[derive(Debug)]
 pub(crate) struct Algorithms(Vec<Remembering>);
 

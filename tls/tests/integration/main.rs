@@ -17,6 +17,8 @@ mod identity;
 #[cfg(feature = "dev-ca")]
 mod reload;
 #[cfg(feature = "dev-ca")]
+mod repeated_checks;
+#[cfg(feature = "dev-ca")]
 mod revocation;
 mod san;
 #[cfg(feature = "dev-ca")]
