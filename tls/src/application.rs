@@ -16,6 +16,7 @@ use rustls::{CertificateError, ClientConfig, OtherError, ServerConfig, Signature
 
 use crate::error::TlsError;
 use crate::node::NodeTls;
+use crate::rejection_log::RejectionLog;
 use crate::verify::identity::{IdentityError, PeerIdentity, PeerRole};
 use crate::verify::verifier::HandshakeVerifier;
 
@@ -32,6 +33,9 @@ impl NodeTls {
     /// Create it once. Each handshake uses the current secrets, certificate, CAs and revocation
     /// lists of the [`TlsConfig`](crate::TlsConfig), and no session is resumed. Files are watched
     /// while a transport has a clone of that `TlsConfig`, or [`run`](Self::run) runs.
+    ///
+    /// A rejected certificate is logged as a warning, once a minute for each kind of error. rustls
+    /// itself rejects a client without a certificate, and tells only the code that accepts it.
     ///
     /// ```
     /// # use chitchat_tls::{TlsConfig, generate_secret};
@@ -58,6 +62,9 @@ impl NodeTls {
     /// Keep a pool of connections for each node: another node may take over an address. `alpn` and
     /// reloads work as in [`server_config`](Self::server_config).
     ///
+    /// Replace the connections after each reload, which [`subscribe`](Self::subscribe) reports. They
+    /// keep the certificate of their handshake, which servers reject at the end of a rotation.
+    ///
     /// In TLS 1.3 a client finishes its handshake first. So if the server rejects this node, the
     /// first read fails, with the server's alert.
     ///
@@ -74,8 +81,9 @@ impl NodeTls {
     /// connection.
     ///
     /// An open connection outlasts a revocation, an expiry and the removal of a secret. This method
-    /// verifies the chain with the current credentials, so call it for each request. Valid
-    /// signatures are cached. To check a server again, call
+    /// verifies the chain with the current credentials, so call it for each request. An accepted
+    /// chain is remembered until it expires or the credentials are reloaded, so further calls cost
+    /// the same with any CAs and revocation lists. To check a server again, call
     /// [`Credentials::authorize`](crate::Credentials::authorize) with [`PeerRole::Listener`].
     ///
     /// # Errors
@@ -91,6 +99,7 @@ impl NodeTls {
     /// Admits `expected_node`, or any node of the cluster.
     fn verifier(&self, expected_node: Option<Box<str>>) -> Arc<HandshakeVerifier> {
         let node = self.clone();
+        let log = RejectionLog::default();
         HandshakeVerifier::new(
             &self.current().generation.trust,
             Box::new(move |end_entity, intermediates, role, now| {
@@ -98,7 +107,12 @@ impl NodeTls {
                 let now = UNIX_EPOCH + Duration::from_secs(now.as_secs());
                 match node.current().authorize(&chain, role, now, expected_node.as_deref()) {
                     Ok(_) => Ok(()),
-                    Err(error) => Err(rejection(error, role).into()),
+                    Err(error) => {
+                        if role == PeerRole::Dialler {
+                            log.record(&error);
+                        }
+                        Err(rejection(error, role).into())
+                    }
                 }
             }),
         )

@@ -111,7 +111,7 @@ pub enum TlsError {
         len: usize,
     },
     /// Peers would reject this node's certificate.
-    #[error("this node's certificate cannot be used as {expected}: {error}")]
+    #[error("this node's certificate cannot be used as {expected}: {}", own_fault(.error))]
     OwnCertificate {
         /// The SAN that it should have.
         expected: Arc<str>,
@@ -180,5 +180,16 @@ pub enum TlsError {
 impl TlsError {
     pub(crate) fn bad_certificate(what: &'static str, reason: impl ToString) -> TlsError {
         TlsError::BadCertificate { what, reason: reason.to_string().into() }
+    }
+}
+
+/// The message of `WrongNode` suspects an address, which a node's own certificate does not have.
+fn own_fault(error: &IdentityError) -> String {
+    match error {
+        IdentityError::WrongNode { san, expected } => format!(
+            "the certificate's SAN {san} is of another node, expected {expected}; use the \
+             certificate that was issued to this node"
+        ),
+        _ => error.to_string(),
     }
 }

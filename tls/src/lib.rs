@@ -118,6 +118,7 @@ mod node;
 mod notary;
 mod provider;
 mod read;
+mod rejection_log;
 mod reload;
 mod secret;
 mod settings;

@@ -206,8 +206,9 @@ pub enum IdentityError {
     },
     /// The certificate names another node.
     #[error(
-        "the certificate's SAN {san} is of another node, expected {expected}; use the \
-         certificate that was issued to this node"
+        "the certificate's SAN {san} is of another node, expected {expected}; after dialling, the \
+         usual cause is a stale address, so look the node up again; otherwise use the certificate \
+         that was issued to it"
     )]
     WrongNode {
         /// The SAN.

@@ -15,7 +15,7 @@ use rustls::{
     ClientConfig, ClientConnection, HandshakeKind, ServerConfig, ServerConnection, StreamOwned,
 };
 
-use crate::common::{AcceptAll, Handshake, ca, days_ago, node, ring};
+use crate::common::{AcceptAll, Folder, Handshake, ca, days_ago, node, ring};
 
 const HTTP: &[&str] = &["http/1.1"];
 
@@ -140,6 +140,7 @@ fn a_client_rejects_every_node_but_its_own() {
         let reason = "chitchat://c/two is of another node, expected chitchat://c/three";
         assert_rejected(two.call_with(&one.client_for("three")), reason, "alert");
         assert_rejected(two.call_with(&one.client_for("")), "is of another node", "alert");
+        assert_rejected(two.call_with(&one.client_for("three")), "a stale address", "alert");
     }
 }
 
@@ -303,5 +304,41 @@ fn gossip_and_the_application_do_not_connect_to_each_other() {
     for alpn in [&[][..], &[""], &[&long], &["h2", "chitchat/1"]] {
         assert!(matches!(one.server_config(alpn), Err(TlsError::BadAlpn { .. })), "{alpn:?}");
         assert!(matches!(one.client_config("two", alpn), Err(TlsError::BadAlpn { .. })));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_warns_of_each_kind_of_rejected_client_once_a_minute() {
+    let stranger = node(&ca(), "stranger");
+    let ca = ca();
+    let expired = ca.issue_with(IssueOptions::new("old").validity(days_ago(2), days_ago(1)));
+    let expired = expired.unwrap().tls_config().unwrap().bind_unchecked("c", "old").unwrap();
+    let us = node(&ca, "us");
+    let connect = |client: &NodeTls, server: &ServerConfig| {
+        let client = trusting(Arc::new(client.client_config("us", HTTP).unwrap()));
+        Handshake::with(Arc::unwrap_or_clone(client), server.clone()).succeeded()
+    };
+    // If another test reached the log line first after the subscriber is set, tracing would take
+    // the line for unwanted.
+    assert!(!connect(&stranger, &us.server_config(HTTP).unwrap()));
+    let folder = Folder::new();
+    let path = folder.path().join("log");
+    let subscriber = tracing_subscriber::fmt().with_writer(std::fs::File::create(&path).unwrap());
+    let _guard = tracing::subscriber::set_default(subscriber.with_ansi(false).finish());
+
+    let server = us.server_config(HTTP).unwrap();
+    for _ in 0..3 {
+        assert!(connect(&us, &server));
+        assert!(!connect(&stranger, &server));
+        assert!(!connect(&expired, &server));
+        tokio::time::advance(std::time::Duration::from_secs(20)).await;
+    }
+    assert!(!connect(&stranger, &server));
+
+    let log = std::fs::read_to_string(path).unwrap();
+    let expected = ["c/stranger was not issued by a CA", "expired at", "suppressed=2"];
+    assert_eq!(log.lines().count(), expected.len(), "{log}");
+    for (line, part) in log.lines().zip(expected) {
+        assert!(line.contains("WARN") && line.contains(part), "{line}");
     }
 }
