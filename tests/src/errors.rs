@@ -10,7 +10,8 @@ use chitchat::protocol::{self, DecodeError, NotaryError, WriteError};
 use chitchat::quic::{QuicConfig, QuicTransport};
 use chitchat::tcp::{ConnectionConfig, PlainTcpTransport};
 use chitchat::tls::{
-    CaError, IdentityError, PeerRole, RevocationListError, SanError, TemplateError, TlsError,
+    CaError, ClusterCa, IdentityError, IssueOptions, PeerRole, RevocationListError, SanError,
+    TemplateError, TlsError,
 };
 use chitchat::transport::{OpenError, SendError};
 use chitchat::udp::{PlainUdpConfig, PlainUdpTransport};
@@ -167,6 +168,10 @@ fn certificates() -> Errors {
         CaError::Template(TemplateError::NotAUri { template: text() }),
         CaError::BadId { which: "node", len: 0 },
         CaError::BadValidity,
+        ClusterCa::generate("c")
+            .unwrap()
+            .issue_with(IssueOptions::new("a").hosts([""]))
+            .unwrap_err(),
         IdentityError::NoCertificate,
         IdentityError::Malformed { san: san(), reason: "a".into() },
         IdentityError::UnknownIssuer { san: san() },

@@ -3,7 +3,7 @@
 use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use chitchat::tls::{CaOptions, ClusterCa, DEFAULT_SAN_TEMPLATE, IssueOptions};
+use chitchat::tls::{CaError, CaOptions, ClusterCa, DEFAULT_SAN_TEMPLATE, IssueOptions};
 use clap::Args;
 use serde::Serialize;
 
@@ -45,6 +45,9 @@ pub(super) struct IssueArgs {
     /// Where to create the folders of the nodes.
     #[arg(long, value_name = "FOLDER", default_value = ".")]
     to: PathBuf,
+    /// Add DNS names or IP addresses to each certificate, for clients such as curl.
+    #[arg(long = "host", value_name = "HOST", value_delimiter = ',')]
+    hosts: Vec<String>,
     /// Validity of the certificates.
     #[arg(long, value_name = "TIME", default_value = "365d", value_parser = duration)]
     valid: Duration,
@@ -103,10 +106,18 @@ pub(super) fn issue(args: &IssueArgs) -> Result<(), Failure> {
         ))
     })?;
     let now = SystemTime::now();
-    let mut issued = Vec::new();
-    for (node, folder) in args.nodes.iter().zip(folders) {
+    let issue_to = |node: &String| {
         let options = IssueOptions::new(node).validity(now - BACKDATED, now + args.valid);
-        let certificate = ca.issue_with(options).map_err(Failure::failed)?;
+        ca.issue_with(options.hosts(&args.hosts)).map_err(|error| match error {
+            CaError::BadHost { .. } => Failure::usage(error.to_string()),
+            _ => Failure::failed(error),
+        })
+    };
+    // No file is replaced unless all certificates can be issued.
+    let certificates: Vec<_> = args.nodes.iter().map(issue_to).collect::<Result<_, _>>()?;
+    let mut issued = Vec::new();
+    for (certificate, folder) in certificates.iter().zip(folders) {
+        let node = certificate.node_id();
         let files = certificate.write_pem_files(folder).map_err(Failure::failed)?;
         if !args.json {
             output::line(&format!(

@@ -122,3 +122,25 @@ fn a_ca_is_never_overwritten_and_no_certificate_is_written_elsewhere() {
     let text = cert(&["issue", "node-2", "--ca", "node-1"]).failure(1);
     assert!(text.contains("`chitchat cert ca`"), "{text}");
 }
+
+#[test]
+fn hosts_are_added_to_a_certificate_and_a_bad_one_writes_nothing() {
+    let folder = issued();
+    let issue = |args: &[&str]| {
+        run(chitchat(["cert", "issue", "--cluster", "prod"]).args(args).current_dir(&folder))
+    };
+    issue(&["--host", "web.example.org,::1", "--host", "localhost", "web"]).success();
+    assert_eq!(show(folder.path(), &["web/cert.pem", "--json"]).json()["node_id"], "web");
+    let chain = chitchat::tls::read_certificates(folder.path().join("web/cert.pem"));
+    let der = String::from_utf8_lossy(&chain.expect("readable")[0]).into_owned();
+    assert!(der.contains("web.example.org") && der.contains("localhost"));
+
+    for host in ["", "a:443", "https://a", "a b", "bücher.example"] {
+        let error = issue(&["a", "--host", host]).failure(2);
+        assert!(error.contains("DNS name or an IP address"), "{error}");
+    }
+    let template = "--san-template=DNS:{node_id}.{cluster_id}.example.org";
+    let error = issue(&["a", "b", template, "--host", "a.prod.example.org"]).failure(2);
+    assert!(error.contains("names another node"), "{error}");
+    assert!(!folder.path().join("a").exists());
+}

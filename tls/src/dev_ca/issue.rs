@@ -7,7 +7,7 @@ use rcgen::{
     CertificateParams, CustomExtension, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     KeyPair, KeyUsagePurpose, SanType, date_time_ymd,
 };
-use rustls::pki_types::PrivatePkcs8KeyDer;
+use rustls::pki_types::{DnsName, PrivatePkcs8KeyDer};
 
 use super::certificate::NodeCertificate;
 use super::pem_file::Certificate;
@@ -50,6 +50,7 @@ pub struct IssueOptions {
     node_id: String,
     cluster_id: Option<String>,
     sans: Option<Vec<String>>,
+    hosts: Vec<String>,
     validity: Option<(SystemTime, SystemTime)>,
     usages: Vec<Usage>,
     key_der: Option<Vec<u8>>,
@@ -63,6 +64,7 @@ impl IssueOptions {
             node_id: node_id.into(),
             cluster_id: None,
             sans: None,
+            hosts: Vec::new(),
             validity: None,
             usages: vec![Usage::ClientAuth, Usage::ServerAuth],
             key_der: None,
@@ -80,6 +82,13 @@ impl IssueOptions {
     /// `DNS:`. ASCII only.
     pub fn sans(mut self, sans: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.sans = Some(sans.into_iter().map(Into::into).collect());
+        self
+    }
+
+    /// Adds the DNS names or IP addresses of the node's host, for clients that verify them, such as
+    /// curl. Nodes do not need them. Default: none.
+    pub fn hosts(mut self, hosts: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.hosts.extend(hosts.into_iter().map(Into::into));
         self
     }
 
@@ -165,6 +174,9 @@ impl ClusterCa {
             };
             params.subject_alt_names.push(san.map_err(failed("create a SAN"))?);
         }
+        for host in &options.hosts {
+            params.subject_alt_names.push(self.host_san(host, cluster_id, &options.node_id)?);
+        }
         if let Some((oid, der)) = &options.extension {
             let extension = CustomExtension::from_oid_content(oid, der.clone());
             params.custom_extensions.push(extension);
@@ -183,6 +195,26 @@ impl ClusterCa {
             serial: serial_bytes,
             trust_anchor: self.root.clone(),
         })
+    }
+
+    fn host_san(&self, host: &str, cluster_id: &str, node_id: &str) -> Result<SanType, CaError> {
+        if let Ok(address) = host.parse() {
+            return Ok(SanType::IpAddress(address));
+        }
+        let bad_host = |reason| CaError::BadHost { host: host.into(), reason };
+        // Certificates have no dot for the root.
+        let name = host.strip_suffix('.').unwrap_or(host);
+        if DnsName::try_from(host).is_err() {
+            return Err(bad_host(
+                "is malformed; give a DNS name or an IP address, in ASCII and without a port",
+            ));
+        }
+        if let Ok(named) = self.template.parse_san(&[crate::name::dns::PREFIX, name].concat())
+            && (named.node_id != node_id || named.cluster_id.is_some_and(|id| id != cluster_id))
+        {
+            return Err(bad_host("names another node under the SAN template; leave it out"));
+        }
+        Ia5String::try_from(name).map(SanType::DnsName).map_err(failed("create a SAN"))
     }
 }
 

@@ -67,6 +67,14 @@ pub enum CaError {
     /// The validity ends before it begins.
     #[error("the validity ends before it begins; swap the two")]
     BadValidity,
+    /// One of the [`hosts`](IssueOptions::hosts) cannot be put into the certificate.
+    #[error("the host {host:?} {reason}")]
+    BadHost {
+        /// The host, as given.
+        host: Arc<str>,
+        /// What is wrong, and what to do.
+        reason: &'static str,
+    },
 }
 
 fn failed(action: &'static str) -> impl Fn(rcgen::Error) -> CaError {

@@ -100,3 +100,16 @@ fn what_makes_no_sense_is_rejected() {
     let missing = TlsConfig::from_pem_files("/nonexistent", "/nonexistent", "/nonexistent");
     assert!(matches!(missing, Err(TlsError::Read { .. })));
 }
+
+#[test]
+fn a_certificate_is_valid_for_its_hosts_and_still_names_its_node() {
+    let options = IssueOptions::new("a").hosts(["a.example.org.", "localhost", "127.0.0.1", "::1"]);
+    let issued = ClusterCa::generate("c").unwrap().issue_with(options).unwrap();
+    issued.tls_config().unwrap().bind("c", "a").unwrap();
+    let certificate = webpki::EndEntityCert::try_from(&issued.chain()[0]).unwrap();
+    let is_valid_for = |host: &str| {
+        certificate.verify_is_valid_for_subject_name(&host.try_into().unwrap()).is_ok()
+    };
+    assert!(["a.example.org", "localhost", "127.0.0.1", "::1"].into_iter().all(is_valid_for));
+    assert!(!is_valid_for("b.example.org"));
+}
