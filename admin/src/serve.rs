@@ -39,6 +39,8 @@ const END_TIMEOUT: Duration = Duration::from_secs(3);
 /// seconds, the oldest of more than 256 connections is closed, and clients take turns. So health
 /// probes always get through.
 ///
+/// Writes raise no SIGPIPE. On a Unix socket, that needs Rust 1.90 or later.
+///
 /// Requests take CPU time from the runtime in which this is called. If strangers can connect, use
 /// [`serve_on_own_thread`].
 ///

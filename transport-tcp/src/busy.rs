@@ -7,7 +7,6 @@ use std::io::{Read as _, Write as _};
 
 use bytes::BytesMut;
 use chitchat_transport::connections::CloseCode;
-use socket2::SockRef;
 use tokio::net::TcpStream;
 
 use crate::frame::put_goodbye;
@@ -44,10 +43,10 @@ impl WaitingClient {
 
 impl Drop for WaitingClient {
     fn drop(&mut self) {
-        let Some(stream) = &self.stream else { return };
+        // Unlike those of socket2, the standard library's writes raise no SIGPIPE.
+        let Some(Ok(mut socket)) = self.stream.take().map(TcpStream::into_std) else { return };
         // Best effort, and neither call waits. Closing with the client's greeting unread would send
         // a reset, which may discard the answer.
-        let mut socket = &*SockRef::from(stream);
         let _ = socket.read(&mut [0; 4_096]);
         let _ = socket.write(&self.busy);
     }

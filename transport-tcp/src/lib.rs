@@ -52,6 +52,8 @@ mod frame;
 pub mod fuzzing;
 mod greeting;
 mod link;
+#[cfg(feature = "tls")]
+mod no_sigpipe;
 mod preface;
 mod security;
 mod socket;

@@ -18,6 +18,8 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use crate::busy::is_turned_away;
 #[cfg(feature = "tls")]
 use crate::greeting::{broken, linger, send_goodbye};
+#[cfg(feature = "tls")]
+use crate::no_sigpipe::NoSigpipe;
 use crate::stream::Stream;
 
 /// The ALPN protocol. Clients with another protocol or version are rejected.
@@ -99,13 +101,14 @@ impl Security {
                     credentials.client_config_reporting(ALPN, move |error| rejection.put(error))
                 };
                 let connector = TlsConnector::from(Arc::new(config));
+                let stream = NoSigpipe(stream);
                 let mut hello = Vec::new();
                 let mut connecting =
                     connector.connect_with(credentials.server_name(), stream, |session| {
                         // Writing to memory cannot fail.
                         let _ = session.write_tls(&mut hello);
                     });
-                if let Some(stream) = connecting.get_mut().filter(|_| !hello.is_empty())
+                if let Some(NoSigpipe(stream)) = connecting.get_mut().filter(|_| !hello.is_empty())
                     && is_turned_away(stream, &hello).await.map_err(|error| broken(&error))?
                 {
                     return Err(ConnectError::Unreachable(UnreachableReason::Busy));
@@ -135,7 +138,7 @@ impl Security {
                     let rejection = rejection.clone();
                     credentials.server_config_reporting(ALPN, move |error| rejection.put(error))
                 };
-                let accepting = TlsAcceptor::from(Arc::new(config)).accept(stream);
+                let accepting = TlsAcceptor::from(Arc::new(config)).accept(NoSigpipe(stream));
                 match accepting.into_fallible().await {
                     Ok(stream) => {
                         verify_peer(tls, stream.into(), PeerRole::Dialler, None, leaf_epoch).await
@@ -152,7 +155,7 @@ impl Security {
 #[cfg(feature = "tls")]
 async fn verify_peer(
     tls: &NodeTls,
-    stream: TlsStream<TcpStream>,
+    stream: TlsStream<NoSigpipe>,
     role: PeerRole,
     expected: Option<&str>,
     leaf_epoch: u64,
@@ -173,7 +176,7 @@ async fn verify_peer(
 #[cfg(feature = "tls")]
 async fn handshake_failed(
     error: &io::Error,
-    stream: TcpStream,
+    NoSigpipe(stream): NoSigpipe,
     rejection: &RejectionSlot,
 ) -> ConnectError {
     linger(stream).await;

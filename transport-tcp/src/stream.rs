@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 pub(crate) enum Stream {
     Plain(TcpStream),
     #[cfg(feature = "tls")]
-    Tls(Box<tokio_rustls::TlsStream<TcpStream>>),
+    Tls(Box<tokio_rustls::TlsStream<crate::no_sigpipe::NoSigpipe>>),
 }
 
 impl AsyncRead for Stream {

@@ -1,6 +1,8 @@
 //! Tests with two transports, or with one and a scripted peer.
 
 mod busy;
+#[cfg(target_os = "linux")]
+mod sigpipe;
 
 use std::time::Duration;
 
