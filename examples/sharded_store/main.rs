@@ -5,10 +5,14 @@
 //! cargo run --example sharded_store
 //! ```
 //!
-//! `https.rs` has a server and a client that you can copy as they are. `store.rs` finds the owner
-//! of a key, and forwards requests to it. Here three nodes run in one process, and one crashes.
+//! `store.rs` finds the owner of a key, and forwards requests to it. The other modules are the
+//! guide's recipes for axum and reqwest, which you can copy as they are. Here four nodes run in one
+//! process. One leaves, and one crashes.
 
-mod https;
+mod client;
+mod client_cache;
+mod drain;
+mod server;
 mod store;
 
 use std::io::{Write as _, stdout};
@@ -17,7 +21,7 @@ use axum::http::{Method, StatusCode};
 use chitchat::tls::{TlsConfig, generate_secret};
 use store::{Error, Node};
 
-const NODES: usize = 3;
+const NODES: usize = 4;
 const KEYS: [&str; 4] = ["apple", "banana", "cherry", "date"];
 
 fn say(line: String) {
@@ -50,6 +54,11 @@ async fn main() -> Result<(), Error> {
     for node in &nodes {
         node.wait_for_endpoints(NODES).await?;
     }
+    write_and_read(&nodes[0], &nodes[1]).await?;
+
+    let leaving = nodes.remove(NODES - 1);
+    say(format!("\n{} leaves. It serves until its peers know.", leaving.gossip.id().node_id));
+    leaving.leave().await?;
     write_and_read(&nodes[0], &nodes[1]).await?;
 
     let owner = nodes[0].store.owners(KEYS[0]).remove(0).0;

@@ -9,34 +9,45 @@
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use axum::body::{Body, Bytes};
-use axum::extract::{Path, State};
-use axum::http::{Method, Request, StatusCode};
+use axum::extract::{ConnectInfo, Path, State};
+use axum::http::{Method, StatusCode};
 use axum::routing::get;
 use axum::{Extension, Router};
+use axum_server::Handle;
 use chitchat::quic::QuicTransport;
-use chitchat::tls::TlsConfig;
+use chitchat::tls::{PeerIdentity, TlsConfig};
 use chitchat::{ChitchatConfig, ChitchatHandle, NodeId};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-pub(crate) use super::https::Error;
-use super::https::{Caller, Peers, Server};
+use super::client::http_client;
+use super::client_cache::ClientCache;
+use super::drain::drain_and_leave;
+use super::server::serve;
 
 const CLUSTER: &str = "store";
 /// The key in which a node publishes the address of its HTTP server.
 const ENDPOINT: &str = "endpoint";
+/// With each byte escaped, such a key still fits into a URI.
+const MAX_KEY_BYTES: usize = 16 << 10;
+/// The same as axum's default limit for the body of a request.
+const MAX_REPLY_BYTES: usize = 2 << 20;
+/// How long a node that leaves waits for running requests.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
+pub(crate) type Error = Box<dyn std::error::Error + Send + Sync>;
 type Reply = (StatusCode, Bytes);
 
 pub(crate) struct Node {
     pub(crate) gossip: ChitchatHandle,
     pub(crate) store: Arc<Store>,
-    server: JoinSet<()>,
+    server: Handle<SocketAddr>,
+    server_task: JoinSet<()>,
 }
 
 impl Node {
@@ -54,7 +65,7 @@ impl Node {
         let name = name.to_owned();
         let store = Arc::new(Store {
             gossip: gossip.clone(),
-            peers: Peers::new(identity.clone()),
+            clients: Mutex::new(ClientCache::new(identity.clone())),
             values: Mutex::default(),
             log: Box::new(move |line| log(format!("{name}: {line}"))),
         });
@@ -62,17 +73,22 @@ impl Node {
             .route("/keys/{key}", get(on_any_key).put(on_any_key))
             .route("/local/{key}", get(on_local_key).put(on_local_key))
             .with_state(store.clone());
-        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let listener = TcpListener::bind("127.0.0.1:0")?;
         let endpoint = listener.local_addr()?;
-        let (mut server, logger) = (JoinSet::new(), store.clone());
-        server.spawn(Server::new(identity, router)?.run(listener, move |error| {
-            (logger.log)(format!("connection failed: {}", with_causes(&*error)));
-        }));
+        let server = Handle::new();
+        let serving = serve(listener, identity, router, server.clone());
+        let logger = store.clone();
+        let mut server_task = JoinSet::new();
+        server_task.spawn(async move {
+            if let Err(error) = serving.await {
+                (logger.log)(format!("the server failed: {error}"));
+            }
+        });
 
         // Until then, the node may see only itself, and would own every key.
         gossip.synced().await?;
         gossip.set(ENDPOINT, endpoint.to_string())?;
-        Ok(Node { gossip, store, server })
+        Ok(Node { gossip, store, server, server_task })
     }
 
     pub(crate) async fn wait_for_endpoints(&self, count: usize) -> Result<(), Error> {
@@ -83,16 +99,25 @@ impl Node {
         Ok(())
     }
 
+    pub(crate) async fn leave(self) -> Result<(), Error> {
+        let finish_requests = async {
+            self.server.graceful_shutdown(Some(SHUTDOWN_TIMEOUT));
+            self.server_task.join_all().await;
+        };
+        Ok(drain_and_leave(&self.gossip, finish_requests).await?)
+    }
+
     /// Stops without `leave`, so other nodes take this one for alive a little longer.
-    pub(crate) async fn crash(mut self) -> Result<(), Error> {
-        self.server.shutdown().await;
+    pub(crate) async fn crash(self) -> Result<(), Error> {
+        self.server.shutdown();
+        self.server_task.join_all().await;
         Ok(self.gossip.shutdown().await?)
     }
 }
 
 pub(crate) struct Store {
     gossip: ChitchatHandle,
-    peers: Peers,
+    clients: Mutex<ClientCache<reqwest::Client>>,
     values: Mutex<HashMap<String, Bytes>>,
     log: Box<dyn Fn(String) + Send + Sync>,
 }
@@ -109,17 +134,19 @@ impl Store {
 
     /// Gets the reply of the first node that answers. Both methods are safe to repeat.
     pub(crate) async fn request(&self, method: Method, key: &str, body: Bytes) -> Reply {
+        if key.len() > MAX_KEY_BYTES {
+            return (StatusCode::URI_TOO_LONG, Bytes::new());
+        }
+        // No escape keeps these in the path of a URL.
+        if matches!(key, "" | "." | "..") {
+            return (StatusCode::BAD_REQUEST, "a key cannot be empty, `.` or `..`".into());
+        }
+        let path = format!("/local/{}", utf8_percent_encode(key, NON_ALPHANUMERIC));
         for (owner, endpoint) in self.owners(key) {
             if owner == self.gossip.id().node_id {
                 return self.apply(&method, key, body);
             }
-            let path = utf8_percent_encode(key, NON_ALPHANUMERIC);
-            let uri = format!("https://{endpoint}/local/{path}");
-            let request = Request::builder().method(&method).uri(uri);
-            let Ok(request) = request.body(Body::from(body.clone())) else {
-                return (StatusCode::URI_TOO_LONG, Bytes::new());
-            };
-            match self.peers.send(&owner, request).await {
+            match self.send(&owner, endpoint, method.clone(), &path, body.clone()).await {
                 Ok(reply) => return reply,
                 Err(error) => {
                     let error = with_causes(&*error);
@@ -128,6 +155,26 @@ impl Store {
             }
         }
         (StatusCode::SERVICE_UNAVAILABLE, Bytes::new())
+    }
+
+    /// Sends one request, and fails unless the node `to` replies.
+    pub(crate) async fn send(
+        &self,
+        to: &NodeId,
+        endpoint: SocketAddr,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<Reply, Error> {
+        let client = {
+            let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+            clients.get(to, endpoint, |identity| http_client(identity, to))?
+        };
+        let url = format!("https://{endpoint}{path}");
+        let response = client.request(method, url).body(body).send().await?;
+        let status = response.status();
+        let body = Body::new(reqwest::Body::from(response));
+        Ok((status, axum::body::to_bytes(body, MAX_REPLY_BYTES).await?))
     }
 
     fn apply(&self, method: &Method, key: &str, body: Bytes) -> Reply {
@@ -154,16 +201,17 @@ async fn on_any_key(
 
 async fn on_local_key(
     State(store): State<Arc<Store>>,
-    Extension(caller): Extension<Caller>,
+    Extension(caller): Extension<PeerIdentity>,
+    ConnectInfo(addr): ConnectInfo<SocketAddr>,
     method: Method,
     Path(key): Path<String>,
     body: Bytes,
 ) -> Reply {
-    (store.log)(format!("{method} {key:?} from {:?} at {}", caller.node_id, caller.addr));
+    (store.log)(format!("{method} {key:?} from {:?} at {addr}", caller.node_id));
     store.apply(&method, &key, body)
 }
 
-/// hyper's own message says only "client error (Connect)". The reason is among its sources.
+/// reqwest's own message says only "error sending request". The reason is among its sources.
 fn with_causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     for cause in std::iter::successors(error.source(), |cause| cause.source()) {

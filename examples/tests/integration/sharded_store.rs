@@ -1,18 +1,26 @@
 //! Tests of the sharded store, on real sockets.
 
-#[path = "../../sharded_store/https.rs"]
-mod https;
+#[path = "../../sharded_store/client.rs"]
+mod client;
+#[path = "../../sharded_store/client_cache.rs"]
+mod client_cache;
+#[path = "../../sharded_store/drain.rs"]
+mod drain;
+#[path = "../../sharded_store/server.rs"]
+mod server;
 #[path = "../../sharded_store/store.rs"]
 mod store;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
-use axum::body::Body;
-use axum::http::{Method, Request, StatusCode};
+use axum::http::{Method, StatusCode};
 use chitchat::tls::{ClusterCa, IssueOptions, TlsConfig, generate_secret};
-use store::Node;
+use store::{Node, Store};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
@@ -25,15 +33,19 @@ impl Cluster {
     async fn start(credentials: &[TlsConfig]) -> Cluster {
         let mut cluster = Cluster { nodes: Vec::new(), log: Arc::default() };
         for (name, tls) in NAMES.iter().zip(credentials) {
-            let seeds = cluster.nodes.first().map(|it| it.gossip.local_addrs()).unwrap_or_default();
-            let log = cluster.log.clone();
-            let log = move |line| log.lock().unwrap().push(line);
-            cluster.nodes.push(Node::start(name, seeds, tls.clone(), log).await.unwrap());
-        }
-        for node in &cluster.nodes {
-            node.wait_for_endpoints(credentials.len()).await.unwrap();
+            cluster.join(name, tls).await;
         }
         cluster
+    }
+
+    async fn join(&mut self, name: &str, tls: &TlsConfig) {
+        let seeds = self.nodes.first().map(|it| it.gossip.local_addrs()).unwrap_or_default();
+        let log = self.log.clone();
+        let log = move |line| log.lock().unwrap().push(line);
+        self.nodes.push(Node::start(name, seeds, tls.clone(), log).await.unwrap());
+        for node in &self.nodes {
+            node.wait_for_endpoints(self.nodes.len()).await.unwrap();
+        }
     }
 
     fn lines(&self, part: &str) -> Vec<String> {
@@ -97,23 +109,70 @@ async fn a_node_at_the_endpoint_of_another_gets_no_request_and_the_next_one_is_t
 }
 
 #[tokio::test]
-async fn no_request_fails_while_the_secret_is_replaced() {
+async fn a_key_that_fits_no_url_is_rejected_by_every_node() {
+    let cluster = Cluster::start(&with_secret(&generate_secret().unwrap())).await;
+    for (key, expected) in [("", 400), (".", 400), ("..", 400), (&"?".repeat(30_000), 414)] {
+        for node in &cluster.nodes {
+            assert_eq!(node.store.request(Method::PUT, key, "".into()).await.0, expected);
+        }
+    }
+    for key in ["../keys/k", "%2e", &"?".repeat(16 << 10)] {
+        cluster.write_and_read(0, 1, key, &"v".repeat(100_000)).await;
+    }
+}
+
+/// Steady requests from one node to each endpoint that it knows. None is retried.
+struct Load {
+    rounds: watch::Receiver<u64>,
+    task: JoinHandle<()>,
+}
+
+impl Load {
+    fn start(store: Arc<Store>) -> Load {
+        let (counter, rounds) = watch::channel(0);
+        let task = tokio::spawn(async move {
+            for round in (0..).take_while(|round| counter.send(*round).is_ok()) {
+                let path = format!("/keys/{round}");
+                for (to, endpoint) in store.owners("any") {
+                    let reply = store.send(&to, endpoint, Method::PUT, &path, "value".into()).await;
+                    assert_eq!(reply.unwrap(), (StatusCode::NO_CONTENT, "".into()));
+                }
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        });
+        Load { rounds, task }
+    }
+
+    async fn stop(self) {
+        drop(self.rounds);
+        self.task.await.expect("no request fails");
+    }
+}
+
+async fn wait_for_whole_round(loads: &mut [Load]) {
+    for load in loads {
+        let due = *load.rounds.borrow() + 2;
+        load.rounds.wait_for(|rounds| *rounds >= due).await.expect("no request fails");
+    }
+}
+
+#[tokio::test]
+async fn no_request_fails_while_each_node_leaves_and_returns_and_the_secret_is_replaced() {
     let [old, new] = [(); 2].map(|()| generate_secret().unwrap());
     let credentials = with_secret(&old);
-    let cluster = Cluster::start(&credentials).await;
-    let keys = NAMES.map(|name| cluster.key_of(&[name]));
-    let requests = async || {
-        for (key, writer) in keys.iter().flat_map(|key| (0..3).map(move |node| (key, node))) {
-            cluster.write_and_read(writer, (writer + 1) % 3, key, "value").await;
-        }
-    };
+    let mut cluster = Cluster::start(&credentials).await;
+    let mut loads: Vec<_> = cluster.nodes.iter().map(|it| Load::start(it.store.clone())).collect();
+    for (name, tls) in NAMES.iter().zip(&credentials) {
+        wait_for_whole_round(&mut loads).await;
+        cluster.nodes.remove(0).leave().await.unwrap();
+        loads.remove(0).stop().await;
+        cluster.join(name, tls).await;
+        loads.push(Load::start(cluster.nodes[2].store.clone()));
+    }
     for secrets in [format!("{old},{new}"), format!("{new},{old}"), new] {
         for tls in &credentials {
-            let reload = async {
-                tokio::task::yield_now().await;
-                tls.reconfigure(TlsConfig::builder().secret(&secrets)).unwrap();
-            };
-            tokio::join!(requests(), reload);
+            tls.reconfigure(TlsConfig::builder().secret(&secrets)).unwrap();
+            wait_for_whole_round(&mut loads).await;
         }
         // As in any rotation, gossip must finish a step before the next begins. Otherwise a node
         // drops a member whose state is still signed under the old secret.
@@ -125,10 +184,16 @@ async fn no_request_fails_while_the_secret_is_replaced() {
             })
         };
         while !cluster.nodes.iter().all(|it| it.gossip.snapshot().nodes().all(|it| is_done(it))) {
-            requests().await;
+            wait_for_whole_round(&mut loads).await;
         }
     }
-    requests().await;
+    for load in loads {
+        load.stop().await;
+    }
+    for name in NAMES {
+        assert!(!cluster.lines(&format!("{name}: PUT")).is_empty());
+    }
+    // Nor did a node have to retry what it forwarded.
     assert_eq!(cluster.lines("trying the next node"), [""; 0]);
 }
 
@@ -138,10 +203,11 @@ async fn a_revoked_client_is_rejected_on_its_open_connection() {
     let [server, client] = ["a", "client"].map(|name| ca.issue(name).unwrap());
     let tls = server.tls_config().unwrap();
     let cluster = Cluster::start(std::slice::from_ref(&tls)).await;
-    let peers = https::Peers::new(client.tls_config().unwrap().bind("store", "client").unwrap());
+    let identity = client.tls_config().unwrap().bind("store", "client").unwrap();
+    let http = client::http_client(&identity, "a").unwrap();
     let get = async || {
-        let request = Request::get(format!("https://{}/keys/k", cluster.endpoint(0)));
-        peers.send(&cluster.nodes[0].gossip.id().node_id, request.body(Body::empty())?).await
+        let response = http.get(format!("https://{}/keys/k", cluster.endpoint(0))).send().await?;
+        reqwest::Result::Ok((response.status(), response.bytes().await?))
     };
     assert_eq!(get().await.unwrap().0, StatusCode::NOT_FOUND);
     // Lets the connection return to its pool.
@@ -158,7 +224,7 @@ async fn a_revoked_client_is_rejected_on_its_open_connection() {
 async fn curl_is_served_with_the_files_of_a_node_and_not_without() {
     let ca = ClusterCa::generate("store").unwrap();
     // curl verifies a host name, so the server's certificate needs one besides its URI.
-    let options = IssueOptions::new("a").sans(["chitchat://store/a", "DNS:a.example.org"]);
+    let options = IssueOptions::new("a").hosts(["a.example.org"]);
     let cluster = Cluster::start(&[ca.issue_with(options).unwrap().tls_config().unwrap()]).await;
     let folder = tempfile::tempdir().unwrap();
     let files = ca.issue("b").unwrap().write_pem_files(folder.path()).unwrap();

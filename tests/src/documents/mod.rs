@@ -1,6 +1,8 @@
 //! Checks the documents of the repository, and compiles their examples.
 
 #[cfg(test)]
+mod calls;
+#[cfg(test)]
 mod guide;
 #[cfg(test)]
 mod metrics;

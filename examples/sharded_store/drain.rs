@@ -1,0 +1,13 @@
+//! Takes a node out of service without a failed request.
+
+pub(crate) async fn drain_and_leave(
+    node: &chitchat::ChitchatHandle,
+    finish_requests: impl Future<Output = ()>,
+) -> Result<(), chitchat::Error> {
+    node.delete("endpoint")?;
+    // Keep serving: peers send requests until the deletion has reached them.
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    finish_requests.await;
+    node.leave().await?; // otherwise, peers see a crash
+    node.shutdown().await
+}
