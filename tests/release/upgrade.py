@@ -3,11 +3,13 @@
 After each step, every node writes and deletes, and all must hold exactly the same keys. So large
 values cross in both directions, in joins and as writes, and each build relays what the other one
 has signed. The commands of each build talk to the agents of the other. If the release has a state
-folder, each build must find the keys that the other one has stored.
+folder, each build must find the keys that the other one has stored. The same goes for the file
+of `watch --remember`.
 """
 
 import argparse
 import base64
+import json
 import random
 from pathlib import Path
 
@@ -58,6 +60,35 @@ def upgrade_and_back(released: Path, current: Path, transport: str) -> None:
     print(f"{transport}: {len(NAMES)} nodes moved to the other build and back", flush=True)
 
 
+def watch_until(cluster: Cluster, build: Path, name: str, last: str) -> list[str]:
+    """The broadcasts that a new `watch --remember` prints, up to `last`."""
+    flags = ("--socket", f"{name}.sock", "--topic", "news", "--remember", "handled")
+    watcher = cluster.spawn(last, build, "watch", *flags)
+    log = cluster.folder / f"{last}.log"
+    until(f"{name} has got {last}", lambda: last in log.read_text())
+    watcher.terminate()
+    watcher.wait()
+    lines = log.read_text().splitlines()
+    return [json.loads(line)["text"] for line in lines if line.startswith("{")]
+
+
+def remember_across_builds(released: Path, current: Path) -> None:
+    with temporary_cluster("udp") as cluster:
+        if "--remember" not in cluster.output(released, "watch", "--help"):
+            return
+        builds = {"old": released, "new": current}
+        for name, build in builds.items():
+            cluster.start(build, name)
+        for step, (sender, reader) in enumerate([("new", "old"), ("old", "new"), ("new", "old")]):
+            text = f"broadcast-{step}"
+            socket = ("--socket", f"{sender}.sock")
+            cluster.output(builds[sender], "broadcast", *socket, "--ttl", "10min", "news", text)
+            handled = watch_until(cluster, builds[reader], reader, text)
+            if handled != [text]:
+                raise RuntimeError(f"the {reader} build has handled {handled} in step {step}")
+    print("each build skips the broadcasts that the other one has handled", flush=True)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("released", type=Path, help="the released agent")
@@ -66,6 +97,7 @@ def main() -> None:
     args = parser.parse_args()
     for transport in [args.transport] if args.transport else LARGE:
         upgrade_and_back(args.released.resolve(), args.current.resolve(), transport)
+    remember_across_builds(args.released.resolve(), args.current.resolve())
 
 
 if __name__ == "__main__":

@@ -151,6 +151,7 @@ mod tests {
         let Treatment::TurnAway(answer) = screen.treat(&late, |_| true) else { panic!("let in") };
         assert_eq!(turned_away_dial(&answer), Some(ConnectionId::new(&[2; 20])));
         assert_eq!(answer.len(), 43);
+        assert!(answer.ends_with(b"\0\0\0\x01\xba\x5a\xba\x5a"), "released nodes look for this");
         assert_eq!(screen.treat(&late, |_| false), Treatment::Drop);
         assert_eq!(screen.treat(&early, |_| true), Treatment::Pass);
         advance(DECISION_LIFETIME).await;

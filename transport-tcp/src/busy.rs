@@ -61,3 +61,20 @@ pub(crate) async fn is_turned_away(stream: &mut TcpStream, hello: &[u8]) -> std:
     stream.peek(&mut start).await?;
     Ok(start == BUSY_ALERT)
 }
+
+#[cfg(all(test, feature = "tls"))]
+mod tests {
+    use tokio::io::AsyncWriteExt as _;
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_answer_of_a_released_node_means_busy() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (mut released, _) = listener.accept().await.unwrap();
+        released.write_all(b"\x15\x03\x03\x00\x02\x01\x5a").await.unwrap();
+        assert!(is_turned_away(&mut client, b"hello").await.unwrap());
+    }
+}
