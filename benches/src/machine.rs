@@ -2,25 +2,26 @@
 
 use std::time::Duration;
 
-use rustix::param::clock_ticks_per_second;
-use rustix::time::{ClockId, clock_gettime};
+use cpu_time::{ProcessTime, ThreadTime};
 
 use crate::apart;
 
-fn time_of(clock: ClockId) -> Duration {
-    let time = clock_gettime(clock);
-    let (secs, nanos) = (time.tv_sec.unsigned_abs(), time.tv_nsec.unsigned_abs());
-    Duration::from_secs(secs) + Duration::from_nanos(nanos)
-}
-
 /// CPU time of all threads so far.
 pub(crate) fn cpu_time() -> Duration {
-    time_of(ClockId::ProcessCPUTime)
+    ProcessTime::now().as_duration()
 }
 
 /// CPU time of this thread so far.
 pub(crate) fn thread_time() -> Duration {
-    time_of(ClockId::ThreadCPUTime)
+    ThreadTime::now().as_duration()
+}
+
+/// The unit of `/proc/stat`.
+fn ticks_per_second() -> Option<u64> {
+    #[cfg(unix)]
+    return Some(rustix::param::clock_ticks_per_second());
+    #[cfg(not(unix))]
+    None
 }
 
 /// Seconds of the machine's processors since it started.
@@ -35,7 +36,7 @@ impl Processors {
     /// `None` where the operating system does not say it as Linux does.
     pub(crate) fn now() -> Option<Processors> {
         let stat = std::fs::read_to_string("/proc/stat").ok()?;
-        Processors::parse(&stat, clock_ticks_per_second() as f64)
+        Processors::parse(&stat, ticks_per_second()? as f64)
     }
 
     fn parse(stat: &str, ticks_per_second: f64) -> Option<Processors> {
