@@ -5,6 +5,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use chitchat_protocol::Timestamp;
 use tokio::time::Instant;
 
+use crate::platform::continuous_time;
+
 /// The node wakes up at least this often, even if nothing is due, because tokio's timers cannot
 /// represent "never".
 const LONGEST_WAIT: Duration = Duration::from_secs(3_600);
@@ -13,29 +15,15 @@ const LONGEST_WAIT: Duration = Duration::from_secs(3_600);
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Clock {
     /// Includes time during which the machine is suspended.
-    #[cfg(any(target_os = "linux", target_os = "android"))]
-    Boottime(Duration),
-    /// The standard library's clock.
-    #[cfg(not(any(target_os = "linux", target_os = "android")))]
-    Std(std::time::Instant),
+    System(Duration),
     /// Tokio's clock, which tests can pause.
     Tokio(Instant),
-}
-
-#[cfg(any(target_os = "linux", target_os = "android"))]
-fn boottime() -> Duration {
-    let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
-    let seconds = u64::try_from(now.tv_sec).unwrap_or(0);
-    Duration::new(seconds, u32::try_from(now.tv_nsec).unwrap_or(0))
 }
 
 impl Clock {
     /// The clock for production.
     pub(crate) fn system() -> Clock {
-        #[cfg(any(target_os = "linux", target_os = "android"))]
-        return Clock::Boottime(boottime());
-        #[cfg(not(any(target_os = "linux", target_os = "android")))]
-        return Clock::Std(std::time::Instant::now());
+        Clock::System(continuous_time())
     }
 
     /// The clock for tests with paused time.
@@ -46,10 +34,7 @@ impl Clock {
     /// Time since the start of the node.
     pub(crate) fn now(&self) -> Timestamp {
         let elapsed = match self {
-            #[cfg(any(target_os = "linux", target_os = "android"))]
-            Clock::Boottime(origin) => boottime().saturating_sub(*origin),
-            #[cfg(not(any(target_os = "linux", target_os = "android")))]
-            Clock::Std(origin) => origin.elapsed(),
+            Clock::System(origin) => continuous_time().saturating_sub(*origin),
             Clock::Tokio(origin) => origin.elapsed(),
         };
         Timestamp::ZERO + elapsed
@@ -68,8 +53,7 @@ impl Clock {
             Clock::Tokio(_) => {
                 Instant::now().into_std().saturating_duration_since(std::time::Instant::now())
             }
-            #[allow(unreachable_patterns, reason = "one of two variants, by platform")]
-            _ => Duration::ZERO,
+            Clock::System(_) => Duration::ZERO,
         };
         u64::try_from((since_1970 + skipped).as_millis()).unwrap_or(u64::MAX)
     }

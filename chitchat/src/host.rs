@@ -9,6 +9,8 @@ use chitchat_protocol::HostAddr;
 use futures_core::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
+use crate::platform::{Ipv6Flags, list_addresses};
+
 pub(crate) use routes::follow;
 
 /// How long to wait for a tentative address. Duplicate address detection takes only a second or
@@ -16,33 +18,13 @@ pub(crate) use routes::follow;
 const TENTATIVE_TIMEOUT: Duration = Duration::from_secs(30);
 const TENTATIVE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Flags of an IPv6 address, from `linux/if_addr.h`.
-const TEMPORARY: u32 = 0x01;
-const DUPLICATE: u32 = 0x08;
-const DEPRECATED: u32 = 0x20;
-const TENTATIVE: u32 = 0x40;
-
-/// The host's IPv6 addresses with their flags. Empty on other systems than Linux.
+/// The host's IPv6 addresses with their flags.
 #[derive(Debug, Default)]
-struct Ipv6Table(Vec<(Ipv6Addr, u32)>);
+struct Ipv6Table(Vec<(Ipv6Addr, Ipv6Flags)>);
 
 impl Ipv6Table {
-    fn read() -> Ipv6Table {
-        // `/proc/net` is hidden from services with systemd's `ProcSubset=pid`.
-        Ipv6Table::parse(&std::fs::read_to_string("/proc/self/net/if_inet6").unwrap_or_default())
-    }
-
-    fn parse(text: &str) -> Ipv6Table {
-        let entry = |line: &str| {
-            let mut fields = line.split_whitespace();
-            let ip = u128::from_str_radix(fields.next()?, 16).ok()?;
-            Some((ip.into(), u32::from_str_radix(fields.nth(3)?, 16).ok()?))
-        };
-        Ipv6Table(text.lines().filter_map(entry).collect())
-    }
-
-    fn has(&self, ip: Ipv6Addr, flag: u32) -> bool {
-        self.0.iter().any(|(other, flags)| *other == ip && flags & flag != 0)
+    fn has(&self, ip: Ipv6Addr, flag: impl Fn(&Ipv6Flags) -> bool) -> bool {
+        self.0.iter().any(|(other, flags)| *other == ip && flag(flags))
     }
 
     /// The address to advertise if connections leave from `source`. If that is a temporary privacy
@@ -50,19 +32,21 @@ impl Ipv6Table {
     fn host_addr(&self, source: Ipv6Addr) -> HostAddr {
         let subnet =
             || self.0.iter().filter(|(ip, _)| ip.to_bits() >> 64 == source.to_bits() >> 64);
-        let stable = if self.has(source, TEMPORARY) {
-            let unfit = TEMPORARY | DEPRECATED | TENTATIVE;
-            subnet().find(|(_, flags)| flags & unfit == 0).map(|(ip, _)| *ip)
+        let stable = if self.has(source, |flags| flags.temporary) {
+            let is_unfit = |flags: &Ipv6Flags| {
+                flags.temporary || flags.deprecated || flags.tentative || flags.duplicate
+            };
+            subnet().find(|(_, flags)| !is_unfit(flags)).map(|(ip, _)| *ip)
         } else {
             Some(source)
         };
-        let has_temporaries = subnet().any(|(_, flags)| flags & TEMPORARY != 0);
+        let has_temporaries = subnet().any(|(_, flags)| flags.temporary);
         HostAddr::new(stable.unwrap_or(source).into(), has_temporaries && stable.is_some())
     }
 
     fn is_tentative(&self, addr: &SocketAddr) -> bool {
         let IpAddr::V6(ip) = addr.ip() else { return false };
-        self.has(ip, TENTATIVE) && !self.has(ip, DUPLICATE)
+        self.has(ip, |flags| flags.tentative) && !self.has(ip, |flags| flags.duplicate)
     }
 }
 
@@ -73,7 +57,7 @@ pub(crate) fn wait_until_usable(listen: &[SocketAddr]) -> BoxFuture<'_, ()> {
         let deadline = Instant::now() + TENTATIVE_TIMEOUT;
         let is_specific = |addr: &&SocketAddr| addr.is_ipv6() && !addr.ip().is_unspecified();
         for addr in listen.iter().filter(is_specific) {
-            let is_tentative = || Ipv6Table::read().is_tentative(addr);
+            let is_tentative = || Ipv6Table(list_addresses().ipv6).is_tentative(addr);
             if is_tentative() {
                 tracing::info!(%addr, "listen address is tentative: waiting for up to {TENTATIVE_TIMEOUT:?}");
             }
@@ -109,13 +93,19 @@ impl<'a> NamedZone<'a> {
 mod tests {
     use super::*;
 
-    const TABLE: &str = "\
-        fd000001000000001111222233334444 02 40 00 01     eth0
-        fd000001000000000000000000000009 02 40 00 a0     eth0
-        fd000001000000000000000000000002 02 40 00 80     eth0
-        fd000002000000000000000000000002 03 40 00 c0     eth1
-        fd000003000000000000000000000002 03 40 00 c8     eth1
-        fd000004000000001111222233334444 04 40 00 01     eth2";
+    fn table() -> Ipv6Table {
+        let stable = Ipv6Flags::default();
+        let entries = [
+            ("fd00:1::1111:2222:3333:4444", Ipv6Flags { temporary: true, ..stable }),
+            ("fd00:1::9", Ipv6Flags { deprecated: true, ..stable }),
+            ("fd00:1::8", Ipv6Flags { duplicate: true, ..stable }),
+            ("fd00:1::2", stable),
+            ("fd00:2::2", Ipv6Flags { tentative: true, ..stable }),
+            ("fd00:3::2", Ipv6Flags { tentative: true, duplicate: true, ..stable }),
+            ("fd00:4::1111:2222:3333:4444", Ipv6Flags { temporary: true, ..stable }),
+        ];
+        Ipv6Table(entries.map(|(ip, flags)| (ip.parse().unwrap(), flags)).into())
+    }
 
     #[test]
     fn a_temporary_address_gives_way_to_the_stable_one_of_its_subnet() {
@@ -125,21 +115,20 @@ mod tests {
             ("fd00:4::1111:2222:3333:4444", "fd00:4::1111:2222:3333:4444", false),
             ("fd00:5::2", "fd00:5::2", false),
         ] {
-            let found = Ipv6Table::parse(TABLE).host_addr(source.parse().unwrap());
+            let found = table().host_addr(source.parse().unwrap());
             assert_eq!(found, HostAddr::new(advertised.parse().unwrap(), has_temporaries));
         }
     }
 
     #[test]
     fn an_address_that_another_host_has_is_not_waited_for() {
-        let is_tentative =
-            |text: &str| Ipv6Table::parse(TABLE).is_tentative(&text.parse().unwrap());
+        let is_tentative = |text: &str| table().is_tentative(&text.parse().unwrap());
         assert!(is_tentative("[fd00:2::2]:1"));
         assert!(!is_tentative("[fd00:3::2]:1") && !is_tentative("[fd00:1::2]:1"));
     }
 
     #[test]
-    #[cfg(target_os = "linux")]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
     fn a_zone_is_the_name_of_an_interface() {
         let resolve = |text| NamedZone::parse(text).map(|zone| zone.resolve());
         assert_eq!(resolve("[fe80::1%lo]:7280"), Some("[fe80::1%1]:7280".parse().ok()));

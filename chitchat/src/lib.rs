@@ -210,6 +210,7 @@ mod logging;
 #[cfg(feature = "metrics")]
 pub mod metrics;
 mod placement;
+mod platform;
 mod readers;
 mod seeds;
 mod shared;

@@ -10,6 +10,7 @@ use chitchat_protocol::{HostAddr, Routes};
 use tokio::time::sleep;
 
 use super::Ipv6Table;
+use crate::platform::list_addresses;
 use crate::shared::Shared;
 
 /// How often the host's addresses are read again, and cached routes are dropped.
@@ -41,13 +42,14 @@ impl Tables {
     fn read(sources: Vec<IpAddr>) -> Tables {
         let defaults = DEFAULT_ROUTE_TARGETS.map(|ip| route_source((ip, 9).into()));
         let defaults: Vec<IpAddr> = defaults.into_iter().flatten().collect();
-        let mut interfaces = list_interfaces().unwrap_or_else(|| {
+        let addresses = list_addresses();
+        let mut interfaces = addresses.interfaces.unwrap_or_else(|| {
             let is_present = |ip: &IpAddr| UdpSocket::bind((*ip, 0)).is_ok();
             guess_interfaces(&defaults, sources.into_iter().filter(is_present))
         });
         interfaces.retain(|(ip, _)| !ip.is_loopback());
         interfaces.sort_by_key(|(ip, _)| !defaults.contains(ip));
-        Tables { interfaces, ipv6: Ipv6Table::read(), cache: HashMap::new() }
+        Tables { interfaces, ipv6: Ipv6Table(addresses.ipv6), cache: HashMap::new() }
     }
 
     fn ips(&self) -> Vec<IpAddr> {
@@ -124,23 +126,6 @@ fn route_source(peer: SocketAddr) -> Option<IpAddr> {
     socket.connect(peer).ok()?;
     let source = socket.local_addr().ok()?.ip().to_canonical();
     Some(source).filter(|ip| !ip.is_loopback() && !ip.is_unspecified())
-}
-
-#[cfg(target_os = "linux")]
-fn list_interfaces() -> Option<Vec<(IpAddr, String)>> {
-    let entries = nix::ifaddrs::getifaddrs().ok()?.filter_map(|entry| {
-        let address = entry.address?;
-        let ipv4 = address.as_sockaddr_in().map(|addr| IpAddr::from(addr.ip()));
-        let ip = ipv4.or_else(|| address.as_sockaddr_in6().map(|addr| addr.ip().into()))?;
-        // `eth0:1` is a label for an address of `eth0`.
-        Some((ip, entry.interface_name.split(':').next()?.to_owned()))
-    });
-    Some(entries.collect())
-}
-
-#[cfg(not(target_os = "linux"))]
-fn list_interfaces() -> Option<Vec<(IpAddr, String)>> {
-    None
 }
 
 /// The fallback without a list of interfaces: assumes that the default routes share one interface,
