@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use chitchat_transport::SmallMtu;
 use chitchat_transport::connections::Hub;
+use chitchat_transport::{SmallMtu, error_queue};
 use quinn::udp::UdpSocketState;
 use tokio::net::UdpSocket;
 use tokio::time::{sleep, timeout};
@@ -68,12 +68,12 @@ pub(super) fn examine(hub: &Arc<Hub<Quic>>, local: SocketAddr, addr: SocketAddr)
 
 async fn is_too_narrow(local: SocketAddr, addr: SocketAddr) -> io::Result<bool> {
     // One socket, so that a load balancer sends all probes the same way.
-    let socket = open(local, addr).await?;
+    let socket = open(local).await?;
     for _ in 0..PROBE_PAIRS {
         // A reset is shorter than what it answers.
-        let short = probe(&socket, SHORT_PROBE_LEN, SHORT_PROBE_TIMEOUT).await;
+        let short = probe(&socket, addr, SHORT_PROBE_LEN, SHORT_PROBE_TIMEOUT).await;
         if short.is_none_or(|len| len >= SHORT_PROBE_LEN)
-            || probe(&socket, LONG_PROBE_LEN, LONG_PROBE_TIMEOUT).await.is_some()
+            || probe(&socket, addr, LONG_PROBE_LEN, LONG_PROBE_TIMEOUT).await.is_some()
         {
             return Ok(false);
         }
@@ -81,21 +81,71 @@ async fn is_too_narrow(local: SocketAddr, addr: SocketAddr) -> io::Result<bool> 
     Ok(true)
 }
 
-/// Sends a probe, and returns the length of the next datagram that arrives.
-async fn probe(socket: &UdpSocket, len: usize, patience: Duration) -> Option<usize> {
+/// Sends a probe, and returns the length of the next datagram from `addr`.
+async fn probe(
+    socket: &UdpSocket,
+    addr: SocketAddr,
+    len: usize,
+    patience: Duration,
+) -> Option<usize> {
     sleep(PROBE_GAP).await;
     // EMSGSIZE, from this host or a router, counts as a lost probe. Clear the error of an earlier
     // probe, so that it does not fail this one.
     let _ = socket.take_error();
-    let _ = socket.send(&[FILLER; LONG_PROBE_LEN][..len]).await;
-    timeout(patience, socket.recv(&mut [0; LONG_PROBE_LEN])).await.ok()?.ok()
+    let _ = socket.send_to(&[FILLER; LONG_PROBE_LEN][..len], addr).await;
+    timeout(patience, receive_from(socket, addr)).await.ok()?.ok()
 }
 
-async fn open(mut local: SocketAddr, addr: SocketAddr) -> io::Result<UdpSocket> {
+async fn receive_from(socket: &UdpSocket, addr: SocketAddr) -> io::Result<usize> {
+    loop {
+        let (len, from) = socket.recv_from(&mut [0; LONG_PROBE_LEN]).await?;
+        if from.ip() == addr.ip() && from.port() == addr.port() {
+            return Ok(len);
+        }
+    }
+}
+
+/// The socket stays unconnected. Wine reports an ICMP error of a connected one as a failed connect,
+/// after which tokio's `recv` spins without yielding, so that no timeout can end it.
+async fn open(mut local: SocketAddr) -> io::Result<UdpSocket> {
     local.set_port(0);
     let socket = UdpSocket::bind(local).await?;
     // Forbids fragmentation, as for the packets of connections.
     UdpSocketState::new((&socket).into())?;
-    socket.connect(addr).await?;
+    // Lets a closed port end the probe at once. Without it, the timeout does.
+    let _ = error_queue::enable(&socket);
     Ok(socket)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{IpAddr, Ipv4Addr};
+
+    use super::*;
+
+    const LOCAL: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+
+    #[tokio::test]
+    async fn probing_a_closed_port_ends() {
+        // A connected socket keeps its port, but that port is closed to all other senders.
+        let closed = UdpSocket::bind(LOCAL).await.unwrap();
+        let addr = closed.local_addr().unwrap();
+        closed.connect(addr).await.unwrap();
+        assert!(!is_too_narrow(LOCAL, addr).await.unwrap());
+    }
+
+    #[tokio::test]
+    async fn only_the_probed_address_can_answer() {
+        let peer = UdpSocket::bind(LOCAL).await.unwrap();
+        let stranger = UdpSocket::bind(LOCAL).await.unwrap();
+        let addr = peer.local_addr().unwrap();
+        tokio::spawn(async move {
+            loop {
+                let (len, from) = peer.recv_from(&mut [0; LONG_PROBE_LEN]).await.unwrap();
+                let responder = if len == SHORT_PROBE_LEN { &peer } else { &stranger };
+                responder.send_to(b"reset", from).await.unwrap();
+            }
+        });
+        assert!(is_too_narrow(LOCAL, addr).await.unwrap());
+    }
 }
