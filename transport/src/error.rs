@@ -20,10 +20,7 @@ pub enum OpenError {
         limit: usize,
     },
     /// A listen address could not be bound.
-    #[error(
-        "cannot listen on {addr}: {error}; use an address of this host and a free port \
-         (port 0 picks one)"
-    )]
+    #[error("cannot listen on {addr}: {error}; {}", bind_advice(.error))]
     Bind {
         /// The address.
         addr: SocketAddr,
@@ -34,6 +31,13 @@ pub enum OpenError {
     /// node. The error's message must say what to change.
     #[error(transparent)]
     Config(Box<dyn Error + Send + Sync>),
+}
+
+fn bind_advice(error: &std::io::Error) -> &'static str {
+    match crate::errno::classify(error).name {
+        "EMFILE" | "ENFILE" => "raise the limit of open files, or close some",
+        _ => "use an address of this host and a free port (port 0 picks one)",
+    }
 }
 
 impl fmt::Debug for OpenError {
@@ -82,5 +86,20 @@ impl fmt::Debug for SendError {
     /// The message.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lack_of_descriptors_is_not_blamed_on_the_address() {
+        let addr = SocketAddr::from(([127, 0, 0, 1], 0));
+        let message = |error| OpenError::Bind { addr, error }.to_string();
+        let too_many_files = if cfg!(windows) { 10_024 } else { 24 };
+        let exhausted = message(std::io::Error::from_raw_os_error(too_many_files));
+        assert!(exhausted.contains("; raise the limit of open files"), "{exhausted}");
+        assert!(message(std::io::ErrorKind::AddrInUse.into()).contains("a free port"));
     }
 }

@@ -148,7 +148,7 @@ impl EventSink {
     ///
     /// # Errors
     ///
-    /// [`SendError::QueueFull`] if the network has no room ([`Class::WouldBlock`]),
+    /// [`SendError::QueueFull`] if the network has no room ([`Class::WouldBlock`] or `ENOBUFS`),
     /// [`SendError::NoUsableAddress`] if the destination has neither a reply path nor an address.
     pub fn send_to_any(
         &self,
@@ -166,6 +166,8 @@ impl EventSink {
             let Failure { name, class } = classify_send(&error);
             outcome = match class {
                 Class::WouldBlock => Err(SendError::QueueFull),
+                // macOS says this instead if the queue of an interface or a Unix socket is full.
+                Class::Local if name == "ENOBUFS" => Err(SendError::QueueFull),
                 _ => Ok(()),
             };
             match class {
@@ -297,6 +299,19 @@ mod tests {
         drop(share);
         assert!(receiver.recv().await.is_some());
         assert!(receiver.recv().await.is_none());
+    }
+
+    /// That is how macOS reports the full queue of a Unix socket.
+    #[tokio::test]
+    async fn a_lack_of_buffers_is_a_full_queue() {
+        #[cfg(unix)]
+        let number = rustix::io::Errno::NOBUFS.raw_os_error();
+        #[cfg(windows)]
+        let number = 10_055;
+        let sink = EventSink::new(inbox(InboxLimits::default()).0);
+        let to = Destination::addr(SocketAddr::from(([127, 0, 0, 1], 1)));
+        let sent = sink.send_to_any(&to, 5, |_| Err(io::Error::from_raw_os_error(number)));
+        assert_eq!(sent, Err(SendError::QueueFull));
     }
 
     #[tokio::test]
