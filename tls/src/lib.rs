@@ -116,6 +116,7 @@ pub mod fuzzing;
 mod name;
 mod node;
 mod notary;
+mod platform;
 mod provider;
 mod read;
 mod rejection_log;

@@ -29,7 +29,8 @@ mod tests {
         assert_eq!(Utc(UNIX_EPOCH).to_string(), "1970-01-01 00:00:00 UTC");
         let later = UNIX_EPOCH + Duration::from_secs(1_700_000_000);
         assert_eq!(Utc(later).to_string(), "2023-11-14 22:13:20 UTC");
-        let never = UNIX_EPOCH + Duration::from_secs(1 << 60);
+        // Windows has no times after the year 30828.
+        let never = UNIX_EPOCH + Duration::from_secs(if cfg!(windows) { 1 << 39 } else { 1 << 60 });
         assert_eq!(Utc(never).to_string(), "a time out of range");
     }
 }

@@ -260,7 +260,7 @@ impl AsyncUdpSocket for SteadySocket {
             // so quinn would retry in a busy loop. The second is a full queue of the interface,
             // which Linux reports only because we have enabled ICMP errors.
             Class::WouldBlock => Ok(()),
-            Class::Local if cfg!(target_os = "linux") && failure.name == "ENOBUFS" => Ok(()),
+            Class::Local if error_queue::EXISTS && failure.name == "ENOBUFS" => Ok(()),
             // QUIC handles these as lost packets.
             Class::TooLong | Class::Interrupted => Ok(()),
             _ => {
@@ -277,7 +277,7 @@ impl AsyncUdpSocket for SteadySocket {
         meta: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
         let mut receiving = self.receiving.lock().unwrap_or_else(PoisonError::into_inner);
-        if cfg!(target_os = "linux") {
+        if error_queue::EXISTS {
             self.poll_icmp_errors(&mut receiving, cx);
         }
         // quinn reads for only 50 µs before it lets all other tasks run, but it takes a whole batch.

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, UdpSocket};
 
 use chitchat_tls::ClusterCa;
 use chitchat_transport::AddressFamily;
-use chitchat_transport::conformance::{ConformanceFactory, inject_datagram};
+use chitchat_transport::conformance::{ConformanceFactory, host, inject_datagram};
 use chitchat_transport_quic::QuicTransport;
 
 struct OverQuic {
@@ -47,7 +47,7 @@ impl ConformanceFactory for OverQuic {
 
     /// Reported by the kernel's error queue.
     fn reports_refusals(&self) -> bool {
-        cfg!(target_os = "linux")
+        host::reports_closed_ports()
     }
 
     fn reports_unreachable(&self) -> bool {

@@ -125,7 +125,7 @@ mod tests {
     use crate::security::Security;
 
     /// On Linux, a shutdown ends a listening socket. Other systems reject it.
-    #[cfg(target_os = "linux")]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
     #[tokio::test]
     async fn a_socket_that_fails_again_and_again_is_opened_anew_at_the_same_address() {
         let sockets = OpenSockets::default();

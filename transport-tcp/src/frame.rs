@@ -350,8 +350,9 @@ mod tests {
 
     /// A part of `docs/wire-format.md`.
     fn documented(name: &str) -> String {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/wire-format.md");
-        let text = std::fs::read_to_string(path).unwrap();
+        // The link in `tests` is for the crate's archive. A clone on Windows has no links.
+        let read = |folder| std::fs::read_to_string(format!("{folder}/wire-format.md"));
+        let text = read("../docs").or_else(|_| read("tests")).unwrap();
         let (_, part) = text.split_once(&format!("<!-- begin: {name} -->")).unwrap();
         let (part, _) = part.split_once(&format!("<!-- end: {name} -->")).unwrap();
         part.to_owned()

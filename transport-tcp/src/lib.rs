@@ -54,6 +54,7 @@ mod greeting;
 mod link;
 #[cfg(feature = "tls")]
 mod no_sigpipe;
+mod platform;
 mod preface;
 mod security;
 mod socket;

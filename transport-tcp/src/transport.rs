@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use crate::accept::{Listener, listen};
 use crate::greeting::{broken, greet};
 use crate::link::{TcpLink, TcpWire, drive, ping_if_silent};
+use crate::platform::open_files;
 use crate::preface::{MAX_NODE_ID_LEN, Preface};
 use crate::security::Security;
 use crate::socket::{Segments, connect, prepare};
@@ -118,14 +119,6 @@ impl Transport for TlsTcpTransport {
 #[derive(Debug, thiserror::Error)]
 #[error("the node id has {0} bytes; give it 1 to {MAX_NODE_ID_LEN}")]
 struct BadNodeId(usize);
-
-/// How many files and sockets this process may have open, if that is limited.
-fn open_files() -> Option<u64> {
-    #[cfg(unix)]
-    return rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    #[cfg(not(unix))]
-    None
-}
 
 /// Caps concurrent handshakes at an eighth of the process's file descriptors. If clients could use
 /// up all of them, `accept` would fail, and the node could not even see the new client for which it

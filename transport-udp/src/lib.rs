@@ -46,6 +46,7 @@ mod endpoint;
 mod failover;
 mod mtu;
 mod paths;
+mod platform;
 mod queue;
 mod shared;
 mod socket;

@@ -1,8 +1,5 @@
 //! Opens UDP sockets, and defines what the task needs of them.
 
-#[cfg(target_os = "linux")]
-mod packet_info;
-
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
@@ -11,6 +8,8 @@ use chitchat_transport::{canonical, error_queue};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
+
+use crate::platform;
 
 /// A datagram that was received.
 #[derive(Debug, Clone, Copy)]
@@ -69,9 +68,8 @@ impl OpenSocket for RealSockets {
                 }
             }
         }
-        #[cfg(target_os = "linux")]
         if addr.ip().is_unspecified()
-            && let Err(error) = packet_info::enable(&socket, addr)
+            && let Err(error) = platform::report_destinations(&socket, addr)
         {
             tracing::debug!(%addr, %error, "cannot ask for the destinations of datagrams");
         }
@@ -108,17 +106,13 @@ impl Datagrams for RealSocket {
         source: Option<IpAddr>,
     ) -> io::Result<usize> {
         match source {
-            #[cfg(target_os = "linux")]
-            Some(source) => packet_info::send(&self.socket, bytes, to, source),
-            _ => self.socket.try_send_to(bytes, to),
+            Some(source) => platform::send_from(&self.socket, bytes, to, source),
+            None => self.socket.try_send_to(bytes, to),
         }
     }
 
     fn try_recv_from(&self, buffer: &mut [u8]) -> io::Result<Arrival> {
-        #[cfg(target_os = "linux")]
-        return packet_info::receive(&self.socket, buffer);
-        #[cfg(not(target_os = "linux"))]
-        self.socket.try_recv_from(buffer).map(|(len, from)| Arrival { len, from, at: None })
+        platform::receive(&self.socket, buffer)
     }
 
     fn try_late_error(&self) -> Option<LateError> {

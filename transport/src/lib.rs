@@ -64,6 +64,7 @@ mod failure_log;
 mod inbound;
 mod inbox;
 pub mod memory;
+mod platform;
 mod reports;
 mod settings;
 mod small_mtu;

@@ -1,6 +1,6 @@
 //! Writes PEM files.
 
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
@@ -67,19 +67,12 @@ fn temporary(path: &Path) -> Result<PathBuf, CaError> {
     Ok(path.with_extension(format!("{random}.tmp")))
 }
 
-#[cfg(unix)]
 fn create(path: &Path, secrecy: Secrecy) -> io::Result<fs::File> {
-    use std::os::unix::fs::OpenOptionsExt as _;
     let mode = match secrecy {
         Secrecy::Public => 0o644,
         Secrecy::OwnerOnly => 0o600,
     };
-    OpenOptions::new().write(true).create_new(true).mode(mode).open(path)
-}
-
-#[cfg(not(unix))]
-fn create(path: &Path, _secrecy: Secrecy) -> io::Result<fs::File> {
-    OpenOptions::new().write(true).create_new(true).open(path)
+    crate::platform::create_new(path, mode)
 }
 
 fn file_error(path: &Path, error: &io::Error) -> CaError {

@@ -7,8 +7,6 @@
 mod item;
 pub(crate) mod key;
 mod pem;
-#[cfg(unix)]
-mod pipe;
 
 use std::fs::File;
 use std::io::Read as _;
@@ -40,11 +38,7 @@ pub fn read_certificates(path: impl AsRef<Path>) -> Result<Vec<CertificateDer<'s
 
 /// The content of a file, which may also be a pipe or a device.
 pub(crate) fn file(path: &Path, limit_mib: u32) -> Result<Vec<u8>, TlsError> {
-    #[cfg(unix)]
-    if let Some(pipe) = pipe::Pipe::at(path) {
-        return pipe.read_once(|| content(path, limit_mib));
-    }
-    content(path, limit_mib)
+    crate::platform::read_repeatably(path, || content(path, limit_mib))
 }
 
 fn content(path: &Path, limit_mib: u32) -> Result<Vec<u8>, TlsError> {

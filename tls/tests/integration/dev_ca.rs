@@ -70,7 +70,8 @@ fn files_with_intermediate_certificates_work() {
 #[test]
 fn odd_ids_and_times_are_no_problem() {
     let ca = ClusterCa::generate("prod / eu \u{1f980}").unwrap();
-    let far = std::time::UNIX_EPOCH + std::time::Duration::from_secs(1 << 40);
+    // After the year 9999, where certificates end, and before 30828, where Windows does.
+    let far = std::time::UNIX_EPOCH + std::time::Duration::from_secs(1 << 39);
     for id in [".", "..", "a/b", "%2F", "ü", "\0", &"é".repeat(127)] {
         let options = IssueOptions::new(id).validity(std::time::UNIX_EPOCH, far);
         let config = ca.issue_with(options).unwrap().tls_config().unwrap();

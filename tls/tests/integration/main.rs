@@ -25,3 +25,10 @@ mod san;
 mod secret;
 #[cfg(feature = "dev-ca")]
 mod untrusted;
+
+#[cfg(not(unix))]
+#[test]
+#[ignore = "needs Unix"]
+fn file_modes_and_symbolic_links() {
+    unreachable!("stands for tests that compile only on Unix");
+}

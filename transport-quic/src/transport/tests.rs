@@ -1,5 +1,4 @@
 mod busy;
-#[cfg(target_os = "linux")]
 mod socket;
 
 use std::sync::atomic::{AtomicUsize, Ordering};

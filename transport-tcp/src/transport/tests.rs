@@ -17,10 +17,8 @@ use tokio::time::{advance, pause, resume, sleep, timeout};
 
 use super::*;
 use crate::frame::{Decoder, FRAME_LIMIT, Received, put_goodbye, put_message, put_pong};
-#[cfg(target_os = "linux")]
 use crate::greeting::greet_client;
 use crate::preface::Preface;
-#[cfg(target_os = "linux")]
 use crate::stream::Stream;
 
 /// Time limit for what should take milliseconds.
@@ -591,13 +589,11 @@ async fn nor_is_a_peer_that_says_one_word_before_it_hangs_up() {
 }
 
 /// A peer that reads slowly, with or without TLS.
-#[cfg(target_os = "linux")]
 struct Slow {
     stream: Stream,
     input: BytesMut,
 }
 
-#[cfg(target_os = "linux")]
 impl Slow {
     async fn accept(listener: &TcpListener, security: &Security) -> Slow {
         let own = Preface { node_id: "slow".into(), listens_on: 0 };
@@ -628,12 +624,12 @@ impl Slow {
 }
 
 /// After a goodbye, a peer reads on until we close as well.
-#[cfg(target_os = "linux")]
 async fn what_was_begun_arrives(security: Security, a: End) {
     let (listener, addr) = listener().await;
     // As with a network in between, the local kernel keeps what the peer has not read.
     let socket = socket2::SockRef::from(&listener);
     socket.set_recv_buffer_size(32 << 10).unwrap();
+    #[cfg(unix)]
     socket.set_tcp_mss(1_000).unwrap();
     let to = Destination::node("slow", [addr]);
     a.send(&to, b"first");
@@ -661,13 +657,14 @@ async fn what_was_begun_arrives(security: Security, a: End) {
     assert_eq!(got + again.messages(sent - got).await, sent);
 }
 
-#[cfg(target_os = "linux")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 #[tokio::test]
 async fn what_was_begun_when_the_peer_says_goodbye_arrives_and_the_rest_goes_another_way() {
     what_was_begun_arrives(Security::None, End::open("a").await).await;
 }
 
-#[cfg(all(target_os = "linux", feature = "tls"))]
+#[cfg(feature = "tls")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 #[tokio::test]
 async fn with_tls_too_what_was_begun_when_the_peer_says_goodbye_arrives() {
     let ca = chitchat_tls::ClusterCa::generate("c").unwrap();
@@ -682,6 +679,7 @@ async fn with_tls_too_what_was_begun_when_the_peer_says_goodbye_arrives() {
 
 #[tokio::test]
 async fn a_crowd_is_not_let_in_faster_than_it_is_closed() {
+    rlimit::increase_nofile_limit(4_096).unwrap();
     let mut config = ConnectionConfig::default();
     (config.gossip_connections, config.max_connections) = (8, 8);
     let a = End::open_with(config, "a", "127.0.0.1:0".parse().unwrap()).await;

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use chitchat_transport::conformance::host;
 use chitchat_transport::{
     Destination, Inbound, Inbox, OpenOptions, Transport, TransportReceiver, TransportSender,
 };
@@ -216,10 +217,13 @@ async fn a_socket_that_keeps_failing_is_opened_anew_on_the_same_port() {
 
 /// WireGuard fails a send to a peer that it does not know with `ENOKEY`. No send is known to fail
 /// with `EXDEV`.
-#[cfg(target_os = "linux")]
 #[tokio::test]
 async fn a_destination_that_keeps_failing_is_unreachable_and_the_socket_stays_open() {
-    for errno in [Errno::NOKEY, Errno::XDEV] {
+    for errno in [
+        #[cfg(target_os = "linux")]
+        Errno::NOKEY,
+        Errno::XDEV,
+    ] {
         let ((sender, mut inbox), faults) = faulty();
         let (removed, mut peer) = (sound().await, sound().await);
         let addr = removed.0.local_addrs()[0];
@@ -287,10 +291,12 @@ async fn a_family_that_the_host_does_not_know_is_counted_and_the_other_one_used(
     assert_eq!(blocked, Err(chitchat_transport::SendError::NoUsableAddress));
 }
 
-/// On Linux, all of 127.0.0.0/8 is local.
-#[cfg(target_os = "linux")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 #[tokio::test]
 async fn a_reply_leaves_from_the_address_that_was_asked() {
+    if !host::has_many_loopback_addresses() {
+        return;
+    }
     let options = OpenOptions::new("c", "n", vec!["0.0.0.0:0".parse().unwrap()]);
     let (sender, mut inbox) = PlainUdpTransport::new().open(options).await.unwrap();
     let client = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();

@@ -4,6 +4,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use bytes::Bytes;
+use chitchat_transport::conformance::host;
 use chitchat_transport::{
     Destination, Inbound, InboundMessage, Inbox, OpenError, OpenOptions, Report, SendError,
     Transport, TransportReceiver, TransportSender,
@@ -139,9 +140,11 @@ async fn a_seed_that_starts_late_is_reached() {
     seed.gets(&from, &Destination::addr(seed_addr), "at last").await;
 }
 
-#[cfg(target_os = "linux")]
 #[tokio::test]
 async fn reports_about_one_dead_address_are_limited_and_the_rest_is_counted() {
+    if !host::reports_closed_ports() {
+        return;
+    }
     let mut node = open(&["127.0.0.1:0"]).await;
     let (dead_addr, _keep) = dead();
     let to = Destination::node("peer", [dead_addr]);

@@ -4,7 +4,7 @@ use std::any::Any;
 use std::net::{SocketAddr, UdpSocket};
 
 use chitchat_transport::AddressFamily;
-use chitchat_transport::conformance::{ConformanceFactory, inject_datagram};
+use chitchat_transport::conformance::{ConformanceFactory, host, inject_datagram};
 use chitchat_transport_udp::PlainUdpTransport;
 
 struct OverUdp(AddressFamily);
@@ -30,11 +30,11 @@ impl ConformanceFactory for OverUdp {
 
     /// Reported by the kernel's error queue.
     fn reports_unreachable(&self) -> bool {
-        cfg!(target_os = "linux")
+        host::reports_closed_ports()
     }
 
     fn reports_refusals(&self) -> bool {
-        cfg!(target_os = "linux")
+        host::reports_closed_ports()
     }
 
     /// 4 MiB to send, 8 MiB received, and the kernel's two buffers, which it doubles.

@@ -101,10 +101,7 @@ pub fn inject_datagram(to: SocketAddr, bytes: &[u8]) -> bool {
 /// A loopback address that is unique to this process, if the host has more than one. Otherwise
 /// another run of these tests could take a port that was just closed.
 fn own_loopback() -> Ipv4Addr {
-    if cfg!(target_os = "linux") {
-        let [_, high, middle, low] = std::process::id().to_be_bytes();
-        Ipv4Addr::new(127, high.wrapping_add(1), middle, low.clamp(1, 254))
-    } else {
-        Ipv4Addr::LOCALHOST
-    }
+    let [_, high, middle, low] = std::process::id().to_be_bytes();
+    let own = Ipv4Addr::new(127, high.wrapping_add(1), middle, low.clamp(1, 254));
+    if cfg!(target_os = "linux") && super::host::is_local(own) { own } else { Ipv4Addr::LOCALHOST }
 }

@@ -28,6 +28,8 @@
 
 mod delivery;
 mod factory;
+#[doc(hidden)]
+pub mod host;
 mod lifecycle;
 mod limits;
 mod robustness;

@@ -26,6 +26,7 @@ async fn batch(socket: &SteadySocket) -> Vec<Vec<u8>> {
     parts.flat_map(|(part, meta)| part[..meta.len].chunks(meta.stride)).map(Vec::from).collect()
 }
 
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 #[tokio::test]
 async fn waiting_datagrams_come_in_one_batch_and_a_train_that_overflows_it_stays_whole() {
     let (sender, receiver) = (Arc::new(open()), open());

@@ -14,9 +14,9 @@ use nix::sys::socket::{
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
-use super::Arrival;
+use crate::socket::Arrival;
 
-pub(super) fn enable(socket: &socket2::Socket, addr: SocketAddr) -> nix::Result<()> {
+pub(crate) fn report_destinations(socket: &socket2::Socket, addr: SocketAddr) -> nix::Result<()> {
     if addr.is_ipv4() {
         setsockopt(socket, sockopt::Ipv4PacketInfo, &true)
     } else {
@@ -24,7 +24,7 @@ pub(super) fn enable(socket: &socket2::Socket, addr: SocketAddr) -> nix::Result<
     }
 }
 
-pub(super) fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<Arrival> {
+pub(crate) fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<Arrival> {
     socket.try_io(Interest::READABLE, || {
         let (mut payload, mut control) = ([IoSliceMut::new(buffer)], cmsg_space!(in6_pktinfo));
         let message =
@@ -41,7 +41,7 @@ pub(super) fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<Arriv
     })
 }
 
-pub(super) fn send(
+pub(crate) fn send_from(
     socket: &UdpSocket,
     bytes: &[u8],
     to: SocketAddr,

@@ -1,0 +1,60 @@
+//! All that differs between operating systems: socket options, and the limit of open files.
+
+use std::io;
+use std::time::Duration;
+
+use socket2::{SockRef, Socket, TcpKeepalive};
+use tokio::net::TcpSocket;
+
+/// How many bytes the operating system buffers before sending them. A short message waits for at
+/// most this much of a long one: 3 ms at 100 Mbit/s. This does not reduce the throughput, because
+/// bytes in flight do not count.
+const UNSENT_LIMIT: u32 = 32 << 10;
+
+/// How many files and sockets this process may have open, if that is limited.
+pub(crate) fn open_files() -> Option<u64> {
+    #[cfg(unix)]
+    return rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    #[cfg(not(unix))]
+    None
+}
+
+/// Allows listening on a port while old connections are still ending. On Windows the option means
+/// something else, and is not needed.
+pub(crate) fn allow_rebinding(socket: &Socket) -> io::Result<()> {
+    if cfg!(unix) { socket.set_reuse_address(true) } else { Ok(()) }
+}
+
+pub(crate) fn keep_alive(interval: Duration) -> TcpKeepalive {
+    let probes = TcpKeepalive::new().with_time(interval);
+    #[cfg(not(target_os = "openbsd"))]
+    let probes = probes.with_interval(interval);
+    probes
+}
+
+#[cfg(any(target_os = "android", target_os = "linux"))]
+pub(crate) fn limit_segments(socket: &TcpSocket, size: u32) -> io::Result<()> {
+    SockRef::from(socket).set_tcp_mss(size)
+}
+
+#[cfg(not(any(target_os = "android", target_os = "linux")))]
+pub(crate) fn limit_segments(_: &TcpSocket, _: u32) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+#[cfg(any(target_os = "android", target_os = "linux"))]
+pub(crate) fn limit_unsent(socket: &SockRef<'_>) -> io::Result<()> {
+    // Sandboxes that only resemble Linux may lack the option.
+    socket.set_tcp_notsent_lowat(UNSENT_LIMIT).or_else(|_| limit_buffer(socket))
+}
+
+#[cfg(not(any(target_os = "android", target_os = "linux")))]
+pub(crate) fn limit_unsent(socket: &SockRef<'_>) -> io::Result<()> {
+    limit_buffer(socket)
+}
+
+/// The fallback without `TCP_NOTSENT_LOWAT`: a small send buffer limits the bytes ahead of a short
+/// message. It also limits the throughput of long links to 128 KiB per round trip.
+fn limit_buffer(socket: &SockRef<'_>) -> io::Result<()> {
+    socket.set_send_buffer_size(UNSENT_LIMIT as usize * 4)
+}

@@ -1,0 +1,6 @@
+//! All that differs between operating systems: the numbers of errors, and reports by ICMP.
+
+pub(crate) mod error_numbers;
+#[cfg(feature = "__error-queue")]
+#[cfg_attr(not(target_os = "linux"), path = "no_error_queue.rs")]
+pub(crate) mod error_queue;
