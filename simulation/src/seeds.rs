@@ -13,6 +13,8 @@ const REPLAY: &str = "CHITCHAT_SIM_SEED";
 const COUNT: &str = "CHITCHAT_SIM_SEEDS";
 /// The first seed, together with the variable above.
 const FIRST: &str = "CHITCHAT_SIM_FIRST";
+/// If this is 1, as in `.ci/run`, sweeps run in full.
+const ALL: &str = "CHITCHAT_ALL_SEEDS";
 /// The number of nodes in simulations that do not define it.
 const NODES: &str = "CHITCHAT_SIM_NODES";
 
@@ -47,7 +49,7 @@ fn command(seed: u64) -> String {
 }
 
 /// Runs a property for seeds from 0 to `count`, and for a quarter as many daily ones, on all cores.
-/// Panics with the failed seeds.
+/// Without `CHITCHAT_ALL_SEEDS=1`, runs a quarter of the fixed seeds. Panics with the failed seeds.
 ///
 /// `CHITCHAT_SIM_SEED=n` runs one seed. `CHITCHAT_SIM_SEEDS=n` changes the number of seeds, and
 /// `CHITCHAT_SIM_FIRST=n` the first one.
@@ -62,7 +64,8 @@ pub fn for_seeds(count: u64, property: impl Fn(u64) + Sync) {
             let first = number_of(FIRST).unwrap_or_default();
             (first..first + count, 0..0)
         }
-        None => (0..count, seeds_of_today(count / 4)),
+        None if number_of(ALL) == Some(1) => (0..count, seeds_of_today(count / 4)),
+        None => (0..count.div_ceil(4), 0..0),
     };
     println!("seeds {fixed:?}, and of today {today:?}");
     let seeds: Vec<u64> = fixed.chain(today).collect();

@@ -17,6 +17,8 @@ mod metrics;
 mod placement;
 mod streams;
 #[cfg(feature = "testing")]
+mod sweeps;
+#[cfg(feature = "testing")]
 mod testing;
 #[cfg(feature = "udp")]
 mod udp;

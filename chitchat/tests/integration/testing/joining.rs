@@ -7,6 +7,8 @@ use chitchat::testing::{Cluster, ClusterBuilder, for_each_seed};
 use chitchat::transport::memory::Conditions;
 use chitchat::{ChitchatConfigBuilder, ClusterStateSnapshot, Limits};
 
+use crate::sweeps::seeds_to_run;
+
 /// A running cluster of eight nodes with 5,000 keys together.
 async fn cluster(seed: u64) -> Cluster {
     let mut cluster = ClusterBuilder::new(seed, 8).configure(with_keys).start().await;
@@ -62,7 +64,7 @@ fn network(loss: f64) -> Conditions {
 
 #[test]
 fn a_node_that_has_joined_has_every_node_and_key_that_the_seed_had() {
-    for_each_seed(10, async |seed| {
+    for_each_seed(seeds_to_run(10), async |seed| {
         let mut cluster = cluster(seed).await;
         let time = join(&mut cluster).await;
         assert!(time < cluster.gossip_interval(), "{time:?}");
@@ -111,7 +113,7 @@ fn nodes_that_start_together_in_a_running_cluster_all_have_its_keys_when_they_ha
 
 #[test]
 fn a_seed_that_dies_while_a_node_joins_only_delays_it() {
-    for_each_seed(10, async |seed| {
+    for_each_seed(seeds_to_run(10), async |seed| {
         let mut cluster = ClusterBuilder::new(seed, 8)
             .configure(|index, node| {
                 let node = with_keys(index, node);
@@ -218,7 +220,7 @@ fn a_node_that_is_cut_off_in_its_first_transfer_has_joined_but_is_not_synced() {
 /// The incomplete member is removed meanwhile, and the peers time out at different moments.
 #[test]
 fn a_node_that_is_cut_off_for_long_while_it_joins_is_synced_only_with_every_state() {
-    for_each_seed(10, async |seed| {
+    for_each_seed(seeds_to_run(10), async |seed| {
         let mut cluster = ClusterBuilder::new(seed, 3).start().await;
         let value = |key: u64| format!("{:x}", key.wrapping_mul(0x9e37_79b9_7f4a_7c15)).repeat(6);
         cluster.node(1).set_many((0..5_000).map(|key| (key.to_string(), value(key)))).unwrap();
@@ -243,7 +245,7 @@ fn a_node_that_is_cut_off_for_long_while_it_joins_is_synced_only_with_every_stat
 
 #[test]
 fn seeds_that_restart_together_wait_for_the_nodes_that_kept_running() {
-    for_each_seed(12, async |seed| {
+    for_each_seed(seeds_to_run(12), async |seed| {
         let mut cluster = ClusterBuilder::new(seed, 6)
             .configure(|_, node| node.seeds(["10.0.0.1:7280", "10.0.0.2:7280"]))
             .start()
@@ -325,7 +327,7 @@ fn a_seed_that_dies_during_the_founding_does_not_keep_a_distant_node_from_asking
 
 #[test]
 fn a_seed_that_is_cut_off_from_its_cluster_does_not_make_a_node_synced() {
-    for_each_seed(40, async |seed| {
+    for_each_seed(seeds_to_run(40), async |seed| {
         let mut cluster = ClusterBuilder::new(seed, 5).conditions(network(0.0)).start().await;
         cluster.run_rounds(20).await;
         cluster.isolate(0);
@@ -361,7 +363,7 @@ fn only_a_dead_seed_delays_a_node_and_only_for_six_intervals() {
 /// Times to live that have waited in a queue are postponed, and with them a new member.
 #[test]
 fn a_node_that_is_paused_while_it_joins_is_synced_only_with_the_nodes_that_have_leases() {
-    for_each_seed(12, async |seed| {
+    for_each_seed(seeds_to_run(12), async |seed| {
         let latency = Duration::from_millis(50);
         let mut cluster = ClusterBuilder::new(seed, 5)
             .conditions(Conditions::default().with_latency(latency..=latency))

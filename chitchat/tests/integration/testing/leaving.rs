@@ -8,6 +8,8 @@ use chitchat::transport::memory::Conditions;
 use chitchat::{LeaveOutcome, NodeStatus};
 use futures_util::future::join_all;
 
+use crate::sweeps::seeds_to_run;
+
 const MS: Duration = Duration::from_millis(1);
 
 /// Every second seed has connections.
@@ -61,7 +63,7 @@ fn long_value(len: u64) -> String {
 
 #[test]
 fn nodes_that_leave_at_the_same_moment_lose_no_write() {
-    for_each_seed(20, async |seed| {
+    for_each_seed(seeds_to_run(20), async |seed| {
         let stay = if seed % 4 < 2 { 8 } else { 5 };
         scale_in(cluster(seed, 10, 1..3).await, stay, &long_value(20_000), Duration::ZERO).await;
     });
@@ -83,7 +85,7 @@ fn three_of_thirty_nodes_stay_and_see_all_others_as_left() {
 
 #[test]
 fn a_leave_takes_the_time_that_a_long_link_needs() {
-    for_each_seed(10, async |seed| {
+    for_each_seed(seeds_to_run(10), async |seed| {
         scale_in(cluster(seed, 2, 200..200).await, 1, &long_value(50_000), Duration::ZERO).await;
         scale_in(cluster(seed, 2, 300..300).await, 1, "word", Duration::ZERO).await;
     });
@@ -124,7 +126,7 @@ fn a_node_that_takes_all_peers_for_dead_still_tries_them() {
 
 #[test]
 fn a_write_that_must_be_pulled_does_not_hold_up_a_leave() {
-    for_each_seed(40, async |seed| {
+    for_each_seed(seeds_to_run(40), async |seed| {
         let cluster = cluster(seed, 2, 1..3).await;
         let begin = cluster.elapsed();
         let value = long_value([6_000, 60_000][seed as usize / 2 % 2]);
@@ -136,7 +138,7 @@ fn a_write_that_must_be_pulled_does_not_hold_up_a_leave() {
 
 #[test]
 fn a_node_that_leaves_right_after_its_start_hands_its_writes_to_a_seed() {
-    for_each_seed(12, async |seed| {
+    for_each_seed(seeds_to_run(12), async |seed| {
         let latency = if seed % 4 < 2 { 1..3 } else { 200..300 };
         let mut cluster = cluster(seed, 3, latency).await;
         cluster.add_node().await;

@@ -5,6 +5,8 @@ use std::time::Duration;
 use chitchat::testing::{Cluster, ClusterBuilder, Generation, Occurrence, for_each_seed};
 use chitchat::{Event, LeaveOutcome, NodeStatus};
 
+use crate::sweeps::seeds_to_run;
+
 async fn converged(seed: u64, nodes: usize) -> Cluster {
     let mut cluster = ClusterBuilder::new(seed, nodes).start().await;
     cluster.until_converged().await;
@@ -30,7 +32,7 @@ fn seen(cluster: &Cluster, observer: usize, about: &str) -> Vec<&'static str> {
 
 #[test]
 fn a_crashed_process_is_noticed_before_any_timeout_unless_that_is_switched_off() {
-    for_each_seed(10, async |seed| {
+    for_each_seed(seeds_to_run(10), async |seed| {
         let mut cluster = ClusterBuilder::new(seed, 6)
             .configure(|index, node| node.phi_threshold(40.0).detect_closed_ports(index != 1))
             .start()
@@ -59,7 +61,7 @@ fn a_crashed_process_is_noticed_before_any_timeout_unless_that_is_switched_off()
 
 #[test]
 fn a_crash_is_without_a_goodbye_and_a_leave_with_one() {
-    for_each_seed(10, async |seed| {
+    for_each_seed(seeds_to_run(10), async |seed| {
         let mut cluster = converged(seed, 5).await;
         let killed = cluster.node(4).clone();
         cluster.crash(4);
@@ -124,7 +126,7 @@ fn the_generation_is_the_virtual_wall_clock() {
 
 #[test]
 fn a_long_pause_is_a_failure_to_others_and_they_recover_together() {
-    for_each_seed(10, async |seed| {
+    for_each_seed(seeds_to_run(10), async |seed| {
         let mut cluster = converged(seed, 4).await;
         cluster.pause(3);
         let rounds = cluster.node(3).stats().protocol.rounds;
@@ -140,7 +142,7 @@ fn a_long_pause_is_a_failure_to_others_and_they_recover_together() {
 
 #[test]
 fn a_short_pause_goes_unnoticed() {
-    for_each_seed(10, async |seed| {
+    for_each_seed(seeds_to_run(10), async |seed| {
         let mut cluster = converged(seed, 4).await;
         cluster.pause(3);
         cluster.run_rounds(1).await;

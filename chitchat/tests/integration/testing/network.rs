@@ -5,6 +5,8 @@ use std::time::Duration;
 use chitchat::testing::{Cluster, ClusterBuilder, for_each_seed};
 use chitchat::transport::memory::Conditions;
 
+use crate::sweeps::seeds_to_run;
+
 async fn converged(seed: u64, nodes: usize) -> Cluster {
     let mut cluster = ClusterBuilder::new(seed, nodes).start().await;
     cluster.until_converged().await;
@@ -13,7 +15,7 @@ async fn converged(seed: u64, nodes: usize) -> Cluster {
 
 #[test]
 fn a_partition_makes_two_clusters_until_it_heals() {
-    for_each_seed(10, async |seed| {
+    for_each_seed(seeds_to_run(10), async |seed| {
         let mut cluster = converged(seed, 5).await;
         cluster.partition(&[0, 1], &[2, 3, 4]);
         cluster.node(0).set("side", "small").unwrap();
@@ -47,7 +49,7 @@ fn a_node_can_be_isolated_and_a_link_cut_in_one_direction() {
 
 #[test]
 fn gossip_gets_through_loss_repetition_and_reordering() {
-    for_each_seed(10, async |seed| {
+    for_each_seed(seeds_to_run(10), async |seed| {
         let mut cluster = ClusterBuilder::new(seed, 5)
             .conditions(Conditions::default().with_loss(0.4).with_duplication(0.3))
             .start()

@@ -55,7 +55,8 @@ impl Every {
 
 fn try_at_random(lies: bool, forks: bool) {
     let schedules = std::env::var("CHITCHAT_SCHEDULES").ok().and_then(|count| count.parse().ok());
-    for seed in 0..schedules.unwrap_or(1_000) {
+    let runs_all = std::env::var("CHITCHAT_ALL_SEEDS").is_ok_and(|value| value == "1");
+    for seed in 0..schedules.unwrap_or(if runs_all { 1_000 } else { 250 }) {
         let mut choices = Random(StdRng::seed_from_u64(seed));
         let size = Size {
             copies: choices.0.random_range(2..6),

@@ -22,6 +22,7 @@ mod verdicts;
 
 use proptest::test_runner::{Config, RngSeed, TestCaseError, TestRunner};
 
+use crate::sweeps::seeds_to_run;
 use excuses::Excuses;
 use schedule::Schedule;
 
@@ -34,7 +35,7 @@ fn random_schedules_keep_the_guarantees() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect(name));
     let seeds = match number("CHITCHAT_TEST_SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..number("CHITCHAT_TEST_SEEDS").unwrap_or(SEEDS),
+        None => 0..number("CHITCHAT_TEST_SEEDS").unwrap_or(seeds_to_run(SEEDS)),
     };
     let excuses = Excuses::default();
     let failures: Vec<_> =
