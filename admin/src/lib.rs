@@ -89,6 +89,7 @@ pub fn router_with(node: ChitchatHandle, access: Access) -> Router {
 /// with its permissions. For remote access, use `ssh` or `kubectl exec`.
 ///
 /// ```no_run
+/// # #[cfg(unix)]
 /// # async fn example(node: chitchat::ChitchatHandle) -> std::io::Result<()> {
 /// use chitchat_admin::{Access, control_router, router_with};
 ///

@@ -19,7 +19,8 @@ struct OverUnixSockets(TempDir);
 
 impl OverUnixSockets {
     fn new() -> Self {
-        Self(tempfile::tempdir().expect("a folder for the sockets"))
+        // The path of a socket has at most 103 bytes, and `TMPDIR` may be longer.
+        Self(tempfile::tempdir_in("/tmp").expect("a folder for the sockets"))
     }
 }
 

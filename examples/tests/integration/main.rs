@@ -8,3 +8,10 @@ mod sharded_store;
 mod stream_transport;
 #[cfg(feature = "testing")]
 mod tested_application;
+
+#[cfg(not(unix))]
+#[test]
+#[ignore = "needs Unix"]
+fn custom_transport() {
+    unreachable!("stands for tests that compile only on Unix");
+}

@@ -221,6 +221,7 @@ async fn a_revoked_client_is_rejected_on_its_open_connection() {
 }
 
 #[tokio::test]
+#[cfg_attr(windows, ignore = "the curl of Windows reads no keys from PEM files")]
 async fn curl_is_served_with_the_files_of_a_node_and_not_without() {
     let ca = ClusterCa::generate("store").unwrap();
     // curl verifies a host name, so the server's certificate needs one besides its URI.

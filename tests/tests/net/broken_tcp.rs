@@ -106,7 +106,6 @@ fn runtimes(threads: &str) -> (Runtime, Runtime) {
 
 /// Total CPU time of the threads with this name and of the current one. Other tests run in the same
 /// process.
-#[cfg(target_os = "linux")]
 fn cpu(threads: &str) -> Duration {
     let all = std::fs::read_dir("/proc/self/task").unwrap();
     let files = all.map(|thread| thread.unwrap().path().join("stat"));
@@ -202,7 +201,7 @@ fn connections_that_are_stalled_reset_or_half_closed_heal_and_leave_no_tasks() {
 }
 
 /// A stalled connection, repeated resets or an absent peer must not cause busy loops.
-#[cfg(target_os = "linux")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 #[test]
 fn broken_connections_cost_little_cpu_time() {
     const THREADS: &str = "trouble";

@@ -33,6 +33,7 @@ fn missing(node: &ChitchatHandle) -> Vec<String> {
 
 /// Starts a cluster, and then one newcomer after the other, with one of its nodes as the seed.
 async fn newcomers_have_everything<T: Transport>(transport: impl Fn(&str) -> T) {
+    crate::provide_descriptors();
     let start = async |name: String, seed: Option<&ChitchatHandle>, keys: usize| {
         let keys = (0..keys).map(|key| (format!("key-{key}"), "x".repeat(30)));
         let config = ChitchatConfig::builder(CLUSTER, &*name)

@@ -23,3 +23,9 @@ mod quic_node;
 mod secure;
 mod secure_quic;
 mod secure_tcp;
+
+/// Raises the soft limit of open files, which is 256 on a Mac. All tests share it, so each
+/// fixture that starts many nodes calls this first.
+fn provide_descriptors() {
+    rlimit::increase_nofile_limit(8_192).expect("the limit of open files can be raised");
+}

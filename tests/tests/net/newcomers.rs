@@ -6,6 +6,7 @@ use std::sync::Arc;
 use chitchat::quic::{QuicConfig, QuicTransport};
 use chitchat::tls::ClusterCa;
 use chitchat::{ChitchatConfig, ChitchatHandle};
+use chitchat_transport::conformance::host;
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Connecting, Endpoint};
 use tokio::net::UdpSocket;
@@ -66,10 +67,11 @@ async fn stall(ca: &ClusterCa, count: u8, listener: SocketAddr) -> Vec<Connectin
     stalled
 }
 
-/// Only Linux can use all of 127.0.0.0/8.
-#[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_node_connects_at_once_although_stalled_handshakes_take_every_place() {
+    if !host::has_many_loopback_addresses() {
+        return;
+    }
     let ca = ClusterCa::generate(CLUSTER).unwrap();
     let mut narrow = QuicConfig::default();
     narrow.max_unproven_handshakes = 1;

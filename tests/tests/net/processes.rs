@@ -4,6 +4,8 @@
 use std::net::{Ipv6Addr, UdpSocket};
 use std::time::{Duration, Instant};
 
+use chitchat_transport::conformance::host;
+
 use crate::node_process::{Here, Process, Starter, until};
 
 macro_rules! over_each_transport {
@@ -18,6 +20,7 @@ macro_rules! over_each_transport {
                 }
 
                 #[test]
+                #[cfg_attr(not(unix), ignore = "needs Unix")]
                 fn a_stopped_process_recovers_and_marks_nobody_dead() {
                     super::a_stopped_process_recovers_and_marks_nobody_dead(
                         $transport,
@@ -142,7 +145,7 @@ fn a_killed_peer_is_one_warning_with_the_true_cause(transport: &'static str) {
         assert!(causes.iter().any(|cause| warnings[0].contains(cause)), "{}", node.transcript());
         closed += usize::from(warnings[0].contains(causes[0]));
     }
-    assert!(closed > 0 || !cfg!(target_os = "linux"), "{}", a.transcript());
+    assert!(closed > 0 || !host::reports_closed_ports(), "{}", a.transcript());
 }
 
 #[track_caller]

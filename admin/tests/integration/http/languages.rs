@@ -18,6 +18,7 @@ fn client(language: &str) -> &'static str {
 
 #[tokio::test]
 #[allow(clippy::print_stderr, reason = "the output has to say what was not run")]
+#[cfg_attr(not(unix), ignore = "needs Unix, like the agent that these clients are for")]
 async fn the_documented_clients_list_the_live_nodes() {
     let [a, _b] = cluster().await;
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");

@@ -212,7 +212,8 @@ async fn it_is_served_over_tcp_and_unix_sockets() {
     assert!(ask(stream, "/").await.ends_with("hello"));
     #[cfg(unix)]
     {
-        let folder = tempfile::tempdir().expect("a folder");
+        // The path of a socket has at most 103 bytes, and `TMPDIR` may be longer.
+        let folder = tempfile::tempdir_in("/tmp").expect("a folder");
         let path = folder.path().join("socket");
         let listener = tokio::net::UnixListener::bind(&path).expect("a socket");
         tokio::spawn(serve(listener, app, pending()));

@@ -89,17 +89,19 @@ fn writing_golden_vectors_only_appends() {
 #[allow(clippy::print_stderr, reason = "the output has to say what was not run")]
 fn decode_in_python(name: &str) -> Option<Vec<Value>> {
     let script = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/wire-format/decode.py");
-    let output =
-        Command::new("python3").env("PYTHONUTF8", "1").arg(script).arg(path(name)).output();
-    let output = match output {
-        Ok(output) => output,
-        Err(error) => {
-            let required = std::env::var(REQUIRED).is_ok_and(|value| value == "1");
-            assert!(!required, "python3: {error}");
-            eprintln!("skipped: python3: {error}");
-            return None;
-        }
-    };
+    // Without Python, Windows has a program of this name that only fails.
+    if !Command::new("python3").arg("--version").output().is_ok_and(|it| it.status.success()) {
+        let required = std::env::var(REQUIRED).is_ok_and(|value| value == "1");
+        assert!(!required, "python3 is not installed");
+        eprintln!("skipped: python3 is not installed");
+        return None;
+    }
+    let output = Command::new("python3")
+        .env("PYTHONUTF8", "1")
+        .arg(script)
+        .arg(path(name))
+        .output()
+        .unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(errors.is_empty(), "{errors}");
     let lines = String::from_utf8(output.stdout).unwrap();

@@ -65,6 +65,7 @@ fn gather(stream: impl Read + Send + 'static) -> Lines {
 impl Starter {
     /// All nodes use this transport.
     pub(crate) fn new(transport: &'static str) -> Self {
+        crate::provide_descriptors();
         let ca = ClusterCa::generate("processes").expect("a CA can be made");
         Self { transport, ca, folder: TempDir::new().expect("a temporary folder can be made") }
     }

@@ -47,6 +47,7 @@ pub(crate) async fn start_at<W: Wire>(
     listen: &str,
     seeds: &[SocketAddr],
 ) -> ChitchatHandle {
+    crate::provide_descriptors();
     let config = ChitchatConfig::builder(CLUSTER, node_id)
         .listen([listen])
         .seeds(seeds)
