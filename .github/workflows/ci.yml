@@ -37,29 +37,24 @@ jobs:
           apt-get install -y -qq python3-pip
       - run: .ci/run
 
-  library:
-    name: Library on ${{ matrix.os }}
+  laptop:
+    name: Demo and tests on ${{ matrix.os }}
     runs-on: ${{ matrix.os }}
     timeout-minutes: 60
     strategy:
       fail-fast: false
       matrix:
         os: [macos-latest, windows-latest]
-    defaults:
-      run:
-        shell: bash
     steps:
-      - name: Keep symbolic links and line ends, on which tests of documents rely
+      - name: Clone as Git for Windows does by default
+        if: runner.os == 'Windows'
         run: |
-          git config --global core.symlinks true
-          git config --global core.autocrlf false
+          git config --global core.symlinks false
+          git config --global core.autocrlf true
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - run: rustup update stable --no-self-update && rustup default stable
-      - name: Test the library and its crates
-        run: >-
-          cargo test --locked --no-fail-fast
-          -p chitchat-gossip -p chitchat-protocol -p chitchat-tls -p chitchat-transport
-          -p chitchat-transport-udp -p chitchat-transport-tcp -p chitchat-transport-quic
-          --features chitchat-gossip/full,chitchat-gossip/testing
+      - run: cargo run --locked --bin chitchat -- demo --check
+      - run: cargo test --locked --workspace --no-fail-fast
+        if: ${{ !cancelled() }}
