@@ -1,5 +1,4 @@
 //! Tests of the HTTP API and of the live page.
 
-#[cfg(unix)]
 mod browser;
 mod http;

@@ -37,7 +37,7 @@ pub(crate) struct Agent {
 
 impl Agent {
     pub(crate) fn start(node: &str, args: &[&str]) -> Agent {
-        Agent::start_in(tempfile::tempdir().expect("a folder"), node, args)
+        Agent::start_in(crate::short_folder(), node, args)
     }
 
     fn start_in(folder: TempDir, node: &str, args: &[&str]) -> Agent {

@@ -12,7 +12,7 @@ use crate::process::{Ended, Running, chitchat, run, without_privileges};
 
 /// A folder with the CA of the cluster `prod`, and a certificate for `node-1`.
 fn issued() -> TempDir {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     for args in [&["ca"][..], &["issue", "node-1"]] {
         let mut command = chitchat(["cert"]);
         command.args(args).args(["--cluster", "prod"]).current_dir(&folder);

@@ -107,7 +107,7 @@ fn changes_are_printed_as_they_happen_even_after_a_restart_of_the_node() {
 fn a_command_runs_for_changes_one_at_a_time() {
     const KEYS: usize = 20;
     let agent = Agent::start("a", &["--key", "role=$(touch hacked)"]);
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     let gate = folder.path().join("gate");
     File::create(&gate).expect("a file");
     // Each run prints the number of changed keys in its input, and lasts while the gate exists.
@@ -187,7 +187,7 @@ fn over_http_nothing_can_be_changed_and_only_chosen_keys_are_read() {
 
 #[test]
 fn the_address_of_the_page_can_be_opened_if_it_is_served_on_all_addresses() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     let mut command = chitchat(["agent", "--cluster", "test", "--transport", "udp", "--insecure"]);
     command.args(["--listen", "127.0.0.1:0", "--admin-http", "0.0.0.0:0", "--admin-socket"]);
     let mut agent = Running::start(command.arg(folder.path().join("admin.sock")));

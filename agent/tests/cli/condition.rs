@@ -129,7 +129,7 @@ fn advice_names_the_protocol_and_port_that_a_firewall_must_open() {
 #[test]
 fn advice_names_the_transport_if_the_seed_has_another() {
     let seed = Agent::start("seed", &[]);
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     let mut command = crate::agent::command(folder.path(), "a");
     command.env("CHITCHAT_SECRET", crate::process::run(&mut chitchat(["secret"])).success());
     command.args(["--transport=quic", "--seeds", seed.addr()]);
@@ -147,7 +147,7 @@ fn a_node_that_its_expired_certificate_cuts_off_is_not_ready_until_the_renewal()
     };
     let (long, short) = (Duration::from_secs(30 * 86_400), Duration::from_secs(3));
     let start = |name: &str, args: &[&str]| {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = crate::short_folder();
         issue(folder.path(), name, long);
         let mut command = chitchat(["agent", "--json", "--cluster=test", "--node", name]);
         command.current_dir(folder.path()).args(args);

@@ -13,7 +13,7 @@ pub(crate) struct Folder(pub(crate) TempDir);
 
 impl Folder {
     pub(crate) fn with(config: &str) -> Folder {
-        let folder = Folder(tempfile::tempdir().expect("a folder"));
+        let folder = Folder(crate::short_folder());
         std::fs::write(folder.file(), config).expect("it is written");
         folder
     }

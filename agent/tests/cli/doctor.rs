@@ -19,7 +19,7 @@ struct Host(TempDir);
 impl Host {
     /// `more` is added to the configuration. `certificate` describes the node's certificate.
     fn new(more: &str, certificate: IssueOptions) -> Host {
-        let host = Host(tempfile::tempdir().expect("a folder"));
+        let host = Host(crate::short_folder());
         let ca = ClusterCa::generate("test").expect("a CA");
         let issued = ca.issue_with(certificate).expect("a certificate");
         issued.write_pem_files(host.path()).expect("written");

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use chitchat_transport::conformance::host;
 use serde_json::Value;
 
 use crate::process::{Running, chitchat, run};
@@ -33,10 +34,20 @@ fn pattern(line: &str) -> String {
     line.split_whitespace().map(word).collect::<Vec<_>>().join(" ")
 }
 
+/// Without reports of closed ports, the document's killed node is noticed by its silence.
+fn on_this_host(line: &str) -> String {
+    let closed = "its port is closed: the process has ended";
+    if line.contains(closed) && !host::reports_closed_ports() {
+        line.replace(closed, "no heartbeat within the 3.1 s tolerated")
+    } else {
+        line.to_owned()
+    }
+}
+
 #[track_caller]
 fn assert_same(command: &str, printed: &str, expected: &[&str]) {
     let printed: Vec<String> = printed.lines().map(pattern).collect();
-    let expected: Vec<String> = expected.iter().map(|line| pattern(line)).collect();
+    let expected: Vec<String> = expected.iter().map(|line| pattern(&on_this_host(line))).collect();
     assert_eq!(printed, expected, "$ {command}");
 }
 
@@ -87,7 +98,7 @@ impl Nodes<'_> {
 
 #[test]
 fn the_commands_of_the_operating_guide_print_what_it_shows() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     let folder = folder.path();
     let compare = |(command, expected): &Example| {
         let args = command.strip_prefix("chitchat ").expect("the command").split(' ');

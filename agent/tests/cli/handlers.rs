@@ -30,7 +30,7 @@ const WITH_PROGRAM: &str = "sleep 60 & echo $!; wait";
 
 #[test]
 fn a_timeout_ends_all_processes_of_a_run_before_the_next() {
-    let (agent, folder) = (Agent::start("a", &[]), tempfile::tempdir().expect("a folder"));
+    let (agent, folder) = (Agent::start("a", &[]), crate::short_folder());
     let args = ["--exec-timeout", "1s", "--exec", "sh", "-c", WITH_PROGRAM];
     let mut watcher = watch(&agent, folder.path(), &args);
     send(&agent, "first");
@@ -44,7 +44,7 @@ fn a_timeout_ends_all_processes_of_a_run_before_the_next() {
 
 #[test]
 fn a_signal_ends_the_run_with_sigterm_and_what_ignores_that_with_sigkill() {
-    let (agent, folder) = (Agent::start("a", &[]), tempfile::tempdir().expect("a folder"));
+    let (agent, folder) = (Agent::start("a", &[]), crate::short_folder());
     let script = "trap 'echo terminated' TERM; \
                   sh -c 'trap \"\" TERM; echo $$; exec sleep 60' & wait";
     let mut watcher = watch(&agent, folder.path(), &["--exec", "sh", "-c", script]);
@@ -59,7 +59,7 @@ fn a_signal_ends_the_run_with_sigterm_and_what_ignores_that_with_sigkill() {
 #[test]
 fn a_signal_that_ends_a_run_names_its_broadcast() {
     let agent = Agent::start("a", &[]);
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     let mut watcher = watch(&agent, folder.path(), &["--exec", "sh", "-c", "cat; sleep 60"]);
     send(&agent, "text");
     let broadcast = watcher.json_line();
@@ -72,7 +72,7 @@ fn a_signal_that_ends_a_run_names_its_broadcast() {
 #[test]
 fn flags_after_the_command_are_passed_to_it_with_a_notice() {
     let agent = Agent::start("a", &[]);
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     let args = ["--exec", "echo", "--newer", "--remember", "file", "--exec-timeout=1s"];
     let mut watcher = watch(&agent, folder.path(), &args);
     send(&agent, "text");
@@ -86,7 +86,7 @@ fn flags_after_the_command_are_passed_to_it_with_a_notice() {
 
 #[test]
 fn a_run_lasts_until_its_last_process_has_ended() {
-    let (agent, folder) = (Agent::start("a", &[]), tempfile::tempdir().expect("a folder"));
+    let (agent, folder) = (Agent::start("a", &[]), crate::short_folder());
     send(&agent, "first");
     send(&agent, "second");
     let script = "echo begins; (sleep 0.3; echo ends) &";
@@ -96,7 +96,7 @@ fn a_run_lasts_until_its_last_process_has_ended() {
 
 #[test]
 fn a_command_that_cannot_start_for_a_while_loses_nothing() {
-    let (agent, folder) = (Agent::start("a", &[]), tempfile::tempdir().expect("a folder"));
+    let (agent, folder) = (Agent::start("a", &[]), crate::short_folder());
     let handler = folder.path().join("handler");
     let args = ["--remember", "handled", "--exec", "./handler"];
     send(&agent, "first");
@@ -117,7 +117,7 @@ fn a_command_that_cannot_start_for_a_while_loses_nothing() {
 
 #[test]
 fn a_command_that_kills_its_watch_does_not_run_again() {
-    let (agent, folder) = (Agent::start("a", &[]), tempfile::tempdir().expect("a folder"));
+    let (agent, folder) = (Agent::start("a", &[]), crate::short_folder());
     let args = ["--remember", "handled", "--exec", "sh", "-c", "cat; kill -KILL $PPID"];
     for text in ["first", "second", "third"] {
         send(&agent, text);
@@ -132,7 +132,7 @@ fn a_command_that_kills_its_watch_does_not_run_again() {
 
 #[test]
 fn a_file_with_other_content_is_not_used_to_remember() {
-    let (agent, folder) = (Agent::start("a", &[]), tempfile::tempdir().expect("a folder"));
+    let (agent, folder) = (Agent::start("a", &[]), crate::short_folder());
     let file = folder.path().join("notes");
     fs::write(&file, "mine").expect("written");
     for path in [&*file, folder.path(), &folder.path().join("no/folder")] {
@@ -145,7 +145,7 @@ fn a_file_with_other_content_is_not_used_to_remember() {
 
 #[test]
 fn a_watch_can_ask_for_new_broadcasts_only() {
-    let (agent, folder) = (Agent::start("a", &[]), tempfile::tempdir().expect("a folder"));
+    let (agent, folder) = (Agent::start("a", &[]), crate::short_folder());
     send(&agent, "old");
     let mut watcher = watch(&agent, folder.path(), &["--new"]);
     // Nothing shows when it has connected.
@@ -158,7 +158,7 @@ fn a_watch_can_ask_for_new_broadcasts_only() {
 
 #[test]
 fn broadcasts_wait_for_a_busy_command_oldest_first_and_it_learns_what_it_missed() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     let script = "cat; until test -e go; do sleep 0.05; done";

@@ -121,7 +121,7 @@ fn commands_find_the_agent_that_was_meant() {
     let folder = Folder::with(&format!(
         "{BASE}node = 'meant'\nlisten = '127.0.0.1:0'\nadmin.socket = '~/a.sock'"
     ));
-    let home = tempfile::tempdir().expect("a folder");
+    let home = crate::short_folder();
     let socket = home.path().join("a.sock");
     let variables = [("HOME", home.path().to_owned()), ("CHITCHAT_CONFIG", folder.file())];
     let mut agent = Running::start(chitchat(["agent", "--json"]).envs(variables.clone()));
@@ -155,7 +155,7 @@ fn an_own_address_that_seems_to_end_in_a_port_is_taken_whole() {
 
 #[test]
 fn the_default_socket_needs_neither_root_nor_a_session() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     fs::set_permissions(&folder, Permissions::from_mode(0o777)).expect("changed");
     let command = |args: &str| {
         let mut command = without_privileges(args.split(' '));
@@ -261,7 +261,7 @@ fn the_unspecified_http_address_serves_ipv4_where_ipv6_sockets_default_to_ipv6_o
         let _ = writeln!(std::io::stderr(), "skipped: network namespaces cannot be used here");
         return;
     }
-    let (binary, folder) = (env!("CARGO_BIN_EXE_chitchat"), tempfile::tempdir().expect("a folder"));
+    let (binary, folder) = (env!("CARGO_BIN_EXE_chitchat"), crate::short_folder());
     // Without variables that would configure the agent.
     let clean = |program: &str| {
         let mut command = Command::new(program);

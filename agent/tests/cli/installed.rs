@@ -1,7 +1,5 @@
 //! The command on a host that has the service installed.
 
-#![cfg(target_os = "linux")]
-
 use std::io::Write as _;
 use std::process::Command;
 
@@ -36,12 +34,14 @@ fn after_install(script: &str) -> Option<Ended> {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_user_can_run_an_agent_before_the_service_is_configured() {
     let Some(ended) = after_install("check_as_user") else { return };
     ended.success();
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_user_learns_how_to_run_an_agent_without_the_configuration_of_the_service() {
     let script = "
         install -m 640 /dev/null /etc/chitchat/chitchat.toml
@@ -53,6 +53,7 @@ fn a_user_learns_how_to_run_an_agent_without_the_configuration_of_the_service() 
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn commands_advise_starting_the_service_unless_they_name_another_socket() {
     for (script, is_advised) in [
         (r#"XDG_RUNTIME_DIR=/run/user/0 "$chitchat" members"#, true),

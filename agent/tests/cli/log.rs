@@ -42,7 +42,7 @@ fn a_node_whose_log_is_not_read_can_be_stopped() {
 #[test]
 fn lines_lack_the_time_only_if_they_go_to_the_journal() {
     for is_journal in [false, true] {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = crate::short_folder();
         let path = folder.path().join("log");
         let file = File::create(&path).expect("a file");
         let about = file.metadata().expect("it exists");
@@ -61,7 +61,7 @@ fn lines_lack_the_time_only_if_they_go_to_the_journal() {
 #[test]
 fn lines_in_the_journal_have_their_priority() {
     for format in ["text", "json"] {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = crate::short_folder();
         let path = folder.path().join("log");
         let file = File::create(&path).expect("a file");
         let about = file.metadata().expect("it exists");

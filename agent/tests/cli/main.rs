@@ -26,3 +26,9 @@ mod state_faults;
 mod strangers;
 mod terminal;
 mod unsigned;
+
+/// A temporary folder with room for sockets, whose paths have at most 103 bytes. `TMPDIR` may be
+/// longer.
+fn short_folder() -> tempfile::TempDir {
+    tempfile::tempdir_in("/tmp").expect("a folder")
+}

@@ -70,7 +70,7 @@ async fn sigterm_does_not_leave_the_cluster_if_the_node_is_to_be_restarted() {
 
 #[tokio::test]
 async fn sighup_applies_changed_keys_and_keeps_the_node_running_on_a_mistake() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     let file = folder.path().join("chitchat.toml");
     let write = |text: &str| std::fs::write(&file, text).expect("it is written");
     write("[keys]\nrole = \"indexer\"\nold = \"1\"\nsame = \"1\"");
@@ -102,7 +102,7 @@ struct Manager {
 
 impl Manager {
     fn new() -> Manager {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = crate::short_folder();
         let socket = UnixDatagram::bind(folder.path().join("notify")).expect("a socket");
         Manager { socket, folder }
     }
@@ -224,7 +224,7 @@ fn a_node_that_hangs_is_not_reported_as_alive() {
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 #[test]
 fn an_agent_ends_while_a_lookup_hangs() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     let pipe = folder.path().join("host.conf");
     rustix::fs::mkfifoat(rustix::fs::CWD, &pipe, rustix::fs::Mode::RWXU).expect("a pipe");
     let (_silent, seed) = crate::agent::silent_address();

@@ -12,6 +12,8 @@ const NOBODY: u32 = 65_534;
 
 /// The command without anything that this machine may have set.
 pub(crate) fn chitchat(args: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Command {
+    // The pipes of all tests count against one limit, which is 256 on a Mac.
+    rlimit::increase_nofile_limit(1_024).expect("the limit of open files can be raised");
     let mut command = Command::new(env!("CARGO_BIN_EXE_chitchat"));
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("CHITCHAT_") {

@@ -49,7 +49,7 @@ fn version(number: u64) -> Value {
 
 #[test]
 fn stamps_decide_what_is_late_after_a_reconnect_and_after_a_restart() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     for restarts in [false, true] {
         let mut agent = ScriptedAgent::new();
         let mut watcher = agent.watch(folder.path());
@@ -69,7 +69,7 @@ fn stamps_decide_what_is_late_after_a_reconnect_and_after_a_restart() {
 
 #[test]
 fn a_file_of_0_1_3_is_continued() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     // Written by that release for `version(1)`.
     let content = "chitchat handled broadcasts 1\nf7c97793a9a33c60264db852f1b80753\n";
     fs::write(folder.path().join("handled"), content).expect("written");
@@ -82,7 +82,7 @@ fn a_file_of_0_1_3_is_continued() {
 #[test]
 fn new_applies_only_to_the_first_use_of_a_file() {
     let agent = Agent::start("a", &[]);
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     let args = ["--new", "--remember", "handled"];
     send(&agent, "old");
     // A start that fails is no use.
@@ -106,7 +106,7 @@ fn new_applies_only_to_the_first_use_of_a_file() {
 #[test]
 fn a_second_watch_is_refused_and_leaves_the_file_to_the_first() {
     let agent = Agent::start("a", &[]);
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     let mut first = watch(&agent, folder.path(), &REMEMBER);
     send(&agent, "v1");
     first.line();

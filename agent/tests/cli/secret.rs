@@ -22,7 +22,7 @@ fn new_secret() -> String {
 }
 
 fn folder_with(config: &str, secret: &str) -> TempDir {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     fs::write(folder.path().join("config"), config).expect("written");
     fs::write(folder.path().join("secret"), secret).expect("written");
     folder
@@ -309,7 +309,7 @@ fn a_secret_in_the_wrong_place_is_never_printed() {
 
 #[test]
 fn a_configuration_and_a_secret_from_pipes_are_read_once() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     let [config, secret] = ["config", "secret"].map(|name| folder.path().join(name));
     for pipe in [&config, &secret] {
         rustix::fs::mkfifoat(rustix::fs::CWD, pipe, rustix::fs::Mode::RWXU).expect("a pipe");

@@ -31,7 +31,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn an_agent_that_restarts_without_its_seed_has_its_peers_and_keys_again() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     let state = &folder.path().join("new/state");
     let seed = Agent::start("seed", &[]);
     let seeds = ["--seeds", seed.addr()];
@@ -89,7 +89,7 @@ fn send(socket: &Path, line: &str, body: &str) -> bool {
 
 #[test]
 fn two_hundred_kills_during_writes_lose_no_acknowledged_key() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     let mut acknowledged = BTreeMap::<String, u64>::new();
     for round in 0..=200 {
         let agent = start(folder.path(), &[]);
@@ -123,7 +123,7 @@ fn two_hundred_kills_during_writes_lose_no_acknowledged_key() {
 
 #[test]
 fn a_kill_leaves_all_or_none_of_several_keys() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     // Each change replaces the values of 6 keys, and moves a mark from one key to another.
     let state = |number: u64| -> BTreeMap<String, String> {
         let keys = (0..6).map(|key| key.to_string()).chain([format!("mark-{}", number % 2)]);
@@ -178,7 +178,7 @@ fn of_a_stored_and_a_configured_value_the_later_change_wins() {
 /// A limit on the size of files stands in for a full disk.
 #[test]
 fn a_set_that_cannot_be_stored_fails_and_changes_nothing() {
-    let [state, folder] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
+    let [state, folder] = [(); 2].map(|()| crate::short_folder());
     let inner = command(folder.path(), "a");
     let mut limited = Command::new("/bin/sh");
     limited.args(["-c", "trap '' XFSZ; ulimit -f 4; exec \"$@\"", "sh"]).env_clear();
@@ -193,7 +193,7 @@ fn a_set_that_cannot_be_stored_fails_and_changes_nothing() {
 
 #[test]
 fn files_that_are_damaged_or_exceed_a_limit_are_set_aside_and_reported() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     let agent = start(folder.path(), &[]);
     for (key, value) in [("good", "1"), ("flipped", "yes"), ("long", &"x".repeat(2_000))] {
         agent.run(&["set", key, value]).success();
@@ -214,7 +214,7 @@ fn files_that_are_damaged_or_exceed_a_limit_are_set_aside_and_reported() {
 
 #[test]
 fn a_second_agent_and_a_newer_format_are_rejected() {
-    let [state, folder] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
+    let [state, folder] = [(); 2].map(|()| crate::short_folder());
     let mut second = command(folder.path(), "b");
     second.arg("--state-dir").arg(state.path());
     let first = start(state.path(), &[]);
@@ -229,7 +229,7 @@ fn a_second_agent_and_a_newer_format_are_rejected() {
 /// Never change the sample. Its peer has an IPv6 address, to which this agent cannot send.
 #[test]
 fn the_sample_of_version_1_opens() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     for file in files(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/state-v1").as_ref()) {
         fs::copy(&file, folder.path().join(file.file_name().expect("a name"))).expect("copied");
     }
@@ -243,7 +243,7 @@ fn the_sample_of_version_1_opens() {
 /// 0.1.1 has stored public addresses of peers on a private network. This agent cannot send to IPv6.
 #[test]
 fn a_stored_peer_with_a_private_address_is_no_seed_at_its_public_one() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     let data = json!({"b": ["[2001:db8::2]:7280", "[fd00::2]:7280"], "c": ["[2001:db8::3]:7280"]});
     let checksum = &blake3::hash(data.to_string().as_bytes()).to_hex()[..32];
     let file = json!({"version": 1, "checksum": checksum, "data": data});

@@ -22,7 +22,7 @@ fn paths(folder: &Path) -> impl Iterator<Item = std::path::PathBuf> {
 }
 
 fn start_as(cluster: &str, node: &str, state: &Path) -> Agent {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     let mut agent = chitchat(["agent", "--json", "--transport=udp", "--insecure"]);
     agent.args(["--cluster", cluster, "--node", node, "--listen=127.0.0.1:0"]);
     agent.arg("--admin-http=127.0.0.1:0").arg("--state-dir").arg(state);
@@ -31,7 +31,7 @@ fn start_as(cluster: &str, node: &str, state: &Path) -> Agent {
 
 #[test]
 fn the_files_of_another_node_are_set_aside_and_return_with_their_owner() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     let (state, peer) = (folder.path(), Agent::start("peer", &[]));
     let original = start(state, &["--seeds", peer.addr()]);
     original.run(&["set", "primary", "yes"]).success();
@@ -53,7 +53,7 @@ fn the_files_of_another_node_are_set_aside_and_return_with_their_owner() {
 
 #[test]
 fn the_files_of_another_node_can_be_adopted_before_and_after_a_start() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     let state = folder.path();
     start(state, &[]).run(&["set", "primary", "yes"]).success();
     fs::remove_file(state.join("owner.json")).expect("removed");
@@ -89,7 +89,7 @@ fn check_and_doctor_report_a_folder_that_is_impossible_or_read_only() {
 
 /// Runs the command of an agent through another program.
 fn start_through(wrapper: &mut Command, state: &Path, args: &[&str]) -> Agent {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     let inner = command(folder.path(), "a");
     wrapper.arg(inner.get_program()).args(inner.get_args()).args(args);
     wrapper.args(["--transport=udp", "--admin-http=127.0.0.1:0", "--state-dir"]).arg(state);
@@ -99,7 +99,7 @@ fn start_through(wrapper: &mut Command, state: &Path, args: &[&str]) -> Agent {
 /// A limit on the size of files stands in for a full disk.
 #[test]
 fn an_agent_on_a_full_disk_runs_and_says_so() {
-    let state = tempfile::tempdir().expect("a folder");
+    let state = crate::short_folder();
     let mut limited = Command::new("/bin/sh");
     limited.args(["-c", "trap '' XFSZ; ulimit -f 0; exec \"$@\"", "sh"]).env_clear();
     let mut agent = start_through(&mut limited, state.path(), &[]);
@@ -136,7 +136,7 @@ fn only_the_stored_write_waits_for_a_disk_that_hangs() {
     if !Command::new("strace").args(["-o/dev/null", "true"]).status().is_ok_and(|it| it.success()) {
         return println!("skipped: strace is missing or not allowed");
     }
-    let (config, state) = (Folder::with("keys.role = 'a'"), tempfile::tempdir().expect("a folder"));
+    let (config, state) = (Folder::with("keys.role = 'a'"), crate::short_folder());
     let mut strace = Command::new("strace");
     strace.args(["-Df", "--seccomp-bpf", "-o/dev/null", "-etrace=fsync"]);
     strace.arg("-einject=fsync:delay_enter=2000s");

@@ -12,7 +12,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// An agent that trusts both its own CA and that of a neighbour cluster.
 fn start(cluster: &str, [own, other]: [&ClusterCa; 2], transport: &str, seed: &str) -> Agent {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     own.issue("a").expect("a certificate").write_pem_files(folder.path()).expect("written");
     let trusted = [own.certificate_pem(), other.certificate_pem()].concat();
     std::fs::write(folder.path().join("both.pem"), trusted).expect("written");

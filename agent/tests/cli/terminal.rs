@@ -1,7 +1,5 @@
 //! `chitchat watch --exec` on a terminal, which util-linux's `script` provides.
 
-#![cfg(target_os = "linux")]
-
 use std::io::{PipeWriter, Write as _};
 use std::process::Command;
 
@@ -51,6 +49,7 @@ impl Session {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn each_run_can_read_the_terminal_and_ctrl_c_still_ends_the_watch() {
     let agent = Agent::start("a", &[]);
     let Some(mut session) = Session::start(&agent, &format!("exec {WATCH}")) else { return };
@@ -68,6 +67,7 @@ fn each_run_can_read_the_terminal_and_ctrl_c_still_ends_the_watch() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn ctrl_z_at_a_prompt_suspends_the_watch_until_fg() {
     let agent = Agent::start("a", &[]);
     let job = format!("set -m; {WATCH}; echo suspended; fg >/dev/null");

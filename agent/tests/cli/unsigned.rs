@@ -69,7 +69,7 @@ async fn both_sides_report_that_signed_state_is_off() {
     let app = chitchat::spawn(config.expect("valid"), Forgetful(quic)).await.expect("it starts");
     let mut notices = app.notices();
 
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = crate::short_folder();
     let socket = folder.path().join("socket");
     let mut agent = chitchat(["agent", "--cluster", "test", "--node", "a"]);
     agent.args(["--listen", "127.0.0.1:0", "--seeds", &app.local_addrs()[0].to_string()]);

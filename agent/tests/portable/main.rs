@@ -17,3 +17,10 @@ mod process;
 #[allow(dead_code, reason = "shared with other tests")]
 #[path = "../../../admin/tests/integration/browser/webdriver.rs"]
 mod webdriver;
+
+#[cfg(not(unix))]
+#[test]
+#[ignore = "needs Unix"]
+fn the_agent_and_its_commands() {
+    unreachable!("stands for tests that compile only on Unix");
+}

@@ -35,6 +35,10 @@ impl Server {
         for _ in 0..10 {
             let mut command = Command::new("chromedriver");
             command.arg("--port=0").stdout(Stdio::piped()).stderr(Stdio::null());
+            if cfg!(unix) {
+                // Chromium puts a socket there, whose path has at most 103 bytes.
+                command.env("TMPDIR", "/tmp");
+            }
             let mut process = match command.spawn() {
                 Err(error) if error.kind() == ErrorKind::NotFound => return None,
                 started => started.expect("chromedriver starts"),
