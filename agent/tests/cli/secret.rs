@@ -312,7 +312,7 @@ fn a_configuration_and_a_secret_from_pipes_are_read_once() {
     let folder = crate::short_folder();
     let [config, secret] = ["config", "secret"].map(|name| folder.path().join(name));
     for pipe in [&config, &secret] {
-        rustix::fs::mkfifoat(rustix::fs::CWD, pipe, rustix::fs::Mode::RWXU).expect("a pipe");
+        run(Command::new("mkfifo").args(["-m", "700"]).arg(pipe)).success();
     }
     let mut process = Running::start(&mut agent(folder.path(), "a"));
     fs::write(config, SECRET_FILE).expect("written");

@@ -1,5 +1,6 @@
 //! The development CA: reading and writing PEM files.
 
+#[cfg(unix)]
 use std::fs;
 
 use chitchat_tls::{
