@@ -5,14 +5,20 @@ use std::net::{SocketAddr, UdpSocket};
 use chitchat_compat::transport::{Bridge, ChannelTransport};
 use chitchat_compat::{Chitchat, ChitchatHandle, spawn_chitchat};
 use chitchat_original as original;
+use chitchat_transport::conformance::host::has_many_loopback_addresses;
 
 use crate::common::{config_of, eventually, start, until, value};
 
 const NEW_PORT: u16 = 7282;
 
 /// A node of 0.13 must know its port before it starts. This socket holds one until then.
+///
+/// A Mac has only 127.0.0.1. Most tests of bridges are skipped there, because bridges share
+/// their new port, and so need an address each.
 pub(crate) fn reserve(host: u8) -> UdpSocket {
-    UdpSocket::bind(SocketAddr::from(([127, 0, 13, host], 0))).unwrap()
+    UdpSocket::bind(SocketAddr::from(([127, 0, 13, host], 0)))
+        .or_else(|_| UdpSocket::bind("127.0.0.1:0"))
+        .unwrap()
 }
 
 fn free_addr(host: u8) -> SocketAddr {
@@ -26,6 +32,9 @@ async fn bridged(addr: SocketAddr, seed: SocketAddr, network: &ChannelTransport)
 
 #[tokio::test]
 async fn a_blocked_new_port_is_reported_and_the_view_stays_complete() {
+    if !has_many_loopback_addresses() {
+        return;
+    }
     let network = ChannelTransport::default();
     let addrs = [101, 102].map(free_addr);
     let [new_a, new_b] = addrs.map(|addr| SocketAddr::new(addr.ip(), NEW_PORT));
@@ -54,6 +63,9 @@ async fn a_blocked_new_port_is_reported_and_the_view_stays_complete() {
 
 #[tokio::test]
 async fn the_old_cluster_gets_every_kind_of_write_and_is_not_blocked_by_a_long_one() {
+    if !has_many_loopback_addresses() {
+        return;
+    }
     let addrs = [103, 104].map(free_addr);
     let config = config_of!(original, "old", 1, addrs[0], addrs[..1]);
     let old = original::spawn_chitchat(config, Vec::new(), &original::transport::UdpTransport);
@@ -99,6 +111,9 @@ async fn the_old_cluster_gets_every_kind_of_write_and_is_not_blocked_by_a_long_o
 
 #[tokio::test]
 async fn listeners_of_the_old_cluster_hear_each_newer_version_in_the_order_of_writing() {
+    if !has_many_loopback_addresses() {
+        return;
+    }
     let addrs = [106, 107].map(free_addr);
     let config = config_of!(original, "old", 1, addrs[0], addrs[..1]);
     let old = original::spawn_chitchat(config, Vec::new(), &original::transport::UdpTransport);

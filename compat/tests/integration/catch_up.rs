@@ -7,6 +7,7 @@ use chitchat_compat::native::Batch;
 use chitchat_compat::transport::{Bridge, ChannelTransport};
 use chitchat_compat::{ChitchatHandle, ChitchatId, DeletionStatus, NodeState, VersionedValue};
 use chitchat_original as original;
+use chitchat_transport::conformance::host::has_many_loopback_addresses;
 
 use crate::bridge::reserve;
 use crate::common::{INTERVAL, config_of, eventually, start, until};
@@ -73,6 +74,9 @@ async fn shown(node: &ChitchatHandle, name: &str, condition: impl Fn(&NodeState)
 
 #[tokio::test]
 async fn a_node_that_has_copied_from_a_bridge_gets_the_later_writes_of_all_bridges() {
+    if !has_many_loopback_addresses() {
+        return;
+    }
     let network = ChannelTransport::default();
     let first = bridge(111, &[], &network).await;
     let seeds = [first.chitchat_id().gossip_advertise_addr];
@@ -99,6 +103,9 @@ async fn a_node_that_has_copied_from_a_bridge_gets_the_later_writes_of_all_bridg
 
 #[tokio::test]
 async fn after_keys_have_expired_a_copy_from_a_bridge_hides_no_write() {
+    if !has_many_loopback_addresses() {
+        return;
+    }
     let owner = old_node(114, &[], SHORT_GRACE_PERIOD).await;
     let seeds = [owner.chitchat_id().gossip_advertise_addr];
     let reader = old_node(115, &seeds, SHORT_GRACE_PERIOD).await;
@@ -121,6 +128,9 @@ async fn after_keys_have_expired_a_copy_from_a_bridge_hides_no_write() {
 
 #[tokio::test]
 async fn new_nodes_can_pass_on_a_copy_from_a_bridge_until_gossip_replaces_it() {
+    if !has_many_loopback_addresses() {
+        return;
+    }
     let node = bridge(117, &[], &ChannelTransport::default()).await;
     let id = old_id(node.chitchat_id());
     node.native().set_many(["a", "b", "c"].map(|key| (key, "v"))).unwrap();
@@ -153,6 +163,9 @@ async fn pass(node: &ChitchatHandle, owner: &ChitchatId, value: &str, version: u
 
 #[tokio::test]
 async fn a_bridge_takes_the_pulled_states_of_old_nodes_and_no_others() {
+    if !has_many_loopback_addresses() {
+        return;
+    }
     let network = ChannelTransport::default();
     let old = old_node(120, &[], INTERVAL * 1_000).await;
     let old_addr = old.chitchat_id().gossip_advertise_addr;

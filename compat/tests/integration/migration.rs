@@ -7,6 +7,7 @@ use chitchat_compat::native::{quic::QuicTransport, tls::TlsConfig};
 use chitchat_compat::transport::Bridge;
 use chitchat_compat::{ChitchatHandle, spawn_chitchat};
 use chitchat_original as original;
+use chitchat_transport::conformance::host::has_many_loopback_addresses;
 
 use crate::bridge::reserve;
 use crate::common::{config_of, eventually, until};
@@ -232,6 +233,9 @@ impl Cluster {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn five_nodes_move_from_the_original_to_quic_and_no_view_misses_a_node_or_key() {
+    if !has_many_loopback_addresses() {
+        return;
+    }
     let mut cluster = Cluster::of(HOSTS, Release::Original).await;
     for host in 0..3 {
         cluster.deploy(host, Release::Bridge).await;
@@ -255,6 +259,9 @@ async fn five_nodes_move_from_the_original_to_quic_and_no_view_misses_a_node_or_
 
 #[tokio::test]
 async fn keys_with_a_time_to_live_outlast_the_move_to_bridges() {
+    if !has_many_loopback_addresses() {
+        return;
+    }
     let mut cluster = Cluster::of(4, Release::Original).await;
     let leases = cluster.lease().await;
     for host in 0..4 {
@@ -269,6 +276,9 @@ async fn keys_with_a_time_to_live_outlast_the_move_to_bridges() {
 
 #[tokio::test]
 async fn keys_with_a_time_to_live_outlast_a_rollback_and_a_second_move() {
+    if !has_many_loopback_addresses() {
+        return;
+    }
     let mut cluster = Cluster::of(3, Release::Bridge).await;
     let leases = cluster.lease().await;
     // A bridge shows the keys before its old node has them, and only that one can pass them on.

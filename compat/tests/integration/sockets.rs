@@ -13,6 +13,7 @@ use chitchat_compat::transport::{
 use chitchat_compat::{
     ChitchatEnvelope, ChitchatMessage, Deserializable, Serializable, spawn_chitchat,
 };
+use chitchat_transport::conformance::host::has_many_loopback_addresses;
 use rand::distr::Uniform;
 use tokio::time::{Instant, sleep};
 
@@ -118,6 +119,9 @@ async fn a_node_survives_errors_of_send_and_reports_the_end_of_its_socket() {
 
 #[tokio::test]
 async fn the_new_cluster_of_a_bridge_can_run_on_a_socket() {
+    if !has_many_loopback_addresses() {
+        return;
+    }
     let transport = wrap(Arc::new(ChannelTransport::default()), Defect::SendFails);
     let bridge = Bridge::new(transport, 7282);
     let addrs = [121, 122].map(|host| reserve(host).local_addr().unwrap());
