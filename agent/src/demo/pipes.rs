@@ -1,6 +1,7 @@
 //! Connects a node's process to the demo, through standard input and output.
 
 use std::path::Path;
+use std::time::Duration;
 
 use chitchat::ChitchatHandle;
 use tokio::runtime::Handle;
@@ -9,6 +10,9 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use super::messages::Request;
 use super::reporter;
 use crate::{output, platform};
+
+const REMOVAL_ATTEMPTS: usize = 10;
+const REMOVAL_PAUSE: Duration = Duration::from_millis(50);
 
 /// Serves the demo until that has ended without stopping this node, then removes its folder.
 ///
@@ -21,8 +25,13 @@ pub(crate) async fn serve_parent(node: &ChitchatHandle, demo_folder: &Path) {
     std::thread::spawn(move || read_requests(&sender, &runtime));
     // If the output is closed, the end of the input follows.
     reporter::run(node.clone(), requests, |report| drop(output::json(&report))).await;
-    // Every node tries this, and one succeeds.
-    let _ = std::fs::remove_dir_all(demo_folder);
+    // Every node tries this. On Windows, they can all fail at files that another is removing.
+    for _ in 0..REMOVAL_ATTEMPTS {
+        if std::fs::remove_dir_all(demo_folder).is_ok() || !demo_folder.exists() {
+            return;
+        }
+        tokio::time::sleep(REMOVAL_PAUSE).await;
+    }
 }
 
 fn read_requests(requests: &UnboundedSender<Request>, runtime: &Handle) {

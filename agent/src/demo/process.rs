@@ -1,6 +1,6 @@
 //! The process of one node.
 
-use std::io;
+use std::io::{self, Seek as _};
 use std::net::SocketAddr;
 use std::process::Stdio;
 use std::time::Duration;
@@ -57,21 +57,22 @@ pub(super) struct Process {
 impl Process {
     /// Starts a node, and waits until it listens.
     pub(super) async fn start(settings: &NodeSettings) -> io::Result<Process> {
-        let log = settings.folder().join("log");
+        let mut log = platform::demo_node_log(settings)?;
         let mut command = platform::demo_node_command(settings)?;
         for (variable, _) in std::env::vars_os() {
             if variable.to_string_lossy().starts_with("CHITCHAT_") {
                 command.env_remove(variable);
             }
         }
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(std::fs::File::create(&log)?);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log.try_clone()?);
         let mut child = command.kill_on_drop(true).spawn()?;
         let stdout = child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
         let mut lines = BufReader::new(stdout).lines();
         let first_line = lines.next_line().await?.unwrap_or_default();
         let started = serde_json::from_str::<Started>(&first_line).ok();
         let Some(listen_addr) = started.and_then(|started| started.listen.first().copied()) else {
-            let log = std::fs::read_to_string(log).unwrap_or_default();
+            log.rewind()?;
+            let log = io::read_to_string(log).unwrap_or_default();
             return Err(io::Error::other(log.lines().last().unwrap_or("it logged nothing")));
         };
         // Only now: a node that outlives its input removes the demo's folder.

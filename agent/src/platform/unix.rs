@@ -146,3 +146,9 @@ pub(crate) fn resume_when_orphaned() {
     #[cfg(target_os = "linux")]
     let _ = rustix::process::set_parent_process_death_signal(Some(Signal::CONT));
 }
+
+/// The file `log` in the node's folder, which the demo can also read.
+pub(crate) fn demo_node_log(node: &NodeSettings) -> io::Result<std::fs::File> {
+    let path = node.folder().join("log");
+    std::fs::File::options().read(true).write(true).create(true).truncate(true).open(path)
+}

@@ -122,3 +122,8 @@ pub(crate) fn set_suspended(_child: &process::Child, _suspended: bool) -> io::Re
 
 /// No process is suspended here.
 pub(crate) fn resume_when_orphaned() {}
+
+/// An unnamed file, because an open one may keep a node from removing the demo's folder.
+pub(crate) fn demo_node_log(_node: &NodeSettings) -> io::Result<std::fs::File> {
+    tempfile::tempfile()
+}
