@@ -79,6 +79,9 @@ metrics! {
     SEED_LOOKUPS: Counter, Count, "chitchat_seed_lookups_total" by "outcome";
     /// Gossip rounds started
     GOSSIP_ROUNDS: Counter, Count, "chitchat_gossip_rounds_total";
+    /// How late the node's timers fire on average, without a single pause; above an eighth of the
+    /// gossip interval, the node is short of CPU time
+    LAG: Gauge, Seconds, "chitchat_lag_seconds";
     /// Messages, by direction: sent, received
     MESSAGES: Counter, Count, "chitchat_messages_total" by "direction";
     /// Bytes of messages, without the overhead of the transport, by direction: sent, received
@@ -219,6 +222,26 @@ struct Series {
     reported: u64,
 }
 
+impl Series {
+    const METADATA: Metadata<'static> =
+        Metadata::new(module_path!(), Level::INFO, Some(module_path!()));
+
+    fn set(&self, value: f64) {
+        metrics::with_recorder(|recorder| {
+            recorder.register_gauge(&self.key, &Self::METADATA).set(value);
+        });
+    }
+
+    fn count_up_to(&mut self, value: u64) {
+        let growth = value.saturating_sub(std::mem::replace(&mut self.reported, value));
+        // Not `absolute`, which never decreases: after a restart in the same process, the counter
+        // would not change until it exceeded its old value.
+        metrics::with_recorder(|recorder| {
+            recorder.register_counter(&self.key, &Self::METADATA).increment(growth);
+        });
+    }
+}
+
 impl Meter {
     pub(crate) fn new(snapshot: &ClusterStateSnapshot) -> Meter {
         let cluster_id = Label::new("cluster_id", snapshot.cluster_id().to_owned());
@@ -252,6 +275,7 @@ impl Meter {
         for (metric, label, value) in samples(&self.statuses, &stats) {
             self.report(metric, label, value);
         }
+        self.series_of(LAG, "".into()).set(stats.lag.as_secs_f64());
         for (error, times) in &stats.transport.failures {
             self.report(TRANSPORT_FAILURES, label_value(error), *times);
         }
@@ -261,8 +285,15 @@ impl Meter {
     }
 
     fn report(&mut self, metric: Metric, label: Cow<'static, str>, value: u64) {
-        const METADATA: Metadata<'_> =
-            Metadata::new(module_path!(), Level::INFO, Some(module_path!()));
+        let series = self.series_of(metric, label);
+        match metric.kind {
+            // Precision above 2^53 does not matter.
+            MetricKind::Gauge => series.set(value as f64),
+            MetricKind::Counter => series.count_up_to(value),
+        }
+    }
+
+    fn series_of(&mut self, metric: Metric, label: Cow<'static, str>) -> &mut Series {
         let mut indexes = (self.next..self.series.len()).chain(0..self.next);
         let known = indexes.find(|&index| {
             self.series[index].key.name() == metric.name && self.series[index].label == label
@@ -278,19 +309,11 @@ impl Meter {
             self.series.len() - 1
         });
         self.next = index + 1;
-        let Series { key, reported, .. } = &mut self.series[index];
-        let growth = value.saturating_sub(std::mem::replace(reported, value));
-        metrics::with_recorder(|recorder| match metric.kind {
-            // Precision above 2^53 does not matter.
-            MetricKind::Gauge => recorder.register_gauge(key, &METADATA).set(value as f64),
-            // Not `absolute`, which never decreases: after a restart in the same process, the
-            // counter would not change until it exceeded its old value.
-            MetricKind::Counter => recorder.register_counter(key, &METADATA).increment(growth),
-        });
+        &mut self.series[index]
     }
 }
 
-/// All metrics except those whose labels come from transports.
+/// All metrics with whole numbers, except those whose labels come from transports.
 fn samples(statuses: &[NodeStatus], stats: &Stats) -> impl Iterator<Item = Sample> + use<> {
     let Stats { protocol, transport, send_errors, reports, seeds, broadcasts, .. } = stats;
     let nodes = |status| statuses.iter().filter(|other| **other == status).count() as u64;

@@ -219,12 +219,19 @@ impl Shared {
     }
 
     pub(crate) fn stats(&self) -> Stats {
-        let (counters, transfers, [ipv4, ipv6]) = {
-            let node = &self.core_even_if_closed().node;
-            (node.counters(), node.transfers(self.clock.now()), node.families(self.clock.now()))
-        };
-        let stats = self.tallies.stats(counters, transfers, self.transport_stats());
-        Stats { ipv4, ipv6, broadcasts: self.broadcasts.stats(self.clock.now()), ..stats }
+        let now = self.clock.now();
+        let transport = self.transport_stats();
+        let broadcasts = self.broadcasts.stats(now);
+        let node = &self.core_even_if_closed().node;
+        let [ipv4, ipv6] = node.families(now);
+        Stats {
+            ipv4,
+            ipv6,
+            broadcasts,
+            lag: node.lag(),
+            is_overloaded: node.is_overloaded(),
+            ..self.tallies.stats(node.counters(), node.transfers(now), transport)
+        }
     }
 
     fn transport_stats(&self) -> TransportStats {

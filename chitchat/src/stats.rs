@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use chitchat_protocol::{Counters, FamilyStatus, TransferStatus};
 use chitchat_transport::{Report, SendError, TransportStats};
@@ -38,6 +39,11 @@ pub struct Stats {
     pub ipv6: Option<FamilyStatus>,
     /// Broadcasts, and the room that is left for them.
     pub broadcasts: BroadcastStats,
+    /// How late this node's timers have lately fired, on average, up to half a gossip interval. A
+    /// single pause does not count. With lag, the node takes longer to mark a member dead.
+    pub lag: Duration,
+    /// Whether the lag is so high that the node gossips less, to save CPU time.
+    pub is_overloaded: bool,
 }
 
 /// What a node did with [broadcasts](crate::ChitchatHandle::broadcast), and its room for more.
@@ -194,6 +200,8 @@ impl Tallies {
             transport,
             ipv4: None,
             ipv6: None,
+            lag: Duration::ZERO,
+            is_overloaded: false,
             broadcasts: BroadcastStats::default(),
             send_errors: SendErrors {
                 queue_full: self.send_queue_full.get(),

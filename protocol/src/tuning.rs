@@ -106,10 +106,10 @@ pub(crate) fn probe_time(round_trip: Duration) -> Duration {
     round_trip * 4
 }
 
-/// On an overloaded machine, a probe may take this many times the lateness of timers in addition.
+/// A probe may take this many times the node's lag in addition.
 /// Each of its eight messages waits for a CPU at both ends, and far longer than a timer does:
 /// schedulers prefer a process that has slept to one that has much to do.
-pub(crate) const LATENESS_PER_PROBE: u32 = 128;
+pub(crate) const PROBE_TIME_PER_LAG: u32 = 128;
 
 /// A timer may be this late on a busy machine. If it is later, the process was paused (rule D6).
 pub(crate) fn tolerated_lateness(interval: Duration) -> Duration {
@@ -194,14 +194,9 @@ pub(crate) const BUSY_CHANGES: f64 = 8.0;
 pub(crate) const BUSY_DELAYS: f64 = 5.0;
 pub(crate) const DELAYS_PER_LOAD: f64 = 0.125;
 
-/// A busy node also waits this many times the lateness of its timers. Late timers show a machine
-/// that is short of CPU time, where more exchanges would delay the heartbeats.
-pub(crate) const LATENESS_FACTOR: u32 = 16;
-
-/// Whether a node is strained, if its timers have this `lateness` on average. One pause is not enough.
-pub(crate) fn is_strained(lateness: Duration, interval: Duration) -> bool {
-    lateness > interval / 7
-}
+/// A busy node also waits this many times its lag. Lag shows a machine that is short of CPU time,
+/// where more exchanges would delay the heartbeats.
+pub(crate) const DELAY_PER_LAG: u32 = 16;
 
 /// Timers are this late on an idle machine.
 pub(crate) const PUNCTUAL: Duration = Duration::from_millis(2);
@@ -335,6 +330,10 @@ pub(crate) const LONGEST_START: Intervals = Intervals(8);
 /// A node with at least two live peers expects replies in every round. After this long without any
 /// message, the fault is probably on its own side (rule D7).
 pub(crate) const DEAF_AFTER: Intervals = Intervals(3);
+
+/// A longer time without input is an outage, whether this process or the network has stood still.
+/// Peers are then about to mark this node dead, and times to live in queued messages are wrong.
+pub(crate) const OUTAGE: Intervals = Intervals(2);
 
 /// For this long after a pause of this process, a message may be one that was queued during the
 /// pause, and looks younger than it is. The reply to a new request ends that earlier (rule D6).

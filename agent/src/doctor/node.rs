@@ -36,6 +36,7 @@ pub(super) async fn examine(
             findings.add(Level::Fault, "network", found);
         }
         examine_signatures(&stats, findings);
+        examine_lag(&stats, findings);
     }
     examine_dead(&nodes, problems, findings);
     if let Some(own_ms) = own.and_then(|node| node.gossip_interval_ms) {
@@ -45,6 +46,17 @@ pub(super) async fn examine(
         examine_clock(&nodes, findings);
     }
     views::examine(client, &nodes, findings).await;
+}
+
+fn examine_lag(stats: &Stats, findings: &mut Findings) {
+    if stats.is_overloaded {
+        let text = format!(
+            "this node is short of CPU time: its timers are {} ms late, so it notices deaths later; \
+             raise its CPU limit, or its `gossip_interval`",
+            stats.lag.as_millis()
+        );
+        findings.add(Level::Warning, "cpu", text);
+    }
 }
 
 fn examine_signatures(stats: &Stats, findings: &mut Findings) {
@@ -148,4 +160,21 @@ fn examine_clock(nodes: &Nodes, findings: &mut Findings) {
         node.node_id
     );
     findings.add(Level::Fault, "clock", text);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lag_is_a_problem_only_if_the_node_is_overloaded() {
+        let mut findings = Findings::default();
+        let mut stats = Stats::default();
+        stats.lag = Duration::from_millis(90);
+        examine_lag(&stats, &mut findings);
+        assert!(findings.0.is_empty());
+        stats.is_overloaded = true;
+        examine_lag(&stats, &mut findings);
+        assert!(findings.0[0].text.contains("short of CPU time: its timers are 90 ms late"));
+    }
 }

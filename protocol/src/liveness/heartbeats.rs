@@ -34,7 +34,7 @@ impl Liveness {
         now: Timestamp,
     ) -> Option<Duration> {
         self.detector.set_sender_interval(header.gossip_interval);
-        self.health.record_message(now)
+        self.hearing.record_message(now)
     }
 
     /// A new member, starting with this heartbeat.
@@ -59,8 +59,7 @@ impl Liveness {
         is_news_slow: bool,
         now: Timestamp,
     ) -> bool {
-        // An own pause makes timers late too.
-        let is_slow = is_news_slow || self.health.overload_time() > self.detector.interval;
+        let is_slow = is_news_slow || self.lag.is_overloaded();
         let overdue = self.overdue(member, now);
         let is_suspect = !member.is_live() && is_slow && overdue < self.max_extra;
         if is_suspect {
@@ -77,7 +76,7 @@ impl Liveness {
         age: Duration,
         now: Timestamp,
     ) -> NodeStatus {
-        let is_newer = member.vitals.record(heartbeat, age, now, &self.health, &mut self.detector);
+        let is_newer = member.vitals.record(heartbeat, age, now, &self.lag, &mut self.detector);
         if is_newer && let Some(check) = member.check.as_deref_mut() {
             check.record_heartbeat(&member.vitals, member.vitals.interval(&self.detector));
         }
@@ -93,7 +92,7 @@ impl Liveness {
 
     /// How long a message has probably been on its way, including the time in this node's own queue.
     pub(crate) fn transit_time(&self, round_trip: Option<Duration>, now: Timestamp) -> Duration {
-        self.health.add_queue_time(round_trip.unwrap_or_default() / 2, now)
+        self.lag.add_queue_time(round_trip.unwrap_or_default() / 2, now)
     }
 
     /// Whether a member's message has waited somewhere, for a handshake or in a queue: by the known
@@ -111,7 +110,7 @@ impl Liveness {
 
     /// Lets the heartbeat in a member's own message count, however far it is ahead.
     pub(crate) fn trust_heartbeat(&self, member: &mut Member, header: &Header<'_>, now: Timestamp) {
-        let age = self.health.add_queue_time(header.sender.age, now);
+        let age = self.lag.add_queue_time(header.sender.age, now);
         member.vitals.skip_to(header.sender.heartbeat, age, now, &self.detector);
     }
 
@@ -124,7 +123,7 @@ impl Liveness {
     ) {
         let sender = &header.sender;
         debug_assert_eq!(member.incarnation, sender.incarnation, "the heartbeat of another run");
-        let emitted = now - self.health.add_queue_time(sender.age, now);
+        let emitted = now - self.lag.add_queue_time(sender.age, now);
         let known = member.vitals.heartbeat();
         let since_known = emitted.since(member.vitals.last_heartbeat_at());
         let longest = OVERSTATED_AFTER.of(self.detector.interval.max(header.gossip_interval));

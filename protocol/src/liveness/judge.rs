@@ -15,7 +15,9 @@ use crate::liveness::shared::extra_time;
 use crate::liveness::vitals::SilenceLevel;
 use crate::members::{Member, Members};
 use crate::time::Timestamp;
-use crate::tuning::{LONGEST_LEAVE, PROBERS, PROBES_PER_ROUND, REPRIEVE, probe_grace, probe_time};
+use crate::tuning::{
+    LONGEST_LEAVE, PROBE_TIME_PER_LAG, PROBERS, PROBES_PER_ROUND, REPRIEVE, probe_grace, probe_time,
+};
 
 /// What the rest of the node knows about how its members can be reached.
 pub(crate) struct Reachability<'a> {
@@ -48,11 +50,11 @@ impl Liveness {
     /// Visits all members, and gives each suspect its extra time. Called in each round, and before
     /// each [`Liveness::judge`].
     pub(crate) fn find_suspects(&mut self, members: &mut Members, now: Timestamp) {
-        let (health, detector) = (&self.health, &self.detector);
+        let (lag, detector) = (&self.lag, &self.detector);
         let (mut late, mut min_left) = (0, f32::INFINITY);
         let mut suspects = BTreeMap::new();
         for (node_id, member) in members.iter_mut().filter(|(_, member)| member.is_live()) {
-            let (silence_level, left) = member.vitals.silence_level(now, health, detector);
+            let (silence_level, left) = member.vitals.silence_level(now, lag, detector);
             late += usize::from(silence_level >= SilenceLevel::Late);
             if silence_level == SilenceLevel::Suspect {
                 let probe = self.suspects.get(node_id).copied().unwrap_or(Probe::Waiting);
@@ -69,7 +71,7 @@ impl Liveness {
             let Some(member) = members.get_mut(node_id) else { continue };
             // The verdict also waits for a member's last writes, which may end with its leave.
             let for_log = if member.is_relayed(node_id, now) { LONGEST_LEAVE } else { extra };
-            member.vitals.extend(extra.max(for_log), now, health, detector);
+            member.vitals.extend(extra.max(for_log), now, lag, detector);
         }
     }
 
@@ -98,7 +100,8 @@ impl Liveness {
             let suspect = self.probe_inputs(member, members.live(), reachability, now);
             let (node, silence, extra) = (node_id.as_str(), suspect.silence, member.vitals.extra());
             let timeout = member.vitals.timeout(&self.detector);
-            if silence + grace > timeout && self.health.turns_deaf(now, members.live()) {
+            if silence + grace > timeout && self.hearing.turns_deaf(now, members.live(), &self.lag)
+            {
                 verdict.notices.push(Notice::Deaf);
             }
             let mut probe = before.next(&suspect);
@@ -133,7 +136,7 @@ impl Liveness {
         debug_assert!(verdict.dead.len() + self.suspects.len() <= members.live(), "stale suspects");
         let live = members.live().saturating_sub(verdict.dead.len());
         if !verdict.dead.is_empty()
-            && let Some(failed) = self.health.record_deaths(verdict.dead.len(), live, now)
+            && let Some(failed) = self.hearing.record_deaths(verdict.dead.len(), live, now)
         {
             verdict.notices.push(Notice::MassFailure { failed, live });
         }
@@ -162,10 +165,10 @@ impl Liveness {
         let needs_handshake = reachability.has_connections && !reach.is_connected(now);
         let reply_time = if needs_handshake { probe_time(reachability.round_trip) } else { lead };
         Suspect {
-            silence: vitals.silence(now, &self.health),
+            silence: vitals.silence(now, &self.lag),
             tolerated: vitals.tolerated(detector),
             lead,
-            reply_time: reply_time + self.health.overload_time(),
+            reply_time: reply_time + self.lag.lasting() * PROBE_TIME_PER_LAG,
             grace: probe_grace(detector.interval),
             reprieve,
             asked: Some(now.since(reach.asked_at())).filter(|ago| *ago < detector.interval),

@@ -5,16 +5,17 @@
 //!
 //! - **Hearsay only prolongs life** (`heartbeats.rs`). No message makes a member look older.
 //! - **Ask before you judge** (`probe.rs`). Hearsay may dry up because its relays have died, or lie.
-//! - **A shared silence is the network** (`shared.rs`), and an own pause is no silence (`health.rs`).
+//! - **A shared silence is the network** (`shared.rs`), and an own pause is no silence (`lag.rs`).
 //! - **A refusal is evidence** (`refusals/`). A crash on a host that stays up needs no timeout.
 //!
 //! [`Liveness`] owns the [`Vitals`] in each member. It takes heartbeats and the time, and returns
 //! the members to probe and those that are dead. It sends nothing, and changes no status.
 
 mod arrival_stats;
-mod health;
+mod hearing;
 mod heartbeats;
 mod judge;
+mod lag;
 mod probe;
 mod refusals;
 mod report;
@@ -34,9 +35,10 @@ use crate::members::{Member, Members};
 use crate::time::Timestamp;
 use crate::tuning::PROBES_PER_ROUND;
 
-pub(crate) use health::SelfHealth;
+use hearing::Hearing;
 pub(crate) use heartbeats::{MAX_LATE, MAX_LEAP, cap_hearsay};
 pub(crate) use judge::Reachability;
+pub(crate) use lag::Lag;
 use probe::Probe;
 use refusals::Refusals;
 pub(crate) use refusals::{Check, Hint, Paths, is_refused};
@@ -52,7 +54,7 @@ const MAX_SEARCHED: usize = 8;
 pub(crate) enum Mode {
     Normal,
     /// The machine is overloaded, and more requests would only delay the replies (rule D12).
-    Strained,
+    Overloaded,
     /// This process was paused, so its peers are about to mark it dead (rule D6).
     Resumed,
     /// Other peers may have heard of these suspects (rule D9).
@@ -63,8 +65,10 @@ pub(crate) enum Mode {
 #[derive(Clone, Debug)]
 pub(crate) struct Liveness {
     detector: Detector,
-    /// This node's own pauses, strain and deafness.
-    pub(crate) health: SelfHealth,
+    /// This node's own slowness.
+    pub(crate) lag: Lag,
+    /// Whether this node is cut off.
+    pub(crate) hearing: Hearing,
     /// The checks for closed ports.
     refusals: Refusals,
     /// The longest extra time that a suspect gets in a shared silence (rule D7).
@@ -82,7 +86,8 @@ impl Liveness {
         let interval = config.gossip_interval;
         Liveness {
             detector: Detector::new(interval, config.phi_threshold, config.max_interval()),
-            health: SelfHealth::new(interval, now),
+            lag: Lag::new(interval, now),
+            hearing: Hearing::new(interval, now),
             refusals: Refusals::new(config),
             max_extra: config.shared_silence_grace_period(),
             suspects: BTreeMap::new(),
@@ -91,23 +96,22 @@ impl Liveness {
         }
     }
 
-    /// Begins a round, which has started `late` after it was due.
-    pub(crate) fn start_round(&mut self, late: Duration, members: &Members) {
+    /// Begins a round.
+    pub(crate) fn start_round(&mut self, members: &Members) {
         let live = members.iter().filter(|(_, member)| member.is_live());
         let slowest =
             live.filter_map(|(_, member)| member.contact.interval).max().unwrap_or_default();
         self.detector.update();
         self.detector.set_slowest(slowest);
-        self.health.record_lateness(late);
         self.budget = PROBES_PER_ROUND;
-        self.refusals.start_round(self.health.is_strained());
+        self.refusals.start_round(self.lag.is_overloaded());
     }
 
     /// The mode of this round.
     pub(crate) fn take_mode(&mut self, rng: &mut impl RngExt) -> Mode {
-        if self.health.is_strained() {
-            Mode::Strained
-        } else if self.health.take_hurry() {
+        if self.lag.is_overloaded() {
+            Mode::Overloaded
+        } else if self.lag.take_hurry() {
             Mode::Resumed
         } else if self.suspects.is_empty() {
             Mode::Normal
@@ -125,7 +129,7 @@ impl Liveness {
         member: &Member,
         now: Timestamp,
     ) -> (f64, Duration) {
-        let silence = member.vitals.silence(now, &self.health);
+        let silence = member.vitals.silence(now, &self.lag);
         let mut tolerated = member.vitals.tolerated(&self.detector);
         if let Some(probe) = self.suspects.get(node_id).filter(|_| silence > tolerated) {
             tolerated = tolerated.max(probe.limit().unwrap_or_default());
@@ -135,7 +139,7 @@ impl Liveness {
 
     /// For how long a member has been silent beyond what is tolerated.
     pub(crate) fn overdue(&self, member: &Member, now: Timestamp) -> Duration {
-        let silence = member.vitals.silence(now, &self.health);
+        let silence = member.vitals.silence(now, &self.lag);
         silence.saturating_sub(member.vitals.tolerated(&self.detector))
     }
 }

@@ -5,7 +5,8 @@ use std::time::Duration;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use super::health::SelfHealth;
+use super::hearing::Hearing;
+use super::lag::Lag;
 use super::vitals::{Detector, SilenceLevel, Vitals, steady_timeout};
 use super::{Liveness, Reachability};
 use crate::config::Config;
@@ -23,10 +24,10 @@ fn detector() -> Detector {
 /// A detector that has seen a calm network for a minute.
 fn settled(phi_threshold: f64) -> Detector {
     let mut detector = Detector::new(INTERVAL, phi_threshold, Duration::from_secs(10));
-    let health = SelfHealth::new(INTERVAL, at(0));
+    let lag = Lag::new(INTERVAL, at(0));
     let mut vitals = Vitals::new(1, at(0), &detector);
     for beat in 1..=120 {
-        vitals.record(beat + 1, millis(0), at(500 * beat as i64), &health, &mut detector);
+        vitals.record(beat + 1, millis(0), at(500 * beat as i64), &lag, &mut detector);
         detector.update();
     }
     detector
@@ -41,37 +42,37 @@ fn millis(millis: u64) -> Duration {
 }
 
 /// A peer that sent a heartbeat every interval for a minute, and the time of the last one.
-fn calm_peer(health: &SelfHealth) -> (Vitals, Timestamp) {
+fn calm_peer(lag: &Lag) -> (Vitals, Timestamp) {
     let mut vitals = Vitals::new(1, at(0), &detector());
     for beat in 1..=120 {
-        assert!(vitals.record(beat + 1, millis(0), at(500 * beat as i64), health, &mut detector()));
+        assert!(vitals.record(beat + 1, millis(0), at(500 * beat as i64), lag, &mut detector()));
     }
     (vitals, at(60_000))
 }
 
 /// Whether the peer is still live.
-fn is_live(vitals: &Vitals, now: Timestamp, health: &SelfHealth) -> bool {
-    vitals.silence(now, health) <= vitals.tolerated(&detector())
+fn is_live(vitals: &Vitals, now: Timestamp, lag: &Lag) -> bool {
+    vitals.silence(now, lag) <= vitals.tolerated(&detector())
 }
 
 #[test]
 fn a_calm_peer_is_dead_after_about_five_intervals() {
-    let health = SelfHealth::new(INTERVAL, at(0));
-    let (vitals, last) = calm_peer(&health);
+    let lag = Lag::new(INTERVAL, at(0));
+    let (vitals, last) = calm_peer(&lag);
     let timeout = vitals.timeout(&detector());
     assert!((INTERVAL * 4..INTERVAL * 6).contains(&timeout), "{timeout:?}");
-    assert!(is_live(&vitals, last + timeout - millis(1), &health));
-    assert!(!is_live(&vitals, last + timeout + millis(1), &health));
+    assert!(is_live(&vitals, last + timeout - millis(1), &lag));
+    assert!(!is_live(&vitals, last + timeout + millis(1), &lag));
     let expected = steady_timeout(INTERVAL, 8.0);
     assert!(expected >= timeout && expected < timeout * 2, "{expected:?}");
 }
 
 #[test]
 fn a_peer_is_a_suspect_before_it_is_dead_but_not_while_its_silence_is_usual() {
-    let health = SelfHealth::new(INTERVAL, at(0));
-    let (vitals, last) = calm_peer(&health);
+    let lag = Lag::new(INTERVAL, at(0));
+    let (vitals, last) = calm_peer(&lag);
     let is_suspect = |silence| {
-        vitals.silence_level(last + silence, &health, &detector()).0 == SilenceLevel::Suspect
+        vitals.silence_level(last + silence, &lag, &detector()).0 == SilenceLevel::Suspect
     };
     let timeout = vitals.timeout(&detector());
     assert!(!is_suspect(INTERVAL * 2));
@@ -81,13 +82,13 @@ fn a_peer_is_a_suspect_before_it_is_dead_but_not_while_its_silence_is_usual() {
 
 #[test]
 fn one_outage_hardly_delays_the_notice_of_the_next_death() {
-    let health = SelfHealth::new(INTERVAL, at(0));
+    let lag = Lag::new(INTERVAL, at(0));
     for outage in [5_000, 12_000, 60_000] {
-        let (mut vitals, _) = calm_peer(&health);
+        let (mut vitals, _) = calm_peer(&lag);
         let before = vitals.timeout(&detector());
         for beat in 0..5 {
             let now = at(60_000 + outage + 500 * beat);
-            vitals.record(200 + beat as u64, millis(0), now, &health, &mut detector());
+            vitals.record(200 + beat as u64, millis(0), now, &lag, &mut detector());
             let after = vitals.timeout(&detector());
             assert!(after.as_secs_f64() <= 1.3 * before.as_secs_f64(), "{before:?}, {after:?}");
         }
@@ -97,166 +98,167 @@ fn one_outage_hardly_delays_the_notice_of_the_next_death() {
 /// Otherwise it would not count as late in the next outage.
 #[test]
 fn a_shared_silence_teaches_little_about_a_new_member() {
-    let health = SelfHealth::new(INTERVAL, at(0));
+    let lag = Lag::new(INTERVAL, at(0));
     let mut vitals = Vitals::new(1, at(0), &detector());
-    vitals.record(2, millis(0), at(500), &health, &mut detector());
-    vitals.extend(millis(7_000), at(2_500), &health, &detector());
-    assert!(vitals.record(20, millis(0), at(9_500), &health, &mut detector()));
+    vitals.record(2, millis(0), at(500), &lag, &mut detector());
+    vitals.extend(millis(7_000), at(2_500), &lag, &detector());
+    assert!(vitals.record(20, millis(0), at(9_500), &lag, &mut detector()));
     assert_eq!(vitals.extra(), Duration::ZERO);
-    assert!(vitals.silence_level(at(12_500), &health, &detector()).0 >= SilenceLevel::Late);
+    assert!(vitals.silence_level(at(12_500), &lag, &detector()).0 >= SilenceLevel::Late);
 }
 
 #[test]
 fn the_wait_is_proportional_to_the_threshold() {
-    let health = SelfHealth::new(INTERVAL, at(0));
-    let (vitals, _) = calm_peer(&health);
+    let lag = Lag::new(INTERVAL, at(0));
+    let (vitals, _) = calm_peer(&lag);
     let (single, double) = (vitals.timeout(&detector()), vitals.timeout(&settled(16.0)));
     assert!((double.as_secs_f64() / single.as_secs_f64() - 2.0).abs() < 1e-6);
 }
 
 #[test]
 fn a_peer_heard_irregularly_is_given_more_time() {
-    let health = SelfHealth::new(INTERVAL, at(0));
-    let (calm, _) = calm_peer(&health);
+    let lag = Lag::new(INTERVAL, at(0));
+    let (calm, _) = calm_peer(&lag);
     let mut irregular = Vitals::new(1, at(0), &detector());
     let mut now = 0;
     for beat in 1..=120 {
         now += if beat % 3 == 0 { 2_000 } else { 400 };
-        irregular.record(beat + 1, millis(0), at(now), &health, &mut detector());
+        irregular.record(beat + 1, millis(0), at(now), &lag, &mut detector());
     }
     assert!(irregular.timeout(&detector()) > calm.timeout(&detector()) * 5 / 4);
 }
 
 #[test]
 fn an_equal_heartbeat_with_another_age_says_nothing() {
-    let health = SelfHealth::new(INTERVAL, at(0));
-    let (mut vitals, last) = calm_peer(&health);
+    let lag = Lag::new(INTERVAL, at(0));
+    let (mut vitals, last) = calm_peer(&lag);
     let heartbeat = vitals.heartbeat();
-    assert!(!vitals.record(heartbeat, millis(0), at(63_000), &health, &mut detector()));
-    assert!(!vitals.record(heartbeat, Duration::MAX, at(63_000), &health, &mut detector()));
+    assert!(!vitals.record(heartbeat, millis(0), at(63_000), &lag, &mut detector()));
+    assert!(!vitals.record(heartbeat, Duration::MAX, at(63_000), &lag, &mut detector()));
     assert_eq!(vitals.last_heartbeat_at(), last);
 }
 
 #[test]
 fn a_number_that_was_read_too_low_is_corrected_and_revives_nobody() {
-    let health = SelfHealth::new(INTERVAL, at(0));
-    let (mut vitals, last) = calm_peer(&health);
+    let lag = Lag::new(INTERVAL, at(0));
+    let (mut vitals, last) = calm_peer(&lag);
     let heartbeat = vitals.heartbeat();
     let now = at(60_000 + 10_000);
     // In cells, multiples of eight look the same. Peers disagree slightly on the age.
     for ahead in [8, 104] {
         let corrected = heartbeat + ahead;
-        assert!(!vitals.record(corrected, millis(9_000), now, &health, &mut detector()));
+        assert!(!vitals.record(corrected, millis(9_000), now, &lag, &mut detector()));
         assert_eq!((vitals.heartbeat(), vitals.last_heartbeat_at()), (corrected, last));
     }
     // This one is later.
-    assert!(vitals.record(heartbeat + 112, millis(1_000), now, &health, &mut detector()));
+    assert!(vitals.record(heartbeat + 112, millis(1_000), now, &lag, &mut detector()));
     assert_eq!(vitals.last_heartbeat_at(), at(69_000));
 }
 
 #[test]
 fn a_stale_increment_of_a_dead_node_is_no_sign_of_life() {
-    let health = SelfHealth::new(INTERVAL, at(0));
-    let (mut vitals, last) = calm_peer(&health);
+    let lag = Lag::new(INTERVAL, at(0));
+    let (mut vitals, last) = calm_peer(&lag);
     let now = at(60_000 + 1_800_000);
     // The peer sent one more heartbeat half an hour ago.
     let heartbeat = vitals.heartbeat() + 1;
-    assert!(vitals.record(heartbeat, millis(1_799_500), now, &health, &mut detector()));
-    assert!(!is_live(&vitals, now, &health));
+    assert!(vitals.record(heartbeat, millis(1_799_500), now, &lag, &mut detector()));
+    assert!(!is_live(&vitals, now, &lag));
     assert_eq!(vitals.last_heartbeat_at(), last + millis(500));
 }
 
 #[test]
 fn what_this_process_slept_through_revives_nobody() {
-    let mut health = SelfHealth::new(INTERVAL, at(0));
-    let (mut vitals, last) = calm_peer(&health);
-    health.tick(Timestamp::MAX, last);
+    let mut lag = Lag::new(INTERVAL, at(0));
+    let (mut vitals, last) = calm_peer(&lag);
+    lag.tick(Timestamp::MAX, last);
     let now = last + millis(1_800_000);
-    health.tick(Timestamp::MAX, now);
+    lag.tick(Timestamp::MAX, now);
     // The rest of the cluster was awake, and knows that this heartbeat is old.
-    vitals.record(vitals.heartbeat() + 1, millis(1_799_500), now, &health, &mut detector());
-    assert!(is_live(&vitals, now, &health), "who was live is given the time");
+    vitals.record(vitals.heartbeat() + 1, millis(1_799_500), now, &lag, &mut detector());
+    assert!(is_live(&vitals, now, &lag), "who was live is given the time");
     assert!(!vitals.is_recent(now, &detector()), "who was dead stays dead");
-    vitals.record(vitals.heartbeat() + 1, millis(500), now, &health, &mut detector());
+    vitals.record(vitals.heartbeat() + 1, millis(500), now, &lag, &mut detector());
     assert!(vitals.is_recent(now, &detector()));
 }
 
 #[test]
 fn no_message_makes_a_live_node_older() {
-    let health = SelfHealth::new(INTERVAL, at(0));
-    let (mut vitals, last) = calm_peer(&health);
+    let lag = Lag::new(INTERVAL, at(0));
+    let (mut vitals, last) = calm_peer(&lag);
     // A liar claims that the next heartbeat is old. That must not hide the real one.
     let (now, hour, next) = (at(61_000), millis(3_600_000), vitals.heartbeat() + 1);
-    assert!(!vitals.record(next, hour, now, &health, &mut detector()));
+    assert!(!vitals.record(next, hour, now, &lag, &mut detector()));
     assert_eq!(vitals.last_heartbeat_at(), last);
-    assert!(vitals.record(next, millis(100), now, &health, &mut detector()));
+    assert!(vitals.record(next, millis(100), now, &lag, &mut detector()));
 }
 
 #[test]
 fn a_forged_heartbeat_at_the_end_of_the_range_is_rejected() {
-    let health = SelfHealth::new(INTERVAL, at(0));
-    let (mut vitals, _) = calm_peer(&health);
-    assert!(!vitals.record(u64::MAX, millis(0), at(60_100), &health, &mut detector()));
+    let lag = Lag::new(INTERVAL, at(0));
+    let (mut vitals, _) = calm_peer(&lag);
+    assert!(!vitals.record(u64::MAX, millis(0), at(60_100), &lag, &mut detector()));
 }
 
 #[test]
 fn own_pauses_are_forgiven_once() {
-    let mut health = SelfHealth::new(INTERVAL, at(0));
-    assert_eq!(health.tick(Timestamp::MAX, at(50)), None);
-    assert_eq!(health.tick(Timestamp::MAX, at(5_050)), Some(millis(5_000)));
-    assert_eq!(health.tick(Timestamp::MAX, at(5_100)), None);
-    assert_eq!(health.paused_between(at(0), at(6_000)), millis(5_000));
-    assert_eq!(health.paused_between(at(3_050), at(4_050)), millis(1_000));
-    assert_eq!(health.paused_between(at(5_050), at(6_000)), Duration::ZERO);
+    let mut lag = Lag::new(INTERVAL, at(0));
+    assert_eq!(lag.tick(Timestamp::MAX, at(50)), None);
+    assert_eq!(lag.tick(Timestamp::MAX, at(5_050)), Some(millis(5_000)));
+    assert_eq!(lag.tick(Timestamp::MAX, at(5_100)), None);
+    assert_eq!(lag.paused_between(at(0), at(6_000)), millis(5_000));
+    assert_eq!(lag.paused_between(at(3_050), at(4_050)), millis(1_000));
+    assert_eq!(lag.paused_between(at(5_050), at(6_000)), Duration::ZERO);
 }
 
 #[test]
 fn a_pause_of_the_whole_process_kills_nobody() {
-    let mut health = SelfHealth::new(INTERVAL, at(0));
-    let (vitals, last) = calm_peer(&health);
-    health.tick(Timestamp::MAX, last);
-    health.tick(Timestamp::MAX, last + millis(30_000));
-    assert!(is_live(&vitals, last + millis(31_000), &health));
-    assert!(!is_live(&vitals, last + millis(30_000) + INTERVAL * 9, &health));
+    let mut lag = Lag::new(INTERVAL, at(0));
+    let (vitals, last) = calm_peer(&lag);
+    lag.tick(Timestamp::MAX, last);
+    lag.tick(Timestamp::MAX, last + millis(30_000));
+    assert!(is_live(&vitals, last + millis(31_000), &lag));
+    assert!(!is_live(&vitals, last + millis(30_000) + INTERVAL * 9, &lag));
 }
 
 #[test]
 fn only_the_last_pauses_are_remembered() {
-    let mut health = SelfHealth::new(INTERVAL, at(0));
+    let mut lag = Lag::new(INTERVAL, at(0));
     let mut now = 0;
     for _ in 0..100 {
         now += 1_000;
-        health.tick(Timestamp::MAX, at(now));
+        lag.tick(Timestamp::MAX, at(now));
         for _ in 0..10 {
             now += 50;
-            health.tick(Timestamp::MAX, at(now));
+            lag.tick(Timestamp::MAX, at(now));
         }
     }
-    assert_eq!(health.paused_between(at(0), at(now)), millis(8_000));
+    assert_eq!(lag.paused_between(at(0), at(now)), millis(8_000));
 }
 
 #[test]
 fn deafness_is_reported_once_and_so_is_its_end() {
-    let mut health = SelfHealth::new(INTERVAL, at(0));
-    assert_eq!(health.record_message(at(1_000)), None);
-    assert!(!health.turns_deaf(at(2_400), 5));
-    assert!(!health.turns_deaf(at(2_600), 1), "one silent peer is no deafness");
-    assert!(health.turns_deaf(at(2_600), 2));
-    assert!(!health.turns_deaf(at(2_700), 2));
-    assert_eq!(health.record_message(at(7_600)), Some(millis(6_600)));
-    assert_eq!(health.record_message(at(7_700)), None);
+    let lag = Lag::new(INTERVAL, at(0));
+    let mut hearing = Hearing::new(INTERVAL, at(0));
+    assert_eq!(hearing.record_message(at(1_000)), None);
+    assert!(!hearing.turns_deaf(at(2_400), 5, &lag));
+    assert!(!hearing.turns_deaf(at(2_600), 1, &lag), "one silent peer is no deafness");
+    assert!(hearing.turns_deaf(at(2_600), 2, &lag));
+    assert!(!hearing.turns_deaf(at(2_700), 2, &lag));
+    assert_eq!(hearing.record_message(at(7_600)), Some(millis(6_600)));
+    assert_eq!(hearing.record_message(at(7_700)), None);
 }
 
 #[test]
 fn when_the_share_falls_a_member_keeps_as_much_time_again_as_it_has_been_overdue() {
-    let health = SelfHealth::new(INTERVAL, at(0));
+    let lag = Lag::new(INTERVAL, at(0));
     for (overdue, kept) in [(0, 0), (250, 500), (2_000, 4_000), (5_000, 7_000)] {
-        let (mut vitals, last) = calm_peer(&health);
+        let (mut vitals, last) = calm_peer(&lag);
         let due = last + vitals.timeout(&detector());
-        vitals.extend(millis(7_000), due, &health, &detector());
+        vitals.extend(millis(7_000), due, &lag, &detector());
         let now = due + millis(overdue);
         for later in [0, 100] {
-            vitals.extend(Duration::ZERO, now + millis(later), &health, &detector());
+            vitals.extend(Duration::ZERO, now + millis(later), &lag, &detector());
             assert!(vitals.extra().abs_diff(millis(kept)) < millis(1), "{vitals:?}");
         }
     }
@@ -264,32 +266,32 @@ fn when_the_share_falls_a_member_keeps_as_much_time_again_as_it_has_been_overdue
 
 #[test]
 fn half_of_the_peers_dead_within_two_intervals_is_told_once() {
-    let mut health = SelfHealth::new(INTERVAL, at(0));
-    assert_eq!(health.record_deaths(2, 8, at(1_000)), None);
-    assert_eq!(health.record_deaths(2, 6, at(1_400)), None);
-    assert_eq!(health.record_deaths(1, 5, at(1_600)), Some(5));
-    assert_eq!(health.record_deaths(1, 4, at(1_700)), None);
-    assert_eq!(health.record_deaths(2, 2, at(5_000)), None, "two are no mass");
+    let mut hearing = Hearing::new(INTERVAL, at(0));
+    assert_eq!(hearing.record_deaths(2, 8, at(1_000)), None);
+    assert_eq!(hearing.record_deaths(2, 6, at(1_400)), None);
+    assert_eq!(hearing.record_deaths(1, 5, at(1_600)), Some(5));
+    assert_eq!(hearing.record_deaths(1, 4, at(1_700)), None);
+    assert_eq!(hearing.record_deaths(2, 2, at(5_000)), None, "two are no mass");
 }
 
 #[test]
 fn sleep_is_no_pause_but_a_late_round_is() {
-    let mut health = SelfHealth::new(INTERVAL, at(0));
-    assert_eq!(health.tick(at(500), at(375)), None);
-    assert_eq!(health.tick(at(500), at(630)), Some(millis(255)));
-    assert_eq!(health.tick(at(1_130), at(1_131)), Some(millis(501)), "longer than an interval");
+    let mut lag = Lag::new(INTERVAL, at(0));
+    assert_eq!(lag.tick(at(500), at(375)), None);
+    assert_eq!(lag.tick(at(500), at(630)), Some(millis(255)));
+    assert_eq!(lag.tick(at(1_130), at(1_131)), Some(millis(501)), "longer than an interval");
 }
 
 #[test]
 fn a_member_that_keeps_stalling_gains_time_only_for_itself() {
-    let (mut detector, health) = (detector(), SelfHealth::new(INTERVAL, at(0)));
+    let (mut detector, lag) = (detector(), Lag::new(INTERVAL, at(0)));
     let mut stalling = Vitals::new(1, at(0), &detector);
     let other = Vitals::new(1, at(0), &detector);
     let usual = other.timeout(&detector);
     // After long silences, it stays just below the timeout of the others, again and again.
     let silences = [9_000; 5].into_iter().chain([2_400; 10]);
     silences.zip(2..).fold(0, |last, (silence, heartbeat)| {
-        stalling.record(heartbeat, millis(0), at(last + silence), &health, &mut detector);
+        stalling.record(heartbeat, millis(0), at(last + silence), &lag, &mut detector);
         detector.update();
         last + silence
     });
@@ -332,10 +334,32 @@ fn about_128_of_a_thousand_nodes_probe_a_suspect() {
 
 #[test]
 fn messages_count_as_older_after_a_pause_until_a_new_request_has_its_reply() {
-    let mut health = SelfHealth::new(INTERVAL, at(0));
-    assert_eq!(health.tick(at(500), at(9_000)), Some(millis(9_000)));
-    health.record_reply(at(0));
-    assert_eq!(health.add_queue_time(millis(10), at(9_001)), millis(9_010));
-    health.record_reply(at(9_000));
-    assert_eq!(health.add_queue_time(millis(10), at(9_002)), millis(10));
+    let mut lag = Lag::new(INTERVAL, at(0));
+    assert_eq!(lag.tick(at(500), at(9_000)), Some(millis(9_000)));
+    lag.record_reply(at(0));
+    assert_eq!(lag.add_queue_time(millis(10), at(9_001)), millis(9_010));
+    lag.record_reply(at(9_000));
+    assert_eq!(lag.add_queue_time(millis(10), at(9_002)), millis(10));
+}
+
+#[test]
+fn one_pause_is_no_lag_however_many_timers_it_delays() {
+    let mut lag = Lag::new(INTERVAL, at(0));
+    lag.record_timer(at(500), at(9_000));
+    lag.record_timer(at(20), at(9_001));
+    assert_eq!(lag.lasting(), Duration::ZERO);
+}
+
+#[test]
+fn lasting_lateness_is_overload_until_the_timers_are_punctual_again() {
+    let mut lag = Lag::new(INTERVAL, at(0));
+    for round in 1..=8 {
+        lag.record_timer(at(round * 500), at(round * 500 + 102));
+    }
+    assert_eq!(lag.lasting(), millis(100));
+    assert!(lag.is_overloaded());
+    for round in 9..=16 {
+        lag.record_timer(at(round * 500), at(round * 500 + 1));
+    }
+    assert_eq!(lag.lasting(), Duration::ZERO);
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::digest::{apparent_distance, is_later};
 use crate::liveness::arrival_stats::ArrivalStats;
-use crate::liveness::health::SelfHealth;
+use crate::liveness::lag::Lag;
 use crate::liveness::silences::{STEADY_SILENCE, Silences};
 use crate::log::MAX_VERSION;
 use crate::time::Timestamp;
@@ -194,7 +194,7 @@ impl Vitals {
         heartbeat: u64,
         age: Duration,
         now: Timestamp,
-        health: &SelfHealth,
+        lag: &Lag,
         detector: &mut Detector,
     ) -> bool {
         if heartbeat <= self.heartbeat || heartbeat > MAX_VERSION {
@@ -212,7 +212,7 @@ impl Vitals {
             }
             return false;
         }
-        let elapsed = self.silence(now, health);
+        let elapsed = self.silence(now, lag);
         self.stretch =
             (self.stretch * STRETCH_FADING).max(self.own_stretch).max(detector.sender_stretch);
         self.heartbeat = heartbeat;
@@ -257,8 +257,8 @@ impl Vitals {
     }
 
     /// Time since the latest heartbeat, without own pauses.
-    pub(crate) fn silence(&self, now: Timestamp, health: &SelfHealth) -> Duration {
-        let paused = health.paused_between(self.last_heartbeat_at, now);
+    pub(crate) fn silence(&self, now: Timestamp, lag: &Lag) -> Duration {
+        let paused = lag.paused_between(self.last_heartbeat_at, now);
         now.since(self.last_heartbeat_at).saturating_sub(paused)
     }
 
@@ -295,10 +295,10 @@ impl Vitals {
         &mut self,
         extra: Duration,
         now: Timestamp,
-        health: &SelfHealth,
+        lag: &Lag,
         detector: &Detector,
     ) {
-        let overdue = self.silence(now, health).saturating_sub(self.timeout(detector));
+        let overdue = self.silence(now, lag).saturating_sub(self.timeout(detector));
         if overdue > self.extra().saturating_add(detector.interval / 2) {
             // Its time ran out before the others became late, so their silence has another cause.
             return;
@@ -320,10 +320,10 @@ impl Vitals {
     pub(crate) fn silence_level(
         &self,
         now: Timestamp,
-        health: &SelfHealth,
+        lag: &Lag,
         detector: &Detector,
     ) -> (SilenceLevel, f32) {
-        let elapsed = self.silence(now, health).as_secs_f32() / detector.threshold_ratio();
+        let elapsed = self.silence(now, lag).as_secs_f32() / detector.threshold_ratio();
         let interval = self.stretch * detector.interval.as_secs_f32();
         // Beyond a gateway or a slow link, a member is regularly later than most.
         let own_usual = self.arrivals.mean() + DEVIATIONS / 2.0 * self.arrivals.deviation();

@@ -243,7 +243,7 @@ impl Node {
     /// When to call [`Node::handle_timeout`] next. Any call that changes the node may change this
     /// time.
     pub fn poll_timeout(&self) -> Timestamp {
-        let due = self.timers.next().min(self.liveness.health.next_tick());
+        let due = self.timers.next().min(self.liveness.lag.next_tick());
         let has_work = !self.trash.is_empty() || self.reader.has_backlog();
         if has_work { self.now } else { due.max(self.now) }
     }
@@ -282,7 +282,7 @@ impl Node {
     fn advance(&mut self, now: Timestamp) {
         // Only a faulty driver's clock goes backwards. Standing still does no harm.
         self.now = self.now.max(now);
-        let Some(pause) = self.liveness.health.tick(self.timers.due(Timer::Round), self.now) else {
+        let Some(pause) = self.liveness.lag.tick(self.timers.due(Timer::Round), self.now) else {
             return;
         };
         self.catch_up.exclude_pause(pause);

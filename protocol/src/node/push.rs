@@ -31,7 +31,8 @@ impl Node {
             incarnation: view.own.identity.incarnation,
             is_observer: view.own.is_observer(),
             has_room: view.has_room(),
-            lateness: machines.liveness.health.lateness(),
+            lag: machines.liveness.lag.lasting(),
+            is_overloaded: machines.liveness.lag.is_overloaded(),
             push_at,
             now: view.now,
         };
@@ -55,7 +56,7 @@ impl Node {
 
     /// The push timer has fired.
     pub(super) fn push(&mut self) {
-        self.liveness.health.record_lateness(self.now.since(self.pushes.due()));
+        self.liveness.lag.record_timer(self.pushes.due(), self.now);
         let (inputs, _, Machines { pushes, .. }) = self.split_for_pushes();
         match pushes.take_due(inputs) {
             PushAction::Push(changes) => self.push_changes(&changes),

@@ -147,6 +147,17 @@ pub struct Footprint {
 }
 
 impl Node {
+    /// How late this node's timers have lately fired, on average, up to half a gossip interval. A
+    /// single pause does not count. With lag, the node takes longer to mark a member dead.
+    pub fn lag(&self) -> Duration {
+        self.liveness.lag.lasting()
+    }
+
+    /// Whether the [lag](Node::lag) is so high that the node gossips less, to save CPU time.
+    pub fn is_overloaded(&self) -> bool {
+        self.liveness.lag.is_overloaded()
+    }
+
     /// How much the node stores now. Visits every member.
     pub fn footprint(&self) -> Footprint {
         let own = self.own.log.state();

@@ -47,7 +47,7 @@ pub(super) fn has_stalled(
     now: Timestamp,
 ) -> bool {
     let idle = transfer.idle_for(now);
-    idle > STALL.of(config.gossip_interval) + liveness.health.paused_between(now - idle, now)
+    idle > STALL.of(config.gossip_interval) + liveness.lag.paused_between(now - idle, now)
 }
 
 impl Node {

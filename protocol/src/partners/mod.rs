@@ -63,7 +63,7 @@ pub(crate) struct Partners {
     /// The seeds through which this node has joined.
     seeds: Vec<NodeId>,
     /// This node is short of CPU time (rule D12).
-    is_strained: bool,
+    is_overloaded: bool,
     /// The live peers of this round that have not been asked yet.
     waiting: VecDeque<NodeId>,
     /// The peer of this round whose reply is awaited.
@@ -80,7 +80,7 @@ impl Partners {
             active: ActiveSet::default(),
             retries: Retries::default(),
             seeds: Vec::new(),
-            is_strained: false,
+            is_overloaded: false,
             waiting: VecDeque::new(),
             awaited: None,
         }
@@ -133,9 +133,10 @@ impl Partners {
                 peers.sample(count, rng)
             }
         };
-        // A provisional set keeps changing, so its handshakes would be wasted. A strained node has no
+        // A provisional set keeps changing, so its handshakes would be wasted. An overloaded node has no
         // time for them.
-        if self.max_peers.is_some() && (self.active.is_provisional(peers.now) || self.is_strained) {
+        if self.max_peers.is_some() && (self.active.is_provisional(peers.now) || self.is_overloaded)
+        {
             let (seeds, mut connected): (Vec<&NodeId>, Vec<_>) =
                 peers.connected().partition(|peer| self.is_spared(peers.members, peer));
             drawn.retain(|peer| !connected.contains(peer) && !seeds.contains(peer));

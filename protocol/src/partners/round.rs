@@ -36,9 +36,9 @@ const PEERS_WHILE_SEARCHING: usize = 2;
 /// an unusable address.
 const OUT_OF_REACH_ONE_IN: usize = 10;
 
-/// A strained node opens one exchange per round (rule D12). In one round out of this many, that may
+/// An overloaded node opens one exchange per round (rule D12). In one round out of this many, that may
 /// go to a seed or to a member that may not answer. Otherwise the node would never try those.
-const STRAINED_OTHER_ONE_IN: u32 = 8;
+const OVERLOADED_OTHER_ONE_IN: u32 = 8;
 
 /// What the rest of the node contributes to the plan of a round.
 pub(crate) struct RoundInputs<'a> {
@@ -75,10 +75,10 @@ impl Partners {
         rng: &mut impl RngExt,
     ) -> Plan {
         self.census.update(network);
-        self.is_strained = inputs.mode == Mode::Strained;
+        self.is_overloaded = inputs.mode == Mode::Overloaded;
         let peers = Peers::new(network, self.interval);
         let at_once = match inputs.mode {
-            Mode::Normal | Mode::Strained => 0,
+            Mode::Normal | Mode::Overloaded => 0,
             Mode::Resumed => PEERS_AFTER_PAUSE,
             Mode::Searching(_) => PEERS_WHILE_SEARCHING,
         };
@@ -122,7 +122,7 @@ impl Partners {
         let mut plan = Plan { members, seed, ..Plan::default() };
         match inputs.mode {
             Mode::Normal => {}
-            Mode::Strained => self.keep_one(&mut plan, rng),
+            Mode::Overloaded => self.keep_one(&mut plan, rng),
             // To repeat these requests would add to the load that may have caused the pause.
             Mode::Resumed => plan.members.extend(first),
             Mode::Searching(mut suspects) => {
@@ -175,7 +175,7 @@ impl Partners {
     fn keep_one(&mut self, plan: &mut Plan, rng: &mut impl RngExt) {
         let members = std::mem::take(&mut plan.members).into_iter().map(OtherPartner::Member);
         let others = members.chain(plan.seed.take().map(OtherPartner::Seed));
-        let is_other = self.waiting.is_empty() || rng.random_ratio(1, STRAINED_OTHER_ONE_IN);
+        let is_other = self.waiting.is_empty() || rng.random_ratio(1, OVERLOADED_OTHER_ONE_IN);
         let chosen = others.choose(rng).filter(|_| is_other);
         self.waiting.truncate(usize::from(chosen.is_none()));
         match chosen {

@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use crate::config::Config;
 use crate::time::Timestamp;
-use crate::tuning::{
-    BUSY_CHANGES, BUSY_DELAYS, DELAYS_PER_LOAD, LATENESS_FACTOR, LOAD_MEMORY, is_strained,
-};
+use crate::tuning::{BUSY_CHANGES, BUSY_DELAYS, DELAY_PER_LAG, DELAYS_PER_LOAD, LOAD_MEMORY};
 
 /// One delta counts as at most this many changes. Otherwise a single batch of writes would make the
 /// whole cluster look busy.
@@ -49,14 +47,20 @@ impl Load {
         self.counted_at = now;
     }
 
-    /// The mode for the present load. `lateness` is how late this node's timers have recently fired.
-    pub(super) fn mode(&self, config: &Config, lateness: Duration, now: Timestamp) -> Mode {
+    /// The mode for the present load. `lag` and `is_overloaded` describe this node (rule D12).
+    pub(super) fn mode(
+        &self,
+        config: &Config,
+        lag: Duration,
+        is_overloaded: bool,
+        now: Timestamp,
+    ) -> Mode {
         let (min_delay, load) = (config.push_delay, self.changes(config, now) / BUSY_CHANGES);
-        if load <= 1.0 && !is_strained(lateness, config.gossip_interval) {
+        if load <= 1.0 && !is_overloaded {
             return Mode::Push(min_delay);
         }
         let paced = min_delay.mul_f64(BUSY_DELAYS + DELAYS_PER_LOAD * load);
-        let delay = paced + lateness * LATENESS_FACTOR;
+        let delay = paced + lag * DELAY_PER_LAG;
         match config.max_push_delay.map_or(delay, |max_delay| max_delay.min(delay)) {
             // Only a low `max_push_delay` leads here. An exchange costs more than a push, so it
             // must not be nearly as frequent (rule N5).
@@ -76,19 +80,26 @@ mod tests {
         let (mut config, now) = (Config::lan("cluster", "node"), Timestamp::ZERO);
         let (mut load, fastest) = (Load::new(now), Mode::Push(config.push_delay));
         load.record_changes(10_000, &config, now);
-        assert_eq!(load.mode(&config, Duration::ZERO, now), fastest, "one batch");
+        assert_eq!(load.mode(&config, Duration::ZERO, false, now), fastest, "one batch");
         (0..50).for_each(|_| load.record_changes(1, &config, now));
-        assert!(matches!(load.mode(&config, Duration::ZERO, now), Mode::Exchange(_)));
+        assert!(matches!(load.mode(&config, Duration::ZERO, false, now), Mode::Exchange(_)));
         let late = Duration::from_millis(45);
-        assert_eq!(load.mode(&config, late, now), Mode::Rounds);
-        assert_eq!(load.mode(&config, late, now + Duration::from_secs(3)), fastest, "quiet again");
+        assert_eq!(load.mode(&config, late, false, now), Mode::Rounds);
+        assert_eq!(
+            load.mode(&config, late, false, now + Duration::from_secs(3)),
+            fastest,
+            "quiet again"
+        );
         config.max_push_delay = Some(config.push_delay);
-        assert_eq!(load.mode(&config, late, now), fastest);
+        assert_eq!(load.mode(&config, late, false, now), fastest);
     }
 
     #[test]
-    fn a_strained_node_leaves_even_rare_changes_to_the_rounds() {
+    fn an_overloaded_node_leaves_even_rare_changes_to_the_rounds() {
         let (config, now) = (Config::lan("cluster", "node"), Timestamp::ZERO);
-        assert_eq!(Load::new(now).mode(&config, config.gossip_interval / 6, now), Mode::Rounds);
+        assert_eq!(
+            Load::new(now).mode(&config, config.gossip_interval / 6, true, now),
+            Mode::Rounds
+        );
     }
 }

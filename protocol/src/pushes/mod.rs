@@ -54,7 +54,8 @@ pub(crate) struct Inputs<'a> {
     /// The node has room for another member.
     pub(crate) has_room: bool,
     /// How late the node's timers have recently fired.
-    pub(crate) lateness: Duration,
+    pub(crate) lag: Duration,
+    pub(crate) is_overloaded: bool,
     /// When the push timer fires; [`Timestamp::MAX`] if it is stopped.
     pub(crate) push_at: Timestamp,
     pub(crate) now: Timestamp,
@@ -227,7 +228,7 @@ impl Pushes {
     }
 
     fn mode(&self, inputs: Inputs<'_>) -> Mode {
-        self.load.mode(inputs.config, inputs.lateness, inputs.now)
+        self.load.mode(inputs.config, inputs.lag, inputs.is_overloaded, inputs.now)
     }
 
     fn schedule_push(&mut self, inputs: Inputs<'_>) -> Timestamp {

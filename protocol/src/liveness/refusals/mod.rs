@@ -84,9 +84,9 @@ impl Refusals {
         }
     }
 
-    pub(super) fn start_round(&mut self, is_strained: bool) {
+    pub(super) fn start_round(&mut self, is_overloaded: bool) {
         self.checks_left = CHECKS_PER_ROUND;
-        self.notifications.start_round(is_strained);
+        self.notifications.start_round(is_overloaded);
     }
 }
 
@@ -232,7 +232,7 @@ impl Liveness {
         // smoothed time for long, and for good if the two no longer gossip.
         let is_connected = contact.reach.is_connected(now);
         let measured = contact.round_trip.min(contact.last_round_trip).filter(|_| is_connected);
-        let slack = LEAST_PATIENCE + self.health.lateness();
+        let slack = LEAST_PATIENCE + self.lag.lasting();
         Inputs {
             vitals: &member.vitals,
             heartbeat_interval: contact.interval.unwrap_or(self.refusals.interval),

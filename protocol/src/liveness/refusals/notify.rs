@@ -26,8 +26,8 @@ impl Notifications {
         Notifications { until: Timestamp::MIN, notified, queued, left: NOTIFIED_PER_ROUND }
     }
 
-    pub(super) fn start_round(&mut self, is_strained: bool) {
-        self.left = if is_strained { 0 } else { NOTIFIED_PER_ROUND };
+    pub(super) fn start_round(&mut self, is_overloaded: bool) {
+        self.left = if is_overloaded { 0 } else { NOTIFIED_PER_ROUND };
     }
 
     pub(super) fn record_change(&mut self, interval: Duration, now: Timestamp) {

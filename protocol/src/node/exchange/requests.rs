@@ -335,7 +335,7 @@ impl Node {
                 self.request_more(peer, &request.start, request.end.as_deref());
             }
             (Next::Repeat, _, Purpose::More { attempt } | Purpose::Urgent { attempt })
-                if !self.liveness.health.is_strained() =>
+                if !self.liveness.lag.is_overloaded() =>
             {
                 *attempt += 1;
                 let RequestOptions { token, window, .. } = request.options;

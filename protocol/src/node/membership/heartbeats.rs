@@ -214,7 +214,7 @@ impl Node {
         reporter: &str,
     ) -> Recognition {
         let report = HeartbeatReport {
-            age: report.age.map(|age| self.liveness.health.add_queue_time(age, self.now)),
+            age: report.age.map(|age| self.liveness.lag.add_queue_time(age, self.now)),
             ..report
         };
         let index = self.members.index(node_id);

@@ -148,7 +148,8 @@ impl Node {
             (None, [addr]) => Some(*addr),
             _ => None,
         };
-        self.liveness.health.record_reply(started);
+        self.liveness.lag.record_reply(started);
+        self.liveness.hearing.record_reply(started);
         // Record the address that was asked, not the reply's source address, which the peer can
         // choose.
         if let Some(addr) = sent_to {

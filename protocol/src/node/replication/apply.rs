@@ -181,11 +181,13 @@ impl Node {
     /// Subtracting that time would not do, because the delta may as well be new. The next exchange
     /// brings the true times.
     fn may_have_waited(&self, delta: &LogDelta<'_>, context: &Context<'_>) -> bool {
-        let (health, owner) = (&self.liveness.health, self.members.get(&delta.node_id));
+        let owner = self.members.get(&delta.node_id);
         // Silence is usual before a join, and between the parts of a pull on a slow link.
         let is_known = owner.is_some_and(|owner| owner.incarnation == delta.incarnation);
-        health.may_be_from_pause(self.now)
-            || health.may_be_from_outage(self.now) && is_known && !context.is_pulled()
+        self.liveness.lag.may_be_from_pause(self.now)
+            || self.liveness.hearing.may_be_from_outage(self.now)
+                && is_known
+                && !context.is_pulled()
     }
 
     fn novelty_of(&self, delta: &LogDelta<'_>) -> Novelty {
@@ -234,7 +236,7 @@ impl Node {
         match self.record_heartbeat(&delta.node_id, HeartbeatReport::from(delta), reporter) {
             Recognition::Member => Ok(false),
             Recognition::New => {
-                let age = delta.age.map(|age| self.liveness.health.add_queue_time(age, self.now));
+                let age = delta.age.map(|age| self.liveness.lag.add_queue_time(age, self.now));
                 let is_admitted = age.is_some_and(|age| self.admit(delta, age, reporter));
                 if is_admitted { Ok(true) } else { Err(Rejected::NotAdmitted) }
             }

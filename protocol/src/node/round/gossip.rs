@@ -61,7 +61,7 @@ impl Node {
     /// Runs one round of gossip: raises the heartbeat, updates the members' status, and starts
     /// exchanges.
     pub(in crate::node) fn round(&mut self) {
-        let late = self.now.since(self.rounds.due);
+        self.liveness.lag.record_timer(self.rounds.due, self.now);
         let next = self.rounds.schedule_next(self.config.gossip_interval, self.now);
         self.timers.set(Timer::Round, next);
         self.ledger.settle(self.now);
@@ -77,7 +77,7 @@ impl Node {
             self.own.identity.beat(self.now);
         }
         self.rounds.rotation = self.rounds.rotation.wrapping_add(1);
-        self.liveness.start_round(late, &self.members);
+        self.liveness.start_round(&self.members);
         self.liveness.find_suspects(&mut self.members, self.now);
         self.look_for_elders();
         self.ask_partners();

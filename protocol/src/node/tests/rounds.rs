@@ -179,7 +179,7 @@ fn a_node_whose_rounds_are_always_late_asks_less_instead_of_more() {
             .count();
         assert!(round < 3 || asked == 1, "{asked} requests in round {round}");
     }
-    assert!(node.liveness.health.is_strained());
+    assert!(node.liveness.lag.is_overloaded());
     let peer = node.members.nth(0).unwrap().0.clone();
     node.ask(&peer, Purpose::Urgent { attempt: 0 });
     let is_urgent = |purpose| matches!(purpose, Purpose::Urgent { .. });
@@ -190,5 +190,5 @@ fn a_node_whose_rounds_are_always_late_asks_less_instead_of_more() {
     while node.poll_timeout() < now + INTERVAL * 8 {
         node.handle_timeout(node.poll_timeout());
     }
-    assert!(!node.liveness.health.is_strained());
+    assert!(!node.liveness.lag.is_overloaded());
 }
