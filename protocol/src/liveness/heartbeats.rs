@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use crate::id::Incarnation;
-use crate::liveness::{Liveness, Vitals, is_refused};
+use crate::liveness::{Liveness, Reporter, Vitals, is_refused};
 use crate::log::MAX_VERSION;
 use crate::members::Member;
 use crate::message::Header;
 use crate::snapshot::NodeStatus;
 use crate::time::Timestamp;
-use crate::tuning::OVERSTATED_AFTER;
 
 /// A heartbeat that others report counts as at most this far ahead of the known one. The owner
 /// raises its own heartbeat above what it hears (rule C2), so a liar could otherwise use up all
@@ -18,12 +17,6 @@ pub(crate) const MAX_LEAP: u64 = 1 << 20;
 /// A late message may have a heartbeat that is up to this far below the known one. If it is lower
 /// still, the known one is false.
 pub(crate) const MAX_LATE: u64 = 64;
-
-/// Limits a heartbeat that another peer reports ([`MAX_LEAP`]).
-pub(crate) fn cap_hearsay(heartbeat: u64, member: &Member, node_id: &str, reporter: &str) -> u64 {
-    let limit = member.vitals.heartbeat().saturating_add(MAX_LEAP);
-    if heartbeat <= limit || node_id == reporter { heartbeat } else { limit }
-}
 
 impl Liveness {
     /// A message has arrived, and the heartbeats that follow are from it. Returns how long this
@@ -74,9 +67,11 @@ impl Liveness {
         member: &mut Member,
         heartbeat: u64,
         age: Duration,
+        reporter: Reporter,
         now: Timestamp,
     ) -> NodeStatus {
-        let is_newer = member.vitals.record(heartbeat, age, now, &self.lag, &mut self.detector);
+        let is_newer =
+            member.vitals.record(heartbeat, age, reporter, now, &self.lag, &mut self.detector);
         if is_newer && let Some(check) = member.check.as_deref_mut() {
             check.record_heartbeat(&member.vitals, member.vitals.interval(&self.detector));
         }
@@ -98,7 +93,8 @@ impl Liveness {
     /// Whether a member's message has waited somewhere, for a handshake or in a queue: by the known
     /// heartbeat, the one in its header was due more than an interval earlier than it seems (rule P12).
     pub(crate) fn seems_late(&self, member: &Member, header: &Header<'_>, now: Timestamp) -> bool {
-        let (known, known_at) = (member.vitals.heartbeat(), member.vitals.last_heartbeat_at());
+        let known = member.vitals.heartbeat();
+        let known_at = member.vitals.last_heartbeat_at();
         let sender = &header.sender;
         let distance = u32::try_from(sender.heartbeat.abs_diff(known)).unwrap_or(u32::MAX);
         let span = header.gossip_interval.saturating_mul(distance);
@@ -106,30 +102,6 @@ impl Liveness {
         let emitted = now - self.transit_time(member.contact.round_trip, now) - sender.age;
         emitted.since(due) > header.gossip_interval
             && known <= sender.heartbeat.saturating_add(MAX_LATE)
-    }
-
-    /// Lets the heartbeat in a member's own message count, however far it is ahead.
-    pub(crate) fn trust_heartbeat(&self, member: &mut Member, header: &Header<'_>, now: Timestamp) {
-        let age = self.lag.add_queue_time(header.sender.age, now);
-        member.vitals.skip_to(header.sender.heartbeat, age, now, &self.detector);
-    }
-
-    /// Corrects the heartbeat of a message's verified sender, if others have overstated it.
-    pub(crate) fn correct_heartbeat(
-        &self,
-        member: &mut Member,
-        header: &Header<'_>,
-        now: Timestamp,
-    ) {
-        let sender = &header.sender;
-        debug_assert_eq!(member.incarnation, sender.incarnation, "the heartbeat of another run");
-        let emitted = now - self.lag.add_queue_time(sender.age, now);
-        let known = member.vitals.heartbeat();
-        let since_known = emitted.since(member.vitals.last_heartbeat_at());
-        let longest = OVERSTATED_AFTER.of(self.detector.interval.max(header.gossip_interval));
-        if known >= sender.heartbeat && since_known > longest {
-            member.vitals.lower(sender.heartbeat.saturating_sub(1));
-        }
     }
 
     /// Whether a member's latest heartbeat is recent enough to make it alive. False while its port

@@ -50,8 +50,10 @@ impl Liveness {
     /// Visits all members, and gives each suspect its extra time. Called in each round, and before
     /// each [`Liveness::judge`].
     pub(crate) fn find_suspects(&mut self, members: &mut Members, now: Timestamp) {
-        let (lag, detector) = (&self.lag, &self.detector);
-        let (mut late, mut min_left) = (0, f32::INFINITY);
+        let lag = &self.lag;
+        let detector = &self.detector;
+        let mut late = 0;
+        let mut min_left = f32::INFINITY;
         let mut suspects = BTreeMap::new();
         for (node_id, member) in members.iter_mut().filter(|(_, member)| member.is_live()) {
             let (silence_level, left) = member.vitals.silence_level(now, lag, detector);
@@ -98,7 +100,9 @@ impl Liveness {
             let Some(member) = members.get(&node_id) else { continue };
             debug_assert!(member.is_live(), "the suspect {node_id} is {:?}", member.status);
             let suspect = self.probe_inputs(member, members.live(), reachability, now);
-            let (node, silence, extra) = (node_id.as_str(), suspect.silence, member.vitals.extra());
+            let node = node_id.as_str();
+            let silence = suspect.silence;
+            let extra = member.vitals.extra();
             let timeout = member.vitals.timeout(&self.detector);
             if silence + grace > timeout && self.hearing.turns_deaf(now, members.live(), &self.lag)
             {
@@ -151,8 +155,11 @@ impl Liveness {
         reachability: &Reachability<'_>,
         now: Timestamp,
     ) -> Suspect {
-        let (vitals, reach, detector) = (&member.vitals, &member.contact.reach, &self.detector);
-        let (timeout, detour) = (vitals.timeout(detector), vitals.detour(detector));
+        let vitals = &member.vitals;
+        let reach = &member.contact.reach;
+        let detector = &self.detector;
+        let timeout = vitals.timeout(detector);
+        let detour = vitals.detour(detector);
         let reprieve = timeout.mul_f32(REPRIEVE);
         let draw = mix(reachability.salt ^ member.incarnation.boot) % live.max(1) as u64;
         let is_drawn = draw <= (PROBERS * self.suspects.len()) as u64;

@@ -36,13 +36,13 @@ use crate::time::Timestamp;
 use crate::tuning::PROBES_PER_ROUND;
 
 use hearing::Hearing;
-pub(crate) use heartbeats::{MAX_LATE, MAX_LEAP, cap_hearsay};
+pub(crate) use heartbeats::{MAX_LATE, MAX_LEAP};
 pub(crate) use judge::Reachability;
 pub(crate) use lag::Lag;
 use probe::Probe;
 use refusals::Refusals;
 pub(crate) use refusals::{Check, Hint, Paths, is_refused};
-pub(crate) use report::HeartbeatReport;
+pub(crate) use report::{HeartbeatReport, Reporter};
 use vitals::Detector;
 pub(crate) use vitals::{Vitals, steady_timeout};
 

@@ -20,3 +20,24 @@ impl From<&LogDelta<'_>> for HeartbeatReport {
         HeartbeatReport { incarnation, heartbeat, age }
     }
 }
+
+/// Who reports a member's heartbeat, which decides how far it is believed (rule D2).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reporter {
+    /// Another node. It can raise the heartbeat only by [`MAX_LEAP`](super::MAX_LEAP).
+    Relay,
+    /// A sender with the member's name.
+    Unproven,
+    /// The member, from a proved address. Its heartbeat needs no margin for the wrap of cells.
+    Owner,
+    /// The member, with its certificate, in a message that is not late. Its heartbeat also replaces
+    /// one that others have overstated.
+    CertifiedOwner,
+}
+
+impl Reporter {
+    /// The reporter of what `sender` says about `node_id`, without any proof.
+    pub(crate) fn of(node_id: &str, sender: &str) -> Reporter {
+        if node_id == sender { Reporter::Unproven } else { Reporter::Relay }
+    }
+}

@@ -5,6 +5,7 @@ use std::time::Duration;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
+use super::Reporter::Unproven;
 use super::hearing::Hearing;
 use super::lag::Lag;
 use super::vitals::{Detector, SilenceLevel, Vitals, steady_timeout};
@@ -27,7 +28,7 @@ fn settled(phi_threshold: f64) -> Detector {
     let lag = Lag::new(INTERVAL, at(0));
     let mut vitals = Vitals::new(1, at(0), &detector);
     for beat in 1..=120 {
-        vitals.record(beat + 1, millis(0), at(500 * beat as i64), &lag, &mut detector);
+        vitals.record(beat + 1, millis(0), Unproven, at(500 * beat as i64), &lag, &mut detector);
         detector.update();
     }
     detector
@@ -45,7 +46,14 @@ fn millis(millis: u64) -> Duration {
 fn calm_peer(lag: &Lag) -> (Vitals, Timestamp) {
     let mut vitals = Vitals::new(1, at(0), &detector());
     for beat in 1..=120 {
-        assert!(vitals.record(beat + 1, millis(0), at(500 * beat as i64), lag, &mut detector()));
+        assert!(vitals.record(
+            beat + 1,
+            millis(0),
+            Unproven,
+            at(500 * beat as i64),
+            lag,
+            &mut detector()
+        ));
     }
     (vitals, at(60_000))
 }
@@ -88,7 +96,7 @@ fn one_outage_hardly_delays_the_notice_of_the_next_death() {
         let before = vitals.timeout(&detector());
         for beat in 0..5 {
             let now = at(60_000 + outage + 500 * beat);
-            vitals.record(200 + beat as u64, millis(0), now, &lag, &mut detector());
+            vitals.record(200 + beat as u64, millis(0), Unproven, now, &lag, &mut detector());
             let after = vitals.timeout(&detector());
             assert!(after.as_secs_f64() <= 1.3 * before.as_secs_f64(), "{before:?}, {after:?}");
         }
@@ -100,9 +108,9 @@ fn one_outage_hardly_delays_the_notice_of_the_next_death() {
 fn a_shared_silence_teaches_little_about_a_new_member() {
     let lag = Lag::new(INTERVAL, at(0));
     let mut vitals = Vitals::new(1, at(0), &detector());
-    vitals.record(2, millis(0), at(500), &lag, &mut detector());
+    vitals.record(2, millis(0), Unproven, at(500), &lag, &mut detector());
     vitals.extend(millis(7_000), at(2_500), &lag, &detector());
-    assert!(vitals.record(20, millis(0), at(9_500), &lag, &mut detector()));
+    assert!(vitals.record(20, millis(0), Unproven, at(9_500), &lag, &mut detector()));
     assert_eq!(vitals.extra(), Duration::ZERO);
     assert!(vitals.silence_level(at(12_500), &lag, &detector()).0 >= SilenceLevel::Late);
 }
@@ -123,7 +131,7 @@ fn a_peer_heard_irregularly_is_given_more_time() {
     let mut now = 0;
     for beat in 1..=120 {
         now += if beat % 3 == 0 { 2_000 } else { 400 };
-        irregular.record(beat + 1, millis(0), at(now), &lag, &mut detector());
+        irregular.record(beat + 1, millis(0), Unproven, at(now), &lag, &mut detector());
     }
     assert!(irregular.timeout(&detector()) > calm.timeout(&detector()) * 5 / 4);
 }
@@ -133,8 +141,8 @@ fn an_equal_heartbeat_with_another_age_says_nothing() {
     let lag = Lag::new(INTERVAL, at(0));
     let (mut vitals, last) = calm_peer(&lag);
     let heartbeat = vitals.heartbeat();
-    assert!(!vitals.record(heartbeat, millis(0), at(63_000), &lag, &mut detector()));
-    assert!(!vitals.record(heartbeat, Duration::MAX, at(63_000), &lag, &mut detector()));
+    assert!(!vitals.record(heartbeat, millis(0), Unproven, at(63_000), &lag, &mut detector()));
+    assert!(!vitals.record(heartbeat, Duration::MAX, Unproven, at(63_000), &lag, &mut detector()));
     assert_eq!(vitals.last_heartbeat_at(), last);
 }
 
@@ -147,11 +155,11 @@ fn a_number_that_was_read_too_low_is_corrected_and_revives_nobody() {
     // In cells, multiples of eight look the same. Peers disagree slightly on the age.
     for ahead in [8, 104] {
         let corrected = heartbeat + ahead;
-        assert!(!vitals.record(corrected, millis(9_000), now, &lag, &mut detector()));
+        assert!(!vitals.record(corrected, millis(9_000), Unproven, now, &lag, &mut detector()));
         assert_eq!((vitals.heartbeat(), vitals.last_heartbeat_at()), (corrected, last));
     }
     // This one is later.
-    assert!(vitals.record(heartbeat + 112, millis(1_000), now, &lag, &mut detector()));
+    assert!(vitals.record(heartbeat + 112, millis(1_000), Unproven, now, &lag, &mut detector()));
     assert_eq!(vitals.last_heartbeat_at(), at(69_000));
 }
 
@@ -162,7 +170,7 @@ fn a_stale_increment_of_a_dead_node_is_no_sign_of_life() {
     let now = at(60_000 + 1_800_000);
     // The peer sent one more heartbeat half an hour ago.
     let heartbeat = vitals.heartbeat() + 1;
-    assert!(vitals.record(heartbeat, millis(1_799_500), now, &lag, &mut detector()));
+    assert!(vitals.record(heartbeat, millis(1_799_500), Unproven, now, &lag, &mut detector()));
     assert!(!is_live(&vitals, now, &lag));
     assert_eq!(vitals.last_heartbeat_at(), last + millis(500));
 }
@@ -175,10 +183,10 @@ fn what_this_process_slept_through_revives_nobody() {
     let now = last + millis(1_800_000);
     lag.tick(Timestamp::MAX, now);
     // The rest of the cluster was awake, and knows that this heartbeat is old.
-    vitals.record(vitals.heartbeat() + 1, millis(1_799_500), now, &lag, &mut detector());
+    vitals.record(vitals.heartbeat() + 1, millis(1_799_500), Unproven, now, &lag, &mut detector());
     assert!(is_live(&vitals, now, &lag), "who was live is given the time");
     assert!(!vitals.is_recent(now, &detector()), "who was dead stays dead");
-    vitals.record(vitals.heartbeat() + 1, millis(500), now, &lag, &mut detector());
+    vitals.record(vitals.heartbeat() + 1, millis(500), Unproven, now, &lag, &mut detector());
     assert!(vitals.is_recent(now, &detector()));
 }
 
@@ -188,16 +196,16 @@ fn no_message_makes_a_live_node_older() {
     let (mut vitals, last) = calm_peer(&lag);
     // A liar claims that the next heartbeat is old. That must not hide the real one.
     let (now, hour, next) = (at(61_000), millis(3_600_000), vitals.heartbeat() + 1);
-    assert!(!vitals.record(next, hour, now, &lag, &mut detector()));
+    assert!(!vitals.record(next, hour, Unproven, now, &lag, &mut detector()));
     assert_eq!(vitals.last_heartbeat_at(), last);
-    assert!(vitals.record(next, millis(100), now, &lag, &mut detector()));
+    assert!(vitals.record(next, millis(100), Unproven, now, &lag, &mut detector()));
 }
 
 #[test]
 fn a_forged_heartbeat_at_the_end_of_the_range_is_rejected() {
     let lag = Lag::new(INTERVAL, at(0));
     let (mut vitals, _) = calm_peer(&lag);
-    assert!(!vitals.record(u64::MAX, millis(0), at(60_100), &lag, &mut detector()));
+    assert!(!vitals.record(u64::MAX, millis(0), Unproven, at(60_100), &lag, &mut detector()));
 }
 
 #[test]
@@ -291,7 +299,7 @@ fn a_member_that_keeps_stalling_gains_time_only_for_itself() {
     // After long silences, it stays just below the timeout of the others, again and again.
     let silences = [9_000; 5].into_iter().chain([2_400; 10]);
     silences.zip(2..).fold(0, |last, (silence, heartbeat)| {
-        stalling.record(heartbeat, millis(0), at(last + silence), &lag, &mut detector);
+        stalling.record(heartbeat, millis(0), Unproven, at(last + silence), &lag, &mut detector);
         detector.update();
         last + silence
     });

@@ -13,9 +13,10 @@ use crate::digest::{apparent_distance, is_later};
 use crate::liveness::arrival_stats::ArrivalStats;
 use crate::liveness::lag::Lag;
 use crate::liveness::silences::{STEADY_SILENCE, Silences};
+use crate::liveness::{MAX_LEAP, Reporter};
 use crate::log::MAX_VERSION;
 use crate::time::Timestamp;
-use crate::tuning::SLOWEST_PEER;
+use crate::tuning::{OVERSTATED_AFTER, SLOWEST_PEER};
 
 /// Silence that is tolerated beyond the usual silence of all members, in intervals (rule D4).
 const MARGIN_INTERVALS: f32 = 3.0;
@@ -179,11 +180,6 @@ impl Vitals {
         self.last_heartbeat_at
     }
 
-    /// Replaces a heartbeat that was too high. Any heartbeat above the new number counts again.
-    pub(crate) fn lower(&mut self, heartbeat: u64) {
-        self.heartbeat = heartbeat;
-    }
-
     /// Records a heartbeat that the peer emitted `age` ago (rules D2 and D3). True if it is newer
     /// than the last one.
     ///
@@ -193,14 +189,26 @@ impl Vitals {
         &mut self,
         heartbeat: u64,
         age: Duration,
+        reporter: Reporter,
         now: Timestamp,
         lag: &Lag,
         detector: &mut Detector,
     ) -> bool {
-        if heartbeat <= self.heartbeat || heartbeat > MAX_VERSION {
+        let heartbeat = match reporter {
+            Reporter::Relay => heartbeat.min(self.heartbeat.saturating_add(MAX_LEAP)),
+            _ => heartbeat,
+        };
+        let is_new = heartbeat > self.heartbeat
+            || reporter == Reporter::CertifiedOwner && self.is_overstated(now - age, detector);
+        if !is_new || heartbeat > MAX_VERSION {
             return false;
         }
-        let ahead = apparent_distance(heartbeat - self.heartbeat);
+        // After a suspension that stopped this node's clock, the owner's heartbeat is far ahead,
+        // although it hardly seems younger.
+        let ahead = match reporter {
+            Reporter::Owner | Reporter::CertifiedOwner => 1,
+            Reporter::Relay | Reporter::Unproven => apparent_distance(heartbeat - self.heartbeat),
+        };
         let silence = now.since(self.last_heartbeat_at);
         if !is_later(ahead, silence, age, detector.interval) {
             // The number is higher, but the age is not lower by enough. For a live peer, ignore it:
@@ -240,20 +248,11 @@ impl Vitals {
         true
     }
 
-    /// Prepares for a `heartbeat` from the peer itself, which needs no margin for the wrap of cells.
-    /// After a suspension that stopped this node's clock, its age would not be lower by that margin.
-    pub(crate) fn skip_to(
-        &mut self,
-        heartbeat: u64,
-        age: Duration,
-        now: Timestamp,
-        detector: &Detector,
-    ) {
-        if heartbeat <= MAX_VERSION
-            && is_later(1, now.since(self.last_heartbeat_at), age, detector.interval)
-        {
-            self.heartbeat = self.heartbeat.max(heartbeat.saturating_sub(1));
-        }
+    /// Whether the known heartbeat is too high, given that the peer itself has emitted a lower or
+    /// equal one at this time.
+    fn is_overstated(&self, emitted_at: Timestamp, detector: &Detector) -> bool {
+        let margin = OVERSTATED_AFTER.of(detector.interval.mul_f32(detector.sender_stretch));
+        emitted_at.since(self.last_heartbeat_at) > margin
     }
 
     /// Time since the latest heartbeat, without own pauses.

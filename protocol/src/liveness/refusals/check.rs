@@ -229,7 +229,8 @@ impl Requests {
             return Step::GiveUp;
         }
         self.count = self.count.saturating_add(1);
-        (self.sent_at, self.has_progressed) = (now, false);
+        self.sent_at = now;
+        self.has_progressed = false;
         Step::Ask(if have_all_refused { inputs.addrs.clone() } else { left })
     }
 }

@@ -94,7 +94,8 @@ impl Liveness {
     /// Records a hint about a member. True if [`Liveness::poll_checks`] is due.
     pub(crate) fn record_hint(
         &mut self,
-        (node_id, member): (&NodeId, &mut Member),
+        node_id: &NodeId,
+        member: &mut Member,
         hint: Hint,
         is_restricted: bool,
         now: Timestamp,
@@ -122,7 +123,8 @@ impl Liveness {
     pub(crate) fn record_cells(
         &mut self,
         peer: &NodeId,
-        (layout, digest): (&Layout, &Digest<'_>),
+        layout: &Layout,
+        digest: &Digest<'_>,
         members: &mut Members,
         is_restricted: bool,
         now: Timestamp,
@@ -133,15 +135,16 @@ impl Liveness {
                 && !layout.is_sender(position)
                 && let Some(place) = layout.place(position)
                 && let Some(index) = members.index_at(layout.set(), place)
-                && let Some(member) = members.nth_mut(index).filter(|(_, member)| member.is_live())
+                && let Some((node_id, member)) = members.nth_mut(index)
+                && member.is_live()
             {
                 // A peer that has more of the member's log, or is fetching more, may mean its leave.
                 let listed = digest.versions.listed.iter().find(|log| log.position == position);
                 let knows_more = listed
-                    .is_some_and(|log| log.version > member.1.version() || log.progress.is_some());
+                    .is_some_and(|log| log.version > member.version() || log.progress.is_some());
                 let accuses = *cell == Cell::NotAlive && !knows_more;
                 let hint = if accuses { Hint::Accusation } else { Hint::Doubt };
-                is_due |= self.record_hint(member, hint, is_restricted, now);
+                is_due |= self.record_hint(node_id, member, hint, is_restricted, now);
             }
         }
         is_due
@@ -172,9 +175,15 @@ impl Liveness {
         paths: &Paths<'_>,
         now: Timestamp,
     ) -> Actions {
-        let (ask, refused, dead) = Default::default();
-        let mut actions = Actions { ask, refused, dead, has_news: false, due: Timestamp::MAX };
-        let (is_only_peer, interval) = (members.live() == 1, self.refusals.interval);
+        let mut actions = Actions {
+            ask: Vec::new(),
+            refused: Vec::new(),
+            dead: Vec::new(),
+            has_news: false,
+            due: Timestamp::MAX,
+        };
+        let is_only_peer = members.live() == 1;
+        let interval = self.refusals.interval;
         for node_id in std::mem::take(&mut self.refusals.open) {
             let Some(member) = members.get_mut(&node_id) else { continue };
             let Some(mut check) = member.check.take() else { continue };

@@ -22,8 +22,12 @@ pub(super) struct Notifications {
 
 impl Notifications {
     pub(super) fn new() -> Notifications {
-        let (notified, queued) = Default::default();
-        Notifications { until: Timestamp::MIN, notified, queued, left: NOTIFIED_PER_ROUND }
+        Notifications {
+            until: Timestamp::MIN,
+            notified: BTreeSet::new(),
+            queued: Vec::new(),
+            left: NOTIFIED_PER_ROUND,
+        }
     }
 
     pub(super) fn start_round(&mut self, is_overloaded: bool) {

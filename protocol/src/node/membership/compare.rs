@@ -44,7 +44,8 @@ impl<'a> View<'a> {
         layout: &'a Layout,
         digest: &Digest<'_>,
         header: &'a Header<'a>,
-        (delay, is_late): (Duration, bool),
+        delay: Duration,
+        is_late: bool,
         liveness: &'a Liveness,
     ) -> HeartbeatComparison<'a> {
         let mut comparison = HeartbeatComparison {
@@ -87,7 +88,8 @@ impl HeartbeatComparison<'_> {
         if self.layout.is_sender(position) || place.is_some() && place == self.own_place {
             return;
         }
-        let (view, set) = (self.view, self.layout.set());
+        let view = self.view;
+        let set = self.layout.set();
         let known = place.and_then(|place| Some((place, view.members.at(set, place)?)));
         match (cell, known) {
             (Cell::Live { heartbeat, age }, Some((place, member))) => {
@@ -119,7 +121,8 @@ impl HeartbeatComparison<'_> {
         let view = self.view;
         let age = cell_age(age, self.header.gossip_interval);
         let age = age.start.saturating_add(self.delay)..age.end.saturating_add(self.delay);
-        let (known, known_age) = (member.vitals.heartbeat(), view.age_of(member));
+        let known = member.vitals.heartbeat();
+        let known_age = view.age_of(member);
         match read(heartbeat, &age, known, known_age, self.liveness.interval_of(member)) {
             Reading::Same => {}
             Reading::Older => match view.cell_of(member) {
@@ -137,14 +140,16 @@ impl HeartbeatComparison<'_> {
     }
 
     fn compare_listed(&mut self, theirs: &Heartbeat) {
-        let (view, set) = (self.view, self.layout.set());
+        let view = self.view;
+        let set = self.layout.set();
         let Some(place) = self.layout.place(theirs.position) else { return };
         if Some(place) == self.own_place {
             self.own = Some(*theirs);
             return;
         }
         let Some(member) = view.members.at(set, place) else { return };
-        let (known, incarnation) = (member.vitals.heartbeat(), member.incarnation);
+        let known = member.vitals.heartbeat();
+        let incarnation = member.incarnation;
         // Of members that are not alive, all nodes must agree on the highest (rule P13).
         if theirs.heartbeat > known && !(self.is_late && member.is_live()) {
             let age = theirs.age.map(|age| age.saturating_add(self.delay));

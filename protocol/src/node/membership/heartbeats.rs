@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::digest::{Digest, Heartbeat, Heartbeats, Layout};
 use crate::event::Notice;
 use crate::id::NodeId;
-use crate::liveness::{HeartbeatReport, MAX_LATE, cap_hearsay};
+use crate::liveness::{HeartbeatReport, MAX_LATE, Reporter};
 use crate::log::KEY_INTERVAL;
 use crate::message::{Header, SelfReport};
 use crate::node::exchange::Pending;
@@ -75,9 +75,16 @@ impl Node {
     ) -> (Heartbeats, bool) {
         let reporter = &*header.sender.node_id;
         let round_trip = self.members.get(reporter).and_then(|sender| sender.contact.round_trip);
-        let transit = (self.liveness.transit_time(round_trip, self.now), self.is_late(header));
-        let HeartbeatComparison { ours, newer, own, .. } =
-            self.view().compare_heartbeats(layout, digest, header, transit, &self.liveness);
+        let transit = self.liveness.transit_time(round_trip, self.now);
+        let is_late = self.is_late(header);
+        let HeartbeatComparison { ours, newer, own, .. } = self.view().compare_heartbeats(
+            layout,
+            digest,
+            header,
+            transit,
+            is_late,
+            &self.liveness,
+        );
         if self.is_forger(reporter) {
             return (ours, false);
         }
@@ -87,10 +94,10 @@ impl Node {
             if let Some((_, member)) = index.and_then(|index| self.members.nth_mut(index)) {
                 member.relay = relay;
             }
-            if !index.is_some_and(|index| self.try_record_live(index, report, reporter))
+            if !index.is_some_and(|index| self.try_record_live(index, report, Reporter::Relay))
                 && let Some(owner) = layout.set().get(place)
             {
-                self.record_any(&owner.node_id, report, reporter);
+                self.record_any(&owner.node_id, report, Reporter::Relay);
             }
         }
         self.record_hints(layout, digest, header);
@@ -135,30 +142,28 @@ impl Node {
             heartbeat: if header.observer { 0 } else { sender.heartbeat },
             age: Some(sender.age),
         };
-        if proven && !header.observer {
-            self.record_own_word(header);
-        }
+        let reporter = if proven && !header.observer {
+            self.assess_sender(header)
+        } else {
+            Reporter::Unproven
+        };
         // The node itself confirms that it exists.
-        self.record_heartbeat(&sender.node_id, report, &sender.node_id)
+        self.record_heartbeat(&sender.node_id, report, reporter)
     }
 
-    /// Compares the heartbeat that a member gives of itself with the one that others have reported.
-    fn record_own_word(&mut self, header: &Header<'_>) {
-        let (sender, now) = (&header.sender, self.now);
-        let Some(member) = self.members.get_mut(&sender.node_id) else { return };
-        if member.incarnation != sender.incarnation {
-            return;
+    /// Notes whether a message from a proved address is late, and returns how far to believe the
+    /// heartbeat in its header.
+    fn assess_sender(&mut self, header: &Header<'_>) -> Reporter {
+        if let Some(member) = self.members.get_mut(&header.sender.node_id)
+            && member.incarnation == header.sender.incarnation
+            && self.liveness.seems_late(member, header, self.now)
+        {
+            member.contact.late_at = self.now;
         }
-        if self.liveness.seems_late(member, header, now) {
-            member.contact.late_at = now;
-        }
-        let may_correct = self.own.credentials.is_on() && !self.is_late(header);
-        let Some(member) = self.members.get_mut(&sender.node_id) else { return };
-        if may_correct {
-            self.liveness.correct_heartbeat(member, header, now);
-        }
-        if member.is_live() {
-            self.liveness.trust_heartbeat(member, header, now);
+        if self.own.credentials.is_on() && !self.is_late(header) {
+            Reporter::CertifiedOwner
+        } else {
+            Reporter::Owner
         }
     }
 
@@ -211,7 +216,7 @@ impl Node {
         &mut self,
         node_id: &str,
         report: HeartbeatReport,
-        reporter: &str,
+        reporter: Reporter,
     ) -> Recognition {
         let report = HeartbeatReport {
             age: report.age.map(|age| self.liveness.lag.add_queue_time(age, self.now)),
@@ -224,23 +229,23 @@ impl Node {
         self.record_any(node_id, report, reporter)
     }
 
-    /// The fast path of [`Node::record_heartbeat`], for a known heartbeat and for a newer one of a
-    /// live member. False if it is another case.
-    fn try_record_live(&mut self, index: usize, report: HeartbeatReport, reporter: &str) -> bool {
+    /// The fast path of [`Node::record_heartbeat`], for a live member. False if it is another case.
+    fn try_record_live(
+        &mut self,
+        index: usize,
+        report: HeartbeatReport,
+        reporter: Reporter,
+    ) -> bool {
         let HeartbeatReport { incarnation, heartbeat, age } = report;
         let max_heartbeat_age = self.config.max_heartbeat_age();
-        let Some((node_id, member)) = self.members.nth_mut(index) else { return false };
+        let Some((_, member)) = self.members.nth_mut(index) else { return false };
         if member.incarnation != incarnation {
             return false;
-        }
-        let heartbeat = cap_hearsay(heartbeat, member, node_id, reporter);
-        if member.vitals.heartbeat() >= heartbeat {
-            return true;
         }
         let Some(age) = age.filter(|age| *age <= max_heartbeat_age && member.is_live()) else {
             return false;
         };
-        self.liveness.record_heartbeat(member, heartbeat, age, self.now);
+        self.liveness.record_heartbeat(member, heartbeat, age, reporter, self.now);
         true
     }
 
@@ -250,7 +255,7 @@ impl Node {
         &mut self,
         node_id: &str,
         report: HeartbeatReport,
-        reporter: &str,
+        reporter: Reporter,
     ) -> Recognition {
         let HeartbeatReport { incarnation, heartbeat, age } = report;
         let max_heartbeat_age = self.config.max_heartbeat_age();
@@ -278,8 +283,7 @@ impl Node {
         let Some(member) = self.members.get_mut(node_id) else {
             return Recognition::New;
         };
-        let heartbeat = cap_hearsay(heartbeat, member, node_id, reporter);
-        let status = self.liveness.record_heartbeat(member, heartbeat, age, self.now);
+        let status = self.liveness.record_heartbeat(member, heartbeat, age, reporter, self.now);
         if self.members.set_status(node_id, status) {
             self.out.dirty.insert(NodeId::from(node_id));
         }

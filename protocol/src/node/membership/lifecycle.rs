@@ -10,7 +10,8 @@ impl Node {
     /// all of it (rules L6, L7), or on request (rule L9). Both times count from when the last
     /// heartbeat was emitted, so that a dead node disappears everywhere at the same time.
     pub(in crate::node) fn advance_members(&mut self) {
-        let (grace, interval) = (self.config.dead_node_grace_period(), self.config.gossip_interval);
+        let grace = self.config.dead_node_grace_period();
+        let interval = self.config.gossip_interval;
         let requests = self.view().forget_requests();
         // A *stub* is a member whose log has never arrived whole, and is not arriving. No node can
         // pass it on, so it must leave the member set, or the sets of nodes would keep differing.
@@ -33,7 +34,8 @@ impl Node {
                 continue;
             }
             let silence = self.now.since(member.vitals.last_heartbeat_at());
-            let (incarnation, heartbeat) = (member.incarnation, member.vitals.heartbeat());
+            let incarnation = member.incarnation;
+            let heartbeat = member.vitals.heartbeat();
             let is_requested = || {
                 // A liar can make a live member look dead for a moment.
                 let is_certain = || {

@@ -39,8 +39,9 @@ impl Node {
             return self.replace_source(&NodeId::from(node_id));
         }
         let Node { members, liveness, partners, now, .. } = self;
-        if let Some(member) = members.index(node_id).and_then(|index| members.nth_mut(index))
-            && liveness.record_hint(member, hint, partners.is_restricted(), *now)
+        if let Some((node_id, member)) =
+            members.index(node_id).and_then(|index| members.nth_mut(index))
+            && liveness.record_hint(node_id, member, hint, partners.is_restricted(), *now)
         {
             self.timers.lower(Timer::Refusals, self.now);
         }
@@ -58,8 +59,9 @@ impl Node {
         if digest.heartbeats.cells.is_empty() || sender.incarnation != header.sender.incarnation {
             return;
         }
-        let (peer, is_restricted) = (peer.clone(), partners.is_restricted());
-        if liveness.record_cells(&peer, (layout, digest), members, is_restricted, *now) {
+        let peer = peer.clone();
+        let is_restricted = partners.is_restricted();
+        if liveness.record_cells(&peer, layout, digest, members, is_restricted, *now) {
             self.timers.lower(Timer::Refusals, self.now);
         }
     }
@@ -108,7 +110,8 @@ impl Node {
             last_path: usual.last_path.filter(|path| addrs.contains(&path.remote)),
             node_id: usual.node_id,
         };
-        let (set, nonce) = (self.member_set(), self.rng.random());
+        let set = self.member_set();
+        let nonce = self.rng.random();
         if (target.last_path.is_some() || !target.addrs.is_empty())
             && let Some(log) = self.view().requested_log(&set, node_id, nonce)
         {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::catch_up::StateAtPeer;
 use crate::event::Notice;
 use crate::id::NodeId;
-use crate::liveness::HeartbeatReport;
+use crate::liveness::{HeartbeatReport, Reporter};
 use crate::log::{Head, LogDelta};
 use crate::members::Credential;
 use crate::message::Rejection;
@@ -233,7 +233,9 @@ impl Node {
 
     /// Records the heartbeat of a delta. True if the owner is a new member.
     fn record_owner(&mut self, delta: &LogDelta<'_>, reporter: &str) -> Result<bool, Rejected> {
-        match self.record_heartbeat(&delta.node_id, HeartbeatReport::from(delta), reporter) {
+        let report = HeartbeatReport::from(delta);
+        match self.record_heartbeat(&delta.node_id, report, Reporter::of(&delta.node_id, reporter))
+        {
             Recognition::Member => Ok(false),
             Recognition::New => {
                 let age = delta.age.map(|age| self.liveness.lag.add_queue_time(age, self.now));

@@ -10,7 +10,7 @@ use rand::{RngExt, SeedableRng};
 use crate::config::Config;
 use crate::event::Notice;
 use crate::limits::LinkLimits;
-use crate::liveness::HeartbeatReport;
+use crate::liveness::{HeartbeatReport, Reporter};
 use crate::message::Content;
 use crate::node::{Node, Origin};
 use crate::time::Timestamp;
@@ -197,7 +197,7 @@ impl Net {
         node.record_heartbeat(
             &node_id,
             HeartbeatReport { incarnation, heartbeat, age },
-            "somebody",
+            Reporter::Relay,
         );
     }
 
