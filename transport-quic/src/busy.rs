@@ -11,6 +11,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use chitchat_transport::Lag;
 use quinn::ConnectionId;
 use tokio::time::Instant;
 
@@ -24,11 +25,8 @@ const BUSY_VERSIONS: [u8; 8] = [0, 0, 0, 1, 0xba, 0x5a, 0xba, 0x5a];
 /// Shorter datagrams begin no connection (RFC 9000, section 14.1). The answer has 43 bytes.
 const FIRST_DATAGRAM_LEN: usize = 1_200;
 
-/// A node is behind if its socket has not been empty for this long. One stop by a CPU quota is
-/// shorter.
-const BEHIND_AFTER: Duration = Duration::from_millis(500);
 /// A client sends several first packets, and all get the same treatment for this long. It covers the
-/// wait for a turn. A handshake that began with half of them would stall.
+/// wait for a permit. A handshake that began with half of them would stall.
 const DECISION_LIFETIME: Duration = Duration::from_secs(2);
 /// Bounds the decisions, which are searched for each first packet.
 const MAX_DECISIONS: usize = 256;
@@ -65,7 +63,7 @@ pub(crate) fn turned_away_dial(datagram: &[u8]) -> Option<ConnectionId> {
 
 /// What to do with a datagram.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Treatment {
+pub(crate) enum Action {
     Pass,
     /// Drop it, and send this to its sender.
     TurnAway(Vec<u8>),
@@ -73,28 +71,36 @@ pub(crate) enum Treatment {
     Drop,
 }
 
-/// Screens the datagrams of one socket.
+/// Checks the Initial packets that arrive at one socket.
 #[derive(Debug, Default)]
-pub(crate) struct Screen {
-    /// When the first datagram was read after the socket had been empty.
-    reading_since: Option<Instant>,
-    /// The first connection ids of recent clients, oldest first, and whether each was turned away.
-    decisions: VecDeque<(Instant, ConnectionId, bool)>,
+pub(crate) struct InitialFilter {
+    /// For how long the socket has not been empty.
+    lag: Lag,
+    /// Oldest first.
+    decisions: VecDeque<Decision>,
 }
 
-impl Screen {
+/// What was decided about a recent client.
+#[derive(Debug)]
+struct Decision {
+    at: Instant,
+    /// The connection id of its first packets.
+    id: ConnectionId,
+    is_turned_away: bool,
+}
+
+impl InitialFilter {
     pub(crate) fn note_empty(&mut self) {
-        self.reading_since = None;
+        self.lag.record(false);
     }
 
     /// `is_too_busy` decides about a new client. It is told whether this socket is behind.
-    pub(crate) fn treat(
+    pub(crate) fn check(
         &mut self,
         datagram: &[u8],
         is_too_busy: impl FnOnce(bool) -> bool,
-    ) -> Treatment {
-        let now = Instant::now();
-        let is_behind = now - *self.reading_since.get_or_insert(now) >= BEHIND_AFTER;
+    ) -> Action {
+        self.lag.record(true);
         // Packets of a handshake that has begun, and of a client that has proved its address, have a
         // connection id that this node has issued.
         let Some(header) = LongHeader::parse(datagram).filter(|header| {
@@ -103,22 +109,22 @@ impl Screen {
                 && header.destination.len() != ISSUED_ID_LEN
                 && datagram.len() >= FIRST_DATAGRAM_LEN
         }) else {
-            return Treatment::Pass;
+            return Action::Pass;
         };
+        let now = Instant::now();
         while self.decisions.len() >= MAX_DECISIONS
-            || self.decisions.front().is_some_and(|(at, ..)| now - *at >= DECISION_LIFETIME)
+            || self.decisions.front().is_some_and(|oldest| now - oldest.at >= DECISION_LIFETIME)
         {
             self.decisions.pop_front();
         }
         let id = ConnectionId::new(header.destination);
-        if let Some((.., is_turned_away)) = self.decisions.iter().find(|(_, known, _)| *known == id)
-        {
-            return if *is_turned_away { Treatment::Drop } else { Treatment::Pass };
+        if let Some(decision) = self.decisions.iter().find(|decision| decision.id == id) {
+            return if decision.is_turned_away { Action::Drop } else { Action::Pass };
         }
-        let is_turned_away = is_too_busy(is_behind);
-        self.decisions.push_back((now, id, is_turned_away));
+        let is_turned_away = is_too_busy(self.lag.is_overload(now));
+        self.decisions.push_back(Decision { at: now, id, is_turned_away });
         if !is_turned_away {
-            return Treatment::Pass;
+            return Action::Pass;
         }
         let mut answer = vec![0xc0, 0, 0, 0, 0];
         for id in [header.source, header.destination] {
@@ -126,7 +132,7 @@ impl Screen {
             answer.extend(id);
         }
         answer.extend(BUSY_VERSIONS);
-        Treatment::TurnAway(answer)
+        Action::TurnAway(answer)
     }
 }
 
@@ -145,42 +151,45 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_new_client_gets_one_short_answer_and_one_that_was_let_in_stays_in() {
-        let mut screen = Screen::default();
-        let (early, late) = (packet(0xc3, &[1; 20]), packet(0xc3, &[2; 20]));
-        assert_eq!(screen.treat(&early, |_| false), Treatment::Pass);
-        let Treatment::TurnAway(answer) = screen.treat(&late, |_| true) else { panic!("let in") };
+        let mut filter = InitialFilter::default();
+        let early = packet(0xc3, &[1; 20]);
+        let late = packet(0xc3, &[2; 20]);
+        assert_eq!(filter.check(&early, |_| false), Action::Pass);
+        let Action::TurnAway(answer) = filter.check(&late, |_| true) else { panic!("let in") };
         assert_eq!(turned_away_dial(&answer), Some(ConnectionId::new(&[2; 20])));
         assert_eq!(answer.len(), 43);
         assert!(answer.ends_with(b"\0\0\0\x01\xba\x5a\xba\x5a"), "released nodes look for this");
-        assert_eq!(screen.treat(&late, |_| false), Treatment::Drop);
-        assert_eq!(screen.treat(&early, |_| true), Treatment::Pass);
+        assert_eq!(filter.check(&late, |_| false), Action::Drop);
+        assert_eq!(filter.check(&early, |_| true), Action::Pass);
         advance(DECISION_LIFETIME).await;
-        assert_eq!(screen.treat(&late, |_| false), Treatment::Pass, "it has ignored the answer");
+        assert_eq!(filter.check(&late, |_| false), Action::Pass, "it has ignored the answer");
     }
 
     #[tokio::test]
     async fn nothing_else_is_answered_or_dropped() {
-        let mut screen = Screen::default();
-        let (begun, handshake) = (packet(0xc3, &[1; 8]), packet(0xe3, &[1; 20]));
-        let (of_member, too_long_id) = (packet(0x43, &[1; 20]), packet(0xc3, &[1; 21]));
+        let mut filter = InitialFilter::default();
+        let begun = packet(0xc3, &[1; 8]);
+        let handshake = packet(0xe3, &[1; 20]);
+        let of_member = packet(0x43, &[1; 20]);
+        let too_long_id = packet(0xc3, &[1; 21]);
         let first = packet(0xc3, &[1; 20]);
         let cut = (0..first.len()).map(|len| &first[..len]);
         for datagram in cut.chain([&*begun, &handshake, &of_member, &too_long_id]) {
-            assert_eq!(screen.treat(datagram, |_| true), Treatment::Pass);
+            assert_eq!(filter.check(datagram, |_| true), Action::Pass);
             assert_eq!(turned_away_dial(datagram), None);
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_socket_is_behind_until_it_has_been_empty() {
-        let mut screen = Screen::default();
-        let is_behind = |screen: &mut Screen, id| {
-            screen.treat(&packet(0xc3, &[id; 20]), |is_behind| is_behind) != Treatment::Pass
+        let mut filter = InitialFilter::default();
+        let is_behind = |filter: &mut InitialFilter, id| {
+            filter.check(&packet(0xc3, &[id; 20]), |is_behind| is_behind) != Action::Pass
         };
-        assert!(!is_behind(&mut screen, 1));
-        advance(BEHIND_AFTER).await;
-        assert!(is_behind(&mut screen, 2));
-        screen.note_empty();
-        assert!(!is_behind(&mut screen, 3));
+        assert!(!is_behind(&mut filter, 1));
+        advance(Duration::from_millis(500)).await;
+        assert!(is_behind(&mut filter, 2));
+        filter.note_empty();
+        assert!(!is_behind(&mut filter, 3));
     }
 }

@@ -18,7 +18,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use tokio::io::Interest;
 use tokio::time::{Sleep, sleep};
 
-use crate::busy::{Screen, Treatment, turned_away_dial};
+use crate::busy::{Action, InitialFilter, turned_away_dial};
 use crate::train::{Rest, datagrams_per_buffer, receive};
 
 /// After this many errors in a row, receiving pauses briefly. A single error can concern one
@@ -101,7 +101,7 @@ pub(crate) struct SteadySocket {
 
 #[derive(Default)]
 struct Receiving {
-    screen: Screen,
+    filter: InitialFilter,
     rest: Option<Rest>,
     errors_in_a_row: u32,
     pause: Option<Pin<Box<Sleep>>>,
@@ -173,14 +173,14 @@ impl SteadySocket {
             }
         };
         for (buffer, meta) in bufs.iter().zip(&mut meta[..count]) {
-            self.screen(&mut receiving.screen, buffer, meta);
+            self.filter(&mut receiving.filter, buffer, meta);
         }
         Poll::Ready(count)
     }
 
     fn survive(&self, receiving: &mut Receiving, failure: Failure) {
         if failure.class == Class::WouldBlock {
-            receiving.screen.note_empty();
+            receiving.filter.note_empty();
             receiving.errors_in_a_row = 0;
             return;
         }
@@ -193,17 +193,17 @@ impl SteadySocket {
     }
 
     /// Empties a buffer if it comes from a new client for which this node is too busy.
-    fn screen(&self, screen: &mut Screen, buffer: &[u8], meta: &mut RecvMeta) {
+    fn filter(&self, filter: &mut InitialFilter, buffer: &[u8], meta: &mut RecvMeta) {
         // The datagrams of a buffer have one sender, so the first stands for all.
         let datagram = buffer.get(..meta.len.min(meta.stride)).unwrap_or_default();
         if let Some(dial) = turned_away_dial(datagram) {
             self.observer.turned_away(dial);
         }
         let is_too_busy = |is_behind| self.observer.turns_away(canonical(meta.addr), is_behind);
-        match screen.treat(datagram, is_too_busy) {
-            Treatment::Pass => return,
-            Treatment::Drop => {}
-            Treatment::TurnAway(answer) => {
+        match filter.check(datagram, is_too_busy) {
+            Action::Pass => return,
+            Action::Drop => {}
+            Action::TurnAway(answer) => {
                 // If the answer is lost, the client only dials again sooner.
                 let _ = self.try_send(&Transmit {
                     destination: meta.addr,

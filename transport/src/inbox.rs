@@ -9,12 +9,10 @@ use tokio::time::Instant;
 
 use crate::contract::TransportReceiver;
 use crate::inbound::Inbound;
+use crate::lag::{Lag, OVERLOAD};
 
 /// Bytes charged for each entry on top of its length, so that empty messages fill the queue too.
 const ENTRY_OVERHEAD: usize = 64;
-/// A node is behind for this long after a peer has waited as long for its turn. One stop by a CPU
-/// quota is shorter. A peer that floods the queue cannot cause this, because the others go first.
-const BEHIND_AFTER: Duration = Duration::from_millis(500);
 
 /// Limits of the queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,8 +62,9 @@ struct FairQueue {
     /// peers. A new or idle peer starts from here, so that it cannot save up time and then starve
     /// others.
     min_time_spent: Duration,
-    /// When a peer last got its turn after more than [`BEHIND_AFTER`].
-    late_at: Option<Instant>,
+    /// Until when the node counts as overloaded, because of a peer's lag. A peer that floods the queue
+    /// cannot cause this, because the others go first.
+    overloaded_until: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -74,8 +73,8 @@ struct PeerQueue {
     bytes: usize,
     /// How long the node has been busy with this peer's entries.
     time_spent: Duration,
-    /// Since when its first entry has been first.
-    waits_since: Option<Instant>,
+    /// For how long its first entry has been first.
+    lag: Lag,
 }
 
 /// The queue is full, or the node no longer reads it. The entry was dropped: count it.
@@ -168,7 +167,7 @@ impl FairQueue {
         }
         if queue.entries.is_empty() {
             queue.time_spent = queue.time_spent.max(self.min_time_spent);
-            queue.waits_since = Some(Instant::now());
+            queue.lag = Lag::since(Instant::now());
         }
         queue.entries.push_back(inbound);
         queue.bytes += cost;
@@ -190,9 +189,10 @@ impl FairQueue {
         let (peer, queue) = waiting.min_by_key(|(_, queue)| queue.time_spent)?;
         let inbound = queue.entries.pop_front()?;
         let (cost, now) = (cost(&inbound), Instant::now());
-        if queue.waits_since.replace(now).is_some_and(|since| now - since > BEHIND_AFTER) {
-            self.late_at = Some(now);
+        if queue.lag.is_overload(now) {
+            self.overloaded_until = Some(now + OVERLOAD);
         }
+        queue.lag = Lag::since(now);
         queue.bytes -= cost;
         self.bytes -= cost;
         let (peer, min_time_spent) = (peer.clone(), queue.time_spent);
@@ -221,9 +221,9 @@ impl InboxGauge {
 
     /// Whether the node does not keep up with the peers that it has.
     #[cfg(feature = "connections")]
-    pub(crate) fn is_behind(&self) -> bool {
+    pub(crate) fn is_overloaded(&self) -> bool {
         let fair_queue = lock(&self.fair_queue);
-        fair_queue.bytes > 0 && fair_queue.late_at.is_some_and(|at| at.elapsed() < BEHIND_AFTER)
+        fair_queue.bytes > 0 && fair_queue.overloaded_until > Some(Instant::now())
     }
 }
 
@@ -363,19 +363,19 @@ mod tests {
 
     #[cfg(feature = "connections")]
     #[tokio::test(start_paused = true)]
-    async fn a_node_is_behind_while_many_peers_wait_and_not_because_one_floods_it() {
-        for (peers, each, is_behind) in [(1, 100, false), (100, 1, true)] {
+    async fn a_node_is_overloaded_while_many_peers_wait_and_not_because_one_floods_it() {
+        for (peers, each, is_overloaded) in [(1, 100, false), (100, 1, true)] {
             let (sender, mut inbox) = inbox(InboxLimits::default());
             for share in (0..peers).map(|peer| sender.share(&peer.to_string().into())) {
                 (0..each).for_each(|_| share.push(message(1)).unwrap());
             }
             for _ in 0..50 {
                 assert!(inbox.try_recv().is_some());
-                tokio::time::advance(BEHIND_AFTER / 10).await;
+                tokio::time::advance(OVERLOAD / 10).await;
             }
-            assert_eq!(sender.gauge().is_behind(), is_behind, "{peers} peers");
+            assert_eq!(sender.gauge().is_overloaded(), is_overloaded, "{peers} peers");
             while inbox.try_recv().is_some() {}
-            assert!(!sender.gauge().is_behind());
+            assert!(!sender.gauge().is_overloaded());
         }
     }
 }

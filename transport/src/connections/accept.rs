@@ -9,8 +9,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::Report;
 use crate::connections::admission::{Place, Verdict};
 use crate::connections::hub::Hub;
+use crate::connections::limiter::{LONGEST_WAIT, Permit, Priority};
 use crate::connections::protocol::{ConnectError, Established, Protocol};
-use crate::connections::turns::{LONGEST_WAIT, Ticket};
 
 /// How long a client may take for its handshake: two round trips of 2 s, the longest supported, and
 /// a second to spare. Without a limit, a client that stalls would keep its socket and its place
@@ -25,14 +25,16 @@ const TOO_BUSY: &str = "too busy for a handshake";
 
 impl<P: Protocol> Hub<P> {
     /// Whether to turn a new client away before [`judge`](Self::judge), because others have long been
-    /// waiting for their handshake, or because the transport `is_behind` with its input. Nodes that
-    /// have connected before are never turned away here.
+    /// waiting for their handshake, or because the transport `is_behind` with its input, as its
+    /// [`Lag`](crate::Lag) says. An IP address from which a node with a certificate has connected is
+    /// never turned away here.
     ///
     /// Optional, for transports in which a client that waits causes work.
     #[must_use]
     pub fn turns_away(&self, addr: SocketAddr, is_behind: bool) -> bool {
-        let is_behind = is_behind || self.sink.gauge.is_behind();
-        let is_too_busy = (is_behind || self.turns.is_crowded()) && !self.admission.is_known(addr);
+        let is_overloaded =
+            is_behind || self.sink.gauge.is_overloaded() || self.limiter.is_overloaded();
+        let is_too_busy = is_overloaded && !self.admission.is_known(addr);
         if is_too_busy {
             self.sink.failure(TOO_BUSY);
         }
@@ -69,7 +71,7 @@ impl<P: Protocol> Hub<P> {
     ) {
         let hub = Arc::clone(self);
         self.spawn(async move {
-            let Some(turn) = hub.wait_for_turn(addr, &mut place).await else {
+            let Some(permit) = hub.acquire_permit(addr, &mut place).await else {
                 return hub.sink.failure(TOO_BUSY);
             };
             place.begin();
@@ -79,7 +81,7 @@ impl<P: Protocol> Hub<P> {
                 ended = timeout_at(deadline, handshake) => ended,
                 () = place.lost() => return hub.sink.failure("too many handshakes"),
             };
-            drop(turn);
+            drop(permit);
             match ended {
                 Ok(Ok(established)) => {
                     if hub.add_link(established, None, begun.elapsed()).is_some() {
@@ -96,21 +98,19 @@ impl<P: Protocol> Hub<P> {
     }
 
     /// `None` if the client is turned away.
-    async fn wait_for_turn(&self, addr: SocketAddr, place: &mut Place) -> Option<Ticket> {
-        let is_member = self.admission.is_known(addr);
-        if !is_member && self.sink.gauge.is_behind() {
+    async fn acquire_permit(&self, addr: SocketAddr, place: &mut Place) -> Option<Permit> {
+        let priority =
+            if self.admission.is_known(addr) { Priority::Known } else { Priority::Unknown };
+        if priority == Priority::Unknown && self.sink.gauge.is_overloaded() {
             return None;
         }
-        let (mut ticket, is_first) = self.turns.line_up(is_member);
-        if is_first {
-            self.spawn(Arc::clone(&self.turns).keep_time());
-        }
+        let mut permit = self.limiter.request(priority, |timer| self.spawn(timer.run()));
         tokio::select! {
             biased;
             () = place.lost() => return None,
-            called = timeout(LONGEST_WAIT, ticket.called()) => called.ok()?,
+            granted = timeout(LONGEST_WAIT, permit.granted()) => granted.ok()?,
         }
-        Some(ticket)
+        Some(permit)
     }
 
     fn note_failed_handshake(&self, addr: SocketAddr, error: ConnectError) {

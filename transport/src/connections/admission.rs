@@ -131,7 +131,8 @@ impl Admission {
 
     /// Decides about a new client. `proven` says whether it has proved its address.
     pub(crate) fn judge(&self, addr: SocketAddr, proven: bool) -> Verdict {
-        let (ip, now) = (addr.ip().to_canonical(), Instant::now());
+        let ip = addr.ip().to_canonical();
+        let now = Instant::now();
         let mut places = lock(&self.places);
         // Check this first. Counting per network scans all places, which a flood of forged
         // addresses would make expensive.
@@ -176,7 +177,8 @@ impl Place {
     /// The handshake begins, so the time for which the client has waited does not count against it.
     pub(crate) fn begin(&self) {
         if let Some(taken) = lock(&self.places).taken.get_mut(&self.number) {
-            (taken.since, taken.has_begun) = (Instant::now(), true);
+            taken.since = Instant::now();
+            taken.has_begun = true;
         }
     }
 

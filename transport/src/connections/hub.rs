@@ -13,13 +13,13 @@ use crate::connections::admission::{Admission, AdmissionLimits};
 use crate::connections::allowance::RateLimits;
 use crate::connections::code::CloseCode;
 use crate::connections::config::ConnectionConfig;
+use crate::connections::limiter::HandshakeLimiter;
 use crate::connections::link::{Link, LinkParts};
 use crate::connections::protocol::{End, Established, Protocol, Wire as _};
 use crate::connections::pulse::Pulse;
 use crate::connections::queue::{SendQueue, TotalBytes};
 use crate::connections::table::{Connections, Enqueued, NextDial};
 use crate::connections::tasks::Tasks;
-use crate::connections::turns::Turns;
 use crate::connections::waiting::Peer;
 use crate::connections::{dial, failover};
 use crate::{
@@ -58,7 +58,7 @@ pub struct Hub<P: Protocol> {
     pub sink: EventSink,
     pub(crate) sockets: OpenSockets,
     pub(crate) admission: Admission,
-    pub(crate) turns: Arc<Turns>,
+    pub(crate) limiter: Arc<HandshakeLimiter>,
     pub(crate) pulse: Pulse,
     rate_limits: RateLimits,
     phase: watch::Sender<Phase>,
@@ -100,7 +100,7 @@ impl<P: Protocol> Hub<P> {
                 total: config.max_handshakes,
                 per_network: config.max_handshakes_per_network,
             }),
-            turns: Turns::new(config.max_handshakes),
+            limiter: HandshakeLimiter::new(config.max_handshakes),
             attempts: dial::Attempts::new(config.max_handshakes),
             config,
             pulse: Pulse::new(),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::Lag;
 use crate::connections::code::CloseCode;
 use crate::connections::hub::Hub;
 use crate::connections::link::Link;
@@ -13,11 +14,6 @@ use crate::connections::protocol::{Links, Protocol, Wire};
 /// The longest time between two checks. It is short compared with the timeouts that they enforce,
 /// and longer than the default gossip interval, so that a round usually triggers the check.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_millis(700);
-/// If the last check is older than this, the process was paused: replies may be waiting unread, so
-/// the timeouts restart. It must be well above `MAX_CHECK_INTERVAL`, or ordinary checks would keep
-/// restarting them. It must be well below the 3 s that a peer has to answer, or an unnoticed pause
-/// would close working connections.
-const PAUSE_THRESHOLD: Duration = Duration::from_millis(1_500);
 /// A connection without a message for this long is assumed to have none in flight. Much shorter,
 /// and closing it could lose a reply that the peer is still preparing. Much longer, and surplus
 /// connections would seldom be quiet enough to close.
@@ -25,15 +21,16 @@ const QUIET_AFTER: Duration = Duration::from_secs(1);
 
 /// Checks the connections until the transport closes.
 pub(crate) async fn run<P: Protocol>(hub: Arc<Hub<P>>) {
-    let mut last_check = Instant::now();
+    let mut due = Instant::now() + MAX_CHECK_INTERVAL;
     loop {
         hub.pulse.next(MAX_CHECK_INTERVAL).await;
         let now = Instant::now();
-        let was_paused = now - std::mem::replace(&mut last_check, now) >= PAUSE_THRESHOLD;
         let links = hub.connections().open();
-        if was_paused {
+        // Replies may be waiting unread, so their timeouts restart.
+        if Lag::since(due).is_overload(now) {
             links.iter().for_each(|(link, _)| link.restart_waits(now));
         }
+        due = now + MAX_CHECK_INTERVAL;
         P::look_after(&hub, &links, now);
         for (link, _) in &links {
             if link.is_lost(now) {

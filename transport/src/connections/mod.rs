@@ -39,6 +39,7 @@ mod dial;
 mod failover;
 mod hub;
 mod janitor;
+mod limiter;
 mod link;
 mod order;
 mod protocol;
@@ -52,7 +53,6 @@ mod table;
 mod tasks;
 #[cfg(feature = "tls")]
 mod trust;
-mod turns;
 mod waiting;
 
 pub use admission::{Place, Verdict};

@@ -1,0 +1,41 @@
+//! The one measure of a transport's own slowness: for how long it has been behind with its work.
+//!
+//! A burst fills any queue, and a pause delays any timer. Only a backlog that *lasts* shows that the
+//! node lacks CPU time (the "standing queue" of CoDel, RFC 8289). Work can pile up in several places,
+//! and each keeps a [`Lag`]:
+//!
+//! ```text
+//! socket ──► line for handshakes ──► inbox ──► node        and the runtime's timers
+//! ```
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// A longer lag is overload. One stop by a CPU quota is shorter.
+pub(crate) const OVERLOAD: Duration = Duration::from_millis(500);
+
+/// For how long a queue or a timer has been behind. By default, it is not.
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct Lag {
+    behind_since: Option<Instant>,
+}
+
+impl Lag {
+    /// The lag of work that has been waiting since then.
+    pub(crate) fn since(start: Instant) -> Self {
+        Self { behind_since: Some(start) }
+    }
+
+    /// Records whether work is waiting now. The lag grows until there is none.
+    pub fn record(&mut self, is_behind: bool) {
+        self.behind_since = is_behind.then(|| self.behind_since.unwrap_or_else(Instant::now));
+    }
+
+    /// Whether the lag has lasted for half a second, so that new clients should be turned away.
+    #[must_use]
+    pub fn is_overload(&self, now: Instant) -> bool {
+        self.behind_since.is_some_and(|start| now - start >= OVERLOAD)
+    }
+}
