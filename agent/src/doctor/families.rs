@@ -36,6 +36,13 @@ fn examine_stats(stats: &Stats, findings: &mut Findings) {
             );
             findings.add(Level::Warning, "families", text);
         }
+        if let Some((seen, ip)) = status.masqueraded_as.zip(status.host_ip) {
+            let text = format!(
+                "this node advertises {seen}, where peers see it, but they may be unable to dial \
+                 that; if they can dial {ip}, set `listen` to it, and otherwise set `advertise`"
+            );
+            findings.add(Level::Warning, "address", text);
+        }
     }
 }
 
@@ -73,6 +80,18 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_rewritten_source_is_named_with_its_remedy() {
+        let ipv4 = json!({ "host_ip": "10.0.4.2", "masqueraded_as": "10.0.3.1:7280" });
+        let mut findings = Findings::default();
+        examine_stats(&serde_json::from_value(json!({ "ipv4": ipv4 })).unwrap(), &mut findings);
+        let text = &findings.0.last().unwrap().text;
+        assert!(
+            text.contains("10.0.3.1:7280") && text.contains("10.0.4.2, set `listen`"),
+            "{text}"
+        );
+    }
 
     #[test]
     fn a_family_is_a_problem_only_if_its_tests_fail() {

@@ -9,6 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use rand::RngExt;
+use rand::seq::IteratorRandom;
 use serde::{Deserialize, Serialize};
 
 use crate::addresses::network::{is_private, is_routable};
@@ -37,6 +38,9 @@ pub struct FamilyStatus {
     pub since_reply: Option<Duration>,
     /// Tests since then that have no reply.
     pub unanswered_tests: u32,
+    /// The advertised address, if it is not the host's, although peers on a private network see it.
+    /// They may be unable to dial it: some overlay networks rewrite the source of packets.
+    pub masqueraded_as: Option<SocketAddr>,
 }
 
 /// What this node knows about one family.
@@ -90,10 +94,12 @@ impl Addresses {
     /// `None` without a socket of that family.
     pub(crate) fn family_status(&self, ipv4: bool, now: Timestamp) -> Option<FamilyStatus> {
         let family = self.family(ipv4);
+        let voted = self.votes.winner(ipv4, &self.advertised);
         self.has_socket(ipv4).then(|| FamilyStatus {
             host_ip: family.host,
             since_reply: family.replied_at.map(|at| now.since(at)),
             unanswered_tests: family.backoff.tests(),
+            masqueraded_as: voted.filter(|addr| self.votes.is_masqueraded(*addr)),
         })
     }
 
@@ -119,6 +125,30 @@ impl Addresses {
             };
             self.family_mut(ipv4).set_host(host);
         }
+    }
+
+    /// The address to test while only loopback has replied: that of a member elsewhere, whose reply
+    /// brings a better vote. A cluster on loopback has none, and stays there.
+    pub(super) fn test_beyond_loopback(
+        &mut self,
+        ipv4: bool,
+        AddressInputs { members, now, .. }: AddressInputs<'_>,
+        rng: &mut impl RngExt,
+    ) -> Option<SocketAddr> {
+        let needs_address = self.wildcard(ipv4).is_some()
+            && self.advertised.iter().any(|addr| addr.ip().is_loopback());
+        if !needs_address || !self.family(ipv4).is_due(LONGEST_CANDIDATE_PAUSE, self.interval, now)
+        {
+            return None;
+        }
+        let addr = members
+            .iter()
+            .filter(|(_, member)| member.is_live())
+            .flat_map(|(_, member)| self.usable(member.contact.addrs()).to_vec())
+            .filter(|addr| addr.is_ipv4() == ipv4 && !addr.ip().is_loopback())
+            .choose(rng)?;
+        self.family_mut(ipv4).backoff.record_test(now);
+        Some(addr)
     }
 
     /// Offers the candidate of a family, and returns the address to test, if a test is due.

@@ -33,8 +33,8 @@ use crate::tuning::{LOOP_LIFETIME, VOTE_LIFETIME};
 pub(crate) use backoff::Backoff;
 use families::Family;
 pub use families::FamilyStatus;
-use network::HostNetwork;
 pub use network::{HostAddr, Routes};
+use network::{HostNetwork, is_private};
 pub(crate) use paths::assign_zone;
 use votes::{Vote, Votes};
 
@@ -143,10 +143,16 @@ impl Addresses {
         if peer_overrules && !reply.has_temporary_port {
             addr.set_port(seen.port());
         }
-        let vote = Vote { voter: peer.into(), addr, local, at: inputs.now };
+        let is_masqueraded = peer_overrules && route.is_some() && is_private(from.ip());
+        let vote = Vote { voter: peer.into(), addr, local, is_masqueraded, at: inputs.now };
         self.votes.record(vote, VOTE_LIFETIME.of(self.interval), &self.network, inputs.members);
         self.update().then(|| {
-            if peer_overrules {
+            if let Some(HostAddr { ip: source, .. }) = route.filter(|_| is_masqueraded) {
+                format!(
+                    "{peer} sees this node at {addr}, which this host does not have; if peers can \
+                     dial the host directly, set `listen` to {source}"
+                )
+            } else if peer_overrules {
                 format!("{peer} sees this node at {addr}")
             } else {
                 format!("the host reaches {peer} from {ip}")
@@ -170,11 +176,12 @@ impl Addresses {
         rng: &mut impl RngExt,
     ) -> BTreeSet<SocketAddr> {
         let mut tests = std::mem::take(&mut self.untested);
-        // A cluster on loopback stays there.
-        if self.has_remote_peers {
-            for ipv4 in [true, false] {
-                tests.extend(self.test_family(ipv4, inputs, rng));
-            }
+        for ipv4 in [true, false] {
+            tests.extend(if self.has_remote_peers {
+                self.test_family(ipv4, inputs, rng)
+            } else {
+                self.test_beyond_loopback(ipv4, inputs, rng)
+            });
         }
         tests
     }

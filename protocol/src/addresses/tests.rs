@@ -3,6 +3,8 @@ use rand::rngs::StdRng;
 
 use super::*;
 use crate::digest::MemberHash;
+use crate::id::Incarnation;
+use crate::liveness::Liveness;
 use crate::members::Contact;
 use crate::path::Path;
 
@@ -83,6 +85,14 @@ impl Stage {
     fn message(&mut self, contact: &mut Contact, from: &str) -> SocketAddr {
         self.addresses.record_path(contact, Path { remote: addr(from), handle: 0 }, self.now);
         contact.path.unwrap().remote
+    }
+
+    fn add_member(&mut self, at: &str) {
+        let liveness = Liveness::new(&Config::new("cluster", "node"), self.now);
+        let incarnation = Incarnation { generation_id: 1, boot: 1 };
+        let mut member = liveness.new_member(incarnation, 1, Duration::ZERO, self.now);
+        member.contact.set_addrs(vec![addr(at)]);
+        self.members.insert(at.into(), member);
     }
 
     /// Returns the tests.
@@ -172,4 +182,40 @@ fn a_member_without_an_address_on_the_network_keeps_its_path_and_is_not_tested()
     let (mut stage, mut member) = (Stage::moved(), member_at(&["192.0.2.2:7280"]));
     assert_eq!(stage.message(&mut member, "203.0.113.2:9"), addr("203.0.113.2:9"));
     assert_eq!(stage.pass_interval(), []);
+}
+
+#[test]
+fn a_node_that_advertises_loopback_asks_a_member_on_another_host() {
+    let mut stage = Stage::new();
+    stage.add_member("127.0.0.1:7281");
+    stage.reply("127.0.0.1:7281", "127.0.0.1:7280");
+    assert_eq!(stage.pass_interval(), [], "a cluster on loopback stays there");
+
+    let remote = "192.0.2.2:7280";
+    stage.add_member(remote);
+    assert_eq!(stage.pass_interval(), [addr(remote)]);
+    let repeated = (0..100).flat_map(|_| stage.pass_interval()).count();
+    assert!((3..10).contains(&repeated), "{repeated}");
+
+    assert_eq!(stage.reply(remote, "192.0.2.1:7280"), [addr("192.0.2.1:7280")]);
+    assert_eq!((0..100).flat_map(|_| stage.pass_interval()).count(), 0);
+}
+
+#[test]
+fn a_source_that_is_rewritten_within_a_private_network_is_reported_with_its_remedy() {
+    for (from, is_reported) in [(VPN_SEED, true), (PUBLIC_SEED, false)] {
+        let mut stage = Stage::new();
+        let reply = Reply {
+            peer: "seed",
+            from: addr(from),
+            sent_to: None,
+            seen: addr("10.9.9.9:7280"),
+            has_temporary_port: false,
+        };
+        let inputs = AddressInputs { seeds: &stage.seeds, members: &stage.members, now: stage.now };
+        let reason = stage.addresses.record_reply(reply, inputs).unwrap();
+        assert_eq!(reason.contains("set `listen` to 100.64.0.1"), is_reported, "{reason}");
+        let status = serde_json::to_value(stage.addresses.family_status(true, stage.now)).unwrap();
+        assert_eq!(status["masqueraded_as"] == "10.9.9.9:7280", is_reported);
+    }
 }

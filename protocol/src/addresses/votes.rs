@@ -24,6 +24,9 @@ pub(super) struct Vote {
     pub(super) addr: SocketAddr,
     /// The host's address from which it reached the voter, if that is known.
     pub(super) local: Option<HostAddr>,
+    /// The voter is on a private network, and yet sees an address that the host does not have. An
+    /// overlay may have rewritten the source, and then nobody can dial `addr`.
+    pub(super) is_masqueraded: bool,
     pub(super) at: Timestamp,
 }
 
@@ -94,6 +97,10 @@ impl Votes {
 
     pub(super) fn count(&self, addr: SocketAddr) -> usize {
         self.0.iter().filter(|vote| vote.addr == addr).count()
+    }
+
+    pub(super) fn is_masqueraded(&self, addr: SocketAddr) -> bool {
+        self.0.iter().any(|vote| vote.addr == addr && vote.is_masqueraded)
     }
 
     /// The address of a family with the most votes. Others are preferred to link-local ones, and a
