@@ -94,11 +94,6 @@ impl CatchUp {
         self.stage >= Stage::Joined
     }
 
-    /// Whether this node has been trying to join for a long time.
-    pub(crate) fn is_slow(&self) -> bool {
-        !self.has_joined() && self.rounds > STALL.0
-    }
-
     pub(crate) fn is_synced(&self) -> bool {
         self.stage == Stage::Synced
     }
@@ -131,7 +126,8 @@ impl CatchUp {
     /// is over.
     pub(crate) fn start_round(&mut self, members: &Members, are_seeds_new: bool, now: Timestamp) {
         (self.rounds, self.are_seeds_new) = (self.rounds.saturating_add(1), are_seeds_new);
-        if members.iter().any(|(_, member)| member.is_live() && self.is_elder(member)) {
+        let is_alive = |member: &Member| member.is_live() && !member.is_in_doubt();
+        if members.iter().any(|(_, member)| is_alive(member) && self.is_elder(member)) {
             self.elder_round = Some(self.rounds);
         }
         self.second_seed

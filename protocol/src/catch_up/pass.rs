@@ -178,7 +178,7 @@ impl Pass {
         }
     }
 
-    /// `None` while a range is open, or an awaited log may still arrive.
+    /// `None` while a range is open, an awaited log may still arrive, or its owner is in doubt.
     pub(super) fn end(
         &self,
         members: &Members,
@@ -200,16 +200,20 @@ impl Pass {
                 continue;
             }
             let required = awaited.required_version(member);
-            if member.version() < required {
-                let is_arriving = member.incarnation == awaited.incarnation
-                    && member.incoming.fetch().map_or(0, |fetch| fetch.to()) < awaited.at_peer
+            let is_in_doubt = member.is_in_doubt();
+            if member.version() < required || is_in_doubt {
+                let is_arriving = member.incoming.fetch().map_or(0, |fetch| fetch.to())
+                    < awaited.at_peer
                     && member.incoming.transfer().is_some_and(|transfer| !has_stalled(transfer));
-                if may_still_start || is_arriving {
+                let is_same_run = member.incarnation == awaited.incarnation;
+                if may_still_start || is_same_run && (is_arriving || is_in_doubt) {
                     return None;
                 }
                 is_conclusive = false;
             }
-            incomplete.extend((member.copy.version() < required).then(|| owner.clone()));
+            if member.copy.version() < required || is_in_doubt {
+                incomplete.push(owner.clone());
+            }
         }
         let (voucher, dead) = (self.voucher.clone(), self.dead.clone());
         Some(PassResult { incomplete, is_conclusive, voucher, dead })

@@ -44,21 +44,15 @@ impl Liveness {
         Member::new(incarnation, vitals, if is_live { NodeStatus::Alive } else { NodeStatus::Dead })
     }
 
-    /// Gives a new member that looks dead the time for a probe, if the news or this node is slow, and
-    /// a shared silence could last that long. True if it did: the member must then be alive.
-    pub(crate) fn admit_as_suspect(
-        &self,
-        member: &mut Member,
-        is_news_slow: bool,
-        now: Timestamp,
-    ) -> bool {
-        let is_slow = is_news_slow || self.lag.is_overloaded();
+    /// Puts a new member in doubt if it looks dead, but a shared silence could last that long: its
+    /// heartbeat may only have come a slow way. Its probe is due at once (rule D13).
+    pub(crate) fn doubt(&self, member: &mut Member, now: Timestamp) {
         let overdue = self.overdue(member, now);
-        let is_suspect = !member.is_live() && is_slow && overdue < self.max_extra;
-        if is_suspect {
+        if !member.is_live() && overdue < self.max_extra {
+            member.status = NodeStatus::Alive;
+            member.needs_heartbeat_after = now - member.vitals.timeout(&self.detector);
             member.vitals.set_extra(overdue);
         }
-        is_suspect
     }
 
     /// Records a heartbeat of this age. Returns the status that the member must have now.

@@ -9,10 +9,10 @@ use rand::seq::SliceRandom;
 use crate::digest::mix;
 use crate::event::Notice;
 use crate::id::NodeId;
-use crate::liveness::Liveness;
 use crate::liveness::probe::{Probe, Suspect};
 use crate::liveness::shared::extra_time;
 use crate::liveness::vitals::SilenceLevel;
+use crate::liveness::{Liveness, is_refused};
 use crate::members::{Member, Members};
 use crate::time::Timestamp;
 use crate::tuning::{
@@ -57,7 +57,8 @@ impl Liveness {
         let mut suspects = BTreeMap::new();
         for (node_id, member) in members.iter_mut().filter(|(_, member)| member.is_live()) {
             let (silence_level, left) = member.vitals.silence_level(now, lag, detector);
-            late += usize::from(silence_level >= SilenceLevel::Late);
+            // A member that refuses is not silent, so it has no part in a shared silence.
+            late += usize::from(silence_level >= SilenceLevel::Late && !is_refused(member));
             if silence_level == SilenceLevel::Suspect {
                 let probe = self.suspects.get(node_id).copied().unwrap_or(Probe::Waiting);
                 suspects.insert(node_id.clone(), probe);
@@ -68,9 +69,10 @@ impl Liveness {
         }
         self.next_timeout = now + Duration::try_from_secs_f32(min_left).unwrap_or(Duration::MAX);
         self.suspects = suspects;
-        let extra = extra_time(self.max_extra, late, members.live());
+        let shared = extra_time(self.max_extra, late, members.live());
         for node_id in self.suspects.keys() {
             let Some(member) = members.get_mut(node_id) else { continue };
+            let extra = if is_refused(member) { Duration::ZERO } else { shared };
             // The verdict also waits for a member's last writes, which may end with its leave.
             let for_log = if member.is_relayed(node_id, now) { LONGEST_LEAVE } else { extra };
             member.vitals.extend(extra.max(for_log), now, lag, detector);

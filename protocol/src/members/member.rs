@@ -36,6 +36,8 @@ pub(crate) struct Member {
     /// The [tag](super::Members::tag) of the peer whose message had its latest heartbeat.
     pub(crate) relay: Option<u32>,
     pub(crate) status: NodeStatus,
+    /// The member is [in doubt](Member::is_in_doubt) while its latest heartbeat is older than this.
+    pub(crate) needs_heartbeat_after: Timestamp,
     pub(crate) copy: LogCopy,
     /// A later state of the log that is on its way.
     pub(crate) incoming: Incoming,
@@ -83,6 +85,7 @@ impl Member {
             check: None,
             relay: None,
             status,
+            needs_heartbeat_after: Timestamp::MIN,
             copy: LogCopy::new(),
             incoming: Incoming::default(),
             credentials: Vec::new(),
@@ -106,9 +109,19 @@ impl Member {
         self.status != NodeStatus::ScheduledForDeletion && !self.is_stub
     }
 
-    /// Whether snapshots have the member. They do once its first state is complete.
-    pub(crate) fn is_shown(&self) -> bool {
+    /// Whether its first state is complete.
+    pub(crate) fn has_state(&self) -> bool {
         self.copy.version() > 0
+    }
+
+    /// Whether the member arrived with an old heartbeat, and counts as alive only to be probed.
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        self.vitals.last_heartbeat_at() < self.needs_heartbeat_after
+    }
+
+    /// Whether snapshots have the member (rule L5).
+    pub(crate) fn is_shown(&self) -> bool {
+        self.has_state() && !self.is_in_doubt()
     }
 
     /// Hash of node id and incarnation.

@@ -240,6 +240,7 @@ impl Members {
         }
         let (was_gossiped, was_live) = (member.is_gossiped(), member.is_live());
         member.status = status;
+        member.needs_heartbeat_after = Timestamp::MIN;
         if member.is_live() {
             member.contact.reach.reset_misses();
         }

@@ -35,4 +35,5 @@ mod slow_links;
 mod storm;
 mod topologies;
 mod transfer;
+mod verdicts;
 mod watchers;

@@ -88,7 +88,7 @@ impl Node {
         let Some(theirs) = member.contact.versions else { return };
         if self.view().may_share_version(member)
             || member.contact.reported_versions
-            || !member.is_shown()
+            || !member.has_state()
         {
             return;
         }

@@ -10,13 +10,8 @@ use crate::log::KEY_INTERVAL;
 use crate::message::{Header, SelfReport};
 use crate::node::exchange::Pending;
 use crate::node::membership::compare::HeartbeatComparison;
-use crate::node::timers::Timer;
 use crate::node::{Node, View};
-use crate::snapshot::NodeStatus;
-use crate::tuning::{CERTAINLY_LATER, tolerated_lateness};
-
-/// From this many live members on, heartbeats take several hops, and any of them may be slow.
-const LARGE_CLUSTER: usize = 32;
+use crate::tuning::CERTAINLY_LATER;
 
 /// How this node classifies a node id and incarnation that a message names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -193,24 +188,6 @@ impl Node {
         }
     }
 
-    /// If the heartbeat of a new member is old because news is slow, the member
-    /// is probed before it counts as dead (rule D10).
-    pub(in crate::node) fn doubt_slow_news(&mut self, node_id: &str, header: &Header<'_>) {
-        let reporter = self.members.get(&header.sender.node_id);
-        let took = match self.exchanges.get(header.echo) {
-            Some(request) => Some(self.now.since(request.reply.started)),
-            None => reporter.and_then(|peer| peer.contact.last_round_trip),
-        };
-        let is_slow = self.members.live() >= LARGE_CLUSTER
-            || self.catch_up.is_slow()
-            || took > Some(tolerated_lateness(self.config.gossip_interval));
-        let Some(member) = self.members.get_mut(node_id) else { return };
-        if self.liveness.admit_as_suspect(member, is_slow, self.now) {
-            self.members.set_status(node_id, NodeStatus::Alive);
-            self.timers.lower(Timer::Liveness, self.now);
-        }
-    }
-
     /// Records a heartbeat, from the node itself or through others (rules D2, L2, L7).
     pub(in crate::node) fn record_heartbeat(
         &mut self,
@@ -239,7 +216,7 @@ impl Node {
         let HeartbeatReport { incarnation, heartbeat, age } = report;
         let max_heartbeat_age = self.config.max_heartbeat_age();
         let Some((_, member)) = self.members.nth_mut(index) else { return false };
-        if member.incarnation != incarnation {
+        if member.incarnation != incarnation || member.is_in_doubt() {
             return false;
         }
         let Some(age) = age.filter(|age| *age <= max_heartbeat_age && member.is_live()) else {
@@ -283,8 +260,9 @@ impl Node {
         let Some(member) = self.members.get_mut(node_id) else {
             return Recognition::New;
         };
+        let was_in_doubt = member.is_in_doubt();
         let status = self.liveness.record_heartbeat(member, heartbeat, age, reporter, self.now);
-        if self.members.set_status(node_id, status) {
+        if self.members.set_status(node_id, status) || was_in_doubt {
             self.out.dirty.insert(NodeId::from(node_id));
         }
         Recognition::Member

@@ -22,7 +22,7 @@ impl Node {
                 && (member.is_live() || member.is_passed_on);
             let is_arriving =
                 member.incoming.transfer().is_some_and(|transfer| !transfer.is_abandoned(self.now));
-            has_caught_up && !member.is_shown() && !is_named && !is_arriving
+            has_caught_up && !member.has_state() && !is_named && !is_arriving
         };
         let mut stubs = Vec::new();
         let mut scheduled = Vec::new();

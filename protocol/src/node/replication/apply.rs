@@ -20,6 +20,7 @@ use crate::node::replication::verify::ProofError;
 use crate::node::timers::Timer;
 use crate::pushes::PushEvent;
 use crate::snapshot::NodeStatus;
+use crate::time::Timestamp;
 use crate::tuning::PRICE_OF_RESTART;
 use crate::wire::{Piece, Version};
 
@@ -115,9 +116,6 @@ impl Node {
         let novelty = self.novelty_of(delta);
         let new_credential = self.verify_once(delta, novelty, reporter, verified)?;
         let is_new_member = self.record_owner(delta, reporter)?;
-        if is_new_member {
-            self.doubt_slow_news(&delta.node_id, context.header);
-        }
         if !novelty.is_later {
             let is_other = novelty.is_other_history;
             return Err(if is_other { Rejected::TwoHistories } else { Rejected::Stale });
@@ -295,6 +293,10 @@ impl Node {
             }
             return false;
         }
+        self.liveness.doubt(&mut member, self.now);
+        if member.is_in_doubt() {
+            self.timers.lower(Timer::Liveness, self.now);
+        }
         self.members.insert(delta.owner(), member);
         self.partners.record_newcomer(self.now);
         self.pushes.record_newcomer();
@@ -318,8 +320,11 @@ impl Node {
         member.copy_changed(now);
         self.liveness.update_interval(member);
         // Only its log shows that a new member has a longer interval.
-        let is_alive =
-            is_first && self.liveness.is_recent(member, now) && member.status == NodeStatus::Dead;
+        let is_recent = is_first && self.liveness.is_recent(member, now);
+        if is_recent {
+            member.needs_heartbeat_after = Timestamp::MIN;
+        }
+        let is_alive = is_recent && member.status == NodeStatus::Dead;
         let left = member.has_left();
         if let Some(due) = member.copy.next_deadline() {
             self.timers.lower(Timer::Expiry, due);

@@ -64,7 +64,7 @@ impl Node {
     /// new credentials at once, nothing else may be left by which they can find each other.
     pub(in crate::node) fn keep_addresses(&mut self, node_id: &NodeId) {
         if let Some(member) =
-            self.members.get(node_id).filter(|member| member.is_shown() && !member.has_left())
+            self.members.get(node_id).filter(|member| member.has_state() && !member.has_left())
             && self.contacts.untrusted.len() < self.config.limits.max_nodes
         {
             let addrs = member.contact.addrs().clone();
@@ -78,7 +78,7 @@ impl Node {
         let untrusted = &mut self.contacts.untrusted;
         untrusted.retain(|node_id, (_, since)| {
             self.now.since(*since) < grace
-                && !self.members.get(node_id).is_some_and(Member::is_shown)
+                && !self.members.get(node_id).is_some_and(Member::has_state)
         });
         if untrusted.is_empty() {
             return;

@@ -220,7 +220,7 @@ impl Reader {
     /// of its owner. The wait grows, because a liar can cause this (rule K5).
     fn distrust_copy(&mut self, members: &mut Members, owner: &str, now: Timestamp) {
         let first_wait = MISMATCHES.of(self.settings.interval);
-        let Some(member) = members.get_mut(owner).filter(|member| member.is_shown()) else {
+        let Some(member) = members.get_mut(owner).filter(|member| member.has_state()) else {
             return;
         };
         let first = || Box::new(Mismatches { since: now, wait: first_wait });

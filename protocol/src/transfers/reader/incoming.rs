@@ -108,7 +108,7 @@ impl Member {
     /// Whether a later state than the copy is arriving, and a peer other than its `owner` has it.
     pub(crate) fn is_relayed(&self, owner: &str, now: Timestamp) -> bool {
         self.incoming.transfer().is_some_and(|transfer| {
-            self.is_shown()
+            self.has_state()
                 && transfer.version() > self.version()
                 && transfer.is_relayed(owner, now)
         })
