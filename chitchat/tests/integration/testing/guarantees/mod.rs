@@ -10,6 +10,7 @@
 
 mod agreement;
 mod broadcasts;
+mod deadlines;
 mod excuses;
 mod joins;
 mod leaves;

@@ -19,6 +19,12 @@ pub(super) struct Failure {
     pub(super) is_hearsay: bool,
 }
 
+/// A node has begun to show a member as alive.
+pub(super) enum Appearance {
+    Joined(ChitchatId),
+    Recovered(ChitchatId),
+}
+
 pub(super) struct Reader {
     node: ChitchatHandle,
     /// The last snapshot that was checked.
@@ -29,6 +35,7 @@ pub(super) struct Reader {
     from_subscription: Keys,
     /// The nodes that events have reported as failed, until [`Reader::take_failed`].
     failed: Vec<Failure>,
+    appearances: Vec<Appearance>,
 }
 
 impl Reader {
@@ -42,11 +49,16 @@ impl Reader {
             subscription: node.subscribe("").with_existing(),
             from_subscription: Keys::new(),
             failed: Vec::new(),
+            appearances: Vec::new(),
         }
     }
 
     pub(super) fn take_failed(&mut self) -> Vec<Failure> {
         std::mem::take(&mut self.failed)
+    }
+
+    pub(super) fn take_appearances(&mut self) -> Vec<Appearance> {
+        std::mem::take(&mut self.appearances)
     }
 
     /// Checks what has changed since the last call.
@@ -57,6 +69,9 @@ impl Reader {
                 Ok(Event::Joined { state }) => {
                     model(state.id())?.check_copy(&state)?;
                     self.from_events.insert(state.id().clone(), keys_of_node(&state));
+                    if state.status() == NodeStatus::Alive {
+                        self.appearances.push(Appearance::Joined(state.id().clone()));
+                    }
                 }
                 Ok(Event::KeySet { id, key, value, version }) => {
                     if !is_broadcast(&key) {
@@ -74,6 +89,7 @@ impl Reader {
                         self.checked.node(&id.node_id).is_none_or(|old| *old.id() != id);
                     self.failed.push(Failure { id, is_hearsay });
                 }
+                Ok(Event::Recovered { id }) => self.appearances.push(Appearance::Recovered(id)),
                 Ok(_) => {}
                 Err(_lagged) => {
                     let (snapshot, events) = self.node.events();

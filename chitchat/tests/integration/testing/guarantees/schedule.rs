@@ -66,7 +66,7 @@ pub(super) enum Action {
 }
 
 /// What a host does with messages once its process has ended.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Port {
     Closed,
     Silent,

@@ -38,6 +38,10 @@ pub(super) struct Run {
     pub(super) stay: Range<Duration>,
     pub(super) leave: Option<Leave>,
     pub(super) ended_at: Duration,
+    /// What its host does after its end.
+    pub(super) port: Port,
+    /// The nodes that had all its writes at its end.
+    pub(super) holders_at_end: Vec<ChitchatId>,
     pub(super) is_forgotten: bool,
 }
 
@@ -52,7 +56,7 @@ impl Run {
 }
 
 pub(super) struct Stage<'a> {
-    schedule: &'a Schedule,
+    pub(super) schedule: &'a Schedule,
     pub(super) excuses: &'a Excuses,
     pub(super) cluster: Cluster<App>,
     pub(super) troubles: Troubles,
@@ -220,6 +224,10 @@ impl Stage<'_> {
         self.runs.iter().filter(|run| run.is_running())
     }
 
+    pub(super) fn run_of(&self, id: &ChitchatId) -> &Run {
+        self.runs.iter().find(|run| run.node.id() == *id).expect("it has run")
+    }
+
     /// The latest run on a host.
     pub(super) fn run_on(&mut self, host: usize) -> &mut Run {
         self.runs.iter_mut().rfind(|run| run.host == host).expect("it has started")
@@ -238,12 +246,27 @@ impl Stage<'_> {
         self.readers.insert(host, Reader::new(&node));
         self.broadcasts.follow(host, &node);
         let (stay, ended_at) = (self.now()..Duration::MAX, Duration::MAX);
-        self.runs.push(Run { host, node, stay, leave: None, ended_at, is_forgotten: false });
+        self.runs.push(Run {
+            host,
+            node,
+            stay,
+            leave: None,
+            ended_at,
+            port: Port::Silent,
+            holders_at_end: Vec::new(),
+            is_forgotten: false,
+        });
     }
 
     pub(super) fn end(&mut self, host: usize, port: Port) {
         let now = self.now();
+        let id = self.cluster.node(host).id();
+        let version = version_at(&self.cluster.node(host).snapshot(), &id);
+        let holders = self.running().filter(|run| version_at(&run.node.snapshot(), &id) == version);
+        let holders = holders.map(|run| run.node.id()).collect();
         let run = self.run_on(host);
+        run.port = port;
+        run.holders_at_end = holders;
         (run.stay.end, run.ended_at) = (run.stay.end.min(now), now);
         self.readers.remove(&host);
         self.joins.record_end(host);
@@ -275,12 +298,17 @@ impl Stage<'_> {
         for host in self.cluster.running() {
             let reader = self.readers.get_mut(&host).expect("it runs");
             reader.check(&self.models)?;
+            let appearances = reader.take_appearances();
             reader
                 .take_failed()
                 .iter()
                 .try_for_each(|failure| self.check_verdict(host, failure))?;
+            appearances
+                .iter()
+                .try_for_each(|appearance| self.check_appearance(host, appearance))?;
             self.check_join(host)?;
         }
+        self.check_deadlines()?;
         self.broadcasts.read()?;
         self.cluster.running().into_iter().try_for_each(|host| self.check_leave(host))
     }

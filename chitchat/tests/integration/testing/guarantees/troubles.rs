@@ -46,6 +46,25 @@ impl Troubles {
         self.during(time).next().is_none()
     }
 
+    pub(super) fn has_cut(&self, time: &Range<Duration>) -> bool {
+        self.during(time).any(|trouble| trouble.other.is_some())
+    }
+
+    /// The lengths of a host's pauses that overlap this time.
+    pub(super) fn pauses(&self, host: usize, time: Range<Duration>) -> Vec<Duration> {
+        let pauses =
+            self.during(&time).filter(|trouble| trouble.other.is_none() && trouble.one == [host]);
+        pauses.map(|pause| pause.time.end - pause.time.start).collect()
+    }
+
+    /// The total length of the troubles between two hosts until the end of this time.
+    pub(super) fn time_apart(&self, one: usize, other: usize, time: Range<Duration>) -> Duration {
+        self.during(&time)
+            .filter(|trouble| trouble.separates(one, other) || trouble.separates(other, one))
+            .map(|trouble| trouble.time.end.min(time.end) - trouble.time.start)
+            .sum()
+    }
+
     fn during(&self, time: &Range<Duration>) -> impl Iterator<Item = &Trouble> {
         let overlaps =
             |trouble: &&Trouble| trouble.time.start <= time.end && time.start <= trouble.time.end;

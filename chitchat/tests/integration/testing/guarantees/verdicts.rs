@@ -1,14 +1,54 @@
-//! A node is reported as failed only if it has failed, or the network has hidden it.
+//! A node is reported as failed only if it has failed, or the network has hidden it. One that has
+//! ended is not shown as alive again.
 
+use super::deadlines::INTERVAL;
 use super::leaves::LONGEST_LEAVE;
-use super::reader::Failure;
+use super::reader::{Appearance, Failure};
 use super::stage::{DETECTION, Run, Stage};
 
 impl Stage<'_> {
+    /// The node on `host` has just begun to show a run as alive.
+    pub(super) fn check_appearance(
+        &self,
+        host: usize,
+        appearance: &Appearance,
+    ) -> Result<(), String> {
+        let (Appearance::Joined(id) | Appearance::Recovered(id)) = appearance;
+        let run = self.run_of(id);
+        if run.is_running() {
+            return Ok(());
+        }
+        let is_excused = match appearance {
+            Appearance::Joined(_) => {
+                let observer = self.run_of(&self.cluster.node(host).id());
+                let is_recent = observer.stay.start < run.ended_at + self.plain_timeout();
+                self.excuses.count("an ended node joins: its last heartbeat was recent", is_recent)
+            }
+            Appearance::Recovered(_) => {
+                // The verdict was then about the network, and the last heartbeats correct it.
+                let before_end =
+                    run.ended_at.saturating_sub(self.plain_timeout())..run.ended_at + INTERVAL;
+                let was_hidden = !self.troubles.is_clear(host, run.host, &before_end);
+                self.excuses.count("an ended node recovers: it was hidden at its end", was_hidden)
+            }
+        };
+        if is_excused {
+            return Ok(());
+        }
+        let ago = self.now() - run.ended_at;
+        Err(format!("shown as alive again: {id} at node-{host}, {ago:?} after its end"))
+    }
+
     /// The node on `host` has just reported a run as failed.
     pub(super) fn check_verdict(&self, host: usize, failure: &Failure) -> Result<(), String> {
         let Failure { id, is_hearsay } = failure;
-        let run = self.runs.iter().find(|run| run.node.id() == *id).expect("it has run");
+        let run = self.run_of(id);
+        if !run.is_running() {
+            let observer = self.run_of(&self.cluster.node(host).id());
+            for (excuse, delay) in self.allowed_delays(observer, run) {
+                self.excuses.count(excuse, !delay.is_zero());
+            }
+        }
         let health = self.cluster.node(host).node_health(&*id.node_id).ok().flatten();
         let lately = self.now().saturating_sub(DETECTION)..self.now();
         let is_clear = |other: &Run| match is_hearsay {
@@ -18,7 +58,9 @@ impl Stage<'_> {
         if run.is_running() && health.is_some_and(|health| health.port_closed) {
             return Err(format!("dead by a refusal while it runs: {id} at node-{host}"));
         }
-        if run.is_running() && is_clear(run) {
+        if run.is_running()
+            && !self.excuses.count("a running node is dead: it was hidden", !is_clear(run))
+        {
             return Err(format!("dead while it answers: {id} at node-{host}"));
         }
         let Some(leave) = run.leave.as_ref().filter(|leave| leave.is_confirmed()) else {
@@ -30,7 +72,8 @@ impl Stage<'_> {
             holder.stays(&since_end) && is_clear(holder)
         };
         let is_in_time = since_end.end.saturating_sub(since_end.start) < LONGEST_LEAVE;
-        if is_clear(run) && leave.holders.iter().any(can_tell) && is_in_time {
+        let is_hidden = !(is_clear(run) && leave.holders.iter().any(can_tell) && is_in_time);
+        if !self.excuses.count("a leave is taken for a crash: it was hidden", is_hidden) {
             return Err(format!("a leave was taken for a crash: of {id} at node-{host}"));
         }
         Ok(())
