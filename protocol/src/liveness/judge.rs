@@ -12,7 +12,7 @@ use crate::id::NodeId;
 use crate::liveness::probe::{Probe, Suspect};
 use crate::liveness::shared::extra_time;
 use crate::liveness::vitals::SilenceLevel;
-use crate::liveness::{Liveness, is_refused};
+use crate::liveness::{Check, Liveness};
 use crate::members::{Member, Members};
 use crate::time::Timestamp;
 use crate::tuning::{
@@ -57,8 +57,7 @@ impl Liveness {
         let mut suspects = BTreeMap::new();
         for (node_id, member) in members.iter_mut().filter(|(_, member)| member.is_live()) {
             let (silence_level, left) = member.vitals.silence_level(now, lag, detector);
-            // A member that refuses is not silent, so it has no part in a shared silence.
-            late += usize::from(silence_level >= SilenceLevel::Late && !is_refused(member));
+            late += usize::from(silence_level >= SilenceLevel::Late);
             if silence_level == SilenceLevel::Suspect {
                 let probe = self.suspects.get(node_id).copied().unwrap_or(Probe::Waiting);
                 suspects.insert(node_id.clone(), probe);
@@ -72,7 +71,11 @@ impl Liveness {
         let shared = extra_time(self.max_extra, late, members.live());
         for node_id in self.suspects.keys() {
             let Some(member) = members.get_mut(node_id) else { continue };
-            let extra = if is_refused(member) { Duration::ZERO } else { shared };
+            // A member that refuses is not silent any more: from then on, it has its plain timeout.
+            let extra = match member.check.as_deref().and_then(Check::refuses_since) {
+                Some(began_at) => shared.min(began_at.since(member.vitals.last_heartbeat_at())),
+                None => shared,
+            };
             // The verdict also waits for a member's last writes, which may end with its leave.
             let for_log = if member.is_relayed(node_id, now) { LONGEST_LEAVE } else { extra };
             member.vitals.extend(extra.max(for_log), now, lag, detector);

@@ -123,6 +123,14 @@ impl Check {
         }
     }
 
+    /// When the check began, if all addresses have refused.
+    pub(in crate::liveness) fn refuses_since(&self) -> Option<Timestamp> {
+        match self {
+            Check::Refused(evidence, _) => Some(evidence.began_at),
+            _ => None,
+        }
+    }
+
     /// Records a hint. True if the next [`Step`] may have changed.
     pub(super) fn record_hint(&mut self, hint: Hint, interval: Duration, now: Timestamp) -> bool {
         match (&mut *self, hint) {
