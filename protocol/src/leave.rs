@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 
-use crate::id::NodeId;
+use crate::id::{Incarnation, NodeId};
 use crate::members::{Member, Members};
 use crate::partners::Network;
 use crate::snapshot::NodeStatus;
@@ -56,7 +56,10 @@ pub struct LeaveOutcome {
 #[derive(Clone, Copy, Debug, Default)]
 struct Witness {
     turn: Turn,
-    has_answered: bool,
+    /// The run of the peer that has answered. What it has said does not hold for a later one.
+    answered_by: Option<Incarnation>,
+    /// Its last answer, or else the first request to it.
+    silent_since: Option<Timestamp>,
     /// The version that the peer's own log had when the peer first replied that it lacks nothing.
     complete_at: Option<u64>,
 }
@@ -138,7 +141,12 @@ impl Leave {
             return;
         };
         let witness = self.witnesses.entry(peer.clone()).or_default();
-        (witness.turn, witness.has_answered) = (Turn::Answered, true);
+        if witness.answered_by != Some(member.incarnation) {
+            witness.complete_at = None;
+        }
+        witness.turn = Turn::Answered;
+        witness.answered_by = Some(member.incarnation);
+        witness.silent_since = Some(now);
         if !member.has_left() && !self.has_confirmed(peer, member) {
             self.answered_at = now;
         }
@@ -163,8 +171,10 @@ impl Leave {
     /// peer's own log shows the latter, so this node must have that log up to the version in the
     /// reply.
     fn has_confirmed(&self, peer: &NodeId, member: &Member) -> bool {
-        let complete_at = self.witness(peer).complete_at;
-        complete_at.is_some_and(|version| member.version() >= version) && !member.has_left()
+        let witness = self.witness(peer);
+        witness.answered_by == Some(member.incarnation)
+            && witness.complete_at.is_some_and(|version| member.version() >= version)
+            && !member.has_left()
     }
 
     /// Ends the leave, or returns the peers to ask. Waits only for members that `may_answer`, and
@@ -197,7 +207,7 @@ impl Leave {
         });
         let awaits_seeds = is_joining && confirmed == 0;
         let is_waiting = awaits_seeds || !unconfirmed.is_empty();
-        let gives_up_at = self.gives_up_at(&unconfirmed, awaits_seeds, usual_round_trip);
+        let gives_up_at = self.gives_up_at(confirmed, &unconfirmed, awaits_seeds, usual_round_trip);
         if confirmed >= CONFIRMATIONS_NEEDED || !is_waiting || now >= gives_up_at {
             let needed = needed.max(usize::from(is_waiting));
             self.outcome = Some(LeaveOutcome { confirmed, needed });
@@ -216,21 +226,29 @@ impl Leave {
     /// reaches its limit.
     fn gives_up_at(
         &self,
+        confirmed: usize,
         unconfirmed: &[(&NodeId, &Member)],
         awaits_seeds: bool,
         usual_round_trip: Duration,
     ) -> Timestamp {
-        let patience = |(peer, member): &(&NodeId, &Member)| {
-            let round_trips =
-                member.contact.round_trip.unwrap_or(usual_round_trip) * LEAVE_ROUND_TRIPS;
-            let patience = round_trips.max(LEAVE_SILENCE.of(self.interval));
+        let deadline = |(peer, member): &(&NodeId, &Member)| {
+            let witness = self.witness(peer);
+            let mut round_trip = member.contact.round_trip.unwrap_or(usual_round_trip);
+            let mut since = self.answered_at;
+            if confirmed == 0 {
+                // To give up now would lose writes, and its reply may wait behind those of others.
+                round_trip = round_trip.max(usual_round_trip);
+            } else if let Some(silent_since) = witness.silent_since {
+                since = since.min(silent_since);
+            }
+            let due = since + (round_trip * LEAVE_ROUND_TRIPS).max(LEAVE_SILENCE.of(self.interval));
             // A peer that has answered may be fetching the log, and waiting for a lost packet.
-            if self.witness(peer).has_answered { patience + RETRANSMISSION } else { patience }
+            if witness.answered_by.is_some() { due + RETRANSMISSION } else { due }
         };
         // The path to a seed is unknown, so it has the time in which any cluster is found.
-        let of_seeds = awaits_seeds.then(|| FOUNDING.of(self.interval));
-        let longest = unconfirmed.iter().map(patience).chain(of_seeds).max();
-        (self.answered_at + longest.unwrap_or_default()).min(self.ends_at)
+        let of_seeds = awaits_seeds.then(|| self.answered_at + FOUNDING.of(self.interval));
+        let latest = unconfirmed.iter().map(deadline).chain(of_seeds).max();
+        latest.unwrap_or(self.answered_at).min(self.ends_at)
     }
 
     /// The peers whose turn it is.
@@ -247,7 +265,9 @@ impl Leave {
         ranked.sort_unstable();
         ranked.truncate(ASKED_AT_ONCE);
         for (.., peer) in &ranked {
-            self.witnesses.entry((*peer).clone()).or_default().turn = Turn::AskedAt(now);
+            let witness = self.witnesses.entry((*peer).clone()).or_default();
+            witness.turn = Turn::AskedAt(now);
+            witness.silent_since.get_or_insert(now);
         }
         ranked.into_iter().map(|(.., peer)| peer.clone()).collect()
     }

@@ -5,7 +5,7 @@
 //! cut links. The test knows what it has done to the network (`troubles.rs`), and demands each
 //! promise whenever the network allows it. What a node reports excuses nothing.
 //!
-//! A failure is shrunk to a short schedule. `CHITCHAT_TEST_SEED=n` repeats one seed, and
+//! `CHITCHAT_TEST_SEED=n` repeats one seed, and shrinks its failure to a short schedule.
 //! `CHITCHAT_TEST_SEEDS=n` runs more. `--nocapture` shows how often each excuse applied.
 
 mod agreement;
@@ -47,8 +47,10 @@ fn random_schedules_keep_the_guarantees() {
         format!("seed {seed}: {}\n", failure.lines().next().unwrap_or_default())
     };
     let list: String = failures.iter().map(first_line).collect();
-    let shrunk = run(*first, 200, &excuses).expect_err("a seed gives the same run each time");
-    panic!("{list}\nCHITCHAT_TEST_SEED={first}, shrunk: {shrunk}");
+    // Shrinking can take minutes, so it is left to the repetition of a single seed.
+    let shrinks = if number("CHITCHAT_TEST_SEED").is_some() { 200 } else { 0 };
+    let failure = run(*first, shrinks, &excuses).expect_err("a seed gives the same run each time");
+    panic!("{list}\nCHITCHAT_TEST_SEED={first}: {failure}");
 }
 
 /// Runs the schedule of a seed. After a failure, tries up to `shrinks` simpler ones.
