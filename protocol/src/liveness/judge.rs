@@ -12,7 +12,7 @@ use crate::id::NodeId;
 use crate::liveness::probe::{Probe, Suspect};
 use crate::liveness::shared::extra_time;
 use crate::liveness::vitals::SilenceLevel;
-use crate::liveness::{Check, Liveness};
+use crate::liveness::{Check, Liveness, is_refused};
 use crate::members::{Member, Members};
 use crate::time::Timestamp;
 use crate::tuning::{
@@ -53,11 +53,15 @@ impl Liveness {
         let lag = &self.lag;
         let detector = &self.detector;
         let mut late = 0;
+        let mut silent = 0;
         let mut min_left = f32::INFINITY;
         let mut suspects = BTreeMap::new();
         for (node_id, member) in members.iter_mut().filter(|(_, member)| member.is_live()) {
             let (silence_level, left) = member.vitals.silence_level(now, lag, detector);
-            late += usize::from(silence_level >= SilenceLevel::Late);
+            if silence_level >= SilenceLevel::Late {
+                late += 1;
+                silent += usize::from(!is_refused(member));
+            }
             if silence_level == SilenceLevel::Suspect {
                 let probe = self.suspects.get(node_id).copied().unwrap_or(Probe::Waiting);
                 suspects.insert(node_id.clone(), probe);
@@ -68,13 +72,16 @@ impl Liveness {
         }
         self.next_timeout = now + Duration::try_from_secs_f32(min_left).unwrap_or(Duration::MAX);
         self.suspects = suspects;
-        let shared = extra_time(self.max_extra, late, members.live());
+        let for_refused = extra_time(self.max_extra, late, members.live());
+        let for_silent = extra_time(self.max_extra, silent, members.live());
         for node_id in self.suspects.keys() {
             let Some(member) = members.get_mut(node_id) else { continue };
             // A member that refuses is not silent any more: from then on, it has its plain timeout.
             let extra = match member.check.as_deref().and_then(Check::refuses_since) {
-                Some(began_at) => shared.min(began_at.since(member.vitals.last_heartbeat_at())),
-                None => shared,
+                Some(began_at) => {
+                    for_refused.min(began_at.since(member.vitals.last_heartbeat_at()))
+                }
+                None => for_silent,
             };
             // The verdict also waits for a member's last writes, which may end with its leave.
             let for_log = if member.is_relayed(node_id, now) { LONGEST_LEAVE } else { extra };
