@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use axum::response::Sse;
-use axum::response::sse::Event;
+use axum::response::sse::{Event, KeepAlive};
 use axum::routing::get;
 use axum::{Json, Router};
 use chitchat::ChitchatConfig;
@@ -25,7 +25,7 @@ pub(crate) struct Stage {
 }
 
 pub(crate) fn at(seconds_ago: u64) -> String {
-    let at = SystemTime::now() - std::time::Duration::from_secs(seconds_ago);
+    let at = SystemTime::now() - Duration::from_secs(seconds_ago);
     humantime::format_rfc3339_millis(at).to_string()
 }
 
@@ -44,11 +44,14 @@ impl Stage {
             Arc::new(Mutex::new(Some(receiver)));
         let watch = move || async move {
             let events = receiver.lock().expect("nobody panics").take().expect("one page");
+            // On a slow machine, the page would take a silent stage for a lost connection.
+            let no_news = Event::default().data("{}");
             Sse::new(stream::unfold(events, async |mut events| {
                 let event = events.recv().await?;
                 let event: WatchEvent = serde_json::from_value(event).expect("an event");
                 Some((Event::default().json_data(event), events))
             }))
+            .keep_alive(KeepAlive::new().interval(Duration::from_secs(1)).event(no_news))
         };
         let config = ChitchatConfig::builder("test", "a").listen(["10.0.0.1:7280"]).build();
         let network = MemoryNetwork::new(1);
@@ -102,7 +105,7 @@ pub(crate) fn node(node_id: &str, ip: &str, role: &str) -> Value {
 /// and subject).
 pub(crate) fn certified(mut node: Value, days: u64, cas: &[(&str, &str)]) -> Value {
     // A bit more: the page rounds down.
-    let not_after = SystemTime::now() + std::time::Duration::from_secs(days * 86_400 + 3_600);
+    let not_after = SystemTime::now() + Duration::from_secs(days * 86_400 + 3_600);
     let trusted: BTreeMap<_, _> = cas.iter().copied().collect();
     node["certificate"] = json!({
         "not_after": humantime::format_rfc3339_millis(not_after).to_string(),

@@ -117,7 +117,7 @@ impl<'a> Handler<'a> {
             match child.wait().await {
                 Ok(status) if status.success() => {}
                 // The signal is about to end `watch`, which must not begin another run.
-                Ok(status) if terminal.is_some_and(|it| it.pass_on_interrupt(status)) => {
+                Ok(status) if terminal.is_some_and(|tty| tty.pass_on_interrupt(status)) => {
                     pending().await
                 }
                 Ok(status) => output::notice(&format!("{program} failed: {status}")),
