@@ -202,7 +202,9 @@ fn a_seed_that_is_not_there_is_one_warning(transport: &'static str) {
 
 #[test]
 fn a_seed_that_is_not_there_is_one_warning_over_udp() {
-    a_seed_that_is_not_there_is_one_warning("udp");
+    if host::reports_closed_ports() {
+        a_seed_that_is_not_there_is_one_warning("udp");
+    }
 }
 
 #[test]
