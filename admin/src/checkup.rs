@@ -212,7 +212,8 @@ impl Checkup {
         // With a single peer, no other node has confirmed a refusal, which may be a firewall's.
         let have_ended = lost.len() > 1 && snapshot.nodes().filter(is_lost).all(is_closed);
         let remedy = if have_ended {
-            "start them again: their ports are closed".to_owned()
+            "start them again: their ports are closed; if they run, this node's own network rejects \
+             its messages".to_owned()
         } else {
             format!(
                 "check this node's own network first, then that its peers are running, and that {}",

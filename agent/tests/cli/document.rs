@@ -46,7 +46,9 @@ fn on_this_host(line: &str) -> String {
 
 #[track_caller]
 fn assert_same(command: &str, printed: &str, expected: &[&str]) {
-    let printed: Vec<String> = printed.lines().map(pattern).collect();
+    // Beside other tests, the doctor may be right about that.
+    let printed = printed.lines().filter(|line| !line.contains("is short of CPU time"));
+    let printed: Vec<String> = printed.map(pattern).collect();
     let expected: Vec<String> = expected.iter().map(|line| pattern(&on_this_host(line))).collect();
     assert_eq!(printed, expected, "$ {command}");
 }

@@ -146,7 +146,7 @@ async fn a_node_that_has_lost_all_peers_says_so_and_stays_ready() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_whose_peers_all_have_closed_ports_does_not_blame_its_network() {
+async fn a_node_whose_peers_all_have_closed_ports_first_advises_starting_them() {
     let network = MemoryNetwork::new(1);
     let seed = spawn(&network, "10.0.0.1", "a", &[]).await;
     let third = spawn(&network, "10.0.0.3", "c", &[]).await;
@@ -158,7 +158,11 @@ async fn a_node_whose_peers_all_have_closed_ports_does_not_blame_its_network() {
         sleep(Duration::from_secs(30)).await;
     }
     let condition = expect(&app, true, Some(ProblemKind::Isolated)).await;
-    assert_eq!(condition.problems[0].remedy, "start them again: their ports are closed");
+    assert_eq!(
+        condition.problems[0].remedy,
+        "start them again: their ports are closed; if they run, this node's own network rejects \
+         its messages"
+    );
 }
 
 #[tokio::test(start_paused = true)]
