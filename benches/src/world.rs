@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::apart;
 use crate::args::{Common, Time};
 use crate::heap::Heap;
-use crate::machine::cpu_time;
+use crate::machine::{Loopback, cpu_time};
 use crate::subject::{
     KeyValueStore, MAX_DATAGRAM, NodeSpec, Peer, Subject, Traffic, TransportKind,
 };
@@ -49,6 +49,7 @@ pub(crate) struct World<S: Subject> {
     /// `None`: the library's default.
     gossip_interval: Option<Duration>,
     push_fanout: Option<usize>,
+    secret: Option<String>,
     kind: TransportKind,
     subject: PhantomData<S>,
 }
@@ -58,6 +59,8 @@ pub(crate) struct Cost {
     pub(crate) length: Duration,
     pub(crate) cpu: Duration,
     pub(crate) traffic: Traffic,
+    /// With headers and acknowledgements, if the process has its own network.
+    pub(crate) wire: Option<Loopback>,
     /// Heap statistics before and after, if available.
     pub(crate) heap: Option<(Heap, Heap)>,
 }
@@ -90,6 +93,7 @@ impl<S: Subject> World<S> {
             is_virtual,
             gossip_interval,
             push_fanout: common.push_fanout.map(usize::from),
+            secret: common.secret.then(chitchat::tls::generate_secret).transpose()?,
             kind,
             subject: PhantomData,
         })
@@ -172,6 +176,7 @@ impl<S: Subject> World<S> {
             cluster_size,
             interval: self.gossip_interval,
             push_fanout: self.push_fanout,
+            secret: self.secret.clone(),
             max_message_len: self.max_message_len,
             key_values,
         })
@@ -349,6 +354,7 @@ impl<S: KeyValueStore> World<S> {
     /// The costs of an action.
     pub(crate) fn cost_of(&self, something: impl FnOnce(&World<S>)) -> Cost {
         let traffic = S::traffic(&self.network, &self.nodes);
+        let wire = Loopback::now();
         let (begin, cpu) = (self.now(), cpu_time());
         let heap = Heap::now();
         something(self);
@@ -357,6 +363,7 @@ impl<S: KeyValueStore> World<S> {
             length: self.now() - begin,
             traffic: S::traffic(&self.network, &self.nodes).since(traffic),
             heap: heap.zip(Heap::now()),
+            wire: wire.zip(Loopback::now()).map(|(before, now)| now.since(before)),
         }
     }
 }

@@ -98,6 +98,10 @@ pub(crate) struct Common {
     #[arg(long, value_name = "PEERS", value_parser = clap::value_parser!(u8).range(0..=16))]
     pub(crate) push_fanout: Option<u8>,
 
+    /// Secure QUIC and TLS with a shared secret, instead of a CA.
+    #[arg(long)]
+    pub(crate) secret: bool,
+
     /// Seed for ids, values and start times.
     #[arg(long, default_value_t = 1)]
     pub(crate) seed: u64,

@@ -47,6 +47,8 @@ pub(crate) struct NodeSpec {
     pub(crate) interval: Option<Duration>,
     /// Of the library of this workspace; `None`: its default.
     pub(crate) push_fanout: Option<usize>,
+    /// A shared secret for QUIC and TLS; `None`: a certificate of the network's CA.
+    pub(crate) secret: Option<String>,
     /// The longest message of this library in the memory network, in bytes.
     pub(crate) max_message_len: usize,
     pub(crate) key_values: Vec<(String, String)>,
@@ -61,6 +63,8 @@ pub(crate) struct Traffic {
     pub(crate) longest: u64,
     /// Messages that did not go out.
     pub(crate) errors: u64,
+    /// Connections that were opened. Each counts at both of its ends.
+    pub(crate) connections: u64,
 }
 
 impl Traffic {
@@ -70,6 +74,7 @@ impl Traffic {
             bytes: self.bytes - before.bytes,
             longest: self.longest,
             errors: self.errors - before.errors,
+            connections: self.connections - before.connections,
         }
     }
 }

@@ -244,6 +244,7 @@ impl<const COMPRESSED: bool> KeyValueStore for Original<COMPRESSED> {
             bytes: bytes.load(Relaxed),
             longest: longest.load(Relaxed),
             errors: errors.load(Relaxed),
+            connections: 0,
         }
     }
 
@@ -303,6 +304,7 @@ impl<const COMPRESSED: bool> FaultyCluster for Cluster<COMPRESSED> {
                 cluster_size: nodes,
                 interval: Some(interval),
                 push_fanout: None,
+                secret: None,
                 max_message_len: MAX_DATAGRAM,
                 key_values: Vec::new(),
             };

@@ -8,7 +8,7 @@ use std::time::Duration;
 use chitchat::quic::QuicTransport;
 use chitchat::tcp::TlsTcpTransport;
 use chitchat::testing::{Cluster, ClusterBuilder};
-use chitchat::tls::ClusterCa;
+use chitchat::tls::{ClusterCa, TlsConfig};
 use chitchat::transport::memory::{Conditions, MemoryNetwork};
 use chitchat::udp::PlainUdpTransport;
 use chitchat::{ChitchatConfig, ChitchatHandle, KeyEvent, NodeStatus};
@@ -86,7 +86,10 @@ impl Subject for Ours {
             Network::Udp => chitchat::spawn(config, PlainUdpTransport::new()).await?,
             Network::Secure { over_quic, ca, issuing } => {
                 let begin = thread_time();
-                let identity = ca.issue(&node_id)?.tls_config()?;
+                let identity = match spec.secret {
+                    Some(secret) => TlsConfig::from_secret(secret)?,
+                    None => ca.issue(&node_id)?.tls_config()?,
+                };
                 let took = (thread_time() - begin).as_nanos();
                 issuing.fetch_add(u64::try_from(took)?, Relaxed);
                 match over_quic {
@@ -141,6 +144,7 @@ impl KeyValueStore for Ours {
                     bytes: stats.bytes_sent,
                     longest: stats.longest_message as u64,
                     errors: stats.dropped_mtu + stats.dropped_queue_full,
+                    connections: 0,
                 }
             }
             Network::Udp | Network::Secure { .. } => {
@@ -153,6 +157,7 @@ impl KeyValueStore for Ours {
                         // Not told by sockets.
                         longest: 0,
                         errors: sum.errors + errors.queue_full + errors.too_large + errors.other,
+                        connections: sum.connections + stats.transport.connections_opened,
                     }
                 })
             }

@@ -10,9 +10,11 @@ use crate::world::World;
 
 pub(crate) fn converge<S: KeyValueStore>(args: &Converge) -> anyhow::Result<Line> {
     let nodes = args.nodes[0] as usize;
-    let mut line = Line::new("converge", S::NAME, format!("{nodes} nodes"));
+    let name = S::name_over(args.common.transport[0]);
+    let mut line = Line::new("converge", &name, format!("{nodes} nodes"));
     let (mut seen, mut had) = (Vec::new(), Vec::new());
     let (mut seconds, mut cpu_seconds) = (Vec::new(), Vec::new());
+    let mut dials = Vec::new();
     let limit = Duration::from_secs(args.limit);
     for repeat in 0..args.repeats {
         let mut common = args.common.clone();
@@ -32,10 +34,12 @@ pub(crate) fn converge<S: KeyValueStore>(args: &Converge) -> anyhow::Result<Line
                 seconds.push((world.now() - begin).as_secs_f64());
                 cpu_seconds
                     .push((cpu_time() - cpu - S::preparations(&world.network)).as_secs_f64());
+                let ends = S::traffic(&world.network, &world.nodes).connections;
+                dials.push(ends as f64 / 2.0 / nodes as f64);
             }
         }
     }
-    for figures in [&mut seen, &mut had, &mut seconds, &mut cpu_seconds] {
+    for figures in [&mut seen, &mut had, &mut seconds, &mut cpu_seconds, &mut dials] {
         figures.sort_by(f64::total_cmp);
     }
     line.count("clusters", u64::from(args.repeats));
@@ -46,5 +50,6 @@ pub(crate) fn converge<S: KeyValueStore>(args: &Converge) -> anyhow::Result<Line
     line.figure("rounds_until_all_have_all_max", quantile(&had, 1.0));
     line.figure("seconds_until_all_have_all_p50", quantile(&seconds, 0.5));
     line.figure("cpu_s_until_all_have_all_p50", quantile(&cpu_seconds, 0.5));
+    line.figure("connections_dialled_per_node_p50", quantile(&dials, 0.5));
     Ok(line)
 }

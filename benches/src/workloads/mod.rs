@@ -27,6 +27,10 @@ fn cost_per_node<S: KeyValueStore>(line: &mut Line, world: &World<S>, cost: &Cos
     let rounds = seconds / world.interval.as_secs_f64();
     line.figure("bytes_per_node_s", cost.traffic.bytes as f64 / nodes / seconds);
     line.figure("messages_per_node_s", cost.traffic.messages as f64 / nodes / seconds);
+    if let Some(wire) = cost.wire {
+        line.figure("wire_bytes_per_node_s", wire.bytes as f64 / nodes / seconds);
+        line.figure("packets_per_node_s", wire.packets as f64 / nodes / seconds);
+    }
     line.count("longest_message", cost.traffic.longest);
     line.count("messages_not_sent", cost.traffic.errors);
     line.figure("cpu_ms_per_node_round", cost.cpu.as_secs_f64() * 1e3 / nodes / rounds);
