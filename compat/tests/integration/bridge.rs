@@ -1,11 +1,11 @@
 //! Bridges beside a node of 0.13. The old cluster uses UDP, and the new one a network in memory.
 
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 
 use chitchat_compat::transport::{Bridge, ChannelTransport};
 use chitchat_compat::{Chitchat, ChitchatHandle, spawn_chitchat};
 use chitchat_original as original;
-use chitchat_transport::conformance::host::has_many_loopback_addresses;
+use chitchat_transport::conformance::host::{has_many_loopback_addresses, is_local};
 
 use crate::common::{config_of, eventually, start, until, value};
 
@@ -16,9 +16,8 @@ const NEW_PORT: u16 = 7282;
 /// A Mac has only 127.0.0.1. Most tests of bridges are skipped there, because bridges share
 /// their new port, and so need an address each.
 pub(crate) fn reserve(host: u8) -> UdpSocket {
-    UdpSocket::bind(SocketAddr::from(([127, 0, 13, host], 0)))
-        .or_else(|_| UdpSocket::bind("127.0.0.1:0"))
-        .unwrap()
+    let own = Ipv4Addr::new(127, 0, 13, host);
+    UdpSocket::bind((if is_local(own) { own } else { Ipv4Addr::LOCALHOST }, 0)).unwrap()
 }
 
 fn free_addr(host: u8) -> SocketAddr {

@@ -1,10 +1,10 @@
 //! What this host offers to the tests of this workspace. Not a stable interface.
 //!
 //! Each function tries the host with plain sockets, so a fault of a transport cannot excuse its
-//! test. If the answer is no, it prints that something is skipped.
+//! test. If the answer is no, all but [`is_local`] print that something is skipped.
 
 use std::io::{self, Write as _};
-use std::net::{Ipv4Addr, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -28,22 +28,36 @@ pub fn has_many_loopback_addresses() -> bool {
     )
 }
 
-pub(super) fn is_local(ip: Ipv4Addr) -> bool {
-    UdpSocket::bind((ip, 0)).is_ok()
+/// Whether a socket can send from this address. Wine binds any address in 127.0.0.0/8, but then
+/// sends from 127.0.0.1.
+#[must_use]
+pub fn is_local(ip: Ipv4Addr) -> bool {
+    send_to_self(ip).is_ok_and(|source| source.ip() == ip)
 }
 
-fn ask_closed_port() -> io::Result<usize> {
+fn send_to_self(ip: Ipv4Addr) -> io::Result<SocketAddr> {
+    let socket = UdpSocket::bind((ip, 0))?;
+    socket.send_to(b"?", socket.local_addr()?)?;
+    next_sender(&socket)
+}
+
+fn ask_closed_port() -> io::Result<SocketAddr> {
     // A connected socket keeps its port, but that port is closed to all other senders.
     let closed = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
     closed.connect(closed.local_addr()?)?;
     let client = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
     client.connect(closed.local_addr()?)?;
-    client.set_read_timeout(Some(Duration::from_secs(1)))?;
     client.send(b"?")?;
+    next_sender(&client)
+}
+
+/// Waits for a datagram, and returns its source.
+fn next_sender(socket: &UdpSocket) -> io::Result<SocketAddr> {
+    socket.set_read_timeout(Some(Duration::from_secs(1)))?;
     loop {
-        match client.recv(&mut [0]) {
+        match socket.recv_from(&mut [0]) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            outcome => return outcome,
+            outcome => return outcome.map(|(_, source)| source),
         }
     }
 }
