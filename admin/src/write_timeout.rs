@@ -90,6 +90,13 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<T> {
     }
 }
 
+#[cfg(not(target_os = "linux"))]
+#[test]
+#[ignore = "needs Linux"]
+fn no_response_raises_sigpipe() {
+    unreachable!("stands for tests that compile only on Linux");
+}
+
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use nix::sys::signal::{SigSet, Signal};

@@ -235,3 +235,10 @@ fn an_agent_ends_while_a_lookup_hangs() {
     agent.process.signal("TERM");
     assert_eq!(agent.process.wait(), Some(0));
 }
+
+#[cfg(not(all(target_os = "linux", target_env = "gnu")))]
+#[test]
+#[ignore = "needs Linux with glibc"]
+fn a_lookup_that_hangs() {
+    unreachable!("stands for tests that compile only on Linux");
+}

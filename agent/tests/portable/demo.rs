@@ -168,8 +168,9 @@ fn commands_reach_the_nodes_however_long_the_temporary_path_is() {
 }
 
 /// All users of a machine can see the arguments of its processes.
-#[cfg(target_os = "linux")]
+#[cfg(unix)]
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn the_browser_gets_an_address_that_works_once() {
     use std::os::unix::fs::PermissionsExt;
 

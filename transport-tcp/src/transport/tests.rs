@@ -777,3 +777,10 @@ async fn closing_waits_a_second_at_most_for_a_peer_that_does_not_answer() {
     assert!(begin.elapsed() < Duration::from_secs(3), "{:?}", begin.elapsed());
     assert_eq!(a.sender.stats().dropped_sending, 1);
 }
+
+#[cfg(not(target_os = "linux"))]
+#[test]
+#[ignore = "needs Linux"]
+fn no_write_raises_sigpipe() {
+    unreachable!("stands for tests that compile only on Linux");
+}
