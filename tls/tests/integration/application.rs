@@ -318,13 +318,17 @@ async fn a_server_warns_of_each_kind_of_rejected_client_once_a_minute() {
         let client = trusting(Arc::new(client.client_config("us", HTTP).unwrap()));
         Handshake::with(Arc::unwrap_or_clone(client), server.clone()).succeeded()
     };
-    // If another test reached the log line first after the subscriber is set, tracing would take
-    // the line for unwanted.
-    assert!(!connect(&stranger, &us.server_config(HTTP).unwrap()));
+    // With a single subscriber, tracing asks only the thread that first reaches a log line whether
+    // the line is wanted, and that may be another test's. With two, it asks both subscribers.
+    let silent = tracing_subscriber::fmt().with_max_level(tracing::level_filters::LevelFilter::OFF);
+    let _second = tracing::Dispatch::new(silent.finish());
     let folder = Folder::new();
     let path = folder.path().join("log");
     let subscriber = tracing_subscriber::fmt().with_writer(std::fs::File::create(&path).unwrap());
     let _guard = tracing::subscriber::set_default(subscriber.with_ansi(false).finish());
+
+    let of_another_thread = || connect(&stranger, &us.server_config(HTTP).unwrap());
+    assert!(!std::thread::scope(|scope| scope.spawn(of_another_thread).join().unwrap()));
 
     let server = us.server_config(HTTP).unwrap();
     for _ in 0..3 {
