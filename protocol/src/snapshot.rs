@@ -53,8 +53,9 @@ pub enum NodeStatus {
 /// ```
 ///
 /// ```compile_fail,E0451
-/// fn forge(state: chitchat_protocol::NodeState) -> chitchat_protocol::NodeState {
-///     chitchat_protocol::NodeState { last_gc_version: 7, ..state }
+/// fn forge(state: &mut chitchat_protocol::NodeState) {
+///     let chitchat_protocol::NodeState { last_gc_version, .. } = state;
+///     *last_gc_version = 7;
 /// }
 /// ```
 #[derive(Clone, Debug, Serialize, Deserialize)]
