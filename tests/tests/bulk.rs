@@ -26,6 +26,9 @@ const BUFFER: usize = 200_000;
 /// What the link transmits during a small message's own delay plus 20 ms, and the messages in
 /// transit at both ends, because only complete ones count.
 const OVERTAKEN: usize = (RATE as usize / 8) * 40 / 1_000 + 2 * BULK_LEN;
+/// How many more bytes the kernel's TCP holds ahead of a message than on Linux. Only there can the
+/// transport limit them to 32 KiB; elsewhere it sets a send buffer of 128 KiB.
+const MORE_UNSENT: usize = if cfg!(target_os = "linux") { 0 } else { (128 - 32) << 10 };
 
 type SenderOf<W> = <<W as Wire>::Transport as Transport>::Sender;
 type ReceiverOf<W> = <<W as Wire>::Transport as Transport>::Receiver;
@@ -44,14 +47,14 @@ fn link() -> LinkProfile {
 #[tokio::test(start_paused = true)]
 async fn a_small_message_overtakes_the_bulk_before_it_over_quic() {
     let relay = async |target| UdpRelay::new(target, link(), 1).await.map(|r| (r.addr(), r));
-    a_small_message_overtakes_the_bulk_before_it(Quic, relay).await;
+    a_small_message_overtakes_the_bulk_before_it(Quic, relay, OVERTAKEN).await;
 }
 
 /// Without a limit on the kernel's send buffer, megabytes would be ahead of the message.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_small_message_overtakes_the_bulk_before_it_over_tcp() {
     let relay = async |target| TcpRelay::new(target, link()).await.map(|r| (r.addr(), r));
-    a_small_message_overtakes_the_bulk_before_it(TlsTcp, relay).await;
+    a_small_message_overtakes_the_bulk_before_it(TlsTcp, relay, OVERTAKEN + MORE_UNSENT).await;
 }
 
 fn small(number: u64) -> Bytes {
@@ -66,6 +69,7 @@ fn small(number: u64) -> Bytes {
 async fn a_small_message_overtakes_the_bulk_before_it<W: Wire, R>(
     wire: W,
     relay: impl AsyncFnOnce(SocketAddr) -> std::io::Result<(SocketAddr, R)>,
+    bound: usize,
 ) {
     let ca = ClusterCa::generate("bulk").unwrap();
     let (sender, _keep) = open(&wire, "a", &ca).await;
@@ -133,7 +137,7 @@ async fn a_small_message_overtakes_the_bulk_before_it<W: Wire, R>(
     let at = |share: usize| overtaken.len() * share / 100;
     println!(
         "{}: small messages during {TOTAL} bytes: {} arrived; delay p50 {:?}, p99 {:?}; bulk that \
-         arrived meanwhile p50 {}, p99 {} bytes (bound {OVERTAKEN})",
+         arrived meanwhile p50 {}, p99 {} bytes (bound {bound})",
         W::NAME,
         overtaken.len(),
         delays[at(50)],
@@ -142,5 +146,5 @@ async fn a_small_message_overtakes_the_bulk_before_it<W: Wire, R>(
         overtaken[at(99)],
     );
     assert!(overtaken.len() > 50, "only {} small messages arrived", overtaken.len());
-    assert!(overtaken[at(99)] <= OVERTAKEN, "p99 {} > {OVERTAKEN}", overtaken[at(99)]);
+    assert!(overtaken[at(99)] <= bound, "p99 {} > {bound}", overtaken[at(99)]);
 }
