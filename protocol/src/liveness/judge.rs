@@ -126,7 +126,7 @@ impl Liveness {
                 && !probe.has_failed(&suspect)
             {
                 self.budget -= 1;
-                probe = Probe::sent(Duration::ZERO, &suspect);
+                probe = probe.sent(Duration::ZERO, &suspect);
                 verdict.probes.push(node_id.clone());
             }
             if probe.has_failed(&suspect) {

@@ -39,13 +39,22 @@ pub(super) struct Suspect {
     pub(super) grace: Duration,
     /// How long past `tolerated` the suspect stays alive while its probe has not been sent.
     pub(super) reprieve: Duration,
-    /// How long ago it got a request, if that is recent enough to count as the probe.
+    /// How long ago it got a request, if that is recent enough to count as the start of the probe.
     pub(super) asked: Option<Duration>,
     /// Whether this node is one of those that probe it.
     pub(super) is_prober: bool,
     /// Set if no reply is to be expected: the silence to tolerate instead, so that the suspect's
     /// heartbeats can arrive through other nodes.
     pub(super) hearsay_limit: Option<Duration>,
+}
+
+impl Suspect {
+    /// The silence by which a request that was sent `ago` must have its reply.
+    fn reply_limit(&self, ago: Duration) -> Duration {
+        let reply_by =
+            self.silence.saturating_sub(ago).saturating_add(self.reply_time + self.grace);
+        reply_by.min(self.tolerated.saturating_add(self.reprieve))
+    }
 }
 
 impl Probe {
@@ -68,10 +77,12 @@ impl Probe {
         let Suspect { silence, tolerated, lead, grace, reprieve, .. } = *suspect;
         let probe = match (self, suspect.asked) {
             _ if silence.saturating_add(lead) < tolerated => Probe::Waiting,
-            (Probe::Waiting | Probe::Queued { .. }, Some(ago)) => Probe::sent(ago, suspect),
-            (Probe::Waiting, None) if suspect.is_prober => {
-                Probe::Queued { limit: tolerated.saturating_add(reprieve) }
+            // An outage may have lost a recent request, so that only shortens the wait.
+            (Probe::Waiting, asked) if suspect.is_prober => {
+                let latest = tolerated.saturating_add(reprieve);
+                Probe::Queued { limit: asked.map_or(latest, |ago| suspect.reply_limit(ago)) }
             }
+            (Probe::Waiting | Probe::Queued { .. }, Some(ago)) => self.sent(ago, suspect),
             (Probe::Waiting, None) => {
                 // The probes of others take longer than their lead on a long or overloaded path.
                 let late = suspect.reply_time.saturating_sub(lead).min(reprieve);
@@ -86,10 +97,8 @@ impl Probe {
     }
 
     /// The state after a request to the suspect. `ago` is the time since it was sent.
-    pub(super) fn sent(ago: Duration, suspect: &Suspect) -> Probe {
-        let Suspect { silence, tolerated, reply_time, grace, reprieve, .. } = *suspect;
-        let reply_by = silence.saturating_sub(ago).saturating_add(reply_time + grace);
-        Probe::Sent { limit: reply_by.min(tolerated.saturating_add(reprieve)) }
+    pub(super) fn sent(self, ago: Duration, suspect: &Suspect) -> Probe {
+        Probe::Sent { limit: suspect.reply_limit(ago).min(self.limit().unwrap_or(Duration::MAX)) }
     }
 
     /// How long until the state changes, unless something happens before.
@@ -129,23 +138,29 @@ mod tests {
         assert_eq!(Probe::Waiting.next(&after(2_700)), Probe::Waiting);
         assert_eq!(Probe::Waiting.time_left(&after(2_700)), ms(100));
         assert_eq!(Probe::Waiting.next(&after(2_800)), Probe::Queued { limit: ms(4_800) });
-        let sent = Probe::sent(Duration::ZERO, &after(2_800));
+        let sent = Probe::Waiting.sent(Duration::ZERO, &after(2_800));
         assert_eq!(sent.next(&after(3_101)), sent);
         assert!(!sent.has_failed(&after(3_100)) && sent.has_failed(&after(3_101)));
     }
 
     #[test]
-    fn a_recent_request_counts_as_the_probe_but_shortens_no_timeout() {
-        let probe = Probe::Waiting.next(&Suspect { asked: Some(ms(400)), ..after(2_800) });
-        assert!(matches!(probe, Probe::Sent { .. }), "{probe:?}");
-        assert!(!probe.has_failed(&after(3_000)) && probe.has_failed(&after(3_001)));
+    fn a_recent_request_shortens_the_wait_for_the_probe_but_no_timeout() {
+        let asked = Suspect { asked: Some(ms(400)), ..after(2_800) };
+        let queued = Probe::Waiting.next(&asked);
+        assert!(matches!(queued, Probe::Queued { .. }), "{queued:?}");
+        for probe in [queued, queued.sent(Duration::ZERO, &asked), queued.next(&asked)] {
+            assert!(!probe.has_failed(&after(3_000)) && probe.has_failed(&after(3_001)));
+        }
     }
 
     #[test]
     fn the_reply_to_a_probe_has_the_time_of_a_long_path_up_to_the_reprieve() {
         for (reply_time, limit) in [(1_500, 4_400), (8_000, 4_800)] {
             let suspect = Suspect { reply_time: ms(reply_time), ..after(2_800) };
-            assert_eq!(Probe::sent(Duration::ZERO, &suspect), Probe::Sent { limit: ms(limit) });
+            assert_eq!(
+                Probe::Waiting.sent(Duration::ZERO, &suspect),
+                Probe::Sent { limit: ms(limit) }
+            );
         }
         let skips = Suspect { reply_time: ms(1_500), is_prober: false, ..after(2_800) };
         assert_eq!(Probe::Waiting.next(&skips), Probe::Skipped { limit: ms(4_400) });
@@ -153,7 +168,7 @@ mod tests {
 
     #[test]
     fn the_probe_moves_with_the_deadline() {
-        let sent = Probe::sent(Duration::ZERO, &after(2_800));
+        let sent = Probe::Waiting.sent(Duration::ZERO, &after(2_800));
         let extended = |silence| Suspect { tolerated: ms(10_000), ..after(silence) };
         assert_eq!(sent.next(&extended(3_101)), Probe::Waiting);
         assert!(matches!(Probe::Waiting.next(&extended(9_800)), Probe::Queued { .. }));
@@ -164,7 +179,7 @@ mod tests {
         let behind_nat = |silence| Suspect { hearsay_limit: Some(ms(4_800)), ..after(silence) };
         let skipped = Probe::Waiting.next(&Suspect { is_prober: false, ..behind_nat(2_800) });
         assert_eq!(skipped, Probe::Skipped { limit: ms(3_100) });
-        for probe in [skipped, Probe::sent(Duration::ZERO, &after(2_800))] {
+        for probe in [skipped, Probe::Waiting.sent(Duration::ZERO, &after(2_800))] {
             let probe = probe.next(&behind_nat(3_101));
             assert_eq!(probe, Probe::Unreachable { limit: ms(4_800) });
             assert!(probe.next(&behind_nat(4_801)).has_failed(&after(4_801)));

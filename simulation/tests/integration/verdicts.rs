@@ -5,7 +5,7 @@ use std::time::Duration;
 use chitchat_protocol::{Event, NodeStatus};
 use chitchat_simulation::{HostId, Sim, for_seeds};
 
-use crate::topologies::{network, start};
+use crate::topologies::{expect_no_false_death, network, start};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 
@@ -91,5 +91,23 @@ fn a_new_node_joins_with_a_member_that_only_its_seed_cannot_reach() {
         sim.expect_within(4, "the join", |sim| sim.host(new).running().has_caught_up());
         assert!(sim.host(new).lists_live("node-1"));
         assert_eq!(sim.host(new).times_of(|event| matches!(event, Event::Failed { .. })), []);
+    });
+}
+
+#[test]
+fn a_request_that_an_outage_has_lost_does_not_replace_the_probe() {
+    for_seeds(24, |seed| {
+        let mut sim = settled(seed, 4);
+        sim.links.partition(&[3], &[0, 1, 2]);
+        let is_nearly_dead = |sim: &Sim, observer: HostId| {
+            let health = sim.host(observer).running().node_health("node-3", sim.now()).unwrap();
+            health.silence + Duration::from_millis(50) > health.tolerated_silence
+        };
+        while !(0..3).any(|observer| is_nearly_dead(&sim, observer)) {
+            sim.run_for(Duration::from_millis(10));
+        }
+        sim.links.heal();
+        sim.run_rounds(10);
+        expect_no_false_death(&sim, seed);
     });
 }
