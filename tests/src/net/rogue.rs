@@ -32,7 +32,7 @@ impl Clone for Credentials {
 
 /// A secure transport, for both honest and hostile peers. The same tests run for all
 /// implementations.
-pub trait Wire: Send + Sync + 'static {
+pub trait Wire: Clone + Send + Sync + 'static {
     /// The transport.
     type Transport: Transport;
     /// A hostile peer's connection.

@@ -207,16 +207,22 @@ impl<W: Wire> Stage<W> {
         credentials: Option<Credentials>,
         kind: &'static str,
     ) -> String {
-        let words = match self.wire.dial(self.addr(), credentials).await {
-            Err(words) => words,
-            Ok(session) => {
-                // The handshake may appear complete before the other side rejects it.
-                let _ = session.send(first_message("mallory", CLUSTER)).await;
-                let received = timeout(GUARD, session.recv()).await.expect("it is not closed");
-                assert_eq!(received, None, "a stranger got a message");
-                session.closed().await
-            }
-        };
+        let wire = self.wire.clone();
+        let addr = self.addr();
+        // A task, as in the transports, reads the reason when it arrives. The test's own thread may
+        // be later than the reset that can follow, with which quinn overwrites the reason.
+        let stranger = tokio::spawn(async move {
+            let session = match wire.dial(addr, credentials).await {
+                Err(words) => return words,
+                Ok(session) => session,
+            };
+            // The handshake may appear complete before the other side rejects it.
+            let _ = session.send(first_message("mallory", CLUSTER)).await;
+            let received = timeout(GUARD, session.recv()).await.expect("it is not closed");
+            assert_eq!(received, None, "a stranger got a message");
+            session.closed().await
+        });
+        let words = stranger.await.unwrap();
         self.rejected(kind).await;
         self.still_gossips().await;
         words
