@@ -324,6 +324,11 @@ struct Writable {
 
 impl UdpPoller for Writable {
     fn poll_writable(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // quinn asks before each attempt to send.
+        if self.socket.seems_writable() {
+            self.waiting = None;
+            return Poll::Ready(Ok(()));
+        }
         let socket = Arc::clone(&self.socket);
         let waiting =
             self.waiting.get_or_insert_with(|| Box::pin(async move { socket.io.writable().await }));

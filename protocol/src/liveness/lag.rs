@@ -171,6 +171,7 @@ impl Lag {
 
     /// How long this process was paused between two points in time.
     pub(crate) fn paused_between(&self, from: Timestamp, to: Timestamp) -> Duration {
-        self.pauses.iter().map(|pause| pause.end.min(to).since(pause.start.max(from))).sum()
+        let later = self.pauses.iter().rev().take_while(|pause| pause.end > from);
+        later.map(|pause| pause.end.min(to).since(pause.start.max(from))).sum()
     }
 }

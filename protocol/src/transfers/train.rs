@@ -183,6 +183,9 @@ impl<'a> Train<'a> {
 /// Orders urgent and other owners alternately, starting with an urgent one, so that neither kind
 /// has to wait for all of the other.
 fn urgent_first(owners: Vec<LogToSend<'_>>) -> Vec<LogToSend<'_>> {
+    if owners.iter().all(|owner| !owner.urgent) {
+        return owners;
+    }
     let (urgent, others): (Vec<_>, Vec<_>) = owners.into_iter().partition(|owner| owner.urgent);
     let (mut urgent, mut others) = (urgent.into_iter(), others.into_iter());
     let mut ordered = Vec::with_capacity(urgent.len() + others.len());

@@ -4,6 +4,7 @@
 //! tokio would run the latest first. The parts of a log would then be delivered out of order, and
 //! the node would have to buffer every other one.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -95,6 +96,7 @@ pub(crate) async fn drive(
 impl Driver {
     async fn run(&mut self) -> ConnectionError {
         let connection = self.connection.clone();
+        let mut closed = pin!(connection.closed());
         loop {
             self.send_queued();
             let paused = self.paused_until;
@@ -103,7 +105,7 @@ impl Driver {
             // starve the streams, because the peer's message rate is limited.
             tokio::select! {
                 biased;
-                error = connection.closed() => return error,
+                error = &mut closed => return error,
                 datagram = connection.read_datagram(), if paused.is_none() => match datagram {
                     Ok(message) => {
                         self.charge_rate_limit();

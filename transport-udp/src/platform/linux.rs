@@ -5,7 +5,6 @@ use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
 
-use nix::cmsg_space;
 use nix::libc::{in_addr, in_pktinfo, in6_addr, in6_pktinfo};
 use nix::sys::socket::{
     ControlMessage, ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg, sendmsg, setsockopt,
@@ -15,6 +14,10 @@ use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
 use crate::socket::Arrival;
+
+/// Room for one control message with an `in6_pktinfo`, aligned as its header needs.
+#[repr(align(8))]
+struct Control([u8; 64]);
 
 pub(crate) fn report_destinations(socket: &socket2::Socket, addr: SocketAddr) -> nix::Result<()> {
     if addr.is_ipv4() {
@@ -26,9 +29,10 @@ pub(crate) fn report_destinations(socket: &socket2::Socket, addr: SocketAddr) ->
 
 pub(crate) fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<Arrival> {
     socket.try_io(Interest::READABLE, || {
-        let (mut payload, mut control) = ([IoSliceMut::new(buffer)], cmsg_space!(in6_pktinfo));
+        let mut payload = [IoSliceMut::new(buffer)];
+        let mut control = Control([0; 64]);
         let message =
-            recvmsg(socket.as_raw_fd(), &mut payload, Some(&mut control), MsgFlags::empty())?;
+            recvmsg(socket.as_raw_fd(), &mut payload, Some(&mut control.0), MsgFlags::empty())?;
         let at = message.cmsgs().into_iter().flatten().find_map(|control| match control {
             ControlMessageOwned::Ipv4PacketInfo(info) => {
                 Some(IpAddr::from(info.ipi_spec_dst.s_addr.to_ne_bytes()))

@@ -41,13 +41,15 @@ pub(in crate::node) struct DigestDraft<'a> {
 }
 
 impl<'a> DigestDraft<'a> {
-    fn new(start: &'a str, first: usize) -> DigestDraft<'a> {
+    /// An empty draft that begins with the first of these places, and has memory for all.
+    fn new(start: &'a str, places: Range<usize>) -> DigestDraft<'a> {
+        let cells = Vec::with_capacity(places.len());
         DigestDraft {
             start,
-            first,
-            heartbeats: Heartbeats::default(),
+            first: places.start,
+            heartbeats: Heartbeats { cells, ..Heartbeats::default() },
             versions: Versions::default(),
-            all_versions: Vec::new(),
+            all_versions: Vec::with_capacity(places.len()),
             not_alive: Vec::new(),
             cell_bits: 0,
             listed_len: 0,
@@ -107,8 +109,9 @@ impl View<'_> {
         let places = set.range(start, end);
         let peer = peer.and_then(|peer| set.place_of(peer));
         let mut drafts = Vec::new();
-        let (mut draft, mut draft_room) = (DigestDraft::new(start, places.start), room(start));
-        for place in places {
+        let mut draft = DigestDraft::new(start, places.clone());
+        let mut draft_room = room(start);
+        for place in places.clone() {
             let Some(set_member) = set.get(place) else { break };
             let member = match self.members.at(set, place) {
                 Some(member) => self.member_digest(member, peer == Some(place)),
@@ -117,7 +120,7 @@ impl View<'_> {
             if draft.count() > 0 && draft.len_with(&member, by_hashes) > draft_room {
                 drafts.push(std::mem::replace(
                     &mut draft,
-                    DigestDraft::new(&set_member.node_id, place),
+                    DigestDraft::new(&set_member.node_id, place..places.end),
                 ));
                 draft_room = room(&set_member.node_id);
             }
