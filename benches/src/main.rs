@@ -1,10 +1,10 @@
 //! What chitchat costs, measured beside the original and other libraries for cluster membership.
 //!
 //! ```text
-//! cargo run --release -p chitchat-benches -- --help
-//! cargo run --release -p chitchat-benches -- steady --nodes 10,100
-//! cargo run --release -p chitchat-benches -- churn --subject chitchat,original,original-v1 --json
-//! cargo run --release -p chitchat-benches -- steps
+//! cargo run --profile bench -p chitchat-benches -- --help
+//! cargo run --profile bench -p chitchat-benches -- steady --nodes 10,100
+//! cargo run --profile bench -p chitchat-benches -- churn --subject chitchat,original,original-v1 --json
+//! cargo run --profile bench -p chitchat-benches -- steps
 //! ```
 
 mod apart;
