@@ -68,6 +68,10 @@ pub(crate) struct Traffic {
 }
 
 impl Traffic {
+    pub(crate) fn dials_per_node(self, nodes: usize) -> f64 {
+        self.connections as f64 / 2.0 / nodes as f64
+    }
+
     pub(crate) fn since(self, before: Traffic) -> Traffic {
         Traffic {
             messages: self.messages - before.messages,

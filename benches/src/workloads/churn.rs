@@ -8,6 +8,7 @@ use rand::RngExt;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use crate::args::Churn;
+use crate::machine::resident;
 use crate::report::{Line, quantile};
 use crate::subject::KeyValueStore;
 use crate::workloads::cost_per_node;
@@ -49,6 +50,7 @@ pub(crate) fn churn<S: KeyValueStore>(args: &Churn) -> anyhow::Result<Line> {
     let (nodes, keys) = (args.nodes[0] as usize, args.keys as usize);
     let name = S::name_over(args.common.transport[0]);
     let mut line = Line::new("churn", &name, format!("{nodes} nodes"));
+    let resident_before = resident();
     let mut world = settled::<S>(&args.common, nodes, keys)?;
 
     let book = Arc::new(Book::default());
@@ -83,6 +85,11 @@ pub(crate) fn churn<S: KeyValueStore>(args: &Churn) -> anyhow::Result<Line> {
     cost_per_node(&mut line, &world, &cost);
     let cpu_ms = cost.cpu.as_secs_f64() * 1e3;
     line.figure("cpu_ms_per_node_s", cpu_ms / nodes as f64 / cost.length.as_secs_f64());
+    let since_start = S::traffic(&world.network, &world.nodes);
+    line.figure("dials_per_node", cost.traffic.dials_per_node(nodes));
+    line.figure("dials_per_node_since_start", since_start.dials_per_node(nodes));
+    let memory = resident().saturating_sub(resident_before);
+    line.figure("rss_kib_per_node", memory as f64 / 1_024.0 / nodes as f64);
     line.count("writes", book.with(|writes| writes.len() as u64));
     line.count("writes_seen_by_all", taken.len() as u64);
     line.figure("ms_until_all_saw_p50", quantile(&taken, 0.5) * world.interval.as_secs_f64() * 1e3);

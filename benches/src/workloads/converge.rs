@@ -34,8 +34,7 @@ pub(crate) fn converge<S: KeyValueStore>(args: &Converge) -> anyhow::Result<Line
                 seconds.push((world.now() - begin).as_secs_f64());
                 cpu_seconds
                     .push((cpu_time() - cpu - S::preparations(&world.network)).as_secs_f64());
-                let ends = S::traffic(&world.network, &world.nodes).connections;
-                dials.push(ends as f64 / 2.0 / nodes as f64);
+                dials.push(S::traffic(&world.network, &world.nodes).dials_per_node(nodes));
             }
         }
     }
