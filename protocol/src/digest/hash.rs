@@ -122,6 +122,11 @@ impl HeartbeatHash {
     }
 }
 
+/// A hash of a node id that is the same on all nodes.
+pub(crate) fn fixed_hash(node_id: &str) -> u64 {
+    siphasher::sip::SipHasher13::new().hash(node_id.as_bytes())
+}
+
 /// The finalizer of splitmix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number
 /// generators", 2014).
 pub(crate) fn mix(value: u64) -> u64 {

@@ -19,7 +19,7 @@ mod layout;
 mod set;
 
 pub(crate) use cell::{Reading, apparent_distance, cell_age, cell_of, is_later, read};
-pub(crate) use hash::{FullHash, HeartbeatHash, MemberHash, mix};
+pub(crate) use hash::{FullHash, HeartbeatHash, MemberHash, fixed_hash, mix};
 pub(crate) use layout::Layout;
 pub(crate) use set::{MemberSet, SetMember};
 

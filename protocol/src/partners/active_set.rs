@@ -11,13 +11,11 @@
 //! at once.
 
 use std::collections::VecDeque;
-use std::hash::Hasher as _;
 use std::time::Duration;
 
 use rand::RngExt;
-use siphasher::sip::SipHasher13;
 
-use crate::digest::mix;
+use crate::digest::{fixed_hash, mix};
 use crate::id::NodeId;
 use crate::time::Timestamp;
 use crate::tuning::{END_OF_START, LONGEST_START, SEAT_ROTATION};
@@ -90,7 +88,7 @@ impl ActiveSet {
             self.seats.push_back(rng.random());
         }
         let mut free: Vec<(u64, &NodeId)> =
-            reachable.into_iter().map(|peer| (hash(peer), peer)).collect();
+            reachable.into_iter().map(|peer| (fixed_hash(peer), peer)).collect();
         let mut chosen = Vec::with_capacity(size);
         for seat in &self.seats {
             let best = (0..free.len()).max_by_key(|peer| mix(free[*peer].0 ^ seat));
@@ -100,12 +98,6 @@ impl ActiveSet {
         self.live_count = live;
         chosen
     }
-}
-
-fn hash(peer: &NodeId) -> u64 {
-    let mut hasher = SipHasher13::new();
-    hasher.write(peer.as_bytes());
-    hasher.finish()
 }
 
 #[cfg(test)]

@@ -13,10 +13,8 @@
 //! of this follows from the member list: the tree has no state and no messages.
 
 use std::collections::BTreeMap;
-use std::hash::Hasher as _;
 
-use siphasher::sip::SipHasher13;
-
+use crate::digest::fixed_hash;
 use crate::tuning::GROUP_SIZE;
 
 /// The depth of a node that serves the whole cluster.
@@ -28,9 +26,7 @@ pub(crate) struct Coordinate(u64);
 
 impl Coordinate {
     pub(crate) fn of(node_id: &str) -> Coordinate {
-        let mut hasher = SipHasher13::new();
-        hasher.write(node_id.as_bytes());
-        Coordinate(hasher.finish())
+        Coordinate(fixed_hash(node_id))
     }
 
     fn distance(self, other: Coordinate) -> u64 {
@@ -112,12 +108,11 @@ impl<P: Copy, I: Iterator<Item = (Coordinate, P)> + Clone> Tree<I> {
     /// which each node has two neighbours, and each branch has two edges.
     pub(super) fn neighbours(&self, is_reachable: impl Fn(P) -> bool) -> Vec<P> {
         let reachable = self.peers.clone().filter(|(_, peer)| is_reachable(*peer));
-        let mut ring: Vec<(u64, P)> = reachable
-            .map(|(coordinate, peer)| (coordinate.0.wrapping_sub(self.own.0), peer))
-            .collect();
-        ring.sort_unstable_by_key(|(offset, _)| *offset);
-        let mut ring = ring.into_iter().map(|(_, peer)| peer);
-        ring.next().into_iter().chain(ring.next_back()).collect()
+        let ring: Vec<(Coordinate, P)> = reachable.collect();
+        let offset = |(coordinate, _): &&(Coordinate, P)| coordinate.0.wrapping_sub(self.own.0);
+        let next = ring.iter().min_by_key(offset);
+        let previous = ring.iter().max_by_key(offset).filter(|_| ring.len() > 1);
+        next.into_iter().chain(previous).map(|(_, peer)| *peer).collect()
     }
 
     /// The fewest bits that at most [`GROUP_SIZE`] nodes, with this one, have in common.
