@@ -50,7 +50,7 @@ fn version(number: u64, age_ms: u64) -> Value {
     })
 }
 
-/// Serves versions that were sent so many milliseconds before this call, each on its own connection,
+/// Serves versions with these ages in milliseconds, each on its own connection,
 /// and returns those that are late.
 fn late_versions(versions: [(u64, u64); 4], restarts: bool) -> Vec<u64> {
     let start = Instant::now();

@@ -227,7 +227,8 @@ fn a_push_that_leaves_a_gap_is_passed_on_when_that_is_filled() {
 fn during_a_rollout_views_differ_and_writes_still_beat_the_rounds() {
     for_seeds(4, |seed| {
         let mut sim = settled(seed, 30, seed % 2 == 0);
-        let (mut of_others, mut of_restarted) = (Vec::new(), Vec::new());
+        let mut of_others = Vec::new();
+        let mut of_restarted = Vec::new();
         for host in 10..30 {
             sim.kill(host);
             sim.start(host);

@@ -12,7 +12,7 @@ use super::schedule::{Schedule, Ttl};
 use super::stage::Stage;
 
 const TOPIC: &str = "topic";
-/// So many broadcasts put the stamps 8 s ahead.
+/// A burst of this length puts the stamps 8 s ahead.
 const BURST: usize = 800;
 /// What a broadcast of a burst takes on the wire, roughly.
 const BYTES_PER_BROADCAST: usize = 120;

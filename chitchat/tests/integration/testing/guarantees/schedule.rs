@@ -49,7 +49,7 @@ pub(super) struct Nodes(u8);
 pub(super) enum Action {
     Write(Nodes, Write),
     Broadcast(Nodes, Ttl),
-    /// The first of the nodes sends so many broadcasts on another topic that stamps run ahead.
+    /// The first of the nodes sends a burst of broadcasts on another topic, so that stamps run ahead.
     Burst(Nodes),
     /// Sets wall clocks ahead or back. A restart undoes that.
     JumpClock {
