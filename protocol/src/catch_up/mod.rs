@@ -15,7 +15,8 @@
 //! has met no *elder* for a while: a member that ran long before it started.
 //!
 //! A seed that is cut off from its cluster vouches too. So if a pass has met dead members, the seeds
-//! among them are heard first, each in a pass of its own.
+//! among them are heard first, each in a pass of its own. A seed that has restarted behind the cut
+//! knows of no dead members, so unknown seeds also get time to reply.
 //!
 //! [`CatchUp`] reads the members, and takes replies and the time. It sends nothing.
 
@@ -229,8 +230,8 @@ impl CatchUp {
         self.pass.end(members, has_stalled, now)
     }
 
-    /// Enters the stage that a pass has reached, and begins the next pass. `seeds` has the node at
-    /// each seed address, if it is known.
+    /// Enters the stage that a pass has reached, and begins the next pass. `seeds` has the member at
+    /// each seed address, if there is one.
     pub(crate) fn conclude(
         &mut self,
         end: PassResult,
@@ -249,7 +250,7 @@ impl CatchUp {
         }
         let is_unheard = |seed: &&Option<NodeId>| match seed {
             Some(seed) => dead.contains(seed) && !self.vouchers.contains(seed),
-            None => !dead.is_empty(),
+            None => true,
         };
         let unheard: Vec<_> = seeds.iter().filter(is_unheard).collect();
         let can_answer = |seed: &&NodeId| {

@@ -352,6 +352,44 @@ fn a_seed_that_is_cut_off_from_its_cluster_does_not_make_a_node_synced() {
     });
 }
 
+/// That seed has never met the others, so it lists none of them as dead.
+#[test]
+fn a_seed_that_has_founded_a_second_cluster_does_not_make_a_node_synced() {
+    for_each_seed(seeds_to_run(12), async |seed| {
+        let mut cluster = ClusterBuilder::new(seed, 5).conditions(network(0.0)).start().await;
+        cluster.node(4).set("key", "value").unwrap();
+        cluster.run_rounds(20).await;
+        cluster.crash(0);
+        cluster.isolate(0);
+        cluster.restart(0).await;
+        cluster.run_rounds(20).await;
+        let newcomer = cluster.add_node().await;
+        let latency = Duration::from_millis(1)..=Duration::from_millis(1 + seed % 4 * 100);
+        let distant = Conditions::default().with_latency(latency);
+        cluster.set_conditions_between(&[1, 2, 3, 4], &[newcomer], Some(distant));
+        cluster.node(newcomer).synced().await.expect("it runs");
+        let snapshot = cluster.node(newcomer).snapshot();
+        let value = snapshot.node("node-4").and_then(|state| state.get("key"));
+        assert_eq!(value, Some("value"), "{}", cluster.report());
+    });
+}
+
+#[test]
+fn a_stale_seed_address_delays_no_join_and_the_sync_only_for_six_intervals() {
+    for_each_seed(3, async |seed| {
+        let seeds = ["10.0.0.1:7280", "10.0.0.99:7280"];
+        let builder = ClusterBuilder::new(seed, 3).configure(move |_, node| node.seeds(seeds));
+        let mut cluster = builder.start().await;
+        cluster.run_rounds(20).await;
+        let begin = cluster.elapsed();
+        let newcomer = cluster.add_node().await;
+        joined(&cluster, newcomer).await;
+        assert!(cluster.elapsed() - begin < cluster.gossip_interval());
+        cluster.node(newcomer).synced().await.expect("it runs");
+        assert!(cluster.elapsed() - begin <= cluster.gossip_interval() * 8);
+    });
+}
+
 #[test]
 fn only_a_dead_seed_delays_a_node_and_only_for_six_intervals() {
     for_each_seed(6, async |seed| {

@@ -109,9 +109,13 @@ impl Node {
         let Some(end) = catch_up.end_pass(members, has_stalled, *now) else { return };
         let member_at = |addr| {
             let advertiser = || self.members.iter().find(|(_, member)| member.contact.is_at(addr));
-            self.seeds.replied.get(addr).or_else(|| Some(advertiser()?.0)).cloned()
+            let replier = self.seeds.replied.get(addr);
+            let member = replier.map_or_else(advertiser, |peer| self.members.get_key_value(peer));
+            member.map(|(node_id, _)| node_id.clone())
         };
-        let seeds: Vec<_> = self.view().other_seeds(&self.seeds).map(member_at).collect();
+        let addrs = self.view().other_seeds(&self.seeds);
+        let usable = addrs.filter(|addr| self.own.addresses.can_use(addr));
+        let seeds: Vec<_> = usable.map(member_at).collect();
         self.catch_up.conclude(end, &seeds, &self.members, self.now);
     }
 }
