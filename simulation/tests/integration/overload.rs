@@ -240,7 +240,8 @@ fn a_member_that_stalls_gets_more_time_from_nodes_whose_own_machines_are_busy() 
             let (mut sim, period) = (hosts(seed, 12), Duration::from_millis(70));
             settle(&mut sim, 12);
             run_throttled(&mut sim, busy.clone(), period, Duration::from_secs(10));
-            sim.stop_for(11, Duration::from_millis(3_200));
+            // Longer than the shortest timeout among the idle nodes, which is up to 3.2 s.
+            sim.stop_for(11, Duration::from_millis(3_400));
             run_throttled(&mut sim, busy, period, Duration::from_secs(10));
             let is_failure = |event: &Event| matches!(event, Event::Failed { .. });
             let has_failed = sim.running().any(|(_, host)| !host.times_of(is_failure).is_empty());
