@@ -1,6 +1,7 @@
 //! A member: another node, as this node knows it.
 
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -61,6 +62,8 @@ pub(crate) struct Member {
     pub(crate) is_passed_on: bool,
     /// When the copy last changed.
     pub(crate) changed_at: Timestamp,
+    /// The versions of the copy before and after that change.
+    pub(crate) last_change: Range<u64>,
     /// Hash of node id and incarnation, once it is in the member list.
     pub(super) hash: FullHash,
     /// Its place in the tree of pushes, once it is in the member list.
@@ -99,6 +102,7 @@ impl Member {
             is_stub: false,
             is_passed_on: false,
             changed_at: Timestamp::MIN,
+            last_change: 0..0,
             hash: FullHash::default(),
             coordinate: Coordinate::default(),
         }
@@ -183,6 +187,7 @@ impl Member {
     /// Updates everything that depends on the copy.
     pub(crate) fn copy_changed(&mut self, now: Timestamp) {
         self.changed_at = now;
+        self.last_change = self.last_change.end..self.copy.version();
         self.incoming.record_copy_change();
         let version = self.copy.head().credential_version;
         let fetch = self.incoming.fetch();

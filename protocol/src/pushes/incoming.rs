@@ -114,7 +114,8 @@ impl Pushes {
             return Some(member.copy.version());
         }
         // A list does not say where the change begins.
-        (member.changed_at >= inputs.horizon()).then_some(pushed_since.unwrap_or(0))
+        let since = pushed_since.unwrap_or(member.last_change.start);
+        (member.changed_at >= inputs.horizon()).then_some(since)
     }
 
     /// Records that these logs have been requested from a peer with `len` bytes, and forgets old
