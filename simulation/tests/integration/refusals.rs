@@ -224,27 +224,35 @@ fn two_hosts_that_have_rejected_their_own_messages_do_not_confirm_each_other_aft
     });
 }
 
+fn forge_refusals_of_distant_member(seed: u64) {
+    let near = if seed % 5 == 0 { 40 } else { 8 };
+    let mut sim = settled(seed, near, seed % 2 == 1);
+    let link = if sim.links.is_reliable { Sim::CONNECTED } else { LinkLimits::default() };
+    let far = sim.add_host_with(Sim::config(&name(near)), link, &[0]);
+    let one_way = Duration::from_millis([40, 100, 400][seed as usize % 3]);
+    let pairs = (0..near).flat_map(|host| [(far, host), (host, far)]);
+    sim.links.distances.extend(pairs.map(|pair| (pair, one_way)));
+    sim.start(far);
+    sim.run_rounds(4 + seed as u32 % 12);
+    for _ in 0..10 * 25 {
+        for host in 0..near {
+            sim.with(host, |node, now| node.handle_refusal(&name(far), Sim::addr_of(far), now));
+        }
+        sim.run_for(INTERVAL / 25);
+    }
+    let is_failure = |event: &Event| matches!(event, Event::Failed { .. });
+    assert!((0..near).all(|host| sim.host(host).times_of(is_failure).is_empty()));
+}
+
 #[test]
 fn forged_refusals_do_not_get_a_distant_member_marked_dead() {
-    for_seeds(24, |seed| {
-        let near = if seed % 5 == 0 { 40 } else { 8 };
-        let mut sim = settled(seed, near, seed % 2 == 1);
-        let link = if sim.links.is_reliable { Sim::CONNECTED } else { LinkLimits::default() };
-        let far = sim.add_host_with(Sim::config(&name(near)), link, &[0]);
-        let one_way = Duration::from_millis([40, 100, 400][seed as usize % 3]);
-        let pairs = (0..near).flat_map(|host| [(far, host), (host, far)]);
-        sim.links.distances.extend(pairs.map(|pair| (pair, one_way)));
-        sim.start(far);
-        sim.run_rounds(4 + seed as u32 % 12);
-        for _ in 0..10 * 25 {
-            for host in 0..near {
-                sim.with(host, |node, now| node.handle_refusal(&name(far), Sim::addr_of(far), now));
-            }
-            sim.run_for(INTERVAL / 25);
-        }
-        let is_failure = |event: &Event| matches!(event, Event::Failed { .. });
-        assert!((0..near).all(|host| sim.host(host).times_of(is_failure).is_empty()));
-    });
+    for_seeds(24, forge_refusals_of_distant_member);
+}
+
+/// In these runs, a node first hears the member while its own requests wait for a handshake.
+#[test]
+fn a_handshake_does_not_use_up_the_time_of_a_distant_member_to_answer() {
+    [89, 113].into_iter().for_each(forge_refusals_of_distant_member);
 }
 
 #[test]

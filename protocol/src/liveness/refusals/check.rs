@@ -83,8 +83,9 @@ pub(super) struct Inputs<'a> {
     pub(super) pause: Duration,
     /// How long one reply may take on the member's path.
     pub(super) patience: Duration,
-    /// How long after the start of the check this node may be the first to accuse the member. Never,
-    /// unless it has lately heard the member: it may only have met a gateway that refuses strangers.
+    /// How long after the start of the check, or the member's last message, this node may be the first
+    /// to accuse it. Never, unless it has lately heard the member: it may only have met a gateway that
+    /// refuses strangers.
     pub(super) accuse_after: Option<Duration>,
     /// A later state of its log is on its way, which may end with its leave.
     pub(super) is_log_arriving: bool,
@@ -265,7 +266,9 @@ impl Refusal {
         if inputs.is_log_arriving || now < evidence.heard_at + interval {
             return Step::Wait(now + inputs.pause);
         }
-        let accuse_at = inputs.accuse_after.map_or(Timestamp::MAX, |wait| evidence.began_at + wait);
+        // The requests may have waited for the connection over which the member was heard.
+        let asked_at = evidence.began_at.max(evidence.heard_at);
+        let accuse_at = inputs.accuse_after.map_or(Timestamp::MAX, |wait| asked_at + wait);
         // The peers that were told get one pause too, to offer what they have of its log.
         let due = (evidence.began_at + inputs.patience * ROUND_TRIPS_TO_ANSWER)
             .max(self.at + inputs.pause);
