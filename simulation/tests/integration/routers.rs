@@ -56,7 +56,12 @@ fn after_a_long_rejection_all_return_and_the_next_crash_is_noticed_without_a_tim
         sim.expect_within(20, "all return", Sim::all_see_all);
         sim.run_rounds(10);
         sim.kill_process(1);
-        sim.expect_within(4, "the crash is noticed", Sim::all_see_all);
+        // Nothing shows the crash until a random draw picks that node.
+        sim.tap = Some(Vec::new());
+        sim.expect_within(6, "a message to the closed port", |sim| {
+            sim.tap.iter().flatten().any(|sent| sent.to == Sim::addr_of(1))
+        });
+        sim.expect_within(2, "the crash is noticed", Sim::all_see_all);
         assert!(finds_a_port_closed(&sim));
     });
 }

@@ -160,7 +160,9 @@ fn a_state_crosses_a_long_and_lossy_link() {
         let within = (case.ideal() + rate_limited).mul_f64(factor * 1.5);
         // If one reader cannot fill the writer's link, several are served at once.
         let has_room = case.slow == Slow::Writer && case.kbit > 256;
-        let copies = if has_room { factor.max(case.nodes as f64) } else { factor };
+        // Headers and repetitions add to the copy of each.
+        let of_all_readers = (case.nodes - 1) as f64 * 1.1;
+        let copies = if has_room { factor.max(of_all_readers) } else { factor };
         case.finish(&mut case.begin(seed), within, copies);
     });
 }
