@@ -225,7 +225,7 @@ fn two_hosts_that_have_rejected_their_own_messages_do_not_confirm_each_other_aft
 }
 
 fn forge_refusals_of_distant_member(seed: u64) {
-    let near = if seed % 5 == 0 { 40 } else { 8 };
+    let near = if seed.is_multiple_of(5) { 40 } else { 8 };
     let mut sim = settled(seed, near, seed % 2 == 1);
     let link = if sim.links.is_reliable { Sim::CONNECTED } else { LinkLimits::default() };
     let far = sim.add_host_with(Sim::config(&name(near)), link, &[0]);
