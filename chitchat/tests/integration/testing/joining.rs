@@ -391,7 +391,7 @@ fn a_stale_seed_address_delays_no_join_and_the_sync_only_for_six_intervals() {
 }
 
 #[test]
-fn only_a_dead_seed_delays_a_node_and_only_for_six_intervals() {
+fn a_dead_member_delays_a_node_only_as_its_seed_and_for_six_intervals() {
     for_each_seed(6, async |seed| {
         let mut cluster = ClusterBuilder::new(seed, 5).start().await;
         cluster.run_rounds(20).await;
