@@ -96,13 +96,17 @@ impl Addresses {
     }
 }
 
-/// Gives the zone of the address `from` which a message came to its `sender` (rule P15). Every member
-/// that has none yet gets it too, because this message may be the one that introduced it. Returns the
-/// members whose zone has changed.
+/// Gives the zone of the address `from` which a message came to its `proven_sender` (rule P15).
+/// Every member that has none yet gets it even without a proof, because this message may be the push
+/// that introduced it. Returns the members whose zone has changed.
 ///
 /// A zone is the number of an interface, and means nothing to other hosts. So link-local addresses
 /// travel without one.
-pub(crate) fn assign_zone(members: &mut Members, sender: &str, from: SocketAddr) -> Vec<NodeId> {
+pub(crate) fn assign_zone(
+    members: &mut Members,
+    proven_sender: Option<&str>,
+    from: SocketAddr,
+) -> Vec<NodeId> {
     let zone = match from {
         SocketAddr::V6(from) if from.scope_id() != 0 => from.scope_id(),
         _ => return Vec::new(),
@@ -110,7 +114,7 @@ pub(crate) fn assign_zone(members: &mut Members, sender: &str, from: SocketAddr)
     let mut changed = Vec::new();
     for (node_id, member) in members.iter_mut() {
         let former = member.contact.zone();
-        if former != zone && (former == 0 || **node_id == *sender) {
+        if former != zone && (former == 0 || proven_sender == Some(&**node_id)) {
             member.contact.set_zone(zone);
             changed.push(node_id.clone());
         }

@@ -60,9 +60,9 @@ impl Node {
         }
     }
 
-    /// Records the zone of the address `from` which a message of `sender` came.
-    pub(in crate::node) fn record_zone(&mut self, sender: &str, from: SocketAddr) {
-        self.out.dirty.extend(assign_zone(&mut self.members, sender, from));
+    /// Records the zone of the address `from` which a message came.
+    pub(in crate::node) fn record_zone(&mut self, proven_sender: Option<&str>, from: SocketAddr) {
+        self.out.dirty.extend(assign_zone(&mut self.members, proven_sender, from));
     }
 
     /// Follows the host's routes, and sends the tests that are due. Called in each round.

@@ -117,8 +117,8 @@ impl Node {
         let progressed = !is_trial && self.apply_all(&gossip.give, &context);
         if context.proven {
             self.announce_interval(header.gossip_interval);
-            self.record_zone(&header.sender.node_id, origin.path.remote);
         }
+        self.record_zone(context.proven.then_some(&header.sender.node_id), origin.path.remote);
         self.own.seal(&self.config);
         match context.kind {
             GossipKind::Request(window) => {

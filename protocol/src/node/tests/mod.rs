@@ -10,3 +10,4 @@ mod pushes;
 mod rejections;
 mod rounds;
 mod upgrade;
+mod zones;
