@@ -42,8 +42,8 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: chitchat
-          # docker build -f deploy/container/Containerfile -t chitchat:0.1.5 .
-          image: chitchat:0.1.5
+          # docker build -f deploy/container/Containerfile -t chitchat:0.1.6 .
+          image: chitchat:0.1.6
           imagePullPolicy: IfNotPresent
           args: [agent]
           env:
