@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chitchat_protocol::{
-    Counters, Event, Node, NodeHealth, NodeId, Notary, Origin, Path, Target, Timestamp, Transmit,
+    Counters, Event, Node, NodeHealth, NodeId, Notary, Notice, Origin, Path, Target, Timestamp,
+    Transmit,
 };
 use chitchat_transport::{
     CredentialsReport, Destination, FailureLog, Inbound, InboundMessage, ReplyPath, Report,
@@ -48,12 +49,27 @@ pub(crate) struct Driver {
     send_failures: FailureLog,
     rejections: FailureLog,
     /// The rejection counters at the last check.
-    rejected: [(&'static str, u64); 7],
+    rejected: RejectionCounts,
     #[cfg(feature = "metrics")]
     meter: crate::metrics::Meter,
     /// When to read the wall clock again. `None` in repeatable tests, where the node counts on from
     /// the time that it was given at the start.
     wall_clock_due: Option<Timestamp>,
+}
+
+/// The number of invalid messages of each kind.
+type RejectionCounts = [(&'static str, u64); 7];
+
+/// What the driver takes from the node under the lock, and acts on without it.
+struct Outputs {
+    transmits: Vec<Transmit>,
+    notices: Vec<Notice>,
+    publication: Publication,
+    /// The health of each member that the publication marks dead.
+    deaths: Vec<Option<NodeHealth>>,
+    /// The claim for which the node needs a credential.
+    claim: Option<Vec<u8>>,
+    rejected: RejectionCounts,
 }
 
 /// The reason why a wait ended.
@@ -106,7 +122,8 @@ impl Driver {
     }
 
     async fn drive(&mut self) -> Result<CloseReason, CloseReason> {
-        let (mut woken_at, mut worked) = (self.shared.clock.now(), Duration::ZERO);
+        let mut woken_at = self.shared.clock.now();
+        let mut worked = Duration::ZERO;
         loop {
             self.settle()?;
             if let Some(reason) = self.shared.stop_requested() {
@@ -214,7 +231,8 @@ impl Driver {
     }
 
     fn renew_credentials(&self) -> Result<(), CloseReason> {
-        let (notary, certificate) = (self.sender.notary(), self.sender.certificate());
+        let notary = self.sender.notary();
+        let certificate = self.sender.certificate();
         let now = self.shared.clock.now();
         let mut core = self.shared.core()?;
         if let Some(notary) = notary {
@@ -231,57 +249,77 @@ impl Driver {
     /// transport and `tracing` subscribers are foreign code, so they run without the lock.
     fn settle(&mut self) -> Result<(), CloseReason> {
         let now = self.shared.clock.now();
-        let mut transmits = Vec::new();
-        let mut notices = Vec::new();
-        let (claim, rejected, deaths);
-        let Publication { member_events, before } = {
-            let mut core = self.shared.core()?;
-            if self.wall_clock_due.is_some_and(|due| due <= now) {
-                core.node.set_wall_clock(self.shared.clock.wall_clock_ms(), now);
-                self.wall_clock_due = Some(now + WALL_CLOCK_INTERVAL);
-            }
-            if core.node.poll_timeout() <= now {
-                core.node.handle_timeout(now);
-            }
-            take_transmits(&mut core.node, &mut transmits);
-            self.is_replying = core.node.is_replying();
-            notices.extend(std::iter::from_fn(|| core.node.poll_notice()));
-            let publication = core.publish(&self.shared);
-            core.publish_notices(notices.iter().cloned().map(OperatorNotice::Node).collect());
-            self.shared.broadcasts.losses.observe_notices(&notices);
-            self.publish_progress(&core);
-            rejected = core.node.counters().suspicious();
-            claim = core.node.poll_claim();
-            deaths = health_of_dead(&core.node, &publication.member_events, now);
-            publication
-        };
-        if let Some(claim) = claim
+        let outputs = self.advance_node(now)?;
+        if let Some(claim) = outputs.claim
             && let Some(notary) = self.sender.notary()
         {
             self.issue(claim, notary);
         }
+        let Publication { member_events, before } = outputs.publication;
         drop(before);
+        for transmit in outputs.transmits {
+            self.send(transmit);
+        }
+        logging::write_events(&member_events, outputs.deaths, |line| self.limiter.allow(line, now));
+        self.log_notices(&outputs.notices, now);
+        self.log_failures(outputs.rejected);
+        #[cfg(feature = "metrics")]
+        self.update_metrics(now)?;
+        Ok(())
+    }
+
+    /// The part of [`settle`](Self::settle) that holds the lock.
+    fn advance_node(&mut self, now: Timestamp) -> Result<Outputs, CloseReason> {
+        let mut core = self.shared.core()?;
+        if self.wall_clock_due.is_some_and(|due| due <= now) {
+            core.node.set_wall_clock(self.shared.clock.wall_clock_ms(), now);
+            self.wall_clock_due = Some(now + WALL_CLOCK_INTERVAL);
+        }
+        if core.node.poll_timeout() <= now {
+            core.node.handle_timeout(now);
+        }
+        let transmits = take_transmits(&mut core.node);
+        self.is_replying = core.node.is_replying();
+        let publication = core.publish(&self.shared);
+        let notices: Vec<_> = std::iter::from_fn(|| core.node.poll_notice()).collect();
+        core.publish_notices(notices.iter().cloned().map(OperatorNotice::Node).collect());
+        self.shared.broadcasts.losses.observe_notices(&notices);
+        self.publish_progress(&core);
+        Ok(Outputs {
+            transmits,
+            notices,
+            deaths: health_of_dead(&core.node, &publication.member_events, now),
+            publication,
+            claim: core.node.poll_claim(),
+            rejected: core.node.counters().suspicious(),
+        })
+    }
+
+    fn log_notices(&mut self, notices: &[Notice], now: Timestamp) {
+        for notice in notices {
+            if let Some(suppressed) = self.limiter.allow(logging::notice_line(notice), now) {
+                logging::write_notice(notice, suppressed);
+            }
+        }
+    }
+
+    /// Writes the summaries of rejected and unsent messages, if they are due.
+    fn log_failures(&mut self, rejected: RejectionCounts) {
         let previous = std::mem::replace(&mut self.rejected, rejected);
         for ((kind, count), (_, before)) in rejected.into_iter().zip(previous) {
             self.rejections.record_many(kind, count - before);
         }
-        for transmit in transmits {
-            self.send(transmit);
-        }
-        logging::write_events(&member_events, deaths, |line| self.limiter.allow(line, now));
-        for notice in notices {
-            if let Some(suppressed) = self.limiter.allow(logging::notice_line(&notice), now) {
-                logging::write_notice(&notice, suppressed);
-            }
-        }
-        let instant = Instant::now();
-        if let Some(messages) = self.rejections.due(instant) {
+        let now = Instant::now();
+        if let Some(messages) = self.rejections.due(now) {
             tracing::warn!(%messages, "invalid messages rejected");
         }
-        if let Some(messages) = self.send_failures.due(instant) {
+        if let Some(messages) = self.send_failures.due(now) {
             tracing::warn!(%messages, "messages not sent");
         }
-        #[cfg(feature = "metrics")]
+    }
+
+    #[cfg(feature = "metrics")]
+    fn update_metrics(&mut self, now: Timestamp) -> Result<(), CloseReason> {
         if self.meter.is_due(now) {
             let interval = self.shared.core()?.node.config().gossip_interval;
             self.meter.update(&self.shared, now + interval);
@@ -345,7 +383,8 @@ fn health_of_dead(node: &Node, events: &[Event], now: Timestamp) -> Vec<Option<N
 }
 
 /// Takes all messages that are ready, plus one or two slices of a long reply.
-fn take_transmits(node: &mut Node, transmits: &mut Vec<Transmit>) {
+fn take_transmits(node: &mut Node) -> Vec<Transmit> {
+    let mut transmits = Vec::new();
     for _ in 0..2 {
         // This call encodes the next slice only if no message is ready, so it may take the second
         // pass to get one.
@@ -354,6 +393,7 @@ fn take_transmits(node: &mut Node, transmits: &mut Vec<Transmit>) {
             transmits.extend(node.poll_transmit());
         }
     }
+    transmits
 }
 
 /// Converts a target to the transport's type.
