@@ -226,7 +226,9 @@ impl Driver {
         if let Report::Credentials(CredentialsReport::Reloaded { .. }) = &report {
             self.renew_credentials()?;
         }
-        self.shared.core()?.publish_notices(vec![OperatorNotice::Transport(report)]);
+        let mut core = self.shared.core()?;
+        crate::seeds::observe_report(&mut core, &report);
+        core.publish_notices(vec![OperatorNotice::Transport(report)]);
         Ok(())
     }
 

@@ -222,6 +222,12 @@ mod taken_address;
 #[cfg(feature = "testing")]
 pub mod testing;
 
+/// For the other crates of this workspace. Not part of the API.
+#[doc(hidden)]
+pub mod __internal {
+    pub use crate::seeds::mark_remembered_seeds;
+}
+
 #[doc(hidden)]
 pub use broadcast::__backlog;
 pub use broadcast::{Broadcast, BroadcastError, BroadcastStream};

@@ -201,6 +201,7 @@ pub(crate) fn notice_line(notice: &Notice) -> Line {
         Notice::UnsignedState { peer } => Line::state("unsigned state", notice).by(peer),
         Notice::TwoHistories { id, .. } => Line::state("two histories", id).by(&id.node_id),
         Notice::AdvertisedAddrsChanged { .. } => Line::event("advertised addresses", 16),
+        Notice::SeedsSilent { .. } => Line::event("seeds silent", 1),
         _ => Line::event("other notice", 1),
     }
 }
@@ -313,6 +314,10 @@ pub(crate) fn write_notice(notice: &Notice, suppressed: u64) {
         ),
         Notice::AdvertisedAddrsChanged { from, to, reason } => tracing::info!(
             ?from, ?to, %reason, suppressed, "this node advertises new addresses"
+        ),
+        Notice::SeedsSilent { addrs, .. } => tracing::warn!(
+            addrs = ?&addrs[..addrs.len().min(MAX_LINES)], count = addrs.len(),
+            "the start has waited for seeds that did not reply; remove stale ones from `seeds`"
         ),
         other => tracing::warn!(notice = ?other, suppressed, "notice"),
     }

@@ -13,7 +13,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chitchat_transport::AddressFamily;
+use chitchat_transport::{AddressFamily, Report, UnreachableReason};
 #[cfg(not(test))]
 use tokio::net::lookup_host;
 use tokio::sync::Semaphore;
@@ -24,6 +24,7 @@ use tracing::Instrument as _;
 #[cfg(test)]
 use self::tests::lookup_host;
 use crate::error::CloseReason;
+use crate::handle::ChitchatHandle;
 use crate::host::NamedZone;
 use crate::readers::stream::OperatorNotice;
 use crate::readers::watch::{Scope, Watcher};
@@ -39,7 +40,13 @@ const MAX_LOOKUPS: usize = 16;
 
 /// The seeds by `host:port`.
 #[derive(Debug, Default)]
-pub(crate) struct Seeds(BTreeMap<Arc<str>, Seed>);
+pub(crate) struct Seeds {
+    by_name: BTreeMap<Arc<str>, Seed>,
+    /// The seeds that are only peers of an earlier run.
+    remembered: BTreeSet<String>,
+    /// The addresses that have refused, or have had no route.
+    unreachable: BTreeSet<SocketAddr>,
+}
 
 #[derive(Debug, Default)]
 struct Seed {
@@ -55,31 +62,41 @@ impl Seeds {
     /// Seeds with IP addresses need no lookup, and names that stay keep their addresses.
     fn replace(&mut self, names: &[String]) {
         let kept: BTreeSet<&str> = names.iter().map(String::as_str).collect();
-        self.0.retain(|name, _| kept.contains(&**name));
+        self.by_name.retain(|name, _| kept.contains(&**name));
         for name in kept {
             let addr = name.parse().ok().map(chitchat_transport::canonical);
-            self.0.entry(name.into()).or_default().addrs.extend(addr);
+            self.by_name.entry(name.into()).or_default().addrs.extend(addr);
         }
     }
 
     /// Sorted, and each only once.
     pub(crate) fn addrs(&self) -> Vec<SocketAddr> {
-        let addrs: BTreeSet<_> = self.0.values().flat_map(|seed| &seed.addrs).collect();
+        let addrs: BTreeSet<_> = self.by_name.values().flat_map(|seed| &seed.addrs).collect();
         addrs.into_iter().copied().collect()
     }
 
+    /// The addresses for which a start does not wait.
+    fn optional_addrs(&self) -> Vec<SocketAddr> {
+        let configured =
+            self.by_name.iter().filter(|(name, _)| !self.remembered.contains(&***name));
+        let configured: BTreeSet<_> = configured.flat_map(|(_, seed)| &seed.addrs).collect();
+        let mut addrs = self.addrs();
+        addrs.retain(|addr| self.unreachable.contains(addr) || !configured.contains(addr));
+        addrs
+    }
+
     pub(crate) fn are_resolved(&self) -> bool {
-        self.0.values().all(|seed| !seed.addrs.is_empty())
+        self.by_name.values().all(|seed| !seed.addrs.is_empty())
     }
 
     fn has_failing_name(&self) -> bool {
-        self.0.values().any(|seed| seed.is_failing || seed.addrs.is_empty())
+        self.by_name.values().any(|seed| seed.is_failing || seed.addrs.is_empty())
     }
 
     /// The address family of the seeds, if all have the same and no address in `locals` has it.
     fn missing_family(&self, locals: &[SocketAddr]) -> Option<AddressFamily> {
         let mut families =
-            self.0.values().flat_map(|seed| &seed.addrs).map(|addr| AddressFamily::of(*addr));
+            self.by_name.values().flat_map(|seed| &seed.addrs).map(|addr| AddressFamily::of(*addr));
         let has_socket = |family| {
             locals.is_empty() || locals.iter().any(|local| AddressFamily::of(*local) == family)
         };
@@ -87,7 +104,7 @@ impl Seeds {
     }
 
     fn dns_names(&self) -> Vec<Arc<str>> {
-        self.0.keys().filter(|name| name.parse::<SocketAddr>().is_err()).cloned().collect()
+        self.by_name.keys().filter(|name| name.parse::<SocketAddr>().is_err()).cloned().collect()
     }
 }
 
@@ -111,11 +128,40 @@ pub(crate) fn set(shared: &Shared, names: Vec<String>) -> Result<(), CloseReason
     })
 }
 
+/// Names the seeds that are only peers of an earlier run. A start does not wait for them.
+pub fn mark_remembered_seeds(node: &ChitchatHandle, seeds: &[String]) {
+    let shared = node.shared();
+    let mut core = shared.core_even_if_closed();
+    core.seeds.remembered = seeds.iter().cloned().collect();
+    pass_optional_addrs(&mut core);
+    shared.wake.notify_one();
+}
+
+/// Ends the wait for a seed if a report shows that no reply will come. The seed is still asked.
+pub(crate) fn observe_report(core: &mut Core, report: &Report) {
+    use UnreachableReason::{HostUnreachable, NetworkUnreachable, Prohibited, Rejected};
+
+    if let Report::Unreachable { addr, reason, .. } = report
+        && matches!(reason, Rejected | HostUnreachable | NetworkUnreachable | Prohibited)
+        && !core.node.is_synced()
+        && core.seeds.by_name.values().any(|seed| seed.addrs.contains(addr))
+        && core.seeds.unreachable.insert(*addr)
+    {
+        pass_optional_addrs(core);
+    }
+}
+
+fn pass_optional_addrs(core: &mut Core) {
+    core.node.set_optional_seed_addrs(core.seeds.optional_addrs());
+}
+
 /// Passes the known addresses to the protocol.
 fn pass_addrs(core: &mut Core, shared: &Shared) {
     let addrs = core.seeds.addrs();
     shared.tallies.seed_addresses.set(addrs.len() as u64);
+    core.seeds.unreachable.retain(|addr| addrs.binary_search(addr).is_ok());
     core.node.set_seed_addrs(addrs);
+    pass_optional_addrs(core);
     shared.wake.notify_one();
 }
 
@@ -263,7 +309,7 @@ impl Lookup {
 
     fn record_speed(&self, is_slow: bool) {
         let Ok(mut core) = self.shared.core() else { return };
-        let Some(seed) = core.seeds.0.get_mut(&self.name) else { return };
+        let Some(seed) = core.seeds.by_name.get_mut(&self.name) else { return };
         let was_slow = std::mem::replace(&mut seed.is_slow, is_slow);
         if is_slow && !was_slow && !seed.is_failing {
             let error = format!("no answer within {SLOW_LOOKUP:?}; still waiting").into();
@@ -276,7 +322,7 @@ impl Lookup {
 
     fn record_addrs(&self, addrs: &BTreeSet<SocketAddr>) {
         let Ok(mut core) = self.shared.core() else { return };
-        let Some(seed) = core.seeds.0.get_mut(&self.name) else { return };
+        let Some(seed) = core.seeds.by_name.get_mut(&self.name) else { return };
         let was_failing = std::mem::take(&mut seed.is_failing);
         if seed.addrs != *addrs {
             seed.addrs.clone_from(addrs);
@@ -291,7 +337,7 @@ impl Lookup {
     fn record_failure(&self, error: &str) {
         self.shared.tallies.seed_failures.add(1);
         let Ok(mut core) = self.shared.core() else { return };
-        let Some(seed) = core.seeds.0.get_mut(&self.name) else { return };
+        let Some(seed) = core.seeds.by_name.get_mut(&self.name) else { return };
         if !std::mem::replace(&mut seed.is_failing, true) {
             let seed = Arc::clone(&self.name);
             core.publish_notices(vec![OperatorNotice::SeedUnresolved {

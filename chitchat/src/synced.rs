@@ -14,7 +14,8 @@ impl ChitchatHandle {
     ///
     /// A new cluster has no synced peer. Seeds that have all just started wait six gossip intervals
     /// for a running member to dial them, or ten if a seed is silent, and then assume that the
-    /// cluster is new. In a running cluster, a dead or unknown seed gets six intervals to reply.
+    /// cluster is new. In a running cluster, a dead or unknown seed gets six intervals to reply,
+    /// unless its address refuses or has no route.
     ///
     /// It waits for ever if nobody replies, or if the state of a live node exceeds the
     /// [limits](crate::Limits) of this one. Once it has returned it no longer waits, even during a

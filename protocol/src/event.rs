@@ -253,6 +253,12 @@ pub enum Notice {
         /// Why, as text for people.
         reason: String,
     },
+    /// This node has waited in vain for these seeds before it counted as synced.
+    #[non_exhaustive]
+    SeedsSilent {
+        /// Their addresses.
+        addrs: Vec<SocketAddr>,
+    },
 }
 
 impl Notice {

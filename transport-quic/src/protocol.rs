@@ -17,7 +17,7 @@ use chitchat_transport::connections::{
 use chitchat_transport::errno::{Class, Failure};
 use quinn::{Connection, ConnectionId, Endpoint};
 use rustls::pki_types::CertificateDer;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::code::varint;
@@ -51,12 +51,24 @@ pub(crate) struct Quic {
     examines_mtu: AtomicBool,
     /// Empty when the transport has closed.
     listeners: Mutex<Vec<Listener>>,
-    /// The last failed send. A dial watches it, so that it fails at once instead of timing out.
-    send_failures: watch::Sender<Option<(SocketAddr, UnreachableReason)>>,
-    /// The running dials, by their first connection id. Each learns here that its peer is busy.
-    dials: Mutex<HashMap<ConnectionId, oneshot::Sender<()>>>,
+    /// The running dials, by their first connection id.
+    dials: Mutex<HashMap<ConnectionId, Dial>>,
     /// Peers that have no route from the source address which their connection must use.
     unroutable: Mutex<HashSet<SocketAddr>>,
+}
+
+/// A running dial. It learns of a failure here, instead of timing out.
+#[derive(Debug)]
+struct Dial {
+    addr: SocketAddr,
+    failure: oneshot::Sender<UnreachableReason>,
+}
+
+impl Dial {
+    fn fail(self, reason: UnreachableReason) {
+        // The dial may have ended meanwhile.
+        let _ = self.failure.send(reason);
+    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -74,7 +86,6 @@ impl Quic {
             long_messages: Arc::default(),
             examines_mtu: AtomicBool::new(false),
             listeners: Mutex::default(),
-            send_failures: watch::Sender::new(None),
             dials: Mutex::default(),
             unroutable: Mutex::default(),
         }
@@ -92,27 +103,16 @@ impl Quic {
             .map(|listener| listener.endpoint.clone())
     }
 
-    /// Resolves when the next send to `addr` fails.
-    fn send_failure(&self, addr: SocketAddr) -> impl Future<Output = UnreachableReason> + use<> {
-        // The channel keeps the last failure for ever. Subscribing marks it as seen.
-        let mut failures = self.send_failures.subscribe();
-        async move {
-            while failures.changed().await.is_ok() {
-                match &*failures.borrow_and_update() {
-                    Some((to, reason)) if *to == addr => return reason.clone(),
-                    _ => {}
-                }
-            }
-            UnreachableReason::NetworkUnreachable
-        }
-    }
-
-    /// Resolves when the dial with this first connection id is turned away.
-    fn turned_away(&self, dial: ConnectionId) -> oneshot::Receiver<()> {
-        let (sender, receiver) = oneshot::channel();
+    /// Resolves when a send to `addr` fails, or the dial with this first connection id is turned away.
+    fn dial_failure(
+        &self,
+        first_id: ConnectionId,
+        addr: SocketAddr,
+    ) -> oneshot::Receiver<UnreachableReason> {
+        let (failure, receiver) = oneshot::channel();
         let mut dials = lock(&self.dials);
-        dials.retain(|_, sender| !sender.is_closed());
-        dials.insert(dial, sender);
+        dials.retain(|_, dial| !dial.failure.is_closed());
+        dials.insert(first_id, Dial { addr, failure });
         receiver
     }
 
@@ -129,7 +129,9 @@ impl Quic {
             }
             _ => return,
         };
-        self.send_failures.send_replace(Some((to, reason)));
+        for (_, dial) in lock(&self.dials).extract_if(|_, dial| dial.addr == to) {
+            dial.fail(reason.clone());
+        }
     }
 }
 
@@ -161,11 +163,9 @@ impl SocketObserver for Observer {
     }
 
     fn turned_away(&self, dial: ConnectionId) {
-        if let Some(sender) =
-            self.0.upgrade().and_then(|hub| lock(&hub.protocol.dials).remove(&dial))
+        if let Some(dial) = self.0.upgrade().and_then(|hub| lock(&hub.protocol.dials).remove(&dial))
         {
-            // The dial may have ended meanwhile.
-            let _ = sender.send(());
+            dial.fail(UnreachableReason::Busy);
         }
     }
 

@@ -12,6 +12,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chitchat::__internal::mark_remembered_seeds;
 use chitchat::{
     ChitchatHandle, ClusterStateSnapshot, Error, NodeId, NodeStatus, Notice, NoticeStream,
     OperatorNotice,
@@ -78,7 +79,7 @@ impl StoredPeers {
             let snapshot = members.current();
             self.missing.retain(|node_id, _| !has_joined || snapshot.node(node_id).is_none());
             // This takes the node's lock, so the notices that belong to the snapshot are there then.
-            node.set_seeds(self.seeds(&configured.borrow_and_update()))?;
+            self.pass_seeds(&node, &configured.borrow_and_update())?;
             self.untrusted.retain(|node_id, _| snapshot.node(node_id).is_none());
             if self.keep_untrusted(&mut notices) {
                 untrusted_expiry.set(sleep(grace_period));
@@ -95,6 +96,13 @@ impl StoredPeers {
                 () = sleep(RETRY_INTERVAL), if self.is_failing => {}
             }
         }
+    }
+
+    fn pass_seeds(&self, node: &ChitchatHandle, configured: &[String]) -> Result<(), Error> {
+        let seeds = self.seeds(configured);
+        node.set_seeds(&seeds)?;
+        mark_remembered_seeds(node, &seeds[configured.len()..]);
+        Ok(())
     }
 
     /// True if stored peers have become untrusted.

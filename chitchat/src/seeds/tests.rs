@@ -6,10 +6,10 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use chitchat_transport::memory::MemoryNetwork;
+use chitchat_transport::memory::{Conditions, MemoryNetwork};
 use tokio::time::{sleep, timeout};
 
-use crate::{ChitchatConfig, ChitchatHandle, OperatorNotice};
+use crate::{ChitchatConfig, ChitchatHandle, Notice, OperatorNotice};
 
 const NAME: &str = "seed.test:7280";
 const OTHER_NAME: &str = "other.test:7280";
@@ -134,5 +134,49 @@ async fn lookups_slow_down_to_the_interval_whether_or_not_a_seed_lives() {
         let before = node.stats().seeds.lookups;
         sleep(seconds(300)).await;
         assert_eq!((live(&node), node.stats().seeds.lookups - before), (2, 10));
+    }
+}
+
+/// The seeds for which a node waits in vain. Without any, it must be synced at once.
+async fn awaited_seeds(node: &ChitchatHandle) -> Vec<SocketAddr> {
+    let mut notices = node.notices();
+    let is_prompt = timeout(node.gossip_interval() / 2, node.synced()).await.is_ok();
+    timeout(seconds(4), node.synced()).await.expect("the wait ends").unwrap();
+    let named = std::iter::from_fn(|| notices.try_next()).find_map(|notice| match notice {
+        Ok(OperatorNotice::Node(Notice::SeedsSilent { addrs, .. })) => Some(addrs),
+        _ => None,
+    });
+    assert_eq!(named.is_none(), is_prompt);
+    named.unwrap_or_default()
+}
+
+/// There are more of them than the first step of a join asks.
+#[tokio::test(start_paused = true)]
+async fn a_start_does_not_wait_for_seeds_that_refuse() {
+    let network = MemoryNetwork::new(1);
+    publish(NAME, &[1, 91, 92, 93, 94], Duration::ZERO);
+    let mut nodes = vec![start(&network, 1, &[]).await];
+    for host in 2..10 {
+        sleep(seconds(5)).await;
+        let node = start(&network, host, &[NAME]).await;
+        assert_eq!(awaited_seeds(&node).await, []);
+        nodes.push(node);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_waits_for_a_silent_seed_only_if_it_is_configured_and_names_it() {
+    for (configured, awaited) in [(&[1][..], vec![]), (&[1, 9], vec![addr(9)])] {
+        let network = MemoryNetwork::new(1);
+        let mut conditions = Conditions::default();
+        conditions.report_unreachable = false;
+        network.set_conditions(conditions);
+        publish(NAME, configured, Duration::ZERO);
+        let _seed = start(&network, 1, &[]).await;
+        sleep(seconds(5)).await;
+        let remembered = [8, 9].map(|host| addr(host).to_string());
+        let node = start(&network, 2, &[NAME, &remembered[0], &remembered[1]]).await;
+        super::mark_remembered_seeds(&node, &remembered);
+        assert_eq!(awaited_seeds(&node).await, awaited);
     }
 }

@@ -16,13 +16,14 @@
 //!
 //! A seed that is cut off from its cluster vouches too. So if a pass has met dead members, the seeds
 //! among them are heard first, each in a pass of its own. A seed that has restarted behind the cut
-//! knows of no dead members, so unknown seeds also get time to reply.
+//! knows of no dead members, so unknown seeds also get time to reply, unless they are *optional*.
 //!
 //! [`CatchUp`] reads the members, and takes replies and the time. It sends nothing.
 
 mod pass;
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::id::NodeId;
@@ -49,6 +50,15 @@ enum Stage {
     Synced,
 }
 
+/// A seed address at which another node may be.
+pub(crate) struct Seed {
+    pub(crate) addr: SocketAddr,
+    /// The member that has replied there, or else one that advertises it.
+    pub(crate) member: Option<NodeId>,
+    /// Its silence delays nothing.
+    pub(crate) is_optional: bool,
+}
+
 /// What a node that has started knows about what it lacks.
 #[derive(Clone, Debug)]
 pub(crate) struct CatchUp {
@@ -64,6 +74,8 @@ pub(crate) struct CatchUp {
     vouchers: BTreeSet<NodeId>,
     /// A seed that those peers took for dead. Only its replies count for the present pass.
     second_seed: Option<NodeId>,
+    /// The seeds that had not replied when a peer last vouched.
+    silent_seeds: Vec<SocketAddr>,
     /// All seeds are known, and none is an elder.
     are_seeds_new: bool,
     /// Rounds since the start. They measure its time without the pauses of this process.
@@ -84,6 +96,7 @@ impl CatchUp {
             seed_replied_at: now,
             vouchers: BTreeSet::new(),
             second_seed: None,
+            silent_seeds: Vec::new(),
             are_seeds_new: false,
             rounds: 0,
             elder_round: None,
@@ -106,6 +119,16 @@ impl CatchUp {
     /// The seed to ask in every round, because the present pass needs its replies.
     pub(crate) fn seed(&self) -> Option<&NodeId> {
         self.second_seed.as_ref().or(self.seed.as_ref().filter(|_| !self.has_joined()))
+    }
+
+    /// The seed addresses whose silence keeps this node from being synced.
+    pub(crate) fn silent_seeds(&self) -> &[SocketAddr] {
+        &self.silent_seeds
+    }
+
+    /// The last seed that replied.
+    pub(crate) fn last_seed(&self) -> Option<&NodeId> {
+        self.seed.as_ref()
     }
 
     /// Whether the first pass is still open, although this node has met an elder that could end it.
@@ -131,7 +154,8 @@ impl CatchUp {
     /// Called in each round until this node has synced. Founds a cluster once the wait for an elder
     /// is over.
     pub(crate) fn start_round(&mut self, members: &Members, are_seeds_new: bool, now: Timestamp) {
-        (self.rounds, self.are_seeds_new) = (self.rounds.saturating_add(1), are_seeds_new);
+        self.rounds = self.rounds.saturating_add(1);
+        self.are_seeds_new = are_seeds_new;
         let is_alive = |member: &Member| member.is_live() && !member.is_in_doubt();
         if members.iter().any(|(_, member)| is_alive(member) && self.is_elder(member)) {
             self.elder_round = Some(self.rounds);
@@ -150,7 +174,8 @@ impl CatchUp {
         if self.seed.is_none() {
             self.pass.record_progress(now);
         }
-        (self.seed, self.seed_replied_at) = (Some(NodeId::from(peer)), now);
+        self.seed = Some(NodeId::from(peer));
+        self.seed_replied_at = now;
     }
 
     /// Extends the deadlines by a pause of this process, which is not the fault of its peers.
@@ -230,25 +255,26 @@ impl CatchUp {
         self.pass.end(members, has_stalled, now)
     }
 
-    /// Enters the stage that a pass has reached, and begins the next pass. `seeds` has the member at
-    /// each seed address, if there is one.
+    /// Enters the stage that a pass has reached, and begins the next pass. Returns the seed
+    /// addresses for which this node has waited in vain.
     pub(crate) fn conclude(
         &mut self,
         end: PassResult,
-        seeds: &[Option<NodeId>],
+        seeds: &[Seed],
         members: &Members,
         now: Timestamp,
-    ) {
+    ) -> Vec<SocketAddr> {
         let mut dead = end.dead;
         dead.retain(|node_id| members.get(node_id).is_some_and(|member| !member.has_left()));
         let dead_here = members.iter().filter(|(_, member)| member.status == NodeStatus::Dead);
         dead.extend(dead_here.map(|(node_id, _)| node_id.clone()));
         if end.is_conclusive {
-            self.vouchers
-                .extend(end.voucher.filter(|peer| seeds.iter().flatten().any(|seed| seed == peer)));
+            let is_seed =
+                |peer: &NodeId| seeds.iter().any(|seed| seed.member.as_ref() == Some(peer));
+            self.vouchers.extend(end.voucher.filter(is_seed));
             self.second_seed = None;
         }
-        let is_unheard = |seed: &&Option<NodeId>| match seed {
+        let is_unheard = |seed: &&Seed| match &seed.member {
             Some(seed) => dead.contains(seed) && !self.vouchers.contains(seed),
             None => true,
         };
@@ -256,10 +282,17 @@ impl CatchUp {
         let can_answer = |seed: &&NodeId| {
             members.get(seed).is_some_and(|member| may_vouch(member, now) && self.is_elder(member))
         };
-        let next = unheard.iter().copied().flatten().find(can_answer).cloned();
+        let next = unheard.iter().filter_map(|seed| seed.member.as_ref()).find(can_answer).cloned();
         self.second_seed = self.second_seed.take().or(next);
-        let is_in_doubt =
-            self.second_seed.is_some() || !unheard.is_empty() && self.rounds <= FOUNDING.0;
+        let awaited = unheard.iter().filter(|seed| !seed.is_optional);
+        let silent: Vec<_> = awaited.map(|seed| seed.addr).collect();
+        let waits = !silent.is_empty() && self.rounds <= FOUNDING.0;
+        let is_in_doubt = self.second_seed.is_some() || waits;
+        let mut given_up = std::mem::take(&mut self.silent_seeds);
+        given_up.retain(|addr| !is_in_doubt && silent.contains(addr));
+        if waits && end.is_conclusive {
+            self.silent_seeds = silent;
+        }
         let is_live = |owner: &NodeId| members.get(owner).is_some_and(Member::is_live);
         let stage = match end.is_conclusive && !is_in_doubt {
             false => Stage::Joined,
@@ -274,6 +307,7 @@ impl CatchUp {
         if self.second_seed.is_none() && is_in_doubt {
             dead.iter().for_each(|node_id| self.pass.record_dead(node_id));
         }
+        given_up
     }
 }
 

@@ -38,16 +38,14 @@ pub(crate) async fn connect(
     let mut config = quic.setup.client(&credentials, &rejection).map_err(dial_error)?;
     let first_id = RandomConnectionIdGenerator::new(FIRST_ID_LEN).generate_cid();
     config.initial_dst_cid_provider(Arc::new(move || first_id));
-    let turned_away = quic.turned_away(first_id);
-    let failure = quic.send_failure(addr);
+    let failure = quic.dial_failure(first_id, addr);
     let server_name = credentials.server_name();
     let (connecting, guard) =
         guarded(|| endpoint.connect_with(config, addr, &server_name.to_str()));
     let connecting = connecting.map_err(dial_error)?;
     let connected = tokio::select! {
         connected = connecting => connected,
-        Ok(()) = turned_away => return Err(ConnectError::Unreachable(UnreachableReason::Busy)),
-        reason = failure => return Err(ConnectError::Unreachable(reason)),
+        Ok(reason) = failure => return Err(ConnectError::Unreachable(reason)),
     };
     let connection = connected.map_err(|error| handshake_failed(&error, &rejection, true))?;
     let (role, leaf_epoch) = (PeerRole::Listener, credentials.leaf_epoch());

@@ -207,9 +207,14 @@ impl<P: Protocol> Hub<P> {
 
     /// Notes a host's own answer that nobody listens at its address. The node is told for each peer
     /// that is being dialled there, or connected from there, and that peer's other addresses are
-    /// tried at once. Nothing is closed, because the answer may be forged.
+    /// tried at once. A seed that is being dialled there is reported as unreachable. Nothing is
+    /// closed, because the answer may be forged.
     pub fn refused(&self, addr: SocketAddr) {
         for dial in self.attempts.waiting_for(addr) {
+            let Some(dial) = dial else {
+                self.sink.unreachable(addr, None, UnreachableReason::Rejected);
+                continue;
+            };
             self.sink.refused(addr, Arc::clone(&dial.node_id));
             dial.refused.notify_one();
         }

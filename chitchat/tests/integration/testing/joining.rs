@@ -62,6 +62,13 @@ fn network(loss: f64) -> Conditions {
     Conditions::default().with_latency(latency).with_loss(loss)
 }
 
+/// No host says that nobody listens.
+fn silent_network() -> Conditions {
+    let mut conditions = network(0.0);
+    conditions.report_unreachable = false;
+    conditions
+}
+
 #[test]
 fn a_node_that_has_joined_has_every_node_and_key_that_the_seed_had() {
     for_each_seed(seeds_to_run(10), async |seed| {
@@ -379,7 +386,7 @@ fn a_stale_seed_address_delays_no_join_and_the_sync_only_for_six_intervals() {
     for_each_seed(3, async |seed| {
         let seeds = ["10.0.0.1:7280", "10.0.0.99:7280"];
         let builder = ClusterBuilder::new(seed, 3).configure(move |_, node| node.seeds(seeds));
-        let mut cluster = builder.start().await;
+        let mut cluster = builder.conditions(silent_network()).start().await;
         cluster.run_rounds(20).await;
         let begin = cluster.elapsed();
         let newcomer = cluster.add_node().await;
@@ -393,7 +400,7 @@ fn a_stale_seed_address_delays_no_join_and_the_sync_only_for_six_intervals() {
 #[test]
 fn a_dead_member_delays_a_node_only_as_its_seed_and_for_six_intervals() {
     for_each_seed(6, async |seed| {
-        let mut cluster = ClusterBuilder::new(seed, 5).start().await;
+        let mut cluster = ClusterBuilder::new(seed, 5).conditions(silent_network()).start().await;
         cluster.run_rounds(20).await;
         for (dead, rounds) in [(4, 2), (2, 8)] {
             cluster.crash(dead);

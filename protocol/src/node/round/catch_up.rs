@@ -1,11 +1,15 @@
 //! Connects [catching up](crate::catch_up) to the node: passes it replies, and reports its stage.
 
-use crate::catch_up::{RangeReply, StateAtPeer};
+use std::net::SocketAddr;
+
+use crate::catch_up::{RangeReply, Seed, StateAtPeer};
 use crate::digest::{Digest, Layout};
+use crate::event::Notice;
 use crate::id::NodeId;
 use crate::message::Header;
 use crate::node::Node;
 use crate::node::exchange::Purpose;
+use crate::node::timers::Timer;
 use crate::node::transfers::has_stalled;
 
 impl Node {
@@ -107,15 +111,61 @@ impl Node {
         let Node { catch_up, members, config, liveness, now, .. } = self;
         let has_stalled = |transfer: &_| has_stalled(transfer, config, liveness, *now);
         let Some(end) = catch_up.end_pass(members, has_stalled, *now) else { return };
-        let member_at = |addr| {
-            let advertiser = || self.members.iter().find(|(_, member)| member.contact.is_at(addr));
-            let replier = self.seeds.replied.get(addr);
-            let member = replier.map_or_else(advertiser, |peer| self.members.get_key_value(peer));
-            member.map(|(node_id, _)| node_id.clone())
-        };
         let addrs = self.view().other_seeds(&self.seeds);
         let usable = addrs.filter(|addr| self.own.addresses.can_use(addr));
-        let seeds: Vec<_> = usable.map(member_at).collect();
-        self.catch_up.conclude(end, &seeds, &self.members, self.now);
+        let seeds: Vec<_> = usable.map(|addr| self.seed_at(*addr)).collect();
+        let was_waiting = !self.catch_up.silent_seeds().is_empty();
+        let given_up = self.catch_up.conclude(end, &seeds, &self.members, self.now);
+        if !given_up.is_empty() {
+            self.out.notify(Notice::SeedsSilent { addrs: given_up });
+        }
+        if !was_waiting && !self.catch_up.silent_seeds().is_empty() {
+            self.timers.lower(Timer::Join, self.now);
+        }
+    }
+
+    fn seed_at(&self, addr: SocketAddr) -> Seed {
+        let advertiser = || self.members.iter().find(|(_, member)| member.contact.is_at(&addr));
+        let replier = self.seeds.replied.get(&addr);
+        let member = replier.map_or_else(advertiser, |peer| self.members.get_key_value(peer));
+        Seed {
+            addr,
+            member: member.map(|(node_id, _)| node_id.clone()),
+            is_optional: self.seeds.optional.contains(&addr),
+        }
+    }
+
+    /// Sets the [seed addresses](Node::set_seed_addrs) that are still asked, but for which
+    /// [`Node::is_synced`] does not wait: those that refuse or have no route, and mere guesses.
+    /// Any other seed that is silent delays it by six intervals. Default: none.
+    pub fn set_optional_seed_addrs(&mut self, addrs: Vec<SocketAddr>) {
+        let is_waiting = |node: &Node| {
+            node.catch_up.silent_seeds().iter().any(|addr| !node.seeds.optional.contains(addr))
+        };
+        let was_waiting = is_waiting(self);
+        self.seeds.optional = addrs.into_iter().collect();
+        if was_waiting && !is_waiting(self) {
+            self.timers.lower(Timer::Join, self.now);
+        }
+    }
+
+    /// Asks the next of the seeds that this node waits for, and has not asked yet. True if it has
+    /// found any.
+    pub(in crate::node) fn ask_awaited_seeds(&mut self) -> bool {
+        let mut seeds = self.catch_up.silent_seeds().to_vec();
+        if seeds.is_empty() {
+            return false;
+        }
+        seeds.retain(|addr| !self.seeds.optional.contains(addr));
+        // The wait is over, but only a reply ends a pass.
+        if seeds.is_empty()
+            && let Some(seed) = self.catch_up.last_seed().cloned()
+        {
+            self.ask(&seed, Purpose::Round);
+        }
+        seeds.retain(|addr| !self.seeds.was_asked(addr));
+        let chosen = self.seeds.search.step(seeds, self.config.fanout, &mut self.rng);
+        chosen.iter().for_each(|seed| self.ask_seed(*seed));
+        !chosen.is_empty()
     }
 }

@@ -142,12 +142,16 @@ impl Node {
         self.ask(&peer, Purpose::Round);
     }
 
-    /// Without live peers, seeds are asked four times per interval.
+    /// Asks seeds four times per interval, while this node has no live peer or waits for a seed.
     pub(in crate::node) fn join(&mut self) {
+        let next = self.now + self.config.gossip_interval / JOINS_PER_INTERVAL;
         if self.members.live() > 0 || self.seeds.addrs.is_empty() {
+            if self.ask_awaited_seeds() {
+                self.timers.set(Timer::Join, next);
+            }
             return;
         }
-        self.timers.set(Timer::Join, self.now + self.config.gossip_interval / JOINS_PER_INTERVAL);
+        self.timers.set(Timer::Join, next);
         let seeds = self.view().usable_seeds(&self.seeds).collect();
         for seed in self.seeds.search.step(seeds, self.config.fanout, &mut self.rng) {
             self.ask_seed(seed);

@@ -2,7 +2,7 @@
 
 mod search;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use crate::id::NodeId;
@@ -18,6 +18,8 @@ pub(in crate::node) struct Seeds {
     /// The seed addresses that have replied since the start, and the node that last replied at
     /// each.
     pub(in crate::node) replied: BTreeMap<SocketAddr, NodeId>,
+    /// The addresses for which the catch-up does not wait.
+    pub(in crate::node) optional: BTreeSet<SocketAddr>,
     pub(in crate::node) search: SeedSearch,
 }
 
@@ -36,6 +38,10 @@ impl Seeds {
             self.replied.insert(addr, NodeId::from(peer));
             self.search.retain(|other| *other != addr);
         }
+    }
+
+    pub(in crate::node) fn was_asked(&self, addr: &SocketAddr) -> bool {
+        self.replied.contains_key(addr) || self.search.is_unanswered(addr)
     }
 
     /// Whether this peer has replied at a seed address.

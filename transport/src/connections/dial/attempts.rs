@@ -109,12 +109,13 @@ impl Attempts {
         }
     }
 
-    /// The dials of known nodes that still wait for the first packet from this address.
-    pub(crate) fn waiting_for(&self, addr: SocketAddr) -> Vec<Arc<NodeDial>> {
+    /// The dials that still wait for the first packet from this address. `None` stands for one that
+    /// expects no particular node.
+    pub(crate) fn waiting_for(&self, addr: SocketAddr) -> Vec<Option<Arc<NodeDial>>> {
         let state = self.lock();
         let entries = state.entries.range((addr, 0)..=(addr, u64::MAX)).map(|(_, entry)| entry);
         let waiting = entries.filter(|entry| entry.prospect != Prospect::Answered);
-        waiting.filter_map(|entry| entry.dial.clone()).collect()
+        waiting.map(|entry| entry.dial.clone()).collect()
     }
 
     /// Nothing that happens under this lock can panic half-way.

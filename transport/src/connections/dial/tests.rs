@@ -11,7 +11,7 @@ use super::*;
 use crate::connections::{
     CloseCode, ConnectionConfig, End, Link, Links, OpenSockets, RemoteNode, Verdict, Wire, janitor,
 };
-use crate::{Destination, Inbox};
+use crate::{Destination, Inbound, Inbox, TransportReceiver as _};
 
 const MOMENT: Duration = Duration::from_millis(10);
 const SECOND: Duration = Duration::from_secs(1);
@@ -78,17 +78,17 @@ fn addr(port: u16) -> SocketAddr {
 
 struct Stage {
     hub: Arc<Hub<Scripted>>,
-    _inbox: Inbox,
+    inbox: Inbox,
 }
 
 impl Stage {
     fn new() -> Stage {
         let config = ConnectionConfig { max_handshakes: 100, ..ConnectionConfig::default() };
         let sockets = OpenSockets::default();
-        let (hub, _inbox) =
+        let (hub, inbox) =
             Hub::new(Scripted::default(), config, "us".into(), vec![addr(1)], sockets, 64);
         hub.spawn(janitor::run(Arc::clone(&hub)));
-        Stage { hub, _inbox }
+        Stage { hub, inbox }
     }
 
     fn place(&self, port: u16, node_id: &'static str, round_trip: Duration) {
@@ -338,4 +338,17 @@ async fn a_fresh_dial_waits_until_the_last_one_has_brought_an_answer() {
     stage.link("slow").unwrap().confirm();
     stage.send(fresh()).await;
     assert!(stage.link("another").is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_seed_that_refuses_is_reported_at_once_and_its_dial_goes_on() {
+    let mut stage = Stage::new();
+    stage.place(7, "seed", SECOND);
+    stage.dial([7]).await;
+    stage.hub.refused(addr(7));
+    let reason = UnreachableReason::Rejected;
+    let Some(Inbound::Report(report)) = stage.inbox.try_recv() else { panic!("no report") };
+    assert_eq!(report, Report::Unreachable { node_id: None, addr: addr(7), reason });
+    sleep(SECOND * 5).await;
+    assert!(stage.link("seed").is_some());
 }

@@ -87,6 +87,10 @@ impl SeedSearch {
         is_due
     }
 
+    pub(super) fn is_unanswered(&self, addr: &SocketAddr) -> bool {
+        self.unanswered_since.contains_key(addr)
+    }
+
     fn is_silent(&self, addr: &SocketAddr, now: Timestamp) -> bool {
         self.unanswered_since.get(addr).is_some_and(|since| now.since(*since) >= SILENT_AFTER)
     }
