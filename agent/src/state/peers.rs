@@ -1,9 +1,12 @@
 //! Recent peers, which are additional seeds after a restart.
 //!
 //! A stored peer stays a seed until this node has joined and knows it as a member. One that never
-//! appears is tried for as long as a dead member would be, so that a cluster that restarts in parts
-//! becomes one again. A member that is no longer trusted stays stored for as long, because all may
-//! have got a new secret at once.
+//! appears has left, or belongs to another part of a cluster that restarts in parts. So the oldest
+//! node of each part tries it for as long as a dead member, and the others soon drop it.
+//!
+//! Members that have left are not stored. A node that leaves keeps its file as it is, so of two nodes
+//! that stop, the first still knows the second. A member that is no longer trusted stays stored as
+//! long as a dead one, because all may have got a new secret at once.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,8 +17,8 @@ use std::time::Duration;
 
 use chitchat::__internal::mark_remembered_seeds;
 use chitchat::{
-    ChitchatHandle, ClusterStateSnapshot, Error, NodeId, NodeStatus, Notice, NoticeStream,
-    OperatorNotice,
+    ChitchatHandle, ClusterStateSnapshot, Error, NodeId, NodeState, NodeStatus, Notice,
+    NoticeStream, OperatorNotice,
 };
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -29,6 +32,9 @@ const MAX_PEERS: usize = 32;
 const PAUSE: Duration = Duration::from_millis(200);
 /// Time until a write that failed is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
+/// For this many gossip intervals after it is synced, every node still tries its missing peers. Its
+/// seed may have restarted, and know none of them.
+const SEARCH_INTERVALS: u32 = 20;
 
 type Peers = BTreeMap<NodeId, Vec<SocketAddr>>;
 
@@ -74,9 +80,21 @@ impl StoredPeers {
         let mut expiry = pin!(sleep(grace_period));
         let mut untrusted_expiry = pin!(sleep(grace_period));
         let mut has_joined = false;
+        let mut search = pin!(async {
+            // An error ends the loop below.
+            let _ = node.synced().await;
+            sleep(node.gossip_interval() * SEARCH_INTERVALS).await;
+        });
+        let mut has_searched = false;
         let mut notices = node.notices();
         loop {
             let snapshot = members.current();
+            if snapshot.self_state().is_some_and(|own| own.status() == NodeStatus::Left) {
+                return Ok(());
+            }
+            if has_searched && !is_oldest(&snapshot) {
+                self.missing.clear();
+            }
             self.missing.retain(|node_id, _| !has_joined || snapshot.node(node_id).is_none());
             // This takes the node's lock, so the notices that belong to the snapshot are there then.
             self.pass_seeds(&node, &configured.borrow_and_update())?;
@@ -84,13 +102,14 @@ impl StoredPeers {
             if self.keep_untrusted(&mut notices) {
                 untrusted_expiry.set(sleep(grace_period));
             }
-            let peers = self.choose(&snapshot);
+            let peers = self.choose(&node, &snapshot);
             drop(snapshot);
             self.write(peers).await;
             tokio::select! {
                 changed = members.changed() => drop(changed?),
                 Ok(()) = configured.changed() => {}
                 Ok(_) = node.joined(), if !has_joined => has_joined = true,
+                () = &mut search, if !has_searched => has_searched = true,
                 () = &mut expiry, if !self.missing.is_empty() => self.missing.clear(),
                 () = &mut untrusted_expiry, if !self.untrusted.is_empty() => self.untrusted.clear(),
                 () = sleep(RETRY_INTERVAL), if self.is_failing => {}
@@ -120,10 +139,11 @@ impl StoredPeers {
     }
 
     /// Live members first. Each node ranks them differently, so that all are remembered by some.
-    fn choose(&self, snapshot: &ClusterStateSnapshot) -> Peers {
+    fn choose(&self, node: &ChitchatHandle, snapshot: &ClusterStateSnapshot) -> Peers {
         let others = snapshot
             .nodes()
-            .filter(|state| !snapshot.is_self(state.id()) && !state.advertise_addrs().is_empty());
+            .filter(|state| !snapshot.is_self(state.id()) && !state.advertise_addrs().is_empty())
+            .filter(|state| !has_left(node, state));
         let mut ranked: Vec<_> =
             chitchat::rank(snapshot.self_id().node_id.as_str(), others).collect();
         ranked.sort_by_key(|state| state.status() != NodeStatus::Alive);
@@ -150,5 +170,22 @@ impl StoredPeers {
             }
         }
         sleep(PAUSE).await;
+    }
+}
+
+/// Whether no live member has started before this node.
+fn is_oldest(snapshot: &ClusterStateSnapshot) -> bool {
+    let own = snapshot.self_id().generation_id;
+    snapshot.live_nodes().all(|state| state.id().generation_id >= own)
+}
+
+fn has_left(node: &ChitchatHandle, state: &NodeState) -> bool {
+    match state.status() {
+        NodeStatus::Left => true,
+        NodeStatus::ScheduledForDeletion => {
+            let health = node.node_health(state.id().node_id.as_str());
+            health.ok().flatten().is_some_and(|health| health.has_left)
+        }
+        _ => false,
     }
 }

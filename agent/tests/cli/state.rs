@@ -9,6 +9,7 @@ use std::process::Command;
 use std::sync::mpsc;
 use std::time::Duration;
 
+use chitchat_test_support::wait::block_until;
 use serde_json::{Value, json};
 
 use crate::agent::{Agent, command};
@@ -251,4 +252,22 @@ fn a_stored_peer_with_a_private_address_is_no_seed_at_its_public_one() {
     let seeds: Value =
         serde_json::from_str(&start(folder.path(), &[]).get("/v1/seeds")).expect("JSON");
     assert_eq!(seeds["seeds"], json!(["[fd00::2]:7280", "[2001:db8::3]:7280"]));
+}
+
+#[test]
+fn peers_that_have_left_are_dropped_from_the_folder() {
+    let folder = crate::short_folder();
+    let file = folder.path().join("peers.json");
+    let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/state-v1/peers.json");
+    fs::copy(sample, &file).expect("copied");
+    let is_stored = |addr: &str| fs::read_to_string(&file).expect("a file").contains(addr);
+    let seed = Agent::start("seed", &[]);
+    let seeds = ["--seeds", seed.addr()];
+    let agent = start(folder.path(), &seeds);
+    let peer = Agent::start("peer", &seeds);
+    block_until("the peer is stored", || is_stored(peer.addr()));
+    peer.process.signal("TERM");
+    block_until("the peer is dropped", || !is_stored(peer.addr()));
+    block_until("that of the last run is dropped", || !is_stored("2001:db8::7"));
+    assert!(is_stored(seed.addr()) && !agent.get("/v1/seeds").contains("2001:db8::7"));
 }
