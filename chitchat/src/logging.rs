@@ -202,6 +202,9 @@ pub(crate) fn notice_line(notice: &Notice) -> Line {
         Notice::TwoHistories { id, .. } => Line::state("two histories", id).by(&id.node_id),
         Notice::AdvertisedAddrsChanged { .. } => Line::event("advertised addresses", 16),
         Notice::SeedsSilent { .. } => Line::event("seeds silent", 1),
+        Notice::DiedWhileRestarting { node_id, .. } => {
+            Line::state("died while restarting", notice).by(node_id)
+        }
         _ => Line::event("other notice", 1),
     }
 }
@@ -318,6 +321,10 @@ pub(crate) fn write_notice(notice: &Notice, suppressed: u64) {
         Notice::SeedsSilent { addrs, .. } => tracing::warn!(
             addrs = ?&addrs[..addrs.len().min(MAX_LINES)], count = addrs.len(),
             "the start has waited for seeds that did not reply; remove stale ones from `seeds`"
+        ),
+        Notice::DiedWhileRestarting { node_id, .. } => tracing::warn!(
+            node = %node_id, suppressed,
+            "node restarted, and died before its state had arrived: no longer listed; see its log"
         ),
         other => tracing::warn!(notice = ?other, suppressed, "notice"),
     }

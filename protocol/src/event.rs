@@ -259,6 +259,13 @@ pub enum Notice {
         /// Their addresses.
         addrs: Vec<SocketAddr>,
     },
+    /// A member has restarted, and died before its new state had arrived. It is no longer listed,
+    /// even as dead.
+    #[non_exhaustive]
+    DiedWhileRestarting {
+        /// Which node.
+        node_id: NodeId,
+    },
 }
 
 impl Notice {
@@ -277,6 +284,7 @@ impl Notice {
                 | Notice::TwoHistories { .. }
                 | Notice::UnsignedState { .. }
                 | Notice::TransferStalled { .. }
+                | Notice::DiedWhileRestarting { .. }
         )
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use chitchat::testing::{Cluster, ClusterBuilder, for_each_seed};
 use chitchat::transport::memory::Conditions;
-use chitchat::{ChitchatConfigBuilder, ClusterStateSnapshot, Limits};
+use chitchat::{ChitchatConfigBuilder, ClusterStateSnapshot, Limits, Notice, OperatorNotice};
 
 use crate::sweeps::seeds_to_run;
 
@@ -431,5 +431,31 @@ fn a_node_that_is_paused_while_it_joins_is_synced_only_with_the_nodes_that_have_
         cluster.resume(newcomer);
         let snapshot = joined(&cluster, newcomer).await;
         assert!(snapshot.node("node-4").is_some(), "{}", cluster.report());
+    });
+}
+
+#[test]
+fn a_node_that_restarts_and_dies_before_its_keys_have_arrived_is_named() {
+    for_each_seed(2, async |seed| {
+        let value = |key: u64| format!("{:x}", key.wrapping_mul(0x9e37_79b9_7f4a_7c15)).repeat(6);
+        let builder = ClusterBuilder::new(seed, 3).configure(move |index, node| {
+            let keys = if index == 2 { 0..5_000 } else { 0..0 };
+            node.initial_key_values(keys.map(|key| (key.to_string(), value(key))))
+        });
+        let mut cluster = builder.start().await;
+        cluster.run_rounds(20).await;
+        let mut notices = cluster.node(0).notices();
+        cluster.set_conditions(network(0.0).with_rate(20_000));
+        cluster.crash(2);
+        cluster.restart(2).await;
+        cluster.run_rounds(2).await;
+        cluster.crash(2);
+        cluster.run_for(Duration::from_secs(120)).await;
+        assert!(cluster.node(0).snapshot().node("node-2").is_none());
+        let named = std::iter::from_fn(|| notices.try_next()).filter_map(|notice| match notice {
+            Ok(OperatorNotice::Node(Notice::DiedWhileRestarting { node_id, .. })) => Some(node_id),
+            _ => None,
+        });
+        assert_eq!(named.collect::<Vec<_>>(), ["node-2"]);
     });
 }

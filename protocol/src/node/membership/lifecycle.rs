@@ -1,5 +1,6 @@
 //! Removes members, and makes room for new ones (rules L6 to L8).
 
+use crate::event::Notice;
 use crate::members::Member;
 use crate::node::Node;
 use crate::snapshot::NodeStatus;
@@ -61,6 +62,11 @@ impl Node {
         }
         for node_id in removed {
             tracing::debug!(node = ?node_id, "removed a member that is not alive");
+            if self.published.restarting.get(&node_id).is_some()
+                && !self.members.get(&node_id).is_some_and(Member::has_left)
+            {
+                self.out.notify(Notice::DiedWhileRestarting { node_id: node_id.clone() });
+            }
             self.members.remove(&node_id, self.now);
             self.out.dirty.insert(node_id);
         }
