@@ -1,12 +1,9 @@
 //! Starts a node, and supervises its task.
 
-use std::any::Any;
-use std::future::poll_fn;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::task::Poll;
 
 use chitchat_protocol::Node;
+use chitchat_transport::unwind::catch_panic;
 use chitchat_transport::{OpenOptions, Transport};
 use futures_core::future::BoxFuture;
 use tracing::Instrument as _;
@@ -154,32 +151,14 @@ impl Drop for CloseOnDrop {
 /// closes the node with that reason.
 async fn supervise(close_on_drop: CloseOnDrop, driver: Driver) {
     let broadcasts = crate::broadcast::run(Arc::clone(&close_on_drop.0));
-    let mut driver = Box::pin(async {
+    let driver = Box::pin(async {
         tokio::select! {
             biased;
             never = broadcasts => match never {},
             reason = driver.run() => reason,
         }
     });
-    let reason = poll_fn(|cx| {
-        let poll = AssertUnwindSafe(|| driver.as_mut().poll(cx));
-        // After a panic, the driver is not polled again and its state is not used.
-        catch_unwind(poll).unwrap_or_else(|payload| {
-            Poll::Ready(CloseReason::Panicked(panic_message(&*payload).into()))
-        })
-    })
-    .await;
-    // Close the transport before announcing that the node has ended.
-    drop(driver);
-    close_on_drop.0.close(reason);
-}
-
-fn panic_message(payload: &(dyn Any + Send)) -> &str {
-    if let Some(message) = payload.downcast_ref::<&str>() {
-        message
-    } else if let Some(message) = payload.downcast_ref::<String>() {
-        message
-    } else {
-        "no message"
-    }
+    // This drops the driver, so the transport closes before the end of the node is announced.
+    let ended = catch_panic(driver).await;
+    close_on_drop.0.close(ended.unwrap_or_else(|panic| CloseReason::Panicked(panic.into())));
 }

@@ -114,7 +114,7 @@ impl QuicTransport {
         }
         hub.protocol.set_listeners(listeners.clone());
         for listener in listeners {
-            hub.spawn(listen(Arc::clone(&hub), listener, Arc::clone(&server)));
+            hub.spawn_essential(listen(Arc::clone(&hub), listener, Arc::clone(&server)));
         }
         Ok((sender, hub, inbox))
     }

@@ -160,7 +160,7 @@ impl Tcp {
         let (hub, inbox) = Hub::new(self, config, node_id, locals, sockets.clone(), 0);
         let sender = ConnectionSender::start(Arc::clone(&hub))?;
         for listener in listeners {
-            hub.spawn(listen(Arc::clone(&hub), listener));
+            hub.spawn_essential(listen(Arc::clone(&hub), listener));
         }
         Ok((sender, hub, inbox))
     }

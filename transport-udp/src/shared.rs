@@ -1,14 +1,16 @@
 //! State shared by the sender and the transport's tasks.
 
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use chitchat_transport::unwind::catch_panic;
 use chitchat_transport::{
     Destination, FailureLog, InboxGauge, SendError, TransportCounters, TransportStats,
 };
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
+use tracing::Instrument as _;
 
 use crate::config::PlainUdpConfig;
 use crate::mtu::MtuWatch;
@@ -59,6 +61,20 @@ impl Shared {
             log: Mutex::default(),
             inbox,
         }
+    }
+
+    /// Starts a task in the log span of the node. If it panics, the transport closes, and its node
+    /// stops with that reason.
+    pub(crate) fn spawn(self: &Arc<Self>, task: impl Future<Output = ()> + Send + 'static) {
+        let shared = Arc::clone(self);
+        let task = Box::pin(task);
+        let supervised = async move {
+            if let Err(panic) = catch_panic(task).await {
+                tracing::error!(panic, "a task of the transport panicked");
+                shared.phase.send_replace(Phase::Closed);
+            }
+        };
+        tokio::spawn(supervised.in_current_span());
     }
 
     pub(crate) fn paths(&self) -> MutexGuard<'_, PathTable> {

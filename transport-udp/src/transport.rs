@@ -10,7 +10,6 @@ use chitchat_transport::{
     TransportSender, TransportStats, inbox,
 };
 use tokio::time::Instant;
-use tracing::Instrument as _;
 
 use crate::config::PlainUdpConfig;
 use crate::endpoint::Endpoint;
@@ -78,8 +77,8 @@ impl PlainUdpTransport {
                 (Arc::clone(&shared), inbox_sender.clone(), Arc::clone(&opener));
             Endpoint::spawn(index, socket, local, shared, inbox, opener);
         }
-        tokio::spawn(mtu::run(Arc::clone(&shared)).in_current_span());
-        tokio::spawn(failover::run(Arc::clone(&shared)).in_current_span());
+        shared.spawn(mtu::run(Arc::clone(&shared)));
+        shared.spawn(failover::run(Arc::clone(&shared)));
         tracing::debug!(node_id = %options.node_id, listening = ?shared.locals, "udp: open");
         Ok((PlainUdpSender { shared }, inbox))
     }

@@ -71,6 +71,8 @@ mod settings;
 mod small_mtu;
 mod stats;
 mod unix_seconds;
+#[doc(hidden)]
+pub mod unwind;
 
 pub use addr::{AddressFamily, canonical};
 pub use chitchat_notary::Notary;

@@ -17,7 +17,6 @@ use chitchat_transport::{
 use health::Health;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
-use tracing::Instrument as _;
 
 use crate::config::MAX_DATAGRAM;
 use crate::mtu::{self, Probe};
@@ -84,7 +83,7 @@ impl<O: OpenSocket> Endpoint<O> {
         let endpoint = Self {
             index,
             local,
-            shared,
+            shared: Arc::clone(&shared),
             inbox,
             opener,
             buffer: vec![0; RECEIVE_BUFFER_LEN],
@@ -92,12 +91,10 @@ impl<O: OpenSocket> Endpoint<O> {
             receiving: Health::default(),
             opening: Health::default(),
         };
-        let task = async move {
+        shared.spawn(async move {
             endpoint.run(socket).await;
             drop(running);
-        };
-        // Log lines keep the span of the node.
-        tokio::spawn(task.in_current_span());
+        });
     }
 
     async fn run(mut self, socket: O::Socket) {

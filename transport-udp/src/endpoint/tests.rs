@@ -18,6 +18,9 @@ use crate::{PlainUdpSender, PlainUdpTransport};
 /// Ends tests that hang. Much longer than anything here takes.
 const GUARD: Duration = Duration::from_secs(60);
 
+/// In the place of an error number, this makes the call panic.
+const PANIC: i32 = i32::MIN;
+
 /// The next errors, in order.
 #[derive(Debug, Default)]
 pub(super) struct Faults {
@@ -30,7 +33,9 @@ pub(super) struct Faults {
 }
 
 fn next(faults: &Mutex<VecDeque<i32>>) -> io::Result<()> {
-    match faults.lock().unwrap().pop_front() {
+    let fault = faults.lock().unwrap().pop_front();
+    match fault {
+        Some(PANIC) => panic!("on purpose"),
         Some(errno) => Err(io::Error::from_raw_os_error(errno)),
         None => Ok(()),
     }
@@ -310,4 +315,15 @@ async fn a_reply_leaves_from_the_address_that_was_asked() {
         let (_, from) = timeout(GUARD, client.recv_from(&mut [0; 8])).await.unwrap().unwrap();
         assert_eq!(from, asked);
     }
+}
+
+#[tokio::test]
+async fn the_transport_closes_when_the_task_of_one_of_its_sockets_panics() {
+    let faults = Arc::new(Faults::default());
+    faults.recv.lock().unwrap().push_back(PANIC);
+    let mut options = options();
+    options.listen.push(options.listen[0]);
+    let opened = PlainUdpTransport::new().open_with(FaultySockets(faults), &options);
+    let (_sender, mut inbox) = opened.unwrap();
+    assert!(timeout(GUARD, inbox.recv()).await.unwrap().is_none());
 }

@@ -6,6 +6,7 @@ mod tests;
 
 use std::fmt::Display;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use crate::connections::hub::Hub;
 use crate::connections::link::PlannedClose;
 use crate::connections::protocol::{ConnectError, Established, Protocol};
 use crate::connections::race::race;
+use crate::connections::tasks::log_panic;
 use crate::connections::waiting::Peer;
 use crate::{Report, UnreachableReason};
 
@@ -100,9 +102,11 @@ async fn attempt<P: Protocol>(
     let failures = hub.connections().backoffs.in_a_row(addr);
     let prospect = if failures == 0 { Prospect::Unknown } else { Prospect::FailedBefore };
     let mut attempt = hub.attempts.begin(addr, prospect, of_node);
+    let dial = pin!(dial);
+    let panicked = || ConnectError::Unreachable(UnreachableReason::Other("panicked".into()));
     tokio::select! {
         biased;
-        ended = dial => ended,
+        ended = log_panic(dial) => ended.unwrap_or_else(|| Err(panicked())),
         () = attempt.expired() => Err(ConnectError::Unreachable(UnreachableReason::TimedOut)),
     }
 }

@@ -1,6 +1,7 @@
 //! The state that a transport's sender and tasks share.
 
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -19,7 +20,7 @@ use crate::connections::protocol::{End, Established, Protocol, Wire as _};
 use crate::connections::pulse::Pulse;
 use crate::connections::queue::{SendQueue, TotalBytes};
 use crate::connections::table::{Connections, Enqueued, NextDial};
-use crate::connections::tasks::Tasks;
+use crate::connections::tasks::{Tasks, log_panic};
 use crate::connections::waiting::Peer;
 use crate::connections::{dial, failover};
 use crate::{
@@ -129,6 +130,19 @@ impl<P: Protocol> Hub<P> {
     /// Starts a task that ends with the transport.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.tasks.spawn(Box::pin(task));
+    }
+
+    /// Starts a task without which the transport cannot work, such as an accept loop. If it returns
+    /// or panics, the transport closes, and its node stops with that reason.
+    pub fn spawn_essential(self: &Arc<Self>, task: impl Future<Output = ()> + Send + 'static) {
+        let hub = Arc::clone(self);
+        let task = Box::pin(task);
+        self.spawn(async move {
+            log_panic(task).await;
+            if *hub.phase.borrow() == Phase::Open {
+                hub.abandon();
+            }
+        });
     }
 
     /// The best local address for reaching `addr`. It has the same family. Preferred are
@@ -292,7 +306,13 @@ impl<P: Protocol> Hub<P> {
         );
         let (hub, added) = (Arc::clone(self), Arc::clone(&link));
         self.spawn(async move {
-            let (end, unsent) = P::carry(Arc::clone(&hub), Arc::clone(&link), stream).await;
+            let carried =
+                log_panic(pin!(P::carry(Arc::clone(&hub), Arc::clone(&link), stream))).await;
+            let (end, unsent) = carried.unwrap_or_else(|| {
+                // To send them again could repeat the panic for ever.
+                hub.sink.counters.dropped_sending.add(link.queue.close().len() as u64);
+                (End::Lost("panicked"), Vec::new())
+            });
             hub.ended(&link, end, unsent);
         });
         Some(added)
@@ -416,6 +436,14 @@ impl<P: Protocol> Hub<P> {
         let unsent = self.connections().close(code);
         self.sink.counters.dropped_sending.add(unsent as u64);
         self.sink.close();
+    }
+
+    /// Closes without waiting for anything.
+    pub(crate) fn abandon(&self) {
+        self.end(CloseCode::ShuttingDown);
+        self.end_tasks();
+        // The protocol's own tasks, if it has any, still notify the peers.
+        drop(self.protocol.close(CloseCode::ShuttingDown));
     }
 
     /// Ends all tasks, and forgets the connections, which they owned.

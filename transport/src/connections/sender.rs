@@ -51,7 +51,7 @@ impl ConnectionSender {
             notary = Some(tls_notary);
             crate::connections::trust::start(&hub, tls);
         }
-        hub.spawn(janitor::run(Arc::clone(&hub)));
+        hub.spawn_essential(janitor::run(Arc::clone(&hub)));
         Ok(Self { hub, notary })
     }
 }
@@ -151,9 +151,6 @@ impl<P: Protocol> AnyHub for Hub<P> {
     }
 
     fn abandon(&self) {
-        self.end(CloseCode::ShuttingDown);
-        self.end_tasks();
-        // The protocol's own tasks, if it has any, still notify the peers.
-        drop(self.protocol.close(CloseCode::ShuttingDown));
+        Hub::abandon(self);
     }
 }

@@ -1,4 +1,7 @@
 //! Tasks that end with their transport.
+//!
+//! Each panic is logged. One that concerns a single peer ends only that dial or connection, so that
+//! no peer can stop the node. If a task ends that all peers need, the transport closes.
 
 use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -7,6 +10,8 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tracing::Instrument as _;
 
+use crate::unwind::catch_panic;
+
 /// Boxed, because each distinct task type makes rustc compile much of the runtime's code again.
 pub(crate) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -14,7 +19,7 @@ pub(crate) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 #[derive(Debug)]
 pub(crate) struct Tasks {
     /// `None` after the transport has ended.
-    running: Mutex<Option<JoinSet<()>>>,
+    running: Mutex<Option<JoinSet<Option<()>>>>,
     runtime: Handle,
     span: tracing::Span,
 }
@@ -34,7 +39,7 @@ impl Tasks {
         if let Some(tasks) = self.lock().as_mut() {
             // Remove finished tasks, so that they do not pile up.
             while tasks.try_join_next().is_some() {}
-            tasks.spawn_on(task.instrument(self.span.clone()), &self.runtime);
+            tasks.spawn_on(log_panic(task).instrument(self.span.clone()), &self.runtime);
         }
     }
 
@@ -45,7 +50,13 @@ impl Tasks {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<JoinSet<()>>> {
+    fn lock(&self) -> MutexGuard<'_, Option<JoinSet<Option<()>>>> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Runs a future to its end. `None` if it has panicked.
+pub(crate) async fn log_panic<F: Future + Unpin>(future: F) -> Option<F::Output> {
+    let log = |panic: &String| tracing::error!(panic, "a task of the transport panicked");
+    catch_panic(future).await.inspect_err(log).ok()
 }

@@ -129,7 +129,7 @@ pub(crate) fn count_rejected(
 /// Starts to watch the certificates, and to close connections that they no longer allow.
 pub(crate) fn start<P: Protocol>(hub: &Arc<Hub<P>>, tls: &NodeTls) {
     let (watched_tls, report_hub) = (tls.clone(), Arc::clone(hub));
-    hub.spawn(async move {
+    hub.spawn_essential(async move {
         let report = |event| {
             let Some(report) = credentials_report(event) else { return };
             let hub = Arc::clone(&report_hub);
@@ -142,7 +142,7 @@ pub(crate) fn start<P: Protocol>(hub: &Arc<Hub<P>>, tls: &NodeTls) {
         };
         watched_tls.run(report).await;
     });
-    hub.spawn(enforce(Arc::clone(hub), tls.clone()));
+    hub.spawn_essential(enforce(Arc::clone(hub), tls.clone()));
 }
 
 /// Closes connections whose peer is no longer trusted, and retires those with our old certificate.

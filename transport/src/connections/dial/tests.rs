@@ -48,6 +48,7 @@ impl Protocol for Scripted {
     ) -> Result<Established<Self>, ConnectError> {
         let found = hub.protocol.0.lock().unwrap().get(&addr.port()).copied();
         let Some((node_id, round_trip)) = found else { return pending().await };
+        assert_ne!(node_id, "panics in the dial");
         sleep(round_trip).await;
         hub.dial_answered(addr);
         sleep(round_trip * 3).await;
@@ -58,6 +59,7 @@ impl Protocol for Scripted {
     }
 
     async fn carry(_: Arc<Hub<Self>>, link: Arc<Link<NoWire>>, (): ()) -> (End, Vec<Bytes>) {
+        assert_ne!(&**link.node_id(), "panics when connected");
         while !link.is_closing() {
             sleep(MOMENT * 10).await;
         }
@@ -351,4 +353,28 @@ async fn a_seed_that_refuses_is_reported_at_once_and_its_dial_goes_on() {
     assert_eq!(report, Report::Unreachable { node_id: None, addr: addr(7), reason });
     sleep(SECOND * 5).await;
     assert!(stage.link("seed").is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_address_whose_task_has_panicked_is_dialled_again() {
+    for node_id in ["panics in the dial", "panics when connected"] {
+        for is_fresh in [false, true] {
+            let stage = Stage::new();
+            stage.place(7, node_id, Duration::ZERO);
+            stage.send([Destination::addr(addr(7)).with_fresh_dial(is_fresh)]).await;
+            stage.place(7, "good", Duration::ZERO);
+            sleep(SECOND).await;
+            stage.dial([7]).await;
+            assert!(stage.link("good").is_some(), "{node_id}, {is_fresh}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_transport_closes_when_an_essential_task_panics() {
+    let mut stage = Stage::new();
+    stage.place(7, "good", Duration::ZERO);
+    stage.dial([7]).await;
+    stage.hub.spawn_essential(async { panic!("on purpose") });
+    assert!(tokio::time::timeout(SECOND, stage.inbox.recv()).await.unwrap().is_none());
 }
