@@ -6,13 +6,13 @@ use std::time::{Duration, SystemTime};
 
 use chitchat_notary::Notary;
 use tokio::sync::watch;
-use tokio::time::Instant;
 
 use crate::config::{Binding, ConfigInner};
 use crate::credentials::Credentials;
 use crate::error::TlsError;
 use crate::notary::TlsNotary;
-use crate::reload::file_watch::{FileWatch, Look};
+use crate::reload::background::BackgroundWatch;
+use crate::reload::file_watch::Look;
 use crate::reload::reminder::Reminders;
 
 /// How often to check for expiry if no files are watched. The check only produces daily warnings,
@@ -42,8 +42,8 @@ pub enum CredentialsEvent {
         /// When the first certificate in this node's chain expires.
         not_after: SystemTime,
     },
-    /// Changed files have been unusable for a minute. The previous credentials stay in use, and
-    /// each check tries again. Reported once for the same failure.
+    /// For a minute, changed files have been unusable, or the files could not be checked. The previous
+    /// credentials stay in use, and each check tries again. Reported once for the same failure.
     ReloadFailed {
         /// What is wrong, and what to do.
         reason: Arc<str>,
@@ -87,16 +87,14 @@ impl NodeTls {
         // The task may start some time after it was spawned.
         let mut epoch = self.bound_epoch;
         let mut reminders = Reminders::new(&self.current(), settings.warn_before_expiry);
-        let mut files = FileWatch::default();
+        let mut files = BackgroundWatch::default();
         let mut pause = Duration::ZERO;
         loop {
             let elapsed = tokio::time::timeout(pause, epochs.changed()).await.is_err();
             let watches = settings.watch_files && self.config.has_files();
             pause = if watches { settings.watch_interval } else { CLOCK_INTERVAL };
             if elapsed && watches {
-                let look;
-                (files, look) = self.look(files).await;
-                match look {
+                match files.look(&self.config).await {
                     Look::Quiet => {}
                     Look::Unsettled => pause = (pause / 2).min(MAX_SETTLE),
                     Look::Failed(reason) => on_event(CredentialsEvent::ReloadFailed { reason }),
@@ -111,17 +109,6 @@ impl NodeTls {
                 on_event(event);
             }
         }
-    }
-
-    async fn look(&self, mut files: FileWatch) -> (FileWatch, Look) {
-        let config = self.config.clone();
-        let now = Instant::now();
-        let look = tokio::task::spawn_blocking(move || {
-            let look = files.look(&config, now);
-            (files, look)
-        });
-        // This fails only while the runtime shuts down.
-        look.await.unwrap_or_else(|_| (FileWatch::default(), Look::Quiet))
     }
 
     /// A secret of 32 bytes, derived from this node's private key with HKDF. Use a different

@@ -26,7 +26,7 @@ pub(crate) enum Look {
 
 /// Compares contents instead of times. A volume in Kubernetes replaces a directory behind a link,
 /// and a restored file may be older than the previous one. The files are small and few.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct FileWatch {
     /// The last read, if it differs from what is in use: a digest, or the error.
     seen: Option<Result<Vec<u8>, Arc<str>>>,
@@ -54,15 +54,16 @@ impl FileWatch {
                 *self = FileWatch::default();
                 Look::Quiet
             }
-            Err(error) => {
-                let reason: Arc<str> = error.to_string().into();
-                let since = *self.failing_since.get_or_insert(now);
-                if now - since < PATIENCE || self.reported.as_ref() == Some(&reason) {
-                    return Look::Quiet;
-                }
-                self.reported = Some(reason.clone());
-                Look::Failed(reason)
-            }
+            Err(error) => self.record_failure(error.to_string().into(), now),
         }
+    }
+
+    pub(super) fn record_failure(&mut self, reason: Arc<str>, now: Instant) -> Look {
+        let since = *self.failing_since.get_or_insert(now);
+        if now - since < PATIENCE || self.reported.as_ref() == Some(&reason) {
+            return Look::Quiet;
+        }
+        self.reported = Some(reason.clone());
+        Look::Failed(reason)
     }
 }

@@ -520,3 +520,36 @@ fn readers_never_see_half_a_reload() {
     });
     assert_eq!(epochs(&node), (199, 199));
 }
+
+/// The first failure that the watcher of files reports. Work that waits for a thread keeps a paused
+/// clock from advancing by itself.
+async fn first_failure() -> Arc<str> {
+    let disk = OnDisk::new();
+    let node = disk.config().bind("c", "us").unwrap();
+    let (sender, mut events) = mpsc::unbounded_channel();
+    let watcher = tokio::spawn(async move { node.run(|event| drop(sender.send(event))).await });
+    for _ in 0..300 {
+        tokio::time::advance(Duration::from_secs(1)).await;
+    }
+    assert!(!watcher.is_finished());
+    let Ok(CredentialsEvent::ReloadFailed { reason }) = events.try_recv() else { panic!("quiet") };
+    assert!(events.is_empty());
+    reason
+}
+
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+#[test]
+fn a_watcher_that_gets_no_thread_says_so_and_goes_on() {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    builder.enable_time().start_paused(true).thread_stack_size(usize::MAX / 2);
+    assert!(builder.build().unwrap().block_on(first_failure()).contains("no thread"));
+}
+
+#[test]
+fn a_check_that_hangs_is_reported() {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = builder.enable_time().start_paused(true).max_blocking_threads(1).build().unwrap();
+    let (_release_on_drop, released) = std::sync::mpsc::channel::<()>();
+    runtime.spawn_blocking(move || released.recv());
+    assert!(runtime.block_on(first_failure()).contains("hangs"));
+}
