@@ -40,7 +40,9 @@ pub(crate) async fn as_json(response: Response) -> Response {
     let error = match response.status() {
         _ if is_json => return response,
         StatusCode::BAD_REQUEST => "cannot read the path or the body; send UTF-8 text".to_owned(),
-        StatusCode::REQUEST_TIMEOUT => "the request took too long; try again".to_owned(),
+        StatusCode::REQUEST_TIMEOUT => {
+            "the request took too long, and may still take effect; check, or try again".to_owned()
+        }
         StatusCode::PAYLOAD_TOO_LARGE => {
             format!(
                 "the body exceeds the limit of {} MiB; split the value",

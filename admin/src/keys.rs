@@ -8,8 +8,8 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use chitchat::__internal::run_blocking;
 use chitchat::{Batch, ChitchatHandle, Error};
-use tokio::task::spawn_blocking;
 
 use crate::api::{KeyChanges, KeysChanged, WriteResult};
 use crate::checkup::Checkup;
@@ -99,9 +99,7 @@ async fn write<C: Change>(checkup: &Checkup, change: C) -> Result<C::Outcome, Er
         })?;
         applied
     };
-    spawn_blocking(through_store)
-        .await
-        .map_err(|error| ErrorResponse::internal(error.to_string()))?
+    run_blocking(through_store).await.map_err(|error| ErrorResponse::internal(error.to_string()))?
 }
 
 async fn write_one(checkup: &Checkup, change: One) -> Result<Json<WriteResult>, ErrorResponse> {

@@ -46,6 +46,7 @@ use axum::extract::DefaultBodyLimit;
 use axum::http::StatusCode;
 use axum::middleware::{from_fn_with_state, map_response};
 use axum::routing::{get, post, put};
+use chitchat::__internal::restart_on_panic;
 use chitchat::ChitchatHandle;
 use tokio::sync::watch::Sender;
 use tower_http::timeout::TimeoutLayer;
@@ -143,7 +144,8 @@ impl Admin {
             records: Sender::new(Records::new()),
             monitored: Arc::default(),
         });
-        tokio::spawn(monitor::run(Arc::downgrade(&view)));
+        let weak = Arc::downgrade(&view);
+        tokio::spawn(restart_on_panic("recording events", move || monitor::run(weak.clone())));
         Router::new()
             .route("/", get(page::page))
             .route("/v1/nodes", get(nodes::all))

@@ -7,13 +7,15 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
+use chitchat::__internal::restart_on_panic;
 use chitchat::protocol::message::Rejection;
 use chitchat::transport::{Report, UnreachableReason};
-use chitchat::{ChitchatHandle, Notice, OperatorNotice};
+use chitchat::{ChitchatHandle, Notice, NoticeStream, OperatorNotice};
 use tokio::runtime::Handle;
+use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::Instant;
 
 /// Transports repeat a report after ten seconds, and a pause between attempts.
@@ -46,16 +48,11 @@ impl Rejections {
             last: Mutex::default(),
             busy_seed: Mutex::default(),
         });
-        let (weak, mut notices) = (Arc::downgrade(&rejections), node.notices());
-        let record = async move {
-            while let (Some(notice), Some(rejections)) = (notices.next().await, weak.upgrade()) {
-                if let Ok(notice) = notice {
-                    rejections.record(notice);
-                }
-            }
-        };
+        let weak = Arc::downgrade(&rejections);
+        let notices = Arc::new(AsyncMutex::new(node.notices()));
+        let record = move || record_all(weak.clone(), Arc::clone(&notices));
         if let Ok(runtime) = Handle::try_current() {
-            runtime.spawn(record);
+            runtime.spawn(restart_on_panic("recording rejections", record));
         }
         rejections
     }
@@ -97,6 +94,15 @@ impl Rejections {
         let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         let recent = last.iter().filter(|(_, (at, _))| at.elapsed() < LIFETIME);
         recent.map(|(cause, (_, details))| (*cause, details.clone())).collect()
+    }
+}
+
+async fn record_all(weak: Weak<Rejections>, notices: Arc<AsyncMutex<NoticeStream>>) {
+    let mut notices = notices.lock().await;
+    while let (Some(notice), Some(rejections)) = (notices.next().await, weak.upgrade()) {
+        if let Ok(notice) = notice {
+            rejections.record(notice);
+        }
     }
 }
 

@@ -80,6 +80,11 @@ impl Failure {
         Self::new(NOT_PERMITTED, text)
     }
 
+    /// Adds that the agent may have got the request, and may yet carry it out.
+    pub(crate) fn with_unknown_outcome(self) -> Self {
+        Self::new(self.code, format!("{} (the change may still take effect)", self.text))
+    }
+
     /// Whether there is a message to print.
     pub(crate) fn has_message(&self) -> bool {
         !self.text.is_empty()

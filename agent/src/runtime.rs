@@ -2,19 +2,29 @@
 //!
 //! Dropping a runtime waits for its blocking tasks, and a DNS lookup can hang for minutes.
 
+use std::time::Duration;
 use std::{io, thread};
 
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
+use tokio::task::{JoinError, JoinSet};
 
 use crate::exit::Failure;
+
+/// Longer than the time between two checks of the certificates. These then keep their thread, and go
+/// on while another process uses up the limit on threads.
+const THREAD_KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 fn no_threads(error: io::Error) -> Failure {
     Failure::failed(format!("cannot start threads: {error}"))
 }
 
 fn build() -> Result<Runtime, Failure> {
-    Builder::new_current_thread().enable_all().build().map_err(no_threads)
+    Builder::new_current_thread()
+        .enable_all()
+        .thread_keep_alive(THREAD_KEEP_ALIVE)
+        .build()
+        .map_err(no_threads)
 }
 
 /// Runs a command on this thread.
@@ -39,4 +49,14 @@ pub(crate) fn block_on_with_node_thread(
     };
     thread::Builder::new().name("node".into()).spawn(serve).map_err(no_threads)?;
     block_on(command(&handle))
+}
+
+/// Returns when one of the tasks has panicked. Cancel-safe.
+pub(crate) async fn first_panic(tasks: &mut JoinSet<()>) -> JoinError {
+    while let Some(ended) = tasks.join_next().await {
+        if let Err(panic) = ended {
+            return panic;
+        }
+    }
+    std::future::pending().await
 }

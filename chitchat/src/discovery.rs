@@ -8,6 +8,7 @@ use chitchat_protocol::{NodeId, NodeStatus};
 use chitchat_transport::Report;
 use tokio::time::sleep;
 
+use crate::background::warn_if_hung;
 use crate::builder::{check_seed, texts};
 use crate::error::Error;
 use crate::handle::ChitchatHandle;
@@ -71,7 +72,7 @@ impl ChitchatHandle {
     pub async fn contact(&self, address: impl ToString) -> Result<NodeId, Error> {
         let address = address.to_string();
         check_address(&address)?;
-        let reason = match seeds::look_up(&address).await {
+        let reason = match warn_if_hung("looking up a contact", seeds::look_up(&address)).await {
             Ok(addrs) => match self.request_until_reply(&addrs).await? {
                 Ok(node_id) => return Ok(node_id),
                 Err(reason) => reason,

@@ -5,17 +5,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chitchat_protocol::{
-    Counters, Event, Node, NodeHealth, NodeId, Notary, Notice, Origin, Path, Target, Timestamp,
-    Transmit,
+    Counters, Event, Node, NodeHealth, NodeId, Notary, NotaryError, Notice, Origin, Path, Target,
+    Timestamp, Transmit,
 };
 use chitchat_transport::{
     CredentialsReport, Destination, FailureLog, Inbound, InboundMessage, ReplyPath, Report,
     SendError,
 };
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::Instrument as _;
 
+use crate::background::{run_blocking, warn_if_hung};
 use crate::error::CloseReason;
 use crate::link::{Receiver, Receiving, Sender};
 use crate::log_limit::LogLimiter;
@@ -41,8 +42,9 @@ pub(crate) struct Driver {
     shared: Arc<Shared>,
     sender: Arc<dyn Sender>,
     receiving: Receiving,
-    /// The resolver and the watcher of the host's addresses. Dropping the driver aborts them.
-    _tasks: JoinSet<()>,
+    /// The resolver, the watcher of the host's addresses, and calls of the notary. Dropping the driver
+    /// aborts them, and their panic ends it.
+    tasks: JoinSet<()>,
     limiter: LogLimiter,
     /// A long reply is unfinished, so the driver must not sleep before it polls the node again.
     is_replying: bool,
@@ -99,7 +101,7 @@ impl Driver {
             shared,
             sender,
             receiving: receiver.recv(),
-            _tasks: tasks,
+            tasks,
             limiter: LogLimiter::default(),
             is_replying: false,
             send_failures: FailureLog::default(),
@@ -126,6 +128,7 @@ impl Driver {
         let mut worked = Duration::ZERO;
         loop {
             self.settle()?;
+            self.reap_tasks();
             if let Some(reason) = self.shared.stop_requested() {
                 return Ok(reason);
             }
@@ -149,6 +152,15 @@ impl Driver {
             }
             // With a paused clock, `worked` stays zero. tokio's budget still forces a yield.
             tokio::task::consume_budget().await;
+        }
+    }
+
+    /// Makes the panic of a task that of the driver.
+    fn reap_tasks(&mut self) {
+        while let Some(ended) = self.tasks.try_join_next() {
+            if let Err(Ok(panic)) = ended.map_err(JoinError::try_into_panic) {
+                std::panic::resume_unwind(panic);
+            }
         }
     }
 
@@ -329,12 +341,12 @@ impl Driver {
         Ok(())
     }
 
-    /// Asks the notary for this node's credential, on a blocking thread: that may be slow if the
-    /// key is in hardware.
-    fn issue(&self, claim: Vec<u8>, notary: Arc<dyn Notary>) {
+    /// Gets this node's credential in the background.
+    fn issue(&mut self, claim: Vec<u8>, notary: Arc<dyn Notary>) {
         let shared = Arc::clone(&self.shared);
-        tokio::task::spawn_blocking(move || {
-            let issued = notary.issue(&claim);
+        self.tasks.spawn(async move {
+            let issued =
+                issue_credential(notary, claim.clone()).instrument(shared.span.clone()).await;
             // If the node has ended, the credential is not needed.
             if let Ok(mut core) = shared.core() {
                 core.node.set_credential(&claim, issued, shared.clock.now());
@@ -373,6 +385,16 @@ impl Driver {
             self.shared.progress.send_replace(progress);
         }
     }
+}
+
+/// Asks the notary on a blocking thread, because it may be slow if the key is in hardware.
+pub(crate) async fn issue_credential(
+    notary: Arc<dyn Notary>,
+    claim: Vec<u8>,
+) -> Result<Vec<u8>, NotaryError> {
+    let issuing = run_blocking(move || notary.issue(&claim));
+    let ended = warn_if_hung("issuing this node's credential", issuing).await;
+    ended.map_err(|error| NotaryError::Unavailable { reason: error.to_string() })?
 }
 
 /// The health of each node that was marked dead, in the order of the events.

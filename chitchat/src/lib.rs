@@ -191,6 +191,7 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
+mod background;
 mod broadcast;
 mod builder;
 mod clock;
@@ -225,6 +226,7 @@ pub mod testing;
 /// For the other crates of this workspace. Not part of the API.
 #[doc(hidden)]
 pub mod __internal {
+    pub use crate::background::{lookup_host, restart_on_panic, run_blocking, warn_if_hung};
     pub use crate::seeds::mark_remembered_seeds;
 }
 

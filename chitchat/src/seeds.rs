@@ -14,8 +14,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chitchat_transport::{AddressFamily, Report, UnreachableReason};
-#[cfg(not(test))]
-use tokio::net::lookup_host;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -23,6 +21,8 @@ use tracing::Instrument as _;
 
 #[cfg(test)]
 use self::tests::lookup_host;
+#[cfg(not(test))]
+use crate::background::lookup_host;
 use crate::error::CloseReason;
 use crate::handle::ChitchatHandle;
 use crate::host::NamedZone;

@@ -10,7 +10,7 @@ use tracing::Instrument as _;
 
 use crate::clock::{Clock, WallClock};
 use crate::config::ChitchatConfig;
-use crate::driver::Driver;
+use crate::driver::{Driver, issue_credential};
 use crate::error::{CloseReason, ConfigError, SpawnError};
 use crate::handle::ChitchatHandle;
 use crate::link::{Receiver, Sender};
@@ -101,10 +101,8 @@ fn create(
             node.set_notary(Arc::clone(&notary), clock.now());
             // Get the credential now, so that peers accept the node's first message.
             if let Some(claim) = node.poll_claim() {
-                let issue = move || (notary.issue(&claim), claim);
-                if let Ok((issued, claim)) = tokio::task::spawn_blocking(issue).await {
-                    node.set_credential(&claim, issued, clock.now());
-                }
+                let issued = issue_credential(notary, claim.clone()).instrument(span.clone()).await;
+                node.set_credential(&claim, issued, clock.now());
             }
         }
         span.in_scope(|| {

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chitchat::__internal::{lookup_host, warn_if_hung};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
@@ -118,7 +119,8 @@ impl ViewUpdater {
 pub(crate) async fn resolve(seeds: &[String]) -> HashSet<SocketAddr> {
     let mut addrs = HashSet::new();
     for seed in seeds {
-        addrs.extend(tokio::net::lookup_host(seed).await.into_iter().flatten());
+        let answer = warn_if_hung("looking up a seed", lookup_host(seed)).await;
+        addrs.extend(answer.into_iter().flatten());
     }
     addrs
 }

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpSocket, UnixListener};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 
 use crate::config::paths::claim_socket_folder;
 use crate::config::{AdminConfig, Config};
@@ -149,6 +149,11 @@ pub(super) struct Served {
 }
 
 impl Served {
+    /// Returns if a server panics.
+    pub(super) async fn panicked(&mut self) -> JoinError {
+        crate::runtime::first_panic(&mut self.servers).await
+    }
+
     /// Completes running requests, then stops.
     pub(super) async fn end(self) {
         drop(self.file);

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chitchat::__internal::{run_blocking, warn_if_hung};
 use chitchat::ChitchatHandle;
 use chitchat_admin::api::{Level, NodeCondition, ProblemKind};
 use chitchat_admin::{Access, Admin};
 use tokio::sync::{oneshot, watch};
-use tokio::task::spawn_blocking;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::service;
@@ -35,7 +36,9 @@ impl Reporter {
     /// deadline.
     pub(super) async fn run(mut self, started: oneshot::Sender<()>, deadline: Instant) {
         let mut started = Some(started);
-        let (mut logged, mut last_status) = (BTreeSet::new(), String::new());
+        let mut logged = BTreeSet::new();
+        let mut last_status = String::new();
+        let mut probing = JoinSet::new();
         loop {
             let condition = self.admin.condition(&self.access);
             logged = log_changes(&condition, &logged);
@@ -49,10 +52,14 @@ impl Reporter {
                 // The agent may be stopping.
                 let _ = started.send(());
             }
-            if let Some(keys) = self.keys.clone().filter(|_| logged.contains(&ProblemKind::Storage))
+            probing.try_join_next();
+            if let Some(keys) = self.keys.clone()
+                && logged.contains(&ProblemKind::Storage)
+                && probing.is_empty()
             {
                 // Without a write, nothing else would notice that the disk works again.
-                let _ = spawn_blocking(move || keys.probe()).await;
+                let probe = run_blocking(move || keys.probe());
+                probing.spawn(warn_if_hung("checking the state folder", probe));
             }
             tokio::select! {
                 () = sleep(if started.is_some() { STARTING_INTERVAL } else { INTERVAL }) => {}

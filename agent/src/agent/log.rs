@@ -61,9 +61,18 @@ impl Log {
         Log { level, dropped, guard: Some(guard) }
     }
 
-    pub(super) fn set_level(&self, level: &Targets) {
+    pub(super) fn level(&self) -> LogLevel {
+        LogLevel(self.level.clone())
+    }
+}
+
+/// Changes what the running log writes.
+pub(super) struct LogLevel(reload::Handle<Targets, Registry>);
+
+impl LogLevel {
+    pub(super) fn set(&self, level: &Targets) {
         // Fails only if logging has already ended.
-        let _ = self.level.reload(level.clone());
+        let _ = self.0.reload(level.clone());
     }
 }
 

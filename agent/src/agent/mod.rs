@@ -8,6 +8,7 @@ mod http;
 mod journal;
 mod log;
 mod progress;
+mod reload;
 mod run;
 mod service;
 mod start;

@@ -1,7 +1,5 @@
 //! Runs the node from start to end.
 
-use std::collections::BTreeMap;
-use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -13,19 +11,21 @@ use serde::Serialize;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{oneshot, watch};
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 
 use super::admin::{Listeners, announce_metrics, full_access};
 use super::condition::{MAX_START, Reporter};
 use super::credentials::Credentials;
 use super::log::Log;
 use super::progress::Progress;
+use super::reload::{Reloader, Stored, log_warnings};
 use super::start::start;
 use super::{Args, service};
 use crate::config::{Config, OnSigterm};
 use crate::exit::Failure;
 use crate::output::{self, Style};
-use crate::state::{State, StoredKeys};
+use crate::runtime::first_panic;
+use crate::state::State;
 use crate::{demo, doctor};
 
 /// Printed when the node has started.
@@ -72,6 +72,8 @@ enum End {
     /// A client made it leave its cluster.
     Left,
     Closed(CloseReason),
+    /// A task of the agent has panicked.
+    Panicked(JoinError),
     DemoIsGone,
 }
 
@@ -90,24 +92,28 @@ pub(super) async fn run(config: Config, args: &Args, node_thread: &Handle) -> Re
         // The start may wait for a tentative address.
         () = signals.end() => return Ok(()),
     };
-    tokio::spawn(log_incomplete_join(node.clone()));
+    let mut tasks = JoinSet::new();
+    tasks.spawn(log_incomplete_join(node.clone()));
     let http = listeners.http();
     if let Some(http) = http {
         announce_metrics(http, &config, &node).map_err(Failure::failed)?;
     }
     let stored = state.map(|State { keys, peers, .. }| {
         let (seeds, configured) = watch::channel(config.node.seeds().to_vec());
-        tokio::spawn(peers.follow(
-            node.clone(),
-            configured,
-            config.node.protocol().dead_node_grace_period(),
-        ));
+        let grace_period = config.node.protocol().dead_node_grace_period();
+        let follow = peers.follow(node.clone(), configured, grace_period);
+        tasks.spawn(async {
+            match follow.await {
+                Ok(()) | Err(chitchat::Error::Closed { .. }) => {}
+                Err(error) => tracing::error!(%error, "peers are no longer stored"),
+            }
+        });
         Stored { keys, seeds }
     });
     let keys = stored.as_ref().map(|stored| Arc::clone(&stored.keys));
     let admin = Admin::new(node.clone(), keys.clone().map(|keys| keys as _));
     let doctor = doctor::router(node.clone(), args.config.clone(), args.flags.clone());
-    let served = listeners.serve(&config.admin, &admin, doctor);
+    let mut served = listeners.serve(&config.admin, &admin, doctor);
     // The node runs even if standard output is closed.
     let _ = announce(&config, &node, http, args.json);
     let reload_error = watch::Sender::new(None);
@@ -119,19 +125,33 @@ pub(super) async fn run(config: Config, args: &Args, node_thread: &Handle) -> Re
         reload_error: reload_error.subscribe(),
     };
     let (started, has_started) = oneshot::channel();
-    let reporter = tokio::spawn(reporter.run(started, start_deadline));
+    let reporter = tasks.spawn(reporter.run(started, start_deadline));
 
-    let mut running = Running { config, node, log, credentials, stored, reload_error };
-    let end = running.until_end(&mut signals, has_started, args).await;
+    let reloader = Arc::new(Reloader {
+        file: args.config.clone(),
+        flags: args.flags.clone(),
+        node: node.clone(),
+        log_level: log.level(),
+        credentials,
+        stored,
+        config: watch::Sender::new(Arc::new(config)),
+    });
+    let running = Running { node, reloader, reload_error };
+    let end = tokio::select! {
+        end = running.until_end(&mut signals, has_started, args) => end,
+        panic = first_panic(&mut tasks) => End::Panicked(panic),
+        panic = served.panicked() => End::Panicked(panic),
+    };
     reporter.abort();
     service::stopping();
     let ended = match end {
         End::Closed(reason) => Err(Failure::failed(format!("the node has stopped: {reason}"))),
+        End::Panicked(panic) => Err(Failure::failed(format!("{panic}; report this bug"))),
         End::DemoIsGone => Ok(()),
         // Waits until peers have confirmed.
         End::Left => running.stop(true).await,
         End::Signal => {
-            let leaves = running.config.on_sigterm == OnSigterm::Leave;
+            let leaves = running.reloader.config.borrow().on_sigterm == OnSigterm::Leave;
             tokio::select! {
                 stopped = running.stop(leaves) => stopped,
                 () = signals.end() => {
@@ -143,12 +163,6 @@ pub(super) async fn run(config: Config, args: &Args, node_thread: &Handle) -> Re
     };
     served.end().await;
     ended
-}
-
-fn log_warnings(config: &Config) {
-    for warning in &config.warnings {
-        tracing::warn!("{}", output::printable(warning));
-    }
 }
 
 async fn log_incomplete_join(node: ChitchatHandle) {
@@ -199,26 +213,16 @@ fn announce(
     }
 }
 
-/// The running node and its current configuration.
+/// The running node.
 struct Running {
-    config: Config,
     node: ChitchatHandle,
-    log: Log,
-    credentials: Credentials,
-    stored: Option<Stored>,
+    reloader: Arc<Reloader>,
     reload_error: watch::Sender<Option<String>>,
-}
-
-/// With a state folder, a reload goes through these.
-struct Stored {
-    keys: Arc<StoredKeys>,
-    /// The configured seeds, to which the stored peers are added.
-    seeds: watch::Sender<Vec<String>>,
 }
 
 impl Running {
     async fn until_end(
-        &mut self,
+        &self,
         signals: &mut Signals,
         mut started: oneshot::Receiver<()>,
         args: &Args,
@@ -237,10 +241,10 @@ impl Running {
         };
         let mut demo_is_gone = std::pin::pin!(demo_is_gone);
         let mut watchdog = service::watchdog();
-        let interval = self.config.node.protocol().gossip_interval;
+        let interval = node.gossip_interval();
         let mut progress = Progress::new(interval, Instant::now());
         let mut has_started = false;
-        // The part of a reload that may wait for the disk. A further SIGHUP waits for it.
+        // A further SIGHUP waits for the running reload.
         let mut reloading = JoinSet::new();
         loop {
             tokio::select! {
@@ -255,8 +259,7 @@ impl Running {
                     if has_started {
                         service::reloading();
                     }
-                    let rest = self.reload(args);
-                    reloading.spawn_blocking(|| rest.and_then(KeyUpdate::apply));
+                    reloading.spawn(Arc::clone(&self.reloader).reload());
                 }
                 Some(ended) = reloading.join_next() => {
                     let outcome = ended.unwrap_or_else(|panic| Err(panic.to_string()));
@@ -276,38 +279,6 @@ impl Running {
         }
     }
 
-    /// Reloads the configuration, and applies what can be changed at runtime.
-    fn reload(&mut self, args: &Args) -> Result<KeyUpdate, String> {
-        let loaded = Config::load(args.config.as_deref(), &args.flags);
-        let report = |error: &_| tracing::error!(%error, "the previous configuration stays in use");
-        let new = loaded.inspect_err(report).map_err(|error| error.to_string())?;
-        Ok(self.apply(new))
-    }
-
-    fn apply(&mut self, new: Config) -> KeyUpdate {
-        for name in new.values.differences(&self.config.values) {
-            if !matches!(name, "log" | "seeds") && !self.credentials.reloads(name) {
-                tracing::warn!(setting = name, "this change takes effect after a restart");
-            }
-        }
-        self.log.set_level(&new.log);
-        log_warnings(&new);
-        let mut outcome = Ok(());
-        if let Err(error) = self.credentials.reload(&new) {
-            tracing::error!(%error, "the previous credentials stay in use");
-            outcome = Err(error.to_string());
-        }
-        if let Some(stored) = &self.stored {
-            stored.seeds.send_replace(new.node.seeds().to_vec());
-        } else if let Err(error) = self.node.set_seeds(new.node.seeds()) {
-            tracing::error!(%error, "the previous seeds stay in use");
-            outcome = Err(error.to_string());
-        }
-        let old = std::mem::replace(&mut self.config, new).keys;
-        let stored = self.stored.as_ref().map(|stored| Arc::clone(&stored.keys));
-        KeyUpdate { node: self.node.clone(), stored, old, new: self.config.keys.clone(), outcome }
-    }
-
     async fn stop(&self, leaves: bool) -> Result<(), Failure> {
         if leaves {
             match self.node.leave().await {
@@ -325,42 +296,5 @@ impl Running {
             }
         }
         self.node.shutdown().await.map_err(Failure::failed)
-    }
-}
-
-/// The keys of the configuration before and after a reload.
-struct KeyUpdate {
-    node: ChitchatHandle,
-    stored: Option<Arc<StoredKeys>>,
-    old: BTreeMap<String, String>,
-    new: BTreeMap<String, String>,
-    /// That of the reload so far.
-    outcome: Result<(), String>,
-}
-
-impl KeyUpdate {
-    /// Applies only keys that changed in the configuration, so that keys set by clients are kept.
-    /// This ends the reload.
-    fn apply(self) -> Result<(), String> {
-        let KeyUpdate { node, stored, old, new, mut outcome } = self;
-        let gone = old.keys().filter(|key| !new.contains_key(*key));
-        let changed = new.iter().filter(|(key, value)| old.get(*key) != Some(value));
-        let deleted = gone.map(|key| (key, None));
-        for (key, value) in deleted.chain(changed.map(|(key, value)| (key, Some(&**value)))) {
-            let apply = || {
-                let written = value.map_or_else(|| node.delete(key), |value| node.set(key, value));
-                written.map(drop).map_err(io::Error::other)
-            };
-            let written = match &stored {
-                Some(stored) => stored.reconfigure((key, value), apply),
-                None => apply(),
-            };
-            if let Err(error) = written {
-                tracing::error!(key, %error, "cannot set a key from the configuration");
-                outcome = Err(format!("cannot set the key {key:?}: {error}"));
-            }
-        }
-        tracing::info!(complete = outcome.is_ok(), "configuration reloaded");
-        outcome
     }
 }

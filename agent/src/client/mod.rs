@@ -52,7 +52,8 @@ impl Client {
         path: &str,
         body: String,
     ) -> Result<T, Failure> {
-        self.parse(self.send(method, path, body, PATIENCE).await?).await
+        let response = self.send(method.clone(), path, body, PATIENCE).await?;
+        self.parse(response).await.map_err(|failure| unanswered(&method, failure))
     }
 
     /// A request for which the node resolves names. That takes as long as its system's resolver
@@ -71,8 +72,8 @@ impl Client {
             }
         };
         let response = tokio::select! {
-            response = self.send(method, path, String::new(), Duration::MAX) => response?,
-            failure = probe => return Err(failure),
+            response = self.send(method.clone(), path, String::new(), Duration::MAX) => response?,
+            failure = probe => return Err(unanswered(&method, failure)),
         };
         self.parse(response).await
     }
@@ -108,7 +109,7 @@ impl Client {
     ) -> Result<Response<Incoming>, Failure> {
         let reads = method == Method::GET;
         let request = Request::builder()
-            .method(method)
+            .method(&method)
             .uri(format!("{}{path}", self.target.base_path()))
             .header("host", self.target.host())
             .header("accept", "application/json")
@@ -120,11 +121,13 @@ impl Client {
             })?;
         // A slow name server says nothing about the node.
         let addrs = self.target.resolve().await?;
-        let exchange = async {
-            let mut connection = self.target.connect(&addrs).await?;
-            connection.send_request(request).await.map_err(|error| self.target.broken(&error))
+        let connection = timeout(PATIENCE, self.target.connect(&addrs)).await;
+        let mut connection = connection.map_err(|_| self.target.silent())??;
+        let response = match timeout(patience, connection.send_request(request)).await {
+            Ok(response) => response.map_err(|error| self.target.broken(&error)),
+            Err(_) => Err(self.target.silent()),
         };
-        let response = timeout(patience, exchange).await.map_err(|_| self.target.silent())??;
+        let response = response.map_err(|failure| unanswered(&method, failure))?;
         let status = response.status();
         if status.is_success() {
             return Ok(response);
@@ -148,6 +151,11 @@ impl Client {
             Err(_) => self.target.foreign(),
         })
     }
+}
+
+/// The failure of a request that was sent, and has no response.
+fn unanswered(method: &Method, failure: Failure) -> Failure {
+    if method == Method::GET { failure } else { failure.with_unknown_outcome() }
 }
 
 /// Lines of JSON, as they arrive.

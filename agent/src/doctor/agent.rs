@@ -7,7 +7,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use chitchat::ChitchatHandle;
 
-use super::{Findings, examine_configuration};
+use super::{Findings, examine_configuration, files};
 use crate::config::{Config, Flags};
 
 pub(super) const PATH: &str = "/v1/doctor";
@@ -15,10 +15,13 @@ pub(super) const PATH: &str = "/v1/doctor";
 /// A route for the agent's socket. It checks the configuration that a reload would read.
 pub(crate) fn router(node: ChitchatHandle, file: Option<PathBuf>, flags: Flags) -> Router {
     let examine = async move || {
-        let (cluster_id, id) = (node.snapshot().cluster_id().to_owned(), node.id());
-        let loaded = Config::load(file.as_deref(), &flags);
+        let cluster_id = node.snapshot().cluster_id().to_owned();
+        let node_id = node.id().node_id;
+        let load = move || Config::load(file.as_deref(), &flags);
         let mut findings = Findings::default();
-        examine_configuration(&loaded, Some((&cluster_id, &id.node_id)), &mut findings).await;
+        if let Some(loaded) = files::read("configuration", load, &mut findings).await {
+            examine_configuration(&loaded, Some((&cluster_id, &node_id)), &mut findings).await;
+        }
         Json(findings.0)
     };
     Router::new().route(PATH, get(examine))

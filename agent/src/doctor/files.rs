@@ -3,16 +3,45 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::{Duration, SystemTime};
 
-use super::{Findings, Level};
+use super::{Findings, Level, blocking};
 use crate::config::{Config, TlsFiles};
-use crate::exit::Failure;
 use crate::output::brief;
 
 /// Warn this long before a certificate expires, like the alert rules, or in the last quarter of its
 /// lifetime if that is shorter.
 const SOON: Duration = Duration::from_secs(7 * 86_400);
 
-pub(super) fn examine(config: &Config, findings: &mut Findings) {
+pub(super) async fn examine(config: &Config, findings: &mut Findings) {
+    type Check = fn(&Config, &mut Findings);
+    let checks: [(_, Check); 2] = [("certificate", examine_credentials), ("state", examine_state)];
+    for (subject, check) in checks {
+        let config = config.clone();
+        let check = move || {
+            let mut found = Findings::default();
+            check(&config, &mut found);
+            found
+        };
+        let found = read(subject, check, findings).await.unwrap_or_default();
+        findings.0.extend(found.0);
+    }
+}
+
+/// Runs a check that uses files. If it hangs or cannot run, that is a finding.
+pub(super) async fn read<T: Send + 'static>(
+    subject: &'static str,
+    check: impl FnOnce() -> T + Send + 'static,
+    findings: &mut Findings,
+) -> Option<T> {
+    let text = match blocking::run(check).await {
+        Some(Ok(result)) => return Some(result),
+        Some(Err(error)) => error.to_string(),
+        None => format!("no answer within {}; check the file system", brief(blocking::PATIENCE)),
+    };
+    findings.add(Level::Fault, subject, text);
+    None
+}
+
+fn examine_credentials(config: &Config, findings: &mut Findings) {
     let Some(files) = config.transport.tls() else {
         let text = format!(
             "{} has no authentication; use quic or tcp-tls, unless you trust the whole network",
@@ -31,14 +60,11 @@ pub(super) fn examine(config: &Config, findings: &mut Findings) {
     }
 }
 
-pub(super) async fn examine_state(config: &Config, findings: &mut Findings) {
+fn examine_state(config: &Config, findings: &mut Findings) {
     if config.state_dir.is_none() {
         return;
     }
-    let config = config.clone();
-    // In the agent, a slow disk must not delay other requests.
-    let checked = tokio::task::spawn_blocking(move || crate::state::check(&config)).await;
-    match checked.unwrap_or_else(|error| Err(Failure::failed(error))) {
+    match crate::state::check(config) {
         Ok(None) => findings.add(Level::Good, "state", "its folder can be written"),
         Ok(Some(warning)) => findings.add(Level::Warning, "state", warning),
         Err(error) => findings.add(Level::Fault, "state", error),

@@ -1,6 +1,7 @@
 //! `chitchat doctor`: finds problems with a node and its cluster, and suggests fixes.
 
 mod agent;
+mod blocking;
 mod condition;
 mod families;
 mod files;
@@ -168,8 +169,7 @@ async fn examine_configuration(
         );
         findings.add(Level::Fault, "agent", text);
     }
-    files::examine(config, findings);
-    files::examine_state(config, findings).await;
+    files::examine(config, findings).await;
     if let Some(seeds) = network::examine_seeds(config, findings).await {
         families::examine_seeds(config, &seeds, findings);
     }

@@ -15,13 +15,12 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chitchat::__internal::mark_remembered_seeds;
+use chitchat::__internal::{mark_remembered_seeds, run_blocking, warn_if_hung};
 use chitchat::{
     ChitchatHandle, ClusterStateSnapshot, Error, NodeId, NodeState, NodeStatus, Notice,
     NoticeStream, OperatorNotice,
 };
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::folder::Folder;
@@ -160,9 +159,12 @@ impl StoredPeers {
             return;
         }
         let folder = Arc::clone(&self.folder);
-        let written = spawn_blocking(move || folder.write(FILE, &peers).map(|()| peers));
-        match written.await.unwrap_or_else(|error| Err(error.into())) {
-            Ok(peers) => (self.written, self.is_failing) = (peers, false),
+        let written = run_blocking(move || folder.write(FILE, &peers).map(|()| peers));
+        match warn_if_hung("storing peers", written).await.unwrap_or_else(Err) {
+            Ok(peers) => {
+                self.written = peers;
+                self.is_failing = false;
+            }
             Err(error) => {
                 if !std::mem::replace(&mut self.is_failing, true) {
                     tracing::warn!(folder = ?self.folder.path, %error, "cannot store peers: retrying");

@@ -3,6 +3,7 @@
 #![cfg(unix)]
 
 mod agent;
+mod background;
 mod broadcast;
 mod cert;
 mod commands;

@@ -6,8 +6,8 @@
 use std::cell::RefCell;
 use std::convert::Infallible;
 
+use chitchat::__internal::run_blocking;
 use tokio::sync::Notify;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::backlog::Backlog;
@@ -95,10 +95,14 @@ async fn handle(
                 handler.name_input(format!("broadcast {} of {}", broadcast.id, broadcast.node_id));
                 handler.finish(&(line + "\n")).await;
             }
-            // The reader of the output may be slow too.
-            None => spawn_blocking(move || output::json_text(&line))
-                .await
-                .map_err(Failure::failed)??,
+            None => print(line).await?,
         }
     }
+}
+
+/// The reader of the output may be slow too, so this uses another thread if it gets one.
+async fn print(line: String) -> Result<(), Failure> {
+    let copy = line.clone();
+    let printed = run_blocking(move || output::json_text(&copy)).await;
+    printed.unwrap_or_else(|_| output::json_text(&line))
 }

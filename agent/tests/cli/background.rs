@@ -1,0 +1,47 @@
+//! Work that hangs, or whose outcome is unknown.
+
+use std::fs;
+use std::io::Read as _;
+use std::os::unix::net::UnixListener;
+use std::process::Command;
+
+use crate::agent::Agent;
+use crate::process::{chitchat, run};
+
+#[test]
+fn a_file_that_hangs_blocks_neither_commands_nor_signals_and_doctor_says_so() {
+    let folder = crate::short_folder();
+    let file = folder.path().join("chitchat.toml");
+    fs::write(&file, "").expect("written");
+    let mut agent = Agent::start("a", &["--config", file.to_str().expect("text")]);
+    fs::remove_file(&file).expect("removed");
+    run(Command::new("mkfifo").arg(&file)).success();
+    agent.process.signal("HUP");
+    let _writer = fs::File::create(&file).expect("the agent has opened it");
+    agent.run(&["set", "key", "value"]).success();
+    let doctor = agent.run(&["doctor"]);
+    assert!(doctor.out.contains("check the file system"), "{doctor:?}");
+    agent.process.signal("TERM");
+    assert_eq!(agent.process.wait(), Some(0));
+}
+
+#[test]
+fn a_change_without_a_response_says_that_it_may_take_effect() {
+    let folder = crate::short_folder();
+    let socket = folder.path().join("admin.sock");
+    let may_take_effect = |args: &[&str]| {
+        run(chitchat(args).arg("--socket").arg(&socket))
+            .failure(3)
+            .contains("may still take effect")
+    };
+    assert!(!may_take_effect(&["set", "key", "value"]), "nothing was sent");
+    let listener = UnixListener::bind(&socket).expect("a socket");
+    std::thread::spawn(move || {
+        for client in listener.incoming().take(3) {
+            client.expect("a client").read_exact(&mut [0]).expect("a request");
+        }
+    });
+    assert!(may_take_effect(&["set", "key", "value"]));
+    assert!(may_take_effect(&["leave"]));
+    assert!(!may_take_effect(&["members"]));
+}
