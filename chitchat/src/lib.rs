@@ -227,7 +227,7 @@ pub mod testing;
 #[doc(hidden)]
 pub mod __internal {
     pub use crate::background::{lookup_host, restart_on_panic, run_blocking, warn_if_hung};
-    pub use crate::seeds::mark_remembered_seeds;
+    pub use crate::seeds::{LookupTrouble, lookup_troubles, mark_remembered_seeds};
 }
 
 #[doc(hidden)]

@@ -2,7 +2,8 @@
 //!
 //! The system's resolver decides when a lookup has failed. With a silent name server and a few
 //! search domains, its answer can take a minute, and asking again would take as long. So each lookup
-//! runs to its end, beside those of the other names.
+//! runs to its end, beside those of the other names. But glibc waits for ever for an answer over TCP,
+//! so a further lookup begins beside one that is overdue.
 
 #[cfg(test)]
 mod tests;
@@ -15,7 +16,7 @@ use std::time::Duration;
 
 use chitchat_transport::{AddressFamily, Report, UnreachableReason};
 use tokio::sync::Semaphore;
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::Instrument as _;
 
@@ -35,8 +36,9 @@ use crate::shared::{Core, Publication, Shared};
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 /// A lookup that takes longer is reported. Resolvers wait this long for a silent name server.
 const SLOW_LOOKUP: Duration = Duration::from_secs(5);
-/// Maximum number of concurrent lookups, because each takes a thread.
-const MAX_LOOKUPS: usize = 16;
+/// Maximum number of concurrent lookups, because each takes a thread. With three names, a name server
+/// can hang for months before they are used up.
+const MAX_LOOKUPS: usize = 64;
 
 /// The seeds by `host:port`.
 #[derive(Debug, Default)]
@@ -56,6 +58,27 @@ struct Seed {
     is_failing: bool,
     /// Whether a slow lookup has been reported, and no quick one has followed.
     is_slow: bool,
+    /// When the lookup began that gave `addrs`. The answers of earlier ones are outdated.
+    asked_at: Option<Instant>,
+}
+
+/// What is wrong with a node's lookups of a name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LookupTrouble {
+    /// The last one has failed.
+    Failing,
+    /// The last one was slow, or still runs.
+    Slow,
+}
+
+/// The seeds whose lookups are in trouble.
+#[must_use]
+pub fn lookup_troubles(node: &ChitchatHandle) -> BTreeMap<Arc<str>, LookupTrouble> {
+    let core = node.shared().core_even_if_closed();
+    let troubled = core.seeds.by_name.iter().filter(|(_, seed)| seed.is_failing || seed.is_slow);
+    let trouble =
+        |seed: &Seed| if seed.is_failing { LookupTrouble::Failing } else { LookupTrouble::Slow };
+    troubled.map(|(name, seed)| (Arc::clone(name), trouble(seed))).collect()
 }
 
 impl Seeds {
@@ -178,13 +201,21 @@ enum Company {
 pub(crate) struct Resolver {
     shared: Arc<Shared>,
     interval: Duration,
-    /// Each task returns its name. A change of the seeds cancels none, because their threads cannot
-    /// be stopped, and would pile up.
-    lookups: JoinSet<Arc<str>>,
-    /// The names of these tasks.
-    pending: BTreeSet<Arc<str>>,
+    /// A change of the seeds cancels no lookup, because their threads cannot be stopped, and would
+    /// pile up.
+    lookups: JoinSet<()>,
+    /// The latest lookup of each name, while it runs.
+    pending: BTreeMap<Arc<str>, Pending>,
     threads: Arc<Semaphore>,
     reported_family: Option<AddressFamily>,
+}
+
+/// A lookup that has not ended.
+struct Pending {
+    task: AbortHandle,
+    started_at: Instant,
+    /// After this time, a further lookup begins. It doubles for each in a row that is overdue.
+    patience: Duration,
 }
 
 impl Resolver {
@@ -198,7 +229,7 @@ impl Resolver {
             shared,
             interval,
             lookups: JoinSet::new(),
-            pending: BTreeSet::new(),
+            pending: BTreeMap::new(),
             threads: Arc::new(Semaphore::new(MAX_LOOKUPS)),
             reported_family: None,
         }
@@ -212,9 +243,8 @@ impl Resolver {
             let has_names = self.start_lookups();
             let started_at = Instant::now();
             pause = loop {
-                if self.lookups.is_empty() {
-                    // A task that has panicked has not returned its name.
-                    self.pending.clear();
+                self.pending.retain(|_, lookup| !lookup.task.is_finished());
+                if self.pending.is_empty() {
                     self.report_missing_family();
                 }
                 let present = self.company();
@@ -228,8 +258,8 @@ impl Resolver {
                     biased;
                     () = self.shared.seeds_changed.notified() => break FIRST_PAUSE,
                     Some(ended) = self.lookups.join_next() => {
-                        if let Ok(name) = ended {
-                            self.pending.remove(&name);
+                        if let Err(error) = ended && error.is_panic() {
+                            tracing::error!(%error, "seed lookup failed: retrying");
                         }
                     }
                     () = sleep_until(started_at + wait), if has_names => {
@@ -241,14 +271,20 @@ impl Resolver {
         }
     }
 
-    /// Looks up each name whose last lookup has ended. False if no seed is a name.
+    /// Looks up each name whose last lookup has ended or is overdue. False if no seed is a name.
     fn start_lookups(&mut self) -> bool {
         let names = self.shared.core_even_if_closed().seeds.dns_names();
         for name in &names {
-            if self.pending.insert(Arc::clone(name)) {
-                let lookup = Lookup { shared: Arc::clone(&self.shared), name: Arc::clone(name) };
-                self.lookups.spawn(lookup.run(Arc::clone(&self.threads)).in_current_span());
-            }
+            let patience = match self.pending.get(name) {
+                None => SLOW_LOOKUP * 2,
+                Some(last) if last.started_at.elapsed() >= last.patience => last.patience * 2,
+                Some(_) => continue,
+            };
+            let started_at = Instant::now();
+            let lookup =
+                Lookup { shared: Arc::clone(&self.shared), name: Arc::clone(name), started_at };
+            let task = self.lookups.spawn(lookup.run(Arc::clone(&self.threads)).in_current_span());
+            self.pending.insert(Arc::clone(name), Pending { task, started_at, patience });
         }
         !names.is_empty()
     }
@@ -286,13 +322,16 @@ impl Resolver {
 struct Lookup {
     shared: Arc<Shared>,
     name: Arc<str>,
+    started_at: Instant,
 }
 
 impl Lookup {
-    /// Records the answer, and returns the name.
-    async fn run(self, threads: Arc<Semaphore>) -> Arc<str> {
-        let _thread = threads.acquire().await;
-        let mut answer = pin!(look_up(&self.name));
+    /// Records the answer.
+    async fn run(self, threads: Arc<Semaphore>) {
+        let mut answer = pin!(async {
+            let _thread = threads.acquire().await;
+            look_up(&self.name).await
+        });
         let quick_answer = timeout(SLOW_LOOKUP, &mut answer).await.ok();
         self.record_speed(quick_answer.is_none());
         let answer = match quick_answer {
@@ -304,12 +343,17 @@ impl Lookup {
             Ok(addrs) => self.record_addrs(&addrs),
             Err(error) => self.record_failure(&error),
         }
-        Arc::clone(&self.name)
+    }
+
+    /// `None` if the name is no seed any more, or a later lookup has found its addresses.
+    fn seed<'a>(&self, core: &'a mut Core) -> Option<&'a mut Seed> {
+        let seed = core.seeds.by_name.get_mut(&self.name)?;
+        (seed.asked_at <= Some(self.started_at)).then_some(seed)
     }
 
     fn record_speed(&self, is_slow: bool) {
         let Ok(mut core) = self.shared.core() else { return };
-        let Some(seed) = core.seeds.by_name.get_mut(&self.name) else { return };
+        let Some(seed) = self.seed(&mut core) else { return };
         let was_slow = std::mem::replace(&mut seed.is_slow, is_slow);
         if is_slow && !was_slow && !seed.is_failing {
             let error = format!("no answer within {SLOW_LOOKUP:?}; still waiting").into();
@@ -322,7 +366,8 @@ impl Lookup {
 
     fn record_addrs(&self, addrs: &BTreeSet<SocketAddr>) {
         let Ok(mut core) = self.shared.core() else { return };
-        let Some(seed) = core.seeds.by_name.get_mut(&self.name) else { return };
+        let Some(seed) = self.seed(&mut core) else { return };
+        seed.asked_at = Some(self.started_at);
         let was_failing = std::mem::take(&mut seed.is_failing);
         if seed.addrs != *addrs {
             seed.addrs.clone_from(addrs);
@@ -337,7 +382,7 @@ impl Lookup {
     fn record_failure(&self, error: &str) {
         self.shared.tallies.seed_failures.add(1);
         let Ok(mut core) = self.shared.core() else { return };
-        let Some(seed) = core.seeds.by_name.get_mut(&self.name) else { return };
+        let Some(seed) = self.seed(&mut core) else { return };
         if !std::mem::replace(&mut seed.is_failing, true) {
             let seed = Arc::clone(&self.name);
             core.publish_notices(vec![OperatorNotice::SeedUnresolved {

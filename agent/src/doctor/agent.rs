@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use axum::routing::get;
 use axum::{Json, Router};
+use chitchat::__internal::lookup_troubles;
 use chitchat::ChitchatHandle;
 
 use super::{Findings, examine_configuration, files};
@@ -20,7 +21,8 @@ pub(crate) fn router(node: ChitchatHandle, file: Option<PathBuf>, flags: Flags) 
         let load = move || Config::load(file.as_deref(), &flags);
         let mut findings = Findings::default();
         if let Some(loaded) = files::read("configuration", load, &mut findings).await {
-            examine_configuration(&loaded, Some((&cluster_id, &node_id)), &mut findings).await;
+            let running = Some((&*cluster_id, &*node_id));
+            examine_configuration(&loaded, running, &lookup_troubles(&node), &mut findings).await;
         }
         Json(findings.0)
     };

@@ -124,7 +124,7 @@ async fn examine(args: &DoctorArgs, findings: &mut Findings) {
         config = None;
     } else if let Some(loaded) = &loaded {
         let running = nodes.as_ref().ok().map(|nodes| (&*nodes.cluster_id, &*nodes.self_node_id));
-        examine_configuration(loaded, running, findings).await;
+        examine_configuration(loaded, running, &network::Troubles::new(), findings).await;
     } else {
         let text = format!("{DEFAULT_FILE} does not exist; name the agent's file with --config");
         findings.add(Level::Skipped, "configuration", text);
@@ -150,6 +150,7 @@ async fn examine(args: &DoctorArgs, findings: &mut Findings) {
 async fn examine_configuration(
     loaded: &Result<Config, ConfigError>,
     running: Option<(&str, &str)>,
+    troubles: &network::Troubles,
     findings: &mut Findings,
 ) {
     let config = match loaded {
@@ -170,7 +171,7 @@ async fn examine_configuration(
         findings.add(Level::Fault, "agent", text);
     }
     files::examine(config, findings).await;
-    if let Some(seeds) = network::examine_seeds(config, findings).await {
+    if let Some(seeds) = network::examine_seeds(config, troubles, findings).await {
         families::examine_seeds(config, &seeds, findings);
     }
 }

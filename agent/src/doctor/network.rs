@@ -1,22 +1,28 @@
 //! Checks the names of seeds, and ports.
 
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _, UdpSocket};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use chitchat::__internal::LookupTrouble;
 use chitchat::transport::canonical;
-use tokio::net::lookup_host;
 
-use super::{Findings, Level};
+use super::{Findings, Level, blocking};
 use crate::config::{Config, Transport};
 use crate::output::brief;
 
 /// A lookup that takes longer gets a warning, as in the node's log.
 const SLOW_LOOKUP: Duration = Duration::from_secs(5);
 
+/// What the running node says about its own lookups. Empty outside an agent.
+pub(super) type Troubles = BTreeMap<Arc<str>, LookupTrouble>;
+
 /// Returns the addresses of the seeds, if there are any and all names resolve.
 pub(super) async fn examine_seeds(
     config: &Config,
+    troubles: &Troubles,
     findings: &mut Findings,
 ) -> Option<Vec<SocketAddr>> {
     let seeds = config.node.seeds();
@@ -28,15 +34,31 @@ pub(super) async fn examine_seeds(
     }
     // In parallel, because without a name server each lookup takes long.
     let start = Instant::now();
-    let timed_lookup = |seed: String| async move { (lookup(&seed).await, start.elapsed()) };
+    let timed_lookup = |seed: String| async move { (lookup(seed).await, start.elapsed()) };
     let lookups: Vec<_> =
         seeds.iter().map(|seed| tokio::spawn(timed_lookup(seed.clone()))).collect();
     let mut all_addrs = Vec::new();
     let mut are_resolved = true;
     for (seed, lookup) in seeds.iter().zip(lookups) {
         let (answer, took) = lookup.await.ok()?;
+        let trouble = troubles.get(&**seed);
         match answer {
-            Ok(addrs) => {
+            None => {
+                are_resolved = false;
+                // The node may yet get a late answer, unless it has already waited in vain.
+                let is_failing = trouble == Some(&LookupTrouble::Failing);
+                let text =
+                    format!("no answer for {seed} within {}; check the name servers", brief(took));
+                findings.add(if is_failing { Level::Fault } else { Level::Warning }, "seeds", text);
+            }
+            Some(Ok(_)) if took < SLOW_LOOKUP && trouble == Some(&LookupTrouble::Slow) => {
+                are_resolved = false;
+                let text = format!(
+                    "the node's last lookup of {seed} hangs or was slow; wait for its next one"
+                );
+                findings.add(Level::Warning, "seeds", text);
+            }
+            Some(Ok(addrs)) => {
                 all_addrs.extend(addrs);
                 if took >= SLOW_LOOKUP {
                     let took = brief(took);
@@ -44,7 +66,7 @@ pub(super) async fn examine_seeds(
                     findings.add(Level::Warning, "seeds", text);
                 }
             }
-            Err(reason) => {
+            Some(Err(reason)) => {
                 are_resolved = false;
                 let text = format!("cannot resolve {seed}: {reason}; correct `seeds` or DNS");
                 findings.add(Level::Fault, "seeds", text);
@@ -57,14 +79,22 @@ pub(super) async fn examine_seeds(
     })
 }
 
-/// Resolves a seed as the node does: it waits for the system's answer, and ignores the unspecified
-/// address, which some resolvers return for blocked names. The ports are 0.
-async fn lookup(seed: &str) -> Result<Vec<SocketAddr>, String> {
+/// `None` if there is no answer in time.
+async fn lookup(seed: String) -> Option<io::Result<Vec<SocketAddr>>> {
+    if let Ok(addr) = seed.parse() {
+        return Some(Ok(vec![canonical(addr)]));
+    }
+    Some(blocking::run(move || resolve(&seed)).await?.unwrap_or_else(Err))
+}
+
+/// Like the node, this ignores the unspecified address, which some resolvers return for blocked
+/// names. The ports are 0.
+fn resolve(seed: &str) -> io::Result<Vec<SocketAddr>> {
     // With its brackets, the resolver would not understand `[fe80::1%eth0]`.
     let host = seed.rsplit_once(':').map_or(seed, |(host, _)| host).trim_matches(['[', ']']);
-    let addrs = lookup_host((host, 0)).await.map_err(|error| error.to_string())?;
+    let addrs = (host, 0).to_socket_addrs()?;
     let addrs: Vec<_> = addrs.map(canonical).filter(|addr| !addr.ip().is_unspecified()).collect();
-    if addrs.is_empty() { Err("the name has no addresses".to_owned()) } else { Ok(addrs) }
+    if addrs.is_empty() { Err(io::Error::other("the name has no addresses")) } else { Ok(addrs) }
 }
 
 /// If no agent is running, checks whether one could listen on the configured addresses.

@@ -15,7 +15,7 @@ use crate::process::{Ended, chitchat, run};
 const DELAY: Duration = Duration::from_secs(33);
 
 #[test]
-fn commands_use_an_answer_however_late_it_comes() {
+fn commands_use_an_answer_however_late_it_comes_and_doctor_reports_the_wait() {
     let seed = Agent::start("seed", &[]);
     let name = seed.addr().replace("127.0.0.1", "localhost");
     let http = seed.started["http"].as_str().expect("an address");
@@ -50,7 +50,8 @@ fn commands_use_an_answer_however_late_it_comes() {
     let findings: Vec<Value> = serde_json::from_str(&doctor.out).expect("JSON");
     let about_seeds = findings.iter().filter(|finding| finding["subject"] == "seeds");
     let levels: Vec<&Value> = about_seeds.map(|finding| &finding["level"]).collect();
-    assert_eq!(levels, ["warning", "good"], "{doctor:?}");
+    assert_eq!(levels, ["warning"], "{doctor:?}");
+    assert!(doctor.out.contains(&format!("no answer for {name}")), "{doctor:?}");
     assert!(join.success().contains("seed replied"));
     assert!(members.success().contains("seed"));
     agent.process.log_line("seed lookup is slow");

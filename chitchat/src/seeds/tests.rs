@@ -1,6 +1,6 @@
 //! Nodes in virtual time, with a name server that the test controls.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
@@ -23,6 +23,7 @@ struct Record {
 thread_local! {
     /// Each test runs all its nodes on its own thread.
     static RECORDS: RefCell<BTreeMap<&'static str, Record>> = RefCell::default();
+    static LOOKUPS: Cell<usize> = Cell::default();
 }
 
 /// Takes the place of the system's resolver.
@@ -30,6 +31,7 @@ pub(super) async fn lookup_host(name: &str) -> io::Result<impl Iterator<Item = S
     if let Ok(addr) = name.parse() {
         return Ok(vec![addr].into_iter());
     }
+    LOOKUPS.set(LOOKUPS.get() + 1);
     let record = RECORDS.with_borrow(|records| records.get(name).cloned());
     let record = record.ok_or(io::ErrorKind::NotFound)?;
     sleep(record.delay).await;
@@ -84,17 +86,31 @@ async fn contact_awaits_a_slow_answer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lookup_that_hangs_delays_no_other_name_and_is_not_repeated() {
+async fn a_lookup_that_hangs_delays_no_other_name_and_a_further_one_replaces_it() {
     let network = MemoryNetwork::new(1);
-    publish(NAME, &[9], seconds(3_600));
+    publish(NAME, &[9], seconds(100));
     let _seed = start(&network, 1, &[]).await;
     let node = start(&network, 2, &[NAME, OTHER_NAME]).await;
     sleep(seconds(2)).await;
     publish(NAME, &[8], Duration::ZERO);
     publish(OTHER_NAME, &[1], Duration::ZERO);
     timeout(seconds(3), node.joined()).await.expect("it joins").unwrap();
-    sleep(seconds(100)).await;
-    assert_eq!(node.seed_addrs(), [addr(1)]);
+    sleep(seconds(3)).await;
+    assert_eq!(super::lookup_troubles(&node)[NAME], super::LookupTrouble::Slow);
+    sleep(seconds(30)).await;
+    assert!(super::lookup_troubles(&node).is_empty());
+    for _ in 0..100 {
+        assert_eq!(node.seed_addrs(), [addr(1), addr(8)], "the first answer is outdated");
+        sleep(seconds(1)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn lookups_that_all_hang_begin_less_and_less_often() {
+    publish(NAME, &[9], seconds(3_600));
+    let _node = start(&MemoryNetwork::new(1), 2, &[NAME]).await;
+    sleep(seconds(600)).await;
+    assert_eq!(LOOKUPS.get(), 6);
 }
 
 #[tokio::test(start_paused = true)]
