@@ -105,20 +105,12 @@ impl Access {
         ))
     }
 
-    /// The keys of a node that may be shown.
-    pub(crate) fn keys(&self, state: &NodeState, prefix: &str) -> BTreeMap<String, String> {
-        let owned = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
-        match &self.keys {
-            Shown::These(shown) => {
-                let shown = shown.iter().filter(|key| key.starts_with(prefix));
-                let value = |key: &str| state.get(key).filter(|value| self.admits(value));
-                shown.filter_map(|key| Some(owned((key, value(key)?)))).collect()
-            }
-            Shown::All => {
-                let entries = state.iter_prefix(prefix);
-                entries.filter_map(|(key, entry)| Some(owned((key, entry.value()?)))).collect()
-            }
-        }
+    /// A copy of those keys of a node that are shown by name. Empty if all are shown.
+    pub(crate) fn named_keys(&self, state: &NodeState, prefix: &str) -> BTreeMap<String, String> {
+        let Shown::These(shown) = &self.keys else { return BTreeMap::new() };
+        let shown = shown.iter().filter(|key| key.starts_with(prefix));
+        let value = |key: &str| state.get(key).filter(|value| self.admits(value));
+        shown.filter_map(|key| Some((key.clone(), value(key)?.to_owned()))).collect()
     }
 
     fn is_own_host(&self, host: &str) -> bool {

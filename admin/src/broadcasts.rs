@@ -12,6 +12,7 @@ use futures_util::StreamExt as _;
 use crate::api::{Broadcast, BroadcastSent};
 use crate::checkup::Checkup;
 use crate::error_response::ErrorResponse;
+use crate::json_parts::whole;
 use crate::query::Parameters;
 use crate::view::{View, milliseconds};
 
@@ -45,7 +46,8 @@ pub(crate) async fn follow(
     }
     let all = view.node.broadcasts(topic)?;
     let broadcasts = if is_new_only { all.new_only() } else { all };
-    Ok(crate::watch::respond(broadcasts.map(describe), &headers))
+    let events = broadcasts.map(|broadcast| whole(&describe(broadcast)));
+    Ok(crate::watch::respond(events, &headers))
 }
 
 fn describe(broadcast: chitchat::Broadcast) -> Broadcast {

@@ -19,6 +19,9 @@ mod broadcasts;
 mod checkup;
 mod control;
 mod error_response;
+#[doc(hidden)]
+pub mod headers;
+mod json_parts;
 mod key_store;
 mod keys;
 mod list;

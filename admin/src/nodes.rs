@@ -4,37 +4,43 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Path, State};
+use axum::http::HeaderMap;
 use axum::response::Response;
 use chitchat::Stats;
 use serde_json::json;
 
 use crate::api;
 use crate::error_response::ErrorResponse;
+use crate::json_parts::{concat, respond};
 use crate::list::list;
-use crate::query::{NodeFilter, Parameters};
+use crate::query::{KeyFilter, NodeFilter, Parameters};
 use crate::view::View;
 
 /// `GET /v1/nodes`: an [`api::Nodes`].
 pub(crate) async fn all(
     State(view): State<Arc<View>>,
     mut parameters: Parameters,
+    headers: HeaderMap,
 ) -> Result<Response, ErrorResponse> {
     let filter = NodeFilter::take(&mut parameters, &view.access)?;
-    let prefix = parameters.take_one("prefix")?.unwrap_or_default();
+    let keys = KeyFilter::take(&mut parameters, &headers)?;
     parameters.end("status, where, prefix")?;
     let snapshot = view.node.snapshot();
     let (cluster_id, self_node_id) = (json!(snapshot.cluster_id()), json!(view.node.id().node_id));
     let before = format!(r#"{{"cluster_id":{cluster_id},"self_node_id":{self_node_id},"nodes":"#);
-    Ok(list(view, filter, (before, "}"), move |view, state| Some(view.describe(state, &prefix))))
+    Ok(list(view, filter, (before, "}"), move |view, state| {
+        Some(view.describe(state, &keys, |node| node))
+    }))
 }
 
-/// `GET /v1/nodes/{id}`
+/// `GET /v1/nodes/{id}`: an [`api::Node`].
 pub(crate) async fn one(
     State(view): State<Arc<View>>,
     Path(node_id): Path<String>,
     mut parameters: Parameters,
-) -> Result<Json<api::Node>, ErrorResponse> {
-    let prefix = parameters.take_one("prefix")?.unwrap_or_default();
+    headers: HeaderMap,
+) -> Result<Response, ErrorResponse> {
+    let keys = KeyFilter::take(&mut parameters, &headers)?;
     parameters.end("prefix")?;
     let mut transfers = view.node.stats().transfers.into_iter();
     let transfer = transfers.find(|transfer| transfer.owner == node_id).map(api::Transfer::from);
@@ -47,16 +53,18 @@ pub(crate) async fn one(
             None => format!("there is no node {node_id:?}; check the name"),
         })
     })?;
-    Ok(Json(api::Node { transfer, ..view.describe(state, &prefix) }))
+    let node = view.describe(state, &keys, |node| api::Node { transfer, ..node });
+    Ok(respond(concat(vec![node])))
 }
 
 /// `GET /v1/self`
 pub(crate) async fn own(
     State(view): State<Arc<View>>,
     parameters: Parameters,
-) -> Result<Json<api::Node>, ErrorResponse> {
+    headers: HeaderMap,
+) -> Result<Response, ErrorResponse> {
     let node_id = view.node.id().node_id.to_string();
-    one(State(view), Path(node_id), parameters).await
+    one(State(view), Path(node_id), parameters, headers).await
 }
 
 /// `GET /v1/stats`

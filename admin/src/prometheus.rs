@@ -11,6 +11,7 @@ use metrics_exporter_prometheus::PrometheusBuilder;
 
 use crate::api::{METRICS_IP, METRICS_PORT, Targets};
 use crate::error_response::ErrorResponse;
+use crate::json_parts::whole;
 use crate::list::list;
 use crate::query::{NodeFilter, Parameters};
 use crate::view::View;
@@ -42,7 +43,7 @@ pub(crate) async fn targets(
     view.access.require(&port_key)?;
     let cluster_id = view.node.snapshot().cluster_id().to_owned();
     let reads_ip = port_key == METRICS_PORT && view.access.shows(METRICS_IP);
-    let target = move |_: &View, state: &NodeState| {
+    let target = move |_: &View, state: &Arc<NodeState>| {
         // Dead nodes remain targets, so that Prometheus reports them as down.
         if !matches!(state.status(), NodeStatus::Alive | NodeStatus::Dead) {
             return None;
@@ -58,7 +59,7 @@ pub(crate) async fn targets(
             ("__meta_chitchat_node_id", &state.id().node_id),
         ];
         let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
-        Some(Targets { targets: vec![addr.to_string()], labels: labels.map(owned).into() })
+        Some(whole(&Targets { targets: vec![addr.to_string()], labels: labels.map(owned).into() }))
     };
     Ok(list(view, filter, (String::new(), ""), target))
 }

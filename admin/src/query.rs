@@ -1,8 +1,10 @@
 //! Query parameters that select nodes and keys.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use axum::extract::{FromRequestParts, Query};
+use axum::http::HeaderMap;
 use axum::http::request::Parts;
 use chitchat::NodeState;
 use serde::Deserialize;
@@ -11,6 +13,7 @@ use serde::de::{self, value::StrDeserializer};
 use crate::access::Access;
 use crate::api::Status;
 use crate::error_response::ErrorResponse;
+use crate::headers::MAX_VALUE_LEN;
 
 /// Maximum number of conditions with `!=`, each of which is checked for every node.
 const MAX_EXCLUDED: usize = 64;
@@ -66,6 +69,24 @@ impl Parameters {
         self.0.first().map_or(Ok(()), |(name, _)| {
             Err(ErrorResponse::bad_request(format!("unknown parameter {name:?}; use {known}")))
         })
+    }
+}
+
+/// Selects the keys in the description of a node.
+#[derive(Clone, Debug)]
+pub(crate) struct KeyFilter {
+    pub(crate) prefix: Arc<str>,
+    pub(crate) max_value_len: usize,
+}
+
+impl KeyFilter {
+    pub(crate) fn take(
+        parameters: &mut Parameters,
+        headers: &HeaderMap,
+    ) -> Result<Self, ErrorResponse> {
+        let prefix = parameters.take_one("prefix")?.unwrap_or_default().into();
+        let max_len = headers.get(MAX_VALUE_LEN).and_then(|len| len.to_str().ok()?.parse().ok());
+        Ok(Self { prefix, max_value_len: max_len.unwrap_or(usize::MAX) })
     }
 }
 

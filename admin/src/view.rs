@@ -5,12 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chitchat::{ChitchatHandle, NodeHealth, NodeState, NodeStatus};
+use serde::Serialize;
 use tokio::sync::{Notify, watch};
 
 use crate::access::{Access, MAX_SHOWN_LEN};
 use crate::api::{self, Status};
 use crate::checkup::Checkup;
+use crate::json_parts::{self, Parts};
 use crate::monitor::Records;
+use crate::query::KeyFilter;
 
 /// State shared by all read-only routes.
 #[derive(Debug)]
@@ -41,8 +44,25 @@ impl View {
         self.node.node_health(&*state.id().node_id).ok().flatten()
     }
 
-    pub(crate) fn describe(&self, state: &NodeState, prefix: &str) -> api::Node {
-        let (id, health) = (state.id(), self.health_of(state));
+    /// The JSON of what `wrap` makes of a member. Only a client with full access keeps the state in
+    /// memory while it reads; others get a copy of their few keys.
+    pub(crate) fn describe<T: Serialize>(
+        &self,
+        state: &Arc<NodeState>,
+        filter: &KeyFilter,
+        wrap: impl FnOnce(api::Node) -> T,
+    ) -> Parts {
+        let described = wrap(self.with_named_keys(state, &filter.prefix));
+        if self.access.shows_all() {
+            json_parts::with_keys(&described, Arc::clone(state), filter.clone())
+        } else {
+            json_parts::whole(&described)
+        }
+    }
+
+    fn with_named_keys(&self, state: &NodeState, prefix: &str) -> api::Node {
+        let id = state.id();
+        let health = self.health_of(state);
         let gossip_interval = match health {
             Some(health) => health.gossip_interval,
             None => self.node.snapshot().is_self(id).then(|| self.node.gossip_interval()),
@@ -60,7 +80,7 @@ impl View {
             transfer: None,
             max_version: state.max_version(),
             key_count: state.num_key_values(),
-            keys: self.access.keys(state, prefix),
+            keys: self.access.named_keys(state, prefix),
         }
     }
 }

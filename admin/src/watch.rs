@@ -5,7 +5,7 @@
 //! intermediate changes, and costs only one snapshot, which shares its data with others. It must not
 //! keep that for long, because all that has been replaced since stays in memory, hidden keys too.
 
-use std::iter::once;
+use std::iter::{once, once_with};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,20 +13,19 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE};
-use axum::response::sse::{Event as ServerSentEvent, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use chitchat::protocol::diff_prefix;
 use chitchat::{ChitchatId, ClusterStateSnapshot, Event};
 use futures_util::{Stream, StreamExt as _, stream};
-use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::sync::watch::Receiver;
 use tokio::time::timeout;
 
 use crate::api::WatchEvent;
 use crate::error_response::ErrorResponse;
+use crate::json_parts::{Parts, concat, text, whole};
 use crate::monitor::{Position, Records};
-use crate::query::Parameters;
+use crate::query::{KeyFilter, Parameters};
 use crate::view::{View, certificate, reason};
 
 /// Maximum number of queued events per client.
@@ -38,18 +37,36 @@ const KEEP_ALIVE: Duration = Duration::from_secs(15);
 /// How often a waiting client checks whether only states beyond the limits are missing.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How a stream separates its events.
+struct Framing {
+    content_type: &'static str,
+    before: &'static str,
+    after: &'static str,
+    keep_alive: &'static str,
+}
+
+const LINES: Framing =
+    Framing { content_type: "application/x-ndjson", before: "", after: "\n", keep_alive: "\n" };
+/// axum's type for these needs each event in one piece.
+const SERVER_SENT_EVENTS: Framing = Framing {
+    content_type: "text/event-stream",
+    before: "data: ",
+    after: "\n\n",
+    keep_alive: ":\n\n",
+};
+
 /// `GET /v1/watch`
 pub(crate) async fn watch(
     State(view): State<Arc<View>>,
     mut parameters: Parameters,
     headers: HeaderMap,
 ) -> Result<Response, ErrorResponse> {
-    let prefix = parameters.take_one("prefix")?.unwrap_or_default();
+    let keys = KeyFilter::take(&mut parameters, &headers)?;
     let monitor = parameters.take_bool("monitor")?.unwrap_or(false);
     let waits = parameters.take_bool("wait")?.unwrap_or(!monitor);
     parameters.end("prefix, monitor, wait")?;
     let (queue, mut events) = mpsc::channel(QUEUE_LEN);
-    let watcher = Watcher { view, prefix, monitor, waits, queue: queue.clone() };
+    let watcher = Watcher { view, keys, monitor, waits, queue: queue.clone() };
     tokio::spawn(async move {
         tokio::select! {
             _ = watcher.run() => {}
@@ -61,31 +78,21 @@ pub(crate) async fn watch(
 
 /// Streams events in the form that the client accepts.
 pub(crate) fn respond(
-    events: impl Stream<Item: Serialize> + Send + Unpin + 'static,
+    events: impl Stream<Item = Parts> + Send + Unpin + 'static,
     headers: &HeaderMap,
 ) -> Response {
     let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
-    if accept.contains("text/event-stream") { server_sent(events) } else { lines(events) }
-}
-
-fn server_sent(events: impl Stream<Item: Serialize> + Send + 'static) -> Response {
-    let events = events.map(|event| ServerSentEvent::default().json_data(event));
-    Sse::new(events).keep_alive(KeepAlive::new().interval(KEEP_ALIVE)).into_response()
-}
-
-fn lines(events: impl Stream<Item: Serialize> + Send + Unpin + 'static) -> Response {
-    let lines = stream::unfold(events, async |mut events| {
-        let mut line = match timeout(KEEP_ALIVE, events.next()).await {
-            Ok(event) => serde_json::to_vec(&event?),
-            Err(_) => Ok(Vec::new()),
+    let framing =
+        if accept.contains(SERVER_SENT_EVENTS.content_type) { &SERVER_SENT_EVENTS } else { &LINES };
+    let frames = stream::unfold(events, move |mut events| async move {
+        let frame = match timeout(KEEP_ALIVE, events.next()).await {
+            Ok(event) => concat(vec![text(framing.before), event?, text(framing.after)]),
+            Err(_) => text(framing.keep_alive),
         };
-        if let Ok(line) = &mut line {
-            line.push(b'\n');
-        }
-        Some((line, events))
+        Some((frame, events))
     });
-    let headers = [(CONTENT_TYPE, "application/x-ndjson"), (CACHE_CONTROL, "no-cache")];
-    (headers, Body::from_stream(lines)).into_response()
+    let headers = [(CONTENT_TYPE, framing.content_type), (CACHE_CONTROL, "no-cache")];
+    (headers, Body::from_stream(frames.flat_map(stream::iter))).into_response()
 }
 
 /// Waits for records after `position`. `None` for a client that wants none.
@@ -103,11 +110,11 @@ struct Gone;
 
 struct Watcher {
     view: Arc<View>,
-    prefix: String,
+    keys: KeyFilter,
     monitor: bool,
     /// Whether the snapshot waits until the node has caught up.
     waits: bool,
-    queue: mpsc::Sender<WatchEvent>,
+    queue: mpsc::Sender<Parts>,
 }
 
 impl Watcher {
@@ -126,13 +133,13 @@ impl Watcher {
             self.view.monitored.notify_one();
             let history;
             (history, position) = records.borrow_and_update().history();
-            self.send([history]).await?;
+            self.send([whole(&history)]).await?;
         }
         loop {
             tokio::select! {
                 newest = changes.changed() => {
                     let before = std::mem::replace(&mut sent, newest.map_err(|_| Gone)?);
-                    let mut events = diff_prefix(&before, &sent, &self.prefix);
+                    let mut events = diff_prefix(&before, &sent, &self.keys.prefix);
                     // The client may take its time.
                     drop(before);
                     events.retain(|event| self.sees(event));
@@ -141,13 +148,13 @@ impl Watcher {
                     self.send(events.filter_map(|event| self.describe(event, &sent))).await?;
                 }
                 Some(events) = next_records(records.as_mut(), &mut position) => {
-                    self.send(events).await?;
+                    self.send(events.into_iter().map(|event| whole(&event))).await?;
                 }
             }
         }
     }
 
-    async fn send(&self, events: impl IntoIterator<Item = WatchEvent>) -> Result<(), Gone> {
+    async fn send(&self, events: impl IntoIterator<Item = Parts>) -> Result<(), Gone> {
         let delivery = async {
             for event in events {
                 self.queue.send(event).await.map_err(|_| Gone)?;
@@ -164,8 +171,9 @@ impl Watcher {
             node_count: snapshot.len(),
         };
         let nodes = snapshot.nodes().cloned();
-        let nodes = nodes.map(|state| WatchEvent::Node(self.view.describe(&state, &self.prefix)));
-        self.send(once(begin).chain(nodes).chain(once(WatchEvent::SnapshotEnd))).await
+        let nodes = nodes.map(|state| self.view.describe(&state, &self.keys, WatchEvent::Node));
+        self.send(once(whole(&begin)).chain(nodes).chain(once(whole(&WatchEvent::SnapshotEnd))))
+            .await
     }
 
     fn sees(&self, event: &Event) -> bool {
@@ -178,10 +186,12 @@ impl Watcher {
     }
 
     /// `None` if it is not for clients.
-    fn describe(&self, event: Event, after: &ClusterStateSnapshot) -> Option<WatchEvent> {
+    fn describe(&self, event: Event, after: &ClusterStateSnapshot) -> Option<Parts> {
         let node_id = |id: ChitchatId| id.node_id.to_string();
-        Some(match event {
-            Event::Joined { state } => WatchEvent::Joined(self.view.describe(&state, &self.prefix)),
+        let described = match event {
+            Event::Joined { state } => {
+                return Some(self.view.describe(&state, &self.keys, WatchEvent::Joined));
+            }
             Event::Removed { id, forgotten_by } => WatchEvent::Removed {
                 node_id: node_id(id),
                 forgotten_by: forgotten_by.map(|it| it.to_string()),
@@ -197,12 +207,18 @@ impl Watcher {
                 // The client may know an earlier value.
                 WatchEvent::KeyDeleted { node_id: node_id(id), key: key.to_string() }
             }
-            Event::KeySet { id, key, value, version } => WatchEvent::KeySet {
-                node_id: node_id(id),
-                key: key.to_string(),
-                value: value.to_string(),
-                version,
-            },
+            Event::KeySet { id, key, value, version } => {
+                // The value is copied only when the event leaves the queue.
+                let write = move || {
+                    serde_json::to_vec(&WatchEvent::KeySet {
+                        node_id: node_id(id),
+                        key: key.to_string(),
+                        value: value.to_string(),
+                        version,
+                    })
+                };
+                return Some(Parts::new(once_with(write)));
+            }
             Event::KeyDeleted { id, key } => {
                 WatchEvent::KeyDeleted { node_id: node_id(id), key: key.to_string() }
             }
@@ -220,6 +236,7 @@ impl Watcher {
                 }
             }
             _ => return None,
-        })
+        };
+        Some(whole(&described))
     }
 }

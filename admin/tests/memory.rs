@@ -1,4 +1,4 @@
-//! Limits the memory for clients that never read. Measures the heap of the whole process.
+//! Limits the memory for clients. Measures the heap of the whole process, so it has a single test.
 
 #![allow(clippy::print_stdout, reason = "the figure is of interest")]
 
@@ -8,13 +8,17 @@ mod door;
 use std::future::pending;
 use std::time::Duration;
 
+use axum::body::Body;
+use axum::http::Request;
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat::{ChitchatConfig, ChitchatHandle};
 use chitchat_admin::{Access, router_with, serve};
+use http_body_util::BodyExt as _;
 use peak_alloc::PeakAlloc;
 use tokio::io::{AsyncWriteExt, DuplexStream, duplex};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
+use tower::ServiceExt as _;
 
 use door::Door;
 
@@ -65,6 +69,33 @@ async fn ask(server: &mpsc::Sender<DuplexStream>, path: &str) -> Vec<DuplexStrea
 }
 
 #[tokio::test(start_paused = true)]
+async fn clients_cost_bounded_memory() {
+    no_route_copies_a_large_state().await;
+    two_hundred_clients_that_never_read_cost_bounded_memory_and_do_not_slow_gossip().await;
+}
+
+async fn no_route_copies_a_large_state() {
+    const STATE_LEN: usize = 4_000_000;
+    let node = spawn(&MemoryNetwork::new(1), 0).await;
+    node.set_many((0..200).map(|key| (key.to_string(), "x".repeat(STATE_LEN / 200))))
+        .expect("they are set");
+    let app = router_with(node, Access::full());
+    sleep(PROMPT).await;
+    for path in ["/v1/nodes", "/v1/nodes/node-0", "/v1/self", "/v1/watch"] {
+        let before = HEAP.current_usage();
+        HEAP.reset_peak_usage();
+        let request = Request::get(path).body(Body::empty()).expect("a request");
+        let mut body = app.clone().oneshot(request).await.expect("it answers").into_body();
+        let mut len = 0;
+        while len < STATE_LEN {
+            let frame = body.frame().await.expect("all values come").expect("no error");
+            len += frame.into_data().expect("data").len();
+        }
+        let growth = HEAP.peak_usage().saturating_sub(before);
+        assert!(growth < STATE_LEN / 8, "{path}: the heap grew by {growth} bytes");
+    }
+}
+
 async fn two_hundred_clients_that_never_read_cost_bounded_memory_and_do_not_slow_gossip() {
     let network = MemoryNetwork::new(1);
     let mut nodes = Vec::new();

@@ -196,7 +196,17 @@ impl NodeState {
         &'a self,
         prefix: &'a str,
     ) -> impl Iterator<Item = (&'a str, &'a VersionedValue)> {
-        NodeState::readable(&self.entries, prefix)
+        self.iter_prefix_from(prefix, prefix)
+    }
+
+    /// The rest of [`iter_prefix`](Self::iter_prefix), from the key `start` on.
+    #[doc(hidden)]
+    pub fn iter_prefix_from<'a>(
+        &'a self,
+        prefix: &'a str,
+        start: &'a str,
+    ) -> impl Iterator<Item = (&'a str, &'a VersionedValue)> {
+        NodeState::readable(&self.entries, start.max(prefix))
             .take_while(move |(key, _)| key.starts_with(prefix))
             .filter(move |(key, _)| !is_hidden(key, prefix))
     }

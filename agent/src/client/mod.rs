@@ -8,7 +8,7 @@ use bytes::Bytes;
 use chitchat_admin::api;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::time::{sleep, timeout};
@@ -34,11 +34,18 @@ pub(crate) fn encoded(text: &str) -> String {
 /// A client of a node's API.
 pub(crate) struct Client {
     target: Target,
+    headers: HeaderMap,
 }
 
 impl Client {
     pub(crate) fn new(target: &Target) -> Client {
-        Client { target: target.or_configured() }
+        Client { target: target.or_configured(), headers: HeaderMap::new() }
+    }
+
+    /// Adds one of [`chitchat_admin::headers`] to each request.
+    pub(crate) fn with_header(mut self, name: &'static str, value: u64) -> Client {
+        self.headers.insert(name, value.into());
+        self
     }
 
     /// Sends a GET request. `path` starts with a slash and must be encoded.
@@ -108,7 +115,7 @@ impl Client {
         patience: Duration,
     ) -> Result<Response<Incoming>, Failure> {
         let reads = method == Method::GET;
-        let request = Request::builder()
+        let mut request = Request::builder()
             .method(&method)
             .uri(format!("{}{path}", self.target.base_path()))
             .header("host", self.target.host())
@@ -119,6 +126,7 @@ impl Client {
                     "{error}; keep keys and filters below 64 KiB, percent-encoded"
                 ))
             })?;
+        request.headers_mut().extend(self.headers.clone());
         // A slow name server says nothing about the node.
         let addrs = self.target.resolve().await?;
         let connection = timeout(PATIENCE, self.target.connect(&addrs)).await;

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use chitchat::Stats;
 use chitchat_admin::api::{Health, Node, Nodes, Status};
+use chitchat_admin::headers::MAX_VALUE_LEN;
 use clap::Args;
 use tokio::time::{sleep, timeout};
 
@@ -20,6 +21,8 @@ const CLEAR: &str = "\x1b[2J\x1b[H";
 const SECOND: Duration = Duration::from_secs(1);
 /// Minimum time between two updates.
 const PAUSE: Duration = Duration::from_millis(200);
+/// The width of the table's column of keys, in characters of up to four bytes.
+const KEYS_WIDTH: usize = 60;
 
 /// A thousand years. Certificates from a shared secret end in the year 9999.
 const ENDLESS: Duration = Duration::from_secs(1_000 * 365 * 86_400);
@@ -65,13 +68,15 @@ pub(crate) async fn members(args: &MembersArgs) -> Result<(), Failure> {
     };
     let parameters = [filter("where", &args.key_values), filter("status", &args.status)].concat();
     let path = format!("/v1/nodes?{}", parameters.join("&"));
+    if args.json {
+        return output::json(&client.get::<Nodes>(&path).await?);
+    }
+    // In a container, this process shares the agent's limit on memory.
+    let client = client.with_header(MAX_VALUE_LEN, 4 * KEYS_WIDTH as u64);
     if args.watch {
         return follow(&client, &path).await;
     }
     let nodes: Nodes = client.get(&path).await?;
-    if args.json {
-        return output::json(&nodes);
-    }
     output::lines(&list(nodes, families(&client).await))
 }
 
@@ -177,12 +182,11 @@ fn list(mut response: Nodes, families: Option<String>) -> Vec<String> {
 
 /// As many keys as fit into a line.
 fn keys(node: &Node) -> String {
-    const WIDTH: usize = 60;
     let mut text = String::new();
     let mut shown = 0;
     for (key, value) in &node.keys {
         let pair = format!("{key}={value} ");
-        if text.chars().count() + pair.chars().count() <= WIDTH {
+        if text.chars().count() + pair.chars().count() <= KEYS_WIDTH {
             text.push_str(&pair);
             shown += 1;
         }

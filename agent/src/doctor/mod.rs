@@ -28,6 +28,8 @@ use crate::config::{Config, ConfigError, Flags};
 use crate::exit::Failure;
 use crate::output::{self, Style, Table};
 
+/// The members, with only the keys that say where they serve HTTP.
+const NODES_PATH: &str = "/v1/nodes?prefix=metrics-";
 /// After this time, it says what it is waiting for.
 const QUIET_TIME: Duration = Duration::from_secs(1);
 
@@ -114,7 +116,7 @@ async fn examine(args: &DoctorArgs, findings: &mut Findings) {
         Some(config) => args.target.or_socket(&config.admin.socket),
         None => args.target.clone(),
     });
-    let nodes = client.get::<Nodes>("/v1/nodes").await;
+    let nodes = client.get::<Nodes>(NODES_PATH).await;
     if args.config.is_none()
         && nodes.is_ok()
         && let Ok(of_agent) =

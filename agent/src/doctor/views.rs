@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::{Findings, Level};
+use super::{Findings, Level, NODES_PATH};
 use crate::client::{Client, Target};
 
 /// Maximum number of other nodes to compare with.
@@ -41,7 +41,7 @@ pub(super) async fn examine(client: &Client, nodes: &Nodes, findings: &mut Findi
     );
     if !matches!(&differences, Some(found) if found.is_empty()) {
         sleep(SETTLING_TIME).await;
-        if let Ok(nodes) = client.get("/v1/nodes").await {
+        if let Ok(nodes) = client.get(NODES_PATH).await {
             differences = compare(view(&nodes), &peers).await;
         }
     }

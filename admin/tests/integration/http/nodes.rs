@@ -9,7 +9,7 @@ use chitchat_admin::{Access, router, router_with};
 use futures_util::TryStreamExt;
 use tower::ServiceExt;
 
-use crate::http::common::{cluster, error, get, spawn};
+use crate::http::common::{ask, cluster, error, get, spawn};
 
 fn ids(nodes: &Nodes) -> Vec<&str> {
     nodes.nodes.iter().map(|node| &*node.node_id).collect()
@@ -110,4 +110,23 @@ async fn a_large_cluster_is_listed_in_parts() {
     let mut expected: Vec<String> = (1..=NODES).map(|n| format!("node-{n}")).collect();
     expected.sort();
     assert_eq!(ids(&listed), expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_state_of_many_parts_has_the_same_json_as_its_type() {
+    let [node, _peer] = cluster().await;
+    let keys = (0..3_000).map(|key| (format!("{}/\"{key}", key % 3), "}}\n\\é".repeat(key % 20)));
+    node.set_many(keys).expect("they are set");
+    let app = router_with(node.clone(), Access::full());
+    let snapshot = node.snapshot();
+    for prefix in ["", "1/", "none"] {
+        let (_, text) = ask(&app, "GET", &format!("/v1/self?prefix={prefix}"), "").await;
+        let own: Node = serde_json::from_str(&text).expect("JSON");
+        assert_eq!(serde_json::to_string(&own).expect("JSON"), text);
+        let all = snapshot.self_state().expect("a state").key_values();
+        let listed = own.keys.iter().map(|(key, value)| (&**key, &**value));
+        assert!(listed.eq(all.filter(|(key, _)| key.starts_with(prefix))), "{prefix}");
+        let all: Nodes = get(&app, &format!("/v1/nodes?prefix={prefix}")).await;
+        assert_eq!(all.nodes[0].keys, own.keys);
+    }
 }
