@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use crate::api::{Level, NodeCondition, Problem, ProblemKind};
 use crate::key_store::KeyStore;
+use crate::leases::Leases;
 use crate::rejections::{Cause, Rejections};
 
 /// If no seed responds for this long, the node counts as the first member.
@@ -33,6 +34,7 @@ const MAX_NAMED: usize = 5;
 pub(crate) struct Checkup {
     pub(crate) node: ChitchatHandle,
     pub(crate) store: Option<Arc<dyn KeyStore>>,
+    pub(crate) leases: Arc<Leases>,
     since: Instant,
     rejections: Arc<Rejections>,
     /// The node has had all states that its limits allow.
@@ -77,7 +79,14 @@ impl Finding {
 impl Checkup {
     pub(crate) fn new(node: ChitchatHandle, store: Option<Arc<dyn KeyStore>>) -> Checkup {
         let (since, rejections) = (Instant::now(), Rejections::follow(&node));
-        Checkup { node, store, since, rejections, had_all_it_can_hold: AtomicBool::new(false) }
+        Checkup {
+            node,
+            store,
+            leases: Arc::default(),
+            since,
+            rejections,
+            had_all_it_can_hold: AtomicBool::new(false),
+        }
     }
 
     pub(crate) fn condition(&self, ready_min_nodes: usize) -> NodeCondition {

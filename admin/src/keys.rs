@@ -7,14 +7,16 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use chitchat::__internal::run_blocking;
 use chitchat::{Batch, ChitchatHandle, Error};
 
 use crate::api::{KeyChanges, KeysChanged, WriteResult};
 use crate::checkup::Checkup;
 use crate::error_response::ErrorResponse;
+use crate::headers::{HOLDER, number};
 use crate::key_store::KeyStore;
+use crate::leases::Leases;
 use crate::query::Parameters;
 
 /// Maximum number of keys in one request. A store may need a write to the disk for each.
@@ -24,7 +26,7 @@ const MAX_KEYS: usize = 1_000;
 trait Change: Send + 'static {
     type Outcome: Send;
 
-    fn apply(&self, node: &ChitchatHandle) -> Result<Self::Outcome, Error>;
+    fn apply(&self, node: &ChitchatHandle, leases: &Leases) -> Result<Self::Outcome, Error>;
 
     fn store(&self, store: &dyn KeyStore, apply: &mut dyn FnMut() -> bool) -> io::Result<()>;
 }
@@ -34,17 +36,22 @@ struct One {
     key: String,
     value: Option<String>,
     ttl: Option<Duration>,
+    holder: Option<u64>,
 }
 
 impl Change for One {
     type Outcome = Option<u64>;
 
-    fn apply(&self, node: &ChitchatHandle) -> Result<Option<u64>, Error> {
-        match (&self.value, self.ttl) {
-            (Some(value), Some(ttl)) => node.set_with_ttl(&self.key, value, ttl),
-            (Some(value), None) => node.set(&self.key, value),
-            (None, Some(ttl)) => node.delete_after_ttl(&self.key, ttl),
-            (None, None) => node.delete(&self.key),
+    fn apply(&self, node: &ChitchatHandle, leases: &Leases) -> Result<Option<u64>, Error> {
+        match (&self.value, self.ttl, self.holder) {
+            (Some(value), Some(ttl), Some(holder)) => {
+                leases.renew(node, holder, &self.key, value, ttl)
+            }
+            (Some(value), Some(ttl), None) => node.set_with_ttl(&self.key, value, ttl),
+            (Some(value), None, _) => node.set(&self.key, value),
+            (None, Some(ttl), _) => node.delete_after_ttl(&self.key, ttl),
+            (None, None, Some(holder)) => leases.release(node, holder, &self.key),
+            (None, None, None) => node.delete(&self.key),
         }
     }
 
@@ -61,7 +68,7 @@ struct Several {
 impl Change for Several {
     type Outcome = u64;
 
-    fn apply(&self, node: &ChitchatHandle) -> Result<u64, Error> {
+    fn apply(&self, node: &ChitchatHandle, _: &Leases) -> Result<u64, Error> {
         let mut batch = Batch::new();
         for (key, value) in &self.changes.set {
             match self.ttl {
@@ -87,11 +94,12 @@ impl Change for Several {
 /// Applies a change, through the store if there is one.
 async fn write<C: Change>(checkup: &Checkup, change: C) -> Result<C::Outcome, ErrorResponse> {
     let node = checkup.node.clone();
-    let Some(store) = checkup.store.clone() else { return Ok(change.apply(&node)?) };
+    let leases = Arc::clone(&checkup.leases);
+    let Some(store) = checkup.store.clone() else { return Ok(change.apply(&node, &leases)?) };
     let through_store = move || {
         let mut applied = Err(ErrorResponse::internal("the key store did not apply the change"));
         let stored = change.store(&*store, &mut || {
-            applied = change.apply(&node).map_err(Into::into);
+            applied = change.apply(&node, &leases).map_err(Into::into);
             applied.is_ok()
         });
         stored.map_err(|error| {
@@ -112,9 +120,11 @@ pub(crate) async fn set(
     State(checkup): State<Arc<Checkup>>,
     Path(key): Path<String>,
     parameters: Parameters,
+    headers: HeaderMap,
     value: String,
 ) -> Result<Json<WriteResult>, ErrorResponse> {
-    write_one(&checkup, One { key, value: Some(value), ttl: ttl(parameters)? }).await
+    let holder = number(&headers, HOLDER);
+    write_one(&checkup, One { key, value: Some(value), ttl: ttl(parameters)?, holder }).await
 }
 
 /// `DELETE /v1/keys/{key}?ttl=30s`
@@ -122,8 +132,10 @@ pub(crate) async fn delete(
     State(checkup): State<Arc<Checkup>>,
     Path(key): Path<String>,
     parameters: Parameters,
+    headers: HeaderMap,
 ) -> Result<Json<WriteResult>, ErrorResponse> {
-    write_one(&checkup, One { key, value: None, ttl: ttl(parameters)? }).await
+    let holder = number(&headers, HOLDER);
+    write_one(&checkup, One { key, value: None, ttl: ttl(parameters)?, holder }).await
 }
 
 /// `POST /v1/keys?ttl=30s`. The body is JSON whatever its stated type, so that `curl -d` works.

@@ -24,6 +24,7 @@ pub mod headers;
 mod json_parts;
 mod key_store;
 mod keys;
+mod leases;
 mod list;
 mod monitor;
 mod nodes;

@@ -13,7 +13,7 @@ use serde::de::{self, value::StrDeserializer};
 use crate::access::Access;
 use crate::api::Status;
 use crate::error_response::ErrorResponse;
-use crate::headers::MAX_VALUE_LEN;
+use crate::headers::{MAX_VALUE_LEN, number};
 
 /// Maximum number of conditions with `!=`, each of which is checked for every node.
 const MAX_EXCLUDED: usize = 64;
@@ -85,8 +85,7 @@ impl KeyFilter {
         headers: &HeaderMap,
     ) -> Result<Self, ErrorResponse> {
         let prefix = parameters.take_one("prefix")?.unwrap_or_default().into();
-        let max_len = headers.get(MAX_VALUE_LEN).and_then(|len| len.to_str().ok()?.parse().ok());
-        Ok(Self { prefix, max_value_len: max_len.unwrap_or(usize::MAX) })
+        Ok(Self { prefix, max_value_len: number(headers, MAX_VALUE_LEN).unwrap_or(usize::MAX) })
     }
 }
 

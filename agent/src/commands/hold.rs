@@ -9,6 +9,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use chitchat_admin::api::WriteResult;
+use chitchat_admin::headers::HOLDER;
 use clap::Args;
 use hyper::Method;
 use rustix::process::{Pid, Signal, getpgrp, kill_process};
@@ -66,8 +67,9 @@ pub(crate) async fn hold(args: &HoldArgs) -> Result<(), Failure> {
     let Some((program, arguments)) = args.command.split_first() else {
         return Err(Failure::usage("the command is missing; write it after --"));
     };
+    let holder = getrandom::u64().map_err(Failure::failed)?;
     let lease = Lease {
-        client: Client::new(&args.target),
+        client: Client::new(&args.target).with_header(HOLDER, holder),
         set_path: key_path(&args.key, Some(args.ttl))?,
         delete_path: key_path(&args.key, None)?,
         value: args.value.clone(),

@@ -88,3 +88,19 @@ fn commands_do_not_inherit_the_secret() {
         assert_eq!(Running::start(&mut command).line(), "none kept\n");
     }
 }
+
+#[test]
+fn a_key_with_two_holders_stays_while_either_runs() {
+    let agent = Agent::start("a", &[]);
+    let mut old = start(&agent, "1h");
+    let mut new = start(&agent, "1h");
+    old.signal("TERM");
+    old.wait();
+    assert_eq!(agent.keys_of("a"), json!({"web": "up"}));
+    let mut brief = chitchat(["hold", "web", "other", "--socket"]);
+    run(brief.arg(agent.socket()).args(["--", "true"])).success();
+    assert_eq!(agent.keys_of("a"), json!({"web": "up"}));
+    new.signal("TERM");
+    new.wait();
+    assert_eq!(agent.keys_of("a"), json!({}));
+}
