@@ -104,3 +104,29 @@ fn a_key_with_two_holders_stays_while_either_runs() {
     new.wait();
     assert_eq!(agent.keys_of("a"), json!({}));
 }
+
+#[test]
+fn a_watch_skips_renewals_only_on_request() {
+    let agent = Agent::start("a", &[]);
+    let set = |value| ["set", "web", value, "--ttl=1h"];
+    agent.run(&set("up")).success();
+    let [mut all, mut changes] = [&[][..], &["--skip-renewals"]].map(|flags| {
+        let mut watch =
+            Running::start(chitchat(["watch", "--socket"]).arg(agent.socket()).args(flags));
+        while watch.json_line()["type"] != "snapshot_end" {}
+        watch
+    });
+    for (command, is_change) in [
+        (&set("up")[..], false),
+        (&set("down"), true),
+        (&set("down"), false),
+        (&["delete", "web"], true),
+        (&set("down"), true),
+    ] {
+        agent.run(command).success();
+        let event = all.json_line();
+        if is_change {
+            assert_eq!(changes.json_line(), event);
+        }
+    }
+}

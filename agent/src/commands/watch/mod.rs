@@ -1,6 +1,7 @@
 //! `chitchat watch`: prints changes or broadcasts as JSON, or runs a command for them.
 
 mod backlog;
+mod events;
 mod handled;
 mod handler;
 mod terminal;
@@ -14,6 +15,7 @@ use chitchat_admin::api::{NodeCondition, WatchEvent};
 use clap::Args;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use self::events::Events;
 use self::handler::Handler;
 use crate::client::{Client, Lines, Target, encoded};
 use crate::config::parse::duration;
@@ -37,7 +39,7 @@ pub(crate) struct WatchArgs {
     /// Follow the broadcasts of this topic instead: those that have not expired, then new ones.
     ///
     /// With --exec, the command runs once for each broadcast, and gets it as a line of JSON.
-    #[arg(long, conflicts_with_all = ["prefix", "no_wait"])]
+    #[arg(long, conflicts_with_all = ["prefix", "no_wait", "skip_renewals"])]
     topic: Option<String>,
     /// Only broadcasts that are sent from now on. With --remember, from the first use of its file on.
     #[arg(long, requires = "topic")]
@@ -61,6 +63,9 @@ pub(crate) struct WatchArgs {
     /// Begin at once, although a node that has just started may lack running members.
     #[arg(long)]
     no_wait: bool,
+    /// Skip writes that leave a value as it is, such as the renewals of `hold`.
+    #[arg(long)]
+    skip_renewals: bool,
     #[command(flatten)]
     target: Target,
 }
@@ -110,10 +115,11 @@ async fn follow_keys(
     // If the first attempt fails, the command ends. After that, it reconnects.
     let mut lines = client.stream(&path).await?;
     loop {
+        let events = Events::new(lines, args.skip_renewals);
         let follow = async {
             match &mut handler {
-                Some(handler) => run(handler, lines).await,
-                None => print(lines).await,
+                Some(handler) => run(handler, events).await,
+                None => print(events).await,
             }
         };
         let gone = tokio::select! {
@@ -152,11 +158,9 @@ async fn explain_wait(client: &Client) -> Infallible {
 }
 
 /// Prints events until the node is gone, and returns the reason.
-async fn print(mut lines: Lines<'_>) -> Result<Failure, Failure> {
+async fn print(mut events: Events<'_>) -> Result<Failure, Failure> {
     loop {
-        match lines.next().await {
-            // Blank lines keep the connection alive.
-            Ok(line) if line.is_empty() => {}
+        match events.next().await {
             Ok(line) => output::json_text(&line)?,
             Err(gone) => return Ok(gone),
         }
@@ -166,7 +170,7 @@ async fn print(mut lines: Lines<'_>) -> Result<Failure, Failure> {
 /// Runs the command for events until the node is gone, and returns the reason.
 ///
 /// Reads nothing while the command runs, so the node skips intermediate changes.
-async fn run(handler: &mut Handler<'_>, mut lines: Lines<'_>) -> Result<Failure, Failure> {
+async fn run(handler: &mut Handler<'_>, mut events: Events<'_>) -> Result<Failure, Failure> {
     // The first run gets the whole state, however long that takes to arrive.
     let mut is_in_snapshot = true;
     loop {
@@ -174,16 +178,15 @@ async fn run(handler: &mut Handler<'_>, mut lines: Lines<'_>) -> Result<Failure,
         let mut deadline = Instant::now();
         let gone = loop {
             let next = if changes.is_empty() {
-                let first = lines.next().await;
+                let first = events.next().await;
                 deadline = Instant::now() + COLLECTION_TIME;
                 Some(first)
             } else if is_in_snapshot {
-                Some(lines.next().await)
+                Some(events.next().await)
             } else {
-                timeout_at(deadline, lines.next()).await.ok()
+                timeout_at(deadline, events.next()).await.ok()
             };
             match next {
-                Some(Ok(line)) if line.is_empty() => {}
                 Some(Ok(line)) => {
                     is_in_snapshot = is_in_snapshot
                         && !matches!(serde_json::from_str(&line), Ok(WatchEvent::SnapshotEnd));
