@@ -95,6 +95,8 @@ fn may_pass(error: &TlsError) -> bool {
         // Only an operator changes permissions.
         TlsError::Read { path, .. } => access(path, Access::READ_OK) != Err(Errno::ACCESS),
         TlsError::Missing { .. } | TlsError::Pem { .. } | TlsError::KeyMismatch => true,
+        // A shell creates the file before its command writes to it.
+        TlsError::WrongContent { found, .. } => *found == "nothing",
         TlsError::OwnCertificate { error, .. } => {
             matches!(error, IdentityError::NotYetValid { .. } | IdentityError::Expired { .. })
         }

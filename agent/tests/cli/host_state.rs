@@ -58,6 +58,15 @@ fn credentials_may_still_be_written_or_become_valid() {
     let written = issue(SystemTime::now() - hour);
     assert_fails(&mut agent(&files), 1, "expired");
 
+    for file in [&written.ca, &written.cert, &written.key] {
+        let whole = fs::read(file).expect("a file");
+        for (content, code) in [("", 1), ("\n", 1), ("another file", 2)] {
+            fs::write(file, content).expect("written");
+            assert_fails(&mut agent(&files), code, "instead of");
+        }
+        fs::write(file, whole).expect("written");
+    }
+
     let former = fs::read(&written.cert).expect("a certificate");
     issue(SystemTime::now());
     for (content, text) in [(&former[..], "does not belong"), (&former[..100], "cert.pem")] {

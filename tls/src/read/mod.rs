@@ -73,7 +73,7 @@ impl<'a> Items<'a> {
         }
         pem::parse(&plain_text(rest), &mut items);
         let items = items.into_iter().map(|item| (item, false)).collect();
-        Items { path, items, is_empty: content.is_empty() }
+        Items { path, items, is_empty: content.trim_ascii().is_empty() }
     }
 
     /// All certificates, and at least one.
