@@ -81,6 +81,9 @@ impl<'a> File<'a> {
         let before = self.text.get(..offset).unwrap_or_default();
         let begin = before.rfind('\n').map_or(0, |newline| newline + 1);
         let line = self.text[begin..].split(['\n', '#']).next().unwrap_or_default();
+        if let Some(cause) = pasting_mistake(line) {
+            return ConfigError::BadValue { origin, reason: format!("invalid TOML: {cause}") };
+        }
         match line.split_once('=') {
             Some((name, value))
                 if offset > begin + name.len()
@@ -179,6 +182,26 @@ impl<'a> File<'a> {
         };
         Ok(Given { text, origin })
     }
+}
+
+/// What a line has brought along from a web page or a word processor, and the remedy.
+fn pasting_mistake(line: &str) -> Option<String> {
+    if ["```", "~~~"].iter().any(|fence| line.trim_start().starts_with(fence)) {
+        return Some("this is a Markdown fence; remove the line".to_owned());
+    }
+    let mut outside_quotes = line.split(['"', '\'']).step_by(2).flat_map(str::chars);
+    outside_quotes.find_map(|letter| {
+        let (name, remedy) = match letter {
+            '\u{a0}' | '\u{202f}' => ("a no-break space", "type a plain space"),
+            '\u{200b}'..='\u{200f}' | '\u{2060}' => ("an invisible character", "remove it"),
+            '\u{2018}'..='\u{201f}' => ("typographic quotes", "write \"text\""),
+            _ if letter.is_whitespace() && !letter.is_ascii() => {
+                ("a special space", "type a plain space")
+            }
+            _ => return None,
+        };
+        Some(format!("the line has {name} (U+{:04X}); {remedy}", u32::from(letter)))
+    })
 }
 
 /// Names the setting or the table that was probably meant.

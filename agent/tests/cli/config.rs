@@ -196,3 +196,21 @@ fn every_setting_that_is_not_free_text_is_parsed() {
         assert!(error.starts_with(&format!("--{flag}: ")), "{error}");
     }
 }
+
+#[test]
+fn an_error_names_what_was_pasted_with_the_settings() {
+    for (text, cause) in [
+        ("```toml\ncluster = 'a'\n```", "Markdown fence"),
+        ("cluster = 'a'\n```\n", "Markdown fence"),
+        ("cluster\u{a0}= 'a'", "no-break space"),
+        ("fanout =\u{a0}3", "no-break space"),
+        ("seeds = [\n\u{a0} 'a',\n]", "no-break space"),
+        ("cluster = 'a'\u{3000}", "U+3000"),
+        ("\u{200b}cluster = 'a'", "invisible"),
+        ("cluster = \u{201c}a\u{201d}", "typographic quotes"),
+        ("cluster = 'a\u{a0}b' c", "correct the line"),
+    ] {
+        let error = Folder::with(text).error();
+        assert!(error.contains(cause), "{text:?}: {error}");
+    }
+}
