@@ -30,6 +30,7 @@ const MAX_RESPONSE_MIB: usize = 32;
 pub(crate) struct Target {
     /// Socket of the agent [default: the agent on this host]
     #[arg(long, value_name = "PATH", env = "CHITCHAT_ADMIN_SOCKET", hide_env_values = true)]
+    #[arg(alias = "admin-socket")]
     socket: Option<PathBuf>,
     /// Read-only HTTP address to use instead of the socket, such as http://10.0.0.7:7281
     #[arg(long, value_name = "URL", env = "CHITCHAT_URL", hide_env_values = true)]

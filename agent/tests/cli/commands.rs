@@ -368,3 +368,9 @@ fn an_agent_that_stops_leaves_the_socket_to_the_next_one() {
     assert_eq!(agent.process.wait(), Some(0));
     assert_eq!(agent.run(&["members", "b", "--json"]).json()["node_id"], "b");
 }
+
+#[test]
+fn commands_accept_the_agents_own_flag_for_its_socket() {
+    let agent = Agent::start("a", &[]);
+    run(chitchat(["members", "--admin-socket"]).arg(agent.socket())).success();
+}
