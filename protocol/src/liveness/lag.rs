@@ -49,6 +49,9 @@ struct QueuedMessages {
     until: Timestamp,
     /// No message was queued for longer than this.
     longest: Duration,
+    /// A pause that begins later does not take `longest` over. A process that keeps pausing would
+    /// otherwise add its longest pause ever to all ages.
+    longest_until: Timestamp,
 }
 
 impl Lag {
@@ -84,12 +87,12 @@ impl Lag {
             return None;
         }
         self.record_pause(from..now);
-        let before =
-            self.queued.filter(|queued| now < queued.until + gap).map(|queued| queued.longest);
-        self.queued = Some(QueuedMessages {
-            since: now,
-            until: now + QUEUED_AFTER_PAUSE.of(self.interval),
-            longest: before.unwrap_or_default().max(gap),
+        let until = now + QUEUED_AFTER_PAUSE.of(self.interval);
+        let longer =
+            self.queued.filter(|queued| from < queued.longest_until && queued.longest > gap);
+        self.queued = Some(match longer {
+            Some(longer) => QueuedMessages { since: now, until, ..longer },
+            None => QueuedMessages { since: now, until, longest: gap, longest_until: until },
         });
         if gap > OUTAGE.of(self.interval) {
             self.resumed_at = now;

@@ -351,6 +351,16 @@ fn messages_count_as_older_after_a_pause_until_a_new_request_has_its_reply() {
 }
 
 #[test]
+fn short_pauses_do_not_prolong_the_effect_of_a_long_one() {
+    let mut lag = Lag::new(INTERVAL, at(0));
+    let queue_times = [9_000, 9_600, 10_200, 10_800, 11_400].map(|now| {
+        lag.tick(at(0), at(now));
+        lag.add_queue_time(millis(0), at(now))
+    });
+    assert_eq!(queue_times, [9_000, 9_000, 9_000, 9_000, 600].map(millis));
+}
+
+#[test]
 fn one_pause_is_no_lag_however_many_timers_it_delays() {
     let mut lag = Lag::new(INTERVAL, at(0));
     lag.record_timer(at(500), at(9_000));

@@ -249,3 +249,22 @@ fn a_member_that_stalls_gets_more_time_from_nodes_whose_own_machines_are_busy() 
         }
     });
 }
+
+#[test]
+fn nodes_that_join_after_a_long_pause_of_their_slow_seed_do_not_look_dead() {
+    for_seeds(4, |seed| {
+        let mut sim = hosts(seed, 8);
+        let pause = Duration::from_secs(12);
+        let period = Duration::from_millis(400);
+        sim.start(0);
+        sim.stop_for(0, pause);
+        sim.run_for(pause);
+        let since = sim.now();
+        for host in 1..8 {
+            sim.start(host);
+            run_throttled(&mut sim, 0..1, period, period);
+        }
+        sim.expect_within(20, "one cluster", is_one_cluster);
+        assert_eq!(sim.false_deaths_since(since), []);
+    });
+}

@@ -206,6 +206,23 @@ impl Node {
         self.record_any(node_id, report, reporter)
     }
 
+    /// The age with which a new member begins. A node that joins through this one has just completed
+    /// a handshake with it, so its message has not waited through a pause of this process (rule D6).
+    pub(in crate::node) fn first_age(
+        &self,
+        node_id: &str,
+        reporter: &str,
+        age: Duration,
+    ) -> Duration {
+        // Until this node has joined, the message may be a seed's reply, for which it has waited.
+        let has_joined = self.has_caught_up() || !self.has_other_seeds();
+        if node_id == reporter && self.link.max_peers.is_some() && has_joined {
+            age
+        } else {
+            self.liveness.lag.add_queue_time(age, self.now)
+        }
+    }
+
     /// The fast path of [`Node::record_heartbeat`], for a live member. False if it is another case.
     fn try_record_live(
         &mut self,

@@ -239,7 +239,7 @@ impl Node {
         {
             Recognition::Member => Ok(false),
             Recognition::New => {
-                let age = delta.age.map(|age| self.liveness.lag.add_queue_time(age, self.now));
+                let age = delta.age.map(|age| self.first_age(&delta.node_id, reporter, age));
                 let is_admitted = age.is_some_and(|age| self.admit(delta, age, reporter));
                 if is_admitted { Ok(true) } else { Err(Rejected::NotAdmitted) }
             }
