@@ -125,6 +125,9 @@ impl Partners {
         let needs_dial = !reach.is_connected(peers.now);
         let avoids_dials =
             self.saves_handshakes(peers.now) || !may_dial && self.capacity(peers.members).is_some();
+        if !may_dial && self.is_spared_pushes(peers.members, member) {
+            return None;
+        }
         if !peers.is_eligible(member) || !self.may_answer(member) || needs_dial && avoids_dials {
             return None;
         }

@@ -2,7 +2,7 @@
 //! large cluster, a node leaves to other members whatever they can do as well.
 
 use crate::id::NodeId;
-use crate::members::Members;
+use crate::members::{Member, Members};
 use crate::partners::peers::Peers;
 use crate::partners::{Network, Partners};
 use crate::tuning::{FIRST_REST, tolerated_lateness};
@@ -23,6 +23,19 @@ impl Partners {
         self.capacity(members).is_some() && !self.census.is_restricted && self.seeds.contains(peer)
     }
 
+    /// Whether a member is a slow seed, which gets no push that is not worth a handshake. Most are
+    /// about nodes that have just joined through it, and each member is connected to it.
+    pub(super) fn is_spared_pushes(&self, members: &Members, member: &Member) -> bool {
+        let is_member =
+            |seed: &&NodeId| members.get(seed).is_some_and(|seed| std::ptr::eq(seed, member));
+        self.was_slow(member)
+            && self.seeds.iter().find(is_member).is_some_and(|seed| self.is_spared(members, seed))
+    }
+
+    fn was_slow(&self, member: &Member) -> bool {
+        member.contact.last_round_trip > Some(tolerated_lateness(self.interval))
+    }
+
     /// Whether a peer is a seed whose last reply was slow. It is then not drawn for a while.
     pub(super) fn is_slow_seed<'a>(
         &self,
@@ -31,7 +44,7 @@ impl Partners {
     ) -> bool {
         self.is_spared(peers.members, peer)
             && peers.members.get(peer).is_some_and(|seed| {
-                seed.contact.last_round_trip > Some(tolerated_lateness(self.interval))
+                self.was_slow(seed)
                     && peers.now.since(seed.contact.reach.asked_at()) < FIRST_REST.of(self.interval)
             })
     }

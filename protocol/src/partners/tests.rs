@@ -90,3 +90,19 @@ fn a_peer_that_stalls_holds_up_a_round_for_three_usual_round_trips_at_most() {
     assert_eq!(partners.patience(usual, usual), Some(usual * 3 / 2));
     assert_eq!(partners.patience(stalling, usual), Some(usual * 3));
 }
+
+#[test]
+fn only_a_slow_seed_is_spared_the_pushes_of_starts_and_it_still_gets_writes() {
+    let (mut partners, mut members) = cluster(Some(12));
+    ["0", "2"].into_iter().for_each(|seed| partners.record_seed(seed));
+    for slow in ["2", "4"] {
+        members.get_mut(slow).unwrap().contact.last_round_trip = Some(Duration::from_secs(1));
+    }
+    let get_push = |may_dial| {
+        ["0", "2", "4"].map(|peer| {
+            partners.rank_for_push((&members, 0), members.get(peer).unwrap(), may_dial).is_some()
+        })
+    };
+    assert_eq!(get_push(false), [true, false, true]);
+    assert_eq!(get_push(true), [true; 3]);
+}
