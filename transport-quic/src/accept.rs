@@ -5,11 +5,32 @@ use std::sync::Arc;
 use chitchat_tls::PeerRole;
 use chitchat_transport::connections::{ConnectError, Established, Hub, RejectionSlot, Verdict};
 use chitchat_transport::{UnreachableReason, canonical};
-use quinn::{Incoming, ServerConfig};
+use quinn::{ConnectionId, Incoming, ServerConfig};
 
 use crate::ending::handshake_failed;
 use crate::protocol::{Listener, Quic, verify};
 use crate::quinn_tasks::guarded;
+use crate::socket::SteadySocket;
+
+/// A client's wait for its handshake. If this is dropped before it ends, the client is refused.
+struct Wait {
+    socket: Option<Arc<SteadySocket>>,
+    first_id: ConnectionId,
+}
+
+impl Wait {
+    fn end(mut self) {
+        self.socket = None;
+    }
+}
+
+impl Drop for Wait {
+    fn drop(&mut self) {
+        if let Some(socket) = &self.socket {
+            socket.note_refused(self.first_id);
+        }
+    }
+}
 
 /// Accepts connections on one socket until the transport closes.
 pub(crate) async fn listen(hub: Arc<Hub<Quic>>, listener: Listener, config: Arc<ServerConfig>) {
@@ -17,7 +38,12 @@ pub(crate) async fn listen(hub: Arc<Hub<Quic>>, listener: Listener, config: Arc<
         let addr = canonical(incoming.remote_address());
         match hub.judge(addr, incoming.remote_address_validated()) {
             Verdict::Accept(place) => {
-                let handshake = accept_handshake(Arc::clone(&hub), incoming, Arc::clone(&config));
+                let wait = Wait {
+                    socket: Some(Arc::clone(&listener.socket)),
+                    first_id: incoming.orig_dst_cid(),
+                };
+                let handshake =
+                    accept_handshake(Arc::clone(&hub), incoming, wait, Arc::clone(&config));
                 hub.welcome(addr, place, handshake);
             }
             Verdict::Retry => {
@@ -35,8 +61,10 @@ pub(crate) async fn listen(hub: Arc<Hub<Quic>>, listener: Listener, config: Arc<
 async fn accept_handshake(
     hub: Arc<Hub<Quic>>,
     incoming: Incoming,
+    wait: Wait,
     config: Arc<ServerConfig>,
 ) -> Result<Established<Quic>, ConnectError> {
+    wait.end();
     let quic = &hub.protocol;
     let credentials = quic.tls.current();
     let rejection = RejectionSlot::default();

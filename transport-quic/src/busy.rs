@@ -25,9 +25,12 @@ const BUSY_VERSIONS: [u8; 8] = [0, 0, 0, 1, 0xba, 0x5a, 0xba, 0x5a];
 /// Shorter datagrams begin no connection (RFC 9000, section 14.1). The answer has 43 bytes.
 const FIRST_DATAGRAM_LEN: usize = 1_200;
 
-/// A client sends several first packets, and all get the same treatment for this long. It covers the
-/// wait for a permit. A handshake that began with half of them would stall.
-const DECISION_LIFETIME: Duration = Duration::from_secs(2);
+/// A client that is turned away gets no further answer for this long. One that does not understand
+/// the answer then has another chance.
+const TURNED_AWAY_FOR: Duration = Duration::from_secs(2);
+/// A client repeats its first packets, and they may wait in the socket. So an admission lasts as long
+/// as a dial: to turn the client away later would waste the handshake that has begun.
+const ADMITTED_FOR: Duration = Duration::from_secs(10);
 /// Bounds the decisions, which are searched for each first packet.
 const MAX_DECISIONS: usize = 256;
 
@@ -83,7 +86,7 @@ pub(crate) struct InitialFilter {
 /// What was decided about a recent client.
 #[derive(Debug)]
 struct Decision {
-    at: Instant,
+    until: Instant,
     /// The connection id of its first packets.
     id: ConnectionId,
     is_turned_away: bool,
@@ -92,6 +95,14 @@ struct Decision {
 impl InitialFilter {
     pub(crate) fn note_empty(&mut self) {
         self.lag.record(false);
+    }
+
+    /// quinn has refused a client that was admitted here. It would take that client's remaining
+    /// packets for a new one, and begin a handshake that nobody finishes.
+    pub(crate) fn note_refused(&mut self, id: ConnectionId) {
+        if let Some(decision) = self.decisions.iter_mut().rfind(|decision| decision.id == id) {
+            decision.is_turned_away = true;
+        }
     }
 
     /// `is_too_busy` decides about a new client. It is told whether this socket is behind.
@@ -113,16 +124,19 @@ impl InitialFilter {
         };
         let now = Instant::now();
         while self.decisions.len() >= MAX_DECISIONS
-            || self.decisions.front().is_some_and(|oldest| now - oldest.at >= DECISION_LIFETIME)
+            || self.decisions.front().is_some_and(|oldest| oldest.until <= now)
         {
             self.decisions.pop_front();
         }
         let id = ConnectionId::new(header.destination);
-        if let Some(decision) = self.decisions.iter().find(|decision| decision.id == id) {
+        if let Some(decision) = self.decisions.iter().rfind(|decision| decision.id == id)
+            && now < decision.until
+        {
             return if decision.is_turned_away { Action::Drop } else { Action::Pass };
         }
         let is_turned_away = is_too_busy(self.lag.is_overload(now));
-        self.decisions.push_back(Decision { at: now, id, is_turned_away });
+        let until = now + if is_turned_away { TURNED_AWAY_FOR } else { ADMITTED_FOR };
+        self.decisions.push_back(Decision { until, id, is_turned_away });
         if !is_turned_away {
             return Action::Pass;
         }
@@ -161,8 +175,11 @@ mod tests {
         assert!(answer.ends_with(b"\0\0\0\x01\xba\x5a\xba\x5a"), "released nodes look for this");
         assert_eq!(filter.check(&late, |_| false), Action::Drop);
         assert_eq!(filter.check(&early, |_| true), Action::Pass);
-        advance(DECISION_LIFETIME).await;
+        advance(TURNED_AWAY_FOR).await;
         assert_eq!(filter.check(&late, |_| false), Action::Pass, "it has ignored the answer");
+        assert_eq!(filter.check(&early, |_| true), Action::Pass, "its handshake has begun");
+        filter.note_refused(ConnectionId::new(&[1; 20]));
+        assert_eq!(filter.check(&early, |_| false), Action::Drop);
     }
 
     #[tokio::test]

@@ -24,7 +24,7 @@ use crate::code::varint;
 use crate::link::{QuicLink, QuicWire, drive, note_answers};
 use crate::quinn_tasks::{ConnectionGuard, QuinnTasks};
 use crate::setup::Setup;
-use crate::socket::SocketObserver;
+use crate::socket::{SocketObserver, SteadySocket};
 
 /// Bounds the set `unroutable`, which the janitor empties at each tick. Replies to forged addresses
 /// can fill it, so it needs a bound. It is four times the default `max_connections`, so that all
@@ -36,6 +36,7 @@ const MAX_UNROUTABLE: usize = 1_024;
 pub(crate) struct Listener {
     pub(crate) local: SocketAddr,
     pub(crate) endpoint: Endpoint,
+    pub(crate) socket: Arc<SteadySocket>,
 }
 
 /// The QUIC state that all connections of a transport share.
@@ -227,7 +228,7 @@ impl Protocol for Quic {
         if hub.connections().backoffs.in_a_row(addr) > 0 {
             mtu::examine(&hub, local, addr);
         }
-        dial::connect(&hub.protocol, &endpoint, addr, expected).await
+        dial::connect(&hub, &endpoint, addr, expected).await
     }
 
     async fn dial_afresh(
@@ -235,7 +236,7 @@ impl Protocol for Quic {
         addr: SocketAddr,
     ) -> Result<Established<Self>, ConnectError> {
         let endpoint = dial::spare_endpoint(&hub, addr)?;
-        dial::connect(&hub.protocol, &endpoint, addr, None).await
+        dial::connect(&hub, &endpoint, addr, None).await
     }
 
     async fn carry(

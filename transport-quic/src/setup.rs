@@ -41,6 +41,9 @@ const DATAGRAM_RECEIVE_BUFFER: usize = 128 << 10;
 /// would take a second, which is longer than a gossip interval; with this, it takes 300 ms. A much
 /// lower value would repeat handshake packets needlessly on ordinary long links.
 const INITIAL_RTT: Duration = Duration::from_millis(100);
+/// The same towards a peer that was busy. It answers late, and has to read each repetition. With this,
+/// the first comes after 1.8 s, when the wait in its line is over.
+const INITIAL_RTT_IF_BUSY: Duration = Duration::from_millis(600);
 /// An overtaken packet counts as lost this many round trips after it was sent. This replaces the
 /// usual rule of three later acknowledged packets. Some paths reorder packets, and each false loss
 /// cuts the congestion window. With 1.25 round trips, a jitter of 10 ms still causes false losses.
@@ -60,6 +63,7 @@ const INCOMING_BUFFER_TOTAL: u64 = 4 << 20;
 #[derive(Debug)]
 pub(crate) struct Setup {
     dialling: Arc<TransportConfig>,
+    dialling_busy: Arc<TransportConfig>,
     accepting: Arc<TransportConfig>,
 }
 
@@ -70,7 +74,10 @@ pub(crate) struct NoCipherSuite;
 
 impl Setup {
     pub(crate) fn new(config: &QuicConfig) -> Self {
+        let mut dialling_busy = transport(config, config.connections.keep_alive);
+        dialling_busy.initial_rtt(INITIAL_RTT_IF_BUSY);
         Self {
+            dialling_busy: Arc::new(dialling_busy),
             dialling: Arc::new(transport(config, config.connections.keep_alive)),
             accepting: Arc::new(transport(config, None)),
         }
@@ -81,6 +88,7 @@ impl Setup {
         &self,
         credentials: &Credentials,
         rejection: &RejectionSlot,
+        was_busy: bool,
     ) -> Result<ClientConfig, NoCipherSuite> {
         let crypto = {
             let rejection = rejection.clone();
@@ -88,7 +96,11 @@ impl Setup {
         };
         let crypto = QuicClientConfig::try_from(crypto).map_err(|_| NoCipherSuite)?;
         let mut config = ClientConfig::new(Arc::new(crypto));
-        config.transport_config(Arc::clone(&self.dialling));
+        config.transport_config(Arc::clone(if was_busy {
+            &self.dialling_busy
+        } else {
+            &self.dialling
+        }));
         Ok(config)
     }
 

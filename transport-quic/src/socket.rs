@@ -125,6 +125,11 @@ impl SteadySocket {
         Ok(Self { io, state, observer, receiving: Mutex::default(), _open })
     }
 
+    /// Drops further first packets of a client that quinn has refused.
+    pub(crate) fn note_refused(&self, first_id: ConnectionId) {
+        self.receiving.lock().unwrap_or_else(PoisonError::into_inner).filter.note_refused(first_id);
+    }
+
     /// Empties the queue of ICMP errors, and wakes the task at the next one.
     fn poll_icmp_errors(&self, receiving: &mut Receiving, cx: &mut Context<'_>) {
         let waiting = receiving.icmp_error.get_or_insert_with(|| {

@@ -103,14 +103,15 @@ impl QuicTransport {
             let reset_key = ResetKey::new(&hub.protocol.tls, local);
             let reset_key = reset_key.ok_or(NoCipherSuite).map_err(config_error)?;
             let observer = Arc::new(Observer(Arc::downgrade(&hub)));
-            let socket = SteadySocket::new(socket, observer, &sockets).map_err(bind_error)?;
+            let socket =
+                Arc::new(SteadySocket::new(socket, observer, &sockets).map_err(bind_error)?);
             let endpoint = Endpoint::new_with_abstract_socket(
                 hub.protocol.setup.endpoint(Arc::new(reset_key)),
                 Some((*server).clone()),
-                Arc::new(socket),
+                socket.clone(),
                 hub.protocol.quinn_tasks.clone(),
             );
-            listeners.push(Listener { local, endpoint: endpoint.map_err(bind_error)? });
+            listeners.push(Listener { local, endpoint: endpoint.map_err(bind_error)?, socket });
         }
         hub.protocol.set_listeners(listeners.clone());
         for listener in listeners {

@@ -28,14 +28,16 @@ fn dial_error(error: impl Error) -> ConnectError {
 
 /// Connects to `addr`. `expected` is the node that must be there, if known.
 pub(crate) async fn connect(
-    quic: &Quic,
+    hub: &Hub<Quic>,
     endpoint: &Endpoint,
     addr: SocketAddr,
     expected: Option<Arc<str>>,
 ) -> Result<Established<Quic>, ConnectError> {
+    let quic = &hub.protocol;
+    let was_busy = hub.connections().backoffs.was_busy(addr);
     let credentials = quic.tls.current();
     let rejection = RejectionSlot::default();
-    let mut config = quic.setup.client(&credentials, &rejection).map_err(dial_error)?;
+    let mut config = quic.setup.client(&credentials, &rejection, was_busy).map_err(dial_error)?;
     let first_id = RandomConnectionIdGenerator::new(FIRST_ID_LEN).generate_cid();
     config.initial_dst_cid_provider(Arc::new(move || first_id));
     let failure = quic.dial_failure(first_id, addr);

@@ -161,6 +161,12 @@ impl Backoffs {
         at(None).max(node.and_then(|node| at(Some(node)))).filter(|at| *at > now)
     }
 
+    /// Whether the last dial of this address was turned away.
+    #[must_use]
+    pub fn was_busy(&self, addr: SocketAddr) -> bool {
+        self.failing.peek(&(addr, None)).is_some_and(|failing| failing.cause == Cause::Busy)
+    }
+
     /// How often dialling the address has failed in a row. A peer that is busy has answered, so
     /// that ends the row.
     #[must_use]
