@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cpu_time::{ProcessTime, ThreadTime};
 
-use crate::apart;
+use crate::{apart, delay_line};
 
 /// CPU time of all threads so far.
 pub(crate) fn cpu_time() -> Duration {
@@ -82,7 +82,7 @@ fn field(status: &str, name: &str) -> Option<u64> {
     Some(value.trim().strip_suffix(" kB")?.parse::<u64>().ok()? * 1_024)
 }
 
-/// Traffic on the loopback device, including IP and UDP headers.
+/// Traffic on the loopback device or the delay line, including IP and UDP headers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Loopback {
     pub(crate) bytes: u64,
@@ -99,7 +99,8 @@ impl Loopback {
     }
 
     fn parse(devices: &str) -> Option<Loopback> {
-        let line = devices.lines().find_map(|line| line.trim_start().strip_prefix("lo:"))?;
+        let label = format!("{}:", delay_line::device());
+        let line = devices.lines().find_map(|line| line.trim_start().strip_prefix(&label))?;
         // Eight columns for received traffic come before those for sent traffic.
         let mut sent = line.split_whitespace().skip(8).map(str::parse);
         Some(Loopback { bytes: sent.next()?.ok()?, packets: sent.next()?.ok()? })

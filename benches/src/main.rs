@@ -9,6 +9,7 @@
 
 mod apart;
 mod args;
+mod delay_line;
 mod heap;
 mod machine;
 mod report;

@@ -2,6 +2,11 @@
 //! on loopback, without a relay or a discovery service. See docs/performance.md.
 //!
 //! Traffic is that of the loopback interface, so run it on Linux, in a network namespace of its own.
+//! With a round trip, it creates one itself.
+
+mod args;
+#[path = "../../src/delay_line.rs"]
+mod delay_line;
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,14 +19,17 @@ use iroh::endpoint::presets;
 use iroh::protocol::Router;
 use iroh::{Endpoint, EndpointAddr, EndpointId, RelayMode};
 use iroh_gossip::api::{Event, GossipReceiver, GossipSender};
+use iroh_gossip::proto::DEFAULT_MAX_MESSAGE_SIZE;
 use iroh_gossip::{Gossip, TopicId};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::{Instant, sleep, sleep_until};
 
-const USAGE: &str = "usage: NODES WRITES_PER_NODE_AND_SECOND SECONDS";
+use args::{Args, KEY_LEN, USAGE};
 
 /// Writes before the measurement let the tree of the topic settle.
 const WARM_UP: Duration = Duration::from_secs(5);
+/// Time for the last writes to spread, as in `churn` with an interval of 500 ms.
+const COOL_DOWN: Duration = Duration::from_millis(7_500);
 
 struct Write {
     at: Instant,
@@ -47,31 +55,31 @@ struct Node {
 
 #[tokio::main(worker_threads = 2)]
 async fn main() -> anyhow::Result<()> {
-    let args: Vec<String> = std::env::args().skip(1).collect();
-    let [count, rate, seconds] = &args[..] else { anyhow::bail!(USAGE) };
-    let count: usize = count.parse().context(USAGE)?;
-    let rate: f64 = rate.parse().context(USAGE)?;
-    let length = Duration::from_secs(seconds.parse().context(USAGE)?);
+    let args = Args::parse().context(USAGE)?;
+    delay_line::enter(args.round_trip)?;
+    let Args { nodes: count, length, .. } = args;
 
     let book = Book::default();
     let addresses = MemoryLookup::new();
     let mut nodes: Vec<Node> = Vec::new();
     for _ in 0..count {
         let seed = nodes.first().map(|first| first.id);
-        nodes.push(start(seed, &addresses, &book).await?);
+        nodes.push(start(&args, seed, &addresses, &book).await?);
         sleep(Duration::from_millis(50)).await;
     }
     sleep(Duration::from_secs(3)).await;
-    write(&nodes, rate, WARM_UP, &book).await?;
+    // As in `churn`, each node has written before, which opens its congestion windows.
+    let period = Duration::try_from_secs_f64(args.rate.recip()).unwrap_or_default();
+    write(&nodes, &args, WARM_UP.max(period), &book).await?;
 
     let first = book.with(|writes| writes.len());
     let cpu_before = cpu_ms();
     let bytes_before = loopback_bytes()?;
-    write(&nodes, rate, length, &book).await?;
+    write(&nodes, &args, length, &book).await?;
     let node_seconds = count as f64 * length.as_secs_f64();
     let cpu = (cpu_ms() - cpu_before) / node_seconds;
     let bytes = (loopback_bytes()? - bytes_before) / node_seconds;
-    sleep(Duration::from_secs(2)).await;
+    sleep(COOL_DOWN).await;
 
     let written = book.with(|writes| writes.len() - first);
     let mut delays: Vec<Duration> = book.with(|writes| {
@@ -92,6 +100,7 @@ async fn main() -> anyhow::Result<()> {
 }
 
 async fn start(
+    args: &Args,
     seed: Option<EndpointId>,
     addresses: &MemoryLookup,
     book: &Book,
@@ -101,7 +110,10 @@ async fn start(
     let id = endpoint.id();
     endpoint.address_lookup()?.add(addresses.clone());
     addresses.add_endpoint_info(EndpointAddr::new(id).with_ip_addr(endpoint.bound_sockets()[0]));
-    let gossip = Gossip::builder().spawn(endpoint.clone());
+    let gossip = Gossip::builder()
+        .max_message_size(DEFAULT_MAX_MESSAGE_SIZE + args.value_len)
+        .broadcast_config(args.plumtree())
+        .spawn(endpoint.clone());
     let router = Router::builder(endpoint).accept(iroh_gossip::ALPN, gossip.clone()).spawn();
     let topic = gossip.subscribe(TopicId::from_bytes([1; 32]), Vec::from_iter(seed)).await?;
     let (sender, mut events) = topic.split();
@@ -115,7 +127,8 @@ async fn start(
 async fn read(mut events: GossipReceiver, book: Book) {
     while let Some(Ok(event)) = events.next().await {
         let Event::Received(message) = event else { continue };
-        let Ok(number) = String::from_utf8_lossy(&message.content).parse::<usize>() else {
+        let Ok(number) = String::from_utf8_lossy(&message.content[..KEY_LEN]).parse::<usize>()
+        else {
             continue;
         };
         book.with(|writes| {
@@ -125,26 +138,29 @@ async fn read(mut events: GossipReceiver, book: Book) {
     }
 }
 
-/// Each node writes `rate` times per second, with a phase of its own.
-async fn write(nodes: &[Node], rate: f64, length: Duration, book: &Book) -> anyhow::Result<()> {
+/// Each node writes `args.rate` times per second, with a phase of its own.
+async fn write(nodes: &[Node], args: &Args, length: Duration, book: &Book) -> anyhow::Result<()> {
     let begin = Instant::now();
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
     let mut schedule = Vec::new();
     for index in 0..nodes.len() {
         let phase = hasher.hash_one(index) as f64 / u64::MAX as f64;
-        let times = (0..).map(|turn| (f64::from(turn) + phase) / rate);
+        let times = (0..).map(|turn| (f64::from(turn) + phase) / args.rate);
         let times = times.take_while(|seconds| *seconds < length.as_secs_f64());
         schedule.extend(times.map(|seconds| (Duration::from_secs_f64(seconds), index)));
     }
     schedule.sort();
     for (offset, index) in schedule {
         sleep_until(begin + offset).await;
+        // Nothing compresses the message, so its value need not be random.
+        let mut message = vec![b'v'; KEY_LEN + args.value_len];
         let at = Instant::now();
         let number = book.with(|writes| {
             writes.push(Write { at, readers: 0, last_read_at: at });
             writes.len() - 1
         });
-        nodes[index].sender.broadcast(format!("{number:040}").into()).await?;
+        message[..KEY_LEN].copy_from_slice(format!("{number:0KEY_LEN$}").as_bytes());
+        nodes[index].sender.broadcast(message.into()).await?;
     }
     sleep_until(begin + length).await;
     Ok(())
@@ -157,6 +173,7 @@ fn cpu_ms() -> f64 {
 
 fn loopback_bytes() -> anyhow::Result<f64> {
     let table = std::fs::read_to_string("/proc/net/dev")?;
-    let (_, counters) = table.split_once("lo:").context("no loopback interface")?;
+    let label = format!("{}:", delay_line::device());
+    let (_, counters) = table.split_once(&label).context("no loopback interface")?;
     Ok(counters.split_whitespace().next().context("no counters of loopback")?.parse()?)
 }

@@ -76,6 +76,19 @@ pub(crate) struct Churn {
     #[arg(long, default_value_t = 10.0, value_parser = write_rate)]
     pub(crate) writes: f64,
 
+    /// Length of each value. Above 64,000, only QUIC and TCP are measured.
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(20..=1 << 20))]
+    pub(crate) value_bytes: u32,
+
+    /// Keys that each write sets together, at most --keys.
+    #[arg(long, value_name = "KEYS", default_value_t = 1, value_parser = some())]
+    pub(crate) batch: u32,
+
+    /// Round trip between any two nodes, in milliseconds. Needs sockets, and Linux.
+    #[arg(long, value_name = "MS", default_value_t = 0,
+          value_parser = clap::value_parser!(u64).range(..=2_000))]
+    pub(crate) round_trip: u64,
+
     /// Intervals to measure.
     #[arg(long, default_value_t = 20, value_parser = some())]
     pub(crate) rounds: u32,

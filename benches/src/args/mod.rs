@@ -6,7 +6,7 @@ mod each;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
-use crate::subject::{MAX_DATAGRAM, TransportKind};
+use crate::subject::{MAX_DATAGRAM, MAX_VALUE_IN_DATAGRAM, TransportKind};
 pub(crate) use alone::{States, Steps, Turnover};
 pub(crate) use broadcasts::Broadcasts;
 pub(crate) use each::{
@@ -210,11 +210,14 @@ impl Bench {
         bench
     }
 
-    /// Whether a subject can carry the values of this measurement.
-    fn suits(&self, subject: Which) -> bool {
+    /// Whether a subject can carry the values of this measurement over a transport.
+    fn suits(&self, subject: Which, transport: TransportKind) -> bool {
         match (self, subject) {
             (Bench::SlowLink(args), Which::Original | Which::OriginalV1) => {
                 (args.value_bytes as usize) < MAX_DATAGRAM
+            }
+            (Bench::Churn(args), _) if args.value_bytes > MAX_VALUE_IN_DATAGRAM => {
+                matches!(transport, TransportKind::Quic | TransportKind::TcpTls)
             }
             _ => true,
         }
@@ -296,8 +299,9 @@ impl Bench {
         let common = self.common();
         let mut runs = Vec::new();
         for case in self.cases() {
-            for subject in common.subject.iter().filter(|subject| self.suits(**subject)) {
+            for subject in &common.subject {
                 let transports = common.transport.iter().filter(|it| subject.has(**it));
+                let transports = transports.filter(|it| self.suits(*subject, **it));
                 runs.extend(transports.map(|it| Run::new(*subject, *it, &case)));
             }
         }
@@ -392,6 +396,14 @@ mod tests {
     }
 
     #[test]
+    fn datagrams_are_left_out_if_they_cannot_carry_a_write() {
+        for (len, runs) in [(64_000, 3), (64_001, 1)] {
+            let line = format!("chitchat-benches churn --transport udp,quic --value-bytes {len}");
+            assert_eq!(parse(&line).unwrap().runs().len(), runs);
+        }
+    }
+
+    #[test]
     fn mistakes_are_rejected() {
         for wrong in [
             "steady --nodes 1",
@@ -406,6 +418,9 @@ mod tests {
             "join --megabytes 0",
             "churn --writes 0",
             "churn --writes NaN",
+            "churn --value-bytes 19",
+            "churn --batch 0",
+            "churn --round-trip 2001",
             "slow-link --kbits 0",
             "memory --of nothing",
             "steps --keys many",

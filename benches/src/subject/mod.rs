@@ -14,6 +14,8 @@ use crate::workloads::false_deaths::FaultyCluster;
 
 /// The limit of a datagram over IPv4.
 pub(crate) const MAX_DATAGRAM: usize = 65_507;
+/// Leaves room in a datagram for a key and the headers.
+pub(crate) const MAX_VALUE_IN_DATAGRAM: u32 = 64_000;
 
 /// What the nodes talk over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -139,6 +141,10 @@ pub(crate) trait Subject: 'static {
 pub(crate) trait KeyValueStore: Subject {
     /// For [`false_deaths`](crate::workloads::false_deaths).
     type Cluster: FaultyCluster;
+
+    /// Sets several keys at once.
+    fn set_many(node: &Self::Node, batch: Vec<(String, String)>)
+    -> impl Future<Output = ()> + Send;
 
     /// All traffic of these nodes so far, and of those of the network that are gone.
     fn traffic(network: &Self::Network, nodes: &[Self::Node]) -> Traffic;

@@ -237,6 +237,14 @@ impl<const COMPRESSED: bool> Subject for Original<COMPRESSED> {
 impl<const COMPRESSED: bool> KeyValueStore for Original<COMPRESSED> {
     type Cluster = Cluster<COMPRESSED>;
 
+    async fn set_many(node: &ChitchatHandle, batch: Vec<(String, String)>) {
+        let chitchat = node.chitchat();
+        let mut chitchat = chitchat.lock().await;
+        for (key, value) in batch {
+            chitchat.self_node_state().set(key, value);
+        }
+    }
+
     fn traffic(network: &Counted, _nodes: &[ChitchatHandle]) -> Traffic {
         let Counters { messages, bytes, longest, errors, .. } = &*network.counters;
         Traffic {

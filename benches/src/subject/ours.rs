@@ -135,6 +135,14 @@ impl Subject for Ours {
 impl KeyValueStore for Ours {
     type Cluster = Cluster;
 
+    async fn set_many(node: &ChitchatHandle, batch: Vec<(String, String)>) {
+        let written = match &batch[..] {
+            [(key, value)] => node.set(key, value).map(drop),
+            _ => node.set_many(batch).map(drop),
+        };
+        written.expect("a batch within the limits");
+    }
+
     fn traffic(network: &Network, nodes: &[ChitchatHandle]) -> Traffic {
         match network {
             Network::Memory(network) => {

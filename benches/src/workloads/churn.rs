@@ -4,16 +4,21 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use rand::RngExt;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use crate::args::Churn;
+use crate::delay_line;
 use crate::machine::resident;
 use crate::report::{Line, quantile};
-use crate::subject::KeyValueStore;
+use crate::subject::{KeyValueStore, TransportKind};
 use crate::workloads::cost_per_node;
 use crate::workloads::steady::settled;
 use crate::world::{PREFIX, World};
+
+/// Each value starts with a label of this length: a letter, and the number of its write.
+const LABEL_LEN: usize = 20;
 
 /// Tracks how writes spread.
 #[derive(Default)]
@@ -21,7 +26,7 @@ struct Book(Mutex<HashMap<u64, Write>>);
 
 struct Write {
     at: Instant,
-    /// How many other nodes have the write, and when the last one got it.
+    /// How many of its values have arrived at other nodes, and when the last one did.
     seen: usize,
     last: Instant,
 }
@@ -47,18 +52,27 @@ impl Book {
 }
 
 pub(crate) fn churn<S: KeyValueStore>(args: &Churn) -> anyhow::Result<Line> {
-    let (nodes, keys) = (args.nodes[0] as usize, args.keys as usize);
+    anyhow::ensure!(args.batch <= args.keys, "a batch has more keys than a node; raise --keys");
+    anyhow::ensure!(
+        args.round_trip == 0 || args.common.transport != [TransportKind::Memory],
+        "a round trip needs sockets; add --transport udp,quic"
+    );
+    delay_line::enter(Duration::from_millis(args.round_trip))?;
+    let nodes = args.nodes[0] as usize;
     let name = S::name_over(args.common.transport[0]);
     let mut line = Line::new("churn", &name, format!("{nodes} nodes"));
+    line.count("value_bytes", args.value_bytes.into());
+    line.count("keys_per_batch", args.batch.into());
+    line.count("round_trip_ms", args.round_trip);
     let resident_before = resident();
-    let mut world = settled::<S>(&args.common, nodes, keys)?;
+    let mut world = settled::<S>(&args.common, nodes, args.keys as usize)?;
 
     let book = Arc::new(Book::default());
     for (node, peer) in world.nodes.iter().zip(&world.peers) {
         let (book, own) = (book.clone(), peer.node_id.clone());
         let seen = move |owner: &str, _key: &str, value: &str| {
             if owner != own
-                && let Some(Ok(number)) = value.strip_prefix('w').map(str::parse)
+                && let Some(Ok(number)) = value[..LABEL_LEN].strip_prefix('w').map(str::parse)
             {
                 book.seen(number);
             }
@@ -71,14 +85,15 @@ pub(crate) fn churn<S: KeyValueStore>(args: &Churn) -> anyhow::Result<Line> {
     let length = world.interval * args.rounds;
     // Writes without measuring until the load is steady.
     let warm = world.interval * 5;
-    world.run(write(&world, None, keys, period, &phases, warm));
+    world.run(write(&world, None, args, period, &phases, warm));
     let cost =
-        world.cost_of(|world| world.run(write(world, Some(&book), keys, period, &phases, length)));
+        world.cost_of(|world| world.run(write(world, Some(&book), args, period, &phases, length)));
     // The last writes are still spreading.
     world.pass(world.interval * 15);
 
+    let arrivals = (nodes - 1) * args.batch as usize;
     let mut taken: Vec<f64> = book.with(|writes| {
-        let complete = writes.values().filter(|write| write.seen >= nodes - 1);
+        let complete = writes.values().filter(|write| write.seen >= arrivals);
         complete.map(|write| (write.last - write.at).div_duration_f64(world.interval)).collect()
     });
     taken.sort_by(f64::total_cmp);
@@ -103,7 +118,7 @@ pub(crate) fn churn<S: KeyValueStore>(args: &Churn) -> anyhow::Result<Line> {
 async fn write<S: KeyValueStore>(
     world: &World<S>,
     book: Option<&Book>,
-    keys: usize,
+    args: &Churn,
     period: Duration,
     phases: &[Duration],
     length: Duration,
@@ -112,6 +127,9 @@ async fn write<S: KeyValueStore>(
     order.sort();
     let begin = Instant::now();
     let mut number: u64 = 0;
+    let mark = if book.is_some() { 'w' } else { 'v' };
+    let mut rng = StdRng::seed_from_u64(args.common.seed ^ u64::from(mark));
+    let batch_len = args.batch as usize;
     let mut tick = interval(period);
     tick.set_missed_tick_behavior(MissedTickBehavior::Burst);
     for turn in 0.. {
@@ -121,16 +139,28 @@ async fn write<S: KeyValueStore>(
         }
         for (phase, index) in &order {
             sleep((at + *phase).saturating_duration_since(Instant::now())).await;
-            let mark = match book {
-                Some(book) => {
-                    book.written(number);
-                    'w'
-                }
-                None => 'v',
+            let label = format!("{mark}{number:019}");
+            let entry = |offset| {
+                let key = World::<S>::key((turn * batch_len + offset) % args.keys as usize);
+                (key, value(&label, args.value_bytes as usize, &mut rng))
             };
-            let key = World::<S>::key(turn % keys);
-            S::set(&world.nodes[*index], key, format!("{mark}{number:019}")).await;
+            let batch = (0..batch_len).map(entry).collect();
+            if let Some(book) = book {
+                book.written(number);
+            }
+            S::set_many(&world.nodes[*index], batch).await;
             number += 1;
         }
     }
+}
+
+/// The label, and then random ASCII, which compresses by an eighth at most.
+fn value(label: &str, len: usize, rng: &mut StdRng) -> String {
+    let mut bytes = vec![0_u8; len];
+    rng.fill(&mut bytes[LABEL_LEN..]);
+    for byte in &mut bytes {
+        *byte &= 0x7f;
+    }
+    bytes[..LABEL_LEN].copy_from_slice(label.as_bytes());
+    String::from_utf8(bytes).expect("it is ASCII")
 }
