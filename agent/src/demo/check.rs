@@ -7,7 +7,7 @@ use chitchat_admin::api::Status;
 
 use super::cluster::{Action, Cluster};
 use super::links::SIDES;
-use super::messages::Request;
+use super::messages::{LARGE_VALUE_LEN, Request};
 use super::overview::{Node, Overview};
 use super::process::Condition;
 use super::settings::{MEMBERS, NAMES, STRANGER};
@@ -35,6 +35,7 @@ impl Check<'_> {
         self.disturb(3, Action::Pause, "is suspended, as on an overloaded machine").await?;
         self.disturb(1, Action::CutOff, "is cut off from all others").await?;
         self.leave(4).await?;
+        self.write_large(0).await?;
         self.start_stranger().await
     }
 
@@ -42,6 +43,15 @@ impl Check<'_> {
         self.story.say(Style::Plain, &format!("{} writes task={value}", NAMES[node]))?;
         let request = Request::Write { key: "task".to_owned(), value: value.to_owned() };
         self.cluster.responsive(node)?.call(request).await.map_err(Failure::failed)
+    }
+
+    async fn write_large(&mut self, node: usize) -> Result<(), Failure> {
+        self.story.say(Style::Plain, &format!("{} writes 1 MB", NAMES[node]))?;
+        let request = Request::large_write()?;
+        self.cluster.responsive(node)?.call(request).await.map_err(Failure::failed)?;
+        let has_it = |node: &Node| node.view.entries().any(|it| it.value_len == LARGE_VALUE_LEN);
+        self.until("1 MB to be on all nodes", |overview| overview.nodes.iter().all(has_it)).await?;
+        self.story.say(Style::Good, "1 MB is on all nodes")
     }
 
     async fn broadcast(&mut self, node: usize, text: &str) -> Result<(), Failure> {

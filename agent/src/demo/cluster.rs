@@ -54,9 +54,7 @@ impl Cluster {
         write_credentials(folder.path()).map_err(Failure::failed)?;
         let links = Links::new(NAMES.len()).map_err(Failure::failed)?;
         let observer = NodeSettings::new(OBSERVER, links.addrs(), folder.path()).spawn().await?;
-        if let Some(addr) = observer.local_addrs().first() {
-            links.lead_to(OBSERVER, *addr);
-        }
+        links.lead_to(OBSERVER, observer.local_addrs());
         let (observer_remote, requests) = Remote::new();
         let remote = observer_remote.clone();
         let receive = move |report| remote.receive(report);
@@ -164,7 +162,7 @@ impl Cluster {
         }
         self.links.open(node)?;
         let process = Process::start(&self.settings(node)).await?;
-        self.links.lead_to(node, process.listen_addr);
+        self.links.lead_to(node, &process.listen_addrs);
         self.processes.insert(node, process);
         Ok(())
     }

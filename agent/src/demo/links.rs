@@ -8,15 +8,17 @@
 //! ```
 //!
 //! The relay of a node that is cut off drops everything. That of a killed node closes its port.
-//! During a split, relays drop what comes from the other side.
+//! During a split, relays drop what comes from the other side. A relay has one socket for each
+//! address family, and a datagram keeps its family.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use socket2::SockRef;
 use tokio::net::UdpSocket;
-use tokio::task::JoinHandle;
+use tokio::task::JoinSet;
 
 use super::settings::MEMBERS;
 
@@ -24,12 +26,15 @@ use super::settings::MEMBERS;
 pub(super) const SIDES: [Range<usize>; 2] = [0..MEMBERS / 2, MEMBERS / 2..MEMBERS];
 /// Larger than any datagram.
 const BUFFER: usize = 65_536;
+/// Holds the bursts of a large value, as a node's own socket does.
+const SOCKET_BUFFER: usize = 2 << 20;
 
-/// A node's listen address, its relay's socket, and whether it is connected.
+/// A node's listen addresses, its relay's sockets, and whether it is connected.
 #[derive(Clone, Debug, Default)]
 struct End {
-    addr: Option<SocketAddr>,
-    socket: Option<Arc<UdpSocket>>,
+    addrs: Vec<SocketAddr>,
+    /// That for IPv4, and then that for IPv6, if any.
+    sockets: Vec<Arc<UdpSocket>>,
     cut_off: bool,
     /// Its side during a split.
     side: Option<usize>,
@@ -53,9 +58,11 @@ impl Ends {
     /// The relay of `sender` and the listen address of `node`, if datagrams between them may pass.
     fn route(&self, sender: SocketAddr, node: usize) -> Option<(Arc<UdpSocket>, SocketAddr)> {
         let ends = self.lock();
-        let from = ends.iter().find(|end| end.addr == Some(sender))?;
+        let from = ends.iter().find(|end| end.addrs.contains(&sender))?;
         let to = ends.get(node).filter(|end| from.reaches(end))?;
-        from.socket.clone().zip(to.addr)
+        let socket = from.sockets.get(usize::from(sender.is_ipv6()))?;
+        let addr = to.addrs.iter().find(|addr| addr.is_ipv6() == sender.is_ipv6())?;
+        Some((Arc::clone(socket), *addr))
     }
 }
 
@@ -63,17 +70,17 @@ impl Ends {
 #[derive(Debug)]
 pub(super) struct Links {
     ends: Arc<Ends>,
-    addrs: Vec<SocketAddr>,
-    /// `None` while a relay is closed.
-    relays: Vec<Option<JoinHandle<()>>>,
+    addrs: Vec<Vec<SocketAddr>>,
+    /// A task for each socket of a relay, and none while it is closed.
+    relays: Vec<JoinSet<()>>,
 }
 
 impl Links {
     pub(super) fn new(nodes: usize) -> io::Result<Links> {
         let mut links = Links {
             ends: Arc::new(Ends(Mutex::new(vec![End::default(); nodes]))),
-            addrs: vec![(Ipv4Addr::LOCALHOST, 0).into(); nodes],
-            relays: (0..nodes).map(|_| None).collect(),
+            addrs: vec![loopback_addrs(); nodes],
+            relays: (0..nodes).map(|_| JoinSet::new()).collect(),
         };
         for node in 0..nodes {
             links.open(node)?;
@@ -82,42 +89,38 @@ impl Links {
     }
 
     /// The advertised addresses, in the order of the nodes.
-    pub(super) fn addrs(&self) -> &[SocketAddr] {
+    pub(super) fn addrs(&self) -> &[Vec<SocketAddr>] {
         &self.addrs
     }
 
-    /// Opens a node's relay, at the port that it had before.
+    /// Opens a node's relay, at the ports that it had before.
     pub(super) fn open(&mut self, node: usize) -> io::Result<()> {
-        if self.relays[node].is_none() {
-            // On no system do child processes inherit a socket of std, and keep its port open.
-            let socket = std::net::UdpSocket::bind(self.addrs[node])?;
-            socket.set_nonblocking(true)?;
-            let socket = Arc::new(UdpSocket::from_std(socket)?);
-            self.addrs[node] = socket.local_addr()?;
-            self.ends.lock()[node].socket = Some(Arc::clone(&socket));
-            self.relays[node] = Some(tokio::spawn(relay(Arc::clone(&self.ends), node, socket)));
+        if !self.relays[node].is_empty() {
+            return Ok(());
         }
+        let sockets: Vec<_> = self.addrs[node].iter().map(bind).collect::<io::Result<_>>()?;
+        for (addr, socket) in self.addrs[node].iter_mut().zip(&sockets) {
+            *addr = socket.local_addr()?;
+            self.relays[node].spawn(relay(Arc::clone(&self.ends), node, Arc::clone(socket)));
+        }
+        self.ends.lock()[node].sockets = sockets;
         Ok(())
     }
 
     /// Closes a node's relay, so that the system answers that nobody listens there.
     pub(super) async fn close(&mut self, node: usize) {
-        self.ends.lock()[node].socket = None;
-        if let Some(relay) = self.relays[node].take() {
-            relay.abort();
-            // Always an error: it was aborted.
-            let _ = relay.await;
-        }
+        self.ends.lock()[node].sockets.clear();
+        self.relays[node].shutdown().await;
     }
 
-    /// Sets a node's listen address, which changes with every start.
-    pub(super) fn lead_to(&self, node: usize, addr: SocketAddr) {
+    /// Sets a node's listen addresses, which change with every start.
+    pub(super) fn lead_to(&self, node: usize, addrs: &[SocketAddr]) {
         let mut ends = self.ends.lock();
         // A node that has ended may have had the same port.
         for end in ends.iter_mut() {
-            end.addr.take_if(|old| *old == addr);
+            end.addrs.retain(|old| !addrs.contains(old));
         }
-        ends[node].addr = Some(addr);
+        ends[node].addrs = addrs.to_vec();
     }
 
     /// Disconnects a node from all others, or reconnects it.
@@ -147,10 +150,20 @@ impl Links {
     }
 }
 
-impl Drop for Links {
-    fn drop(&mut self) {
-        self.relays.iter().flatten().for_each(JoinHandle::abort);
-    }
+/// Port 0 of the loopback address of each family that the host has.
+fn loopback_addrs() -> Vec<SocketAddr> {
+    let ipv4 = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+    let ipv6 = SocketAddr::from((Ipv6Addr::LOCALHOST, 0));
+    if std::net::UdpSocket::bind(ipv6).is_ok() { vec![ipv4, ipv6] } else { vec![ipv4] }
+}
+
+fn bind(addr: &SocketAddr) -> io::Result<Arc<UdpSocket>> {
+    // On no system do child processes inherit a socket of std, and keep its port open.
+    let socket = std::net::UdpSocket::bind(addr)?;
+    socket.set_nonblocking(true)?;
+    // With a smaller buffer, a large value only takes longer.
+    let _ = SockRef::from(&socket).set_recv_buffer_size(SOCKET_BUFFER);
+    UdpSocket::from_std(socket).map(Arc::new)
 }
 
 async fn relay(ends: Arc<Ends>, node: usize, socket: Arc<UdpSocket>) {

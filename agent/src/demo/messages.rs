@@ -1,10 +1,16 @@
 //! What the demo and its nodes send each other, as lines of JSON.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::UNIX_EPOCH;
 
 use chitchat_admin::api::Status;
 use serde::{Deserialize, Serialize};
+
+use crate::exit::Failure;
+
+/// In bytes, just below the default limit of a value.
+pub(super) const LARGE_VALUE_LEN: usize = 1_000_000;
 
 /// From the demo to a node, which sends one [`Report::Reply`] for each.
 #[derive(Debug, Serialize, Deserialize)]
@@ -20,6 +26,16 @@ pub(super) enum Request {
     /// Blocks the node's thread until the next request, where a process cannot be suspended.
     Pause,
     Resume,
+}
+
+impl Request {
+    /// Writes random letters, so that the value is always new, and hardly compresses.
+    pub(super) fn large_write() -> Result<Request, Failure> {
+        let mut bytes = vec![0; LARGE_VALUE_LEN];
+        getrandom::fill(&mut bytes).map_err(Failure::failed)?;
+        let value = bytes.iter().map(|byte| char::from(b'a' + byte % 26)).collect();
+        Ok(Request::Write { key: "blob".to_owned(), value })
+    }
 }
 
 /// From a node to the demo.
@@ -44,6 +60,8 @@ pub(super) struct View {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Member {
     pub(super) status: Status,
+    /// Those that it advertises.
+    pub(super) addrs: Vec<SocketAddr>,
     pub(super) port_closed: bool,
     pub(super) bytes_received: u64,
     /// Equal on all nodes that have the same keys of this member.
@@ -61,6 +79,8 @@ pub(super) struct Entry {
     /// `None` for a broadcast.
     pub(super) key: Option<String>,
     pub(super) value: String,
+    /// In bytes, before it was cut.
+    pub(super) value_len: usize,
     /// When the node wrote or first read it.
     pub(super) seen_at_ms: f64,
     /// Whether the node has written it since its start.

@@ -24,7 +24,7 @@ mod story;
 mod token;
 
 use std::future::pending;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use chitchat_admin::{Access, router_with, serve};
 use clap::Args;
@@ -80,6 +80,9 @@ async fn show(args: &DemoArgs) -> Result<(), Failure> {
             NAMES[OBSERVER - 1]
         ),
     )?;
+    let has_ipv6 = cluster.observer.local_addrs().iter().any(SocketAddr::is_ipv6);
+    let families = if has_ipv6 { "IPv4 and IPv6" } else { "IPv4 only: this host has no IPv6" };
+    story.say(Style::Plain, &format!("they use QUIC with mutual TLS, over {families}"))?;
     let mut check = Check { cluster: &mut cluster, story };
     check.until_converged().await?;
     story.say(Style::Good, "all of them see each other")?;

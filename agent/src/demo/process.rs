@@ -50,7 +50,7 @@ pub(super) struct Process {
     paused: bool,
     leaving: bool,
     pub(super) remote: Remote,
-    pub(super) listen_addr: SocketAddr,
+    pub(super) listen_addrs: Vec<SocketAddr>,
     pub(super) started_at_ms: f64,
 }
 
@@ -69,8 +69,7 @@ impl Process {
         let stdout = child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
         let mut lines = BufReader::new(stdout).lines();
         let first_line = lines.next_line().await?.unwrap_or_default();
-        let started = serde_json::from_str::<Started>(&first_line).ok();
-        let Some(listen_addr) = started.and_then(|started| started.listen.first().copied()) else {
+        let Ok(Started { listen: listen_addrs }) = serde_json::from_str(&first_line) else {
             log.rewind()?;
             let log = io::read_to_string(log).unwrap_or_default();
             return Err(io::Error::other(log.lines().last().unwrap_or("it logged nothing")));
@@ -81,7 +80,7 @@ impl Process {
         tokio::spawn(write_requests(requests, stdin));
         tokio::spawn(read_reports(lines, remote.clone()));
         let started_at_ms = now_ms();
-        Ok(Process { child, paused: false, leaving: false, remote, listen_addr, started_at_ms })
+        Ok(Process { child, paused: false, leaving: false, remote, listen_addrs, started_at_ms })
     }
 
     /// Also notices what was done from outside the demo, such as `chitchat leave`.

@@ -111,6 +111,7 @@ impl Reporter {
             owner: broadcast.sender.node_id.to_string(),
             key: None,
             value: shorten(&broadcast.text),
+            value_len: broadcast.text.len(),
             written_here: broadcast.sender == self.node.id(),
             delay_ms: None,
         };
@@ -150,6 +151,7 @@ impl Reporter {
                 owner: state.id().node_id.to_string(),
                 key: Some(shorten(key)),
                 value: shorten(value.value()?),
+                value_len: value.value()?.len(),
                 written_here: is_own && value.version() > self.initial_version,
                 delay_ms: None,
             })
@@ -171,6 +173,7 @@ impl Reporter {
                 _ if health.is_some_and(|health| health.has_left) => Status::Left,
                 _ => Status::Dead,
             },
+            addrs: state.advertise_addrs().to_vec(),
             port_closed: health.is_some_and(|health| health.port_closed),
             bytes_received: health.map_or(0, |health| health.bytes_received),
             checksum: format!("{:x}", checksum.finish()),

@@ -45,6 +45,7 @@ struct Demo {
 #[serde(tag = "type", rename_all = "snake_case")]
 enum Command {
     Write { node: String, key: String, value: String },
+    WriteLarge { node: String },
     Broadcast { node: String, text: String },
     Split,
     Heal,
@@ -158,6 +159,10 @@ async fn command(
         Command::Write { node, key, value } => {
             demo.call(&node, Request::Write { key, value }).await?;
             demo.say(&format!("{node}: you wrote a key"));
+        }
+        Command::WriteLarge { node } => {
+            demo.call(&node, Request::large_write()?).await?;
+            demo.say(&format!("{node}: you wrote 1 MB"));
         }
         Command::Broadcast { node, text } => {
             demo.call(&node, Request::Broadcast { text }).await?;

@@ -32,19 +32,21 @@ pub(super) const MEMBERS: usize = 6;
 pub(crate) struct NodeSettings {
     pub(crate) name: String,
     pub(crate) role: String,
-    pub(crate) advertise: SocketAddr,
+    pub(crate) listen: Vec<SocketAddr>,
+    pub(crate) advertise: Vec<SocketAddr>,
     pub(crate) seeds: Vec<SocketAddr>,
     pub(crate) demo_folder: PathBuf,
 }
 
 impl NodeSettings {
-    /// `addrs` has the advertised address of each node.
-    pub(super) fn new(node: usize, addrs: &[SocketAddr], demo_folder: &Path) -> NodeSettings {
+    /// `addrs` has the advertised addresses of each node.
+    pub(super) fn new(node: usize, addrs: &[Vec<SocketAddr>], demo_folder: &Path) -> NodeSettings {
         NodeSettings {
             name: NAMES[node].to_owned(),
             role: ROLES[node].to_owned(),
-            advertise: addrs[node],
-            seeds: addrs[..MEMBERS].to_vec(),
+            listen: addrs[node].iter().map(|addr| SocketAddr::new(addr.ip(), 0)).collect(),
+            advertise: addrs[node].clone(),
+            seeds: addrs[..MEMBERS].concat(),
             demo_folder: demo_folder.to_owned(),
         }
     }
@@ -60,8 +62,8 @@ impl NodeSettings {
         let tls = TlsConfig::from_pem_files(file("ca.pem"), file("cert.pem"), file("key.pem"))
             .map_err(Failure::failed)?;
         let config = ChitchatConfig::builder(CLUSTER, self.name.as_str())
-            .listen(["127.0.0.1:0"])
-            .advertise([self.advertise])
+            .listen(&self.listen)
+            .advertise(&self.advertise)
             .seeds(&self.seeds)
             .gossip_interval(GOSSIP_INTERVAL)
             .initial_key_values([("role", self.role.as_str())])

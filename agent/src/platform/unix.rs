@@ -2,6 +2,7 @@
 
 use std::fs::{self, Permissions};
 use std::io;
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
@@ -107,15 +108,18 @@ pub(crate) fn demo_node_command(node: &NodeSettings) -> io::Result<process::Comm
 }
 
 fn write_config(path: &Path, node: &NodeSettings) -> io::Result<()> {
-    let NodeSettings { name, role, advertise, .. } = node;
-    let seeds: Vec<String> = node.seeds.iter().map(ToString::to_string).collect();
+    let NodeSettings { name, role, .. } = node;
+    let texts = |addrs: &[SocketAddr]| addrs.iter().map(ToString::to_string).collect::<Vec<_>>();
+    let listen = texts(&node.listen);
+    let advertise = texts(&node.advertise);
+    let seeds = texts(&node.seeds);
     let interval = humantime::format_duration(GOSSIP_INTERVAL);
     let config = format!(
         r#"cluster = "{CLUSTER}"
 node = "{name}"
-listen = ["127.0.0.1:0"]
+listen = {listen:?}
 # A link that the demo can cut.
-advertise = ["{advertise}"]
+advertise = {advertise:?}
 seeds = {seeds:?}
 gossip_interval = "{interval}"
 [tls]

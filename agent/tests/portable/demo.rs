@@ -89,11 +89,31 @@ fn the_check_performs_each_action_and_cleans_up() {
         "all views agree again",
         r#""hello" is on all nodes after "#,
         "all others know that node-5 has left",
+        "1 MB is on all nodes",
         "all members reject the stranger",
     ] {
         assert!(told.contains(result), "{result} is missing:\n{told}");
     }
     assert!(!printed_folder(&told).exists(), "it cleans up");
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn the_demo_runs_on_a_host_without_ipv6() {
+    let without_ipv6 = |program| {
+        let script = r#"ip link set lo up && ip -6 address flush dev lo && exec "$0" "$@""#;
+        let mut command = Command::new("unshare");
+        command.args(["--user", "--map-root-user", "--net", "sh", "-c", script, program]);
+        command
+    };
+    if !without_ipv6("true").output().is_ok_and(|output| output.status.success()) {
+        return println!("skipped: network namespaces cannot be used here");
+    }
+    let mut command = without_ipv6(env!("CARGO_BIN_EXE_chitchat"));
+    let mut demo = Running::start(command.args(["demo", "--no-browser"]));
+    let told = [(); 4].map(|()| demo.line()).join("\n");
+    assert!(told.contains("over IPv4 only"), "{told}");
+    assert!(told.contains("all of them see each other"), "{told}");
 }
 
 #[test]

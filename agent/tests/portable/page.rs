@@ -62,6 +62,9 @@ async fn on_a_phone_each_fault_looks_different_and_nothing_moves() {
     visit.reduce_motion().await;
     let layout = visit.layout().await;
     assert!(layout.iter().all(|[x, _, width, _]| x + width <= 390), "{layout:?}");
+    let heights = "return [...document.querySelectorAll('button')].map(it => it.offsetHeight)";
+    let heights: Vec<u32> = visit.run(heights).await;
+    assert!(heights.iter().all(|height| *height >= 44), "too low for a finger: {heights:?}");
     for [action, condition, status, undo] in [
         ["Kill", "killed", "dead", "Restart"],
         ["Pause", "paused", "dead", "Resume"],
@@ -102,7 +105,7 @@ async fn the_keyboard_is_enough_and_typed_text_stays_text() {
     visit.until_shown_by(&ALL, "node-2", &format!("__proto__={text}")).await;
     visit.type_keys(ENTER).await;
     visit.until_text("#caption.bad", "already has this value").await;
-    visit.type_keys(&[TAB, TAB, &text, ENTER].concat()).await;
+    visit.type_keys(&[TAB, TAB, TAB, &text, ENTER].concat()).await;
     visit.until_shown_by(&ALL, "broadcast", &text).await;
     visit.until_count("img", 0).await;
     assert_eq!(visit.layout().await, layout);

@@ -7,7 +7,8 @@ use crate::visit::{ALL, Visit};
 async fn take(visit: &Visit, scene: &str) {
     let folder = std::env::var("CHITCHAT_PICTURES").expect("CHITCHAT_PICTURES names a folder");
     for (name, scheme, width, height) in [
-        ("phone", "light", 390, 1_250),
+        ("phone", "light", 390, 1_450),
+        ("laptop", "light", 1_366, 700),
         ("dark", "dark", 1_280, 810),
         ("light", "light", 1_280, 810),
     ] {
@@ -33,6 +34,9 @@ async fn pictures_of_the_demo() {
     visit.until_shown_by(&ALL, "broadcast", "flush").await;
     visit.write("node-1", "backup").await;
     visit.until_shown_by(&ALL, "node-1", "backup").await;
+    visit.click("#disc-node-3").await;
+    visit.click("#large").await;
+    visit.until_shown_by(&ALL, "node-3", "1.0 MB").await;
     take(&visit, "write").await;
 
     visit.click("#split").await;

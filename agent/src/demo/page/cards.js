@@ -2,7 +2,7 @@
 
 /** @import { ClusterNode, Condition, Entry, Member } from './overview.js' */
 import { add, byId, setAttribute, show } from './dom.js';
-import { isResponsive } from './overview.js';
+import { addressesOf, isResponsive } from './overview.js';
 import { arrivalText, entryText } from './words.js';
 
 /**
@@ -85,6 +85,7 @@ export class Card {
       };
       return { ...kind, button };
     });
+    this.addresses = add(this.element, 'p', 'addresses');
     const list = add(this.element, 'ul');
     this.rows = members.map(member => new Row(list, member));
     this.broadcasts = new Row(list, 'broadcast');
@@ -99,6 +100,7 @@ export class Card {
     this.element.classList.toggle('chosen', node.name === chosen);
     this.element.classList.toggle('frozen', !isResponsive(node));
     show(this.verb, isResponsive(node) ? ' sees' : ' saw', '');
+    show(this.addresses, addressesOf(node).join(' · '), 'addresses');
     for (const row of this.rows) {
       const member = node.view.members[row.name];
       row.showEntries(member?.keys ?? [], latest);

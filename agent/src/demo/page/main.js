@@ -5,7 +5,7 @@ import { Card } from './cards.js';
 import { byId, show } from './dom.js';
 import { Graph } from './graph.js';
 import { latestWrite } from './overview.js';
-import { caption, verdict } from './words.js';
+import { caption, familiesText, verdict } from './words.js';
 
 /** The nodes measure all delays themselves, so this does not affect them. */
 const POLL_INTERVAL_MS = 120;
@@ -23,6 +23,7 @@ const captionLine = byId('caption', HTMLElement);
 
 /** What the caption is about. */
 let lastAction = { subject: 'write', error: '' };
+let actionCount = 0;
 /** @type {{ cards: Card[], graph: Graph } | undefined} */
 let picture;
 
@@ -55,8 +56,11 @@ function messageOf(error) {
  * @param {object} body
  */
 async function act(subject, path, body) {
+  actionCount += 1;
+  const number = actionCount;
   const error = await request(path, body).then(() => '', messageOf);
-  lastAction = { subject, error };
+  // Responses can overtake each other.
+  if (error || number === actionCount) lastAction = { subject, error };
   return !error;
 }
 
@@ -78,6 +82,10 @@ byId('write', HTMLFormElement).onsubmit = async event => {
   if (isWritten && field.value === value && TASKS.includes(value)) {
     field.value = TASKS[(TASKS.indexOf(value) + 1) % TASKS.length];
   }
+};
+
+byId('large', HTMLButtonElement).onclick = () => {
+  act('write', 'commands', { type: 'write_large', node: chosenNode.value });
 };
 
 byId('broadcast', HTMLFormElement).onsubmit = event => {
@@ -106,8 +114,11 @@ function createPicture(names) {
   };
 }
 
-/** @param {Overview} overview */
-function paint(overview) {
+/**
+ * @param {Overview} overview
+ * @param {typeof lastAction} action
+ */
+function paint(overview, action) {
   const { nodes, stranger, is_split } = overview;
   const latest = latestWrite(overview);
   picture ??= createPicture(nodes.map(node => node.name));
@@ -117,19 +128,22 @@ function paint(overview) {
   }
   show(splitButton, is_split ? 'Heal the network' : 'Split the network', is_split ? 'undo' : '');
   show(strangerButton, stranger ? 'Stop the stranger' : 'Start a stranger', stranger ? 'undo' : '');
+  show(byId('families', HTMLElement), familiesText(overview), '');
   const { text, tone } = verdict(overview);
   show(verdictLine, text, tone);
-  if (lastAction.error) {
-    show(captionLine, `Not done: ${lastAction.error}.`, 'bad');
+  if (action.error) {
+    show(captionLine, `Not done: ${action.error}.`, 'bad');
   } else {
-    show(captionLine, caption(overview, lastAction.subject), '');
+    show(captionLine, caption(overview, action.subject), '');
   }
 }
 
 async function poll() {
   try {
+    // An action that ends during the request may be missing from the response.
+    const action = lastAction;
     const response = await request('overview');
-    paint(await response.json());
+    paint(await response.json(), action);
     document.body.classList.remove('stale');
     setTimeout(poll, POLL_INTERVAL_MS);
   } catch (error) {

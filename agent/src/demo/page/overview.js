@@ -23,6 +23,7 @@
 /**
  * @typedef {object} Member
  * @property {'alive' | 'dead' | 'left'} status
+ * @property {string[]} addrs
  * @property {boolean} port_closed
  * @property {number} bytes_received
  * @property {Entry[]} keys
@@ -34,6 +35,7 @@
  * @property {string} owner
  * @property {string | null} key
  * @property {string} value
+ * @property {number} value_len
  * @property {number} seen_at_ms
  * @property {boolean} written_here
  * @property {number | null} delay_ms
@@ -42,6 +44,11 @@
 /** @param {ClusterNode} node */
 export function isResponsive(node) {
   return node.condition === 'running' || node.condition === 'cut_off';
+}
+
+/** @param {ClusterNode} node */
+export function addressesOf(node) {
+  return node.view.members[node.name]?.addrs ?? [];
 }
 
 /** @param {ClusterNode} node */

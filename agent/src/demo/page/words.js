@@ -1,10 +1,12 @@
 // Says what the nodes report.
 
 /** @import { ClusterNode, Condition, Entry, Overview, Stranger } from './overview.js' */
-import { copyOf, isResponsive, latestWrite } from './overview.js';
+import { addressesOf, copyOf, isResponsive, latestWrite } from './overview.js';
 
 /** In characters, so that the caption fits its box. */
 const MAX_QUOTE_LENGTH = 30;
+/** From this many bytes on, a value shows as its first characters and its size. */
+const LARGE_VALUE = { bytes: 10_000, characters: 4 };
 
 /** @type {Record<Condition, string>} */
 const CONDITIONS = {
@@ -26,8 +28,23 @@ function duration(milliseconds) {
 }
 
 /** @param {Entry} entry */
+function valueText({ value, value_len }) {
+  if (value_len < LARGE_VALUE.bytes) return value;
+  const start = [...value].slice(0, LARGE_VALUE.characters).join('');
+  const kilobytes = Math.round(value_len / 1000);
+  const size = kilobytes < 1000 ? `${kilobytes} KB` : `${(kilobytes / 1000).toFixed(1)} MB`;
+  return `${start}… (${size})`;
+}
+
+/** @param {Entry} entry */
 export function entryText(entry) {
-  return entry.key === null ? `“${entry.value}”` : `${entry.key}=${entry.value}`;
+  return entry.key === null ? `“${valueText(entry)}”` : `${entry.key}=${valueText(entry)}`;
+}
+
+/** @param {Overview} overview */
+export function familiesText({ nodes }) {
+  const hasIpv6 = nodes.flatMap(addressesOf).some(address => address.startsWith('['));
+  return hasIpv6 ? 'over IPv4 and IPv6' : 'over IPv4 only: this host has no IPv6';
 }
 
 /** @param {Entry | undefined} entry */
@@ -106,14 +123,16 @@ function aboutWrite(write, { nodes, is_split }) {
     letters.slice(0, MAX_QUOTE_LENGTH).join('') + (letters.length > MAX_QUOTE_LENGTH ? '…' : '');
   // Isolated, so that right-to-left text cannot reorder the sentence.
   const subject = `\u2068${quote}\u2069 from ${write.owner}`;
-  const others = nodes.filter(node => node.name !== write.owner);
+  const others = nodes.filter(node => node.name !== write.owner && isResponsive(node));
   const delays = others.flatMap(node => copyOf(node, write)?.delay_ms ?? []);
-  if (delays.length === 0) return `${subject} has reached no other node yet.`;
+  const noun = others.length === nodes.length - 1 ? 'other node' : 'other running node';
+  if (delays.length === 0) return `${subject} has reached no ${noun} yet.`;
   const time = duration(Math.max(...delays)).replace(' ', '\u00a0');
+  if (others.length === 1) return `${subject} reached the ${noun} in ${time}.`;
   if (delays.length === others.length)
-    return `${subject} reached all ${others.length} other nodes in ${time}.`;
+    return `${subject} reached all ${others.length} ${noun}s in ${time}.`;
   const advice = is_split ? ' Heal the network to let it cross.' : '';
-  return `${subject} reached ${delays.length} of ${others.length} other nodes in ${time}.${advice}`;
+  return `${subject} reached ${delays.length} of ${others.length} ${noun}s in ${time}.${advice}`;
 }
 
 /**
