@@ -93,8 +93,8 @@ class Cluster:
         self.output(binary, "cert", "ca", "--cluster", CLUSTER)
         self.output(binary, "cert", "issue", "--cluster", CLUSTER, *names)
 
-    def start(self, binary: Path, name: str, *flags: str) -> Agent:
-        """Starts an agent whose seeds are all running ones."""
+    def start(self, binary: Path, name: str, *flags: str, namespace: str = "") -> Agent:
+        """Starts an agent whose seeds are all running ones, in a network namespace if given."""
         seeds = [agent.address for agent in self.agents.values()]
         tls = f'[tls]\nca = "ca.pem"\ncert = "{name}/cert.pem"\nkey = "{name}/key.pem"'
         (self.folder / f"{name}.toml").write_text(f"""
@@ -107,9 +107,10 @@ class Cluster:
             [admin]
             socket = "{name}.sock"
         """)
-        process = self.spawn(
-            name, binary, "agent", "--json", "--config", f"{name}.toml", *flags, pipe=True
-        )
+        args = ["agent", "--json", "--config", f"{name}.toml", *flags]
+        if namespace:
+            args = ["netns", "exec", namespace, str(binary), *args]
+        process = self.spawn(name, Path("ip") if namespace else binary, *args, pipe=True)
         assert process.stdout
         line = process.stdout.readline()
         if not line:
@@ -121,17 +122,28 @@ class Cluster:
         """Makes an agent leave."""
         process = self.agents.pop(name).process
         process.terminate()
-        if process.wait(PATIENCE) != 0:
+        process.communicate(timeout=PATIENCE)
+        if process.returncode != 0:
             raise RuntimeError(f"{name} ended with code {process.returncode}")
 
-    def live_keys(self, name: str) -> dict[str, dict[str, str]]:
-        """The keys of each node that is alive for this agent."""
+    def request(self, name: str, path: str, body: object = None) -> Any:
+        """Calls a route on an agent's socket, which must succeed. A body makes it a POST."""
         connection = http.client.HTTPConnection("localhost")
         with socket.socket(socket.AF_UNIX) as connection.sock:
             connection.sock.settimeout(PATIENCE)
             connection.sock.connect(str(self.folder / f"{name}.sock"))
-            connection.request("GET", "/v1/nodes")
-            members = json.load(connection.getresponse())
+            if body is None:
+                connection.request("GET", path)
+            else:
+                connection.request("POST", path, json.dumps(body))
+            response = connection.getresponse()
+            if response.status != http.client.OK:
+                raise RuntimeError(f"{path} of {name}: {response.read().decode()}")
+            return json.load(response)
+
+    def live_keys(self, name: str) -> dict[str, dict[str, str]]:
+        """The keys of each node that is alive for this agent."""
+        members = self.request(name, "/v1/nodes")
         return {n["node_id"]: n["keys"] for n in members["nodes"] if n["status"] == "alive"}
 
 
