@@ -95,6 +95,10 @@ pub struct Links {
     pub uplinks: BTreeMap<HostId, Bottleneck>,
     /// Slow links that all messages to a host share.
     pub downlinks: BTreeMap<HostId, Bottleneck>,
+    /// The site of each host that has one.
+    pub sites: BTreeMap<HostId, usize>,
+    /// Slow links that all messages from one site to another share.
+    pub trunks: BTreeMap<(usize, usize), Bottleneck>,
     /// Who can dial whom, and who has.
     pub connections: Connections,
     /// Pairs (from, to) whose messages a firewall answers with "nobody listens", as if it were the host.
@@ -117,6 +121,8 @@ impl Default for Links {
             distances: BTreeMap::new(),
             uplinks: BTreeMap::new(),
             downlinks: BTreeMap::new(),
+            sites: BTreeMap::new(),
+            trunks: BTreeMap::new(),
             connections: Connections::default(),
             rejected: BTreeSet::new(),
             cut: BTreeSet::new(),
@@ -166,6 +172,17 @@ impl Captured {
 }
 
 impl Links {
+    /// Connects two [sites](Links::sites) with this one-way delay, and a `trunk` in each direction.
+    pub fn connect_sites(&mut self, a: usize, b: usize, delay: Duration, trunk: &Bottleneck) {
+        for (from_site, to_site) in [(a, b), (b, a)] {
+            self.trunks.insert((from_site, to_site), trunk.clone());
+            let hosts = |wanted| self.sites.iter().filter(move |(_, site)| **site == wanted);
+            for (from, _) in hosts(from_site) {
+                self.distances.extend(hosts(to_site).map(|(to, _)| ((*from, *to), delay)));
+            }
+        }
+    }
+
     /// Cuts all links between `a` and `b` in both directions.
     pub fn partition(&mut self, a: &[HostId], b: &[HostId]) {
         for &from in a {
@@ -247,7 +264,9 @@ impl Links {
     }
 
     fn bottlenecks(&mut self, from: HostId, to: HostId) -> impl Iterator<Item = &mut Bottleneck> {
-        self.uplinks.get_mut(&from).into_iter().chain(self.downlinks.get_mut(&to))
+        let sites = self.sites.get(&from).copied().zip(self.sites.get(&to).copied());
+        let trunk = sites.and_then(|sites| self.trunks.get_mut(&sites));
+        [self.uplinks.get_mut(&from), trunk, self.downlinks.get_mut(&to)].into_iter().flatten()
     }
 
     /// How long it takes until all queues between two hosts have room for a packet.

@@ -1,0 +1,126 @@
+//! A case is a line of words, `name=number` or `name`. It describes a cluster and its load.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use chitchat_protocol::LinkLimits;
+use chitchat_simulation::{Bottleneck, Sim, SimCa};
+
+const MS: Duration = Duration::from_millis(1);
+
+/// Pairs of regions, and the one-way delay between them in milliseconds.
+const REGIONS: [(usize, usize, u32); 3] = [(0, 1, 75), (0, 2, 125), (1, 2, 40)];
+
+/// All words with their defaults. Times are milliseconds, except `secs`.
+const WORDS: &[(&str, f64)] = &[
+    ("nodes", 25.0),
+    ("conn", 0.0), // connections with certificates, in place of datagrams
+    ("secs", 5.0), // the length of the measurement
+    ("interval", 500.0),
+    // The load.
+    ("rate", 0.0),    // batches per second in the cluster
+    ("writers", 0.0), // 0 for all
+    ("keys", 1.0),    // per batch
+    ("size", 16.0),   // bytes per value
+    ("rare", 0.0),    // short writes per second by the other nodes; the delays are theirs
+    // The network and the hosts.
+    ("loss", 0.0),        // percent
+    ("rtt", 0.0),         // between any two nodes
+    ("regions", 1.0),     // up to three
+    ("trunk", 100_000.0), // kbit/s between two regions
+    ("hubs", 0.0),        // all other nodes are behind NAT
+    ("nat", 0.0),         // the number of nodes behind NAT
+    ("share", 0.0),       // each node has a core divided by this
+    ("writer_kbit", 0.0), // the link from the first writer
+    ("reader_kbit", 0.0), // the link to the last reader
+    // Odd members are the last nodes, and count neither as writers nor as readers.
+    ("odd", 0.0),
+    ("odd_kbit", 0.0),  // the link from each
+    ("odd_share", 0.0), // as `share`
+    ("restart", 0.0),   // the time between two restarts
+];
+
+pub(crate) struct Case(BTreeMap<&'static str, f64>);
+
+impl Case {
+    pub(crate) fn parse(line: &str) -> Case {
+        let mut words: BTreeMap<_, _> = WORDS.iter().copied().collect();
+        for word in line.split_whitespace() {
+            let (name, value) = word.split_once('=').unwrap_or((word, "1"));
+            *words.get_mut(name).expect(word) = value.parse().expect(word);
+        }
+        Case(words)
+    }
+
+    pub(crate) fn number(&self, name: &str) -> f64 {
+        self.0[name]
+    }
+
+    pub(crate) fn count(&self, name: &str) -> usize {
+        self.number(name) as usize
+    }
+
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.number(name) > 0.0
+    }
+
+    fn time(&self, name: &str) -> Duration {
+        MS.mul_f64(self.number(name))
+    }
+
+    fn link(&self, name: &str) -> Option<Bottleneck> {
+        self.has(name).then(|| Bottleneck::new(self.count(name) as u64, 300 * MS))
+    }
+
+    /// The number of members that are not odd.
+    pub(crate) fn plain(&self) -> usize {
+        self.count("nodes") - self.count("odd")
+    }
+
+    /// An idle cluster that has settled. Each seed gives other node ids, and so another tree.
+    pub(crate) fn cluster(&self, seed: u64) -> Sim {
+        let nodes = self.count("nodes");
+        let mut sim = self.network(seed);
+        let link = if self.has("conn") { Sim::CONNECTED } else { LinkLimits::default() };
+        let seeds = Vec::from_iter(0..self.count("hubs").max(1));
+        for host in 0..nodes {
+            let mut config = Sim::config(&format!("web{seed}-{host}"));
+            config.gossip_interval = self.time("interval");
+            sim.add_host_with(config, link, &seeds);
+            sim.start(host);
+            sim.run_for(self.time("interval") / nodes as u32);
+        }
+        sim.expect_within(400, "all see all", Sim::all_see_all);
+        let links = &mut sim.links;
+        links.uplinks.extend(self.link("writer_kbit").map(|link| (0, link)));
+        links.downlinks.extend(self.link("reader_kbit").map(|link| (self.plain() - 1, link)));
+        for host in self.plain()..nodes {
+            links.uplinks.extend(self.link("odd_kbit").map(|link| (host, link)));
+        }
+        sim.run_rounds(40);
+        for host in 0..nodes {
+            let share = if host < self.plain() { "share" } else { "odd_share" };
+            sim.share_core(host, self.count(share) as u32);
+        }
+        sim.links.loss = self.number("loss") / 100.0;
+        sim
+    }
+
+    fn network(&self, seed: u64) -> Sim {
+        let nodes = self.count("nodes");
+        let mut sim = Sim::new(seed);
+        sim.checker = None;
+        sim.ca = self.has("conn").then(|| SimCa::new("ca"));
+        let links = &mut sim.links;
+        links.is_reliable = self.has("conn");
+        let one_way = self.time("rtt") / 2;
+        links.delay = links.delay.start + one_way..links.delay.end + one_way;
+        let public = if self.has("hubs") { self.count("hubs") } else { nodes - self.count("nat") };
+        links.connections.put_behind_nat(public..nodes);
+        links.sites.extend((0..nodes).map(|host| (host, host % self.count("regions"))));
+        for (a, b, delay) in REGIONS {
+            links.connect_sites(a, b, delay * MS, &self.link("trunk").expect("a rate"));
+        }
+        sim
+    }
+}

@@ -1,0 +1,60 @@
+//! Guards the delay and the cost of writes under ordinary loads. Each line of `table.txt` is a case
+//! (`case.rs`), with the figures that were last recorded for it.
+
+mod case;
+mod run;
+mod table;
+
+use std::path::Path;
+
+use table::Row;
+
+/// If this is set, the test rewrites the table.
+const WRITE: &str = "CHITCHAT_WRITE_LOADS";
+
+/// If this is set, only the cases that contain one of its texts run. Commas separate these.
+const FILTER: &str = "CHITCHAT_LOADS";
+
+/// Measures the cases, half of them on a second thread.
+fn measure(rows: &[Row]) -> Vec<Row> {
+    let every_second = |first| -> Vec<Row> {
+        rows.iter().skip(first).step_by(2).map(|row| run::measure(&row.case)).collect()
+    };
+    std::thread::scope(|scope| {
+        let threads = [0, 1].map(|first| scope.spawn(move || every_second(first)));
+        threads.into_iter().flat_map(|thread| thread.join().expect("the cases run")).collect()
+    })
+}
+
+#[test]
+fn no_load_is_clearly_worse_than_recorded() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/loads/table.txt");
+    let table = std::fs::read_to_string(&path).expect("the table");
+    let filter = std::env::var(FILTER).unwrap_or_default();
+    let mut chosen: Vec<Row> = table.lines().filter_map(Row::parse).collect();
+    chosen.retain(|row| filter.split(',').any(|text| row.case.contains(text)));
+    assert!(!chosen.is_empty(), "no case contains {filter:?}");
+    let measured = measure(&chosen);
+    let measured = |recorded: &Row| measured.iter().find(|row| row.case == recorded.case);
+
+    if std::env::var_os(WRITE).is_some() {
+        let update = |line: &str| match Row::parse(line).as_ref().and_then(measured) {
+            Some(row) => format!("{row}\n"),
+            None => format!("{line}\n"),
+        };
+        std::fs::write(path, table.lines().map(update).collect::<String>()).expect("it is written");
+        return;
+    }
+    let mut complaints = String::new();
+    for recorded in &chosen {
+        let row = measured(recorded).expect("a result");
+        let worse = row.worse_than(recorded).join(", ");
+        if !worse.is_empty() {
+            complaints += &format!("\n{recorded}\n{row}  worse: {worse}\n");
+        }
+    }
+    assert!(
+        complaints.is_empty(),
+        "{complaints}\nIf that is a good trade, run again with {WRITE}=1."
+    );
+}

@@ -1,0 +1,191 @@
+//! Puts the load of a case on its cluster, and measures delays and costs.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use chitchat_protocol::message::{Content, Message};
+use chitchat_protocol::wire::{DecodeLimits, Packet};
+use chitchat_protocol::{DeltaOp, Event, Timestamp};
+use chitchat_simulation::{Captured, HostId, Sim, text_of};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use crate::case::Case;
+use crate::table::Row;
+
+const SEEDS: [u64; 3] = [1, 2, 3];
+
+/// Seconds of load before the measurement, in which the nodes adapt to it.
+const WARM_UP: f64 = 3.0;
+
+#[derive(Clone, Copy)]
+enum Step {
+    Batch(HostId),
+    Rare(HostId),
+    Leave(HostId),
+    Kill(HostId),
+    Start(HostId),
+    Begin,
+    End,
+}
+
+struct Write {
+    owner: HostId,
+    version: u64,
+    at: Timestamp,
+}
+
+/// Sums over all seeds.
+#[derive(Default)]
+struct Totals {
+    delays: Vec<Duration>,
+    bytes: usize,
+    messages: usize,
+    /// Bytes of the batches' values: as written, as sent, and as sent to another region.
+    written: usize,
+    copied: usize,
+    crossed: usize,
+    false_deaths: usize,
+}
+
+pub(crate) fn measure(line: &str) -> Row {
+    let case = Case::parse(line);
+    let mut totals = Totals::default();
+    for seed in SEEDS {
+        run(&case, &mut case.cluster(seed), &mut totals);
+    }
+    totals.delays.sort();
+    let delay = |percent: usize| totals.delays[totals.delays.len() * percent / 100].as_secs_f64();
+    let node_seconds = case.number("nodes") * case.number("secs") * SEEDS.len() as f64;
+    let once_to_other = |name| totals.written as f64 * (case.number(name) - 1.0).max(1.0);
+    let figures = [
+        delay(50) * 1e3,
+        delay(90) * 1e3,
+        totals.bytes as f64 / 1e3 / node_seconds,
+        totals.messages as f64 / node_seconds,
+        totals.copied as f64 / once_to_other("nodes"),
+        totals.crossed as f64 / once_to_other("regions"),
+        totals.false_deaths as f64,
+    ];
+    Row { case: line.to_owned(), figures }
+}
+
+/// The steps with their times in seconds.
+fn schedule(case: &Case, seed: u64) -> Vec<(f64, Step)> {
+    let mut rng = StdRng::seed_from_u64(seed);
+    let end = WARM_UP + case.number("secs");
+    let every = |first: f64, period: f64| {
+        (0..).map(move |n| first + f64::from(n) * period).take_while(move |at| *at < end + 1.0)
+    };
+    let mut steps = vec![(WARM_UP, Step::Begin), (end, Step::End)];
+    let writers = if case.has("writers") { case.count("writers") } else { case.plain() };
+    let period = writers as f64 / case.number("rate");
+    for host in 0..writers {
+        // The first writer begins with the measurement, so that a rare batch ends within it.
+        let first =
+            if host == 0 { (WARM_UP + 0.01) % period } else { rng.random_range(0.0..period) };
+        steps.extend(every(first, period).map(|at| (at, Step::Batch(host))));
+    }
+    if case.has("rare") {
+        let period = 1.0 / case.number("rare");
+        for at in every(WARM_UP, period) {
+            let host = rng.random_range(writers..case.plain());
+            steps.push((at + rng.random_range(0.0..period), Step::Rare(host)));
+        }
+    }
+    if case.has("restart") {
+        let hosts = (case.plain()..case.count("nodes")).cycle();
+        for (at, host) in every(WARM_UP, case.number("restart") / 1e3).zip(hosts) {
+            steps.push((at, Step::Leave(host)));
+            steps.push((at + 0.1, Step::Kill(host)));
+            steps.push((at + 1.3, Step::Start(host)));
+        }
+    }
+    steps.sort_by(|(a, _), (b, _)| a.total_cmp(b));
+    steps
+}
+
+fn run(case: &Case, sim: &mut Sim, totals: &mut Totals) {
+    let zero = sim.now();
+    let mut writes = Vec::new();
+    for (number, (at, step)) in (1..).zip(schedule(case, sim.seed())) {
+        sim.run_for((zero + Duration::from_secs_f64(at)).since(sim.now()));
+        let is_measured = sim.tap.is_some();
+        match step {
+            Step::Batch(host) => {
+                let entry =
+                    |key| (format!("load{key}"), text_of(case.count("size"), number << 16 | key));
+                let batch: Vec<_> = (0..case.count("keys") as u64).map(entry).collect();
+                let write = write(sim, host, &batch);
+                if is_measured {
+                    totals.written += batch.len() * case.count("size");
+                    writes.extend((!case.has("rare")).then_some(write));
+                }
+            }
+            Step::Rare(host) => {
+                let write = write(sim, host, &[("rare".to_owned(), text_of(16, number))]);
+                writes.extend(is_measured.then_some(write));
+            }
+            Step::Leave(host) => sim.with(host, |node, now| node.leave(now)),
+            Step::Kill(host) => sim.kill(host),
+            Step::Start(host) => sim.start(host),
+            Step::Begin => sim.tap = Some(Vec::new()),
+            Step::End => count_traffic(sim, totals),
+        }
+    }
+    sim.run_rounds(6);
+    totals.delays.extend(writes.iter().map(|write| delay(case, sim, write)));
+    totals.false_deaths += sim.false_deaths_since(zero).len();
+}
+
+fn write(sim: &mut Sim, owner: HostId, batch: &[(String, String)]) -> Write {
+    sim.with(owner, |node, now| node.set_many(batch, now)).expect("a valid write");
+    let version = sim.host(owner).snapshot().self_state().expect("a state").max_version();
+    Write { owner, version, at: sim.now() }
+}
+
+fn count_traffic(sim: &mut Sim, totals: &mut Totals) {
+    let regions: HashMap<_, _> =
+        sim.links.sites.iter().map(|(host, region)| (Sim::addr_of(*host), *region)).collect();
+    for sent in sim.tap.take().expect("a measurement") {
+        let copied = value_bytes(&sent);
+        totals.bytes += sent.bytes.len();
+        totals.messages += 1;
+        totals.copied += copied;
+        if regions[&sent.from] != regions[&sent.to] {
+            totals.crossed += copied;
+        }
+    }
+}
+
+/// The bytes of the batches' values in a message.
+fn value_bytes(sent: &Captured) -> usize {
+    // Unlike a message, a packet has the pieces of long values too.
+    let packet = Packet::decode(&sent.bytes, &DecodeLimits::default()).expect("a valid packet");
+    let Some(Message { content: Content::Gossip(gossip), .. }) = packet.message() else {
+        return 0;
+    };
+    let entries = gossip.give.iter().flat_map(|delta| &delta.entries);
+    entries
+        .map(|entry| match &entry.op {
+            DeltaOp::Set { value, .. } if entry.key.starts_with("load") => value.len(),
+            _ => 0,
+        })
+        .sum()
+}
+
+/// The time until the last reader had a write or a later one, or else until the end of the run.
+fn delay(case: &Case, sim: &Sim, write: &Write) -> Duration {
+    let owner = sim.host(write.owner).node_id();
+    let arrival = |reader| {
+        let events = &sim.host(reader).events;
+        let later = &events[events.partition_point(|(at, _)| *at < write.at)..];
+        let found = later.iter().find(|(_, event)| match event {
+            Event::KeySet { id, version, .. } => *id.node_id == *owner && *version >= write.version,
+            _ => false,
+        });
+        found.map_or(sim.now(), |(at, _)| *at)
+    };
+    let readers = (0..case.plain()).filter(|host| *host != write.owner);
+    readers.map(arrival).max().expect("a reader").since(write.at)
+}
