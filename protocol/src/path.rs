@@ -4,8 +4,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::id::NodeId;
+use crate::members::Member;
 use crate::message::Token;
-use crate::wire::VersionRange;
+use crate::wire::{Version, VersionRange};
 
 /// The path of a message, to reply along it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -61,4 +62,23 @@ pub(crate) struct Peer {
     pub(crate) token: Token,
     /// The wire versions that it reads.
     pub(crate) versions: VersionRange,
+}
+
+impl Peer {
+    /// A member at the address that it has last proved; `None` if it cannot be pulled from there.
+    pub(crate) fn of(node_id: &NodeId, member: &Member) -> Option<Peer> {
+        let contact = &member.contact;
+        let peer = Peer {
+            node_id: node_id.clone(),
+            path: contact.path?,
+            token: contact.token,
+            versions: contact.versions?,
+        };
+        peer.knows_pulls().then_some(peer)
+    }
+
+    /// Wire version 1 takes a pull for an ordinary request.
+    pub(crate) fn knows_pulls(&self) -> bool {
+        self.versions.contains(Version::V2 as u8)
+    }
 }

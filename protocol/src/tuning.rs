@@ -169,6 +169,37 @@ pub(crate) const DISPROVED: Intervals = Intervals(120);
 /// Larger groups save hops, and need more connections.
 pub(crate) const GROUP_SIZE: usize = 8;
 
+/// The longest push over a connection, in bytes: about its first congestion window. A longer one
+/// would take several round trips anyway, and hold up the gossip behind it.
+pub(crate) const LONGEST_PUSH: usize = 16 << 10;
+
+/// The budget holds this much of its rate. By default, that pays for 8 KB to a group and to four
+/// branches. Nothing has measured the link before that burst, and at 256 kbit/s a longer one would
+/// hold up the node's heartbeats until it is marked dead.
+pub(crate) const BUDGET_BURST: Duration = Duration::from_secs(2);
+
+/// Entries leave this much of the budget to offers, lists and requests. Own writes can wait, so they
+/// leave half as much to the changes of others.
+pub(crate) const BUDGET_RESERVE: Duration = Duration::from_millis(500);
+
+/// A node is slowed down when its writes are this far ahead of the budget's rate. With less, a short
+/// write would wait after each long one.
+pub(crate) const OWN_BURST: Duration = Duration::from_secs(1);
+
+/// The longest pause of a fast writer, in push delays. Exchanges would overtake a longer one.
+pub(crate) const LONGEST_PAUSE_DELAYS: u32 = 10;
+
+/// A reply that has waited for this long shows a full link or inbox. Shorter waits are usual on a
+/// shared machine.
+pub(crate) const LONG_QUEUE: Duration = Duration::from_millis(80);
+
+/// A path counts as congested for this many times the length of its queue. So long pushes fill it
+/// for only a small part of the time.
+pub(crate) const CONGESTION_MEMORY: u32 = 32;
+
+/// The least time between two requests that only measure the round trip to a member.
+pub(crate) const MEASURE_PAUSE: Intervals = Intervals(2);
+
 /// The least and the most push delays after which a list follows a push. An earlier list would race
 /// the pushes, and its recipients would request what is on its way. A later one would race the
 /// rounds.
@@ -186,10 +217,22 @@ pub(crate) const REQUEST_HALF_DELAYS: u32 = 5;
 pub(crate) const LOAD_MEMORY: u32 = 50;
 
 /// Above this count of changes, the cluster is busy: each costs every node a message, and exchanges
-/// carry many at once. It stays busy down to the second count, so that a load near the first does
-/// not switch nodes back and forth.
+/// carry many at once.
 pub(crate) const BUSY_CHANGES: f64 = 80.0;
-pub(crate) const QUIET_CHANGES: f64 = 60.0;
+
+/// A node stays busy down to this share of its limit, so that a load near the limit does not switch
+/// it back and forth. Fast writers slow down from the same share.
+pub(crate) const QUIET_SHARE: f64 = 0.75;
+
+/// Up to this count of changes, pushes cost no more than the exchanges that would replace them.
+pub(crate) const FEW_CHANGES: f64 = 8.0;
+
+/// A limit that was too high for this host is halved, and then rises by one change in this time.
+/// Each new try delays the writes of a second or two.
+pub(crate) const LIMIT_RECOVERY: Duration = Duration::from_secs(2);
+
+/// If the replies of this many peers in a row have waited, the queue is at this node.
+pub(crate) const QUEUED_PEERS: usize = 2;
 
 /// Above this count of new members, exchanges pass them on. The nodes' trees then differ, and a push
 /// would reach many nodes several times.
@@ -258,9 +301,33 @@ pub(crate) const STALL: Intervals = Intervals(10);
 /// says that it is busy would hide a stall.
 pub(crate) const LONGEST_BUSY: Intervals = Intervals(120);
 
-/// For this long after an owner has sent a write to one reader, it tells the other readers that it
-/// is busy, so that they pull from the first. Gossip needs a round or two to show them the new
-/// source.
+/// A reply is prompt if it takes at most this much longer than its round trips. Ten such replies at
+/// once fill a link for about as long as a train does.
+pub(crate) const PROMPT: Duration = Duration::from_millis(20);
+
+/// No longer reply is light, in bytes. To find that out, a source adds up its entries.
+pub(crate) const LONGEST_LIGHT: usize = 2 << 20;
+
+/// A source is distant from this round trip on. Below it, a busy host looks like a distant one.
+pub(crate) const LEAST_DISTANCE: Duration = Duration::from_millis(15);
+
+/// A peer is near if the source is this many times as far. The detour then adds at most a fifth.
+pub(crate) const NEAR_RATIO: u32 = 5;
+
+/// How long a fetch from another site may take: a lost message, the round trips in which a window
+/// grows, and 4 Mbit/s. On a slower link, a second node of the site begins to fetch.
+pub(crate) fn distant_fetch_time(bytes: u64, round_trip: Duration) -> Duration {
+    RETRANSMISSION + round_trip.min(MAX_ROUND_TRIP) * 8 + Duration::from_millis(bytes / 500)
+}
+
+/// A reader waits for its site for at most this many such times: those of three fetchers.
+pub(crate) const SITE_PATIENCE: u32 = 1 + 2 + 4;
+
+/// A node that fetches from afar measures this many possible fetchers in a round.
+pub(crate) const MEASURED_PER_ROUND: usize = 4;
+
+/// The longest time for which an owner with a slow link leaves a write to its first reader. By then,
+/// gossip has shown the others that new source.
 pub(crate) const REFERRAL: Intervals = Intervals(3);
 
 /// After mismatches for this long, the fault may be in this node's copy, and the whole log is fetched

@@ -16,6 +16,7 @@ use crate::log::{
     STATUS_LEFT, decode_addrs, decode_candidates,
 };
 use crate::members::LeastState;
+use crate::members::latency::Latency;
 use crate::message::Token;
 use crate::partners::Reach;
 use crate::path::Path;
@@ -248,6 +249,7 @@ pub(crate) struct Contact {
     pub(crate) round_trip: Option<Duration>,
     /// The time from request to reply of the latest exchange, not smoothed.
     pub(crate) last_round_trip: Option<Duration>,
+    pub(crate) latency: Latency,
     /// Its gossip interval, if it has said so.
     pub(crate) interval: Option<Duration>,
     pub(crate) bytes_sent: u64,
@@ -272,6 +274,7 @@ impl Default for Contact {
             reported_versions: false,
             round_trip: None,
             last_round_trip: None,
+            latency: Latency::UNKNOWN,
             interval: None,
             bytes_sent: 0,
             bytes_received: 0,

@@ -1,6 +1,7 @@
 //! All other nodes of the cluster, and a record of removed ones.
 
 mod current_set;
+mod latency;
 mod member;
 mod removed;
 
@@ -205,6 +206,11 @@ impl Members {
     /// The smoothed round-trip time to a member; `None` before its first reply.
     pub(crate) fn measured_round_trip(&self, node_id: &str) -> Option<Duration> {
         self.get(node_id)?.contact.round_trip
+    }
+
+    /// The round trip to a member without queues; `None` before its first reply.
+    pub(crate) fn least_round_trip(&self, node_id: &str) -> Option<Duration> {
+        self.get(node_id)?.contact.latency.least()
     }
 
     /// The public id of a member.

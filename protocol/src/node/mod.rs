@@ -142,7 +142,7 @@ impl Node {
             catch_up: CatchUp::new(config.gossip_interval, now),
             leaving: None,
             pushes: Pushes::new(&config, now),
-            reader: Reader::new(settings),
+            reader: Reader::new(settings, &config.node_id),
             source: Source::new(settings, config.node_id.clone()),
             ledger: Ledger::default(),
             timers: Timers::new(),

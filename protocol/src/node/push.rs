@@ -14,7 +14,7 @@ use crate::node::timers::Timer;
 use crate::node::view::Machines;
 use crate::node::{Node, Target, View};
 use crate::path::Peer;
-use crate::pushes::{Cluster, Inputs, MissingLog, PushEvent, Pushes};
+use crate::pushes::{Cluster, Condition, Inputs, MissingLog, PushEvent, Pushes, Wait};
 use crate::wire::Version;
 
 impl<'a> Cluster<'a> for View<'a> {
@@ -29,7 +29,7 @@ impl Node {
         &mut self,
         call: impl for<'a> FnOnce(&mut Pushes, Inputs<'a>, View<'a>, &mut StdRng) -> T,
     ) -> T {
-        let (view, Machines { liveness, partners, pushes, rng, .. }) = self.split();
+        let (view, Machines { liveness, partners, pushes, source, rng, .. }) = self.split();
         let inputs = Inputs {
             config: view.config,
             link: view.link,
@@ -38,13 +38,33 @@ impl Node {
             incarnation: view.own.identity.incarnation,
             is_observer: view.own.is_observer(),
             has_room: view.has_room(),
-            lag: liveness.lag.lasting(),
-            is_overloaded: liveness.lag.is_overloaded(),
+            condition: Condition {
+                lag: liveness.lag.lasting(),
+                is_overloaded: liveness.lag.is_overloaded(),
+                is_spoke: partners.is_spoke(),
+            },
+            light_len: source.light_len(),
             now: view.now,
         };
+        let former_wait = pushes.own_wait();
         let result = call(pushes, inputs, view, rng);
+        if let Some(wait) = self.pushes.own_wait().filter(|wait| Some(*wait) != former_wait) {
+            self.count_wait(wait);
+        }
         self.timers.set(Timer::Push, self.pushes.due());
         result
+    }
+
+    fn count_wait(&mut self, wait: Wait) {
+        let counters = &mut self.out.counters;
+        let (counter, reason) = match wait {
+            Wait::Pace => (&mut counters.waits_for_pace, "pace"),
+            Wait::Budget => (&mut counters.waits_for_budget, "budget"),
+            Wait::BusyCluster => (&mut counters.waits_for_busy_cluster, "busy_cluster"),
+            Wait::SlowHost => (&mut counters.waits_for_slow_host, "slow_host"),
+        };
+        *counter += 1;
+        tracing::debug!(reason, "a write waits");
     }
 
     pub(super) fn notify_pushes(&mut self, event: PushEvent<'_>) {
@@ -66,11 +86,13 @@ impl Node {
         self.own.seal(&self.config);
         let outgoing = self.with_pushes(|pushes, inputs, view, rng| pushes.poll(view, inputs, rng));
         self.out.counters.pushes += outgoing.pushed;
+        self.out.counters.pushes_offered += outgoing.offered;
         self.out.counters.pushes_withheld += outgoing.withheld;
         for (target, bytes) in outgoing.messages {
             let peer = target.node_id.clone();
             self.transmit(peer.as_deref(), target, bytes);
         }
+        outgoing.to_measure.iter().for_each(|peer| self.measure(peer));
         if outgoing.wants_exchange {
             self.exchange_changes();
         }
@@ -104,7 +126,8 @@ impl Node {
     /// Requests as many of the missing logs from the sender of a push as the budget allows.
     fn request_after_push(&mut self, context: &Context<'_>, mut missing: Vec<MissingLog>) {
         let Some(route) = self.view().route_to_sender(context) else { return };
-        let (header, set) = (context.header, self.member_set());
+        let header = context.header;
+        let set = self.member_set();
         let view = self.view();
         let logs = missing.iter().filter_map(|log| match log {
             MissingLog::Known(owner) => view.requested_log(&set, owner, header.nonce),

@@ -105,6 +105,20 @@ pub struct Counters {
     pub messages_without_notary: u64,
     /// Deltas in which a verified peer sent its own state without a signature.
     pub unsigned_states: u64,
+    /// Pushes that only offered a change, which their recipients then pull.
+    pub pushes_offered: u64,
+    /// How often own writes have waited because this node writes often or much.
+    pub waits_for_pace: u64,
+    /// How often own writes have waited because the traffic budget was used up.
+    pub waits_for_budget: u64,
+    /// How often own writes were left to an exchange because the cluster writes too often.
+    pub waits_for_busy_cluster: u64,
+    /// How often own writes were left to an exchange because this node is short of CPU time.
+    pub waits_for_slow_host: u64,
+    /// Pulls that had to wait because their source served other readers first.
+    pub waits_for_source: u64,
+    /// Pulls that had to wait because a near peer was fetching the change from another site.
+    pub waits_for_site: u64,
 }
 
 impl Counters {

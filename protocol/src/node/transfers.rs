@@ -19,8 +19,8 @@ use crate::node::{Node, View};
 use crate::pushes::PushEvent;
 use crate::time::Timestamp;
 use crate::transfers::{
-    Arrival, Collected, LogToSend, Logs, PeerView, PendingLog, Pull, PulledPart, Request, Transfer,
-    TransferStatus,
+    Arrival, Collected, LogToSend, Logs, Outgoing, PeerView, PendingLog, Pull, PulledPart, Request,
+    Transfer, TransferStatus,
 };
 use crate::tuning::{PRICE_OF_MISMATCH, PRICE_OF_OLD_ENTRY, STALL};
 use crate::wire::{Held, Piece, Version};
@@ -64,16 +64,25 @@ impl Node {
         piece: Option<Piece>,
         context: &Context<'_>,
     ) -> bool {
-        let (owner, peer, now) = (&*delta.node_id, &*context.header.sender.node_id, self.now);
-        let (in_exchange, is_pulled) = (context.in_exchange, context.is_pulled());
-        let arrival = Arrival { peer, piece, in_exchange, is_pulled, now };
+        let owner = &*delta.node_id;
+        let peer = &*context.header.sender.node_id;
+        let in_exchange = context.in_exchange;
+        let is_pulled = context.is_pulled();
+        let is_from_proved = context.proven
+            || self
+                .members
+                .get(peer)
+                .is_some_and(|peer| peer.contact.path == Some(context.origin.path));
+        let arrival =
+            Arrival { peer, piece, in_exchange, is_pulled, is_from_proved, now: self.now };
         let is_first_copy = self.members.get(owner).is_some_and(|member| !member.has_changed());
-        let (sender, limits) = (|| context.peer(), &self.config.limits);
+        let sender = || context.peer();
+        let limits = &self.config.limits;
         let collected = self.reader.collect(&mut self.members, delta, arrival, sender, limits);
         self.out.counters.deltas_staged += u64::from(collected == Collected::Staged);
         if collected == Collected::Advanced && !is_first_copy {
             // An exchange may bring what would have been several pushes.
-            let is_batch = in_exchange && delta.from > 0;
+            let is_batch = in_exchange && !is_pulled && delta.from > 0;
             let changes = if is_batch { delta.entries.len().max(1) as u64 } else { 1 };
             self.notify_pushes(PushEvent::Applied { changes });
         }
@@ -194,6 +203,16 @@ impl Node {
             progressed,
             is_busy: matches!(context.kind, GossipKind::Busy(_)),
         };
+        if part.is_busy {
+            let peer = &header.sender.node_id;
+            let (counter, reason) = if self.reader.is_fetcher(&self.members, peer) {
+                (&mut self.out.counters.waits_for_site, "site")
+            } else {
+                (&mut self.out.counters.waits_for_source, "source")
+            };
+            *counter += 1;
+            tracing::debug!(reason, ?peer, "a write waits");
+        }
         self.reader.record_part(&mut self.members, &context.peer(), &part, self.now);
     }
 
@@ -211,6 +230,7 @@ impl Node {
         for pull in reader.poll(members, accepts_at, exchanges.round_trip_to(None), rng, *now) {
             self.send_pull(&pull);
         }
+        self.reader.take_to_measure().iter().for_each(|peer| self.measure(peer));
         self.timers.set(Timer::Pull, self.reader.due());
     }
 
@@ -251,7 +271,8 @@ impl Node {
     ) {
         let Context { origin, header, gossip, .. } = *context;
         let reader = NodeId::from(&*header.sender.node_id);
-        let (mut logs, mut wants_more) = (Vec::new(), false);
+        let mut logs = Vec::new();
+        let mut wants_more = false;
         for (state, held) in gossip.have.iter().flat_map(|have| &have.versions.listed).zip(held) {
             let Some(owner) = layout.and_then(|layout| layout.member(state.position)) else {
                 continue;
@@ -264,6 +285,14 @@ impl Node {
                 logs.push((log, held.clone()));
             }
         }
+        if gossip.part.more && context.proven {
+            // A node that has just started may not know the owners yet.
+            wants_more |= logs.len() < held.len() && !self.has_caught_up();
+            for (log, _) in &logs {
+                wants_more |= self.view().still_to_send(log).is_none() && self.fetch(&log.node_id);
+            }
+        }
+        let least_round_trip = self.members.least_round_trip(&reader);
         let request = Request {
             reader: reader.clone(),
             target: self.view().reply_to(origin),
@@ -274,18 +303,42 @@ impl Node {
             logs,
             wants_more,
             is_proven: context.proven,
-            round_trip: self.expected_round_trip(&reader),
+            round_trip: self.exchanges.round_trip_to(least_round_trip),
         };
         let (view, Machines { source, .. }) = self.split();
-        if let Some((target, bytes)) = source.handle(view, request, view.now) {
-            self.transmit(Some(&reader), target, bytes);
+        if let Some(outgoing) = source.handle(view, request, view.now) {
+            self.send_to_reader(outgoing);
         }
+    }
+
+    /// Rule T2: a near reader wants more of a log than this node has. True if more may be coming.
+    /// The reader's word starts no transfer: the owner is asked, and replies with a signed offer.
+    fn fetch(&mut self, owner: &str) -> bool {
+        let Some(member) = self.members.get(owner) else { return false };
+        if member.has_source() {
+            return true;
+        }
+        let reach = member.contact.reach;
+        let may_answer = member.is_live()
+            && member.incoming.exceeded_limit().is_none()
+            && reach.misses(self.now) == 0
+            && self.partners.may_answer(member);
+        let Some(target) = self.view().target(owner).filter(|_| may_answer) else { return false };
+        if !reach.is_awaited(self.now) {
+            self.request_own_log(owner, &target);
+        }
+        true
     }
 
     /// Creates some messages for the reader whose turn it is.
     pub(super) fn continue_serving(&mut self) {
         let (view, Machines { source, .. }) = self.split();
-        let Some(outgoing) = source.poll(view, view.now) else { return };
+        if let Some(outgoing) = source.poll(view, view.now) {
+            self.send_to_reader(outgoing);
+        }
+    }
+
+    fn send_to_reader(&mut self, outgoing: Outgoing) {
         for bytes in outgoing.messages {
             self.transmit(Some(&outgoing.reader), outgoing.target.clone(), bytes);
         }

@@ -16,6 +16,8 @@ pub(super) struct Census {
     /// The number of live members without a usable address.
     pub(super) out_of_reach: usize,
     pub(super) is_restricted: bool,
+    /// The network is restricted, and only a few members have ever answered: its hubs.
+    pub(super) is_spoke: bool,
 }
 
 impl Census {
@@ -26,9 +28,11 @@ impl Census {
         let grown_at = if has_grown { Some(now) } else { self.grown_at };
         let (mut counted, mut out_of_reach, mut asked, mut silent) = (0, 0, 0, 0);
         let (mut samples, mut never_heard) = (0, 0);
+        let mut heard = 0;
         for (_, member) in members.iter().filter(|(_, member)| member.is_live()) {
             counted += 1;
             let reach = &member.contact.reach;
+            heard += usize::from(reach.was_heard());
             if !network.is_within_reach(member) {
                 out_of_reach += 1;
             } else if reach.misses(now) > 0 || reach.asked_at() > grown_at.unwrap_or(Timestamp::MIN)
@@ -55,7 +59,8 @@ impl Census {
                 "the network has changed"
             );
         }
-        *self = Census { live, grown_at, out_of_reach, is_restricted };
+        let is_spoke = is_restricted && !is_many(heard, live);
+        *self = Census { live, grown_at, out_of_reach, is_restricted, is_spoke };
     }
 }
 

@@ -55,6 +55,7 @@ pub(crate) trait Network<'a>: Copy {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PushRank {
     has_missed: bool,
+    is_congested: bool,
     needs_dial: bool,
     /// The last round trip, in steps so coarse that all near peers are alike.
     distance: u128,
@@ -107,6 +108,11 @@ impl Partners {
         self.census.is_restricted
     }
 
+    /// Whether this node hears of most members only through a few hubs.
+    pub(crate) fn is_spoke(&self) -> bool {
+        self.census.is_spoke
+    }
+
     /// Whether a request to this member can be expected to get a reply.
     pub(crate) fn may_answer(&self, member: &Member) -> bool {
         member.contact.reach.was_heard() || !self.census.is_restricted
@@ -133,7 +139,13 @@ impl Partners {
         }
         let round_trip = member.contact.last_round_trip.unwrap_or(FIRST_ROUND_TRIP);
         let distance = round_trip.as_micros() / LEAST_PATIENCE.as_micros();
-        Some(PushRank { has_missed: reach.misses(peers.now) > 0, needs_dial, distance })
+        let is_congested = member.contact.latency.is_congested(peers.now);
+        Some(PushRank {
+            has_missed: reach.misses(peers.now) > 0,
+            is_congested,
+            needs_dial,
+            distance,
+        })
     }
 
     /// A provisional set keeps changing, so its handshakes would be wasted. An overloaded node has no

@@ -6,9 +6,10 @@ use std::time::Duration;
 use crate::config::Config;
 use crate::digest::{Layout, Scope};
 use crate::id::NodeId;
+use crate::log::LogDelta;
 use crate::members::{Member, Members};
 use crate::message::{Gossip, Header};
-use crate::pushes::{Change, Inputs, Pushes, tree};
+use crate::pushes::{Change, Duty, Inputs, Pushes, tree};
 use crate::time::Timestamp;
 use crate::tuning::REQUEST_HALF_DELAYS;
 
@@ -51,7 +52,7 @@ struct Named<'a> {
     owner: &'a NodeId,
     member: &'a Member,
     version: u64,
-    /// The version after which its delta begins; `None` if it is only listed.
+    /// The version after which the pushed change begins; `None` if it is only listed.
     pushed_since: Option<u64>,
 }
 
@@ -72,7 +73,15 @@ impl Pushes {
         };
         // A list says that the sender leaves parts of the tree out.
         let is_on_tree = push.have.is_none();
-        let depth = is_on_tree.then(|| tree::depth_after(sender.coordinate(), self.coordinate));
+        let depth = tree::depth_after(sender.coordinate(), self.coordinate);
+        let duty = if is_on_tree { Duty::Branch(depth) } else { Duty::Repair };
+        if let Some(offer) = handed_back(header, push)
+            && let Some(since) = self.recent.take_back(&offer.node_id, depth)
+        {
+            let change = Change::new(offer.incarnation, since, Duty::EachMember(depth), now);
+            self.handed_back.push((offer.owner(), Change { sender: Some(peer.clone()), ..change }));
+            self.push_at = now;
+        }
         let (named, mut unknown) = read_versions(header, push, layout, inputs);
         let mut known = Vec::new();
         for log in named.into_values() {
@@ -80,7 +89,7 @@ impl Pushes {
                 known.push(log.owner.clone());
             }
             if let Some(since) = self.unserved_since(&log, is_on_tree, inputs) {
-                let change = Change::new(log.member.incarnation, since, depth, now);
+                let change = Change::new(log.member.incarnation, since, duty, now);
                 self.owe(
                     log.owner.clone(),
                     Change { sender: Some(peer.clone()), ..change },
@@ -142,6 +151,12 @@ impl Pushes {
     }
 }
 
+/// The offer with which a relay says that it reaches nobody in its branch. Its list is empty.
+fn handed_back<'m>(header: &Header<'_>, push: &'m Gossip<'m>) -> Option<&'m LogDelta<'m>> {
+    push.have.as_ref().filter(|list| list.versions.listed.is_empty())?;
+    push.give.first().filter(|delta| delta.is_offer() && delta.node_id != header.sender.node_id)
+}
+
 fn request_pause(config: &Config) -> Duration {
     config.push_delay * REQUEST_HALF_DELAYS / 2
 }
@@ -163,7 +178,10 @@ fn read_versions<'a>(
         }
     };
     for delta in &push.give {
-        add(&delta.node_id, delta.incarnation, delta.head.version, Some(delta.from));
+        // An offer does not say where the change begins.
+        let offered = members.get(&delta.node_id).filter(|_| delta.is_offer());
+        let since = offered.map_or(delta.from, |member| member.last_change.start);
+        add(&delta.node_id, delta.incarnation, delta.head.version, Some(since));
     }
     let sender = &header.sender;
     add(&sender.node_id, sender.incarnation, sender.version, None);
@@ -192,5 +210,5 @@ fn read_versions<'a>(
 /// Whether the reader already pulls the owner's log from this peer, or has it as a next source.
 fn is_source(peer: &str, owner: &str, members: &Members) -> bool {
     let transfer = members.get(owner).and_then(|member| member.incoming.transfer());
-    transfer.is_some_and(|transfer| transfer.sources().any(|source| *source.node_id == *peer))
+    transfer.is_some_and(|transfer| transfer.holders().any(|source| *source.node_id == *peer))
 }

@@ -1,6 +1,9 @@
 //! Pushes: sends changes at once instead of waiting for a round (rules N1 to N5).
 //!
-//! A write travels along a tree (`tree.rs`), and reaches each node once. A little later, each node
+//! A write travels along a tree (`tree.rs`), and reaches each node once. If it is too long for a
+//! push, or for the budget, an *offer* takes its place, and each recipient pulls it.
+//!
+//! A little later, each node
 //! sends a *list* of what it has passed on to its two neighbours. A neighbour that the tree has
 //! missed requests the change, and becomes the root of a new tree, which ends at the nodes that
 //! have passed the change on already.
@@ -23,12 +26,12 @@
 mod incoming;
 mod load;
 mod outgoing;
+mod own;
 mod recent;
 mod token_bucket;
 mod tree;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use rand::RngExt;
 
@@ -38,16 +41,18 @@ use crate::limits::LinkLimits;
 use crate::members::Members;
 use crate::partners::Partners;
 use crate::time::Timestamp;
-use crate::tuning::LIST_DELAYS;
+use crate::tuning::{BUDGET_RESERVE, LIST_DELAYS};
 
 pub(crate) use incoming::MissingLog;
 use incoming::Requested;
-use load::{Load, Mode};
+pub(crate) use load::Condition;
+use load::{Decision, Load, Mode};
 pub(crate) use outgoing::{Cluster, Outgoing};
+use own::Pacer;
+pub(crate) use own::Wait;
 use recent::RecentPushes;
 use token_bucket::TokenBucket;
 pub(crate) use tree::Coordinate;
-use tree::ROOT;
 
 /// What the pushes read of their node.
 #[derive(Clone, Copy)]
@@ -61,9 +66,9 @@ pub(crate) struct Inputs<'a> {
     pub(crate) is_observer: bool,
     /// The node has room for another member.
     pub(crate) has_room: bool,
-    /// How late the node's timers have recently fired.
-    pub(crate) lag: Duration,
-    pub(crate) is_overloaded: bool,
+    pub(crate) condition: Condition,
+    /// Any number of peers can pull this many bytes from the node at once (rule T5).
+    pub(crate) light_len: usize,
     pub(crate) now: Timestamp,
 }
 
@@ -91,6 +96,8 @@ pub(crate) enum PushEvent<'a> {
     Newcomer { owner: &'a str, incarnation: Incarnation },
     /// The copy of a member's log has changed.
     CopyChanged { owner: &'a NodeId, incarnation: Incarnation, is_pulled: bool },
+    /// A peer has replied to a request, perhaps after a long queue.
+    Reply { peer: &'a str, was_queued: bool },
 }
 
 /// The changes to push, and the requests that pushes have caused.
@@ -99,10 +106,13 @@ pub(crate) struct Pushes {
     coordinate: Coordinate,
     /// This node's writes that have not been pushed.
     own: Option<Change>,
-    /// The earliest time for their push.
-    own_at: Timestamp,
+    /// What they wait for.
+    own_wait: Option<Wait>,
+    pacer: Pacer,
     /// The changes of others that this node has to pass on, as soon as its copy has them.
     owed: BTreeMap<NodeId, Change>,
+    /// The changes that relays could not pass on.
+    handed_back: Vec<(NodeId, Change)>,
     recent: RecentPushes,
     requested: Requested,
     /// Limits the bytes of pushes, lists and the requests that they cause (rule N4).
@@ -115,23 +125,35 @@ pub(crate) struct Pushes {
     list_at: Timestamp,
 }
 
+/// The part of the tree that a node has to serve with a change. If it has two duties, the lesser in
+/// this order counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Duty {
+    /// All of it, because the change begins here.
+    Origin,
+    /// The members that share this many bits with the node.
+    Branch(u32),
+    /// All of it, because the first tree may have missed others too.
+    Repair,
+    /// Each member of the branch that a relay at this depth has handed back.
+    EachMember(u32),
+}
+
 /// The changes of one log that have not been passed on.
 #[derive(Clone, Debug)]
 struct Change {
     incarnation: Incarnation,
     /// The changes are those after this version.
     since: u64,
-    /// The part of the tree that this node has to serve. `None` if the tree has missed it: then it
-    /// is a root, unless the push still arrives.
-    depth: Option<u32>,
+    duty: Duty,
     /// The peer that has sent them.
     sender: Option<NodeId>,
     at: Timestamp,
 }
 
 impl Change {
-    fn new(incarnation: Incarnation, since: u64, depth: Option<u32>, now: Timestamp) -> Change {
-        Change { incarnation, since, depth, sender: None, at: now }
+    fn new(incarnation: Incarnation, since: u64, duty: Duty, now: Timestamp) -> Change {
+        Change { incarnation, since, duty, sender: None, at: now }
     }
 
     /// One change that covers this one and an earlier one.
@@ -140,8 +162,7 @@ impl Change {
         else {
             return self;
         };
-        let depth = self.depth.into_iter().chain(earlier.depth).min();
-        Change { since: self.since.min(earlier.since), depth, ..self }
+        Change { since: self.since.min(earlier.since), duty: self.duty.min(earlier.duty), ..self }
     }
 }
 
@@ -150,8 +171,10 @@ impl Pushes {
         Pushes {
             coordinate: Coordinate::of(&config.node_id),
             own: None,
-            own_at: now,
+            own_wait: None,
+            pacer: Pacer::new(now),
             owed: BTreeMap::new(),
+            handed_back: Vec::new(),
             recent: RecentPushes::default(),
             requested: Requested::new(),
             budget: TokenBucket::new(config.push_bytes_per_second, now),
@@ -177,41 +200,52 @@ impl Pushes {
         self.own.as_ref().map(|change| change.since)
     }
 
+    /// What those writes wait for.
+    pub(crate) fn own_wait(&self) -> Option<Wait> {
+        self.own_wait
+    }
+
     /// Records an event. It may change [`Pushes::due`].
     pub(crate) fn handle(&mut self, event: PushEvent<'_>, inputs: Inputs<'_>) {
         let now = inputs.now;
-        self.load = self.load.at(inputs.config, now);
+        self.load.advance(inputs.config, now);
         match event {
             _ if !inputs.is_enabled() => {}
             PushEvent::Applied { changes } => self.load.record_changes(changes),
+            PushEvent::Reply { peer, was_queued } => {
+                self.load.record_reply(peer, was_queued, inputs.condition.lag);
+            }
             PushEvent::OwnWrite { since } => {
                 // Writes that go into one push count once.
                 self.load.record_changes(u64::from(self.own.is_none()));
-                let change = Change::new(inputs.incarnation, since, Some(ROOT), now);
+                let change = Change::new(inputs.incarnation, since, Duty::Origin, now);
                 self.own = Some(change.merge(self.own.take()));
-                if self.pushes_own_writes(inputs) {
-                    self.push_at = self.push_at.min(self.own_at.max(now));
-                } else {
-                    self.schedule_list(now, inputs);
+                if self.review_own(inputs) {
+                    self.push_at = now;
                 }
             }
             PushEvent::Announcement { owner, incarnation, since } => {
-                self.owe(owner.into(), Change::new(incarnation, since, Some(ROOT), now), inputs);
+                self.owe(owner.into(), Change::new(incarnation, since, Duty::Origin, now), inputs);
             }
             PushEvent::Newcomer { owner, incarnation } => {
                 self.load.record_start();
                 if self.requested.record_newcomer() {
-                    self.owe(owner.into(), Change::new(incarnation, 0, None, now), inputs);
+                    self.owe(owner.into(), Change::new(incarnation, 0, Duty::Repair, now), inputs);
                 }
             }
             PushEvent::CopyChanged { owner, incarnation, is_pulled } => {
-                if self.owed.contains_key(owner) {
+                if self.owed.get(owner).is_some_and(|change| change.at >= inputs.horizon()) {
                     self.push_at = now;
-                } else if is_pulled {
-                    // No push can carry so long a change, so other nodes may lack it too.
-                    self.owe(owner.clone(), Change::new(incarnation, 0, None, now), inputs);
+                } else if is_pulled && let Some(member) = inputs.members.get(owner) {
+                    // The tree has missed this node, or its source is slow. Others may fare alike.
+                    let since = member.last_change.start;
+                    self.owe(
+                        owner.clone(),
+                        Change::new(incarnation, since, Duty::Repair, now),
+                        inputs,
+                    );
                 }
-                if !matches!(self.mode(inputs), Mode::Push(_)) {
+                if !matches!(self.decide(inputs).mode, Mode::Push(_)) {
                     // The next exchange passes on what this one has brought.
                     self.schedule_list(now, inputs);
                 }
@@ -225,18 +259,33 @@ impl Pushes {
         self.push_at = inputs.now;
     }
 
-    fn mode(&self, inputs: Inputs<'_>) -> Mode {
-        self.load.mode(inputs.config, inputs.lag, inputs.is_overloaded)
+    fn decide(&self, inputs: Inputs<'_>) -> Decision {
+        self.load.decide(inputs.config, inputs.condition)
     }
 
-    /// Rule N5. A node that has just learnt of many members still pushes what it writes.
-    fn pushes_own_writes(&self, inputs: Inputs<'_>) -> bool {
-        matches!(self.mode(inputs), Mode::Push(_)) || !self.load.is_busy() && !inputs.is_overloaded
+    /// Whether this node's writes can be pushed now. If not, notes why, and sets a timer.
+    fn review_own(&mut self, inputs: Inputs<'_>) -> bool {
+        let now = inputs.now;
+        self.own_wait = self.decide(inputs).own_wait;
+        if self.own_wait.is_some() {
+            self.schedule_list(now, inputs);
+            return false;
+        }
+        let waits = [
+            (Wait::Pace, self.pacer.ready_at()),
+            (Wait::Budget, self.budget.holds_at(BUDGET_RESERVE / 2, now)),
+        ];
+        let Some((wait, until)) = waits.into_iter().find(|(_, until)| *until > now) else {
+            return true;
+        };
+        self.own_wait = Some(wait);
+        self.push_at = self.push_at.min(until);
+        false
     }
 
     /// Makes a list or an exchange follow a change from this time.
     fn schedule_list(&mut self, changed_at: Timestamp, inputs: Inputs<'_>) {
-        let delay = match self.mode(inputs) {
+        let delay = match self.decide(inputs).mode {
             Mode::Push(delay) | Mode::Exchange(delay) => delay,
             Mode::Rounds => inputs.config.gossip_interval,
         };
@@ -251,23 +300,17 @@ impl Pushes {
         rng: &mut impl RngExt,
     ) -> Outgoing {
         let Inputs { config, now, .. } = inputs;
-        self.load = self.load.at(config, now);
+        self.load.advance(config, now);
         self.push_at = Timestamp::MAX;
         let mut outgoing = Outgoing::default();
         for (owner, change) in self.take_ready(inputs) {
             self.push(owner, &change, cluster, inputs, rng, &mut outgoing);
         }
-        if self.own.is_some() && self.pushes_own_writes(inputs) {
-            // Own writes can wait, so they leave half of the budget to those of others.
-            self.own_at = self.own_at.max(self.budget.half_full_at(now));
-            if let Some(change) = self.own.take_if(|_| self.own_at <= now) {
-                self.push(config.node_id.clone(), &change, cluster, inputs, rng, &mut outgoing);
-                self.own_at = now + config.push_delay;
-            } else {
-                self.push_at = self.own_at;
-            }
-        } else if self.own.is_some() {
-            self.schedule_list(now, inputs);
+        if self.own.is_some()
+            && self.review_own(inputs)
+            && let Some(change) = self.own.take()
+        {
+            self.push(config.node_id.clone(), &change, cluster, inputs, rng, &mut outgoing);
         }
         if self.list_at <= now {
             self.list_or_exchange(cluster, inputs, rng, &mut outgoing);
@@ -277,8 +320,8 @@ impl Pushes {
 
     /// Takes the changes of others that can be pushed now.
     fn take_ready(&mut self, inputs: Inputs<'_>) -> Vec<(NodeId, Change)> {
-        let is_pushing = matches!(self.mode(inputs), Mode::Push(_));
-        let mut ready = Vec::new();
+        let is_pushing = matches!(self.decide(inputs).mode, Mode::Push(_));
+        let mut ready = std::mem::take(&mut self.handed_back);
         self.owed.retain(|owner, change| {
             let member = inputs.members.get(owner).filter(|_| change.at >= inputs.horizon());
             let Some(member) = member.filter(|member| member.incarnation == change.incarnation)
@@ -289,7 +332,8 @@ impl Pushes {
                 return true;
             }
             // Nodes cross the threshold of load at different times, and a branch relies on this one.
-            let is_relay = change.depth > Some(ROOT) && !inputs.is_overloaded;
+            let is_relay =
+                matches!(change.duty, Duty::Branch(_)) && !inputs.condition.is_overloaded;
             if is_pushing || is_relay {
                 ready.push((owner.clone(), change.clone()));
             }
@@ -306,7 +350,7 @@ impl Pushes {
         outgoing: &mut Outgoing,
     ) {
         self.list_at = Timestamp::MAX;
-        let mode = self.mode(inputs);
+        let Decision { mode, own_wait } = self.decide(inputs);
         if let Mode::Push(_) = mode {
             let arrived_by = inputs.now - inputs.config.push_delay * *LIST_DELAYS.start();
             let changes = self.recent.take_unlisted(arrived_by);
@@ -317,8 +361,9 @@ impl Pushes {
         } else {
             // The exchange or the next round carries all of these.
             self.recent.take_unlisted(inputs.now);
-            if !self.pushes_own_writes(inputs) {
+            if own_wait.is_some() {
                 self.own = None;
+                self.own_wait = None;
             }
             outgoing.wants_exchange = mode != Mode::Rounds && inputs.is_enabled();
         }
@@ -333,7 +378,7 @@ impl Pushes {
     /// Charges the requests of an exchange, which had `len` bytes.
     pub(crate) fn record_exchange(&mut self, len: u64, config: &Config) {
         self.budget.spend(len as usize);
-        // The budget never holds more than one second, so a higher estimate would stop exchanges.
+        // The budget is bounded, so a higher estimate could stop exchanges.
         self.exchange_len = len.min(config.push_bytes_per_second).max(1);
     }
 

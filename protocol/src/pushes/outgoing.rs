@@ -13,13 +13,17 @@ use crate::message::{Content, Gossip, Header, Message};
 use crate::partners::Network;
 use crate::path::Target;
 use crate::pushes::recent::Passed;
-use crate::pushes::tree::{Candidate, Coordinate, ROOT, Tree};
-use crate::pushes::{Change, Inputs, Pushes};
+use crate::pushes::tree::{Candidate, Coordinate, ROOT, Recipients, Tree, depth_after};
+use crate::pushes::{Change, Duty, Inputs, Pushes};
 use crate::transfers::{LogToSend, Logs, PeerView, PendingLog, Planned};
+use crate::tuning::{BUDGET_RESERVE, LONGEST_LIGHT, LONGEST_PUSH};
 use crate::wire::{EncodeOptions, Version, size};
 
 /// Bytes reserved for the fields of a list other than its entries.
 const LIST_OVERHEAD: usize = 64;
+
+/// A push of at most this many bytes costs less than an offer and its pull.
+const CHEAPER_THAN_OFFER: usize = 640;
 
 /// The logs of a node, and the ways to its peers.
 pub(crate) trait Cluster<'a>: Logs<'a> + Network<'a> {
@@ -33,13 +37,26 @@ pub(crate) struct Outgoing {
     pub(crate) messages: Vec<(Target, Vec<u8>)>,
     /// The changes that have been pushed, each counted once for all its recipients.
     pub(crate) pushed: u64,
+    /// Those of them that at least one recipient has to pull.
+    pub(crate) offered: u64,
     /// The changes for which the budget had no room.
     pub(crate) withheld: u64,
+    /// The recipients of long pushes. A request behind such a push shows whether it fills a queue.
+    pub(crate) to_measure: Vec<NodeId>,
     /// Gossip with one peer as in a round, if the [budget](Pushes::can_afford_exchange) allows it.
     pub(crate) wants_exchange: bool,
 }
 
 type Peer<'a> = (&'a NodeId, &'a Member);
+
+/// How a change travels to one recipient.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Form {
+    Entries,
+    Offer,
+    /// Only its version, because wire version 1 has no offers.
+    List,
+}
 
 impl Pushes {
     /// Rule N1: sends a change to the part of the tree that this node has to serve.
@@ -61,9 +78,79 @@ impl Pushes {
         // Starts and leaves change the tree, so a connection along it may serve only once (rule P8).
         let may_dial = since > 0 && !cluster.has_left(owner);
         let passed = Passed { incarnation, version: log.copy.version(), may_dial, at: inputs.now };
-        self.recent.record(owner.clone(), passed);
-        self.schedule_list(inputs.now, inputs);
+        let recipients = self.recipients(owner, change, may_dial, cluster, inputs);
+        if !matches!(change.duty, Duty::EachMember(_)) {
+            let depth = |(_, peer): &Peer<'a>| depth_after(self.coordinate, peer.coordinate());
+            self.recent.record(owner.clone(), passed);
+            self.recent.delegate(owner, since, recipients.peers.iter().map(depth));
+            self.schedule_list(inputs.now, inputs);
+        }
+        let mut is_handed_out = false;
+        if *owner == inputs.config.node_id && change.duty == Duty::Origin {
+            let len = log.missing_len(LONGEST_LIGHT);
+            self.pacer.record(len, self.load.own_pause(inputs.config), inputs.config, inputs.now);
+            // The first reader may have to serve all others (rule T5).
+            is_handed_out = len > inputs.light_len;
+        }
+        if recipients.peers.is_empty() {
+            if !recipients.is_complete {
+                self.hand_back(&log, change, cluster, inputs, rng, outgoing);
+            }
+            return;
+        }
 
+        let header = self.header(cluster, rng);
+        let room = self.room(change.duty, &recipients, inputs);
+        let mut entries = whole_delta(log.clone(), &header, room, inputs);
+        let is_long = entries.is_some() && log.is_long();
+        let mut by_form: BTreeMap<Form, Vec<Peer<'a>>> = BTreeMap::new();
+        for (peer, member) in recipients.peers {
+            let form = if entries.is_some() && (!is_long || takes_long_push(member, inputs)) {
+                outgoing.to_measure.extend(is_long.then(|| peer.clone()));
+                Form::Entries
+            } else if takes_offer(peer, &log, &header, cluster, inputs) {
+                Form::Offer
+            } else {
+                Form::List
+            };
+            by_form.entry(form).or_default().push((peer, member));
+        }
+        let is_offered = by_form.keys().any(|form| *form != Form::Entries);
+        let mut is_sent = true;
+        // Offers are short, and must not wait behind the entries.
+        for (form, peers) in by_form.into_iter().rev() {
+            let (delta, leaves_gaps) = match form {
+                Form::Entries => (entries.take(), !recipients.is_complete),
+                Form::Offer => (Some(log.offer().0), !recipients.is_complete || is_handed_out),
+                Form::List => (None, true),
+            };
+            let list =
+                leaves_gaps.then(|| list_digest(&[(owner.clone(), passed)], &header, inputs));
+            let push = Gossip::push(list, delta.into_iter().collect());
+            let message = Message { header: header.clone(), content: Content::Gossip(push) };
+            is_sent &= self.send(&message, &peers, cluster, outgoing);
+        }
+        if !is_sent {
+            tracing::debug!(?owner, "the push budget is spent; a change is left to the rounds");
+            outgoing.withheld += 1;
+            return;
+        }
+        outgoing.pushed += 1;
+        if is_offered {
+            tracing::debug!(?owner, room, is_congested = is_long, "offered a change for a pull");
+            outgoing.offered += 1;
+        }
+    }
+
+    /// The peers with which this node does its duty for a change.
+    fn recipients<'a>(
+        &self,
+        owner: &NodeId,
+        change: &Change,
+        may_dial: bool,
+        cluster: impl Cluster<'a>,
+        inputs: Inputs<'a>,
+    ) -> Recipients<Peer<'a>> {
         let candidate = |(peer, member): Peer<'a>| {
             if peer == owner || Some(peer) == change.sender.as_ref() {
                 return Candidate::Served;
@@ -71,23 +158,49 @@ impl Pushes {
             let rank = inputs.partners.rank_for_push(cluster, member, may_dial);
             rank.map_or(Candidate::Unreachable, Candidate::Reachable)
         };
-        let depth = change.depth.unwrap_or(ROOT);
-        let recipients = self.tree(inputs).recipients(depth, inputs.config.push_fanout, candidate);
-        if recipients.peers.is_empty() {
-            return;
+        let tree = self.tree(inputs);
+        let fanout = inputs.config.push_fanout;
+        match change.duty {
+            Duty::Origin | Duty::Repair => tree.recipients(ROOT, fanout, candidate),
+            Duty::Branch(depth) => tree.recipients(depth, fanout, candidate),
+            Duty::EachMember(depth) => {
+                let peers = tree.branch(depth).filter(|peer @ (_, member)| {
+                    member.contact.reach.is_connected(inputs.now)
+                        && matches!(candidate(*peer), Candidate::Reachable(_))
+                });
+                Recipients { peers: peers.collect(), is_complete: false }
+            }
         }
-        let header = self.header(cluster, rng);
-        let affordable = self.budget(inputs.now) / recipients.peers.len();
-        let delta = whole_delta(log, &header, affordable, inputs);
-        // With a list, each recipient becomes a root.
-        let needs_list = delta.is_none() || !recipients.is_complete;
-        let list = needs_list.then(|| list_digest(&[(owner.clone(), passed)], &header, inputs));
-        let push = Gossip::push(list, delta.into_iter().collect());
-        let message = Message { header, content: Content::Gossip(push) };
-        if self.send(&message, &recipients.peers, cluster, outgoing) {
-            outgoing.pushed += 1;
+    }
+
+    /// Rule N4: the length of the longest push with entries that the recipients may get.
+    fn room(&mut self, duty: Duty, recipients: &Recipients<Peer<'_>>, inputs: Inputs<'_>) -> usize {
+        let spare = self.budget.spare(BUDGET_RESERVE, inputs.now) / recipients.peers.len() as u64;
+        let longest = if duty == Duty::Repair || !recipients.is_complete {
+            // Such a push reaches most nodes several times.
+            datagram_len(inputs.link)
         } else {
-            outgoing.withheld += 1;
+            LONGEST_PUSH.min(inputs.link.max_message_len)
+        };
+        (spare.min(longest as u64) as usize).max(CHEAPER_THAN_OFFER)
+    }
+
+    /// Rule N2: tells the sender of a push that this node reaches nobody in its branch.
+    fn hand_back<'a>(
+        &mut self,
+        log: &LogToSend<'a>,
+        change: &Change,
+        cluster: impl Cluster<'a>,
+        inputs: Inputs<'a>,
+        rng: &mut impl RngExt,
+        outgoing: &mut Outgoing,
+    ) {
+        let (Duty::Branch(_), Some(sender)) = (change.duty, &change.sender) else { return };
+        let header = self.header(cluster, rng);
+        if takes_offer(sender, log, &header, cluster, inputs) {
+            let push = Gossip::push(Some(list_digest(&[], &header, inputs)), vec![log.offer().0]);
+            let message = Message { header, content: Content::Gossip(push) };
+            self.send(&message, inputs.members.get_key_value(sender).as_slice(), cluster, outgoing);
         }
     }
 
@@ -151,21 +264,41 @@ impl Pushes {
     }
 }
 
+/// Nothing paces a push, so a long one goes only where the last ones have left no queue.
+fn takes_long_push(member: &Member, inputs: Inputs<'_>) -> bool {
+    !member.contact.latency.is_congested(inputs.now) && member.contact.reach.misses(inputs.now) == 0
+}
+
+/// Whether the peer reads offers, and one fits a message, with its credential if it has one.
+fn takes_offer<'a>(
+    peer: &str,
+    log: &LogToSend<'a>,
+    header: &Header<'_>,
+    cluster: impl Cluster<'a>,
+    inputs: Inputs<'_>,
+) -> bool {
+    let (_, len) = log.offer();
+    size::message_overhead(header) + LIST_OVERHEAD + len <= inputs.link.preferred_message_len
+        && cluster.route(peer).is_some_and(|(_, version)| version >= Version::V2)
+}
+
 /// All that the recipients lack of a log, since they drop a part of it (rule K3). `None` if the
-/// message would be longer than `affordable` bytes, or than a datagram unless it has a single entry.
+/// message would be longer than `room` bytes, or than the transport likes.
 fn whole_delta<'a>(
     mut log: LogToSend<'a>,
     header: &Header<'_>,
-    affordable: usize,
+    room: usize,
     inputs: Inputs<'_>,
 ) -> Option<LogDelta<'a>> {
-    if log.is_long() {
+    let link = inputs.link;
+    if !link.paces() && log.is_long() {
         return None;
     }
     let overhead = size::message_overhead(header) + LIST_OVERHEAD;
-    let room = affordable.min(inputs.link.max_message_len).saturating_sub(overhead);
-    let Planned::Delta { delta, len } = log.plan(room, inputs.now) else { return None };
-    let fits = overhead + len <= datagram_len(inputs.link) || delta.entries.len() == 1;
+    let Planned::Delta { delta, len } = log.plan(room.saturating_sub(overhead), inputs.now) else {
+        return None;
+    };
+    let fits = overhead + len <= link.preferred_message_len || delta.entries.len() == 1;
     (fits && delta.is_last()).then_some(delta)
 }
 
@@ -195,7 +328,7 @@ fn list_digest(
     Digest { scope: Scope::Hashes { nonce: header.nonce, hashes }, versions, ..Digest::default() }
 }
 
-/// The length of a push. It is short over connections too, or one push could use up the budget.
+/// The length of a message that must be short on every transport.
 fn datagram_len(link: LinkLimits) -> usize {
     link.preferred_message_len.min(LinkLimits::default().preferred_message_len)
 }

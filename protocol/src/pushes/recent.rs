@@ -21,6 +21,10 @@ struct Entry {
     /// The oldest version that no list has named. The latest may still be on its way to the
     /// recipients of a list.
     unlisted: Option<Passed>,
+    /// The version after which the latest push began.
+    since: u64,
+    /// The branches that it has left to a relay, as one bit for each depth.
+    delegated: u128,
 }
 
 /// By the owners of the logs.
@@ -29,10 +33,25 @@ pub(super) struct RecentPushes(BTreeMap<NodeId, Entry>);
 
 impl RecentPushes {
     pub(super) fn record(&mut self, owner: NodeId, passed: Passed) {
-        let entry = self.0.entry(owner).or_insert(Entry { latest: passed, unlisted: None });
-        entry.latest = passed;
-        let of_same_run = entry.unlisted.filter(|first| first.incarnation == passed.incarnation);
-        entry.unlisted = of_same_run.or(Some(passed));
+        let first = self.0.get(&owner).and_then(|entry| entry.unlisted);
+        let unlisted =
+            first.filter(|first| first.incarnation == passed.incarnation).or(Some(passed));
+        self.0.insert(owner, Entry { latest: passed, unlisted, since: 0, delegated: 0 });
+    }
+
+    /// The latest push had the versions after `since`, and went to relays at these depths.
+    pub(super) fn delegate(&mut self, owner: &str, since: u64, depths: impl Iterator<Item = u32>) {
+        if let Some(entry) = self.0.get_mut(owner) {
+            entry.since = since;
+            entry.delegated = depths.fold(0, |bits, depth| bits | 1 << depth);
+        }
+    }
+
+    /// Takes a branch back from its relay, once. Returns the version after which its push began.
+    pub(super) fn take_back(&mut self, owner: &str, depth: u32) -> Option<u64> {
+        let entry = self.0.get_mut(owner).filter(|entry| entry.delegated & 1 << depth != 0)?;
+        entry.delegated &= !(1 << depth);
+        Some(entry.since)
     }
 
     /// Whether this version, or a later one, has been passed on.

@@ -1,8 +1,9 @@
-//! A token bucket for bytes that holds the budget of one second.
+//! A token bucket for bytes that holds the budget of [`BUDGET_BURST`].
 
 use std::time::Duration;
 
 use crate::time::Timestamp;
+use crate::tuning::BUDGET_BURST;
 
 /// A budget in bytes. Starts full.
 #[derive(Clone, Copy, Debug)]
@@ -20,7 +21,7 @@ impl TokenBucket {
     pub(super) fn new(per_second: u64, now: Timestamp) -> TokenBucket {
         TokenBucket {
             per_second,
-            left_millionths: u128::from(per_second) * MILLION,
+            left_millionths: u128::from(per_second) * BUDGET_BURST.as_micros(),
             updated_at: now,
         }
     }
@@ -30,14 +31,23 @@ impl TokenBucket {
         let per_second = u128::from(self.per_second);
         let gained = now.since(self.updated_at).as_micros().saturating_mul(per_second);
         let left = self.left_millionths.saturating_add(gained);
-        self.left_millionths = left.min(per_second * MILLION);
+        self.left_millionths = left.min(per_second * BUDGET_BURST.as_micros());
         self.updated_at = now;
         u64::try_from(self.left_millionths / MILLION).unwrap_or(u64::MAX)
     }
 
-    /// When the bucket holds at least half a second's budget, if nothing is spent until then.
-    pub(super) fn half_full_at(&mut self, now: Timestamp) -> Timestamp {
-        let missing = u128::from((self.per_second / 2).saturating_sub(self.left(now)));
+    /// The bytes that may be spent now, if the budget of the time `reserve` is to remain.
+    pub(super) fn spare(&mut self, reserve: Duration, now: Timestamp) -> u64 {
+        self.left(now).saturating_sub(self.budget_of(reserve))
+    }
+
+    fn budget_of(&self, time: Duration) -> u64 {
+        (self.per_second as f64 * time.as_secs_f64()) as u64
+    }
+
+    /// When the bucket holds the budget of this time, if nothing is spent until then.
+    pub(super) fn holds_at(&mut self, time: Duration, now: Timestamp) -> Timestamp {
+        let missing = u128::from(self.budget_of(time).saturating_sub(self.left(now)));
         let micros = (missing * MILLION).div_ceil(u128::from(self.per_second.max(1)));
         now + Duration::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
     }
@@ -53,25 +63,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_second_gives_is_there_at_first_and_comes_back_evenly() {
+    fn what_two_seconds_give_is_there_at_first_and_comes_back_evenly() {
         let start = Timestamp::ZERO;
         let at = |ms| start + Duration::from_millis(ms);
         let mut bucket = TokenBucket::new(1_000, start);
-        assert_eq!(bucket.left(start), 1_000);
-        bucket.spend(700);
+        assert_eq!(bucket.left(start), 2_000);
+        bucket.spend(1_700);
         assert_eq!(bucket.left(start), 300);
-        assert_eq!(bucket.half_full_at(start), at(200));
+        assert_eq!(bucket.holds_at(Duration::from_millis(500), start), at(200));
         assert_eq!(bucket.left(at(100)), 400);
         bucket.spend(1_000);
         assert_eq!(bucket.left(at(100)), 0, "no debts");
         assert_eq!(bucket.left(at(600)), 500);
-        assert_eq!(bucket.left(at(60_000)), 1_000, "no more than a second's");
+        assert_eq!(bucket.left(at(60_000)), 2_000, "no more than that");
     }
 
     #[test]
     fn looking_often_loses_nothing() {
         let mut bucket = TokenBucket::new(1_000, Timestamp::ZERO);
-        bucket.spend(1_000);
+        bucket.spend(2_000);
         let mut now = Timestamp::ZERO;
         // One and a half bytes accrue in each step.
         for _ in 0..400 {

@@ -29,7 +29,7 @@ impl Coordinate {
         Coordinate(fixed_hash(node_id))
     }
 
-    fn distance(self, other: Coordinate) -> u64 {
+    pub(crate) fn distance(self, other: Coordinate) -> u64 {
         self.0 ^ other.0
     }
 
@@ -102,6 +102,12 @@ impl<P: Copy, I: Iterator<Item = (Coordinate, P)> + Clone> Tree<I> {
         let count = if is_complete { 1 } else { fanout };
         let chosen = branches.into_values().flat_map(|best| best.into_iter().take(count));
         Recipients { peers: chosen.map(|(_, peer)| peer).collect(), is_complete }
+    }
+
+    /// All members of the branch whose relay serves it from this depth.
+    pub(super) fn branch(self, depth: u32) -> impl Iterator<Item = P> {
+        let members = self.peers.filter(move |(peer, _)| depth_after(self.own, *peer) == depth);
+        members.map(|(_, peer)| peer)
     }
 
     /// The reachable peers with the next higher and the next lower coordinate. They form a ring, in

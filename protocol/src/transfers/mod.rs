@@ -9,7 +9,7 @@
 //!   time.
 //! - **A source that delivers keeps the log.** Another one is tried beside it, and takes over only if
 //!   it is much faster.
-//! - **The nearest peer comes first.**
+//! - **The nearest peer comes first**, and one node of a site fetches for it.
 //!
 //! ```text
 //! reader                                          source
@@ -42,7 +42,7 @@ pub(crate) use pace::Pace;
 pub(crate) use plan::{LogToSend, PeerView, PendingLog, Planned};
 pub use reader::TransferStatus;
 pub(crate) use reader::{Arrival, Collected, Incoming, Pull, PulledPart, Reader, Transfer};
-pub(crate) use source::{Logs, Request, Source};
+pub(crate) use source::{Logs, Outgoing, Request, Source};
 pub(crate) use train::{Train, TrainBudget};
 
 /// What the size and the timing of replies depend on.

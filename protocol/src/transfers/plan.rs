@@ -170,16 +170,19 @@ impl<'a> LogToSend<'a> {
 
     /// Whether the peer lacks more than gossip carries.
     pub(crate) fn is_long(&self) -> bool {
-        if self.copy.bytes() <= SHORT_LOG {
-            return false;
-        }
+        self.copy.bytes() > SHORT_LOG && self.missing_len(SHORT_LOG) > SHORT_LOG
+    }
+
+    /// About how many bytes the peer lacks; `usize::MAX` if that is more than `limit`.
+    pub(crate) fn missing_len(&self, limit: usize) -> usize {
         let mut len = 0;
         let mut missing = self.copy.store().range(self.peer.start(self.copy).to, u64::MAX);
-        missing.any(|(version, key, value)| {
+        let exceeds = missing.any(|(version, key, value)| {
             let is_kept = version <= self.peer.version;
             len += size::KEPT_VERSION + if is_kept { 0 } else { key.len() + value.payload_len() };
-            len > SHORT_LOG
-        })
+            len > limit
+        });
+        if exceeds { usize::MAX } else { len }
     }
 
     /// Updates what the peer will have after this part.

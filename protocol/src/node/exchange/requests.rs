@@ -13,7 +13,7 @@ use crate::node::exchange::{Next, Pending, Purpose, RequestOptions};
 use crate::node::timers::Timer;
 use crate::node::{Node, Target, View};
 use crate::path::Peer;
-use crate::tuning::LEAST_WINDOW;
+use crate::tuning::{LEAST_WINDOW, MEASURE_PAUSE};
 use crate::wire::{EncodeOptions, size};
 
 /// An encoded request.
@@ -265,6 +265,29 @@ impl Node {
         let count = requests.iter().map(|request| request.layout.len()).sum();
         self.request(target, Purpose::Logs, options, requests);
         (spent, count)
+    }
+
+    /// Sends a member the shortest request: that for its own log.
+    pub(in crate::node) fn request_own_log(&mut self, node_id: &str, target: &Target) {
+        let set = self.member_set();
+        let nonce = self.rng.random();
+        if let Some(log) = self.view().requested_log(&set, node_id, nonce) {
+            let options = self.request_options(Some(node_id), self.view().token_of(target));
+            self.request_logs(target, &set, nonce, &[log], options, usize::MAX);
+        }
+    }
+
+    /// Measures the round trip to a member, unless a recent request does that.
+    pub(in crate::node) fn measure(&mut self, node_id: &str) {
+        let interval = self.config.gossip_interval;
+        let is_due = self.members.get(node_id).is_some_and(|member| {
+            let reach = &member.contact.reach;
+            reach.asked_at() <= self.now - MEASURE_PAUSE.of(interval)
+                && !reach.is_resting(interval, self.now)
+        });
+        if is_due && let Some(target) = self.view().target(node_id) {
+            self.request_own_log(node_id, &target);
+        }
     }
 
     /// Sends requests and remembers them. They share the window.

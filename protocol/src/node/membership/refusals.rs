@@ -3,8 +3,6 @@
 
 use std::net::SocketAddr;
 
-use rand::RngExt;
-
 use crate::digest::{Digest, Layout};
 use crate::id::NodeId;
 use crate::liveness::{Hint, Paths, is_refused};
@@ -111,13 +109,8 @@ impl Node {
             last_path: usual.last_path.filter(|path| addrs.contains(&path.remote)),
             node_id: usual.node_id,
         };
-        let set = self.member_set();
-        let nonce = self.rng.random();
-        if (target.last_path.is_some() || !target.addrs.is_empty())
-            && let Some(log) = self.view().requested_log(&set, node_id, nonce)
-        {
-            let options = self.request_options(Some(node_id), self.view().token_of(&target));
-            self.request_logs(&target, &set, nonce, &[log], options, usize::MAX);
+        if target.last_path.is_some() || !target.addrs.is_empty() {
+            self.request_own_log(node_id, &target);
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Decides whether to accept a message: who has sent it, and whether it was expected.
 
+use std::time::Duration;
+
 use crate::digest::Scope;
 use crate::event::Notice;
 use crate::id::NodeId;
@@ -9,6 +11,7 @@ use crate::node::exchange::smoothed;
 use crate::node::membership::heartbeats::Recognition;
 use crate::node::receive::{Context, Dropped, Encoding};
 use crate::node::{Node, Origin};
+use crate::pushes::PushEvent;
 use crate::snapshot::NodeStatus;
 use crate::wire::Annex;
 
@@ -177,10 +180,8 @@ impl Node {
             self.partners.record_seed(&header.sender.node_id);
         }
         if is_first_part {
-            if !is_train && let Some(member) = self.members.get_mut(&header.sender.node_id) {
-                let elapsed = self.now.since(started);
-                member.contact.round_trip = Some(smoothed(member.contact.round_trip, elapsed));
-                member.contact.last_round_trip = Some(elapsed);
+            if !is_train {
+                self.record_round_trip(&header.sender.node_id, self.now.since(started));
             }
             if let Some(addr) = header.your_addr {
                 self.record_own_address(&header.sender.node_id, origin.path.remote, sent_to, addr);
@@ -191,6 +192,15 @@ impl Node {
             return Err(Dropped::OtherMemberSet);
         }
         Ok(())
+    }
+
+    fn record_round_trip(&mut self, peer: &str, time: Duration) {
+        let Some(Member { contact, .. }) = self.members.get_mut(peer) else { return };
+        contact.round_trip = Some(smoothed(contact.round_trip, time));
+        contact.last_round_trip = Some(time);
+        let was_connected = contact.reach.is_connected(self.now);
+        let was_queued = contact.latency.record_exchange(time, was_connected, self.now);
+        self.notify_pushes(PushEvent::Reply { peer, was_queued });
     }
 
     fn admit_push(&mut self, context: &Context<'_>) -> Result<(), Dropped> {

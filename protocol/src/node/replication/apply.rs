@@ -343,6 +343,7 @@ impl Node {
         let Some(node_id) = self.members.get_key_value(node_id).map(|(id, _)| id.clone()) else {
             return;
         };
+        self.source.record_change(&node_id);
         self.notify_pushes(PushEvent::CopyChanged { owner: &node_id, incarnation, is_pulled });
         self.out.dirty.insert(node_id);
     }

@@ -24,6 +24,8 @@ pub(crate) struct Arrival<'a> {
     /// copy.
     pub(crate) in_exchange: bool,
     pub(crate) is_pulled: bool,
+    /// It came from an address that the peer has proved, now or earlier.
+    pub(crate) is_from_proved: bool,
     pub(crate) now: Timestamp,
 }
 
@@ -78,7 +80,8 @@ impl Reader {
             return freeze(members, owner, head.version, limit);
         }
         let collected = self.add(members, delta, arrival, limits);
-        if arrival.in_exchange
+        let is_pushed_offer = !arrival.in_exchange && arrival.is_from_proved && delta.is_offer();
+        if (arrival.in_exchange || is_pushed_offer)
             && members.get(owner).is_some_and(|member| member.version() < head.version)
             && let Some(transfer) = self.begin(members, owner, arrival.now)
         {
@@ -86,6 +89,9 @@ impl Reader {
                 transfer.head = head.clone();
             }
             self.add_source(members, owner, head.version, &sender(), arrival.now);
+            if is_pushed_offer {
+                self.wake(arrival.peer, arrival.now);
+            }
         }
         collected
     }
@@ -146,7 +152,14 @@ impl Reader {
         let result = members.update_log(&owner, |copy, incoming| {
             copy.take_backlog(&mut incoming.fetch, limits, now)
         })?;
-        let arrival = Arrival { peer: &peer, piece: None, in_exchange: true, is_pulled: true, now };
+        let arrival = Arrival {
+            peer: &peer,
+            piece: None,
+            in_exchange: true,
+            is_pulled: true,
+            is_from_proved: true,
+            now,
+        };
         let outcome = Outcome { result, is_in_fetch: true };
         let collected = self.record_outcome(members, &owner, outcome, arrival);
         Some((owner, peer, collected))

@@ -9,6 +9,7 @@ mod credit;
 mod incoming;
 mod peer_pulls;
 mod pull;
+mod site;
 mod status;
 mod transfer;
 
@@ -20,6 +21,7 @@ use rand::RngExt;
 use crate::id::NodeId;
 use crate::members::{Member, Members};
 use crate::path::Peer;
+use crate::pushes::Coordinate;
 use crate::time::Timestamp;
 use crate::transfers::Settings;
 use crate::tuning::{FIRST_WINDOW, LOSSY_WINDOW, STALL, TRIAL_LEAD, TRIAL_SHARE, train_time};
@@ -45,6 +47,7 @@ const MAX_FAILURES: u32 = 3;
 #[derive(Debug)]
 pub(crate) struct Reader {
     settings: Settings,
+    coordinate: Coordinate,
     /// The owners of logs that have a transfer, or had one until recently.
     owners: BTreeSet<NodeId>,
     /// The pulls to each peer that has recently been a source, or had a trial.
@@ -53,6 +56,8 @@ pub(crate) struct Reader {
     backlogs: BTreeMap<NodeId, NodeId>,
     /// A log has a new source since the last [`Reader::poll`].
     has_new_source: bool,
+    /// The peers whose round trips would help to choose a source.
+    to_measure: BTreeSet<NodeId>,
     due: Timestamp,
 }
 
@@ -67,9 +72,35 @@ struct Trial {
 }
 
 impl Reader {
-    pub(crate) fn new(settings: Settings) -> Reader {
-        let (owners, pulls, backlogs) = Default::default();
-        Reader { settings, owners, pulls, backlogs, has_new_source: false, due: Timestamp::MAX }
+    pub(crate) fn new(settings: Settings, own_id: &str) -> Reader {
+        Reader {
+            settings,
+            coordinate: Coordinate::of(own_id),
+            owners: BTreeSet::new(),
+            pulls: BTreeMap::new(),
+            backlogs: BTreeMap::new(),
+            has_new_source: false,
+            to_measure: BTreeSet::new(),
+            due: Timestamp::MAX,
+        }
+    }
+
+    pub(crate) fn take_to_measure(&mut self) -> BTreeSet<NodeId> {
+        std::mem::take(&mut self.to_measure)
+    }
+
+    /// Whether a log waits for this peer to fetch it from another site.
+    pub(crate) fn is_fetcher(&self, members: &Members, peer: &str) -> bool {
+        let mut transfers =
+            self.owners.iter().filter_map(|owner| members.get(owner)?.incoming.transfer());
+        transfers.any(|transfer| transfer.is_from(peer) && transfer.is_from_fetcher())
+    }
+
+    /// Lets the next pull to a peer go without a backoff.
+    fn wake(&mut self, peer: &str, now: Timestamp) {
+        if let Some(pulls) = self.pulls.get_mut(peer) {
+            pulls.wake(now);
+        }
     }
 
     /// When to call [`Reader::poll`] next.
@@ -156,7 +187,17 @@ impl Reader {
         now: Timestamp,
     ) {
         let Some(pulls) = self.pulls.get_mut(&peer.node_id) else { return };
-        let is_due = pulls.record(peer, part, &self.settings, now);
+        if let (Some(pull), Some(member)) =
+            (pulls.expects(part.nonce), members.get_mut(&peer.node_id))
+        {
+            member.contact.latency.record_bound(now.since(pull.started));
+        }
+        // An empty part after "busy" says that the source is ready.
+        let is_ready = part.part.index > 0 && part.bytes == 0 && !part.is_busy;
+        if is_ready {
+            pulls.wake(now);
+        }
+        let is_due = pulls.record(peer, part, &self.settings, now) || is_ready;
         self.due = self.due.min(if is_due { now } else { pulls.due(&self.settings) });
         if part.is_busy {
             for_each_transfer(&self.owners, members, |transfer| {
@@ -179,10 +220,10 @@ impl Reader {
         rng: &mut impl RngExt,
         now: Timestamp,
     ) -> Vec<Pull> {
-        (self.due, self.has_new_source) = (Timestamp::MAX, false);
-        self.end_pulls(members, now);
+        self.due = Timestamp::MAX;
+        self.has_new_source = false;
+        let mut to_send = self.end_pulls(members, now);
         let (mut wanted, trial) = self.choose_sources(members, accepts_at, now);
-        let mut to_send = Vec::new();
         let settings = self.settings;
         let mut begin = |by_peer: &mut BTreeMap<NodeId, PeerPulls>, peer: Peer, owners, flow| {
             let measured = members.measured_round_trip(&peer.node_id);
@@ -237,11 +278,15 @@ impl Reader {
     }
 
     /// Adds what each source has delivered to the turns of its transfers, and ends the pulls that are
-    /// complete or overdue.
-    fn end_pulls(&mut self, members: &mut Members, now: Timestamp) {
+    /// complete or overdue. Returns their receipts.
+    fn end_pulls(&mut self, members: &mut Members, now: Timestamp) -> Vec<Pull> {
+        let mut receipts = Vec::new();
         for (source, pulls) in &mut self.pulls {
             let delivered = std::mem::take(&mut pulls.delivered);
             let is_due = pulls.due(&self.settings) <= now;
+            if is_due && let Some((peer, params)) = pulls.receipt() {
+                receipts.push(Pull { peer, params, owners: Vec::new() });
+            }
             let ended = if is_due { pulls.end(&self.settings, now) } else { None };
             let has_nothing = ended.is_some_and(|reply| reply.is_exhaustive() && !reply.progressed);
             if delivered == 0 && !has_nothing {
@@ -264,6 +309,7 @@ impl Reader {
                 }
             });
         }
+        receipts
     }
 
     /// Ends the transfers that are complete, and reviews the sources of the others. Returns what can
@@ -274,15 +320,25 @@ impl Reader {
         accepts_at: impl Fn(&str, &str) -> Timestamp,
         now: Timestamp,
     ) -> (Wanted, Option<(NodeId, Trial)>) {
-        let (mut wanted, mut trial, member_count) = (Wanted::new(), None, members.len());
+        let mut wanted = Wanted::new();
+        let mut trial = None;
+        let member_count = members.len();
         let mut owners = std::mem::take(&mut self.owners);
         owners.retain(|owner| {
             let transfer = members.get_mut(owner).and_then(|member| prune_transfer(member, now));
             let Some(transfer) = transfer else { return false };
-            let ready_at =
-                |peer: &Peer| self.ready_at(&peer.node_id).max(accepts_at(owner, &peer.node_id));
-            let proposed = self.review(transfer, |peer| ready_at(peer) <= now, member_count, now);
-            trial = trial.take().or(proposed.map(|trial| (owner.clone(), trial)));
+            let ready_at = |reader: &Reader, peer: &Peer| {
+                reader.ready_at(&peer.node_id).max(accepts_at(owner, &peer.node_id))
+            };
+            let proposed =
+                self.review(transfer, |peer| ready_at(self, peer) <= now, member_count, now);
+            let has_passed = self.prefer_site(members, owner, now);
+            trial = trial
+                .take()
+                .or(proposed.filter(|_| !has_passed).map(|trial| (owner.clone(), trial)));
+            let transfer = members.get_mut(owner).and_then(|member| member.incoming.transfer_mut());
+            let Some(transfer) = transfer else { return false };
+            let ready_at = |peer: &Peer| ready_at(self, peer);
             let Some(source) = transfer.source() else { return true };
             if ready_at(source) <= now {
                 let logs = wanted.entry(source.node_id.clone());
@@ -373,6 +429,7 @@ impl Reader {
             }
         }
         self.pulls.retain(|_, pulls| !pulls.is_old(&self.settings, now));
+        self.look_for_fetcher(members);
         stalled
     }
 }

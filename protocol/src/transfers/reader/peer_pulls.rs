@@ -13,7 +13,9 @@ use crate::path::Peer;
 use crate::time::Timestamp;
 use crate::transfers::reader::credit::Credit;
 use crate::transfers::{Arrivals, Pace, Settings};
-use crate::tuning::{FIRST_BACK_OFF, LONGEST_BACK_OFF, REQUEST_LIFETIME, stream_patience};
+use crate::tuning::{
+    FIRST_BACK_OFF, LONGEST_BACK_OFF, REQUEST_LIFETIME, SHORT_LOG, stream_patience,
+};
 
 /// The reader renews the credit whenever an eighth of it has arrived. A few renewals can then be
 /// lost before the source has to wait.
@@ -94,6 +96,8 @@ struct Open {
     window: usize,
     round_trip: Duration,
     arrivals: Arrivals,
+    /// There is a reason to pull again at once, even if this pull brings nothing.
+    is_woken: bool,
 }
 
 /// The open pull to one peer, and what earlier pulls have shown about that peer.
@@ -112,6 +116,10 @@ pub(super) struct PeerPulls {
     /// Bytes of useful parts that have not been added to the turns of the transfers yet.
     pub(super) delivered: u64,
     pub(super) last_trial: Option<TrialResult>,
+    /// The last pull got no reply, or only a part of it.
+    is_silent: bool,
+    /// Bytes that have arrived since the peer last had no more to send.
+    unreceipted: u64,
 }
 
 impl PeerPulls {
@@ -129,6 +137,8 @@ impl PeerPulls {
             ready_at: Timestamp::MIN,
             delivered: 0,
             last_trial: None,
+            is_silent: false,
+            unreceipted: 0,
         }
     }
 
@@ -139,6 +149,34 @@ impl PeerPulls {
     /// Whether the open pull has brought nothing so far.
     pub(super) fn is_undecided(&self) -> bool {
         self.open.as_ref().is_some_and(|open| !open.arrivals.progressed)
+    }
+
+    pub(super) fn is_silent(&self) -> bool {
+        self.is_silent
+    }
+
+    /// Ends the backoff, because the peer has something new.
+    pub(super) fn wake(&mut self, now: Timestamp) {
+        self.ready_at = self.ready_at.min(now);
+        self.is_silent = false;
+        if let Some(open) = &mut self.open {
+            open.is_woken = true;
+        }
+    }
+
+    /// The message that tells the source when all of its reply had arrived (rule T5). Call it before
+    /// [`PeerPulls::end`].
+    pub(super) fn receipt(&mut self) -> Option<(Peer, PullParams)> {
+        let open = self.open.as_ref()?;
+        let (parts, bytes) = open.arrivals.in_order();
+        self.unreceipted = self.unreceipted.saturating_add(bytes);
+        let is_due = open.arrivals.is_exhaustive()
+            && std::mem::take(&mut self.unreceipted) > SHORT_LOG as u64
+            && open.peer.knows_pulls();
+        let step = PullStep::Credit { parts, closes: true };
+        is_due.then(|| {
+            (open.peer.clone(), PullParams { nonce: open.nonce, step, window: open.window })
+        })
     }
 
     pub(super) fn expects(&self, nonce: u64) -> Option<Expected> {
@@ -167,7 +205,7 @@ impl PeerPulls {
             (_, None) => (self.pace.window.min(settings.max_train), false),
         };
         let arrivals = Arrivals::new(now);
-        self.open = Some(Open { nonce, peer, flow, window, round_trip, arrivals });
+        self.open = Some(Open { nonce, peer, flow, window, round_trip, arrivals, is_woken: false });
         PullParams { nonce, step: PullStep::Open { offers_credit }, window }
     }
 
@@ -187,6 +225,8 @@ impl PeerPulls {
         if open.arrivals.is_empty() {
             self.pace.record_round_trip(elapsed);
         }
+        // The pull may only have lacked a valid token.
+        open.is_woken |= self.failures == 0 && open.peer.token != peer.token;
         open.peer = peer.clone();
         let is_useful = match open.flow {
             Flow::Trial { .. } => part.bytes > 0,
@@ -246,16 +286,23 @@ impl PeerPulls {
         let open = self.open.take()?;
         self.ended.truncate(MAX_ENDED - 1);
         self.ended.push_front(open.expected());
-        let Open { nonce, flow, window, arrivals, .. } = open;
+        let Open { nonce, flow, window, arrivals, is_woken, .. } = open;
         self.pace.used_at = now;
         if arrivals.progressed {
             let has_stalled = matches!(flow, Flow::Stream(_)) && !arrivals.is_complete();
-            (self.failures, self.ready_at) = (u32::from(has_stalled), now);
+            self.failures = u32::from(has_stalled);
+            self.is_silent = has_stalled;
+            self.ready_at = now;
         } else {
             // Wait between half of the pause and all of it. The nonce is random, so the readers of
             // a busy peer do not come back together.
             let pause = FIRST_BACK_OFF.saturating_mul(3_u32.saturating_pow(self.failures));
-            let pause = pause.min(LONGEST_BACK_OFF.of(settings.interval));
+            let pause = if is_woken {
+                Duration::ZERO
+            } else {
+                pause.min(LONGEST_BACK_OFF.of(settings.interval))
+            };
+            self.is_silent = !arrivals.is_complete();
             self.ready_at = arrivals.started + pause * (8 + (nonce % 8) as u32) / 16;
             self.failures = self.failures.saturating_add(1);
         }

@@ -5,6 +5,7 @@ use crate::id::NodeId;
 use crate::members::{Member, Members};
 use crate::message::{Content, Gossip, Header, Message, PullStep, Window};
 use crate::path::Peer;
+use crate::transfers::Transfer;
 use crate::transfers::reader::peer_pulls::PullParams;
 use crate::transfers::reader::status::missing_bytes;
 use crate::tuning::{CREDIT_ROUND_TRIPS, SHORT_LOG};
@@ -38,6 +39,8 @@ impl Pull {
         let mut logs: Vec<&Member> =
             self.owners.iter().filter_map(|owner| members.get(owner)).collect();
         logs.sort_by_cached_key(|member| missing_bytes(member));
+        let mut transfers = logs.iter().filter_map(|member| member.incoming.transfer());
+        let asks_to_fetch = self.is_first() && transfers.any(Transfer::is_from_fetcher);
         let mut len = size::message_overhead(&header)
             + size::digest_base(&Digest::default())
             + size::MAX_VARINT;
@@ -58,7 +61,8 @@ impl Pull {
         }
         let versions = Versions { hashes: Vec::new(), listed };
         let have = Digest { scope: Scope::Hashes { nonce, hashes }, versions, ..Digest::default() };
-        let gossip = Gossip::pull(step, have, Window::new(window));
+        let mut gossip = Gossip::pull(step, have, Window::new(window));
+        gossip.part.more = asks_to_fetch;
         Message { header, content: Content::Gossip(gossip) }
             .encode_with_annex(Some(&Annex::Pull(held)), &EncodeOptions::in_version(version))
     }

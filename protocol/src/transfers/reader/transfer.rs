@@ -18,6 +18,7 @@ use crate::log::Head;
 use crate::path::Peer;
 use crate::time::Timestamp;
 use crate::transfers::pieces::Pieces;
+use crate::transfers::reader::site::SiteWait;
 use crate::tuning::{FIRST_TURN, LONGEST_BUSY, ORPHAN, STALL};
 
 /// Maximum number of peers that wait for their turn. Gossip offers further ones when these are gone.
@@ -29,14 +30,16 @@ pub(super) struct Provider {
     pub(super) peer: Peer,
     /// The version that it claims to have.
     pub(super) version: u64,
-    round_trip: Option<Duration>,
+    /// It has claimed nothing, and is asked to fetch that version for this node's site.
+    pub(super) is_fetcher: bool,
+    pub(super) round_trip: Option<Duration>,
     /// When it last had a turn or a trial.
-    tried_at: Timestamp,
+    pub(super) tried_at: Timestamp,
 }
 
 impl Provider {
     pub(super) fn new(peer: Peer, version: u64, round_trip: Option<Duration>) -> Provider {
-        Provider { peer, version, round_trip, tried_at: Timestamp::MIN }
+        Provider { peer, version, is_fetcher: false, round_trip, tried_at: Timestamp::MIN }
     }
 
     /// The provider with the lowest rank is next: the nearest that has not been tried, or else the
@@ -99,6 +102,7 @@ pub(crate) struct Transfer {
     busy_since: Option<Timestamp>,
     /// A notice has reported the present stall.
     pub(super) is_reported: bool,
+    pub(super) site_wait: Option<SiteWait>,
 }
 
 impl Transfer {
@@ -119,6 +123,7 @@ impl Transfer {
             has_grown: false,
             busy_since: None,
             is_reported: false,
+            site_wait: None,
         }
     }
 
@@ -132,14 +137,28 @@ impl Transfer {
     }
 
     /// The source, and the peers that wait for their turn.
-    pub(crate) fn sources(&self) -> impl Iterator<Item = &Peer> {
-        self.source.iter().chain(&self.waiting).map(|provider| &provider.peer)
+    pub(super) fn providers(&self) -> impl Iterator<Item = &Provider> {
+        self.source.iter().chain(&self.waiting)
+    }
+
+    pub(super) fn sources(&self) -> impl Iterator<Item = &Peer> {
+        self.providers().map(|provider| &provider.peer)
+    }
+
+    /// The providers that have said that they have a later state.
+    pub(crate) fn holders(&self) -> impl Iterator<Item = &Peer> {
+        self.providers().filter(|provider| !provider.is_fetcher).map(|provider| &provider.peer)
+    }
+
+    /// Whether the source is the fetcher of this node's site.
+    pub(super) fn is_from_fetcher(&self) -> bool {
+        self.source.as_ref().is_some_and(|source| source.is_fetcher)
     }
 
     /// Whether the transfer goes on, and would do so without the log's `owner`.
     pub(super) fn is_relayed(&self, owner: &str, now: Timestamp) -> bool {
         self.idle_for(now) <= STALL.of(self.interval)
-            && self.sources().any(|source| *source.node_id != *owner)
+            && self.holders().any(|source| *source.node_id != *owner)
     }
 
     pub(super) fn is_from(&self, peer: &str) -> bool {
@@ -159,7 +178,9 @@ impl Transfer {
     /// its version is new.
     pub(super) fn add_source(&mut self, new: Provider, now: Timestamp) -> bool {
         if let Some(known) = self.provider_mut(&new.peer.node_id) {
-            let (is_later, version) = (new.version > known.version, known.version.max(new.version));
+            let claimed = if known.is_fetcher { 0 } else { known.version };
+            let is_later = new.version > claimed;
+            let version = new.version.max(claimed);
             *known = Provider { version, tried_at: known.tried_at, ..new };
             return is_later;
         }

@@ -10,8 +10,9 @@ use crate::message::{Content, Gossip, Header, Message, Part, Window};
 use crate::path::Target;
 use crate::time::Timestamp;
 use crate::transfers::pieces::{Cutter, Room};
+use crate::transfers::source::Outgoing;
 use crate::transfers::source::pins::Pins;
-use crate::transfers::{Logs, PendingLog, Planned};
+use crate::transfers::{LogToSend, Logs, PendingLog, Planned};
 use crate::wire::{Annex, EncodeOptions, Held, Piece, Version, size};
 
 /// A stream's credit suffices for at least this many parts, so that it never waits for a single one.
@@ -89,6 +90,14 @@ impl Reply {
             unconfirmed: 0,
             next_part: 0,
         }
+    }
+
+    /// The logs of which this node has more than the reader.
+    pub(super) fn to_send<'a>(
+        &self,
+        logs: impl Logs<'a>,
+    ) -> impl Iterator<Item = LogToSend<'a>> + Clone {
+        self.logs.iter().filter_map(move |cursor| logs.still_to_send(&cursor.log))
     }
 
     /// Bytes of deltas that may still be in a queue.
@@ -203,10 +212,21 @@ impl Reply {
     }
 
     /// The last message, without deltas. If this node has more, it says that it is busy.
-    pub(super) fn end<'a>(mut self, logs: impl Logs<'a>) -> (Target, Vec<u8>) {
-        let (header, annex) = (logs.header(self.token, self.echo), Annex::Busy);
-        let bytes = self.encode(header, Vec::new(), true, self.has_more.then_some(annex));
-        (self.target, bytes)
+    pub(super) fn end<'a>(&mut self, logs: impl Logs<'a>) -> Outgoing {
+        let header = logs.header(self.token, self.echo);
+        let bytes = self.encode(header, Vec::new(), true, self.has_more.then_some(Annex::Busy));
+        Outgoing {
+            reader: self.reader.clone(),
+            target: self.target.clone(),
+            messages: vec![bytes],
+            too_large: Vec::new(),
+        }
+    }
+
+    /// The message after "busy" that invites the next pull.
+    pub(super) fn ready<'a>(mut self, logs: impl Logs<'a>) -> Outgoing {
+        self.has_more = false;
+        self.end(logs)
     }
 
     fn encode(

@@ -15,7 +15,7 @@ use crate::tuning::{LONGEST_BACK_OFF, REFERRAL, stream_patience, train_time};
 const FIRST_SLOTS: usize = 2;
 
 /// Bounds the replies and the pinned states that a source keeps.
-const MAX_SLOTS: usize = 64;
+pub(super) const MAX_SLOTS: usize = 64;
 
 /// Below this share of its best rate, the first reader has been slowed down.
 const SLOWED: f64 = 0.75;
@@ -27,6 +27,9 @@ const FADING: f64 = 0.9;
 /// After the first reader has been slowed down, this many measurements pass before the next try
 /// with more slots. Each try slows that reader down again.
 const COOLDOWN: u8 = 8;
+
+/// In this many round trips, a congestion window grows to a megabyte.
+const GROWTH_ROUND_TRIPS: u32 = 7;
 
 /// Bounds the list of hand-outs, which is searched for each reader. One that is dropped counts as
 /// expired.
@@ -107,7 +110,7 @@ impl Slots {
     ) -> bool {
         self.used_at = now;
         if self.is_first(reader) {
-            self.measure(now);
+            self.measure(round_trip, now);
         } else if !self.is_held_by(reader) && self.taken.len() < self.capacity {
             self.taken.push(Slot { reader: reader.clone(), pulled_at: now, expires_at: now });
         }
@@ -133,12 +136,15 @@ impl Slots {
 
     /// Adapts the number of slots. Called at a pull or a credit of the first reader, which shows that
     /// the counted bytes have arrived.
-    fn measure(&mut self, now: Timestamp) {
+    fn measure(&mut self, round_trip: Duration, now: Timestamp) {
         let Some(elapsed) = self.gauge.since.map(|since| now.since(since)) else {
             self.gauge = Gauge { since: Some(now), ..Gauge::default() };
             return;
         };
-        if elapsed < train_time(self.interval) * 2 {
+        // At first, the rate to a distant reader shows only how fast a window grows.
+        let growth =
+            if self.gauge.best == 0.0 { round_trip * GROWTH_ROUND_TRIPS } else { Duration::ZERO };
+        if elapsed < growth.max(train_time(self.interval) * 2) {
             return;
         }
         let [rate, total] = [self.gauge.bytes, self.gauge.total_bytes]
@@ -188,8 +194,8 @@ struct HandOut {
     until: Timestamp,
 }
 
-/// Lets a write leave its owner once. All nodes want it at the same moment, and the first reader can
-/// pass it on.
+/// Lets a write that is not light leave its owner once. All nodes want it at the same moment, and the
+/// first reader can pass it on.
 #[derive(Debug, Default)]
 pub(super) struct HandOuts {
     /// Ascending by version.
@@ -202,6 +208,13 @@ impl HandOuts {
     pub(super) fn referral(&self, reader: &str, version: u64, now: Timestamp) -> Option<&NodeId> {
         let next = self.recent.iter().find(|hand_out| hand_out.version > version)?;
         (version > 0 && now < next.until && *next.reader != *reader).then_some(&next.reader)
+    }
+
+    /// Ends the hand-outs to this reader no later than `until`.
+    pub(super) fn shorten(&mut self, reader: &str, until: Timestamp) {
+        for hand_out in self.recent.iter_mut().filter(|known| *known.reader == *reader) {
+            hand_out.until = hand_out.until.min(until);
+        }
     }
 
     /// Records that a reader has got a part of this version. `is_complete`: it was the last part.

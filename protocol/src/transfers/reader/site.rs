@@ -1,0 +1,196 @@
+//! Lets a log enter a site once (rule T2).
+//!
+//! A reader whose source is distant turns to a near peer: one that has the log, or else the
+//! *fetcher*, whose coordinate is closest to the owner's. A fetcher is closer to the owner than its
+//! readers, so no two nodes wait for each other.
+//!
+//! ```text
+//! distant source           fetcher                  reader
+//!   ├── offer ───────────────►│                        │
+//!   ├── offer ────────────────┼───────────────────────►│
+//!   │◄───────────────── pull ─┤◄── pull: "fetch this" ─┤
+//!   │                         ├── busy ───────────────►│
+//!   ├══ the log ═════════════►├── ready ──────────────►│
+//!   │                         │◄──────────────── pull ─┤
+//!   │                         ├══ the log ════════════►│
+//! ```
+
+use std::time::Duration;
+
+use crate::id::NodeId;
+use crate::members::{Member, Members};
+use crate::path::Peer;
+use crate::time::Timestamp;
+use crate::transfers::reader::peer_pulls::PeerPulls;
+use crate::transfers::reader::status::missing_bytes;
+use crate::transfers::reader::transfer::Provider;
+use crate::transfers::{Reader, Transfer};
+use crate::tuning::{
+    LEAST_DISTANCE, MEASURED_PER_ROUND, NEAR_RATIO, SITE_PATIENCE, distant_fetch_time,
+};
+
+/// The wait of one transfer for the peers of this node's site.
+#[derive(Clone, Debug)]
+pub(super) struct SiteWait {
+    /// It ends when the copy has this version.
+    version: u64,
+    began_at: Timestamp,
+    /// To the distant source.
+    round_trip: Duration,
+    /// The near peer that is relied on, and since when.
+    chosen: Option<(NodeId, Timestamp)>,
+    /// The near peers that have not delivered.
+    failed: Vec<NodeId>,
+}
+
+impl Reader {
+    /// Passes a log from a distant source to a near peer, if one is left to try. True if it did.
+    pub(super) fn prefer_site(
+        &mut self,
+        members: &mut Members,
+        owner: &str,
+        now: Timestamp,
+    ) -> bool {
+        let Some(member) = members.get_mut(owner) else { return false };
+        let version = member.version();
+        let bytes = likely_bytes(member);
+        let Some(transfer) = member.incoming.transfer_mut() else { return false };
+        let mut wait = transfer.site_wait.take().filter(|wait| version < wait.version);
+        let has_time =
+            wait.as_mut().is_none_or(|wait| self.review_wait(wait, transfer, bytes, now));
+        let near = has_time.then(|| self.near_provider(members, owner, &mut wait, now)).flatten();
+        let transfer = members.get_mut(owner).and_then(|member| member.incoming.transfer_mut());
+        let Some(transfer) = transfer else { return false };
+        let has_passed = near.is_some();
+        if let (Some(near), Some(wait)) = (near, &mut wait) {
+            let peer = near.peer.node_id.clone();
+            if wait.chosen.is_none() {
+                tracing::debug!(
+                    ?owner,
+                    ?peer,
+                    "the source of a log is distant; asking a near peer"
+                );
+                wait.chosen = Some((peer.clone(), now));
+                self.wake(&peer, now);
+                // A single slow reply makes a source look distant.
+                self.to_measure.extend(transfer.source().map(|source| source.node_id.clone()));
+            }
+            transfer.add_source(near, now);
+            transfer.pass_to(&peer, now);
+        }
+        transfer.site_wait = wait;
+        has_passed
+    }
+
+    /// Gives up the chosen peer if it has nothing, is silent, or has had its time. Each has as long
+    /// as all before it, and one fetch more: the link between the sites may be slow, and each
+    /// further fetcher slows it down. False if the whole site has had its time.
+    fn review_wait(
+        &self,
+        wait: &mut SiteWait,
+        transfer: &mut Transfer,
+        bytes: u64,
+        now: Timestamp,
+    ) -> bool {
+        let fetch_time = distant_fetch_time(bytes, wait.round_trip);
+        let has_time = now < wait.began_at + fetch_time.saturating_mul(SITE_PATIENCE);
+        let failed = wait.chosen.take_if(|(peer, since)| {
+            !has_time
+                || now >= *since + since.since(wait.began_at) + fetch_time
+                || self.pulls.get(peer).is_some_and(PeerPulls::is_silent)
+                || transfer.sources().all(|source| source.node_id != *peer)
+        });
+        if let Some((peer, _)) = failed {
+            tracing::debug!(?peer, "a near peer has not delivered a log");
+            transfer.remove_sources(|source| source.is_fetcher, now);
+            wait.failed.push(peer);
+        }
+        has_time
+    }
+
+    /// The peer to ask in place of the source, if that is distant. Begins the wait.
+    fn near_provider(
+        &self,
+        members: &Members,
+        owner: &str,
+        wait: &mut Option<SiteWait>,
+        now: Timestamp,
+    ) -> Option<Provider> {
+        let member = members.get(owner)?;
+        let transfer = member.incoming.transfer()?;
+        let (source, round_trip) = distant_source(members, transfer)?;
+        let wait = wait.get_or_insert(SiteWait {
+            version: source.version,
+            began_at: now,
+            round_trip,
+            chosen: None,
+            failed: Vec::new(),
+        });
+        let is_near = |peer: &NodeId| {
+            members.least_round_trip(peer).is_some_and(|least| least * NEAR_RATIO <= round_trip)
+                && !wait.failed.contains(peer)
+        };
+        let known = transfer.providers().filter(|known| is_near(&known.peer.node_id));
+        if let Some(known) = known.min_by_key(|known| self.ready_at(&known.peer.node_id)) {
+            return Some(known.clone());
+        }
+        let received = member.incoming.received_bytes() as u64;
+        if wait.chosen.is_some() || received > likely_bytes(member) / 2 {
+            // A fetcher may have to start from the beginning.
+            return None;
+        }
+        let mut closer = self.closer_to(member, members).into_iter();
+        let fetcher = closer.find_map(|(id, peer)| Peer::of(id, peer).filter(|_| is_near(id)))?;
+        let round_trip = members.least_round_trip(&fetcher.node_id);
+        Some(Provider { is_fetcher: true, ..Provider::new(fetcher, source.version, round_trip) })
+    }
+
+    /// The live members that are closer to an owner than this node, closest first.
+    fn closer_to<'m>(&self, owner: &Member, members: &'m Members) -> Vec<(&'m NodeId, &'m Member)> {
+        let distance = |peer: &Member| peer.coordinate().distance(owner.coordinate());
+        let own = self.coordinate.distance(owner.coordinate());
+        let mut closer: Vec<_> =
+            members.iter().filter(|(_, peer)| peer.is_live() && distance(peer) < own).collect();
+        closer.sort_unstable_by_key(|(_, peer)| distance(peer));
+        closer
+    }
+
+    /// A node that fetches from afar may not have met its site's fetcher yet. So in each round, it
+    /// measures some of the members that could be that.
+    pub(super) fn look_for_fetcher(&mut self, members: &Members) {
+        let owners = self.owners.iter().filter_map(|owner| members.get(owner));
+        let from_afar = owners.filter(|owner| {
+            owner
+                .incoming
+                .transfer()
+                .and_then(|transfer| distant_source(members, transfer))
+                .is_some()
+        });
+        let Some(owner) = from_afar.max_by_key(|owner| missing_bytes(owner)) else { return };
+        let mut closer = self.closer_to(owner, members);
+        // Each may need a handshake, and the fetcher is among the closest.
+        closer.truncate(4 * MEASURED_PER_ROUND);
+        closer.sort_by_key(|(_, peer)| peer.contact.reach.asked_at());
+        let chosen = closer.into_iter().take(MEASURED_PER_ROUND);
+        self.to_measure.extend(chosen.map(|(peer, _)| peer.clone()));
+    }
+}
+
+/// The source of a transfer and its round trip, if that is long enough for another site.
+fn distant_source<'t>(
+    members: &Members,
+    transfer: &'t Transfer,
+) -> Option<(&'t Provider, Duration)> {
+    let source = transfer.providers().next()?;
+    let round_trip = members.least_round_trip(&source.peer.node_id)?;
+    (round_trip >= LEAST_DISTANCE).then_some((source, round_trip))
+}
+
+/// The likely size of a transfer. A head shows only by how much the state has grown, so an entry that
+/// replaces another counts with the mean size.
+fn likely_bytes(member: &Member) -> u64 {
+    let Some(Transfer { head, .. }) = member.incoming.transfer() else { return 0 };
+    let entries = head.version.saturating_sub(member.version()).min(head.entries);
+    let known = member.incoming.received_bytes() as u64 + missing_bytes(member);
+    known.max(head.bytes / head.entries.max(1) * entries).min(head.bytes)
+}

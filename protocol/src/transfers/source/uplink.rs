@@ -1,0 +1,109 @@
+//! What this node's link carries without a queue (rule T5).
+//!
+//! A reader sends a *receipt* when it has all of a reply. If that took little more than its round
+//! trips, replies of twice the length are *light*: all readers get them at once. Only longer ones
+//! need a slot.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::id::NodeId;
+use crate::time::Timestamp;
+use crate::transfers::source::slots::MAX_SLOTS;
+use crate::tuning::{FIRST_WINDOW, LONGEST_LIGHT, PROMPT, SHORT_LOG};
+
+/// All that a reader gets until it lacks nothing, in one reply or in several trains.
+#[derive(Debug)]
+struct Delivery {
+    began_at: Timestamp,
+    heard_at: Timestamp,
+    /// The bytes that were expected at the beginning, and those sent since.
+    expected: usize,
+    sent: usize,
+    /// The last part has been sent, and the receipt is awaited.
+    is_over: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Uplink {
+    /// A reply of at most this many bytes is light.
+    light_len: usize,
+    /// The last receipt was late. A single one may be due to its reader.
+    was_late: bool,
+    deliveries: BTreeMap<NodeId, Delivery>,
+}
+
+impl Uplink {
+    pub(super) fn new() -> Uplink {
+        Uplink { light_len: SHORT_LOG, was_late: false, deliveries: BTreeMap::new() }
+    }
+
+    pub(super) fn light_len(&self) -> usize {
+        self.light_len
+    }
+
+    fn running(&self, reader: &str) -> Option<&Delivery> {
+        self.deliveries.get(reader).filter(|delivery| !delivery.is_over)
+    }
+
+    /// The length of the reader's delivery as far as it is known; `None` if none is running.
+    pub(super) fn running_len(&self, reader: &str) -> Option<usize> {
+        self.running(reader).map(|delivery| delivery.expected.max(delivery.sent))
+    }
+
+    /// Whether a delivery of this length needs no slot.
+    pub(super) fn is_light(&self, len: usize) -> bool {
+        let running = self.deliveries.values().filter(|delivery| !delivery.is_over);
+        len <= self.light_len && running.count() < MAX_SLOTS
+    }
+
+    /// A pull or a credit is served. It begins a delivery of `expected` bytes, unless one is running.
+    pub(super) fn record_pull(&mut self, reader: &NodeId, expected: usize, now: Timestamp) {
+        if let Some(running) = self.deliveries.get_mut(reader).filter(|known| !known.is_over) {
+            running.heard_at = now;
+        } else if self.deliveries.len() < 4 * MAX_SLOTS {
+            let new = Delivery { began_at: now, heard_at: now, expected, sent: 0, is_over: false };
+            self.deliveries.insert(reader.clone(), new);
+        }
+    }
+
+    pub(super) fn record_sent(&mut self, reader: &str, len: usize, is_over: bool) {
+        let Some(delivery) = self.deliveries.get_mut(reader) else { return };
+        delivery.sent = delivery.sent.saturating_add(len);
+        delivery.is_over = is_over;
+        if is_over && delivery.sent <= SHORT_LOG {
+            // So few bytes measure nothing, and get no receipt.
+            self.forget(reader);
+        }
+    }
+
+    /// Returns by how much the delivery was not prompt; `None` if no receipt was awaited.
+    pub(super) fn record_receipt(
+        &mut self,
+        reader: &str,
+        round_trip: Duration,
+        now: Timestamp,
+    ) -> Option<Duration> {
+        self.deliveries.get(reader).filter(|delivery| delivery.is_over)?;
+        let Delivery { began_at, sent, .. } = self.deliveries.remove(reader)?;
+        // A window doubles with each round trip.
+        let round_trips = sent.div_ceil(FIRST_WINDOW).max(1).ilog2() + 1;
+        let lateness = now.since(began_at).saturating_sub(round_trip * round_trips + PROMPT);
+        if lateness.is_zero() {
+            self.light_len = self.light_len.max(sent.saturating_mul(2)).min(LONGEST_LIGHT);
+        } else if self.was_late {
+            self.light_len = self.light_len.min(sent / 2).max(SHORT_LOG);
+        }
+        self.was_late = !lateness.is_zero();
+        Some(lateness)
+    }
+
+    pub(super) fn forget(&mut self, reader: &str) {
+        self.deliveries.remove(reader);
+    }
+
+    /// Forgets the readers that have been silent since then.
+    pub(super) fn expire(&mut self, since: Timestamp) {
+        self.deliveries.retain(|_, delivery| delivery.heard_at > since);
+    }
+}
