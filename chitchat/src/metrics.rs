@@ -89,6 +89,9 @@ metrics! {
     /// Pushes of new writes, by outcome: sent, withheld (the push budget is spent, and the write
     /// spreads with the gossip rounds)
     PUSHES: Counter, Count, "chitchat_pushes_total" by "outcome";
+    /// Waits of writes at this node, by reason: pace, budget, busy_cluster, slow_host (its own
+    /// writes), offer (its recipients have to pull a write), source, site (its pulls)
+    WRITE_WAITS: Counter, Count, "chitchat_write_waits_total" by "reason";
     /// Deltas received, by outcome: applied, staged (part of a transfer), stale (nothing new),
     /// early (an earlier part is missing), mismatched (does not match the owner's signature),
     /// unsigned, distrusted (from a peer that made false claims), postponed (the log has taken too
@@ -334,6 +337,13 @@ fn samples(statuses: &[NodeStatus], stats: &Stats) -> impl Iterator<Item = Sampl
         (MESSAGE_BYTES, "received", protocol.bytes_received),
         (PUSHES, "sent", protocol.pushes),
         (PUSHES, "withheld", protocol.pushes_withheld),
+        (WRITE_WAITS, "pace", protocol.waits_for_pace),
+        (WRITE_WAITS, "budget", protocol.waits_for_budget),
+        (WRITE_WAITS, "busy_cluster", protocol.waits_for_busy_cluster),
+        (WRITE_WAITS, "slow_host", protocol.waits_for_slow_host),
+        (WRITE_WAITS, "offer", protocol.pushes_offered),
+        (WRITE_WAITS, "source", protocol.waits_for_source),
+        (WRITE_WAITS, "site", protocol.waits_for_site),
         (DELTAS, "applied", protocol.deltas_applied),
         (DELTAS, "staged", protocol.deltas_staged),
         (DELTAS, "stale", protocol.deltas_stale),

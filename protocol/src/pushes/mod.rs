@@ -3,10 +3,9 @@
 //! A write travels along a tree (`tree.rs`), and reaches each node once. If it is too long for a
 //! push, or for the budget, an *offer* takes its place, and each recipient pulls it.
 //!
-//! A little later, each node
-//! sends a *list* of what it has passed on to its two neighbours. A neighbour that the tree has
-//! missed requests the change, and becomes the root of a new tree, which ends at the nodes that
-//! have passed the change on already.
+//! A little later, each node sends a *list* of what it has passed on to its two neighbours. A
+//! neighbour that the tree has missed requests the change, and starts a new tree, which ends at the
+//! nodes that have passed the change on already.
 //!
 //! ```text
 //! writer             relay              neighbour that was missed

@@ -137,7 +137,13 @@ impl Pushes {
         }
         outgoing.pushed += 1;
         if is_offered {
-            tracing::debug!(?owner, room, is_congested = is_long, "offered a change for a pull");
+            tracing::debug!(
+                reason = "offer",
+                ?owner,
+                room,
+                is_congested = is_long,
+                "a write waits"
+            );
             outgoing.offered += 1;
         }
     }
