@@ -59,12 +59,13 @@ pub struct Config {
     /// The least time between two pushes of this node's writes; the first is pushed at once.
     /// Default: 20 ms; 1 ms to 1 s.
     pub push_delay: Duration,
-    /// A busy cluster collects changes for a while, and exchanges them together. This bounds that time.
+    /// Bounds the time for which a fast writer, or a node under load, collects changes.
     /// Default: `None`, no bound, so that under heavy load only rounds remain. At least
-    /// `push_delay`; with exactly that, pushes keep their full speed at any cost.
+    /// `push_delay`; up to twice that, the node keeps pushing at any load.
     pub max_push_delay: Option<Duration>,
     /// Traffic budget for pushes and the requests that follow from them, in bytes per second.
-    /// Changes beyond it spread by rounds. Default: 65,536; at least 1,024.
+    /// When it runs low, changes are only offered, and their recipients pull them.
+    /// Default: 65,536; at least 1,024.
     pub push_bytes_per_second: u64,
     /// A node is marked dead when its phi exceeds this. Default: 8, which tolerates three intervals
     /// more than the usual time between heartbeats. Detection time is proportional to it.
