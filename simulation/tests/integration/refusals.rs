@@ -129,8 +129,16 @@ fn a_process_that_is_restarted_is_alive_and_its_next_crash_is_noticed_as_fast() 
         let mut sim = settled(seed, 10, true);
         let mut slowest = Duration::ZERO;
         for _ in 0..3 {
+            let sent_by = |sim: &Sim, host| {
+                sim.host(host).running().node_health("node-9", sim.now()).unwrap().bytes_sent
+            };
+            let sent = |sim: &Sim| (0..9).map(|host| sent_by(sim, host)).sum::<u64>();
+            let before = sent(&sim);
             sim.kill_process(9);
-            slowest = slowest.max(sim.expect_within(20, "the crash is noticed", Sim::all_see_all));
+            // Peers are drawn at random, and nothing refuses before it is asked.
+            let unasked = sim.expect_within(10, "it is asked", |sim| sent(sim) > before);
+            let verdict = sim.expect_within(2, "the crash is noticed", Sim::all_see_all);
+            slowest = slowest.max(unasked + verdict);
             assert!(is_port_closed(&sim, 0, 9));
             sim.start(9);
             sim.expect_within(4, "it is back", Sim::all_see_all);

@@ -49,9 +49,18 @@ fn a_crashed_process_is_noticed_before_any_timeout_unless_that_is_switched_off()
         let is_port_closed = |cluster: &Cluster, node| {
             cluster.node(node).node_health("node-5").unwrap().unwrap().port_closed
         };
+        let sent_by_witnesses = |cluster: &Cluster| -> u64 {
+            let witnesses = [0, 2, 3, 4].into_iter().filter(|node| is_witness(cluster, *node));
+            let health = |node| cluster.node(node).node_health("node-5").unwrap().unwrap();
+            witnesses.map(|node| health(node).bytes_sent).sum()
+        };
+        let before = sent_by_witnesses(&cluster);
         cluster.crash_process(5);
+        // Peers are drawn at random, and nothing refuses before it is asked.
+        cluster.until("it is asked", |cluster| sent_by_witnesses(cluster) > before).await;
+        // A witness that has not measured the path yet waits for four intervals.
         let taken = cluster.until_live(0, &[0, 1, 2, 3, 4]).await;
-        assert!(taken < 15 * cluster.gossip_interval(), "{taken:?}");
+        assert!(taken < 7 * cluster.gossip_interval(), "{taken:?}");
         assert!(is_port_closed(&cluster, 0));
         assert_eq!(cluster.live(1).len(), 6);
 
