@@ -33,6 +33,8 @@ mod rules;
 mod scale;
 mod serving;
 mod shared_silence;
+mod sites;
+mod sizes;
 mod slow_links;
 mod storm;
 mod topologies;

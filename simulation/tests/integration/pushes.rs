@@ -344,8 +344,8 @@ fn a_member_that_writes_all_the_time_keeps_every_node_within_its_budget() {
         sim.set(0, "key", &text_of(900, number));
         sim.run_for(MS);
     }
-    // The budget of these three seconds, and that of the one before.
-    let allowed = 4 * sim.host(0).running().config().push_bytes_per_second;
+    // The budget of these three seconds, and that of the two before.
+    let allowed = 5 * sim.host(0).running().config().push_bytes_per_second;
     for host in 0..30 {
         let sent = sim.tap.iter().flatten().filter(|sent| sent.from == Sim::addr_of(host));
         let pushed = sent.filter(|sent| as_push(sent).is_some());

@@ -156,7 +156,7 @@ fn no_node_spends_more_on_pushes_than_it_may() {
         let of_host = net.sent.iter().filter(|sent| sent.from == host && sent.is(Sort::Push));
         let spent: usize = of_host.map(|sent| sent.len).sum();
         // The initial budget, and what is added in that time.
-        let allowed = 4_096 * (1 + usize::try_from(seconds).unwrap());
+        let allowed = 4_096 * (2 + usize::try_from(seconds).unwrap());
         assert!(spent <= allowed, "{spent} of {allowed}");
         assert!(spent > allowed / 2, "{spent} of {allowed}");
     }

@@ -107,6 +107,64 @@ fn long_values_cross_a_slow_link_whatever_one_source_replies() {
 }
 
 #[test]
+fn a_near_peer_that_pretends_to_fetch_delays_a_write_by_the_time_of_one_fetch() {
+    let mut lies = 0;
+    // Whether she becomes the fetcher depends on her name.
+    for name in ["mallory", "molly", "mandy", "maud", "mabel", "mona"] {
+        let mut sim = Sim::new(1);
+        sim.links.delay = Duration::from_millis(75)..Duration::from_millis(76);
+        crate::topologies::start(&mut sim, 2, |_| vec![0]);
+        let mut mallory = Puppet::member(&mut sim, name, &[]);
+        sim.tap = Some(Vec::new());
+        let mut heard = Vec::new();
+        // After the write, she has 2.4 s, and the fetch takes less than 2 s.
+        for millis in 0..14_400 {
+            if millis == 10_000 {
+                sim.set(1, "key", &value());
+            }
+            if millis % 500 == 0 {
+                heard.extend(mallory.beat(&mut sim, 0));
+            }
+            heard.extend(sim.tap.replace(Vec::new()).expect("set above"));
+            heard.retain(|sent| (sent.from, sent.to) == (Sim::addr_of(0), mallory.addr));
+            for request in std::mem::take(&mut heard).iter().filter(|sent| sent.is_request()) {
+                let request = request.message();
+                let more = matches!(request.content, Content::Gossip(pull) if pull.part.more);
+                let part = Part { more, ..Part::default() };
+                let reply = Gossip { is_reply: true, part, ..Gossip::default() };
+                let annex: &[u64] = if more { &[BUSY] } else { &[] };
+                let bytes = annexed(&mallory, request.header.nonce, reply, annex);
+                heard.extend(mallory.say(&mut sim, 0, &bytes));
+                lies += u32::from(more);
+            }
+            sim.run_for(Duration::from_millis(1));
+        }
+        assert!(sim.host(0).get("node-1", "key").is_some(), "{name}");
+    }
+    assert!(lies > 3, "{lies}");
+}
+
+#[test]
+fn a_pushed_offer_draws_no_pull_to_an_unproved_address() {
+    for is_proved in [true, false] {
+        let mut sim = Sim::cluster(1, 3);
+        let mut mallory = mallory(&mut sim);
+        if !is_proved {
+            mallory.addr = Puppet::new("victim", 2).addr;
+        }
+        let mut offer = LogDelta { from: 0, to: 0, entries: Vec::new(), ..mallory.own_log(&[]) };
+        offer.head.version = 100;
+        let push = annexed(&mallory, 0, Gossip { give: vec![offer], ..Gossip::default() }, &[]);
+        let mut heard = mallory.say(&mut sim, 0, &push);
+        sim.tap = Some(Vec::new());
+        sim.run_rounds(4);
+        heard.extend(sim.tap.take().expect("set above"));
+        assert_eq!(sim.host(0).running().counters().pulls > 0, is_proved);
+        assert_eq!(heard.iter().any(|sent| sent.to == mallory.addr), is_proved);
+    }
+}
+
+#[test]
 fn a_reader_with_absurd_pulls_gets_no_more_than_its_window_and_holds_up_nobody() {
     let (mut sim, mut mallory, offer) = with_long_values(1);
     let mut rng = StdRng::seed_from_u64(1);

@@ -2,9 +2,9 @@
 //!
 //! Most faults need two things at once. So a [`Schedule`] lets several nodes write, broadcast, leave,
 //! crash, pause, restart and join at the same moment, with clocks that are wrong or jump, over slow,
-//! long, lossy and cut links. The test knows what it has done to the network (`troubles.rs`), and
-//! demands each promise whenever the network allows it. What a node reports excuses nothing, except
-//! the ages of broadcasts, which the test checks first.
+//! long, lossy and cut links, and between sites. The test knows what it has done to the network
+//! (`troubles.rs`), and demands each promise whenever the network allows it. What a node reports
+//! excuses nothing, except the ages of broadcasts, which the test checks first.
 //!
 //! `CHITCHAT_TEST_SEED=n` repeats one seed, and shrinks its failure to a short schedule.
 //! `CHITCHAT_TEST_SEEDS=n` runs more. `--nocapture` shows how often each excuse applied.
@@ -28,7 +28,7 @@ use crate::sweeps::seeds_to_run;
 use excuses::Excuses;
 use schedule::Schedule;
 
-/// About 20 s in a debug build.
+/// About 40 s in a debug build.
 const SEEDS: u64 = 240;
 
 #[test]

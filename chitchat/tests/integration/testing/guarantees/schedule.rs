@@ -32,6 +32,8 @@ pub(super) enum Links {
     Long,
     /// 50 KB/s to each node.
     Slow,
+    /// Even and odd hosts are two sites, with a round trip of about 150 ms between them.
+    Sites,
 }
 
 #[derive(Clone, Debug)]
@@ -102,7 +104,7 @@ pub(super) enum Write {
     Batch {
         key: u8,
     },
-    /// A batch of so many bytes, in values of at most `value_len`. Above 4 KiB, it must be pulled.
+    /// A batch of so many bytes, in values of at most `value_len`. A long one must be pulled.
     Sized {
         bytes: usize,
         value_len: usize,
@@ -115,7 +117,7 @@ pub(super) enum Write {
 
 impl Schedule {
     pub(super) fn any() -> impl Strategy<Value = Schedule> {
-        let links = prop_oneof![Just(Links::Local), Just(Links::Long), Just(Links::Slow)];
+        let links = prop::sample::select(&[Links::Local, Links::Long, Links::Slow, Links::Sites]);
         // Most promises about leaves hold only without crashes and cuts.
         let steps = prop_oneof![
             2 => steps(1),
@@ -144,7 +146,11 @@ impl Schedule {
     }
 
     pub(super) fn conditions(&self) -> Conditions {
-        self.links.conditions().with_loss(if self.is_lossy { 0.05 } else { 0.0 })
+        self.conditions_of(self.links)
+    }
+
+    pub(super) fn conditions_of(&self, links: Links) -> Conditions {
+        links.conditions().with_loss(if self.is_lossy { 0.05 } else { 0.0 })
     }
 
     /// How long the links may take to bring so many bytes to a node: the round trips of a transfer
@@ -153,6 +159,7 @@ impl Schedule {
         let transfer = match self.links {
             Links::Local => Duration::from_secs(1),
             Links::Long => Duration::from_secs(6) + Duration::from_millis(bytes as u64 / 100),
+            Links::Sites => Duration::from_secs(3) + Duration::from_millis(bytes as u64 / 300),
             Links::Slow => Duration::from_secs(1) + Duration::from_millis(bytes as u64 * 2 / 50),
         };
         transfer * if self.is_lossy { 2 } else { 1 }
@@ -238,13 +245,20 @@ fn nodes() -> impl Strategy<Value = Nodes> {
 }
 
 fn write() -> impl Strategy<Value = Write> {
-    let bytes = prop_oneof![100..4_000_usize, 4_000..20_000_usize, 20_000..=100_000_usize];
+    let bytes = prop_oneof![
+        10 => 100..4_000_usize,
+        10 => 4_000..20_000_usize,
+        10 => 20_000..=100_000_usize,
+        1 => Just(1_000_000),
+    ];
+    let value_len = prop::sample::select(&[50, 1_000, 3_000, 8_000, 30_000, 50_000, 1_000_000]);
     prop_oneof![
         4 => (0..4_u8).prop_map(|key| Write::Set { key }),
         2 => (0..4_u8).prop_map(|key| Write::Delete { key }),
         2 => (0..4_u8).prop_map(|key| Write::Batch { key }),
-        6 => (bytes, prop_oneof![Just(1_000), Just(50_000)])
-            .prop_map(|(bytes, value_len)| Write::Sized { bytes, value_len }),
+        6 => (bytes, value_len).prop_map(|(bytes, value_len)| {
+            Write::Sized { bytes, value_len: value_len.max(bytes / 100) }
+        }),
         2 => (1..8_u64).prop_map(|seconds| Write::Leases { count: 2, seconds }),
         // More than a node hides in one step.
         1 => (1..4_u64).prop_map(|seconds| Write::Leases { count: 1_100, seconds }),
@@ -271,6 +285,7 @@ impl Links {
             Links::Local => latency(1, 3),
             Links::Long => latency(200, 300),
             Links::Slow => latency(5, 10).with_rate(50_000),
+            Links::Sites => latency(70, 80),
         }
     }
 

@@ -14,7 +14,7 @@ use super::joins::{FOUNDING, Joins, LONGEST_JOIN};
 use super::leaves::Leave;
 use super::model::Model;
 use super::reader::Reader;
-use super::schedule::{Action, Nodes, Port, Schedule};
+use super::schedule::{Action, Links, Nodes, Port, Schedule};
 use super::troubles::Troubles;
 
 pub(super) const SEEDS: [&str; 2] = ["10.0.0.1:7280", "10.0.0.2:7280"];
@@ -258,6 +258,11 @@ impl Stage<'_> {
 
     fn record_start(&mut self, host: usize) {
         let node = self.cluster.node(host).clone();
+        if self.schedule.links == Links::Sites {
+            let site: Vec<usize> = (host % 2..=host).step_by(2).collect();
+            let near = self.schedule.conditions_of(Links::Local);
+            self.cluster.set_conditions_between(&site, &site, Some(near));
+        }
         self.record_join(host);
         self.models.insert(node.id(), Model::new(self.schedule.links.expiry_lag()));
         self.readers.insert(host, Reader::new(&node));
