@@ -74,11 +74,7 @@ impl Peer {
             token: contact.token,
             versions: contact.versions?,
         };
-        peer.knows_pulls().then_some(peer)
-    }
-
-    /// Wire version 1 takes a pull for an ordinary request.
-    pub(crate) fn knows_pulls(&self) -> bool {
-        self.versions.contains(Version::V2 as u8)
+        // Wire version 1 takes a pull for an ordinary request.
+        peer.versions.contains(Version::V2 as u8).then_some(peer)
     }
 }

@@ -235,9 +235,14 @@ impl Node {
     }
 
     fn send_pull(&mut self, pull: &Pull) {
-        let (view, peer) = (self.view(), &pull.peer);
-        let (version, room) =
-            (view.version_towards(peer.versions), self.link.preferred_message_len);
+        let view = self.view();
+        let peer = &pull.peer;
+        let version = view.version_towards(peer.versions);
+        if version == Version::V1 && !pull.is_first() {
+            // The peer would take a receipt for a request.
+            return;
+        }
+        let room = self.link.preferred_message_len;
         let header = view.header(pull.params.nonce, peer.token.echo());
         let bytes = pull.encode(header, view.members, version, room);
         let target = view.target_of(peer);

@@ -171,8 +171,7 @@ impl PeerPulls {
         let (parts, bytes) = open.arrivals.in_order();
         self.unreceipted = self.unreceipted.saturating_add(bytes);
         let is_due = open.arrivals.is_exhaustive()
-            && std::mem::take(&mut self.unreceipted) > SHORT_LOG as u64
-            && open.peer.knows_pulls();
+            && std::mem::take(&mut self.unreceipted) > SHORT_LOG as u64;
         let step = PullStep::Credit { parts, closes: true };
         is_due.then(|| {
             (open.peer.clone(), PullParams { nonce: open.nonce, step, window: open.window })
