@@ -7,7 +7,7 @@ use crate::message::{Content, Header, Message, Token, Window};
 use crate::node::exchange::requests::RequestedLog;
 use crate::node::exchange::send::{Outgoing, Role};
 use crate::node::exchange::{Purpose, RequestOptions};
-use crate::node::receive::{Context, Dropped};
+use crate::node::receive::{Context, Dropped, Findings};
 use crate::node::replication::ledger::Account;
 use crate::node::{Node, Origin, View};
 use crate::wire::{EncodeOptions, size};
@@ -122,9 +122,9 @@ impl Node {
         context: &Context<'_>,
         layout: Option<Layout>,
         window: Window,
-        conflict: bool,
-        progressed: bool,
+        findings: Findings,
     ) -> bool {
+        let Findings { conflict, progressed } = findings;
         let Context { origin, header, gossip, .. } = *context;
         let (Some(layout), Some(theirs)) = (layout, &gossip.have) else { return false };
         self.record_listed_states(header, &layout, theirs);

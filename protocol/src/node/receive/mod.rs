@@ -66,6 +66,15 @@ impl Context<'_> {
     }
 }
 
+/// What has come of reading a message.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Findings {
+    /// Another process may be using this node's id.
+    pub(super) conflict: bool,
+    /// The message has brought something that this node lacked.
+    pub(super) progressed: bool,
+}
+
 impl Node {
     /// Decodes a message, and handles it.
     pub(super) fn receive(&mut self, origin: &Origin, bytes: &[u8]) -> Result<(), Dropped> {
@@ -127,7 +136,8 @@ impl Node {
             GossipKind::Reply(window) => {
                 self.remember_path(&context);
                 self.find_sources(layout.as_ref(), &context);
-                let differ = self.follow_up(&context, layout, window, conflict, progressed);
+                let findings = Findings { conflict, progressed };
+                let differ = self.follow_up(&context, layout, window, findings);
                 self.record_reply(&context, progressed, differ);
             }
             GossipKind::FollowUp => {
