@@ -139,17 +139,17 @@ impl ChitchatConfigBuilder {
         self
     }
 
-    /// As a cluster gets busier, changes are collected for longer: from
-    /// [`push_delay`](Self::push_delay) up to this. Default: no bound, so that under heavy load only
-    /// rounds remain. At least `push_delay`; with exactly that, pushes keep their full speed at any
-    /// cost.
+    /// Bounds the time for which a fast writer, or a node under load, collects changes.
+    /// Default: no bound, so that under heavy load only rounds remain. At least
+    /// [`push_delay`](Self::push_delay); up to twice that, the node keeps pushing at any load.
     pub fn max_push_delay(mut self, delay: Duration) -> Self {
         self.protocol.max_push_delay = Some(delay);
         self
     }
 
     /// Traffic budget for pushes and the requests that follow from them, in bytes per second.
-    /// Changes beyond it spread by rounds. Default: 65,536; at least 1,024.
+    /// When it runs low, changes are only offered, and their recipients pull them.
+    /// Default: 65,536; at least 1,024.
     pub fn push_bytes_per_second(mut self, bytes: u64) -> Self {
         self.protocol.push_bytes_per_second = bytes;
         self
