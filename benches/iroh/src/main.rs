@@ -87,13 +87,15 @@ async fn main() -> anyhow::Result<()> {
         complete.map(|write| write.last_read_at - write.at).collect()
     });
     delays.sort();
-    let percentile = |share: usize| delays.get(delays.len() * share / 100).copied();
+    let percentile = |share: usize| {
+        delays.get(delays.len() * share / 100).map_or(f64::NAN, |delay| delay.as_secs_f64() * 1e3)
+    };
     println!(
         "iroh-gossip, {count} nodes: {cpu:.2} ms/s and {bytes:.0} bytes/s per node; {} of {written} \
-         writes seen by all, median {:.1?}, 99 % {:.1?}",
+         writes seen by all, median {:.1} ms, 99 % {:.1} ms",
         delays.len(),
-        percentile(50).unwrap_or_default(),
-        percentile(99).unwrap_or_default(),
+        percentile(50),
+        percentile(99),
     );
     // Closing all endpoints in order would take long.
     std::process::exit(0)

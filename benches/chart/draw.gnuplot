@@ -1,0 +1,22 @@
+# Draws delays.csv. Run it in the root of the repository.
+set terminal svg size 760, 360 font "Helvetica,Arial,sans-serif,14" background "white"
+set output "docs/figures/delay-by-size.svg"
+set datafile separator comma
+data = "benches/chart/delays.csv"
+
+set title "Median time until 20 nodes have a write, with round trips of 50 ms"
+set logscale xy
+set xrange [70:1500000]
+set yrange [30:6000]
+set xtics nomirror ("100 B" 100, "1 KB" 1e3, "8 KB" 8e3, "30 KB" 3e4, "100 KB" 1e5, "1 MB" 1e6)
+set ytics nomirror ("30 ms" 30, "100 ms" 100, "300 ms" 300, "1 s" 1000, "3 s" 3000)
+set xlabel "size of the value"
+set border 3 linecolor "#666666"
+set grid ytics linetype 1 linecolor "#e5e5e5"
+set key bottom right Left reverse autotitle columnheader
+
+set style data linespoints
+set pointsize 0.7
+plot data using 1:4 linewidth 2 pointtype 9 linecolor "#777777", \
+     data using 1:3 linewidth 2 pointtype 5 linecolor "#d55e00", \
+     data using 1:2 linewidth 3 pointtype 7 linecolor "#0072b2"
