@@ -153,6 +153,16 @@ impl Schedule {
         links.conditions().with_loss(if self.is_lossy { 0.05 } else { 0.0 })
     }
 
+    /// Without connections, a value must fit a datagram.
+    pub(super) fn within_limits(&self, write: Write) -> Write {
+        match write {
+            Write::Sized { bytes, value_len } if !self.has_connections => {
+                Write::Sized { bytes, value_len: value_len.min(64_000) }
+            }
+            _ => write,
+        }
+    }
+
     /// How long the links may take to bring so many bytes to a node: the round trips of a transfer
     /// and its repairs, and twice the time of the bytes themselves.
     pub(super) fn time_for(&self, bytes: usize) -> Duration {

@@ -137,6 +137,7 @@ impl Stage<'_> {
         let now = self.now();
         match *action {
             Action::Write(nodes, write) => {
+                let write = self.schedule.within_limits(write);
                 for host in self.acting(nodes) {
                     let node = self.cluster.node(host);
                     self.models.get_mut(&node.id()).expect("it has started").write(node, write);
