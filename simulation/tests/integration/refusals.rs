@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
+use chitchat_protocol::message::{Content, Gossip};
 use chitchat_protocol::{Event, LinkLimits, NodeStatus, Timestamp};
-use chitchat_simulation::{Bottleneck, HostId, Sim, for_seeds, text_of};
+use chitchat_simulation::{Bottleneck, Captured, HostId, Sim, for_seeds, text_of};
 
 use crate::topologies::{expect_no_false_death, network, start};
 
@@ -148,6 +149,28 @@ fn a_process_that_is_restarted_is_alive_and_its_next_crash_is_noticed_as_fast() 
         slowest
     });
     assert!(slowest_of_three <= INTERVAL * 4, "{slowest_of_three:?}");
+}
+
+/// A node that still lacks the leave tells it from a crash by that version.
+#[test]
+fn requests_have_the_version_of_a_leave_for_as_long_as_it_may_be_on_its_way() {
+    let mut sim = settled(1, 4, true);
+    sim.with(3, |node, now| node.leave(now));
+    sim.run_rounds(2);
+    sim.kill_process(3);
+    let has_version = |sent: &Captured| {
+        let Content::Gossip(Gossip { have: Some(digest), .. }) = sent.message().content else {
+            return false;
+        };
+        sent.is_request() && digest.versions.listed.iter().any(|log| log.position == 3)
+    };
+    for is_expected in [true, false] {
+        sim.run_rounds(24);
+        sim.tap = Some(Vec::new());
+        sim.run_rounds(2);
+        let mut sent = sim.tap.iter().flatten().filter(|sent| sent.to != Sim::addr_of(3));
+        assert_eq!(sent.any(has_version), is_expected);
+    }
 }
 
 #[test]

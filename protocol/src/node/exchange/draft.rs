@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::digest::{
     BUCKET, Cell, Digest, Heartbeats, LogState, MemberSet, Scope, Versions, cell_of,
@@ -12,7 +13,7 @@ use crate::id::NodeId;
 use crate::members::Member;
 use crate::message::Header;
 use crate::node::View;
-use crate::tuning::VERSION_LISTED;
+use crate::tuning::{LONGEST_LEAVE, VERSION_LISTED};
 use crate::wire::size;
 
 /// What a digest says about one member.
@@ -131,7 +132,9 @@ impl View<'_> {
     }
 
     fn member_digest(self, member: &Member, is_peer: bool) -> MemberDigest {
-        let since = self.now - VERSION_LISTED.of(self.config.gossip_interval);
+        // Without the version, a peer that lacks a leave would take the cell for an accusation.
+        let for_leave = if member.has_left() { LONGEST_LEAVE } else { Duration::ZERO };
+        let since = self.now - VERSION_LISTED.of(self.config.gossip_interval).max(for_leave);
         let lists_log =
             member.changed_at >= since || is_peer || member.incoming.transfer().is_some();
         let cell = self.cell_of(member);
