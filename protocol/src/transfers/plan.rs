@@ -8,6 +8,9 @@ use crate::time::Timestamp;
 use crate::tuning::SHORT_LOG;
 use crate::wire::size;
 
+/// Adding up the lengths of this many entries takes about a millisecond.
+const MAX_COUNTED: usize = 4_096;
+
 /// What a peer has of one log: what its digest said, plus what has been sent since.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PeerView {
@@ -173,14 +176,15 @@ impl<'a> LogToSend<'a> {
         self.copy.bytes() > SHORT_LOG && self.missing_len(SHORT_LOG) > SHORT_LOG
     }
 
-    /// About how many bytes the peer lacks; `usize::MAX` if that is more than `limit`.
+    /// About how many bytes the peer lacks; `usize::MAX` if that is more than `limit`, or more entries
+    /// than one step may count.
     pub(crate) fn missing_len(&self, limit: usize) -> usize {
         let mut len = 0;
-        let mut missing = self.copy.store().range(self.peer.start(self.copy).to, u64::MAX);
-        let exceeds = missing.any(|(version, key, value)| {
+        let missing = self.copy.store().range(self.peer.start(self.copy).to, u64::MAX);
+        let exceeds = missing.enumerate().any(|(counted, (version, key, value))| {
             let is_kept = version <= self.peer.version;
             len += size::KEPT_VERSION + if is_kept { 0 } else { key.len() + value.payload_len() };
-            len > limit
+            len > limit || counted >= MAX_COUNTED
         });
         if exceeds { usize::MAX } else { len }
     }
