@@ -175,6 +175,8 @@ fn after_days_of_churn_the_heap_is_what_it_was_after_the_first() {
                         (0..50).map(|key| (format!("k/{number}/{key}"), "v")),
                     )
                     .unwrap();
+                    // This is pulled, so each day uses the maps of transfers.
+                    node.set("k/long", "v".repeat(20_000)).unwrap();
                     node.set_with_ttl(format!("lease/{number}"), "", INTERVAL * 5).unwrap();
                 }
                 sleep(INTERVAL * 30).await;
