@@ -54,8 +54,10 @@ fn a_crashed_process_is_noticed_before_any_timeout_unless_that_is_switched_off()
             let health = |node| cluster.node(node).node_health("node-5").unwrap().unwrap();
             witnesses.map(|node| health(node).bytes_sent).sum()
         };
-        let before = sent_by_witnesses(&cluster);
         cluster.crash_process(5);
+        // Replies to its last requests ask nothing.
+        cluster.run_for(Duration::from_millis(20)).await;
+        let before = sent_by_witnesses(&cluster);
         // Peers are drawn at random, and nothing refuses before it is asked.
         cluster.until("it is asked", |cluster| sent_by_witnesses(cluster) > before).await;
         // A witness that has not measured the path yet waits for four intervals.
