@@ -13,8 +13,8 @@
 //!
 //! 1. [`Node::poll_transmit`] until `None`: hand the messages to the transport. Never wait for it:
 //!    drop a message that cannot be sent now.
-//! 2. [`Node::poll_notice`] until `None`: log them.
-//! 3. [`Node::publish`]: the state as readers see it, if it changed.
+//! 2. [`Node::publish`]: the state as readers see it, if it changed.
+//! 3. [`Node::poll_notice`] until `None`: log them.
 //!
 //! A node with a notary also asks for its credential: see `Node::poll_claim`. Here is a complete
 //! loop without one, with two nodes and a network that takes no time:

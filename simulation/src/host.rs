@@ -135,9 +135,6 @@ impl Host {
         while let Some(transmit) = node.poll_transmit() {
             outputs.messages.push(transmit);
         }
-        while let Some(notice) = node.poll_notice() {
-            self.notices.push((now, notice));
-        }
         if let Some(after) = node.publish() {
             if let Some(before) = &self.snapshot {
                 let holds =
@@ -147,6 +144,9 @@ impl Host {
                 self.events.extend(kept.map(|event| (now, event)));
             }
             outputs.published_before = self.snapshot.replace(after.clone());
+        }
+        while let Some(notice) = node.poll_notice() {
+            self.notices.push((now, notice));
         }
         outputs
     }
