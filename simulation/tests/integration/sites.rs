@@ -14,6 +14,7 @@ const BYTES: usize = 1_000_000;
 struct Sites {
     sim: Sim,
     far: Range<HostId>,
+    writes: u64,
 }
 
 impl Sites {
@@ -23,21 +24,22 @@ impl Sites {
         sim.links.connect_sites(0, 1, 75 * MS, &Bottleneck::new(10_000, 300 * MS));
         start(&mut sim, 2 * per_site, |_| vec![0, per_site]);
         sim.run_rounds(20);
-        Sites { sim, far: per_site..2 * per_site }
+        Sites { sim, far: per_site..2 * per_site, writes: 0 }
     }
 
     fn write(&mut self) {
-        self.sim.set(0, "key", &text_of(BYTES, 1));
+        self.writes += 1;
+        self.sim.set(0, &self.writes.to_string(), &text_of(BYTES, self.writes));
     }
 
     /// Waits until the running nodes have the value. Returns the copies that crossed meanwhile.
     #[track_caller]
     fn expect_arrival(&mut self, rounds: u32, except: Option<HostId>) -> f64 {
         let carried = |sim: &Sim| sim.links.trunks[&(0, 1)].carried;
+        let key = self.writes.to_string();
         let before = carried(&self.sim);
         self.sim.expect_within(rounds, "all have it", |sim| {
-            sim.running()
-                .all(|(id, host)| Some(id) == except || host.get("node-0", "key").is_some())
+            sim.running().all(|(id, host)| Some(id) == except || host.get("node-0", &key).is_some())
         });
         (carried(&self.sim) - before) as f64 / BYTES as f64
     }
@@ -55,10 +57,16 @@ impl Sites {
 #[test]
 fn a_write_enters_a_site_once_and_its_readers_say_what_they_wait_for() {
     for_seeds(4, |seed| {
-        let mut sites = Sites::new(seed, if seed % 2 == 0 { 20 } else { 8 });
-        sites.write();
-        let copies = sites.expect_arrival(6, None);
-        assert!((0.7..1.5).contains(&copies), "{copies}");
+        let per_site = if seed % 2 == 0 { 20 } else { 8 };
+        let mut sites = Sites::new(seed, per_site);
+        // In a large cluster, a reader learns of most sources' distance by its first window from them.
+        let most_at_first = if per_site == 20 { 2.0 } else { 1.5 };
+        for most in [most_at_first, 1.5] {
+            sites.write();
+            let copies = sites.expect_arrival(6, None);
+            assert!((0.7..most).contains(&copies), "{copies} of {most}");
+            sites.sim.run_rounds(4);
+        }
         let counters = |host| sites.sim.host(host).running().counters();
         assert!(counters(0).pushes_offered > 0);
         assert!(sites.far.clone().any(|host| counters(host).waits_for_site > 0));
