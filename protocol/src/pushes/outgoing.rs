@@ -103,17 +103,9 @@ impl Pushes {
         let room = self.room(change.duty, &recipients, inputs);
         let mut entries = whole_delta(log.clone(), &header, room, inputs);
         let is_long = entries.is_some() && log.is_long();
-        let mut by_form: BTreeMap<Form, Vec<Peer<'a>>> = BTreeMap::new();
-        for (peer, member) in recipients.peers {
-            let form = if entries.is_some() && (!is_long || takes_long_push(member, inputs)) {
-                outgoing.to_measure.extend(is_long.then(|| peer.clone()));
-                Form::Entries
-            } else if takes_offer(peer, &log, &header, cluster, inputs) {
-                Form::Offer
-            } else {
-                Form::List
-            };
-            by_form.entry(form).or_default().push((peer, member));
+        let by_form = forms(recipients.peers, &log, entries.is_some(), &header, cluster, inputs);
+        if is_long && let Some(peers) = by_form.get(&Form::Entries) {
+            outgoing.to_measure.extend(peers.iter().map(|(peer, _)| NodeId::clone(peer)));
         }
         let is_offered = by_form.keys().any(|form| *form != Form::Entries);
         let mut is_sent = true;
@@ -201,7 +193,7 @@ impl Pushes {
         rng: &mut impl RngExt,
         outgoing: &mut Outgoing,
     ) {
-        let (Duty::Branch(_), Some(sender)) = (change.duty, &change.sender) else { return };
+        let Change { duty: Duty::Branch(_), sender: Some(sender), .. } = change else { return };
         let header = self.header(cluster, rng);
         if takes_offer(sender, log, &header, cluster, inputs) {
             let push = Gossip::push(Some(list_digest(&[], &header, inputs)), vec![log.offer().0]);
@@ -268,6 +260,30 @@ impl Pushes {
         }
         true
     }
+}
+
+/// Sorts the recipients by the form in which they get a change. `fits`: a push has room for its entries.
+fn forms<'a>(
+    peers: Vec<Peer<'a>>,
+    log: &LogToSend<'a>,
+    fits: bool,
+    header: &Header<'_>,
+    cluster: impl Cluster<'a>,
+    inputs: Inputs<'_>,
+) -> BTreeMap<Form, Vec<Peer<'a>>> {
+    let is_long = fits && log.is_long();
+    let mut by_form: BTreeMap<Form, Vec<Peer<'a>>> = BTreeMap::new();
+    for (peer, member) in peers {
+        let form = if fits && (!is_long || takes_long_push(member, inputs)) {
+            Form::Entries
+        } else if takes_offer(peer, log, header, cluster, inputs) {
+            Form::Offer
+        } else {
+            Form::List
+        };
+        by_form.entry(form).or_default().push((peer, member));
+    }
+    by_form
 }
 
 /// Nothing paces a push, so a long one goes only where the last ones have left no queue.

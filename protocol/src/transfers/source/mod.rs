@@ -4,6 +4,7 @@
 //! messages are created only when the driver asks for them, a few at a time, and the replies to
 //! different readers take turns. Other readers hear that this node is busy, and later that it is ready.
 
+mod hand_outs;
 mod pins;
 mod reply;
 mod slots;
@@ -22,9 +23,10 @@ use crate::tuning::{
 };
 use crate::wire::Held;
 
+use hand_outs::HandOuts;
 use pins::Pins;
 use reply::{Cursor, Reply};
-use slots::{HandOuts, MAX_SLOTS, Slots};
+use slots::{MAX_SLOTS, Slots};
 use uplink::Uplink;
 
 /// What a source reads of its node.
