@@ -59,8 +59,8 @@ fn a_write_enters_a_site_once_and_its_readers_say_what_they_wait_for() {
     for_seeds(4, |seed| {
         let per_site = if seed % 2 == 0 { 20 } else { 8 };
         let mut sites = Sites::new(seed, per_site);
-        // In a large cluster, a reader learns of most sources' distance by its first window from them.
-        let most_at_first = if per_site == 20 { 2.0 } else { 1.5 };
+        // In a large cluster, a reader that has not met its fetcher reads from afar until its next round.
+        let most_at_first = if per_site == 20 { 1.7 } else { 1.5 };
         for most in [most_at_first, 1.5] {
             sites.write();
             let copies = sites.expect_arrival(6, None);

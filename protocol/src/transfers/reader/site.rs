@@ -59,11 +59,18 @@ impl Reader {
         let has_time =
             wait.as_mut().is_none_or(|wait| self.review_wait(wait, transfer, bytes, now));
         let near = has_time.then(|| self.near_provider(members, owner, &mut wait, now)).flatten();
+        let source = members.get(owner).and_then(|member| member.incoming.transfer()?.source());
+        let is_measured =
+            source.is_some_and(|source| members.least_round_trip(&source.node_id).is_some());
         let transfer = members.get_mut(owner).and_then(|member| member.incoming.transfer_mut());
         let Some(transfer) = transfer else { return false };
         let has_passed = near.is_some();
         if let (Some(near), Some(wait)) = (near, &mut wait) {
             let peer = near.peer.node_id.clone();
+            // A single slow reply makes a source look distant, and so does none.
+            if wait.chosen.is_none() || !is_measured {
+                self.to_measure.extend(transfer.source().map(|source| source.node_id.clone()));
+            }
             if wait.chosen.is_none() {
                 tracing::debug!(
                     ?owner,
@@ -72,8 +79,6 @@ impl Reader {
                 );
                 wait.chosen = Some((peer.clone(), now));
                 self.wake(&peer, now);
-                // A single slow reply makes a source look distant.
-                self.to_measure.extend(transfer.source().map(|source| source.node_id.clone()));
             }
             transfer.add_source(near, now);
             transfer.pass_to(&peer, now);
@@ -118,7 +123,10 @@ impl Reader {
     ) -> Option<Provider> {
         let member = members.get(owner)?;
         let transfer = member.incoming.transfer()?;
-        let (source, round_trip) = distant_source(members, transfer)?;
+        // While the site waits, most peers that have the log are as distant as the first.
+        let assumed =
+            wait.as_ref().filter(|wait| wait.chosen.is_some()).map(|wait| wait.round_trip);
+        let (source, round_trip) = distant_source(members, transfer, assumed)?;
         let wait = wait.get_or_insert(SiteWait {
             version: source.version,
             began_at: now,
@@ -163,7 +171,7 @@ impl Reader {
             owner
                 .incoming
                 .transfer()
-                .and_then(|transfer| distant_source(members, transfer))
+                .and_then(|transfer| distant_source(members, transfer, None))
                 .is_some()
         });
         let Some(owner) = from_afar.max_by_key(|owner| missing_bytes(owner)) else { return };
@@ -176,13 +184,15 @@ impl Reader {
     }
 }
 
-/// The source of a transfer and its round trip, if that is long enough for another site.
+/// The source of a transfer and its round trip, if that is long enough for another site. `assumed` stands
+/// for a round trip that has not been measured.
 fn distant_source<'t>(
     members: &Members,
     transfer: &'t Transfer,
+    assumed: Option<Duration>,
 ) -> Option<(&'t Provider, Duration)> {
     let source = transfer.providers().next()?;
-    let round_trip = members.least_round_trip(&source.peer.node_id)?;
+    let round_trip = members.least_round_trip(&source.peer.node_id).or(assumed)?;
     (round_trip >= LEAST_DISTANCE).then_some((source, round_trip))
 }
 
