@@ -14,16 +14,24 @@ fn stall(end: &End, host: u8) {
     end.hub.welcome(addr, place, pending());
 }
 
+/// Lets packets and tasks proceed. Tokio's `sleep` would advance a paused clock.
+async fn serve_sockets() {
+    for _ in 0..4 {
+        std::thread::sleep(Duration::from_millis(1));
+        tokio::task::yield_now().await;
+    }
+}
+
 async fn is_turned_away_and_comes_back(mut client: End, mut slow: End) {
+    // In real time, a pause of this process would end permits early, or keep the node busy.
+    pause();
     (0..20).for_each(|host| stall(&slow, host));
     let (mut hosts, mut report) = (20..=u8::MAX, None);
     while report.is_none() {
         let host = hosts.next().expect("the client is never told");
         stall(&slow, host);
-        sleep(Duration::from_millis(1)).await;
-        pause();
+        serve_sockets().await;
         advance(Duration::from_millis(60)).await;
-        resume();
         if host == 22 {
             client.send(&slow.to("slow"), b"too early");
         }
@@ -35,7 +43,17 @@ async fn is_turned_away_and_comes_back(mut client: End, mut slow: End) {
     assert_eq!(slow.sender.stats().connections_opened, 0);
 
     client.send(&slow.to("slow"), b"later");
-    assert_eq!(slow.message().await.bytes, "later");
+    let punctual_clock = async {
+        loop {
+            serve_sockets().await;
+            advance(Duration::from_millis(20)).await;
+        }
+    };
+    let message = tokio::select! {
+        message = slow.message() => message,
+        never = punctual_clock => never,
+    };
+    assert_eq!(message.bytes, "later");
     assert!(client.receiver.try_recv().is_none(), "busy is no closed port");
 }
 
