@@ -55,6 +55,15 @@ impl Liveness {
         }
     }
 
+    /// Whether only a pause of this process has made a live member's heartbeat old, and perhaps too
+    /// old for [doubt](Liveness::doubt). A peer that does not know the member would take it for dead.
+    pub(crate) fn is_stale_after_pause(&self, member: &Member, now: Timestamp) -> bool {
+        let timeout = member.vitals.timeout(&self.detector);
+        member.is_live()
+            && now.since(member.vitals.last_heartbeat_at()) > timeout.max(self.max_extra)
+            && member.vitals.silence(now, &self.lag) <= timeout
+    }
+
     /// Records a heartbeat of this age. Returns the status that the member must have now.
     pub(crate) fn record_heartbeat(
         &mut self,
@@ -64,6 +73,13 @@ impl Liveness {
         reporter: Reporter,
         now: Timestamp,
     ) -> NodeStatus {
+        // A relay that has paused overstates ages, and the reply to a probe may bring no new number.
+        // Then the owner's age counts even without a certificate (rule D13).
+        let ends_doubt = member.is_in_doubt() && heartbeat == member.vitals.heartbeat();
+        let reporter = match reporter {
+            Reporter::Owner if ends_doubt => Reporter::CertifiedOwner,
+            reporter => reporter,
+        };
         let is_newer =
             member.vitals.record(heartbeat, age, reporter, now, &self.lag, &mut self.detector);
         if is_newer && let Some(check) = member.check.as_deref_mut() {

@@ -31,7 +31,7 @@ pub(crate) enum Reporter {
     /// The member, from a proved address. Its heartbeat needs no margin for the wrap of cells.
     Owner,
     /// The member, with its certificate, in a message that is not late. Its heartbeat also replaces
-    /// one that others have overstated.
+    /// one that others have overstated, or have made too old.
     CertifiedOwner,
 }
 

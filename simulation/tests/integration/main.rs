@@ -36,6 +36,7 @@ mod shared_silence;
 mod sites;
 mod sizes;
 mod slow_links;
+mod stale_seeds;
 mod storm;
 mod topologies;
 mod transfer;

@@ -10,6 +10,7 @@ use crate::node::exchange::{Purpose, RequestOptions};
 use crate::node::receive::{Context, Dropped, Findings};
 use crate::node::replication::ledger::Account;
 use crate::node::{Node, Origin, View};
+use crate::transfers::LogToSend;
 use crate::wire::{EncodeOptions, size};
 
 /// An unproved address receives at most this many times the bytes that it has sent.
@@ -102,6 +103,7 @@ impl Node {
             // If there was no room for the digest, there is none for deltas.
             logs.clear();
         }
+        cut |= self.hold_back_stale_members(&mut logs);
         let role = Role::Reply(Some(Window::new(self.exchanges.gossip_window())));
         let version = self.view().version_towards(header.versions);
         let mut reply = Outgoing::new(role, reply_header, version, logs, self.granted(window));
@@ -113,6 +115,17 @@ impl Node {
         let outgoing = Outgoing { offers, have, is_cut: cut, limit, ..reply };
         let encoded = self.encode(peer, outgoing);
         self.send(&header.sender.node_id, &self.view().reply_to(origin), encoded);
+    }
+
+    /// Removes the logs from which a peer would first learn of a live member, and take it for dead.
+    /// They follow with its next heartbeat, or after its timeout (rule D6). True if there were any.
+    fn hold_back_stale_members(&self, logs: &mut Vec<LogToSend<'_>>) -> bool {
+        let count = logs.len();
+        let is_stale = |member| self.liveness.is_stale_after_pause(member, self.now);
+        logs.retain(|log| {
+            log.peer.version > 0 || !self.members.get(log.node_id).is_some_and(is_stale)
+        });
+        logs.len() < count
     }
 
     /// After a reply: sends what the responder lacks within its `window`, and requests what this
@@ -130,7 +143,8 @@ impl Node {
         self.record_listed_states(header, &layout, theirs);
         let version = self.view().version_towards(header.versions);
         let comparison = self.view().compare_logs(&layout, theirs, header, conflict);
-        let (mut lacking, logs) = (comparison.ours, comparison.to_send);
+        let (mut lacking, mut logs) = (comparison.ours, comparison.to_send);
+        self.hold_back_stale_members(&mut logs);
         lacking.retain(|ours| {
             let listed = &theirs.versions.listed;
             let index = listed.binary_search_by_key(&ours.position, |state| state.position);

@@ -47,7 +47,7 @@ pub(in crate::node) struct Outgoing<'a> {
     pub(in crate::node) logs: Vec<LogToSend<'a>>,
     /// Long logs are only offered (rule T1).
     pub(in crate::node) offers: bool,
-    /// The digest was shortened for lack of room.
+    /// Something that the peer lacks was left out of the digest or the logs.
     pub(in crate::node) is_cut: bool,
     /// Maximum bytes of deltas.
     pub(in crate::node) budget: usize,

@@ -1,0 +1,72 @@
+//! A node joins through a seed that has not heard of the other members for a long time.
+
+use std::time::Duration;
+
+use chitchat_protocol::{Event, LinkLimits, NodeStatus, Timestamp};
+use chitchat_simulation::{HostId, Sim, for_seeds};
+
+use crate::topologies::{network, start};
+
+/// Seconds, on both sides of the time in which a new member is in doubt.
+const OUTAGES: [u64; 5] = [6, 8, 11, 20, 90];
+
+fn cluster(seed: u64, count: usize) -> Sim {
+    let mut sim = network(seed, seed.is_multiple_of(2));
+    start(&mut sim, count, |_| vec![0]);
+    sim.run_rounds(40);
+    sim
+}
+
+fn join(sim: &mut Sim, within_rounds: u32) -> HostId {
+    let link = if sim.links.is_reliable { Sim::CONNECTED } else { LinkLimits::default() };
+    let new = sim.add_host_with(Sim::config("new"), link, &[0]);
+    sim.start(new);
+    sim.expect_within(within_rounds, "the join", |sim| sim.host(new).running().has_caught_up());
+    new
+}
+
+/// Stops the seed, and returns as it wakes. Its first requests are lost.
+fn pause_seed(sim: &mut Sim, seconds: u64) {
+    let pause = Duration::from_secs(seconds);
+    let members: Vec<HostId> = (1..sim.hosts().count()).collect();
+    sim.stop_for(0, pause);
+    sim.run_for(pause - Duration::from_millis(1));
+    sim.links.partition(&[0], &members);
+    sim.run_for(Duration::from_millis(50));
+    sim.links.heal();
+}
+
+#[test]
+fn a_node_that_joins_as_its_seed_wakes_lists_all_members_as_alive() {
+    for_seeds(4, |seed| {
+        for (count, seconds) in [2, 12].into_iter().flat_map(|count| OUTAGES.map(|s| (count, s))) {
+            let mut sim = cluster(seed, count);
+            pause_seed(&mut sim, seconds);
+            let new = join(&mut sim, 6);
+            assert_eq!(sim.host(new).live(), count + 1, "after {seconds} s: {}", sim.describe());
+            sim.run_rounds(30);
+            let mut deaths = sim.false_deaths_since(Timestamp::MIN);
+            deaths.retain(|(_, observer, dead)| *observer == "new" || &*dead.node_id != "node-0");
+            assert_eq!(deaths, [], "after {seconds} s");
+        }
+    });
+}
+
+#[test]
+fn a_member_that_has_died_during_the_seeds_pause_joins_as_dead() {
+    for_seeds(4, |seed| {
+        for (count, dead) in [(2, 1), (5, 1), (5, 4)] {
+            let mut sim = cluster(seed, count);
+            (1..=dead).for_each(|host| sim.kill(host));
+            pause_seed(&mut sim, 20);
+            let new = join(&mut sim, 10);
+            assert_eq!(sim.host(new).status_of("node-1"), Some(NodeStatus::Dead));
+            assert_eq!(sim.host(new).live(), count + 1 - dead);
+            let shown_alive = sim.host(new).times_of(|event| {
+                let Event::Joined { state } = event else { return false };
+                &*state.id().node_id == "node-1" && state.status() == NodeStatus::Alive
+            });
+            assert_eq!(shown_alive, []);
+        }
+    });
+}
