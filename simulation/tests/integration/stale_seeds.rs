@@ -5,17 +5,10 @@ use std::time::Duration;
 use chitchat_protocol::{Event, LinkLimits, NodeStatus, Timestamp};
 use chitchat_simulation::{HostId, Sim, for_seeds};
 
-use crate::topologies::{network, start};
+use crate::verdicts::{joins_alive, settled};
 
 /// Seconds, on both sides of the time in which a new member is in doubt.
 const OUTAGES: [u64; 5] = [6, 8, 11, 20, 90];
-
-fn cluster(seed: u64, count: usize) -> Sim {
-    let mut sim = network(seed, seed.is_multiple_of(2));
-    start(&mut sim, count, |_| vec![0]);
-    sim.run_rounds(40);
-    sim
-}
 
 fn join(sim: &mut Sim, within_rounds: u32) -> HostId {
     let link = if sim.links.is_reliable { Sim::CONNECTED } else { LinkLimits::default() };
@@ -40,7 +33,7 @@ fn pause_seed(sim: &mut Sim, seconds: u64) {
 fn a_node_that_joins_as_its_seed_wakes_lists_all_members_as_alive() {
     for_seeds(4, |seed| {
         for (count, seconds) in [2, 12].into_iter().flat_map(|count| OUTAGES.map(|s| (count, s))) {
-            let mut sim = cluster(seed, count);
+            let mut sim = settled(seed, count);
             pause_seed(&mut sim, seconds);
             let new = join(&mut sim, 6);
             assert_eq!(sim.host(new).live(), count + 1, "after {seconds} s: {}", sim.describe());
@@ -56,16 +49,15 @@ fn a_node_that_joins_as_its_seed_wakes_lists_all_members_as_alive() {
 fn a_member_that_has_died_during_the_seeds_pause_joins_as_dead() {
     for_seeds(4, |seed| {
         for (count, dead) in [(2, 1), (5, 1), (5, 4)] {
-            let mut sim = cluster(seed, count);
+            let mut sim = settled(seed, count);
             (1..=dead).for_each(|host| sim.kill(host));
             pause_seed(&mut sim, 20);
             let new = join(&mut sim, 10);
             assert_eq!(sim.host(new).status_of("node-1"), Some(NodeStatus::Dead));
             assert_eq!(sim.host(new).live(), count + 1 - dead);
-            let shown_alive = sim.host(new).times_of(|event| {
-                let Event::Joined { state } = event else { return false };
-                &*state.id().node_id == "node-1" && state.status() == NodeStatus::Alive
-            });
+            let deaths = sim.host(new).times_of(|event| matches!(event, Event::Failed { .. }));
+            assert_eq!(deaths.len(), dead);
+            let shown_alive = sim.host(new).times_of(|event| joins_alive(event, "node-1"));
             assert_eq!(shown_alive, []);
         }
     });

@@ -9,7 +9,7 @@ use crate::topologies::{expect_no_false_death, network, start};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 
-fn settled(seed: u64, count: usize) -> Sim {
+pub(crate) fn settled(seed: u64, count: usize) -> Sim {
     let mut sim = network(seed, seed.is_multiple_of(2));
     start(&mut sim, count, |_| vec![0]);
     sim.run_rounds(60);
@@ -50,6 +50,11 @@ fn one_own_pause_delays_a_verdict_by_its_length() {
     });
 }
 
+pub(crate) fn joins_alive(event: &Event, node_id: &str) -> bool {
+    let Event::Joined { state } = event else { return false };
+    &*state.id().node_id == node_id && state.status() == NodeStatus::Alive
+}
+
 /// Starts a node that cannot reach the others until the links heal.
 fn start_behind_firewall(sim: &mut Sim) -> HostId {
     let others: Vec<HostId> = (0..sim.hosts().count()).collect();
@@ -71,10 +76,7 @@ fn a_new_node_joins_with_a_dead_member_and_never_shows_it_as_alive() {
             sim.links.heal();
             sim.expect_within(8, "the join", |sim| sim.host(new).running().has_caught_up());
             assert_eq!(sim.host(new).status_of("node-4"), Some(NodeStatus::Dead));
-            let shown_alive = sim.host(new).times_of(|event| {
-                let Event::Joined { state } = event else { return false };
-                &*state.id().node_id == "node-4" && state.status() == NodeStatus::Alive
-            });
+            let shown_alive = sim.host(new).times_of(|event| joins_alive(event, "node-4"));
             assert_eq!(shown_alive, []);
         }
     });

@@ -143,8 +143,9 @@ impl Node {
         self.record_listed_states(header, &layout, theirs);
         let version = self.view().version_towards(header.versions);
         let comparison = self.view().compare_logs(&layout, theirs, header, conflict);
-        let (mut lacking, mut logs) = (comparison.ours, comparison.to_send);
+        let mut logs = comparison.to_send;
         self.hold_back_stale_members(&mut logs);
+        let mut lacking = comparison.ours;
         lacking.retain(|ours| {
             let listed = &theirs.versions.listed;
             let index = listed.binary_search_by_key(&ours.position, |state| state.position);
