@@ -35,7 +35,7 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use exit::{EXIT_CODES, Failure};
 use runtime::block_on;
 
-/// Cluster membership, failure detection and shared key-value state by gossip.
+/// Gossip-based cluster membership, failure detection and shared key-value state.
 #[derive(Parser)]
 #[command(name = "chitchat", version, after_help = EXIT_CODES, max_term_width = 100)]
 struct Cli {
@@ -50,7 +50,7 @@ enum Command {
     Platform(Box<platform::Command>),
     Secret(secret::SecretArgs),
     Completions(CompletionsArgs),
-    /// Write the manual pages into a folder, for packages.
+    /// Write the man pages to a directory, for packaging.
     #[command(hide = true)]
     ManPages {
         folder: std::path::PathBuf,

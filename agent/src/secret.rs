@@ -3,10 +3,10 @@
 use crate::exit::Failure;
 use crate::output;
 
-/// Print a new shared secret, with which nodes need no certificates.
+/// Generate a shared secret, which secures a cluster without certificates.
 ///
-/// Give the same secret to all nodes, in CHITCHAT_SECRET or with --secret-file. It keeps strangers
-/// out, but any holder can be any node.
+/// Give the same secret to all nodes, in CHITCHAT_SECRET or with --secret-file. It keeps
+/// unauthenticated clients out, but anyone who has it can impersonate any node.
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLE)]
 pub(crate) struct SecretArgs {}

@@ -22,15 +22,15 @@ use crate::runtime::block_on_with_node_thread;
 
 /// Run a node until it is stopped.
 ///
-/// Settings come from a TOML file, environment variables and flags. Variables override the file,
-/// and flags override both.
+/// Settings come from a TOML file, environment variables and flags. Environment variables override
+/// the file, and flags override both.
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLE)]
 pub(crate) struct Args {
     /// Configuration file [default: /etc/chitchat/chitchat.toml, if it exists]
     #[arg(short, long, value_name = "FILE", env = "CHITCHAT_CONFIG", hide_env_values = true)]
     config: Option<PathBuf>,
-    /// Check and print the configuration and certificates, then exit.
+    /// Validate and print the configuration and certificates, then exit.
     #[arg(long)]
     check: bool,
     /// Print JSON.

@@ -14,13 +14,13 @@ use crate::output;
 /// For hosts whose clocks are slow.
 const BACKDATED: Duration = Duration::from_secs(3600);
 
-/// Create a CA for development, with its key in a plain file.
+/// Create a CA for development. Its private key is stored unencrypted.
 ///
 /// Writes ca.pem, which every node needs, and ca-key.pem, which must not be copied to nodes.
 #[derive(Args)]
 pub(super) struct CaArgs {
-    /// Folder to write to.
-    #[arg(default_value = ".")]
+    /// Output directory.
+    #[arg(value_name = "DIR", default_value = ".")]
     folder: PathBuf,
     /// Cluster id.
     #[arg(long, value_name = "ID", env = "CHITCHAT_CLUSTER", hide_env_values = true)]
@@ -30,7 +30,7 @@ pub(super) struct CaArgs {
     json: bool,
 }
 
-/// Issue certificates, each in a folder named after its node.
+/// Issue node certificates, each in a directory named after its node.
 #[derive(Args)]
 pub(super) struct IssueArgs {
     /// Node ids.
@@ -39,19 +39,19 @@ pub(super) struct IssueArgs {
     /// Cluster id.
     #[arg(long, value_name = "ID", env = "CHITCHAT_CLUSTER", hide_env_values = true)]
     cluster: String,
-    /// Folder with ca.pem and ca-key.pem.
-    #[arg(long, value_name = "FOLDER", default_value = ".")]
+    /// Directory that contains ca.pem and ca-key.pem.
+    #[arg(long, value_name = "DIR", default_value = ".")]
     ca: PathBuf,
-    /// Where to create the folders of the nodes.
-    #[arg(long, value_name = "FOLDER", default_value = ".")]
+    /// Directory in which to create the node directories.
+    #[arg(long, value_name = "DIR", default_value = ".")]
     to: PathBuf,
     /// Add DNS names or IP addresses to each certificate, for clients such as curl.
     #[arg(long = "host", value_name = "HOST", value_delimiter = ',')]
     hosts: Vec<String>,
-    /// Validity of the certificates.
+    /// How long the certificates are valid.
     #[arg(long, value_name = "TIME", default_value = "365d", value_parser = duration)]
     valid: Duration,
-    /// Form of node names in certificates.
+    /// Template for the subject alternative name that identifies a node.
     #[arg(long, value_name = "URI", env = "CHITCHAT_TLS_SAN_TEMPLATE", hide_env_values = true,
           default_value = DEFAULT_SAN_TEMPLATE)]
     san_template: String,

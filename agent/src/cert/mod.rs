@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 
 use crate::exit::Failure;
 
-/// Create certificates for development, and check any certificate.
+/// Create certificates for development, or inspect an existing certificate.
 #[derive(Args)]
 #[command(after_help = EXAMPLE)]
 pub(crate) struct CertArgs {

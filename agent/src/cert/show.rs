@@ -14,24 +14,24 @@ use x509_parser::prelude::{GeneralName, X509Certificate};
 use crate::exit::Failure;
 use crate::output::{self, Style, Table};
 
-/// Check a certificate as peers do.
+/// Inspect a certificate and verify it the way a peer would.
 ///
-/// Exits with 1 if peers would reject it.
+/// Exits with code 1 if peers would reject it.
 #[derive(Args)]
 pub(super) struct ShowArgs {
-    /// PEM file with the certificate and intermediate ones.
+    /// PEM file with the certificate and any intermediate certificates.
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// PEM file with the CAs that the peers trust [default: ca.pem beside the certificate]
+    /// PEM file with the CAs that the peers trust [default: ca.pem next to the certificate]
     #[arg(long, value_name = "FILE", env = "CHITCHAT_TLS_CA", hide_env_values = true)]
     ca: Option<PathBuf>,
-    /// Cluster of the peers [default: the one in the certificate]
+    /// Expected cluster id [default: the one in the certificate]
     #[arg(long, value_name = "ID", env = "CHITCHAT_CLUSTER", hide_env_values = true)]
     cluster: Option<String>,
     /// Expected node id [default: any]
     #[arg(long, value_name = "ID", env = "CHITCHAT_NODE", hide_env_values = true)]
     node: Option<String>,
-    /// Form of node names in certificates.
+    /// Template for the subject alternative name that identifies a node.
     #[arg(long, value_name = "URI", env = "CHITCHAT_TLS_SAN_TEMPLATE", hide_env_values = true,
           default_value = DEFAULT_SAN_TEMPLATE)]
     san_template: SanTemplate,

@@ -28,7 +28,7 @@ const MAX_RESPONSE_MIB: usize = 32;
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Node")]
 pub(crate) struct Target {
-    /// Socket of the agent [default: the agent on this host]
+    /// Path to the agent's Unix socket [default: the agent on this host]
     #[arg(long, value_name = "PATH", env = "CHITCHAT_ADMIN_SOCKET", hide_env_values = true)]
     #[arg(alias = "admin-socket")]
     socket: Option<PathBuf>,

@@ -13,17 +13,17 @@ use crate::config::parse::duration;
 use crate::exit::Failure;
 use crate::output;
 
-/// Send a text to all nodes, where `watch --topic` receives it.
+/// Broadcast a message to all nodes. Use `watch --topic` to receive it.
 ///
-/// If one node that stays up has received it, every node that is connected before it expires
-/// receives it, even if this node crashes, leaves or restarts.
+/// Once the message has reached one node that stays up, it is delivered to every node that is
+/// connected before it expires, even if the sender crashes, leaves or restarts.
 #[derive(Args)]
 pub(crate) struct BroadcastArgs {
     /// The topic, up to 255 bytes
     topic: String,
-    /// The text, up to 32 KiB [default: read from standard input]
+    /// The message text, up to 32 KiB [default: read from standard input]
     text: Option<String>,
-    /// For how long nodes can still receive it, up to 1h [default: 1min]
+    /// How long the message remains available for delivery, up to 1h [default: 1min]
     #[arg(long, value_name = "TIME", value_parser = duration)]
     ttl: Option<Duration>,
     /// Print JSON.

@@ -9,9 +9,10 @@ use crate::client::{Client, Target};
 use crate::exit::Failure;
 use crate::output;
 
-/// Remove a dead node from the whole cluster now, instead of after a day.
+/// Remove a dead node from the whole cluster without waiting for the grace period.
 ///
-/// Nodes that can still reach it keep it. If it restarts, it is back immediately.
+/// The grace period is one day by default. Members that can still reach the node keep it, and it
+/// rejoins immediately if it restarts.
 #[derive(Args)]
 pub(crate) struct ForgetArgs {
     /// A node that is dead or has left

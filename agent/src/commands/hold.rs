@@ -36,22 +36,22 @@ const MAX_CLEAN_UP: Duration = Duration::from_secs(5);
 
 /// Run a command, and keep a key set for as long as it runs.
 ///
-/// The key is renewed while the command runs, also after a restart of the agent, and is deleted
-/// when the command ends. If `hold` itself is killed, the key expires. Signals are passed on to the
-/// command, and its exit code becomes that of `hold`.
+/// The key is renewed while the command runs, even across agent restarts, and is deleted when the
+/// command exits. If `hold` itself is killed, the key expires. `hold` forwards signals to the
+/// command and exits with the command's exit code.
 #[derive(Args)]
 #[command(
     after_help = "Example:\n  chitchat hold service/web 10.0.0.7:8080 -- ./server --port 8080"
 )]
 pub(crate) struct HoldArgs {
-    /// The key
+    /// The key to set
     key: String,
-    /// Its value
+    /// The value of the key
     value: String,
     /// The command and its arguments, after `--`. It runs without a shell.
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
-    /// How long the key outlives its last renewal; at least 1s.
+    /// Time to live of the key after each renewal; at least 1s.
     #[arg(long, value_name = "TIME", value_parser = time_to_live, default_value = "10s")]
     ttl: Duration,
     #[command(flatten)]

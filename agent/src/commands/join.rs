@@ -9,10 +9,10 @@ use crate::config::parse;
 use crate::exit::Failure;
 use crate::output;
 
-/// Make the connected node contact others now, and report which have replied.
+/// Join a cluster by contacting the given addresses, and report which nodes replied.
 ///
-/// Succeeds if at least one has. The addresses do not become seeds: to find the cluster after a
-/// restart, the agent needs `seeds` or `state_dir`.
+/// Succeeds if at least one node replies. The addresses do not become seeds, so the agent needs
+/// `seeds` or `state_dir` to find the cluster again after a restart.
 #[derive(Args)]
 pub(crate) struct JoinArgs {
     /// HOST or HOST:PORT of a node [default port: 7280]

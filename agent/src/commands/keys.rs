@@ -21,7 +21,7 @@ use crate::output;
 #[derive(Args)]
 #[command(override_usage = "chitchat get [OPTIONS] [NODE] <KEY>")]
 pub(crate) struct GetArgs {
-    /// The key, optionally after the node that owns it [default: the connected node]
+    /// The key, optionally preceded by the node that owns it [default: the connected node]
     #[arg(required = true, num_args = 1..=2, value_name = "KEY")]
     node_and_key: Vec<String>,
     /// Print the value as JSON.
@@ -31,10 +31,10 @@ pub(crate) struct GetArgs {
     target: Target,
 }
 
-/// Set keys of the connected node. They are replicated to all others.
+/// Set keys on the connected node and replicate them to the cluster.
 ///
-/// Several keys change together: no node sees some without the others, and if one is rejected,
-/// nothing changes.
+/// Multi-key updates are atomic: no node sees a partial update, and if one key is rejected, nothing
+/// changes.
 #[derive(Args)]
 #[command(override_usage = "chitchat set [OPTIONS] <KEY> [VALUE]\n       \
                             chitchat set [OPTIONS] <KEY=VALUE>...")]
@@ -45,7 +45,7 @@ pub(crate) struct SetArgs {
     /// Read the value from standard input, even if the key contains `=`.
     #[arg(long)]
     stdin: bool,
-    /// Also delete this key, in the same change.
+    /// Also delete this key in the same atomic update.
     #[arg(long, value_name = "KEY")]
     delete: Vec<String>,
     /// Delete the key after this time, unless it is set again.
@@ -58,13 +58,13 @@ pub(crate) struct SetArgs {
     target: Target,
 }
 
-/// Delete keys of the connected node, all together.
+/// Delete keys from the connected node in one atomic update.
 #[derive(Args)]
 pub(crate) struct DeleteArgs {
-    /// The keys
+    /// The keys to delete
     #[arg(required = true, value_name = "KEY")]
     keys: Vec<String>,
-    /// Delete a single key after this time instead of now.
+    /// Delete a single key after this time instead of immediately.
     #[arg(long, value_name = "TIME", value_parser = duration)]
     ttl: Option<Duration>,
     /// Print JSON.

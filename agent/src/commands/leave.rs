@@ -8,7 +8,7 @@ use crate::client::{Client, Target};
 use crate::exit::Failure;
 use crate::output;
 
-/// Make the connected node leave its cluster, and stop its agent.
+/// Leave the cluster gracefully and stop the agent.
 #[derive(Args)]
 pub(crate) struct LeaveArgs {
     /// Print JSON.

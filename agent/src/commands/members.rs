@@ -34,8 +34,8 @@ const STATUSES: [&str; 5] = ["alive", "dead", "left", "scheduled_for_deletion", 
 pub(crate) struct MembersArgs {
     /// Show only this node.
     node: Option<String>,
-    /// Show only nodes with this key-value, or with KEY!=VALUE those without it. If repeated, nodes
-    /// must match all.
+    /// Show only nodes that have this key-value pair, or with KEY!=VALUE, those that do not. If
+    /// repeated, nodes must match every filter.
     #[arg(long = "where", value_name = "KEY=VALUE", value_parser = key_value)]
     #[arg(conflicts_with = "node")]
     key_values: Vec<String>,
@@ -43,7 +43,7 @@ pub(crate) struct MembersArgs {
     #[arg(long, value_name = "STATUS", value_parser = STATUSES, value_delimiter = ',')]
     #[arg(conflicts_with = "node")]
     status: Vec<String>,
-    /// Update the list on every change, until Ctrl-C.
+    /// Refresh the list on every change until you press Ctrl-C.
     #[arg(long, conflicts_with_all = ["node", "json"])]
     watch: bool,
     /// Print JSON.

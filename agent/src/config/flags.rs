@@ -66,9 +66,7 @@ impl Args for Flags {
             .hide_env_values(true)
             .value_name("KEY=VALUE")
             .action(ArgAction::Append)
-            .help(
-                "An initial key-value of the node; in CHITCHAT_KEYS, separate several with commas",
-            )
+            .help("Key-value pair to set at startup; CHITCHAT_KEYS takes a comma-separated list")
             .help_heading("Node");
         command.args(SETTINGS.iter().map(arg)).arg(keys)
     }

@@ -41,10 +41,10 @@ use settings::{NAMES, OBSERVER};
 use story::Story;
 use token::{new_token, one_time_redirect, require_token};
 
-/// Start six nodes, with a page on which you write keys, split the network and kill nodes.
+/// Start a six-node cluster with a web page to write keys, partition the network and kill nodes.
 ///
 /// The nodes are separate processes that use QUIC with temporary certificates. They are reachable
-/// only from this machine, and everything is removed at the end.
+/// only from this machine, and everything is cleaned up on exit.
 #[derive(Args)]
 pub(crate) struct DemoArgs {
     /// Run the same actions without the page, check the results, and exit.

@@ -33,10 +33,10 @@ const NODES_PATH: &str = "/v1/nodes?prefix=metrics-";
 /// After this time, it says what it is waiting for.
 const QUIET_TIME: Duration = Duration::from_secs(1);
 
-/// Find problems with this host's node and its cluster, and suggest fixes.
+/// Diagnose problems with the local node and its cluster, and suggest fixes.
 ///
 /// Checks the configuration, certificate, seeds, ports and clock, the running node, and whether
-/// other nodes see the same members. Exits with 1 if it finds a problem.
+/// other nodes see the same members. Exits with code 1 if it finds a problem.
 #[derive(Args)]
 pub(crate) struct DoctorArgs {
     /// Configuration file to check [default: the running agent checks its own settings]

@@ -27,43 +27,44 @@ const COLLECTION_TIME: Duration = Duration::from_millis(100);
 /// Time between attempts to reconnect, or to start the command.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Print the current state and then every change, as lines of JSON.
+/// Print the current state and then stream every change, as JSON lines.
 ///
-/// The state is printed when the node has caught up with its cluster. If the node restarts, its new
-/// state follows.
+/// Output starts once the node has caught up with its cluster. If the node restarts, `watch`
+/// reconnects and prints the new state.
 #[derive(Args)]
 pub(crate) struct WatchArgs {
-    /// Only keys with this prefix.
+    /// Watch only keys with this prefix.
     #[arg(default_value = "", hide_default_value = true)]
     prefix: String,
-    /// Follow the broadcasts of this topic instead: those that have not expired, then new ones.
+    /// Watch broadcasts on this topic instead of keys, starting with the unexpired ones.
     ///
-    /// With --exec, the command runs once for each broadcast, and gets it as a line of JSON.
+    /// With --exec, the command runs once per broadcast and receives it as a line of JSON.
     #[arg(long, conflicts_with_all = ["prefix", "no_wait", "skip_renewals"])]
     topic: Option<String>,
-    /// Only broadcasts that are sent from now on. With --remember, from the first use of its file on.
+    /// Skip broadcasts sent before now, or with --remember, before the file was first used.
     #[arg(long, requires = "topic")]
     new: bool,
-    /// Note each broadcast in this file before it is handled, and skip those that are noted there.
+    /// Record each broadcast in this file before handling it, and skip those already recorded.
     ///
-    /// A command can then have a supervisor restart `watch`, or reboot its host.
+    /// This makes it safe for a command to reboot the host or to have a supervisor restart `watch`.
     /// Each `watch` needs its own file.
     #[arg(long, value_name = "FILE", requires = "topic")]
     remember: Option<PathBuf>,
-    /// Run this command, without a shell, for the current state and then for changes. It gets them
-    /// on its standard input. All further arguments are the command's, so put --exec last.
+    /// Run this command, without a shell, for the current state and then for changes, which it
+    /// receives on standard input. All remaining arguments go to the command, so put --exec last.
     ///
-    /// Only one instance runs at a time, with all processes that it has started. Changes that
-    /// happen meanwhile are passed to the next one together. Keys and values come from other nodes: do not trust them.
+    /// Only one instance runs at a time, including its child processes. Changes that arrive in the
+    /// meantime are batched for the next run. Keys and values come from other nodes, so treat them
+    /// as untrusted input.
     #[arg(long, num_args = 1.., allow_hyphen_values = true, value_names = ["COMMAND", "ARGS"])]
     exec: Vec<String>,
-    /// End the command and its processes after this time: with SIGTERM, and 5s later with SIGKILL.
+    /// Send SIGTERM to the command and its child processes after this time, and SIGKILL 5s later.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "30s")]
     exec_timeout: Duration,
-    /// Begin at once, although a node that has just started may lack running members.
+    /// Do not wait for the node to catch up. The initial state may be missing live members.
     #[arg(long)]
     no_wait: bool,
-    /// Skip writes that leave a value as it is, such as the renewals of `hold`.
+    /// Skip writes that do not change the value, such as renewals by `hold`.
     #[arg(long)]
     skip_renewals: bool,
     #[command(flatten)]
