@@ -1,4 +1,4 @@
-//! An HTTP API for a node of a [chitchat] cluster, to be served by the process that runs the node.
+//! An HTTP API for a [chitchat] node, which you can mount in your application's own HTTP server.
 //!
 //! ```no_run
 //! # async fn example(node: chitchat::ChitchatHandle) -> std::io::Result<()> {
@@ -8,8 +8,8 @@
 //! # }
 //! ```
 //!
-//! Then `curl http://127.0.0.1:8080/cluster/v1/nodes` lists the members. See [`api`] for the routes
-//! and their JSON.
+//! With this server running, `curl http://127.0.0.1:8080/cluster/v1/nodes` lists the members of the
+//! cluster. See [`api`] for all routes and their JSON formats.
 
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 

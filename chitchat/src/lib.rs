@@ -1,10 +1,13 @@
-//! Cluster membership, failure detection and shared key-value state for Rust services.
+//! Gossip-based cluster membership, failure detection and shared key-value state for Rust services.
 //!
-//! Every node of a cluster runs this library. Without any server, it knows which other nodes exist
-//! and which are alive, and has a copy of their key-values. Each node writes only its own. The
-//! [`guide`] builds a service on it, step by step.
+//! Embed a node in each of your processes, and they form a cluster without a central server. Every
+//! node tracks which members are alive, publishes its own key-value pairs, and holds an eventually
+//! consistent replica of everyone else's. Typical uses are service discovery, shard assignment and
+//! sharing metadata. If you are new to the library, start with the [`guide`], which builds a
+//! service step by step.
 //!
-//! Two nodes over QUIC with mutual TLS, which needs the feature `quic`:
+//! This example starts two nodes that communicate over QUIC with mutual TLS. It requires the `quic`
+//! feature.
 //!
 //! ```
 //! # #[cfg(feature = "quic")]
@@ -46,26 +49,26 @@
 //!
 //! # Transports
 //!
-//! All nodes of a cluster use the same transport, which you pass to [`spawn`]. Each works over IPv4
-//! and IPv6.
+//! You choose a transport by passing it to [`spawn`]. All nodes in a cluster must use the same one.
+//! Every transport supports IPv4 and IPv6.
 //!
-//! | Transport | Feature | For |
+//! | Transport | Feature | Use it for |
 //! | --- | --- | --- |
-//! | `quic::QuicTransport` | `quic` | untrusted networks, with mutual TLS |
-//! | `tcp::TlsTcpTransport` | `tcp-tls` | the same, where only TCP gets through |
+//! | `quic::QuicTransport` | `quic` | untrusted networks (mutual TLS) |
+//! | `tcp::TlsTcpTransport` | `tcp-tls` | untrusted networks that block UDP (mutual TLS) |
 //! | `udp::PlainUdpTransport` | `udp` | trusted networks only: no authentication, no encryption |
-//! | `tcp::PlainTcpTransport` | `tcp` | the same over TCP |
-//! | [your own](#custom-transports) | | anything that carries bytes |
+//! | `tcp::PlainTcpTransport` | `tcp` | trusted networks that block UDP: no authentication, no encryption |
+//! | [your own](#custom-transports) | | any other channel that carries bytes |
 //!
 //! # Secrets and certificates
 //!
-//! Mutual TLS needs one of two things:
+//! There are two ways to set up mutual TLS:
 //!
-//! - **A shared secret**: `TlsConfig::from_secret(secret)`. Create it once, with
-//!   `tls::generate_secret` or `openssl rand -base64 32`, and give it to all nodes. It keeps
-//!   strangers out, but any holder can be any node.
-//! - **A certificate for each node**, from your own CA. Then no member can impersonate another, or
-//!   forge its keys:
+//! - **A shared secret**, passed to `TlsConfig::from_secret`. Generate it once, with
+//!   `tls::generate_secret` or `openssl rand -base64 32`, and distribute it to all nodes. This
+//!   keeps unauthenticated clients out, but anyone who has the secret can impersonate any node.
+//! - **A certificate for each node**, issued by your own CA. With certificates, no member can
+//!   impersonate another or forge its keys:
 //!
 //! ```no_run
 //! # #[cfg(feature = "quic")]
@@ -91,102 +94,113 @@
 //!
 //! # Custom transports
 //!
-//! A transport moves opaque bytes. Implement [`transport::Transport`], or wrap an existing one. For
-//! connections, the module `connections` of the crate `chitchat-transport` has dialling, queues,
-//! limits and certificate checks, and its module `conformance` tests any transport. The example
-//! `stream_transport` gossips over WebSockets on an application's HTTP port, also behind a proxy.
+//! A transport carries opaque bytes between nodes. To write one, implement [`transport::Transport`]
+//! or wrap an existing transport. The `chitchat-transport` crate helps with this: its `connections`
+//! module provides dialling, queues, limits and certificate checks for connection-oriented
+//! transports, and its `conformance` module is a test suite for any transport. The
+//! `stream_transport` example gossips over WebSockets on an application's HTTP port, even behind a
+//! proxy.
 //!
-//! [`Packet`](protocol::wire::Packet) decodes and encodes every message without loss, and works with
-//! serde.
+//! If you need to inspect or convert messages, [`Packet`](protocol::wire::Packet) decodes and
+//! encodes them losslessly, and supports serde.
 //!
 //! # Terms
 //!
-//! - A **node** is a member of a **cluster**. Its *node id* is stable over restarts. Each run has a
-//!   higher *generation*, and a running node may raise it. Both together are its [`ChitchatId`].
-//!   Its addresses may change.
-//! - **Gossip**: once per *gossip interval* (a round), a node exchanges state with a few others.
-//!   Changes reach all nodes within a number of rounds that grows with the logarithm of the
-//!   cluster's size.
-//! - A **seed** is an address at which a new node can find the cluster. Seeds are ordinary nodes.
-//! - **Alive** or **dead**: whether heartbeats of a node still arrive, directly or through others.
-//!   Each node decides for itself, so nodes may disagree for a moment.
-//! - **Left**: the node has left on purpose. **Scheduled for deletion**: it has been dead or has
-//!   left for half of the *dead node grace period*, and is no longer gossiped. After the full
-//!   period it is removed.
-//! - A **snapshot** is the state of the whole cluster as one node sees it. It never changes.
-//! - **Events** are the changes between snapshots. **Notices** are other information for operators.
+//! - A **node** is a member of a **cluster**. Its *node id* stays the same across restarts, while
+//!   its *generation* increases with each restart and may also increase while it runs. Together
+//!   they form its [`ChitchatId`]. A node's addresses are not part of its identity, and may change.
+//! - **Gossip** is the periodic exchange of state. Once per *gossip interval* (a *round*), each
+//!   node synchronises with a few peers. The number of rounds needed to reach all nodes grows
+//!   logarithmically with the size of the cluster.
+//! - A **seed** is an address that a new node contacts to join the cluster. Seeds are ordinary
+//!   nodes.
+//! - A node is **alive** while its heartbeats keep arriving, directly or through other nodes, and
+//!   **dead** once they stop. Each node runs its own failure detector, so nodes may briefly
+//!   disagree.
+//! - A node has **left** if it announced its departure. A node that has been dead or gone for half
+//!   of the *dead node grace period* is **scheduled for deletion**, and is no longer gossiped. It
+//!   is removed after the full period.
+//! - A **snapshot** is an immutable view of the whole cluster, as seen by one node.
+//! - **Events** are the changes between snapshots. **Notices** are diagnostics for operators.
 //!
 //! # Finding the right method
 //!
-//! | You want | Use |
+//! | Task | API |
 //! | --- | --- |
 //! | configure a node | [`ChitchatConfig::builder`] |
 //! | start it | [`spawn`], with a transport |
 //! | supply addresses while it runs | [`set_seeds`](ChitchatHandle::set_seeds), [`contact`](ChitchatHandle::contact) |
 //! | wait until it has the state of its cluster | [`synced`](ChitchatHandle::synced), [`joined`](ChitchatHandle::joined) |
 //! | write keys | [`set`](ChitchatHandle::set), [`set_many`](ChitchatHandle::set_many), [`set_with_ttl`](ChitchatHandle::set_with_ttl), [`delete`](ChitchatHandle::delete), [`delete_after_ttl`](ChitchatHandle::delete_after_ttl), [`replace_prefix`](ChitchatHandle::replace_prefix) |
-//! | set and delete several keys at once | [`apply_batch`](ChitchatHandle::apply_batch) |
+//! | set and delete several keys atomically | [`apply_batch`](ChitchatHandle::apply_batch) |
 //! | read the current state | [`snapshot`](ChitchatHandle::snapshot); own keys: [`get`](ChitchatHandle::get) |
 //! | react when a value changes, such as the addresses of ready nodes | [`watch`](ChitchatHandle::watch) |
-//! | assign keys or a leading role to nodes | [`rank`] |
+//! | assign keys or a leader role to nodes | [`rank`] |
 //! | react when nodes come and go | [`live_nodes_watcher`](ChitchatHandle::live_nodes_watcher) |
 //! | react to any change | [`watcher`](ChitchatHandle::watcher) |
-//! | react to keys | [`subscribe`](ChitchatHandle::subscribe) to a prefix; its documentation shows how to call a function |
+//! | react to key changes | [`subscribe`](ChitchatHandle::subscribe) to a prefix; its documentation shows how to run a callback |
 //! | send a message to all nodes | [`broadcast`](ChitchatHandle::broadcast), [`broadcasts`](ChitchatHandle::broadcasts) |
 //! | see every change | [`events`](ChitchatHandle::events) |
 //! | serialize what you read | all types implement `Serialize` and `Deserialize`; [as JSON](ClusterStateSnapshot#as-json) |
 //! | measure the state | [`ClusterStateSnapshot::size_bytes`], [`NodeState::size_bytes`] |
-//! | run a task beside the node | [`downgrade`](ChitchatHandle::downgrade): a handle that does not keep the node running |
+//! | run a task alongside the node | [`downgrade`](ChitchatHandle::downgrade): a handle that does not keep the node running |
 //! | leave the cluster | [`leave`](ChitchatHandle::leave), then [`shutdown`](ChitchatHandle::shutdown) |
 //! | monitor the node | [`closed`](ChitchatHandle::closed), [`stats`](ChitchatHandle::stats), [`notices`](ChitchatHandle::notices), [`health`](ChitchatHandle::health) |
 //! | test an application | `chitchat::testing` (feature `testing`): a cluster in one process and virtual time |
 //!
 //! # Limitations
 //!
-//! - There is no consensus. Nodes may see different states for a while, and during a network
-//!   partition both sides continue.
-//! - It is not a database. Every node keeps the whole state in memory, and a node's keys disappear
-//!   with it. Prefer kilobytes per node to megabytes.
+//! - State is eventually consistent, and there is no consensus. During a network partition, both
+//!   sides keep accepting writes.
+//! - This is not a database. Every node keeps the whole state in memory, and a node's keys
+//!   disappear with it. Aim for kilobytes per node rather than megabytes.
 //!
 //! # Features
 //!
-//! Features only add items. The transport that you pass to [`spawn`] decides which one is used.
+//! Features are additive. Enabling one makes a transport available, but a node only uses the
+//! transport that you pass to [`spawn`].
 //!
-//! - `udp` (default): `chitchat::udp`. Plain UDP, without authentication and encryption: only for
-//!   trusted networks.
-//! - `tcp`: `chitchat::tcp`. Plain TCP, likewise.
+//! - `udp` (default): `chitchat::udp`. Plain UDP without authentication or encryption, for trusted
+//!   networks only.
+//! - `tcp`: `chitchat::tcp`. Plain TCP, also for trusted networks only.
 //! - `quic`: `chitchat::quic` and `chitchat::tls`. QUIC with mutual TLS, for untrusted networks.
 //! - `tcp-tls`: `chitchat::tcp` and `chitchat::tls`. TCP with mutual TLS, for networks that block
 //!   UDP.
 //! - `dev-ca`: a certificate authority for development and tests.
-//! - `aws-lc-rs` (default): the cryptography of mutual TLS, with post-quantum key exchange. Has no
-//!   effect without `quic` and `tcp-tls`.
-//! - `ring`: the same with ring, which builds faster but has no post-quantum key exchange. Turn off
-//!   the default features to omit aws-lc-rs.
-//! - `metrics`: exports metrics through the [`metrics`](https://docs.rs/metrics) crate. The module
-//!   `chitchat::metrics` lists them.
-//! - `full`: all of these.
-//! - `testing`: `chitchat::testing`, a cluster in one process and virtual time, for tests of
-//!   applications. Use it in `[dev-dependencies]` only: it enables tokio's `test-util`, and is
-//!   therefore not in `full`.
+//! - `aws-lc-rs` (default): uses aws-lc-rs as the cryptography provider for TLS, with post-quantum
+//!   key exchange. It has no effect unless `quic` or `tcp-tls` is enabled.
+//! - `ring`: uses ring as the provider, which builds faster but has no post-quantum key exchange.
+//!   Disable the default features to leave out aws-lc-rs.
+//! - `metrics`: exports metrics through the [`metrics`](https://docs.rs/metrics) crate. They are
+//!   listed in `chitchat::metrics`.
+//! - `full`: all of the above except `ring`.
+//! - `testing`: `chitchat::testing`, which runs a whole cluster in one process and in virtual time,
+//!   for testing your application. Use it only in `[dev-dependencies]`. It enables tokio's
+//!   `test-util` feature, which is why it is not part of `full`.
 //!
 //! # Requirements
 //!
-//! A tokio runtime with time enabled, and with I/O if the transport needs it. The node's task runs
-//! on the runtime on which you call [`spawn`], and ends with it.
+//! A node needs a tokio runtime with the time driver enabled, and the I/O driver if its transport
+//! uses I/O. It runs on the runtime from which you call [`spawn`], and stops when that runtime
+//! shuts down.
 //!
-//! # Log
+//! # Logging
 //!
-//! Log lines go through `tracing`, in a span `chitchat` with the `node_id`. There is one line for
-//! each change of state. Failures of this host and invalid messages are summarised at most once a
-//! minute. Anything per message has the level `debug` or `trace`.
+//! The library logs through `tracing`, in a span named `chitchat` with a `node_id` field. It logs
+//! one line per state change. Local failures and invalid messages are summarised at most once a
+//! minute, and individual messages are only logged at the `debug` and `trace` levels.
 //!
 //! # Further reading
 //!
-//! The repository has the rest of the manual: `docs/guarantees.md` says what is promised,
-//! `docs/threat-model.md` against whom, and `docs/custom-transports.md` how to write a transport.
-//! `docs/calls.md` secures your own HTTP, gRPC or QUIC calls, and `docs/compatibility.md` helps with
-//! an existing lock file. The crate `chitchat-admin` adds an HTTP API and a live page.
+//! The rest of the manual is in the repository:
+//!
+//! - `docs/guarantees.md` describes the behaviour that you can rely on.
+//! - `docs/threat-model.md` explains which attacks the library defends against.
+//! - `docs/custom-transports.md` shows how to write a transport.
+//! - `docs/calls.md` shows how to secure your own HTTP, gRPC or QUIC calls between nodes.
+//! - `docs/compatibility.md` covers adding the library to a project with an existing lock file.
+//!
+//! The `chitchat-admin` crate adds an HTTP API and a live status page.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::expect_used, clippy::panic))]

@@ -1,13 +1,14 @@
-//! Signing a node's log, and verifying others.
+//! The interface through which a chitchat node signs its own state and verifies that of others.
 //!
-//! A node signs what it writes, and accepts from others only what they have signed, no matter who
-//! passes it on. So no member can invent, change or delete what another one has written. A
-//! [`Notary`] does the cryptography.
+//! Gossip relays state through third parties. Each node therefore signs what it writes, and only
+//! accepts state that was signed by its owner, regardless of who relayed it. This prevents a member
+//! from forging, modifying or deleting another member's writes. A [`Notary`] performs the
+//! cryptographic operations.
 //!
-//! This crate connects two that do not know each other: the state machine (`chitchat-protocol`),
-//! for which credentials and signatures are just bytes, and the node's certificates
-//! (`chitchat-tls`), which come from the transport. Most users never see it. Implement the trait to
-//! use keys that are neither in files nor in memory.
+//! This crate decouples the state machine (`chitchat-protocol`), which treats credentials and
+//! signatures as opaque bytes, from the certificates that the transport supplies (`chitchat-tls`).
+//! Most applications never use it directly. Implement the trait if your private keys are neither in
+//! files nor in memory.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,18 +1,18 @@
-//! Mutual TLS for chitchat: certificates that name nodes.
+//! Mutual TLS for chitchat, with certificates that identify nodes.
 //!
-//! Every node has a certificate that names its cluster and node in a URI:
-//! `chitchat://<cluster_id>/<node_id>`. Both sides of a connection verify the other's certificate.
-//! So a transport knows which node it talks to, and no node can impersonate another.
+//! Each node's certificate contains its cluster id and node id as a URI:
+//! `chitchat://<cluster_id>/<node_id>`. Both sides of a connection verify the other's certificate,
+//! so every peer is authenticated and no node can impersonate another.
 //!
-//! - [`TlsConfig`] has the keys and certificates of this process, [from PEM
-//!   files](TlsConfig::from_pem_files), which are reloaded when they change, or [in
-//!   DER](TlsConfig::from_der). Without a CA, derive them [from a shared
-//!   secret](TlsConfig::from_secret).
+//! - [`TlsConfig`] holds the keys and certificates of this process. Load them
+//!   [from PEM files](TlsConfig::from_pem_files), which are reloaded when they change, or pass them
+//!   [as DER](TlsConfig::from_der). If you have no CA, derive them
+//!   [from a shared secret](TlsConfig::from_secret).
 //! - [`TlsConfig::bind`] binds them to a node, and fails if peers would reject that node.
-//! - [`NodeTls`] secures your own HTTP, gRPC or QUIC traffic between nodes: see
+//! - [`NodeTls`] secures your own HTTP, gRPC or QUIC traffic between nodes. See
 //!   [`server_config`](NodeTls::server_config) and [`client_config`](NodeTls::client_config).
-//! - [`Credentials`] is for transports, which verify a peer's name after the handshake
-//!   ([`Credentials::authorize`]), as below.
+//! - [`Credentials`] is for transport authors. A transport calls [`Credentials::authorize`] after
+//!   the handshake to verify the peer's identity, as in the example below.
 //! - `ClusterCa` (feature `dev-ca`) issues and revokes certificates for development and tests.
 //!
 //! ```
@@ -48,51 +48,54 @@
 //!
 //! # Certificates
 //!
-//! A node's certificate needs
+//! A node's certificate must have:
 //!
-//! - exactly one URI SAN with the template's scheme. Other SANs and the subject do not matter. Ids
-//!   are percent-encoded once, except for letters, digits, `-`, `.`, `_` and `~`.
-//!   [`TlsConfigBuilder::san_template`] sets another form, such as a SPIFFE id or a DNS name;
-//! - extended key usage for client and server authentication, because a node dials and listens, or
-//!   no such extension;
-//! - a chain to one of the trusted CAs. Intermediate certificates follow the node's own.
+//! - exactly one URI subject alternative name (SAN) with the scheme of the SAN template. Other SANs
+//!   and the subject are ignored. Ids are percent-encoded once, except for letters, digits, `-`,
+//!   `.`, `_` and `~`. Use [`TlsConfigBuilder::san_template`] for a different format, such as a
+//!   SPIFFE id or a DNS name;
+//! - either no extended key usage extension, or one that allows both client and server
+//!   authentication, because a node acts in both roles;
+//! - a chain to one of the trusted CAs. Put intermediate certificates after the node's own.
 //!
-//! Certificates of a CA with name constraints on URIs or directory names are rejected, because
-//! these constraints are not supported. The expiry of a trusted CA's own certificate is not
-//! checked. To end trust in a CA, remove it.
+//! Name constraints on URIs and directory names are not supported, so certificates from a CA with
+//! such constraints are rejected. The expiry of a trusted CA's own certificate is not checked: to
+//! stop trusting a CA, remove it.
 //!
-//! Clusters may share a CA, because nodes of another cluster are rejected by their name.
+//! Several clusters can share a CA, because a certificate that names another cluster is rejected.
 //!
 //! # Rotation
 //!
-//! Replace the files, in any order and by any means: renaming, a volume in Kubernetes, writing in
-//! place. Contents are compared, and a change is applied when it is complete and all files match.
-//! [`TlsConfig::reload`] does this at once, and [`TlsConfig::update`] takes DER from the
-//! application. Transports then verify the peers of open connections again.
+//! To rotate credentials, replace the files in any order. Renaming them, overwriting them in place
+//! and updating a Kubernetes volume all work, because changes are detected by content. A change is
+//! applied once it is complete and the files are consistent with each other. You can also call
+//! [`TlsConfig::reload`] to reload immediately, or supply DER with [`TlsConfig::update`]. After
+//! each change, transports verify the peers of their open connections again.
 //!
 //! To replace a CA, first add the new one to the trusted CAs of all nodes, then issue new
-//! certificates, and then remove the old CA. If a change would make a node distrust its own
-//! certificate, it is rejected, and the previous credentials stay in use.
+//! certificates, and finally remove the old CA. A node rejects any change that would make it
+//! distrust its own certificate, and keeps using its previous credentials.
 //!
 //! # Revocation
 //!
-//! Revocation lists ([`TlsConfigBuilder::crl_files`]) apply to the whole chain. The newest list of
-//! each issuer and scope counts, by number and then by date. Issuers without a list are accepted,
-//! unless lists are [required](TlsConfigBuilder::crl_required). Outdated lists stay in use, and are
-//! reported. A list that its issuer has not signed admits nobody: either the list or the chain is
-//! rejected.
+//! Certificate revocation lists ([`TlsConfigBuilder::crl_files`]) apply to the whole chain. For
+//! each issuer and scope, the newest CRL is used, ordered by CRL number and then by date. Issuers
+//! without a CRL are accepted unless CRLs are [required](TlsConfigBuilder::crl_required). An
+//! expired CRL is reported, but stays in use. A CRL that was not signed by its issuer fails closed:
+//! either the CRL or the chain is rejected.
 //!
 //! # Cryptography
 //!
-//! rustls provides TLS 1.3, and webpki verifies chains. There is no session resumption and no early
-//! data, because both would bypass certificate verification.
+//! TLS 1.3 is provided by rustls, and chains are verified by webpki. Session resumption and early
+//! data are disabled, because both would bypass certificate verification.
 //!
-//! The default is aws-lc-rs; with only the feature `ring` it is ring. You can pass any other
-//! [`CryptoProvider`] of rustls 0.23 to [`crypto_provider`](TlsConfigBuilder::crypto_provider).
-//! Nodes with different providers can connect to each other.
+//! The default provider is aws-lc-rs, or ring if only the `ring` feature is enabled. You can pass
+//! any other rustls 0.23 [`CryptoProvider`] to
+//! [`crypto_provider`](TlsConfigBuilder::crypto_provider). Nodes with different providers
+//! interoperate.
 //!
 //! Private keys never appear in `Debug` output or errors. They are read from unencrypted files, and
-//! not wiped from memory when replaced.
+//! are not wiped from memory when replaced.
 //!
 //! [`CryptoProvider`]: rustls::crypto::CryptoProvider
 

@@ -1,27 +1,27 @@
 //! QUIC transport for chitchat (`chitchat-gossip`): mutual TLS over IPv4 and IPv6, and messages of
 //! up to 4 MiB.
 //!
-//! Both sides of every connection prove their identity with a certificate that names a node of the
-//! cluster ([`chitchat_tls`]). Others can neither read nor change the state. This cannot be turned
-//! off.
+//! Both sides of every connection authenticate with a certificate that identifies a node of the
+//! cluster (see [`chitchat_tls`]), so outsiders can neither read nor modify the state.
+//! Authentication and encryption cannot be disabled.
 //!
-//! - One UDP socket per listen address; IPv6 sockets carry IPv6 only, so `0.0.0.0` and `[::]` can
-//!   listen on the same port side by side. The addresses of a peer are tried in parallel, each a
-//!   little later than the one before (Happy Eyeballs, RFC 8305).
-//! - Two nodes share one connection, no matter which of them dialled it. It stays open while it is
-//!   used, and sends nothing while it is idle. At most
-//!   [`max_connections`](ConnectionConfig::max_connections) are open.
-//! - A message that fits into a packet is a QUIC datagram (RFC 9221), and longer ones have a stream
-//!   each. Bulk (messages above 16 KiB) is limited and has a lower priority, so that gossip never
-//!   waits for it.
-//! - A restarted peer is noticed with its first packet, and a broken path about three seconds after
-//!   the first unanswered message.
+//! - Each listen address has its own UDP socket. IPv6 sockets are IPv6-only, so a node can listen
+//!   on `0.0.0.0` and `[::]` with the same port. A peer's addresses are dialled in parallel, with
+//!   staggered starts (Happy Eyeballs, RFC 8305).
+//! - Each pair of nodes shares one connection, whichever side dialled it. The connection stays open
+//!   while it is in use, and sends nothing while idle. At most
+//!   [`max_connections`](ConnectionConfig::max_connections) are open at a time.
+//! - A message that fits in a packet is sent as a QUIC datagram (RFC 9221), and each larger message
+//!   gets its own stream. Bulk messages (above 16 KiB) are limited and have a lower priority, so
+//!   they never block gossip.
+//! - A peer's restart is detected with its first packet. A broken path is detected about three
+//!   seconds after the first unanswered message.
 //! - Certificates, trust anchors and revocation lists can be replaced at run time. Peers that are
-//!   no longer trusted are disconnected at once.
-//! - Handshakes are limited in total and per network, and so are each peer's messages, streams and
-//!   bytes.
+//!   no longer trusted are disconnected immediately.
+//! - Handshakes are limited both in total and per source network. Messages, streams and bytes are
+//!   limited per peer.
 //!
-//! No operating system error ends the transport. Errors are counted by name in
+//! Operating system errors never shut down the transport. They are counted by name in
 //! [`TransportStats::failures`](chitchat_transport::TransportStats::failures), and summarised in at
 //! most one warning per minute.
 

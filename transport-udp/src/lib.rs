@@ -1,12 +1,12 @@
 //! Plain UDP for chitchat: **no authentication, no encryption**.
 //!
-//! Anyone who can send a datagram to a node's port can impersonate any node, and read and change
-//! the cluster's state. So use this transport only on trusted networks: on a single host, in a
-//! private network or VPC with only trusted machines, or inside an encrypted overlay (WireGuard,
-//! IPsec). Everywhere else, use a transport with mutual TLS.
+//! Anyone who can send a datagram to a node's port can impersonate any node, and read or modify the
+//! cluster's state. Use this transport only on trusted networks: on a single host, in a private
+//! network or VPC that contains only trusted machines, or inside an encrypted overlay such as
+//! WireGuard or IPsec. Everywhere else, use a transport with mutual TLS.
 //!
-//! Without connections and handshakes, it is the cheapest transport for short, frequent messages
-//! between very many nodes.
+//! Because it needs no connections or handshakes, UDP has the lowest overhead for small, frequent
+//! messages in very large clusters.
 //!
 //! ```
 //! use chitchat_transport::{OpenOptions, Transport, TransportSender};
@@ -26,20 +26,21 @@
 //!
 //! # Behaviour
 //!
-//! - One socket and one task per listen address; IPv6 sockets carry IPv6 only, so `0.0.0.0` and
-//!   `[::]` can listen on the same port side by side.
-//! - A message is one datagram. If it exceeds the path's MTU, IP fragments it, and losing one
-//!   fragment loses all of it. The default preferred length of 1,400 bytes avoids this.
-//! - A path that silently drops long datagrams is found with probes, and named in a warning and in
-//!   [`TransportStats::small_mtu`](chitchat_transport::TransportStats::small_mtu).
-//! - On Linux, a reply leaves from the address at which its request arrived.
-//! - Of a destination's addresses, those with a supported family are used: first the one last heard
-//!   from, and the next one when that is silent.
-//! - No operating system error ends the transport. Errors are counted by name in
+//! - Each listen address has its own socket and task. IPv6 sockets are IPv6-only, so a node can
+//!   listen on `0.0.0.0` and `[::]` with the same port.
+//! - Each message is one datagram. A message that exceeds the path MTU is fragmented by IP, and is
+//!   lost if any fragment is lost. The default preferred size of 1,400 bytes avoids this.
+//! - Probes detect paths that silently drop large datagrams. Such a path is reported in a warning
+//!   and in [`TransportStats::small_mtu`](chitchat_transport::TransportStats::small_mtu).
+//! - On Linux, a reply is sent from the address on which the request arrived.
+//! - If a destination has several addresses in a supported family, the transport prefers the one
+//!   from which it last received a message, and tries the next if that one stops responding.
+//! - Operating system errors never shut down the transport. They are counted by name in
 //!   [`TransportStats::failures`](chitchat_transport::TransportStats::failures), and summarised in
 //!   at most one warning per minute. A socket that keeps failing is reopened on the same port.
 //! - On Linux, ICMP errors become [`Report::Unreachable`](chitchat_transport::Report::Unreachable),
-//!   at most one per address in ten seconds. On other systems, only errors of `send` itself do.
+//!   at most once per address every ten seconds. Other systems only report errors that `send`
+//!   itself returns.
 
 mod config;
 mod endpoint;

@@ -1,12 +1,13 @@
-//! The contract between a chitchat node and its transport.
+//! The interface between a chitchat node and its transport.
 //!
-//! A node gives a transport [`bytes::Bytes`] and a [`Destination`]. Gossip survives loss, so a
-//! transport need not guarantee delivery, order or uniqueness. [`Transport`], [`TransportSender`]
-//! and [`TransportReceiver`] say what it does have to guarantee. The test suite in `conformance`
-//! (feature `conformance`) checks that for any transport with one macro call.
+//! To send a message, a node passes [`bytes::Bytes`] and a [`Destination`] to its transport. Gossip
+//! tolerates an unreliable network, so a transport may lose, reorder or duplicate messages. The
+//! guarantees that it must provide are documented on [`Transport`], [`TransportSender`] and
+//! [`TransportReceiver`]. The `conformance` module (feature `conformance`) tests them for any
+//! transport with a single macro call.
 //!
-//! The [`memory`] module is a simulated network with loss, delay, duplicates, reordering and
-//! partitions, for tests.
+//! For tests, the [`memory`] module simulates a network with packet loss, latency, duplication,
+//! reordering and partitions.
 //!
 //! ```
 //! use bytes::Bytes;
@@ -34,15 +35,16 @@
 //!
 //! # Writing a transport
 //!
-//! For a transport with connections, implement `connections::Protocol` (feature `connections`, or
-//! `tls` with certificates). That provides dialling, queues, limits and certificate renewal.
+//! For a connection-oriented transport, implement `connections::Protocol` (feature `connections`,
+//! or `tls` if you use certificates). Dialling, queues, limits and certificate renewal are then
+//! handled for you.
 //!
-//! For any other, implement the three traits. [`inbox()`] is a ready-made queue to the node, and
-//! [`EventSink`] adds counters, rate-limited reports and a summary for the log. [`errno`] classifies
-//! errors of the operating system, and [`canonical`] normalises addresses.
+//! Otherwise, implement the three traits directly. [`inbox()`] provides the queue that delivers
+//! messages to the node, and [`EventSink`] adds counters, rate-limited reports and log summaries.
+//! [`errno`] classifies operating system errors, and [`canonical`] normalises addresses.
 //!
-//! Then run the test suite. `docs/custom-transports.md` in the repository explains an example of
-//! each kind step by step.
+//! In both cases, run the conformance suite against the result. `docs/custom-transports.md` in the
+//! repository walks through an example of each kind.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

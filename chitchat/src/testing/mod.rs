@@ -1,10 +1,9 @@
-//! Tests for applications: a cluster of real nodes in one process, in virtual time and on a
-//! simulated network.
+//! Deterministic simulation testing for applications: runs a cluster in one process, in virtual
+//! time, on a simulated network.
 //!
-//! The nodes are the same as in production, and so are their
-//! [`ChitchatHandle`](crate::ChitchatHandle)s. Only the network, the clock and the randomness are
-//! simulated. An hour of virtual time takes a fraction of a second, and a seed gives the same run
-//! each time.
+//! The nodes and their [`ChitchatHandle`](crate::ChitchatHandle)s run the same code as in
+//! production. Only the network, the clock and the source of randomness are simulated. An hour of
+//! virtual time takes a fraction of a second, and any run can be reproduced from its random seed.
 //!
 //! ```
 //! use chitchat::testing::{ClusterBuilder, for_each_seed};
@@ -26,7 +25,7 @@
 //!
 //! `docs/testing.md` in the repository is a guide to testing an application.
 //!
-//! | You want | Use |
+//! | Task | API |
 //! | --- | --- |
 //! | run many seeds, or replay one | [`for_each_seed`], `CHITCHAT_TEST_SEED=n` |
 //! | start a cluster | [`ClusterBuilder`] |
@@ -35,32 +34,33 @@
 //! | wait | [`Cluster::until`], [`until_converged`](Cluster::until_converged), [`until_live`](Cluster::until_live), [`run_for`](Cluster::run_for), [`run_rounds`](Cluster::run_rounds) |
 //! | check an invariant | [`Cluster::always`] |
 //! | stop and start nodes | [`Cluster::crash`], [`leave`](Cluster::leave), [`restart`](Cluster::restart), [`restart_as`](Cluster::restart_as), [`pause`](Cluster::pause), [`add_node`](Cluster::add_node) |
-//! | disturb the network | [`Cluster::set_conditions`], [`set_conditions_between`](Cluster::set_conditions_between), [`partition`](Cluster::partition), [`isolate`](Cluster::isolate), [`block`](Cluster::block), [`heal`](Cluster::heal) |
+//! | inject network faults | [`Cluster::set_conditions`], [`set_conditions_between`](Cluster::set_conditions_between), [`partition`](Cluster::partition), [`isolate`](Cluster::isolate), [`block`](Cluster::block), [`heal`](Cluster::heal) |
 //! | see what happened | [`Cluster::history`], [`Cluster::report`] |
 //! | check that a test can fail | [`find_failure`] |
 //! | test code that only reads snapshots | [`NodeStateBuilder`], [`snapshot`] |
 //!
-//! # The same seed, the same run
+//! # Determinism
 //!
-//! All randomness of the nodes and the network comes from the seed, tokio runs one task at a time
-//! in a fixed order, and time passes only while all tasks wait. So a run can be repeated event by
-//! event, unless your application adds randomness of its own:
+//! All randomness in the nodes and the network is derived from the seed, tokio runs one task at a
+//! time in a fixed order, and time advances only when all tasks are idle. A run is therefore
+//! reproducible event by event, unless your application introduces nondeterminism of its own:
 //!
-//! - **`tokio::select!`** starts with a random branch. Write `biased;` as its first line, or make
-//!   sure that the order does not matter. (tokio can seed this only with `--cfg tokio_unstable`.)
-//! - **`HashMap` and `HashSet`** have a different order in each process. If the order matters, use
-//!   a `BTreeMap`.
-//! - **Randomness** from `rand::rng()` or `getrandom`: seed it with [`TestNode::seed`].
-//! - **Clocks**: `std::time` and `SystemTime` ignore virtual time. Use `tokio::time`.
-//! - **Several tasks that wait for one `tokio::sync::watch` channel** are woken in a random order.
-//!   A node's own streams and watchers wake their readers in a fixed order.
-//! - **Threads, `spawn_blocking`, files, sockets, DNS lookups of seeds**: virtual time does not
-//!   wait for them, or their order is not fixed.
-//! - **[`pause`](tokio::time::pause) after the start**: the run then depends on the exact time of
-//!   the call. Start with paused time, as [`for_each_seed`] does.
-//! - Other versions of tokio or of this crate may give another run for the same seed.
+//! - **`tokio::select!`** polls a random branch first. Add `biased;` as its first line, or make
+//!   sure that the order does not matter. (tokio can only seed this with `--cfg tokio_unstable`.)
+//! - **`HashMap` and `HashSet`** iterate in a different order in each process. If the order
+//!   matters, use a `BTreeMap`.
+//! - **Random numbers** from `rand::rng()` or `getrandom` differ between runs. Seed your generator
+//!   with [`TestNode::seed`] instead.
+//! - **`std::time` and `SystemTime`** ignore virtual time. Use `tokio::time`.
+//! - **Tasks that wait on the same `tokio::sync::watch` channel** are woken in random order. A
+//!   node's own streams and watchers wake their readers in a fixed order.
+//! - **Threads, `spawn_blocking`, files, sockets and DNS lookups of seeds** run outside the
+//!   simulation. Virtual time may not wait for them, and they may complete in any order.
+//! - **Calling [`pause`](tokio::time::pause) after the runtime has started** makes the run depend
+//!   on the exact time of the call. Start with time paused, as [`for_each_seed`] does.
+//! - A different version of tokio or of this crate may produce a different run from the same seed.
 //!
-//! If a run differs from its repetition, compare their [histories](Cluster::history): the first
+//! If two runs with the same seed differ, compare their [histories](Cluster::history). The first
 //! difference is close to the cause.
 
 #![allow(clippy::panic, clippy::missing_panics_doc, reason = "a test fails by a panic")]
