@@ -231,3 +231,35 @@ async fn a_problem_of_the_serving_node_is_the_headline_although_all_are_alive() 
     assert!(browser.text("#problems").await.contains("<i>ENOSPC"));
     browser.end(&[]).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_value_is_truncated_instead_of_the_keys_next_to_it() {
+    let Some(browser) = crate::browser::chromium::Browser::start().await else { return };
+    let stage = Stage::open(Router::new()).await;
+    let mut node = node("a", "10.0.0.1", "indexer");
+    node["keys"]["routes"] = json!("x".repeat(3_000));
+    node["keys"]["zone"] = json!("a");
+    stage.begin(&[node], json!([]));
+    browser.show("light", 1_280, 800).await;
+    browser.open(&format!("http://{}/", stage.addr)).await;
+    let keys = "[...document.querySelectorAll('.keys span')]";
+    browser.until(&format!("{keys}.length === 3")).await;
+    let is_truncated = format!("return {keys}.map(key => key.scrollWidth > key.clientWidth)");
+    assert_eq!(browser.run::<Vec<bool>>(&is_truncated).await, [false, true, false]);
+    browser.end(&[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_that_stalls_before_its_snapshot_is_replaced() {
+    let Some(browser) = crate::browser::chromium::Browser::start().await else { return };
+    let stage = Stage::open(Router::new()).await;
+    let silent_streams = "window.streams = 0;
+        window.EventSource = class { constructor() { window.streams++; } close() {} };";
+    let script = json!({ "source": silent_streams });
+    browser.send_to_browser("Page.addScriptToEvaluateOnNewDocument", script).await;
+    browser.open(&format!("http://{}/", stage.addr)).await;
+    browser.until("window.streams === 1").await;
+    browser.run::<()>("const later = Date.now() + 60_000; Date.now = () => later").await;
+    browser.until("window.streams === 2").await;
+    browser.end(&[]).await;
+}
