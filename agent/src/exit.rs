@@ -85,6 +85,11 @@ impl Failure {
         Self::new(self.code, format!("{} (the change may still take effect)", self.text))
     }
 
+    /// Whether no agent has answered.
+    pub(crate) fn is_unreachable(&self) -> bool {
+        self.code == UNREACHABLE
+    }
+
     /// Whether there is a message to print.
     pub(crate) fn has_message(&self) -> bool {
         !self.text.is_empty()

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chitchat_admin::api;
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::body::Incoming;
+use hyper::body::{Frame, Incoming};
 use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -22,6 +22,11 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Time between two checks that a node still responds, while it waits for a name server.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A node sends a blank line on a stream that has been idle for this long.
+const KEEP_ALIVE: Duration = Duration::from_secs(15);
+/// After this many missing blank lines in a row, a stream counts as broken.
+const MAX_MISSED_KEEP_ALIVES: usize = 3;
 
 /// Everything except the unreserved characters of RFC 3986.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -189,15 +194,60 @@ impl Lines<'_> {
             if searched > self.client.target.max_response_len() {
                 return Err(self.client.target.endless());
             }
-            match self.body.frame().await {
-                Some(Ok(frame)) => {
-                    if let Ok(data) = frame.into_data() {
-                        self.buffer.extend_from_slice(&data);
-                    }
-                }
-                Some(Err(error)) => return Err(self.client.target.broken(&error)),
-                None => return Err(self.client.target.ended()),
+            if let Ok(data) = self.next_frame().await?.into_data() {
+                self.buffer.extend_from_slice(&data);
             }
         }
+    }
+
+    /// TCP reports nothing to a reader if the node's host reboots, or a firewall drops the flow.
+    async fn next_frame(&mut self) -> Result<Frame<Bytes>, Failure> {
+        let target = &self.client.target;
+        // A single long timeout would also expire while this process is suspended.
+        for _ in 0..MAX_MISSED_KEEP_ALIVES {
+            if let Ok(frame) = timeout(KEEP_ALIVE, self.body.frame()).await {
+                return frame.ok_or_else(|| target.ended())?.map_err(|error| target.broken(&error));
+            }
+        }
+        Err(target.silent())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+    use tokio::time::{Instant, advance, pause};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_silent_stream_fails_but_not_because_this_process_was_suspended() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = Client::new(&Target::http(listener.local_addr().unwrap()));
+        let respond = async {
+            let (mut server, _) = listener.accept().await.unwrap();
+            server.read_u8().await.unwrap();
+            server.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
+            server
+        };
+        let (lines, _server) = tokio::join!(client.stream("/v1/watch"), respond);
+        let mut lines = lines.unwrap();
+        pause();
+
+        let suspend = async {
+            advance(Duration::from_secs(600)).await;
+            sleep(Duration::from_secs(1)).await;
+        };
+        tokio::select! {
+            biased;
+            line = lines.next() => panic!("{line:?}"),
+            () = suspend => {}
+        }
+
+        let begin = Instant::now();
+        let line = timeout(Duration::from_secs(600), lines.next()).await.expect("it gives up");
+        assert!(line.unwrap_err().to_string().contains("does not respond"));
+        assert_eq!(begin.elapsed().as_secs(), 45);
     }
 }

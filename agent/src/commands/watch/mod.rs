@@ -133,10 +133,16 @@ async fn follow_keys(
 
 async fn reconnect<'a>(client: &'a Client, path: &str, gone: &Failure) -> Lines<'a> {
     output::notice(&format!("{gone}; waiting for it to return"));
+    let mut has_reported_refusal = false;
     loop {
         sleep(RETRY_INTERVAL).await;
-        if let Ok(lines) = client.stream(path).await {
-            return lines;
+        match client.stream(path).await {
+            Ok(lines) => return lines,
+            Err(failure) if failure.is_unreachable() || has_reported_refusal => {}
+            Err(refusal) => {
+                output::notice(&format!("{refusal}; trying again"));
+                has_reported_refusal = true;
+            }
         }
     }
 }
