@@ -17,6 +17,7 @@ mod access;
 pub mod api;
 mod broadcasts;
 mod checkup;
+mod connections;
 mod control;
 mod error_response;
 #[doc(hidden)]

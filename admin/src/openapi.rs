@@ -167,6 +167,7 @@ fn own() {}
             (WatchEvent = "text/event-stream"),
         )),
         (status = "4XX", body = Error),
+        (status = 503, description = "The server has too many streams", body = Error),
     )
 )]
 fn watch() {}
@@ -325,6 +326,7 @@ fn broadcast() {}
             (Broadcast = "text/event-stream"),
         )),
         (status = "4XX", body = Error),
+        (status = 503, description = "The server has too many streams", body = Error),
     )
 )]
 fn broadcasts() {}

@@ -1,8 +1,9 @@
 //! Serves HTTP over TCP or Unix sockets, with limits.
 
-use std::collections::VecDeque;
+use std::any::Any;
 use std::io;
 use std::pin::pin;
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -10,19 +11,20 @@ use axum::Router;
 use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
 use axum::serve::Listener;
+use futures_util::TryFutureExt as _;
 use hyper::server::conn::http1;
+use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::GracefulShutdown;
 use hyper_util::service::TowerToHyperService;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
-use tokio::task::{AbortHandle, JoinSet, yield_now};
+use tokio::task::yield_now;
 
+use crate::connections::Connections;
 use crate::write_timeout::WriteTimeout;
 
-/// Maximum number of connections.
-const MAX_CONNECTIONS: usize = 256;
 /// Time limit for the head of a request, and for idle connections.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// A client that reads nothing for this long is disconnected.
@@ -34,10 +36,14 @@ const END_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Serves `app` until `end` completes.
 ///
-/// `listener` is a tokio `TcpListener` or `UnixListener`. Unlike `axum::serve`, it limits clients:
-/// the head of a request must arrive within 10 seconds, a client must not stop reading for 30
-/// seconds, the oldest of more than 256 connections is closed, and clients take turns. So health
-/// probes always get through.
+/// `listener` is a tokio `TcpListener` or `UnixListener`. Unlike `axum::serve`, this limits clients,
+/// so that health probes always get through:
+///
+/// - The head of a request must arrive within 10 seconds, a client must not stop reading for 30
+///   seconds, and clients take turns.
+/// - Up to 384 streams of events (`application/x-ndjson` or `text/event-stream`) are served at a
+///   time. Further ones are refused with status 503, and a warning is logged.
+/// - If there are more than 256 other connections, the oldest of those is closed.
 ///
 /// Writes raise no SIGPIPE. On a Unix socket, that needs Rust 1.90 or later.
 ///
@@ -61,7 +67,7 @@ pub async fn serve(mut listener: impl Listener, app: Router, end: impl Future<Ou
         yield_now().await;
         next.run(request).await
     }));
-    let mut connections = Connections::default();
+    let mut connections = Connections::new();
     let graceful = GracefulShutdown::new();
     let mut end = pin!(end);
     loop {
@@ -69,11 +75,21 @@ pub async fn serve(mut listener: impl Listener, app: Router, end: impl Future<Ou
             (io, _) = listener.accept() => io,
             () = &mut end => break,
         };
-        let service = TowerToHyperService::new(app.clone());
+        if let Some(stream) = (&io as &dyn Any).downcast_ref() {
+            // The connection works without these options.
+            let _ = set_tcp_options(stream);
+        }
         let io = TokioIo::new(WriteTimeout::new(io, WRITE_TIMEOUT));
-        let connection = graceful.watch(http.serve_connection(io, service));
-        // The client handles errors of the connection.
-        connections.add(async { drop(connection.await) });
+        let app = TowerToHyperService::new(app.clone());
+        connections.add(|slot| {
+            let service = service_fn(move |request| {
+                let slot = Arc::clone(&slot);
+                app.call(request).map_ok(move |response| slot.admit(response))
+            });
+            let connection = graceful.watch(http.serve_connection(io, service));
+            // The client handles errors of the connection.
+            async { drop(connection.await) }
+        });
     }
     drop(listener);
     // The remaining connections are closed with their tasks.
@@ -114,23 +130,11 @@ pub async fn serve_on_own_thread(
     served.await.unwrap_or_else(|_| Err(io::Error::other("the thread of the server panicked")))
 }
 
-/// The tasks of open connections. Dropping it closes them.
-#[derive(Default)]
-struct Connections {
-    tasks: JoinSet<()>,
-    /// Oldest first.
-    by_age: VecDeque<AbortHandle>,
-}
-
-impl Connections {
-    fn add(&mut self, connection: impl Future<Output = ()> + Send + 'static) {
-        while self.tasks.try_join_next().is_some() {}
-        self.by_age.retain(|connection| !connection.is_finished());
-        if self.by_age.len() >= MAX_CONNECTIONS
-            && let Some(oldest) = self.by_age.pop_front()
-        {
-            oldest.abort();
-        }
-        self.by_age.push_back(self.tasks.spawn(connection));
-    }
+fn set_tcp_options(stream: &TcpStream) -> io::Result<()> {
+    // Otherwise the last piece of a response waits for the client's delayed acknowledgement.
+    stream.set_nodelay(true)?;
+    // Otherwise a client whose host has vanished occupies a stream for about 15 minutes.
+    #[cfg(target_os = "linux")]
+    socket2::SockRef::from(stream).set_tcp_user_timeout(Some(2 * WRITE_TIMEOUT))?;
+    Ok(())
 }

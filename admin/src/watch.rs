@@ -32,7 +32,8 @@ use crate::view::{View, certificate, reason};
 const QUEUE_LEN: usize = 16;
 /// Clients that take longer to read the first snapshot, or the changes between two, are disconnected.
 const MAX_DELIVERY: Duration = Duration::from_secs(60);
-/// Time without events after which a blank line is sent.
+/// Time without events after which a blank line is sent. Clients rely on it to detect a dead
+/// connection, so it must not grow.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 /// How often a waiting client checks whether only states beyond the limits are missing.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -93,6 +94,14 @@ pub(crate) fn respond(
     });
     let headers = [(CONTENT_TYPE, framing.content_type), (CACHE_CONTROL, "no-cache")];
     (headers, Body::from_stream(frames.flat_map(stream::iter))).into_response()
+}
+
+/// Whether a response is a stream of events. An application's own routes can have those too.
+pub(crate) fn is_stream(response: &Response) -> bool {
+    let Some(content_type) = response.headers().get(CONTENT_TYPE) else { return false };
+    [LINES, SERVER_SENT_EVENTS]
+        .iter()
+        .any(|framing| content_type.as_bytes().starts_with(framing.content_type.as_bytes()))
 }
 
 /// Waits for records after `position`. `None` for a client that wants none.

@@ -8,12 +8,16 @@ use std::time::Duration;
 use axum::Router;
 use axum::http::Uri;
 use axum::routing::get;
+use axum::serve::ListenerExt as _;
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat_admin::{control_router, router, serve, serve_on_own_thread};
+use chitchat_test_support::log::Log;
+use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
+use tracing::Level;
 
 use crate::http::common::{cluster, spawn};
 use crate::http::door::Door;
@@ -31,6 +35,16 @@ impl Caller {
         let (ours, theirs) = duplex(1 << 10);
         self.0.send(theirs).await.expect("the server listens");
         ours
+    }
+
+    /// Requests a stream of changes, and returns it if the server accepts.
+    async fn watch(&self, accept: &str) -> Option<DuplexStream> {
+        let mut stream = self.connect().await;
+        let head = format!("GET /v1/watch HTTP/1.1\r\nhost: localhost\r\naccept: {accept}\r\n\r\n");
+        stream.write_all(head.as_bytes()).await.expect("the request is taken");
+        let mut status = [0; 12];
+        stream.read_exact(&mut status).await.expect("an answer");
+        status.ends_with(b"200").then_some(stream)
     }
 
     /// The full response to a request.
@@ -143,6 +157,53 @@ async fn a_probe_gets_through_however_many_connections_are_open() {
     // They must not delay the end of the server either.
     drop(stop);
     server.await.expect("the server ends");
+}
+
+#[tokio::test(start_paused = true)]
+async fn established_streams_are_kept_and_those_beyond_the_limit_are_refused() {
+    let log = Log::start("chitchat_admin", Level::WARN);
+    let [a, _b] = cluster().await;
+    let (caller, door) = Caller::new();
+    tokio::spawn(serve(door, router(a), pending()));
+    let mut streams = Vec::new();
+    for accept in ["application/json", "text/event-stream"].repeat(200) {
+        streams.extend(caller.watch(accept).await);
+    }
+    assert_eq!(streams.len(), 384);
+    let refusal = caller.ask("/v1/watch").await;
+    assert!(refusal.starts_with("HTTP/1.1 503 ") && refusal.contains("384 streams"), "{refusal}");
+    assert_eq!(log.take().len(), 1, "one warning for all refusals");
+
+    let mut idle = Vec::new();
+    for _ in 0..700 {
+        idle.push(caller.connect().await);
+    }
+    assert!(caller.ask("/live").await.ends_with("live\n"));
+
+    streams.pop();
+    sleep(Duration::from_secs(1)).await;
+    assert!(caller.watch("application/json").await.is_some(), "a closed stream frees its place");
+    for stream in &mut streams {
+        stream.write_all(b"x").await.expect("the stream is still open");
+    }
+}
+
+#[tokio::test]
+async fn tcp_connections_send_without_delay_and_detect_vanished_clients() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let addr = listener.local_addr().expect("an address");
+    let (sender, mut accepted) = mpsc::unbounded_channel();
+    let listener = listener.tap_io(move |stream| {
+        sender.send(SockRef::from(&*stream).try_clone()).expect("the test waits");
+    });
+    tokio::spawn(serve(listener, Router::new(), pending()));
+    let mut client = TcpStream::connect(addr).await.expect("it listens");
+    client.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("the request is taken");
+    client.read_u8().await.expect("an answer");
+    let socket = accepted.recv().await.expect("a connection").expect("a descriptor");
+    assert!(socket.tcp_nodelay().expect("an option"));
+    #[cfg(target_os = "linux")]
+    assert!(socket.tcp_user_timeout().expect("an option").is_some());
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,0 +1,114 @@
+//! Limits the connections of a server.
+//!
+//! Streams and ordinary requests have separate limits, so that neither can displace the other. A
+//! request is brief, so the oldest connection is probably stuck, and is closed to make room. The
+//! client of a closed stream would reconnect and evict the next one, so new streams are refused
+//! instead.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use axum::response::{IntoResponse as _, Response};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::Instant;
+
+use crate::error_response::ErrorResponse;
+use crate::watch::is_stream;
+
+/// Maximum number of connections that carry no stream.
+const MAX_ORDINARY: usize = 256;
+/// Maximum number of streams. Under the common limit of 1,024 file descriptors, a full server still
+/// leaves enough of them for gossip over TCP.
+const MAX_STREAMS: usize = 384;
+/// Minimum time between two warnings, because refused clients keep retrying.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The tasks of open connections. Dropping it closes them.
+pub(crate) struct Connections {
+    tasks: JoinSet<()>,
+    /// Oldest first. Only its task keeps a slot alive, so a closed stream is released at once.
+    by_age: Vec<(AbortHandle, Weak<Slot>)>,
+    streams: Arc<StreamLimit>,
+}
+
+impl Connections {
+    pub(crate) fn new() -> Self {
+        let permits = Arc::new(Semaphore::new(MAX_STREAMS));
+        let streams = Arc::new(StreamLimit { permits, warned_at: Mutex::default() });
+        Self { tasks: JoinSet::new(), by_age: Vec::new(), streams }
+    }
+
+    /// Runs a connection, which must pass each response through [`Slot::admit`].
+    pub(crate) fn add<F>(&mut self, connection: impl FnOnce(Arc<Slot>) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.make_room();
+        let slot = Arc::new(Slot { streams: Arc::clone(&self.streams), permit: Mutex::default() });
+        let weak_slot = Arc::downgrade(&slot);
+        self.by_age.push((self.tasks.spawn(connection(slot)), weak_slot));
+    }
+
+    fn make_room(&mut self) {
+        while self.tasks.try_join_next().is_some() {}
+        self.by_age.retain(|(task, _)| !task.is_finished());
+        let is_ordinary = |slot: &Weak<Slot>| slot.upgrade().is_some_and(|slot| !slot.has_stream());
+        let newest_first = self.by_age.iter().rev().filter(|(_, slot)| is_ordinary(slot));
+        for (task, _) in newest_first.skip(MAX_ORDINARY - 1) {
+            task.abort();
+        }
+    }
+}
+
+/// Records against which limit a connection counts.
+pub(crate) struct Slot {
+    streams: Arc<StreamLimit>,
+    /// Held if the latest response is a stream.
+    permit: Mutex<Option<OwnedSemaphorePermit>>,
+}
+
+impl Slot {
+    /// Returns the response, or a refusal if it is a stream beyond the limit.
+    pub(crate) fn admit(&self, response: Response) -> Response {
+        let mut permit = lock(&self.permit);
+        *permit = None;
+        if !is_stream(&response) {
+            return response;
+        }
+        *permit = Arc::clone(&self.streams.permits).try_acquire_owned().ok();
+        if permit.is_some() { response } else { self.streams.refuse() }
+    }
+
+    fn has_stream(&self) -> bool {
+        lock(&self.permit).is_some()
+    }
+}
+
+struct StreamLimit {
+    permits: Arc<Semaphore>,
+    warned_at: Mutex<Option<Instant>>,
+}
+
+impl StreamLimit {
+    fn refuse(&self) -> Response {
+        let mut warned_at = lock(&self.warned_at);
+        if warned_at.is_none_or(|time| time.elapsed() >= WARNING_INTERVAL) {
+            *warned_at = Some(Instant::now());
+            tracing::warn!(
+                limit = MAX_STREAMS,
+                "too many streaming clients: refusing new ones; spread watchers over more nodes"
+            );
+        }
+        let error = format!(
+            "this node already serves its maximum of {MAX_STREAMS} streams; watch another node, or \
+             stop some watchers"
+        );
+        ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, error).into_response()
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
