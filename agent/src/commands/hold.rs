@@ -12,7 +12,7 @@ use chitchat_admin::api::WriteResult;
 use chitchat_admin::headers::HOLDER;
 use clap::Args;
 use hyper::Method;
-use rustix::process::{Pid, Signal, getpgrp, kill_process};
+use rustix::process::{Pid, Signal, WaitOptions, getpgrp, kill_process, wait};
 use tokio::process::Child;
 use tokio::signal::unix::{self, SignalKind};
 use tokio::sync::oneshot;
@@ -143,10 +143,14 @@ async fn run(mut command: tokio::process::Command) -> io::Result<ExitStatus> {
     };
     let signals = [Signal::TERM, Signal::INT, Signal::QUIT, Signal::USR1, Signal::USR2];
     let mut streams = signals.into_iter().map(listen).collect::<io::Result<Vec<_>>>()?;
+    let mut child_exits = unix::signal(SignalKind::child())?;
     let mut child = command.spawn()?;
     // Only now, so that a command under `nohup` inherits that it is ignored.
     streams.extend(listen(Signal::HUP).ok());
     loop {
+        if let Some(status) = reap(&child) {
+            return Ok(status);
+        }
         let received = poll_fn(|context| {
             let mut streams = streams.iter_mut();
             let found = streams
@@ -156,16 +160,31 @@ async fn run(mut command: tokio::process::Command) -> io::Result<ExitStatus> {
         tokio::select! {
             status = child.wait() => return status,
             signal = received => pass_on(signal, &child),
+            _ = child_exits.recv() => {}
         }
     }
+}
+
+/// Reaps the children that have exited: as the first process of a container, `hold` inherits all
+/// orphans. Returns the command's status if it is among them.
+fn reap(command: &Child) -> Option<ExitStatus> {
+    while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
+        if Some(pid) == pid_of(command) {
+            return Some(ExitStatus::from_raw(status.as_raw()));
+        }
+    }
+    None
+}
+
+fn pid_of(child: &Child) -> Option<Pid> {
+    Pid::from_raw(child.id()?.try_into().ok()?)
 }
 
 fn pass_on(signal: Signal, child: &Child) {
     // A terminal sends these to the command too, and many programs take a second one for "at once".
     let is_from_terminal = [Signal::INT, Signal::QUIT].contains(&signal)
         && rustix::termios::tcgetpgrp(io::stdin()).is_ok_and(|group| group == getpgrp());
-    let pid = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
-    if let Some(pid) = pid.filter(|_| !is_from_terminal) {
+    if let Some(pid) = pid_of(child).filter(|_| !is_from_terminal) {
         // It may just have ended.
         let _ = kill_process(pid, signal);
     }

@@ -2,6 +2,8 @@
 
 use std::process::{Command, Stdio};
 
+use chitchat_test_support::wait::block_until;
+use rustix::process::{Pid, test_kill_process};
 use serde_json::json;
 
 use crate::agent::Agent;
@@ -35,6 +37,22 @@ fn the_key_lasts_as_long_as_the_command_whose_exit_code_is_passed_on() {
         assert_eq!((ended.code, &*ended.out, &*ended.err), (Some(code), "up\n", ""));
         assert_eq!(agent.keys_of("a"), json!({}));
     }
+}
+
+/// The first process of a container inherits orphans. Here, `hold` inherits a child through `exec`,
+/// which needs no privileges.
+#[test]
+fn inherited_children_are_reaped() {
+    let agent = Agent::start("a", &[]);
+    let hold = hold(&agent, "1h", "kill $ORPHAN; echo $ORPHAN; read _; exit 7");
+    let mut shell = Command::new("sh");
+    shell.args(["-c", r#"sleep 600 & export ORPHAN=$!; exec "$0" "$@""#]);
+    shell.arg(hold.get_program()).args(hold.get_args());
+    let mut hold = Running::start(shell.stdin(Stdio::piped()));
+    let orphan = Pid::from_raw(hold.line().trim().parse().expect("a number")).expect("a pid");
+    block_until("the orphan is reaped", || test_kill_process(orphan).is_err());
+    drop(hold.take_input());
+    assert_eq!(hold.wait(), Some(7));
 }
 
 #[test]
