@@ -14,7 +14,7 @@ use chitchat_admin::api::{METRICS_IP, METRICS_PORT};
 use chitchat_admin::{Access, Admin, serve, serve_on_own_thread};
 use serde_json::{Value, json};
 use socket2::SockRef;
-use tokio::net::{TcpListener, TcpSocket, UnixListener};
+use tokio::net::{TcpListener, TcpSocket, UnixListener, UnixSocket};
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 
@@ -23,7 +23,12 @@ use crate::config::{AdminConfig, Config};
 use crate::exit::Failure;
 
 /// Full control for the owner and the group, and no access for others.
-const SOCKET_MODE: u32 = 0o660;
+///
+/// The sticky bit keeps systemd-tmpfiles from deleting the socket by age. Its own check for sockets
+/// in use misses those that were renamed, or belong to another network namespace.
+const SOCKET_MODE: u32 = if cfg!(target_os = "linux") { 0o1660 } else { 0o660 };
+/// The system lowers this to its maximum. A client of a full Unix socket fails instead of retrying.
+const SOCKET_BACKLOG: u32 = 65_535;
 /// Connections that may wait to be accepted. Enough for all scrapers and probes at once.
 const BACKLOG: u32 = 1_024;
 
@@ -182,14 +187,16 @@ fn open_socket(path: &Path) -> io::Result<UnixListener> {
     if let Some(folder) = path.parent() {
         fs::create_dir_all(folder)?;
     }
-    // Create the socket under a temporary name, set its permissions, then rename it. This also
-    // replaces a socket that a crashed agent left behind.
+    // Renaming atomically replaces a socket that a crashed agent left behind.
     let temporary = path.with_extension(format!("{}.new", std::process::id()));
-    let listener = UnixListener::bind(&temporary)?;
-    let renamed = fs::set_permissions(&temporary, Permissions::from_mode(SOCKET_MODE))
-        .and_then(|()| fs::rename(&temporary, path));
-    if renamed.is_err() {
+    let socket = UnixSocket::new_stream()?;
+    socket.bind(&temporary)?;
+    // Nobody can connect before `listen`, whichever permissions the umask has left.
+    let listener = fs::set_permissions(&temporary, Permissions::from_mode(SOCKET_MODE))
+        .and_then(|()| socket.listen(SOCKET_BACKLOG))
+        .and_then(|listener| fs::rename(&temporary, path).map(|()| listener));
+    if listener.is_err() {
         let _ = fs::remove_file(&temporary);
     }
-    renamed.map(|()| listener)
+    listener
 }

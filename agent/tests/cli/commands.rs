@@ -285,6 +285,21 @@ fn an_endless_response_is_cut_off() {
 }
 
 #[test]
+fn a_watch_that_is_refused_when_it_reconnects_says_why_and_keeps_trying() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let url = format!("http://{}", listener.local_addr().expect("an address"));
+    let mut watch = Running::start(&mut chitchat(["watch", "--no-wait", "--url", &url]));
+    for (status, body) in [(200, ""), (503, r#"{"error":"too many streams"}"#), (200, "{}\n")] {
+        let (mut stream, _) = listener.accept().expect("a client");
+        let _ = stream.read(&mut [0; 1_000]).expect("a request");
+        write!(stream, "HTTP/1.1 {status} \r\n\r\n{body}").expect("taken");
+    }
+    assert_eq!(watch.line(), "{}\n");
+    watch.signal("KILL");
+    watch.log_line("too many streams");
+}
+
+#[test]
 fn an_error_from_a_malicious_node_cannot_control_the_terminal() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
@@ -352,6 +367,29 @@ fn the_socket_is_for_its_owner_and_group_and_for_one_agent() {
     agent.process.signal("KILL");
     agent.process.wait();
     assert_eq!(Running::start(&mut agent_at(&agent.socket())).json_line()["node_id"], "b");
+}
+
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+#[test]
+fn the_socket_has_the_sticky_bit_that_exempts_it_from_cleaning_by_age() {
+    let agent = Agent::start("a", &[]);
+    let permissions = agent.socket().metadata().expect("it exists").permissions();
+    assert_ne!(permissions.mode() & 0o1000, 0);
+}
+
+#[test]
+#[allow(clippy::print_stdout, reason = "it says what is skipped")]
+fn the_socket_listens_only_after_its_permissions_are_set() {
+    if !Command::new("strace").arg("true").output().is_ok_and(|ended| ended.status.success()) {
+        return println!("skipped: strace is missing, or may not trace");
+    }
+    let folder = crate::short_folder();
+    let agent = agent_at(&folder.path().join("admin.sock"));
+    let mut strace = Command::new("strace");
+    strace.args(["-D", "-e", "trace=listen,/chmod"]);
+    strace.arg(agent.get_program()).args(agent.get_args()).args(["--config", "/dev/null"]);
+    let first_call = Running::start(&mut strace).log_line(" = 0");
+    assert!(first_call.contains("chmod"), "{first_call}");
 }
 
 #[test]
