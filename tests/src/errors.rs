@@ -141,6 +141,7 @@ fn certificates() -> Errors {
         TlsError::Read { path: path(), reason: "a".into() },
         TlsError::Pem { path: path(), reason: "a".into() },
         TlsError::WrongContent { path: path(), found: "a", expected: "b", remedy: "c" },
+        TlsError::EmptyFile { path: path(), expected: "a", remedy: "b" },
         TlsError::Missing { what: "key", origin: "a.pem".into(), remedy: "add it" },
         TlsError::BadCertificate { what: "a", reason: "b".into() },
         TlsError::BadKey { reason: "a".into() },

@@ -175,6 +175,16 @@ pub enum TlsError {
         /// The protocols that were passed.
         protocols: Vec<String>,
     },
+    /// A file is empty. Another program may have created it, and not written to it yet.
+    #[error("{} contains nothing instead of {expected}; {remedy}", path.display())]
+    EmptyFile {
+        /// The file.
+        path: PathBuf,
+        /// The expected content.
+        expected: &'static str,
+        /// What to do.
+        remedy: &'static str,
+    },
 }
 
 impl TlsError {

@@ -96,7 +96,7 @@ fn may_pass(error: &TlsError) -> bool {
         TlsError::Read { path, .. } => access(path, Access::READ_OK) != Err(Errno::ACCESS),
         TlsError::Missing { .. } | TlsError::Pem { .. } | TlsError::KeyMismatch => true,
         // A shell creates the file before its command writes to it.
-        TlsError::WrongContent { found, .. } => *found == "nothing",
+        TlsError::EmptyFile { .. } => true,
         TlsError::OwnCertificate { error, .. } => {
             matches!(error, IdentityError::NotYetValid { .. } | IdentityError::Expired { .. })
         }

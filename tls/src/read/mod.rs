@@ -141,13 +141,15 @@ impl<'a> Items<'a> {
     }
 
     fn lacks(&self, expected: &'static str, remedy: &'static str) -> TlsError {
+        if self.is_empty {
+            return TlsError::EmptyFile { path: self.path.to_owned(), expected, remedy };
+        }
         // An item that can be converted is probably the one that was meant.
         let item =
             self.items.iter().map(|(item, _)| item).min_by_key(|item| item.remedy().is_none());
-        let no_item = if self.is_empty { "nothing" } else { "no PEM section" };
         TlsError::WrongContent {
             path: self.path.to_owned(),
-            found: item.map_or(no_item, Item::name),
+            found: item.map_or("no PEM section", Item::name),
             expected,
             remedy: item.and_then(Item::remedy).unwrap_or(remedy),
         }
