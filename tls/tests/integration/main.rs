@@ -4,6 +4,7 @@
 mod application;
 #[cfg(feature = "dev-ca")]
 mod clocks;
+#[cfg(feature = "dev-ca")]
 mod common;
 #[cfg(feature = "dev-ca")]
 mod dev_ca;
