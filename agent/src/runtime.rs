@@ -1,8 +1,5 @@
-//! Runtimes that do not delay the end of the process.
-//!
-//! Dropping a runtime waits for its blocking tasks, and a DNS lookup can hang for minutes.
+//! The runtimes of commands and nodes.
 
-use std::time::Duration;
 use std::{io, thread};
 
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -11,28 +8,17 @@ use tokio::task::{JoinError, JoinSet};
 
 use crate::exit::Failure;
 
-/// Longer than the time between two checks of the certificates. These then keep their thread, and go
-/// on while another process uses up the limit on threads.
-const THREAD_KEEP_ALIVE: Duration = Duration::from_secs(15);
-
 fn no_threads(error: io::Error) -> Failure {
     Failure::failed(format!("cannot start threads: {error}"))
 }
 
 fn build() -> Result<Runtime, Failure> {
-    Builder::new_current_thread()
-        .enable_all()
-        .thread_keep_alive(THREAD_KEEP_ALIVE)
-        .build()
-        .map_err(no_threads)
+    Builder::new_current_thread().enable_all().build().map_err(no_threads)
 }
 
 /// Runs a command on this thread.
 pub(crate) fn block_on(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
-    let runtime = build()?;
-    let ended = runtime.block_on(command);
-    runtime.shutdown_background();
-    ended
+    build()?.block_on(command)
 }
 
 /// Also starts a thread for a node, so that requests, files and output never delay gossip. A second
@@ -43,10 +29,7 @@ pub(crate) fn block_on_with_node_thread(
     let runtime = build()?;
     let handle = runtime.handle().clone();
     let (_running, ended) = oneshot::channel::<()>();
-    let serve = move || {
-        let _ = runtime.block_on(ended);
-        runtime.shutdown_background();
-    };
+    let serve = move || runtime.block_on(ended);
     thread::Builder::new().name("node".into()).spawn(serve).map_err(no_threads)?;
     block_on(command(&handle))
 }

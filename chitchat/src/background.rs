@@ -1,23 +1,27 @@
 //! Background work that neither ends nor hangs unnoticed.
 
+mod pool;
+
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::mpsc;
 use std::time::Duration;
 
 use chitchat_transport::unwind::{catch_panic, panic_message};
-use tokio::sync::oneshot;
+use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
+
+use self::pool::Pool;
 
 /// Work that takes longer is reported. A slow disk or key store needs seconds.
 const HANGS_AFTER: Duration = Duration::from_secs(30);
 /// Keeps a task that always panics from taking a whole core, and from flooding the log.
 const RESTART_DELAY: Duration = Duration::from_secs(5);
 
-/// Runs `work` on one of tokio's threads for blocking work. Dropping the future does not cancel it.
+/// Runs `work` on another thread, within the runtime's context. Dropping the future does not cancel
+/// it, and dropping the runtime does not wait for it.
 ///
 /// # Errors
 ///
@@ -25,26 +29,33 @@ const RESTART_DELAY: Duration = Duration::from_secs(5);
 pub async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
-    let slot = Arc::new(Mutex::new(Some(work)));
-    let take_work = move || slot.lock().unwrap_or_else(PoisonError::into_inner).take();
-    let withdraw_work = take_work.clone();
-    let (sender, result) = oneshot::channel();
-    let task: Box<dyn FnOnce() + Send> = Box::new(move || {
-        if let Some(work) = take_work() {
-            // The caller may have gone.
-            let _ = sender.send(catch_unwind(AssertUnwindSafe(work)));
-        }
+    static POOL: Pool = Pool::new(std::thread::Builder::new);
+    let runtime = Handle::current();
+    let result = POOL.run(move || {
+        let _context = runtime.enter();
+        work()
     });
-    // Without a thread, tokio panics, but keeps the task for the next thread that it gets.
-    let has_thread = catch_unwind(AssertUnwindSafe(|| spawn_blocking(task))).is_ok();
-    if !has_thread && withdraw_work().is_some() {
-        return Err(io::Error::other("cannot start a thread; raise the limit on processes"));
-    }
-    let ended = result.await.map_err(|_| io::Error::other("the runtime has stopped"))?;
+    let result = result
+        .map_err(|_| io::Error::other("cannot start a thread; raise the limit on processes"))?;
+    let _clock = hold_paused_clock();
+    let ended = result.await.map_err(io::Error::other)?;
     ended.map_err(|payload| {
         let panic = panic_message(&*payload);
         io::Error::other(format!("a panic has left the outcome unknown: {panic}"))
     })
+}
+
+/// In a test with paused time, keeps the clock from skipping ahead until the result is dropped.
+/// tokio only waits for its own blocking tasks, so every timeout would otherwise expire at once.
+fn hold_paused_clock() -> Option<mpsc::Sender<()>> {
+    let before = std::time::Instant::now();
+    let on_tokio_clock = Instant::now().into_std();
+    if (before..=std::time::Instant::now()).contains(&on_tokio_clock) {
+        return None;
+    }
+    let (guard, dropped) = mpsc::channel();
+    spawn_blocking(move || dropped.recv());
+    Some(guard)
 }
 
 /// Waits for `future` however long it takes, and logs if it seems to hang.
@@ -70,7 +81,8 @@ pub async fn restart_on_panic<F: Future<Output = ()>>(
     }
 }
 
-/// The addresses of `host:port`. Unlike tokio's function, this does not panic without a thread.
+/// The addresses of `host:port`. Unlike tokio's function, this does not panic without a thread,
+/// and a silent name server does not delay the end of the runtime.
 ///
 /// # Errors
 ///
@@ -86,19 +98,38 @@ pub async fn lookup_host(name: &str) -> io::Result<std::vec::IntoIter<SocketAddr
 #[cfg(test)]
 mod tests {
     use chitchat_test_support::log::Log;
+    use tokio::sync::oneshot;
     use tracing::Level;
 
     use super::*;
 
     #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
     #[test]
-    fn work_that_gets_no_thread_fails_and_is_not_kept_for_later() {
+    fn blocking_work_needs_no_thread_of_the_runtime_but_has_its_context() {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.thread_stack_size(usize::MAX / 2).build().unwrap();
-        let (sender, mut receiver) = oneshot::channel();
-        let error = runtime.block_on(run_blocking(move || sender.send(()))).unwrap_err();
-        assert!(error.to_string().contains("cannot start a thread"));
-        assert_eq!(receiver.try_recv(), Err(oneshot::error::TryRecvError::Closed));
+        let work = || tokio::runtime::Handle::current().block_on(async { 7 });
+        assert_eq!(runtime.block_on(run_blocking(work)).unwrap(), 7);
+    }
+
+    #[test]
+    fn work_that_hangs_does_not_delay_the_end_of_the_runtime() {
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let (start, started) = oneshot::channel();
+        let (release, released) = std::sync::mpsc::channel();
+        runtime.spawn(run_blocking(move || {
+            start.send(()).unwrap();
+            released.recv_timeout(Duration::from_secs(60))
+        }));
+        runtime.block_on(started).unwrap();
+        drop(runtime);
+        release.send(()).expect("the work is still waiting");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_paused_clock_waits_for_blocking_work() {
+        let work = run_blocking(|| std::thread::sleep(Duration::from_millis(20)));
+        timeout(Duration::from_millis(1), work).await.unwrap().unwrap();
     }
 
     #[tokio::test]

@@ -80,7 +80,7 @@ impl NodeTls {
     /// Watches files and reports changes of the credentials. Never returns, so drop it to stop. Run
     /// it in one task per node, because nothing else watches files.
     ///
-    /// `on_event` must not block. Files are read on tokio's threads for blocking work.
+    /// `on_event` must not block. Files are read on a dedicated thread.
     pub async fn run(&self, mut on_event: impl FnMut(CredentialsEvent) + Send) {
         let settings = &self.config.settings;
         let mut epochs = self.subscribe();

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -521,11 +522,9 @@ fn readers_never_see_half_a_reload() {
     assert_eq!(epochs(&node), (199, 199));
 }
 
-/// The first failure that the watcher of files reports. Work that waits for a thread keeps a paused
+/// The first failure that the watcher of files reports. A check that hangs keeps a paused
 /// clock from advancing by itself.
-async fn first_failure() -> Arc<str> {
-    let disk = OnDisk::new();
-    let node = disk.config().bind("c", "us").unwrap();
+async fn first_failure(node: NodeTls) -> Arc<str> {
     let (sender, mut events) = mpsc::unbounded_channel();
     let watcher = tokio::spawn(async move { node.run(|event| drop(sender.send(event))).await });
     for _ in 0..300 {
@@ -537,19 +536,29 @@ async fn first_failure() -> Arc<str> {
     reason
 }
 
+/// Runs itself in a process that cannot start threads, because no stack of that size fits.
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-#[test]
-fn a_watcher_that_gets_no_thread_says_so_and_goes_on() {
-    let mut builder = tokio::runtime::Builder::new_current_thread();
-    builder.enable_time().start_paused(true).thread_stack_size(usize::MAX / 2);
-    assert!(builder.build().unwrap().block_on(first_failure()).contains("no thread"));
+#[tokio::test(start_paused = true)]
+async fn a_watcher_without_a_thread_says_so_and_does_not_panic() {
+    let stack_size = (usize::MAX / 2).to_string();
+    if std::env::var("RUST_MIN_STACK").is_ok_and(|size| size == stack_size) {
+        let disk = OnDisk::new();
+        assert!(first_failure(disk.config().bind("c", "us").unwrap()).await.contains("no thread"));
+        return;
+    }
+    let mut test = Command::new(std::env::current_exe().unwrap());
+    test.args(["a_watcher_without_a_thread", "--test-threads=1", "--nocapture"]);
+    let ended = test.env("RUST_MIN_STACK", stack_size).output().unwrap();
+    assert!(String::from_utf8_lossy(&ended.stdout).contains(" 1 passed"), "{ended:?}");
+    assert!(!String::from_utf8_lossy(&ended.stderr).contains("panicked"), "{ended:?}");
 }
 
-#[test]
-fn a_check_that_hangs_is_reported() {
-    let mut builder = tokio::runtime::Builder::new_current_thread();
-    let runtime = builder.enable_time().start_paused(true).max_blocking_threads(1).build().unwrap();
-    let (_release_on_drop, released) = std::sync::mpsc::channel::<()>();
-    runtime.spawn_blocking(move || released.recv());
-    assert!(runtime.block_on(first_failure()).contains("hangs"));
+#[cfg_attr(not(unix), ignore = "needs Unix")]
+#[tokio::test(start_paused = true)]
+async fn a_check_that_hangs_is_reported() {
+    let disk = OnDisk::new();
+    let node = disk.config().bind("c", "us").unwrap();
+    fs::remove_file(&disk.files.cert).unwrap();
+    assert!(Command::new("mkfifo").arg(&disk.files.cert).status().unwrap().success());
+    assert!(first_failure(node).await.contains("hangs"));
 }
