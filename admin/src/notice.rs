@@ -122,6 +122,11 @@ Notice::TransferStalled { transfer } => about(&transfer.owner, Warning, format!(
             "signed state is off, so members can forge each other's keys; this node's transport \
              must forward notary()".into(),
         ),
+        Notice::NoVerifiedPeer => this(
+            Bad,
+            "messages without a verified peer are dropped; this node's transport has a notary, so \
+             it must authenticate each sender and call with_peer()".into(),
+        ),
         Notice::UnsignedState { peer } => about(
             peer,
             Warning,

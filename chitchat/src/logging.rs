@@ -198,6 +198,7 @@ pub(crate) fn notice_line(notice: &Notice) -> Line {
         Notice::NoLongerTrusted { .. } => Line::event("no longer trusted", 8),
         Notice::NoCredential { .. } => Line::state("no credential", notice),
         Notice::NoNotary => Line::state("no notary", notice),
+        Notice::NoVerifiedPeer => Line::state("no verified peer", notice),
         Notice::UnsignedState { peer } => Line::state("unsigned state", notice).by(peer),
         Notice::TwoHistories { id, .. } => Line::state("two histories", id).by(&id.node_id),
         Notice::AdvertisedAddrsChanged { .. } => Line::event("advertised addresses", 16),
@@ -305,6 +306,10 @@ pub(crate) fn write_notice(notice: &Notice, suppressed: u64) {
         Notice::NoNotary => tracing::warn!(
             "signed state is off: the transport verifies peers but has no notary; a wrapper must \
              forward notary()"
+        ),
+        Notice::NoVerifiedPeer => tracing::error!(
+            "dropping messages without a verified peer: the transport has a notary, so it must \
+             authenticate each sender and call with_peer()"
         ),
         Notice::UnsignedState { peer } => tracing::warn!(
             %peer, suppressed,

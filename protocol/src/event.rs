@@ -266,6 +266,10 @@ pub enum Notice {
         /// Which node.
         node_id: NodeId,
     },
+    /// The transport has a notary, but delivered a message without a verified peer. Signed state
+    /// requires authenticated peers, so all such messages are dropped. The transport must call
+    /// `InboundMessage::with_peer`, or return no notary. Reported once.
+    NoVerifiedPeer,
 }
 
 impl Notice {

@@ -178,7 +178,10 @@ pub trait TransportSender: Send + Sync + 'static {
     /// The node then accepts from each member only what that member has signed. `None`, the
     /// default: nothing is signed. Must always return the same notary. After
     /// [`CredentialsReport::Reloaded`](crate::CredentialsReport::Reloaded), the node verifies all
-    /// members again.
+    /// members again, so a revocation takes effect only if the transport sends that report.
+    ///
+    /// Signed state requires authenticated peers: with a notary, the node drops every message that
+    /// has no [verified peer](crate::InboundMessage::with_peer).
     fn notary(&self) -> Option<Arc<dyn Notary>> {
         None
     }

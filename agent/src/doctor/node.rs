@@ -65,6 +65,11 @@ fn examine_signatures(stats: &Stats, findings: &mut Findings) {
                     this node's transport must forward notary()";
         findings.add(Level::Fault, "signatures", text);
     }
+    if stats.protocol.messages_without_peer > 0 {
+        let text = "messages without a verified peer were dropped; this node's transport has a \
+                    notary, so it must authenticate each sender and call with_peer()";
+        findings.add(Level::Fault, "signatures", text);
+    }
     if stats.protocol.unsigned_states > 0 {
         let text = "a peer did not sign its state, and was not admitted; this node's log names \
                     it, and its transport must forward notary()";

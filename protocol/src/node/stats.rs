@@ -119,6 +119,9 @@ pub struct Counters {
     pub waits_for_source: u64,
     /// Pulls that had to wait because a near peer was fetching the change from another site.
     pub waits_for_site: u64,
+    /// Messages dropped because this node has a notary, but the transport had not verified their
+    /// sender. They also count in `rejected_identity`.
+    pub messages_without_peer: u64,
 }
 
 impl Counters {
