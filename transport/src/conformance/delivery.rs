@@ -13,6 +13,7 @@ use crate::addr::canonical;
 use crate::contract::{TransportReceiver, TransportSender};
 use crate::destination::Destination;
 use crate::inbound::Inbound;
+use crate::stats::TransportStats;
 
 /// Two nodes reach each other, and count what they sent and received.
 ///
@@ -25,25 +26,29 @@ pub async fn delivers_both_ways<F: ConformanceFactory>(
     let mut stage = Stage::new(factory);
     let (mut one, mut other) = (stage.open("node-1").await?, stage.open("node-2").await?);
     stage.exchange(&mut one, &mut other).await?;
-    for node in [&one, &other] {
-        let stats = node.sender.stats();
-        if stats.messages_sent == 0 || stats.bytes_sent < 100 {
-            return Err(ConformanceFailure::new(format_args!(
-                "sent messages are not counted: stats() shows {} messages and {} bytes, expected \
-                 at least 1 and 100; add to messages_sent and bytes_sent for each message sent",
-                stats.messages_sent, stats.bytes_sent
-            )));
-        }
-        if stats.messages_received == 0 || stats.bytes_received < 100 {
-            return Err(ConformanceFailure::new(format_args!(
-                "received messages are not counted: stats() shows {} messages and {} bytes, \
-                 expected at least 1 and 100; add to messages_received and bytes_received for \
-                 each message queued for recv",
-                stats.messages_received, stats.bytes_received
-            )));
-        }
+    for sender in [&one.sender, &other.sender] {
+        stage.until_counted(|| check_counters(&sender.stats())).await?;
     }
     Ok(Outcome::Passed)
+}
+
+fn check_counters(stats: &TransportStats) -> Result<(), ConformanceFailure> {
+    if stats.messages_sent == 0 || stats.bytes_sent < 100 {
+        return Err(ConformanceFailure::new(format_args!(
+            "sent messages are not counted: stats() shows {} messages and {} bytes, expected \
+             at least 1 and 100; add to messages_sent and bytes_sent for each message sent",
+            stats.messages_sent, stats.bytes_sent
+        )));
+    }
+    if stats.messages_received == 0 || stats.bytes_received < 100 {
+        return Err(ConformanceFailure::new(format_args!(
+            "received messages are not counted: stats() shows {} messages and {} bytes, \
+             expected at least 1 and 100; add to messages_received and bytes_received for \
+             each message queued for recv",
+            stats.messages_received, stats.bytes_received
+        )));
+    }
+    Ok(())
 }
 
 /// A node can reply with only a [`Destination::reply`], without knowing the peer's addresses.

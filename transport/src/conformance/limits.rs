@@ -74,13 +74,14 @@ pub async fn rejects_a_message_that_is_too_large<F: ConformanceFactory>(
              limit {limit}: compare with max_message_len() before any other check"
         )));
     }
-    let counted = from.sender.stats().rejected_too_large;
-    if counted != 1 {
-        return Err(ConformanceFailure::new(format_args!(
+    let check_counter = || match from.sender.stats().rejected_too_large {
+        1 => Ok(()),
+        counted => Err(ConformanceFailure::new(format_args!(
             "rejected_too_large is {counted} after one oversized message, expected 1: pass every \
              error of send to TransportCounters::rejected"
-        )));
-    }
+        ))),
+    };
+    stage.until_counted(check_counter).await?;
     stage.exchange(&mut from, &mut to).await?;
     Ok(Outcome::Passed)
 }
@@ -150,14 +151,17 @@ pub async fn bounds_its_queues<F: ConformanceFactory>(
             held.max(drained)
         )));
     }
-    let lost = from.sender.stats().lost_to_full_queues() + to.sender.stats().lost_to_full_queues();
-    if lost == 0 {
-        return Err(ConformanceFailure::new(
+    let lost =
+        || from.sender.stats().lost_to_full_queues() + to.sender.stats().lost_to_full_queues();
+    let check_counters = || match lost() {
+        0 => Err(ConformanceFailure::new(
             "stats() shows no message lost to a full queue after a flood of three times \
              queue_bound(), expected some: count the excess in rejected_queue_full or \
              dropped_receive_queue_full",
-        ));
-    }
+        )),
+        _ => Ok(()),
+    };
+    stage.until_counted(check_counters).await?;
     // The flood has used up part of the deadline, so start a new one.
     stage.deadline = Instant::now() + factory.patience();
     stage.exchange(&mut from, &mut to).await?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{ConformanceFactory, ConformanceFailure};
 use crate::addr::AddressFamily;
@@ -161,7 +161,7 @@ impl<'a, F: ConformanceFactory> Stage<'a, F> {
             self.send_off_thread(from, to, &message).await?;
             while let Some(arrived) = self.receive(receiver, RESEND_AFTER).await? {
                 if arrived.bytes == message {
-                    check_peer(&arrived, &from.id)?;
+                    check_peer(&arrived, &from.id, receiver.sender.notary().is_some())?;
                     return Ok(arrived);
                 }
             }
@@ -225,6 +225,19 @@ impl<'a, F: ConformanceFactory> Stage<'a, F> {
         Ok(())
     }
 
+    /// Repeats a check of counters until it passes or times out. A transport may count a message
+    /// after it has arrived, for example when it is acknowledged.
+    pub(super) async fn until_counted(
+        &self,
+        check: impl Fn() -> Result<(), ConformanceFailure>,
+    ) -> Result<(), ConformanceFailure> {
+        let deadline = Instant::now() + self.factory.patience();
+        while check().is_err() && Instant::now() < deadline {
+            sleep(Duration::from_millis(10)).await;
+        }
+        check()
+    }
+
     /// Where to listen for IPv4 and IPv6, if supported.
     pub(super) fn listen_addrs(&self) -> (Option<SocketAddr>, Option<SocketAddr>) {
         let of = |family| self.factory.listen_addr(family);
@@ -240,12 +253,22 @@ pub(super) fn ended_early() -> ConformanceFailure {
     )
 }
 
-/// If a message names a verified peer, that must be its actual sender.
-fn check_peer(message: &InboundMessage, sender: &str) -> Result<(), ConformanceFailure> {
+/// If a message names a verified peer, that must be its actual sender. With a notary, every message
+/// must name one.
+fn check_peer(
+    message: &InboundMessage,
+    sender: &str,
+    has_notary: bool,
+) -> Result<(), ConformanceFailure> {
     match message.peer.as_deref() {
         Some(peer) if peer != sender => Err(ConformanceFailure::new(format_args!(
             "a message from {sender} has the verified peer {peer}, expected {sender} or None: set \
              `peer` only to the node id that the sender's credentials prove"
+        ))),
+        None if has_notary => Err(ConformanceFailure::new(format_args!(
+            "the transport has a notary, but a message from {sender} has no verified peer, so a \
+             node would drop it: authenticate the sender and call InboundMessage::with_peer, or \
+             return None from notary()"
         ))),
         _ => Ok(()),
     }

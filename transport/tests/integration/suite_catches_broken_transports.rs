@@ -53,6 +53,8 @@ caught! {
     an_unproved_peer_name_is_caught:
         NamesTheWrongPeer by delivers_both_ways
         saying "verified peer somebody" and "expected node-1 or None";
+    a_notary_without_authenticated_peers_is_caught:
+        SignsWithoutNamingPeers by delivers_both_ways saying "has a notary" and "with_peer";
     an_ignored_limit_is_caught:
         IgnoresItsLimit by rejects_a_message_that_is_too_large
         saying "returned Ok" and "compare with max_message_len()";
@@ -134,6 +136,16 @@ caught! {
     ending_after_garbage_is_caught:
         EndsAfterGarbage by survives_garbage
         saying "while the transport was open" and "never because of an error or a peer";
+}
+
+#[test]
+fn counters_may_lag_behind_the_messages() {
+    let verdicts = [
+        run(Fault::CountsLate, conformance::delivers_both_ways),
+        run(Fault::CountsLate, conformance::rejects_a_message_that_is_too_large),
+        run(Fault::CountsLate, conformance::bounds_its_queues),
+    ];
+    assert_eq!(verdicts, [const { Ok(Outcome::Passed) }; 3]);
 }
 
 #[test]

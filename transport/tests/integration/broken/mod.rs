@@ -1,11 +1,12 @@
 //! A memory transport with a selected fault.
 
 use std::net::SocketAddr;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use chitchat_notary::{Notary, NotaryError, PublicKey, Signature};
 use chitchat_transport::conformance::ConformanceFactory;
 use chitchat_transport::memory::{MemoryNetwork, MemoryReceiver, MemorySender, MemoryTransport};
 use chitchat_transport::{
@@ -16,6 +17,8 @@ use chitchat_transport::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
     None,
+    /// Allowed: a transport may count a message only when the peer has acknowledged it.
+    CountsLate,
     MergesMessages,
     SplitsMessages,
     LosesEmptyMessages,
@@ -30,6 +33,7 @@ pub(crate) enum Fault {
     TryRecvReturnsNothing,
     RepliesToTheWrongAddress,
     NamesTheWrongPeer,
+    SignsWithoutNamingPeers,
     FailsOnIpv6,
     QueuesWithoutBound,
     DropsWithoutCounting,
@@ -99,7 +103,10 @@ impl ConformanceFactory for Factory {
 
     /// Short, because failures are expected here.
     fn patience(&self) -> Duration {
-        if self.fault == Fault::None { Duration::from_secs(20) } else { Duration::from_secs(2) }
+        match self.fault {
+            Fault::None | Fault::CountsLate => Duration::from_secs(20),
+            _ => Duration::from_secs(2),
+        }
     }
 }
 
@@ -132,6 +139,7 @@ impl Transport for Broken {
             fault,
             held_back: Mutex::default(),
             is_dead: AtomicBool::new(false),
+            stats_calls: AtomicUsize::new(0),
         };
         Ok((sender, BrokenReceiver { inner: receiver, fault, is_dead: false }))
     }
@@ -152,6 +160,7 @@ pub(crate) struct BrokenSender {
     fault: Fault,
     held_back: Mutex<BytesMut>,
     is_dead: AtomicBool,
+    stats_calls: AtomicUsize,
 }
 
 impl BrokenSender {
@@ -238,9 +247,16 @@ impl TransportSender for BrokenSender {
         addrs
     }
 
+    fn notary(&self) -> Option<Arc<dyn Notary>> {
+        (self.fault == Fault::SignsWithoutNamingPeers).then(|| Arc::new(KeylessNotary) as _)
+    }
+
     fn stats(&self) -> TransportStats {
         let mut stats = self.inner().stats();
         match self.fault {
+            Fault::CountsLate if self.stats_calls.fetch_add(1, Ordering::SeqCst) < 3 => {
+                stats = TransportStats::default();
+            }
             Fault::CountsNothing => stats = TransportStats::default(),
             Fault::DropsWithoutCounting => stats.dropped_receive_queue_full = 0,
             Fault::RejectsWithoutCounting => stats.rejected_too_large = 0,
@@ -338,5 +354,26 @@ impl TransportReceiver for BrokenReceiver {
             return None;
         }
         self.inner.try_recv()
+    }
+}
+
+#[derive(Debug)]
+struct KeylessNotary;
+
+impl Notary for KeylessNotary {
+    fn issue(&self, _: &[u8]) -> Result<Vec<u8>, NotaryError> {
+        Err(NotaryError::Unavailable { reason: "no key".into() })
+    }
+
+    fn sign(&self, _: &[u8]) -> Option<Signature> {
+        None
+    }
+
+    fn admit(&self, _: &str, _: &[u8], _: &[u8], _: Duration) -> Result<PublicKey, NotaryError> {
+        Err(NotaryError::Unavailable { reason: "no key".into() })
+    }
+
+    fn verify(&self, _: &PublicKey, _: &[u8], _: &Signature) -> bool {
+        false
     }
 }
