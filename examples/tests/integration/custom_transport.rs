@@ -117,6 +117,7 @@ fn the_guide_quotes_the_example_exactly() {
         include_str!("../../custom_transport/unix.rs"),
         include_str!("../../stream_transport/websocket/mod.rs"),
         include_str!("../../stream_transport/websocket/handshake.rs"),
+        include_str!("revocation.rs"),
     );
     let guide = include_str!("../../../docs/custom-transports.md");
     let mut quotes = 0;

@@ -2,6 +2,8 @@
 
 #[cfg(unix)]
 mod custom_transport;
+#[cfg(all(feature = "tcp-tls", feature = "testing"))]
+mod revocation;
 #[cfg(feature = "quic")]
 mod sharded_store;
 #[cfg(feature = "tcp-tls")]
