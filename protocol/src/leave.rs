@@ -233,7 +233,7 @@ impl Leave {
     ) -> Timestamp {
         let deadline = |(peer, member): &(&NodeId, &Member)| {
             let witness = self.witness(peer);
-            let mut round_trip = member.contact.round_trip.unwrap_or(usual_round_trip);
+            let mut round_trip = member.contact.round_trip.smoothed().unwrap_or(usual_round_trip);
             let mut since = self.answered_at;
             if confirmed == 0 {
                 // To give up now would lose writes, and its reply may wait behind those of others.

@@ -262,7 +262,7 @@ impl Node {
             silence: now.since(vitals.last_heartbeat_at()),
             tolerated_silence,
             heartbeat: vitals.heartbeat(),
-            round_trip: contact.round_trip,
+            round_trip: contact.round_trip.smoothed(),
             bytes_sent: contact.bytes_sent,
             bytes_received: contact.bytes_received,
             gossip_interval: contact.interval,

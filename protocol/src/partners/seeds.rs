@@ -33,7 +33,7 @@ impl Partners {
     }
 
     fn was_slow(&self, member: &Member) -> bool {
-        member.contact.last_round_trip > Some(tolerated_lateness(self.interval))
+        member.contact.round_trip.latest() > Some(tolerated_lateness(self.interval))
     }
 
     /// Whether a peer is a seed whose last reply was slow. It is then not drawn for a while.

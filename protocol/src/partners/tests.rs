@@ -96,7 +96,8 @@ fn only_a_slow_seed_is_spared_the_pushes_of_starts_and_it_still_gets_writes() {
     let (mut partners, mut members) = cluster(Some(12));
     ["0", "2"].into_iter().for_each(|seed| partners.record_seed(seed));
     for slow in ["2", "4"] {
-        members.get_mut(slow).unwrap().contact.last_round_trip = Some(Duration::from_secs(1));
+        let round_trip = &mut members.get_mut(slow).unwrap().contact.round_trip;
+        round_trip.record_exchange(Duration::from_secs(1), true, NOW);
     }
     let get_push = |may_dial| {
         ["0", "2", "4"].map(|peer| {

@@ -31,8 +31,9 @@ const EIGHTHS_AFTER_OVERFLOW: usize = 7;
 pub(crate) struct Pace {
     /// Bytes of deltas to request.
     pub(crate) window: usize,
-    /// The round trip without the queue that the trains themselves cause.
-    round_trip: Duration,
+    /// The part of a train's duration that does not depend on its length. Unlike a round trip, it
+    /// includes the time that the peer needs to prepare and send the first part.
+    lead_time: Duration,
     /// The window grows fast up to this size, and carefully beyond it, like TCP's `ssthresh`.
     safe_window: usize,
     /// How long the last train took.
@@ -45,7 +46,7 @@ impl Pace {
     pub(crate) fn new(round_trip: Option<Duration>, now: Timestamp) -> Pace {
         Pace {
             window: if round_trip.is_some() { FIRST_WINDOW } else { LEAST_WINDOW },
-            round_trip: round_trip.unwrap_or_default(),
+            lead_time: round_trip.unwrap_or_default(),
             safe_window: usize::MAX,
             took: Duration::ZERO,
             used_at: now,
@@ -53,8 +54,8 @@ impl Pace {
     }
 
     /// Records the time from a request to the first part of its train.
-    pub(crate) fn record_round_trip(&mut self, sample: Duration) {
-        self.round_trip = self.round_trip.min(sample);
+    pub(crate) fn record_first_part(&mut self, sample: Duration) {
+        self.lead_time = self.lead_time.min(sample);
     }
 
     /// Adapts the window after a train has ended or stalled. `window` is what was requested.
@@ -71,10 +72,10 @@ impl Pace {
     fn adapt(&mut self, train: &Arrivals, window: usize, settings: &Settings) {
         let (took, usual) = (train.active_at().since(train.started), train_time(settings.interval));
         // If even the shortest train is slow, the path has become longer.
-        self.round_trip = if window <= LEAST_WINDOW { took } else { self.round_trip.min(took) };
+        self.lead_time = if window <= LEAST_WINDOW { took } else { self.lead_time.min(took) };
         self.took = took;
-        let target_time = self.round_trip
-            + (self.round_trip * TRAIN_ROUND_TRIPS).clamp(usual, usual * LONGEST_TRAIN);
+        let target_time = self.lead_time
+            + (self.lead_time * TRAIN_ROUND_TRIPS).clamp(usual, usual * LONGEST_TRAIN);
         let fitting = (window as f64 * target_time.div_duration_f64(took).min(GROWTH)) as usize;
         let arrived = train.count().saturating_mul(settings.link.preferred_message_len);
         let max_window = if train.is_exhaustive() {

@@ -240,7 +240,8 @@ impl Liveness {
         // A member's first sample has a handshake in it, often at a busy start. It would stay in the
         // smoothed time for long, and for good if the two no longer gossip.
         let is_connected = contact.reach.is_connected(now);
-        let measured = contact.round_trip.min(contact.last_round_trip).filter(|_| is_connected);
+        let round_trip = contact.round_trip;
+        let measured = round_trip.smoothed().min(round_trip.latest()).filter(|_| is_connected);
         let slack = LEAST_PATIENCE + self.lag.lasting();
         Inputs {
             vitals: &member.vitals,

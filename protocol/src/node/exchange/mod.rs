@@ -16,12 +16,13 @@ use std::time::Duration;
 use crate::digest::Layout;
 use crate::id::NodeId;
 use crate::limits::Limits;
+use crate::members::smooth;
 use crate::message::Part;
 use crate::path::{Peer, Target};
 use crate::time::Timestamp;
 use crate::transfers::{Pace, Settings};
 use crate::tuning::{
-    FIRST_ROUND_TRIP, GOSSIP_WINDOW, LEAST_PATIENCE, LEAST_WINDOW, MAX_ROUND_TRIP, REQUEST_LIFETIME,
+    FIRST_ROUND_TRIP, GOSSIP_WINDOW, LEAST_PATIENCE, LEAST_WINDOW, REQUEST_LIFETIME,
 };
 
 use pending::Table;
@@ -35,14 +36,6 @@ const MAX_ATTEMPTS: u8 = 3;
 /// this many peers get one at the same time. More would send the same logs. With only one, a peer
 /// whose reply never ends would block all others.
 const MAX_CONTINUING_PEERS: usize = 2;
-
-/// Updates a smoothed round-trip time. A new sample has the weight 1/8, as in TCP.
-pub(crate) fn smoothed(before: Option<Duration>, sample: Duration) -> Duration {
-    let sample = sample.min(MAX_ROUND_TRIP);
-    // Cap the sample: one late reply is more likely from a peer that has paused than from a longer
-    // path.
-    before.map_or(sample, |before| (before * 7 + sample.min(before * 3 + FIRST_ROUND_TRIP)) / 8)
-}
 
 /// What to do after a part of a reply has arrived, or the wait for one has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +56,7 @@ pub(crate) struct Exchanges {
     settings: Settings,
     /// The smoothed round-trip time over all peers; `None` before the first reply. Used for peers
     /// that have not been measured.
-    round_trip: Option<Duration>,
+    cluster_round_trip: Option<Duration>,
     /// The pace of each peer that has recently been asked for a train.
     paces: BTreeMap<NodeId, Pace>,
 }
@@ -74,7 +67,7 @@ impl Exchanges {
             table: Table::default(),
             max_pending: limits.max_pending_exchanges.max(1),
             settings,
-            round_trip: None,
+            cluster_round_trip: None,
             paces: BTreeMap::new(),
         }
     }
@@ -171,8 +164,8 @@ impl Exchanges {
         if pending.has_no_reply() {
             let sample = now.since(pending.reply.started);
             match pending.paced_peer().and_then(|peer| self.paces.get_mut(peer)) {
-                Some(pace) => pace.record_round_trip(sample),
-                None => self.round_trip = Some(smoothed(self.round_trip, sample)),
+                Some(pace) => pace.record_first_part(sample),
+                None => self.cluster_round_trip = Some(smooth(self.cluster_round_trip, sample)),
             }
         }
         pending.responder = Some(peer);
@@ -206,7 +199,7 @@ impl Exchanges {
 
     /// The `known` round-trip time to a peer, or else the average over all peers.
     pub(crate) fn round_trip_to(&self, known: Option<Duration>) -> Duration {
-        known.or(self.round_trip).unwrap_or(FIRST_ROUND_TRIP)
+        known.or(self.cluster_round_trip).unwrap_or(FIRST_ROUND_TRIP)
     }
 
     /// When to stop waiting for the reply to a request, or for its next part.

@@ -317,7 +317,7 @@ impl Node {
     /// A member has been sent a request, and should reply.
     pub(in crate::node) fn record_request(&mut self, peer: &str) {
         let Some(member) = self.members.get_mut(peer) else { return };
-        let round_trip = self.exchanges.round_trip_to(member.contact.round_trip);
+        let round_trip = self.exchanges.round_trip_to(member.contact.round_trip.smoothed());
         // Four round trips leave room for a handshake before the exchange.
         let patience = self.config.gossip_interval / 2 + round_trip * 4;
         member.contact.reach.record_request(patience, self.now);

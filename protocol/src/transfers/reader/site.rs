@@ -61,7 +61,7 @@ impl Reader {
         let near = has_time.then(|| self.near_provider(members, owner, &mut wait, now)).flatten();
         let source = members.get(owner).and_then(|member| member.incoming.transfer()?.source());
         let is_measured =
-            source.is_some_and(|source| members.least_round_trip(&source.node_id).is_some());
+            source.is_some_and(|source| members.distance_to(&source.node_id).is_some());
         let transfer = members.get_mut(owner).and_then(|member| member.incoming.transfer_mut());
         let Some(transfer) = transfer else { return false };
         let has_passed = near.is_some();
@@ -135,7 +135,7 @@ impl Reader {
             failed: Vec::new(),
         });
         let is_near = |peer: &NodeId| {
-            members.least_round_trip(peer).is_some_and(|least| least * NEAR_RATIO <= round_trip)
+            members.distance_to(peer).is_some_and(|least| least * NEAR_RATIO <= round_trip)
                 && !wait.failed.contains(peer)
         };
         let known = transfer.providers().filter(|known| is_near(&known.peer.node_id));
@@ -149,7 +149,7 @@ impl Reader {
         }
         let mut closer = self.closer_to(member, members).into_iter();
         let fetcher = closer.find_map(|(id, peer)| Peer::of(id, peer).filter(|_| is_near(id)))?;
-        let round_trip = members.least_round_trip(&fetcher.node_id);
+        let round_trip = members.distance_to(&fetcher.node_id);
         Some(Provider { is_fetcher: true, ..Provider::new(fetcher, source.version, round_trip) })
     }
 
@@ -192,7 +192,7 @@ fn distant_source<'t>(
     assumed: Option<Duration>,
 ) -> Option<(&'t Provider, Duration)> {
     let source = transfer.providers().next()?;
-    let round_trip = members.least_round_trip(&source.peer.node_id).or(assumed)?;
+    let round_trip = members.distance_to(&source.peer.node_id).or(assumed)?;
     (round_trip >= LEAST_DISTANCE).then_some((source, round_trip))
 }
 

@@ -1,0 +1,107 @@
+//! Estimates the round-trip time to a peer (rules N1, N4 and T2).
+//!
+//! Queues only ever add to a round trip, so the minimum is the *distance*. Whatever a reply takes
+//! beyond that, it has spent waiting on a saturated link or in an inbox.
+
+use std::time::Duration;
+
+use crate::time::Timestamp;
+use crate::tuning::{CONGESTION_MEMORY, FIRST_ROUND_TRIP, LONG_QUEUE, MAX_ROUND_TRIP, probe_time};
+
+/// With each sample, the minimum may rise by an eighth and by this, so that it follows a
+/// member that has moved away.
+const DRIFT: Duration = Duration::from_micros(100);
+
+/// All estimates are `None` before the first sample.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RoundTrip {
+    latest: Option<Duration>,
+    smoothed: Option<Duration>,
+    min: Option<Duration>,
+    congested_until: Timestamp,
+}
+
+impl RoundTrip {
+    pub(crate) const UNKNOWN: RoundTrip =
+        RoundTrip { latest: None, smoothed: None, min: None, congested_until: Timestamp::MIN };
+
+    /// The latest sample, which shows how responsive the peer is right now.
+    pub(crate) fn latest(&self) -> Option<Duration> {
+        self.latest
+    }
+
+    /// The moving average, including queues. Timeouts are based on it.
+    pub(crate) fn smoothed(&self) -> Option<Duration> {
+        self.smoothed
+    }
+
+    /// The minimum, which excludes queues. It alone decides how *near* a peer is.
+    pub(crate) fn distance(&self) -> Option<Duration> {
+        self.min
+    }
+
+    /// Whether a reply has recently waited in a long queue.
+    pub(crate) fn is_congested(&self, now: Timestamp) -> bool {
+        now < self.congested_until
+    }
+
+    /// Records a time that is at least one round trip.
+    pub(crate) fn record_bound(&mut self, time: Duration) {
+        self.min = Some(self.min.map_or(time, |min| min.min(time)));
+    }
+
+    /// Records the time from a request to its reply. True if either has waited in a long queue.
+    pub(crate) fn record_exchange(
+        &mut self,
+        time: Duration,
+        was_connected: bool,
+        now: Timestamp,
+    ) -> bool {
+        let min = self.min.unwrap_or(time);
+        self.latest = Some(time);
+        self.smoothed = Some(smooth(self.smoothed, time));
+        self.min = Some(time.min(min + min / 8 + DRIFT));
+        // Leave room for jitter, or for a handshake.
+        let usual = if was_connected { min + min / 2 } else { probe_time(min) };
+        let queue = time.saturating_sub(usual).min(MAX_ROUND_TRIP);
+        let is_long = queue > LONG_QUEUE;
+        if is_long {
+            self.congested_until = self.congested_until.max(now + queue * CONGESTION_MEMORY);
+        }
+        is_long
+    }
+}
+
+/// Updates a moving average of round trips. A new sample has the weight 1/8, as in TCP.
+pub(crate) fn smooth(before: Option<Duration>, sample: Duration) -> Duration {
+    let sample = sample.min(MAX_ROUND_TRIP);
+    // Cap the sample: one late reply is more likely from a peer that has paused than from a longer
+    // path.
+    before.map_or(sample, |before| (before * 7 + sample.min(before * 3 + FIRST_ROUND_TRIP)) / 8)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    #[test]
+    fn a_queue_is_no_distance_but_a_lasting_delay_becomes_one() {
+        let now = Timestamp::ZERO;
+        let mut round_trip = RoundTrip::UNKNOWN;
+        assert!(!round_trip.record_exchange(MS, true, now));
+        assert!(round_trip.record_exchange(300 * MS, true, now));
+        assert!(round_trip.distance() < Some(2 * MS));
+        assert_eq!(round_trip.smoothed(), Some(110 * MS / 8), "the outlier is capped");
+        assert_eq!(round_trip.latest(), Some(300 * MS));
+        assert!(
+            round_trip.is_congested(now + 5_000 * MS)
+                && !round_trip.is_congested(now + 60_000 * MS)
+        );
+        let queues = (0..100).filter(|_| round_trip.record_exchange(300 * MS, true, now)).count();
+        assert!(queues < 50, "{queues}");
+        assert_eq!(round_trip.distance(), Some(300 * MS));
+        assert!(!round_trip.record_exchange(900 * MS, false, now), "a handshake");
+    }
+}
