@@ -107,3 +107,16 @@ fn only_a_slow_seed_is_spared_the_pushes_of_starts_and_it_still_gets_writes() {
     assert_eq!(get_push(false), [true, false, true]);
     assert_eq!(get_push(true), [true; 3]);
 }
+
+#[test]
+fn a_late_reply_ranks_a_relay_behind_its_neighbours_but_ahead_of_distant_peers() {
+    let (partners, mut members) = cluster(None);
+    let ranks = [("0", [1, 1]), ("2", [1, 70]), ("4", [45, 45])].map(|(peer, samples)| {
+        let round_trip = &mut members.get_mut(peer).unwrap().contact.round_trip;
+        for millis in samples {
+            round_trip.record_exchange(Duration::from_millis(millis), true, NOW);
+        }
+        partners.rank_for_push((&members, 0), members.get(peer).unwrap(), true).unwrap()
+    });
+    assert!(ranks[0] < ranks[1] && ranks[1] < ranks[2], "{ranks:?}");
+}
