@@ -56,6 +56,14 @@ pub struct Digest<'a> {
     pub versions: Versions,
 }
 
+impl Digest<'_> {
+    /// A digest of single logs, whose owners are named by short hashes that are mixed with `nonce`.
+    pub(crate) fn of_logs(nonce: u64, hashes: Vec<u32>, listed: Vec<LogState>) -> Self {
+        let versions = Versions { hashes: Vec::new(), listed };
+        Digest { scope: Scope::Hashes { nonce, hashes }, versions, ..Digest::default() }
+    }
+}
+
 /// The members that a digest is about.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -16,7 +16,9 @@ pub(crate) enum GossipKind<'m> {
     FollowUp,
     /// A push, or a list.
     Push,
-    /// A pull, or a credit. `held` has one element for each log that the digest lists.
+    /// A push with which a relay returns this offer, because it reaches nobody in its branch (rule N2).
+    HandBack(&'m LogDelta<'m>),
+    /// A pull, a credit or a receipt. `held` has one element for each log that the digest lists.
     Pull {
         step: PullStep,
         window: Window,
@@ -26,6 +28,8 @@ pub(crate) enum GossipKind<'m> {
     Part(Delivery),
     /// The last message of the reply to a pull, from a source that has more but sends none of it now.
     Busy(Delivery),
+    /// A source invites the next pull, usually after it has been busy.
+    Ready(Delivery),
 }
 
 /// What the recipient knows about the number that a message echoes.
@@ -47,9 +51,13 @@ pub(crate) struct Window(usize);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PullStep {
     /// It opens the pull. The reply is a train, unless the reader `offers_credit` for a stream.
-    Open { offers_credit: bool },
+    /// If it `asks_to_fetch`, the recipient should fetch the logs that it lacks (rule T2).
+    Open { offers_credit: bool, asks_to_fetch: bool },
     /// So many `parts` of a stream have arrived, at least one. If it `closes`, no credit follows.
     Credit { parts: u32, closes: bool },
+    /// So many `parts` have arrived, and the reader needs no more. After a complete reply, this lets
+    /// the source measure its uplink (rule T5). A stream that is still running ends.
+    Receipt { parts: u32 },
 }
 
 /// What a source says with each message of its reply.
@@ -68,7 +76,8 @@ pub(crate) struct Token(u64);
 
 impl<'m> GossipKind<'m> {
     pub(crate) fn of(
-        gossip: &Gossip<'_>,
+        header: &Header<'_>,
+        gossip: &'m Gossip<'m>,
         annex: Option<&'m Annex>,
         version: Version,
         echo: Echo,
@@ -78,16 +87,26 @@ impl<'m> GossipKind<'m> {
             // A reply in version 1 is ordinary gossip, which may want deltas in return.
             let max_credit = Some(gossip.wants).filter(|max| *max > 0 && version >= Version::V2);
             let delivery = Delivery { is_trial: echo.is_trial, max_credit };
-            let is_busy = annex == Some(&Annex::Busy);
-            return if is_busy { GossipKind::Busy(delivery) } else { GossipKind::Part(delivery) };
+            return match annex {
+                Some(Annex::Busy) => GossipKind::Busy(delivery),
+                _ if gossip.part.index > 0 && gossip.give.is_empty() => GossipKind::Ready(delivery),
+                _ => GossipKind::Part(delivery),
+            };
         }
         match annex {
             _ if gossip.is_reply => GossipKind::Reply(window),
             _ if gossip.wants == 0 && echo.is_token => GossipKind::FollowUp,
-            _ if gossip.wants == 0 => GossipKind::Push,
+            _ if gossip.wants == 0 => {
+                gossip.handed_back(header).map_or(GossipKind::Push, GossipKind::HandBack)
+            }
             Some(Annex::Pull(held)) if gossip.have.is_some() => {
                 let step = match gossip.part {
-                    Part { index: 0, last, .. } => PullStep::Open { offers_credit: !last },
+                    Part { index: 0, last, more } => {
+                        PullStep::Open { offers_credit: !last, asks_to_fetch: more }
+                    }
+                    Part { index, last: true, .. } if held.is_empty() => {
+                        PullStep::Receipt { parts: index }
+                    }
                     Part { index, last, .. } => PullStep::Credit { parts: index, closes: last },
                 };
                 GossipKind::Pull { step, window, held }
@@ -109,7 +128,9 @@ impl<'m> GossipKind<'m> {
     /// Set if it replies to a pull.
     pub(crate) fn delivery(self) -> Option<Delivery> {
         match self {
-            GossipKind::Part(delivery) | GossipKind::Busy(delivery) => Some(delivery),
+            GossipKind::Part(delivery)
+            | GossipKind::Busy(delivery)
+            | GossipKind::Ready(delivery) => Some(delivery),
             _ => None,
         }
     }
@@ -117,6 +138,16 @@ impl<'m> GossipKind<'m> {
     /// The token in the header of such a message, if it has one.
     pub(crate) fn token(self, header: &Header<'_>) -> Option<Token> {
         (self.is_reply() || self == GossipKind::FollowUp).then_some(Token(header.nonce))
+    }
+}
+
+impl PullStep {
+    /// Whether the reader will renew the window.
+    pub(crate) fn offers_credit(self) -> bool {
+        matches!(
+            self,
+            PullStep::Open { offers_credit: true, .. } | PullStep::Credit { closes: false, .. }
+        )
     }
 }
 
@@ -183,16 +214,30 @@ impl<'a> Gossip<'a> {
         Gossip { have: list, give, ..Gossip::default() }
     }
 
-    /// A pull or a credit. Encode it with [`Annex::Pull`].
+    /// A hand-back, for a message whose header has this nonce.
+    pub(crate) fn hand_back(offer: LogDelta<'a>, nonce: u64) -> Self {
+        Gossip::push(Some(Digest::of_logs(nonce, Vec::new(), Vec::new())), vec![offer])
+    }
+
+    /// The offer, if this push is a hand-back. An owner's own offer may have an empty list too,
+    /// because its version is in the header.
+    fn handed_back(&self, header: &Header<'_>) -> Option<&LogDelta<'a>> {
+        self.have.as_ref().filter(|list| list.versions.listed.is_empty())?;
+        self.give.first().filter(|delta| delta.is_offer() && delta.node_id != header.sender.node_id)
+    }
+
+    /// A pull, a credit or a receipt. Encode it with [`Annex::Pull`].
     pub(crate) fn pull(step: PullStep, have: Digest<'a>, window: Window) -> Self {
-        let part = match step {
-            PullStep::Open { offers_credit } => Part { last: !offers_credit, ..Part::default() },
-            PullStep::Credit { parts, closes } => Part { index: parts, last: closes, more: false },
+        let (index, more) = match step {
+            PullStep::Open { asks_to_fetch, .. } => (0, asks_to_fetch),
+            PullStep::Credit { parts, .. } | PullStep::Receipt { parts } => (parts, false),
         };
+        let part = Part { index, last: !step.offers_credit(), more };
         Gossip { part, ..Gossip::request(Some(have), Vec::new(), window) }
     }
 
-    /// A message of the reply to a pull. Encoded with [`Annex::Busy`], it says that.
+    /// A message of the reply to a pull. Without deltas, it is "busy" if encoded with
+    /// [`Annex::Busy`], and otherwise "ready" unless it is the first.
     pub(crate) fn part(part: Part, give: Vec<LogDelta<'a>>, max_credit: Option<Window>) -> Self {
         Gossip { part, ..Gossip::reply(None, give, max_credit) }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rand::{RngExt, SeedableRng};
 
-use crate::digest::{Digest, Layout, LogState, MemberSet, Scope, Versions};
+use crate::digest::{Digest, Layout, LogState, MemberSet};
 use crate::message::{Content, Gossip, Header, Message, Token, Window};
 use crate::node::exchange::draft::DigestDraft;
 use crate::node::exchange::{Next, Pending, Purpose, RequestOptions};
@@ -48,10 +48,9 @@ impl RequestedLog {
     ) -> (Digest<'static>, Layout) {
         let listed =
             (0..).zip(logs).map(|(position, log)| LogState { position, ..log.log.clone() });
-        let versions = Versions { hashes: Vec::new(), listed: listed.collect() };
-        let scope = Scope::Hashes { nonce, hashes: logs.iter().map(|log| log.hash).collect() };
+        let hashes = logs.iter().map(|log| log.hash).collect();
         let layout = Layout::list(Arc::clone(set), logs.iter().map(|log| log.place).collect());
-        (Digest { scope, versions, ..Digest::default() }, layout)
+        (Digest::of_logs(nonce, hashes, listed.collect()), layout)
     }
 }
 

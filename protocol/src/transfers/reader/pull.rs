@@ -1,21 +1,22 @@
-//! The message from a reader to a source: it opens a pull, or renews the credit of one.
+//! The message from a reader to a source: a pull, a credit or a receipt.
 
-use crate::digest::{Digest, LogState, Scope, Versions};
+use crate::digest::{Digest, LogState};
 use crate::id::NodeId;
 use crate::members::{Member, Members};
 use crate::message::{Content, Gossip, Header, Message, PullStep, Window};
 use crate::path::Peer;
 use crate::transfers::Transfer;
-use crate::transfers::reader::peer_pulls::PullParams;
 use crate::transfers::reader::status::missing_bytes;
 use crate::tuning::{CREDIT_ROUND_TRIPS, SHORT_LOG};
 use crate::wire::{Annex, EncodeOptions, Held, MAX_HELD, Version, size};
 
-/// A pull to send, or a renewal of its credit. Both name the wanted logs.
+/// A message to send to a source.
 #[derive(Clone, Debug)]
 pub(crate) struct Pull {
     pub(crate) peer: Peer,
-    pub(crate) params: PullParams,
+    pub(crate) nonce: u64,
+    pub(super) step: PullStep,
+    pub(super) window: usize,
     /// The logs that are wanted from this peer.
     pub(super) owners: Vec<NodeId>,
 }
@@ -23,7 +24,7 @@ pub(crate) struct Pull {
 impl Pull {
     /// Whether this opens a pull, rather than renewing its credit.
     pub(crate) fn is_first(&self) -> bool {
-        matches!(self.params.step, PullStep::Open { .. })
+        matches!(self.step, PullStep::Open { .. })
     }
 
     /// The message, of at most `room` bytes unless it names only one log. The source sends the logs
@@ -35,12 +36,14 @@ impl Pull {
         version: Version,
         room: usize,
     ) -> Vec<u8> {
-        let PullParams { nonce, step, window } = self.params;
+        let Pull { nonce, mut step, window, .. } = *self;
         let mut logs: Vec<&Member> =
             self.owners.iter().filter_map(|owner| members.get(owner)).collect();
         logs.sort_by_cached_key(|member| missing_bytes(member));
-        let mut transfers = logs.iter().filter_map(|member| member.incoming.transfer());
-        let asks_to_fetch = self.is_first() && transfers.any(Transfer::is_from_fetcher);
+        if let PullStep::Open { asks_to_fetch, .. } = &mut step {
+            let mut transfers = logs.iter().filter_map(|member| member.incoming.transfer());
+            *asks_to_fetch = transfers.any(Transfer::is_from_fetcher);
+        }
         let mut len = size::message_overhead(&header)
             + size::digest_base(&Digest::default())
             + size::MAX_VARINT;
@@ -59,10 +62,8 @@ impl Pull {
             listed.push(state);
             held.push(extra);
         }
-        let versions = Versions { hashes: Vec::new(), listed };
-        let have = Digest { scope: Scope::Hashes { nonce, hashes }, versions, ..Digest::default() };
-        let mut gossip = Gossip::pull(step, have, Window::new(window));
-        gossip.part.more = asks_to_fetch;
+        let have = Digest::of_logs(nonce, hashes, listed);
+        let gossip = Gossip::pull(step, have, Window::new(window));
         Message { header, content: Content::Gossip(gossip) }
             .encode_with_annex(Some(&Annex::Pull(held)), &EncodeOptions::in_version(version))
     }
