@@ -42,7 +42,7 @@ pub(crate) use pace::Pace;
 pub(crate) use plan::{LogToSend, PeerView, PendingLog, Planned};
 pub use reader::TransferStatus;
 pub(crate) use reader::{Arrival, Collected, Incoming, Pull, PulledPart, Reader, Transfer};
-pub(crate) use source::{Logs, Outgoing, Request, Source};
+pub(crate) use source::{Cursor, Logs, Outgoing, Request, Source};
 pub(crate) use train::{Train, TrainBudget};
 
 /// What the size and the timing of replies depend on.
