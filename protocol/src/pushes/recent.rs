@@ -32,19 +32,19 @@ struct Entry {
 pub(super) struct RecentPushes(BTreeMap<NodeId, Entry>);
 
 impl RecentPushes {
-    pub(super) fn record(&mut self, owner: NodeId, passed: Passed) {
+    /// Records a push that had the versions after `since`, and went to relays at these `depths`.
+    pub(super) fn record(
+        &mut self,
+        owner: NodeId,
+        passed: Passed,
+        since: u64,
+        depths: impl Iterator<Item = u32>,
+    ) {
         let first = self.0.get(&owner).and_then(|entry| entry.unlisted);
         let unlisted =
             first.filter(|first| first.incarnation == passed.incarnation).or(Some(passed));
-        self.0.insert(owner, Entry { latest: passed, unlisted, since: 0, delegated: 0 });
-    }
-
-    /// The latest push had the versions after `since`, and went to relays at these depths.
-    pub(super) fn delegate(&mut self, owner: &str, since: u64, depths: impl Iterator<Item = u32>) {
-        if let Some(entry) = self.0.get_mut(owner) {
-            entry.since = since;
-            entry.delegated = depths.fold(0, |bits, depth| bits | 1 << depth);
-        }
+        let delegated = depths.fold(0, |bits, depth| bits | 1 << depth);
+        self.0.insert(owner, Entry { latest: passed, unlisted, since, delegated });
     }
 
     /// Takes a branch back from its relay, once. Returns the version after which its push began.
@@ -97,7 +97,8 @@ mod tests {
         let incarnation = Incarnation { generation_id: 1, boot: 1 };
         let mut recent = RecentPushes::default();
         for (version, ms) in [(1, 0), (2, 20), (3, 40)] {
-            recent.record("a".into(), Passed { incarnation, version, may_dial: true, at: at(ms) });
+            let passed = Passed { incarnation, version, may_dial: true, at: at(ms) };
+            recent.record("a".into(), passed, 0, std::iter::empty());
         }
         let mut listed = |until| {
             let taken = recent.take_unlisted(at(until));
