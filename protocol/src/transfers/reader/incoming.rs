@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::limits::Exceeded;
 use crate::log::{Fetch, LogCopy, LogDelta};
-use crate::members::Member;
+use crate::members::{Member, Members};
 use crate::time::Timestamp;
 use crate::transfers::Transfer;
 
@@ -87,6 +87,12 @@ impl Incoming {
         if let Some(transfer) = self.transfer_mut() {
             transfer.drop_parts();
         }
+    }
+}
+
+impl Members {
+    pub(super) fn transfer_mut(&mut self, owner: &str) -> Option<&mut Transfer> {
+        self.get_mut(owner)?.incoming.transfer_mut()
     }
 }
 

@@ -36,11 +36,23 @@ pub(super) struct SiteWait {
     version: u64,
     began_at: Timestamp,
     /// To the distant source.
-    round_trip: Duration,
+    distance: Duration,
     /// The near peer that is relied on, and since when.
     chosen: Option<(NodeId, Timestamp)>,
     /// The near peers that have not delivered.
     failed: Vec<NodeId>,
+}
+
+impl SiteWait {
+    /// Takes the current wait out of a transfer, or begins one if the source is distant.
+    fn take_or_begin(members: &mut Members, owner: &str, now: Timestamp) -> Option<SiteWait> {
+        let current = members.transfer_mut(owner)?.site_wait.take();
+        let member = members.get(owner)?;
+        current.filter(|wait| member.version() < wait.version).or_else(|| {
+            let (&Provider { version, .. }, distance) = distant_source(members, member, None)?;
+            Some(SiteWait { version, began_at: now, distance, chosen: None, failed: Vec::new() })
+        })
+    }
 }
 
 impl Reader {
@@ -51,54 +63,41 @@ impl Reader {
         owner: &str,
         now: Timestamp,
     ) -> bool {
-        let Some(member) = members.get_mut(owner) else { return false };
-        let version = member.version();
-        let bytes = likely_bytes(member);
-        let Some(transfer) = member.incoming.transfer_mut() else { return false };
-        let mut wait = transfer.site_wait.take().filter(|wait| version < wait.version);
-        let has_time =
-            wait.as_mut().is_none_or(|wait| self.review_wait(wait, transfer, bytes, now));
-        let near = has_time.then(|| self.near_provider(members, owner, &mut wait, now)).flatten();
-        let source = members.get(owner).and_then(|member| member.incoming.transfer()?.source());
-        let is_measured =
-            source.is_some_and(|source| members.distance_to(&source.node_id).is_some());
-        let transfer = members.get_mut(owner).and_then(|member| member.incoming.transfer_mut());
-        let Some(transfer) = transfer else { return false };
-        let has_passed = near.is_some();
-        if let (Some(near), Some(wait)) = (near, &mut wait) {
-            let peer = near.peer.node_id.clone();
-            // A single slow reply makes a source look distant, and so does none.
-            if wait.chosen.is_none() || !is_measured {
-                self.to_measure.extend(transfer.source().map(|source| source.node_id.clone()));
-            }
-            if wait.chosen.is_none() {
-                tracing::debug!(
-                    ?owner,
-                    ?peer,
-                    "the source of a log is distant; asking a near peer"
-                );
-                wait.chosen = Some((peer.clone(), now));
-                self.wake(&peer, now);
-            }
-            transfer.add_source(near, now);
-            transfer.pass_to(&peer, now);
+        let Some(mut wait) = SiteWait::take_or_begin(members, owner, now) else { return false };
+        let has_time = self.review_wait(&mut wait, members, owner, now);
+        let near = if has_time { self.near_provider(&wait, members, owner) } else { None };
+        let Some(transfer) = members.transfer_mut(owner) else { return false };
+        let source = transfer.source().map(|source| source.node_id.clone());
+        let wait = transfer.site_wait.insert(wait);
+        let Some(near) = near else { return false };
+        let peer = near.peer.node_id.clone();
+        if wait.chosen.is_none() {
+            tracing::debug!(?owner, ?peer, "the source of a log is distant; asking a near peer");
+            wait.chosen = Some((peer.clone(), now));
+            self.wake(&peer, now);
+            // A single slow reply may have made the source look distant.
+            self.to_measure.extend(source.clone());
         }
-        transfer.site_wait = wait;
-        has_passed
+        transfer.add_source(near, now);
+        transfer.pass_to(&peer, now);
+        self.to_measure.extend(source.filter(|source| members.distance_to(source).is_none()));
+        true
     }
 
-    /// Gives up the chosen peer if it has nothing, is silent, or has had its time. Each has as long
-    /// as all before it, and one fetch more: the link between the sites may be slow, and each
-    /// further fetcher slows it down. False if the whole site has had its time.
+    /// Gives up the chosen peer if it has nothing, is silent, or has timed out. Each has as long as
+    /// all before it, and one fetch more: the link between the sites may be slow, and each further
+    /// fetcher slows it down. False if the wait for the whole site has timed out.
     fn review_wait(
         &self,
         wait: &mut SiteWait,
-        transfer: &mut Transfer,
-        bytes: u64,
+        members: &mut Members,
+        owner: &str,
         now: Timestamp,
     ) -> bool {
-        let fetch_time = distant_fetch_time(bytes, wait.round_trip);
+        let bytes = members.get(owner).map_or(0, likely_bytes);
+        let fetch_time = distant_fetch_time(bytes, wait.distance);
         let has_time = now < wait.began_at + fetch_time.saturating_mul(SITE_PATIENCE);
+        let Some(transfer) = members.transfer_mut(owner) else { return false };
         let failed = wait.chosen.take_if(|(peer, since)| {
             !has_time
                 || now >= *since + since.since(wait.began_at) + fetch_time
@@ -113,29 +112,15 @@ impl Reader {
         has_time
     }
 
-    /// The peer to ask in place of the source, if that is distant. Begins the wait.
-    fn near_provider(
-        &self,
-        members: &Members,
-        owner: &str,
-        wait: &mut Option<SiteWait>,
-        now: Timestamp,
-    ) -> Option<Provider> {
+    /// The peer to ask in place of the source, if that is distant.
+    fn near_provider(&self, wait: &SiteWait, members: &Members, owner: &str) -> Option<Provider> {
         let member = members.get(owner)?;
         let transfer = member.incoming.transfer()?;
         // While the site waits, most peers that have the log are as distant as the first.
-        let assumed =
-            wait.as_ref().filter(|wait| wait.chosen.is_some()).map(|wait| wait.round_trip);
-        let (source, round_trip) = distant_source(members, transfer, assumed)?;
-        let wait = wait.get_or_insert(SiteWait {
-            version: source.version,
-            began_at: now,
-            round_trip,
-            chosen: None,
-            failed: Vec::new(),
-        });
+        let assumed = wait.chosen.as_ref().map(|_| wait.distance);
+        let (source, far) = distant_source(members, member, assumed)?;
         let is_near = |peer: &NodeId| {
-            members.distance_to(peer).is_some_and(|least| least * NEAR_RATIO <= round_trip)
+            members.distance_to(peer).is_some_and(|distance| distance * NEAR_RATIO <= far)
                 && !wait.failed.contains(peer)
         };
         let known = transfer.providers().filter(|known| is_near(&known.peer.node_id));
@@ -149,8 +134,8 @@ impl Reader {
         }
         let mut closer = self.closer_to(member, members).into_iter();
         let fetcher = closer.find_map(|(id, peer)| Peer::of(id, peer).filter(|_| is_near(id)))?;
-        let round_trip = members.distance_to(&fetcher.node_id);
-        Some(Provider { is_fetcher: true, ..Provider::new(fetcher, source.version, round_trip) })
+        let distance = members.distance_to(&fetcher.node_id);
+        Some(Provider { is_fetcher: true, ..Provider::new(fetcher, source.version, distance) })
     }
 
     /// The live members that are closer to an owner than this node, closest first.
@@ -167,13 +152,7 @@ impl Reader {
     /// measures some of the members that could be that.
     pub(super) fn look_for_fetcher(&mut self, members: &Members) {
         let owners = self.owners.iter().filter_map(|owner| members.get(owner));
-        let from_afar = owners.filter(|owner| {
-            owner
-                .incoming
-                .transfer()
-                .and_then(|transfer| distant_source(members, transfer, None))
-                .is_some()
-        });
+        let from_afar = owners.filter(|owner| distant_source(members, owner, None).is_some());
         let Some(owner) = from_afar.max_by_key(|owner| missing_bytes(owner)) else { return };
         let mut closer = self.closer_to(owner, members);
         // Each may need a handshake, and the fetcher is among the closest.
@@ -184,16 +163,16 @@ impl Reader {
     }
 }
 
-/// The source of a transfer and its round trip, if that is long enough for another site. `assumed` stands
-/// for a round trip that has not been measured.
-fn distant_source<'t>(
+/// The source of a log and its distance, if that suggests another site. `assumed` stands in for a
+/// distance that has not been measured.
+fn distant_source<'m>(
     members: &Members,
-    transfer: &'t Transfer,
+    owner: &'m Member,
     assumed: Option<Duration>,
-) -> Option<(&'t Provider, Duration)> {
-    let source = transfer.providers().next()?;
-    let round_trip = members.distance_to(&source.peer.node_id).or(assumed)?;
-    (round_trip >= LEAST_DISTANCE).then_some((source, round_trip))
+) -> Option<(&'m Provider, Duration)> {
+    let source = owner.incoming.transfer()?.providers().next()?;
+    let distance = members.distance_to(&source.peer.node_id).or(assumed)?;
+    (distance >= LEAST_DISTANCE).then_some((source, distance))
 }
 
 /// The likely size of a transfer. A head shows only by how much the state has grown, so an entry that
