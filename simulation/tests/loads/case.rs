@@ -35,9 +35,10 @@ const WORDS: &[(&str, f64)] = &[
     ("reader_kbit", 0.0), // the link to the last reader
     // Odd members are the last nodes, and count neither as writers nor as readers.
     ("odd", 0.0),
-    ("odd_kbit", 0.0),  // the link from each
-    ("odd_share", 0.0), // as `share`
-    ("restart", 0.0),   // the time between two restarts
+    ("odd_kbit", 0.0),    // the link from each
+    ("odd_in_kbit", 0.0), // the link to each
+    ("odd_share", 0.0),   // as `share`
+    ("restart", 0.0),     // the time between two restarts
 ];
 
 pub(crate) struct Case(BTreeMap<&'static str, f64>);
@@ -96,6 +97,7 @@ impl Case {
         links.downlinks.extend(self.link("reader_kbit").map(|link| (self.plain() - 1, link)));
         for host in self.plain()..nodes {
             links.uplinks.extend(self.link("odd_kbit").map(|link| (host, link)));
+            links.downlinks.extend(self.link("odd_in_kbit").map(|link| (host, link)));
         }
         sim.run_rounds(40);
         for host in 0..nodes {

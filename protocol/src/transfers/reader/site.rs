@@ -14,6 +14,8 @@
 //!   │                         │◄──────────────── pull ─┤
 //!   │                         ├══ the log ════════════►│
 //! ```
+//!
+//! A near peer with a slow link would delay every write, so the reader remembers it and avoids it.
 
 use std::time::Duration;
 
@@ -26,7 +28,7 @@ use crate::transfers::reader::status::missing_bytes;
 use crate::transfers::reader::transfer::Provider;
 use crate::transfers::{Reader, Transfer};
 use crate::tuning::{
-    LEAST_DISTANCE, MEASURED_PER_ROUND, NEAR_RATIO, SITE_PATIENCE, distant_fetch_time,
+    LEAST_DISTANCE, MEASURED_PER_ROUND, NEAR_RATIO, SITE_PATIENCE, SLOW_MEMORY, distant_fetch_time,
 };
 
 /// The wait of one transfer for the peers of this node's site.
@@ -35,7 +37,8 @@ pub(super) struct SiteWait {
     /// It ends when the copy has this version.
     version: u64,
     began_at: Timestamp,
-    /// To the distant source.
+    /// The distant source with which the wait began.
+    source: NodeId,
     distance: Duration,
     /// The near peer that is relied on, and since when.
     chosen: Option<(NodeId, Timestamp)>,
@@ -49,9 +52,25 @@ impl SiteWait {
         let current = members.transfer_mut(owner)?.site_wait.take();
         let member = members.get(owner)?;
         current.filter(|wait| member.version() < wait.version).or_else(|| {
-            let (&Provider { version, .. }, distance) = distant_source(members, member, None)?;
-            Some(SiteWait { version, began_at: now, distance, chosen: None, failed: Vec::new() })
+            let (&Provider { ref peer, version, .. }, distance) =
+                distant_source(members, member, None)?;
+            let source = peer.node_id.clone();
+            Some(SiteWait {
+                version,
+                began_at: now,
+                source,
+                distance,
+                chosen: None,
+                failed: Vec::new(),
+            })
         })
+    }
+
+    /// Whether a peer is near, but too slow to be of help. If the distant source is slow too, nothing
+    /// is gained by avoiding it: the slow link may be this node's own.
+    fn avoids(&self, peer: &str, members: &Members, now: Timestamp) -> bool {
+        let is_slow = |peer| members.get(peer).is_some_and(|peer| now < peer.contact.slow_until);
+        is_slow(peer) && is_near(members, peer, self.distance) && !is_slow(&self.source)
     }
 }
 
@@ -65,7 +84,7 @@ impl Reader {
     ) -> bool {
         let Some(mut wait) = SiteWait::take_or_begin(members, owner, now) else { return false };
         let has_time = self.review_wait(&mut wait, members, owner, now);
-        let near = if has_time { self.near_provider(&wait, members, owner) } else { None };
+        let near = if has_time { self.near_provider(&wait, members, owner, now) } else { None };
         let Some(transfer) = members.transfer_mut(owner) else { return false };
         let source = transfer.source().map(|source| source.node_id.clone());
         let wait = transfer.site_wait.insert(wait);
@@ -84,9 +103,9 @@ impl Reader {
         true
     }
 
-    /// Gives up the chosen peer if it has nothing, is silent, or has timed out. Each has as long as
-    /// all before it, and one fetch more: the link between the sites may be slow, and each further
-    /// fetcher slows it down. False if the wait for the whole site has timed out.
+    /// Gives up the chosen peer if it has nothing, is silent or slow, or has timed out. Each has as
+    /// long as all before it, and one fetch more: the link between the sites may be slow, and each
+    /// further fetcher slows it down. False if the wait for the whole site has timed out.
     fn review_wait(
         &self,
         wait: &mut SiteWait,
@@ -94,10 +113,14 @@ impl Reader {
         owner: &str,
         now: Timestamp,
     ) -> bool {
-        let bytes = members.get(owner).map_or(0, likely_bytes);
-        let fetch_time = distant_fetch_time(bytes, wait.distance);
+        let Some(member) = members.get(owner) else { return false };
+        let fetch_time = distant_fetch_time(likely_bytes(member), wait.distance);
         let has_time = now < wait.began_at + fetch_time.saturating_mul(SITE_PATIENCE);
+        let sources = member.incoming.transfer().into_iter().flat_map(Transfer::sources);
+        let slow = sources.filter(|source| has_time && wait.avoids(&source.node_id, members, now));
+        let slow: Vec<NodeId> = slow.map(|source| source.node_id.clone()).collect();
         let Some(transfer) = members.transfer_mut(owner) else { return false };
+        transfer.remove_sources(|source| slow.contains(&source.peer.node_id), now);
         let failed = wait.chosen.take_if(|(peer, since)| {
             !has_time
                 || now >= *since + since.since(wait.began_at) + fetch_time
@@ -107,23 +130,37 @@ impl Reader {
         if let Some((peer, _)) = failed {
             tracing::debug!(?peer, "a near peer has not delivered a log");
             transfer.remove_sources(|source| source.is_fetcher, now);
+            // A queue on the way to the fetcher shows that its own link was the bottleneck, rather than
+            // the one between the sites.
+            if let Some(Member { contact, .. }) = members.get_mut(&peer)
+                && contact.round_trip.is_congested(now)
+            {
+                contact.slow_until = now + SLOW_MEMORY;
+            }
             wait.failed.push(peer);
         }
         has_time
     }
 
     /// The peer to ask in place of the source, if that is distant.
-    fn near_provider(&self, wait: &SiteWait, members: &Members, owner: &str) -> Option<Provider> {
+    fn near_provider(
+        &self,
+        wait: &SiteWait,
+        members: &Members,
+        owner: &str,
+        now: Timestamp,
+    ) -> Option<Provider> {
         let member = members.get(owner)?;
         let transfer = member.incoming.transfer()?;
         // While the site waits, most peers that have the log are as distant as the first.
         let assumed = wait.chosen.as_ref().map(|_| wait.distance);
         let (source, far) = distant_source(members, member, assumed)?;
-        let is_near = |peer: &NodeId| {
-            members.distance_to(peer).is_some_and(|distance| distance * NEAR_RATIO <= far)
+        let is_useful = |peer: &NodeId| {
+            is_near(members, peer, far)
                 && !wait.failed.contains(peer)
+                && !wait.avoids(peer, members, now)
         };
-        let known = transfer.providers().filter(|known| is_near(&known.peer.node_id));
+        let known = transfer.providers().filter(|known| is_useful(&known.peer.node_id));
         if let Some(known) = known.min_by_key(|known| self.ready_at(&known.peer.node_id)) {
             return Some(known.clone());
         }
@@ -133,7 +170,7 @@ impl Reader {
             return None;
         }
         let mut closer = self.closer_to(member, members).into_iter();
-        let fetcher = closer.find_map(|(id, peer)| Peer::of(id, peer).filter(|_| is_near(id)))?;
+        let fetcher = closer.find_map(|(id, peer)| Peer::of(id, peer).filter(|_| is_useful(id)))?;
         let distance = members.distance_to(&fetcher.node_id);
         Some(Provider { is_fetcher: true, ..Provider::new(fetcher, source.version, distance) })
     }
@@ -173,6 +210,11 @@ fn distant_source<'m>(
     let source = owner.incoming.transfer()?.providers().next()?;
     let distance = members.distance_to(&source.peer.node_id).or(assumed)?;
     (distance >= LEAST_DISTANCE).then_some((source, distance))
+}
+
+/// Whether a peer is in this node's site, compared with a source at the distance `far`.
+fn is_near(members: &Members, peer: &str, far: Duration) -> bool {
+    members.distance_to(peer).is_some_and(|distance| distance * NEAR_RATIO <= far)
 }
 
 /// The likely size of a transfer. A head shows only by how much the state has grown, so an entry that
