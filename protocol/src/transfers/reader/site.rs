@@ -225,3 +225,6 @@ fn likely_bytes(member: &Member) -> u64 {
     let known = member.incoming.received_bytes() as u64 + missing_bytes(member);
     known.max(head.bytes / head.entries.max(1) * entries).min(head.bytes)
 }
+
+#[cfg(test)]
+mod tests;
