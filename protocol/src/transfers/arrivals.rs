@@ -10,7 +10,7 @@ use crate::time::Timestamp;
 const MAX_AHEAD: u32 = 1 << 16;
 
 /// The parts of one reply so far.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Arrivals {
     /// When the request was sent.
     pub(crate) started: Timestamp,
@@ -29,15 +29,7 @@ pub(crate) struct Arrivals {
 
 impl Arrivals {
     pub(crate) fn new(now: Timestamp) -> Arrivals {
-        Arrivals {
-            started: now,
-            latest: None,
-            in_order: (0, 0),
-            ahead: BTreeMap::new(),
-            last_index: None,
-            more: false,
-            progressed: false,
-        }
+        Arrivals { started: now, ..Arrivals::default() }
     }
 
     /// Records a part. `bytes` is the length of its deltas.

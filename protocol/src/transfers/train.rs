@@ -187,16 +187,11 @@ fn urgent_first(owners: Vec<LogToSend<'_>>) -> Vec<LogToSend<'_>> {
         return owners;
     }
     let (urgent, others): (Vec<_>, Vec<_>) = owners.into_iter().partition(|owner| owner.urgent);
-    let (mut urgent, mut others) = (urgent.into_iter(), others.into_iter());
-    let mut ordered = Vec::with_capacity(urgent.len() + others.len());
-    loop {
-        let before = ordered.len();
-        ordered.extend(urgent.next());
-        ordered.extend(others.next());
-        if ordered.len() == before {
-            return ordered;
-        }
-    }
+    let mut turns: Vec<_> = urgent.into_iter().enumerate().collect();
+    turns.extend(others.into_iter().enumerate());
+    // The sort is stable, so the urgent owner comes first in each turn.
+    turns.sort_by_key(|(turn, _)| *turn);
+    turns.into_iter().map(|(_, owner)| owner).collect()
 }
 
 /// Fills one message after the other.

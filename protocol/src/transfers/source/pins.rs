@@ -59,7 +59,7 @@ impl Pin {
 }
 
 /// The pins for one reader, oldest first.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Pins {
     pins: Vec<Pin>,
     /// When the reader was last served.
@@ -67,10 +67,6 @@ pub(super) struct Pins {
 }
 
 impl Pins {
-    pub(super) fn new(now: Timestamp) -> Pins {
-        Pins { pins: Vec::new(), used_at: now }
-    }
-
     pub(super) fn of(&self, log: &LogToSend<'_>) -> Option<&Pin> {
         self.pins.iter().find(|pin| pin.fits(log))
     }
