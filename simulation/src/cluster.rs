@@ -9,6 +9,7 @@ use chitchat_protocol::{Config, LinkLimits, Node, Timestamp};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
+use crate::balancer::Balancer;
 use crate::events::Queue;
 use crate::streams::Stream;
 use crate::{Captured, Checker, Host, HostId, Links, LivenessChecker, SimCa, Traffic};
@@ -27,6 +28,7 @@ pub struct Sim {
     pub(super) queue: Queue,
     pub(super) hosts: Vec<Host>,
     pub(super) by_addr: HashMap<SocketAddr, HostId>,
+    pub(super) balancers: HashMap<SocketAddr, Balancer>,
     pub(super) streams: HashMap<(HostId, HostId), Stream>,
     /// The properties of the links.
     pub links: Links,
@@ -63,6 +65,7 @@ impl Sim {
             queue: Queue::default(),
             hosts: Vec::new(),
             by_addr: HashMap::new(),
+            balancers: HashMap::new(),
             streams: HashMap::new(),
             links: Links::default(),
             verified: false,

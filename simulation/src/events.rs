@@ -123,6 +123,7 @@ impl Sim {
                 tap.push(Captured { at: self.now, from, to: addr, bytes: message.bytes.clone() });
             }
             let to = self.by_addr.get(&addr).copied();
+            let to = to.or_else(|| self.backend(host, addr, &message.target));
             let runs = to.is_some_and(|to| self.hosts[to].node.is_some());
             self.hosts[host].wasted += u64::from(!runs);
             let Some(to) = to else { continue };
