@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::addresses::network::{is_private, is_routable};
 use crate::addresses::{AddressInputs, Addresses, Backoff};
+use crate::liveness::Lag;
 use crate::time::Timestamp;
 use crate::tuning::Intervals;
 
@@ -31,8 +32,9 @@ pub struct FamilyStatus {
     /// The host's address in this family on the cluster's network; `None` if it has none there, or if
     /// that is unknown.
     pub host_ip: Option<IpAddr>,
-    /// The time since a peer last replied over this family; `None` if none ever has. While the
-    /// other family carries the traffic, this one is tested every 1,200 gossip intervals.
+    /// The time since a peer last replied over this family, excluding pauses of this process;
+    /// `None` if none ever has. While the other family carries the traffic, this one is tested every
+    /// 1,200 gossip intervals.
     pub since_reply: Option<Duration>,
     /// Tests since then that have no reply.
     pub unanswered_tests: u32,
@@ -89,12 +91,17 @@ impl Addresses {
     }
 
     /// `None` without a socket of that family.
-    pub(crate) fn family_status(&self, ipv4: bool, now: Timestamp) -> Option<FamilyStatus> {
+    pub(crate) fn family_status(
+        &self,
+        ipv4: bool,
+        lag: &Lag,
+        now: Timestamp,
+    ) -> Option<FamilyStatus> {
         let family = self.family(ipv4);
         let voted = self.votes.winner(ipv4, &self.advertised);
         self.has_socket(ipv4).then(|| FamilyStatus {
             host_ip: family.host,
-            since_reply: family.replied_at.map(|at| now.since(at)),
+            since_reply: family.replied_at.map(|at| lag.awake_since(at, now)),
             unanswered_tests: family.backoff.tests(),
             masqueraded_as: voted.filter(|addr| self.votes.is_masqueraded(*addr)),
         })

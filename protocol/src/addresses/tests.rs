@@ -4,6 +4,7 @@ use rand::rngs::StdRng;
 use super::*;
 use crate::digest::MemberHash;
 use crate::id::Incarnation;
+use crate::liveness::Lag;
 use crate::liveness::Liveness;
 use crate::members::Contact;
 use crate::path::Path;
@@ -215,7 +216,9 @@ fn a_source_that_is_rewritten_within_a_private_network_is_reported_with_its_reme
         let inputs = AddressInputs { seeds: &stage.seeds, members: &stage.members, now: stage.now };
         let reason = stage.addresses.record_reply(reply, inputs).unwrap();
         assert_eq!(reason.contains("set `listen` to 100.64.0.1"), is_reported, "{reason}");
-        let status = serde_json::to_value(stage.addresses.family_status(true, stage.now)).unwrap();
+        let lag = Lag::new(stage.addresses.interval, stage.now);
+        let status =
+            serde_json::to_value(stage.addresses.family_status(true, &lag, stage.now)).unwrap();
         assert_eq!(status["masqueraded_as"] == "10.9.9.9:7280", is_reported);
     }
 }

@@ -172,6 +172,13 @@ impl Lag {
         }
     }
 
+    /// How long this process has been running since a point in time. That also excludes a pause
+    /// which the next [tick](Lag::tick) has yet to record.
+    pub(crate) fn awake_since(&self, since: Timestamp, now: Timestamp) -> Duration {
+        let until = now.min(self.last_tick + self.interval);
+        until.since(since).saturating_sub(self.paused_between(since, until))
+    }
+
     /// How long this process was paused between two points in time.
     pub(crate) fn paused_between(&self, from: Timestamp, to: Timestamp) -> Duration {
         let later = self.pauses.iter().rev().take_while(|pause| pause.end > from);

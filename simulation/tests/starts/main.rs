@@ -2,6 +2,7 @@
 //! `table.txt` has the figures that were last recorded for each case in `cases.rs`.
 
 mod cases;
+mod silences;
 mod stage;
 mod table;
 

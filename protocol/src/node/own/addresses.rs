@@ -35,7 +35,7 @@ impl Node {
 
     /// The status of IPv4 and of IPv6; `None` without a socket of that family.
     pub fn families(&self, now: Timestamp) -> [Option<FamilyStatus>; 2] {
-        [true, false].map(|ipv4| self.own.addresses.family_status(ipv4, now))
+        [true, false].map(|ipv4| self.own.addresses.family_status(ipv4, &self.liveness.lag, now))
     }
 
     fn split_for_addresses(&mut self) -> (&mut Addresses, AddressInputs<'_>, &mut StdRng) {

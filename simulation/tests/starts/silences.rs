@@ -1,0 +1,107 @@
+//! Silence counts only from the time when this node could have heard a member (rules D13 and P14).
+
+use std::time::Duration;
+
+use chitchat_protocol::{NodeStatus, Timestamp};
+use chitchat_simulation::{Bottleneck, HostId, for_seeds};
+
+use crate::stage::{MS, SECOND, Stage, first};
+
+fn settled(seed: u64, count: usize) -> Stage {
+    let mut stage = Stage::new(seed);
+    stage.settle(count, &first(1));
+    stage
+}
+
+/// Checks that a new node is synced in time, lists all members then, and has no false positive.
+#[track_caller]
+fn expect_correct_join(stage: &mut Stage, limit: Duration) -> HostId {
+    let new = stage.start_new(&first(1));
+    stage.expect_correct_starts(limit);
+    let sim = &mut stage.sim;
+    assert_eq!(sim.host(new).snapshot().len(), sim.hosts().count());
+    sim.run_rounds(10);
+    let mut deaths = sim.false_deaths_since(Timestamp::MIN);
+    deaths.retain(|(_, observer, _)| *observer == sim.host(new).node_id());
+    assert_eq!(deaths, []);
+    new
+}
+
+#[test]
+fn a_node_that_joins_as_a_partition_heals_lists_all_members_as_alive() {
+    for_seeds(8, |seed| {
+        for one_way in [0, 75] {
+            let mut stage = settled(seed, 6);
+            let links = &mut stage.sim.links;
+            links.sites.extend((0..7).map(|host| (host, host / 3 % 2)));
+            links.connect_sites(0, 1, one_way * MS, &Bottleneck::new(100_000, 300 * MS));
+            links.partition(&[0, 1, 2], &[3, 4, 5]);
+            stage.run_for(60 * SECOND);
+            stage.sim.links.heal();
+            expect_correct_join(&mut stage, 1_500 * MS);
+        }
+    });
+}
+
+#[test]
+fn members_that_have_just_crashed_together_hardly_delay_a_start() {
+    for_seeds(4, |seed| {
+        let mut stage = settled(seed, 10);
+        (6..10).for_each(|host| stage.sim.kill(host));
+        stage.run_for(5 * SECOND);
+        expect_correct_join(&mut stage, SECOND);
+    });
+}
+
+#[test]
+fn a_new_node_finds_a_running_member_among_many_dead_ones_without_asking_them_all() {
+    for_seeds(2, |seed| {
+        let mut stage = settled(seed, 4);
+        for _ in 0..100 {
+            let job = stage.add(&first(1));
+            stage.sim.start(job);
+            stage.run_for(50 * MS);
+            stage.sim.kill(job);
+        }
+        stage.run_for(15 * SECOND);
+        stage.sim.links.partition(&[0, 1, 2], &[3]);
+        stage.run_for(15 * SECOND);
+        let new = expect_correct_join(&mut stage, 1_500 * MS);
+        let new = stage.sim.host(new);
+        assert_eq!(new.status_of("node-4"), Some(NodeStatus::Dead));
+        assert!(new.wasted < 66, "{}", new.wasted);
+    });
+}
+
+#[test]
+fn a_node_that_has_never_met_anybody_does_not_vouch_for_restarted_seeds() {
+    for_seeds(8, |seed| {
+        let mut stage = Stage::new(seed);
+        stage.settle(3, &first(2));
+        stage.sim.links.partition(&[3], &[0, 1, 2]);
+        stage.start_new(&first(2));
+        stage.run_for(10 * SECOND);
+        stage.sim.links.heal();
+        // The member dials the seeds within the six intervals for which they must wait.
+        stage.sim.links.partition(&[2], &[0, 1, 3]);
+        (0..2).for_each(|host| stage.sim.kill(host));
+        (0..2).for_each(|host| stage.start(host));
+        stage.run_for(1_500 * MS);
+        stage.sim.links.heal();
+        stage.expect_correct_starts(20 * SECOND);
+    });
+}
+
+#[test]
+fn a_pause_does_not_count_as_time_without_a_reply() {
+    let mut sim = settled(0, 3).sim;
+    sim.links.partition(&[2], &[0, 1]);
+    sim.stop_for(2, 60 * SECOND);
+    // A reader may ask before the node has detected its pause, or afterwards.
+    for (wait, expected) in [(59, 0..2), (11, 10..12)] {
+        sim.run_for(wait * SECOND);
+        let [ipv4, _] = sim.host(2).running().families(sim.now());
+        let silence = ipv4.and_then(|family| family.since_reply).expect("peers have replied");
+        assert!(expected.contains(&silence.as_secs()), "{silence:?}");
+    }
+}
