@@ -28,7 +28,7 @@ use crate::config::Config;
 use crate::log::{MAX_ADDRS, canonical};
 use crate::members::Members;
 use crate::time::Timestamp;
-use crate::tuning::{LOOP_LIFETIME, VOTE_LIFETIME};
+use crate::tuning::VOTE_LIFETIME;
 
 pub(crate) use backoff::Backoff;
 use families::Family;
@@ -53,7 +53,7 @@ pub(crate) struct Addresses {
     advertised: Vec<SocketAddr>,
     network: HostNetwork,
     votes: Votes,
-    /// Addresses at which our own messages came back, and when.
+    /// Addresses at which our own messages came back, and when to forget that.
     loops: VecDeque<(SocketAddr, Timestamp)>,
     ipv4: Family,
     ipv6: Family,
@@ -252,13 +252,20 @@ impl Addresses {
             && !self.bound.iter().any(|bound| is_here(bound.ip()))
     }
 
-    /// One of our own messages came back. If it was sent to a single address, that one leads here.
-    /// If there were several, any of them could be the one.
-    pub(crate) fn learn_loop(&mut self, addrs: &[SocketAddr], now: Timestamp) {
-        if let [addr] = addrs
-            && !self.is_own(addr)
-        {
-            self.loops.push_back((canonical(*addr), now));
+    /// Whether this is an address of this host, with a port at which this node listens on all
+    /// addresses.
+    pub(crate) fn is_own_socket(&self, addr: SocketAddr) -> bool {
+        let ip = canonical(addr).ip();
+        let listens =
+            |bound: &SocketAddr| bound.ip().is_unspecified() && bound.port() == addr.port();
+        (ip.is_loopback() || ip.is_unspecified() || self.network.host_has(ip))
+            && self.bound.iter().any(listens)
+    }
+
+    /// A message to this address has come back, so it counts as this node's own `until` a time.
+    pub(crate) fn learn_loop(&mut self, addr: SocketAddr, until: Timestamp) {
+        if !self.is_own(&addr) {
+            self.loops.push_back((canonical(addr), until));
         }
         while self.loops.len() > MAX_LOOPS {
             self.loops.pop_front();
@@ -267,7 +274,7 @@ impl Addresses {
 
     /// Forgets old loops. The message may have been replayed by an attacker, or the address may
     /// lead elsewhere now. A node that ignored its only seed forever would stay alone.
-    pub(crate) fn forget_loops(&mut self, gossip_interval: Duration, now: Timestamp) {
-        self.loops.retain(|(_, at)| now.since(*at) < LOOP_LIFETIME.of(gossip_interval));
+    pub(crate) fn forget_loops(&mut self, now: Timestamp) {
+        self.loops.retain(|(_, until)| now < *until);
     }
 }

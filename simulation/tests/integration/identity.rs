@@ -170,21 +170,24 @@ fn a_restarted_node_with_its_own_address_among_its_seeds_never_gossips_with_itse
 #[test]
 fn a_question_that_is_played_back_keeps_a_node_from_its_only_seed_for_a_while_only() {
     // Found by fuzzing: a returned message marked an address as the node's own forever.
-    let mut sim = Sim::cluster(6, 3);
-    let joiner = sim.add_host(Sim::config("joiner"), &[0]);
-    sim.links.cut(joiner, 0);
-    sim.tap = Some(Vec::new());
-    sim.start(joiner);
-    sim.run_for(Duration::from_millis(1));
-    let requests = sim.tap.take().expect("a tap");
-    let requests = requests.iter().find(|it| it.is_request() && it.from == Sim::addr_of(joiner));
-    let requests = requests.expect("it contacts its seed immediately");
-    sim.inject(joiner, Sim::addr_of(1), &requests.bytes);
-    assert_eq!(sim.host(joiner).running().counters().rejected_own, 1);
-    sim.links.heal();
-    sim.run_rounds(10);
-    assert_eq!(sim.host(joiner).live(), 1, "the seed is taken for the node itself");
-    sim.expect_within(20, "it joins", |sim| sim.all_see_all() && sim.all_equal());
+    for (replayed_ms, is_misled, rounds) in [(1, false, 1), (1_000, true, 25)] {
+        let mut sim = Sim::cluster(6, 3);
+        let joiner = sim.add_host(Sim::config("joiner"), &[0]);
+        sim.links.cut(joiner, 0);
+        sim.tap = Some(Vec::new());
+        sim.start(joiner);
+        for _ in 0..replayed_ms {
+            sim.run_for(Duration::from_millis(1));
+            let sent = sim.tap.replace(Vec::new()).expect("a tap");
+            for request in sent.iter().filter(|message| message.from == Sim::addr_of(joiner)) {
+                sim.inject(joiner, Sim::addr_of(1), &request.bytes);
+            }
+        }
+        assert!(sim.host(joiner).running().counters().rejected_own > 0);
+        assert_eq!(sim.host(joiner).running().is_its_only_seed(), is_misled);
+        sim.links.heal();
+        sim.expect_within(rounds, "it joins", |sim| sim.all_see_all() && sim.all_equal());
+    }
 }
 
 #[test]

@@ -52,12 +52,12 @@ fn early_node(stage: &mut Stage) {
     let seed = stage.add(&first(1));
     stage.start_new(&first(1));
     stage.run_for(6_010 * MS);
-    stage.sim.start(seed);
+    stage.start_unrecorded(seed);
 }
 
 fn late_seed(stage: &mut Stage) {
     let early = stage.add(&first(2));
-    stage.sim.start(early);
+    stage.start_unrecorded(early);
     stage.run_for(10_100 * MS);
     stage.start_new(&first(2));
 }

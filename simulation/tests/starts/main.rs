@@ -1,6 +1,7 @@
 //! Guards the time that a node needs to start, and the correctness of its view at that moment.
 //! `table.txt` has the figures that were last recorded for each case in `cases.rs`.
 
+mod balancers;
 mod cases;
 mod silences;
 mod stage;

@@ -66,6 +66,10 @@ impl Stage {
     pub(crate) fn start(&mut self, host: HostId) {
         let older = self.sim.running().map(|(host, _)| host).collect();
         self.starting.push(Starting { host, since: self.sim.now(), older });
+        self.start_unrecorded(host);
+    }
+
+    pub(crate) fn start_unrecorded(&mut self, host: HostId) {
         self.sim.start(host);
         let addr = HostAddr::new(Sim::addr_of(host).ip(), false);
         self.sim.with(host, |node, _| node.set_host_addrs(&[addr]));

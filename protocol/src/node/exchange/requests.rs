@@ -209,7 +209,7 @@ impl Node {
     pub(in crate::node) fn gossip_with(&mut self, target: Target, purpose: Purpose) {
         let options =
             self.request_options(target.node_id.as_deref(), self.view().token_of(&target));
-        let window = if self.exchanges.awaits(&target) && !self.is_still_dialling(&target) {
+        let window = if self.exchanges.awaits(&target) && !self.are_requests_lost(&target) {
             // The previous request has no reply yet, and that may bring the same logs.
             Window::CLOSED
         } else if !self.has_caught_up() {

@@ -1,5 +1,6 @@
 //! Seeds: the addresses at which this node looks for its cluster.
 
+mod loops;
 mod search;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,6 +8,7 @@ use std::net::SocketAddr;
 
 use crate::id::NodeId;
 use crate::members::Members;
+use crate::node::round::seeds::loops::Trials;
 use crate::node::round::seeds::search::SeedSearch;
 use crate::node::{Node, View};
 
@@ -21,6 +23,7 @@ pub(in crate::node) struct Seeds {
     /// The addresses for which the catch-up does not wait.
     pub(in crate::node) optional: BTreeSet<SocketAddr>,
     pub(in crate::node) search: SeedSearch,
+    trials: Trials,
 }
 
 impl Seeds {
@@ -29,6 +32,7 @@ impl Seeds {
         addrs.dedup();
         self.replied.retain(|addr, _| addrs.binary_search(addr).is_ok());
         self.search.retain(|addr| addrs.binary_search(addr).is_ok());
+        self.trials.retain(|addr| addrs.binary_search(addr).is_ok());
         self.addrs = addrs;
     }
 
@@ -38,6 +42,11 @@ impl Seeds {
             self.replied.insert(addr, NodeId::from(peer));
             self.search.retain(|other| *other != addr);
         }
+    }
+
+    /// Whether an address has led back to this node, but may still turn out to lead to others.
+    pub(in crate::node) fn has_open_trial(&self) -> bool {
+        self.trials.open().next().is_some()
     }
 
     pub(in crate::node) fn was_asked(&self, addr: &SocketAddr) -> bool {
@@ -69,14 +78,20 @@ impl View<'_> {
     /// The seed addresses at which another node may be.
     pub(in crate::node) fn other_seeds(self, seeds: &Seeds) -> impl Iterator<Item = &SocketAddr> {
         let own = &self.own.addresses;
-        seeds.addrs.iter().filter(|addr| !own.is_own(addr) && !own.means_this_host(addr))
+        seeds.addrs.iter().filter(move |addr| {
+            // A load balancer leads both to this node and to others.
+            let is_shared =
+                seeds.replied.get(addr).is_some_and(|peer| *peer != self.config.node_id);
+            (is_shared || !own.is_own(addr)) && !own.means_this_host(addr)
+        })
     }
 }
 
 impl Node {
-    /// Whether all seed addresses are this node's own.
+    /// Whether all seed addresses are this node's own. If an address of another host leads back to
+    /// this node, it may be a load balancer, so it counts only after further requests.
     pub fn is_its_only_seed(&self) -> bool {
-        self.view().other_seeds(&self.seeds).next().is_none()
+        self.view().other_seeds(&self.seeds).next().is_none() && !self.seeds.has_open_trial()
     }
 }
 
