@@ -165,7 +165,8 @@ impl Checkup {
             _ => {}
         }
         // With a live peer, a rejection is about one link.
-        if snapshot.live_nodes().nth(1).is_some() && !self.is_unheard() {
+        let has_live_peer = snapshot.live_nodes().nth(1).is_some() && !self.is_unheard();
+        if has_live_peer || self.awaits_state_of_peers(&snapshot, caught_up) {
             return Vec::from_iter((!caught_up).then(|| self.joining(snapshot.seeds())));
         }
         let finding = |(cause, details)| rejection(cause, caught_up).details(details);
@@ -186,14 +187,37 @@ impl Checkup {
     /// Whether peers that once replied have all stopped. They may still look alive: without
     /// connections, their own requests arrive even if nothing leaves this host.
     fn is_unheard(&self) -> bool {
-        let Stats { ipv4, ipv6, .. } = self.node.stats();
-        let since_reply = ipv4.iter().chain(&ipv6).filter_map(|family| family.since_reply).min();
-        let limit = self.node.gossip_interval().saturating_mul(UNHEARD_AFTER).max(ALONE_AFTER);
         let has_replied = |state: &Arc<NodeState>| {
             self.health_of(state).is_some_and(|health| health.round_trip.is_some())
         };
-        since_reply.is_some_and(|silence| silence > limit)
+        self.is_last_reply_recent() == Some(false)
             && self.node.snapshot().live_nodes().any(has_replied)
+    }
+
+    /// Whether peers reply that the snapshot does not list, because their state has yet to arrive.
+    /// A node that is catching up may even learn of dead members before any live one.
+    fn awaits_state_of_peers(&self, snapshot: &ClusterStateSnapshot, caught_up: bool) -> bool {
+        let is_awaited = |(node_id, health): (&NodeId, &NodeHealth)| {
+            snapshot.node(node_id).is_none() && health.silence <= health.tolerated_silence
+        };
+        self.is_last_reply_recent() == Some(true)
+            && self.node.health().is_ok_and(|members| {
+                if caught_up { members.iter().any(is_awaited) } else { !members.is_empty() }
+            })
+    }
+
+    /// `None` if no peer has ever replied.
+    fn is_last_reply_recent(&self) -> Option<bool> {
+        let Stats { ipv4, ipv6, .. } = self.node.stats();
+        let since_reply = ipv4.iter().chain(&ipv6).filter_map(|family| family.since_reply).min()?;
+        let limit = self.node.gossip_interval().saturating_mul(UNHEARD_AFTER).max(ALONE_AFTER);
+        Some(since_reply <= limit)
+    }
+
+    /// The time since the start, without pauses of this process: those have no gossip rounds.
+    fn time_awake(&self) -> Duration {
+        let rounds = u32::try_from(self.node.stats().protocol.rounds).unwrap_or(u32::MAX);
+        self.since.elapsed().min(self.node.gossip_interval().saturating_mul(rounds))
     }
 
     fn health_of(&self, state: &NodeState) -> Option<NodeHealth> {
@@ -273,7 +297,7 @@ impl Checkup {
             "check that a seed is running, with the same transport and cluster id, and that {}",
             self.firewall_advice(ports)
         );
-        let finding = if self.since.elapsed() < ALONE_AFTER {
+        let finding = if self.time_awake() < ALONE_AFTER {
             Finding::new(ProblemKind::Alone, "no seed has responded yet", remedy).may_pass()
         } else {
             Finding::new(ProblemKind::Alone, "no seed has responded", remedy).blocks(false)

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::http::StatusCode;
-use chitchat::transport::memory::MemoryNetwork;
+use chitchat::transport::memory::{Conditions, MemoryNetwork};
 use chitchat::{ChitchatConfig, ChitchatConfigBuilder, ChitchatHandle, Limits, NodeStatus};
 use chitchat_admin::api::{NodeCondition, ProblemKind, WriteResult};
 use chitchat_admin::{Access, Admin};
-use tokio::time::sleep;
+use tokio::time::{advance, sleep};
 
 use crate::http::common::{ask, get, spawn};
 
@@ -186,6 +186,66 @@ async fn peers_that_have_left_are_no_problem_and_lost_ones_are_until_their_remov
             assert!(condition.ready && condition.problems.is_empty() == leaves, "{condition:?}");
         }
     }
+}
+
+/// About 60 KB that hardly compress.
+fn large_value() -> String {
+    (0..3_800_u64)
+        .map(|number| format!("{:x}", number.wrapping_mul(0x9E37_79B9_7F4A_7C15)))
+        .collect()
+}
+
+/// Leaves a dead member with the seed, and makes the links so slow that a large value takes 12 s.
+async fn crash_a_member_and_slow_down(network: &MemoryNetwork) {
+    let member = spawn(network, "10.0.0.3", "c", &[]).await;
+    sleep(Duration::from_secs(5)).await;
+    member.shutdown().await.expect("it stops");
+    sleep(Duration::from_secs(30)).await;
+    network.set_conditions(Conditions::default().with_rate(5_000));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_node_that_lists_only_dead_members_is_joining_for_as_long_as_peers_reply() {
+    let network = MemoryNetwork::new(1);
+    let seed = spawn(&network, "10.0.0.1", "a", &[("large", &large_value())]).await;
+    crash_a_member_and_slow_down(&network).await;
+    let node = second(&network, |builder| builder).await;
+    let app = app(&node);
+    node.watcher().wait_for(|seen| seen.node("c").is_some()).await.expect("it runs");
+    let condition: NodeCondition = get(&app, "/v1/condition").await;
+    assert_eq!(kinds(&condition), serde_json::json!(["joining"]));
+    expect(&app, false, None).await;
+    seed.shutdown().await.expect("it stops");
+    sleep(Duration::from_secs(15)).await;
+    expect(&app, false, Some(ProblemKind::Isolated)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_is_not_isolated_while_the_state_of_its_only_live_peer_arrives() {
+    let network = MemoryNetwork::new(1);
+    let seed = spawn(&network, "10.0.0.1", "a", &[]).await;
+    let app = app(&seed);
+    crash_a_member_and_slow_down(&network).await;
+    expect(&app, true, Some(ProblemKind::Isolated)).await;
+    let _peer = spawn(&network, "10.0.0.2", "b", &[("large", &large_value())]).await;
+    sleep(Duration::from_secs(5)).await;
+    assert!(seed.snapshot().node("b").is_none());
+    assert_eq!(expect(&app, true, None).await.problems, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_makes_a_node_neither_alone_nor_isolated() {
+    let network = MemoryNetwork::new(1);
+    let latency = Duration::from_millis(10);
+    network.set_conditions(Conditions::default().with_latency(latency..=latency));
+    let _seed = spawn(&network, "10.0.0.1", "a", &[]).await;
+    let app = app(&second(&network, |builder| builder).await);
+    // Unlike `sleep`, this runs no timer on the way.
+    advance(Duration::from_secs(60)).await;
+    expect(&app, false, None).await;
+    sleep(Duration::from_millis(5_250)).await;
+    advance(Duration::from_secs(60)).await;
+    assert_eq!(expect(&app, true, None).await.problems, []);
 }
 
 /// Answers each QUIC dial as `wire-format.md` says that a busy node does.
