@@ -213,6 +213,17 @@ async fn a_fresh_dial_finds_another_node_and_replaces_no_connection() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_fresh_dial_that_reaches_this_node_itself_keeps_its_connection() {
+    let stage = Stage::new();
+    stage.place(7, "us", MOMENT);
+    stage.send([Destination::addr(addr(7)).with_fresh_dial(true)]).await;
+    let accepted_end = stage.hub.add_link(established("us", None), None, MOMENT).unwrap();
+    sleep(SECOND).await;
+    assert!(accepted_end.queue.pop_small().is_none());
+    assert!(stage.link("us").unwrap().queue.pop_small().is_some());
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_unanswered_request_is_repeated_at_another_address_whoever_has_dialled() {
     // Of two connections in opposite directions, the one dialled by the smaller id usually wins.
     for (node_id, dialled) in [("a", None), ("a", Some(addr(7))), ("z", None)] {
