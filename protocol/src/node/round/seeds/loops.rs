@@ -89,7 +89,7 @@ impl Node {
     /// Sends the next request of each open trial.
     pub(in crate::node) fn ask_seeds_on_trial(&mut self) {
         for addr in Vec::from_iter(self.seeds.trials.open()) {
-            if self.is_synced() {
+            if self.is_synced() || self.has_led_to_elder(&addr) == Some(true) {
                 self.seeds.trials.0.insert(addr, Trial::Ended);
                 continue;
             }
@@ -99,15 +99,18 @@ impl Node {
         }
     }
 
+    /// Whether the member that last replied at a seed address is an elder; `None` if there is none.
+    fn has_led_to_elder(&self, addr: &SocketAddr) -> Option<bool> {
+        let member = self.members.get(self.seeds.replied.get(addr)?)?;
+        Some(self.catch_up.is_elder(member))
+    }
+
     /// Whether trials have shown that all seeds lead only to this node, and to nodes that have
     /// started with it.
     pub(in crate::node) fn have_trials_found_no_elder(&self) -> bool {
         let trials = &self.seeds.trials;
-        let has_led_to_new_node = |addr| {
-            let member = self.seeds.replied.get(addr).and_then(|peer| self.members.get(peer));
-            trials.0.contains_key(addr)
-                && member.is_some_and(|member| !self.catch_up.is_elder(member))
-        };
+        let has_led_to_new_node =
+            |addr| trials.0.contains_key(addr) && self.has_led_to_elder(addr) == Some(false);
         !trials.0.is_empty()
             && !self.seeds.has_open_trial()
             && self.view().other_seeds(&self.seeds).all(has_led_to_new_node)
