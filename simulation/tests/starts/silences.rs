@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::{NodeStatus, Timestamp};
-use chitchat_simulation::{Bottleneck, HostId, for_seeds};
+use chitchat_simulation::{Bottleneck, HostId, Sim, for_seeds};
 
 use crate::stage::{MS, SECOND, Stage, first};
 
@@ -50,6 +50,25 @@ fn members_that_have_just_crashed_together_hardly_delay_a_start() {
         (6..10).for_each(|host| stage.sim.kill(host));
         stage.run_for(5 * SECOND);
         expect_correct_join(&mut stage, SECOND);
+    });
+}
+
+#[test]
+fn a_member_that_crashed_long_ago_hardly_delays_a_start_on_a_busy_host() {
+    for_seeds(4, |seed| {
+        let mut stage = settled(seed, 3);
+        stage.sim.kill(2);
+        stage.run_for(180 * SECOND);
+        // It measures its lag while it waits for the address of its seed.
+        let new = stage.add(&[Sim::addr_of(9)]);
+        stage.start_unrecorded(new);
+        for _ in 0..50 {
+            stage.sim.stop_for(new, 80 * MS);
+            stage.run_for(90 * MS);
+        }
+        assert!(stage.sim.host(new).running().lag() > 10 * MS);
+        stage.sim.set_seeds(new, first(1));
+        stage.sim.expect_within(1, "synced", |sim| sim.host(new).running().is_synced());
     });
 }
 
