@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
@@ -49,6 +50,10 @@ pub struct TransportStats {
     pub connections_opened: u64,
     /// Connections that are open now, including draining ones.
     pub connections: usize,
+    /// With the `auto` transport: what reaches each connected peer, `quic` or `tcp-tls`, by node id.
+    pub peer_transports: BTreeMap<Arc<str>, Cow<'static, str>>,
+    /// With the `auto` transport: the number of peers that are reached over TCP instead of QUIC.
+    pub peers_on_fallback: usize,
     /// When this node's certificate expires, or one above it in its chain.
     #[serde(with = "unix_seconds::option")]
     pub credentials_expire_at: Option<SystemTime>,
@@ -65,7 +70,8 @@ pub struct TransportStats {
     pub send_queue_bytes: usize,
     /// Bytes that wait for the node.
     pub receive_queue_bytes: usize,
-    /// What firewalls must allow for this transport, `UDP` or `TCP`. Advice to operators names it.
+    /// What firewalls must allow for this transport, `UDP`, `TCP` or `UDP and TCP`. Advice to
+    /// operators names it.
     pub ip_protocol: Option<Cow<'static, str>>,
 }
 

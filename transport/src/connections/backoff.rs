@@ -167,6 +167,11 @@ impl Backoffs {
         self.failing.peek(&(addr, None)).is_some_and(|failing| failing.cause == Cause::Busy)
     }
 
+    /// How often this address has turned this node away since its last success.
+    pub(crate) fn times_busy(&self, addr: SocketAddr) -> u32 {
+        self.failing.peek(&(addr, None)).map_or(0, |failing| failing.times_busy)
+    }
+
     /// How often dialling the address has failed in a row. A peer that is busy has answered, so
     /// that ends the row.
     #[must_use]

@@ -14,6 +14,8 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::connections::code::CloseCode;
+use crate::connections::failover::SilentPath;
+use crate::connections::fallback::CarrierRace;
 use crate::connections::hub::Hub;
 use crate::connections::link::PlannedClose;
 use crate::connections::protocol::{ConnectError, Established, Protocol};
@@ -22,7 +24,7 @@ use crate::connections::tasks::log_panic;
 use crate::connections::waiting::Peer;
 use crate::{Report, UnreachableReason};
 
-pub(crate) use attempts::Attempts;
+pub(crate) use attempts::{Attempts, Owner};
 use attempts::{NodeDial, Prospect};
 
 /// How long a connection from [`explore`] stays open: long enough for both ends to learn each
@@ -49,7 +51,7 @@ pub(crate) async fn explore<P: Protocol>(hub: Arc<Hub<P>>, addr: SocketAddr) {
     }
     let begun = Instant::now();
     let dial = P::dial_afresh(Arc::clone(&hub), addr);
-    let established = match attempt(Arc::clone(&hub), addr, None, dial).await {
+    let established = match dial_address(Arc::clone(&hub), addr, Owner::Seed, None, dial).await {
         Ok(established) => established,
         Err(error) => {
             record_failure(&hub, addr, None, error);
@@ -72,16 +74,33 @@ pub async fn connect<P: Protocol>(
     addrs: Vec<SocketAddr>,
     expected: Option<&Arc<str>>,
 ) -> Option<Established<P>> {
+    connect_avoiding(hub, addrs, expected, None).await
+}
+
+/// Like [`connect`], but does not dial the path of a `silent` connection again.
+pub(crate) async fn connect_avoiding<P: Protocol>(
+    hub: &Arc<Hub<P>>,
+    addrs: Vec<SocketAddr>,
+    expected: Option<&Arc<str>>,
+    silent: Option<SilentPath>,
+) -> Option<Established<P>> {
     let addrs = hub.connections().order.sort(addrs, expected);
     let had_choice = addrs.len() > 1;
     let of_node =
-        expected.cloned().map(|node_id| Arc::new(NodeDial { node_id, refused: Notify::new() }));
+        expected.cloned().map(|node_id| Arc::new(NodeDial { node_id, hurry: Notify::new() }));
+    let hurry = of_node.as_ref().map(|dial| &dial.hurry);
     let established = race(
         addrs,
-        of_node.as_ref().map(|dial| &dial.refused),
+        hurry,
         |addr| {
+            let silent = silent.filter(|path| path.addr == addr);
+            if let Some(hurry) = hurry.filter(|_| silent.is_some()) {
+                // This address has already had its head start over the next one.
+                hurry.notify_one();
+            }
+            let owner = of_node.clone().map_or(Owner::Seed, Owner::Node);
             let dial = P::dial(Arc::clone(hub), addr, expected.cloned());
-            attempt(Arc::clone(hub), addr, of_node.clone(), dial)
+            dial_address(Arc::clone(hub), addr, owner, silent, dial)
         },
         |addr, error| record_failure(hub, addr, expected, error),
     )
@@ -92,17 +111,32 @@ pub async fn connect<P: Protocol>(
     Some(established)
 }
 
-/// Runs the dial of one address, within the limits of [`Attempts`].
-async fn attempt<P: Protocol>(
+/// Runs the `dial` of one address, and races it against the protocol's fallback, if it has one.
+async fn dial_address<P: Protocol>(
     hub: Arc<Hub<P>>,
     addr: SocketAddr,
-    of_node: Option<Arc<NodeDial>>,
+    owner: Owner,
+    silent: Option<SilentPath>,
     dial: impl Future<Output = Result<Established<P>, ConnectError>>,
+) -> Result<Established<P>, ConnectError> {
+    let dial = pin!(dial);
+    if P::HAS_FALLBACK {
+        Box::pin(CarrierRace::new(hub, addr, owner, silent).run(dial)).await
+    } else {
+        attempt(&hub, addr, owner, dial).await
+    }
+}
+
+/// Runs one dial, within the limits of [`Attempts`].
+pub(crate) async fn attempt<P: Protocol>(
+    hub: &Hub<P>,
+    addr: SocketAddr,
+    owner: Owner,
+    dial: impl Future<Output = Result<Established<P>, ConnectError>> + Unpin,
 ) -> Result<Established<P>, ConnectError> {
     let failures = hub.connections().backoffs.in_a_row(addr);
     let prospect = if failures == 0 { Prospect::Unknown } else { Prospect::FailedBefore };
-    let mut attempt = hub.attempts.begin(addr, prospect, of_node);
-    let dial = pin!(dial);
+    let mut attempt = hub.attempts.begin(addr, prospect, owner);
     let panicked = || ConnectError::Unreachable(UnreachableReason::Other("panicked".into()));
     tokio::select! {
         biased;

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use crate::Lag;
 use crate::connections::code::CloseCode;
+use crate::connections::fallback;
 use crate::connections::hub::Hub;
 use crate::connections::link::Link;
 use crate::connections::protocol::{Links, Protocol, Wire};
@@ -43,6 +44,9 @@ pub(crate) async fn run<P: Protocol>(hub: Arc<Hub<P>>) {
             }
         }
         evict(&links, hub.config.max_connections, now);
+        if P::HAS_FALLBACK {
+            fallback::look_after(&hub, now);
+        }
         hub.forget_unused(now);
         if let Some(failures) = hub.sink.summary() {
             tracing::warn!(

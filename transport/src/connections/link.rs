@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use crate::connections::allowance::SharedBucket;
 use crate::connections::code::CloseCode;
 use crate::connections::failover::Failover;
+use crate::connections::part::Carrier;
 use crate::connections::protocol::Wire;
 use crate::connections::queue::SendQueue;
 use crate::connections::round_trip::RoundTrip;
@@ -148,6 +149,15 @@ impl<W: Wire> Link<W> {
     #[must_use]
     pub fn remote(&self) -> SocketAddr {
         self.wire.remote()
+    }
+
+    pub(crate) fn carrier(&self) -> Carrier {
+        self.wire.__carrier()
+    }
+
+    /// When the last message arrived, or else when the handshake ended.
+    pub(crate) fn received_at(&self) -> Instant {
+        self.failover.received_at().unwrap_or(self.established)
     }
 
     /// The reply path for messages that arrive on it.

@@ -11,6 +11,7 @@ use crate::UnreachableReason;
 use crate::connections::code::CloseCode;
 use crate::connections::hub::Hub;
 use crate::connections::link::{Link, RemoteNode};
+use crate::connections::part::Carrier;
 
 /// A protocol that carries messages over connections.
 ///
@@ -23,6 +24,9 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     const NAME: &'static str;
     /// See [`TransportStats::ip_protocol`](crate::TransportStats::ip_protocol).
     const IP_PROTOCOL: Option<&'static str> = None;
+    /// Whether it implements `dial_fallback`. Not part of the API.
+    #[doc(hidden)]
+    const HAS_FALLBACK: bool = false;
 
     /// The state of a connection that all tasks can see.
     type Wire: Wire;
@@ -46,6 +50,17 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
         addr: SocketAddr,
     ) -> impl Future<Output = Result<Established<Self>, ConnectError>> + Send + 'static {
         Self::dial(hub, addr, None)
+    }
+
+    /// Like [`dial`](Self::dial), over the second protocol. Not part of the API.
+    #[doc(hidden)]
+    fn dial_fallback(
+        hub: Arc<Hub<Self>>,
+        addr: SocketAddr,
+        expected: Option<Arc<str>>,
+    ) -> impl Future<Output = Result<Established<Self>, ConnectError>> + Send + 'static {
+        let _ = (hub, addr, expected);
+        std::future::pending()
     }
 
     /// The task of a connection: sends the queued messages, and delivers the received ones. Returns
@@ -109,6 +124,12 @@ pub trait Wire: Debug + Send + Sync + 'static {
     /// finishes its current message before it closes the connection.
     fn is_flushed(&self) -> bool {
         true
+    }
+
+    /// Which protocol of its hub it uses. Not part of the API.
+    #[doc(hidden)]
+    fn __carrier(&self) -> Carrier {
+        Carrier::Preferred
     }
 
     /// Closes the connection without waiting, and sends the peer the code and the reason. Called

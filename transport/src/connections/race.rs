@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 /// The delay between two addresses, as recommended in RFC 8305, section 8. A much shorter one would
 /// start needless handshakes, and a much longer one would let a broken address hold up the dial.
-const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+pub(crate) const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// Tries addresses in this order until one succeeds, and drops the other attempts. Calls `failed`
 /// for each address that fails. A notification on `hurry` starts the next attempt at once.

@@ -63,10 +63,12 @@ impl<W: Wire> Registry<W> {
 
     /// Adds a new connection, and resolves a conflict with an existing one to the same node. If the
     /// same side dialled both, the newer one wins, because that side had a reason to dial again.
+    /// So does one over another carrier, because only one end may see that the old carrier fails.
     /// Otherwise, the one dialled by the smaller node id wins. Both ends agree without negotiation.
     pub(crate) fn admit(&mut self, link: Arc<Link<W>>) -> Vec<Surplus> {
         let (token, node_id) = (link.token, Arc::clone(link.node_id()));
         let by_us = link.dialled.is_some();
+        let carrier = link.carrier();
         if let Some(addr) = link.dialled {
             self.by_addr.insert(addr, token);
         }
@@ -86,7 +88,7 @@ impl<W: Wire> Registry<W> {
                 continue;
             };
             let same_direction = entry.link.dialled.is_some() == by_us;
-            let new_wins = same_direction || by_us == ours_wins;
+            let new_wins = same_direction || entry.link.carrier() != carrier || by_us == ours_wins;
             let loser = if new_wins { *old } else { token };
             surplus.push(Surplus::Drain(loser));
         }

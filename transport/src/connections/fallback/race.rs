@@ -1,0 +1,240 @@
+//! Dials one address over both carriers.
+//!
+//! To the rest of the hub this looks like a single dial: it has one result, one backoff, and is
+//! refused only if the peer's process is probably gone.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::UnreachableReason::{Busy, Rejected, TimedOut};
+use crate::connections::dial::{Owner, attempt};
+use crate::connections::failover::SilentPath;
+use crate::connections::fallback::peers::LONGEST_HEAD_START;
+use crate::connections::hub::Hub;
+use crate::connections::part::Carrier;
+use crate::connections::protocol::{ConnectError, Established, Protocol};
+use crate::connections::race::ATTEMPT_DELAY;
+
+/// The pause before a refused fallback is dialled again; it doubles each time. QUIC repeats its
+/// first packet on the same schedule, so the refusals of a closed address come in pairs.
+const FIRST_REDIAL: Duration = Duration::from_millis(300);
+/// A busy peer needs no second dial. But that answer is not authenticated, and may come from a
+/// middlebox, so the fallback is still tried after this many of them.
+const BUSY_ANSWERS_PER_FALLBACK: u32 = 3;
+
+type Dialled<P> = Result<Established<P>, ConnectError>;
+
+/// What the dial over one carrier has encountered so far.
+#[derive(Debug)]
+pub(crate) struct Lane {
+    pub(crate) carrier: Carrier,
+    refused: Notify,
+    has_answered: AtomicBool,
+}
+
+impl Lane {
+    pub(super) fn new(carrier: Carrier) -> Arc<Self> {
+        Arc::new(Self { carrier, refused: Notify::new(), has_answered: AtomicBool::new(false) })
+    }
+
+    pub(crate) fn note_refused(&self) {
+        self.refused.notify_one();
+    }
+
+    pub(crate) fn note_answered(&self) {
+        self.has_answered.store(true, Ordering::Relaxed);
+    }
+
+    fn has_answered(&self) -> bool {
+        self.has_answered.load(Ordering::Relaxed)
+    }
+}
+
+/// The two dials of one address.
+pub(crate) struct CarrierRace<P: Protocol> {
+    hub: Arc<Hub<P>>,
+    addr: SocketAddr,
+    owner: Owner,
+    /// A connection to this address. It takes the place of the dial over its carrier.
+    silent: Option<SilentPath>,
+    begun: Instant,
+    preferred: Arc<Lane>,
+    fallback: Arc<Lane>,
+    end_head_start: Notify,
+    preferred_failed: Notify,
+}
+
+impl<P: Protocol> CarrierRace<P> {
+    pub(crate) fn new(
+        hub: Arc<Hub<P>>,
+        addr: SocketAddr,
+        owner: Owner,
+        silent: Option<SilentPath>,
+    ) -> Self {
+        Self {
+            hub,
+            addr,
+            owner,
+            silent,
+            begun: Instant::now(),
+            preferred: Lane::new(Carrier::Preferred),
+            fallback: Lane::new(Carrier::Fallback),
+            end_head_start: Notify::new(),
+            preferred_failed: Notify::new(),
+        }
+    }
+
+    /// Returns the first connection, and cancels the other dial. `dial` is that of the preferred
+    /// carrier.
+    pub(crate) async fn run(self, dial: impl Future<Output = Dialled<P>> + Unpin) -> Dialled<P> {
+        if let Some(path) = self.silent.filter(|path| path.is_refused) {
+            self.lane(path.carrier).note_refused();
+        }
+        tokio::select! {
+            biased;
+            never = self.pass_on_refusals() => match never {},
+            dialled = self.race(dial) => dialled,
+        }
+    }
+
+    async fn race(&self, dial: impl Future<Output = Dialled<P>> + Unpin) -> Dialled<P> {
+        let mut preferred = pin!(async {
+            let established = self.attempt(Carrier::Preferred, dial).await?;
+            self.hub.connections().carriers.preferred_took(self.begun.elapsed());
+            Ok(established)
+        });
+        let mut fallback = pin!(self.dial_fallback());
+        tokio::select! {
+            biased;
+            dialled = &mut preferred => match dialled {
+                // A handshake that the peer may already have paid for is not abandoned.
+                Err(error) if self.fallback.has_answered() || !self.is_final(&error) => {
+                    self.end_head_start.notify_one();
+                    self.preferred_failed.notify_one();
+                    fallback.await.map_err(|other| more_telling(error, other))
+                }
+                dialled => dialled,
+            },
+            dialled = &mut fallback => match dialled {
+                Ok(established) => Ok(established),
+                Err(other) => preferred.await.map_err(|error| more_telling(error, other)),
+            },
+        }
+    }
+
+    /// Whether an error of the preferred carrier shows that the fallback would do no better.
+    fn is_final(&self, error: &ConnectError) -> bool {
+        match error {
+            ConnectError::Unreachable(Busy) => {
+                let answers = self.hub.connections().backoffs.times_busy(self.addr);
+                answers % BUSY_ANSWERS_PER_FALLBACK != BUSY_ANSWERS_PER_FALLBACK - 1
+            }
+            #[cfg(feature = "tls")]
+            ConnectError::Identity(chitchat_tls::IdentityError::WrongNode { .. }) => true,
+            _ => false,
+        }
+    }
+
+    /// Repeats a refused dial for as long as the preferred carrier keeps trying. Otherwise a peer
+    /// that is just starting would be found only after that carrier's timeout.
+    async fn dial_fallback(&self) -> Dialled<P> {
+        if self.silent.is_none() {
+            self.head_start().await;
+        }
+        let mut pause = FIRST_REDIAL;
+        loop {
+            let expected = self.owner.node_id().cloned();
+            let dial = P::dial_fallback(Arc::clone(&self.hub), self.addr, expected);
+            match self.attempt(Carrier::Fallback, Box::pin(dial)).await {
+                Err(ConnectError::Unreachable(Rejected)) => self.fallback.note_refused(),
+                dialled => return dialled,
+            }
+            // This part of the pause is never cut short, so that the refusal can be passed on.
+            sleep(FIRST_REDIAL).await;
+            if timeout(pause - FIRST_REDIAL, self.preferred_failed.notified()).await.is_ok() {
+                return Err(ConnectError::Unreachable(Rejected));
+            }
+            pause *= 2;
+        }
+    }
+
+    async fn head_start(&self) {
+        let wait = |limit| timeout_at(self.begun + limit, self.end_head_start.notified());
+        let head_start = self.hub.connections().carriers.head_start(self.owner.node_id());
+        if wait(head_start).await.is_ok() {
+            return;
+        }
+        // An overloaded peer must not be mistaken for a blocked carrier, and be dialled twice.
+        if self.preferred.has_answered() || self.hub.connections().backoffs.was_busy(self.addr) {
+            let _ = wait(LONGEST_HEAD_START).await;
+        }
+    }
+
+    async fn attempt(
+        &self,
+        carrier: Carrier,
+        dial: impl Future<Output = Dialled<P>> + Unpin,
+    ) -> Dialled<P> {
+        let is_connected = self.silent.is_some_and(|path| path.carrier == carrier);
+        let dial = pin!(async { if is_connected { pending().await } else { dial.await } });
+        attempt(&self.hub, self.addr, Owner::Lane(Arc::clone(self.lane(carrier))), dial).await
+    }
+
+    /// One closed port is not a crash: the peer may run a single transport, or a firewall may
+    /// reject one. A refusal counts if the other carrier refuses too, or if it comes from the
+    /// carrier in use, and the other stays silent.
+    async fn pass_on_refusals(&self) -> Infallible {
+        let mut round_trip = self.silent.map(|path| path.usual_wait);
+        loop {
+            let (carrier, hold) = tokio::select! {
+                () = self.preferred.refused.notified() => {
+                    self.end_head_start.notify_one();
+                    // The fallback may only be starting now.
+                    let round_trip = *round_trip.get_or_insert_with(|| self.begun.elapsed());
+                    (Carrier::Preferred, ATTEMPT_DELAY + round_trip)
+                }
+                () = self.fallback.refused.notified() => (Carrier::Fallback, ATTEMPT_DELAY),
+            };
+            let other = self.lane(carrier.other());
+            let do_both_refuse = timeout(hold, other.refused.notified()).await.is_ok();
+            if do_both_refuse || !other.has_answered() && self.is_in_use(carrier) {
+                self.hub.dial_refused(self.addr, &self.owner);
+            }
+        }
+    }
+
+    fn is_in_use(&self, carrier: Carrier) -> bool {
+        self.owner.node_id().is_some_and(|node_id| {
+            self.hub.connections().carriers.is_in_use(node_id, carrier, Instant::now())
+        })
+    }
+
+    fn lane(&self, carrier: Carrier) -> &Arc<Lane> {
+        match carrier {
+            Carrier::Preferred => &self.preferred,
+            Carrier::Fallback => &self.fallback,
+        }
+    }
+}
+
+/// The error to report if both carriers have failed. Any answer of a node says more than silence.
+/// Silence ranks above a closed port or a missing route, which would end the wait for a seed that
+/// may still answer over the other carrier.
+fn more_telling(preferred: ConnectError, fallback: ConnectError) -> ConnectError {
+    let rank = |error: &ConnectError| match error {
+        ConnectError::Unreachable(Busy) => 3,
+        ConnectError::Malformed => 2,
+        ConnectError::Unreachable(TimedOut) | ConnectError::Gone => 1,
+        ConnectError::Unreachable(_) => 0,
+        _ => 4,
+    };
+    if rank(&fallback) > rank(&preferred) { fallback } else { preferred }
+}

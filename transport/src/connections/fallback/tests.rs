@@ -1,0 +1,247 @@
+//! The timing of the fallback, in virtual time, with one scripted peer.
+
+use std::future::pending;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::sleep;
+
+use super::*;
+use crate::connections::{
+    CloseCode, ConnectError, ConnectionConfig, End, Established, OpenSockets, RemoteNode, janitor,
+};
+use crate::{Destination, Inbound, Inbox, TransportReceiver as _, UnreachableReason};
+
+use Carrier::{Fallback, Preferred};
+use Port::{Busy, Closed, Open, Silent, Slow, Stalls};
+
+const ROUND_TRIP: Duration = Duration::from_millis(10);
+const SECOND: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Port {
+    Open,
+    /// It answers at once, but needs a second for the handshake.
+    Slow,
+    /// It completes handshakes, and then carries nothing.
+    Stalls,
+    Silent,
+    Closed,
+    Busy,
+}
+
+#[derive(Debug)]
+struct Scripted {
+    /// By carrier.
+    ports: Mutex<[Port; 2]>,
+    dials: Mutex<[usize; 2]>,
+}
+
+impl Scripted {
+    fn port(&self, carrier: Carrier) -> Port {
+        self.ports.lock().unwrap()[carrier as usize]
+    }
+}
+
+fn addr() -> SocketAddr {
+    SocketAddr::from(([192, 0, 2, 1], 7))
+}
+
+impl Wire for Carrier {
+    fn remote(&self) -> SocketAddr {
+        addr()
+    }
+
+    fn __carrier(&self) -> Carrier {
+        *self
+    }
+
+    fn close(&self, _: CloseCode, _: &str) {}
+}
+
+type Dialled = Result<Established<Scripted>, ConnectError>;
+
+async fn dial(hub: &Hub<Scripted>, carrier: Carrier) -> Dialled {
+    hub.protocol.dials.lock().unwrap()[carrier as usize] += 1;
+    sleep(ROUND_TRIP).await;
+    match (hub.protocol.port(carrier), carrier) {
+        (Silent, _) => pending().await,
+        (Closed, Preferred) => {
+            hub.refused(addr());
+            pending().await
+        }
+        (Closed, Fallback) => Err(ConnectError::Unreachable(UnreachableReason::Rejected)),
+        (Busy, _) => Err(ConnectError::Unreachable(UnreachableReason::Busy)),
+        (port, _) => {
+            hub.carrier_answered(addr(), carrier);
+            sleep(if port == Slow { SECOND } else { ROUND_TRIP }).await;
+            let node = RemoteNode::Claimed("peer".into());
+            Ok(Established { node, dialled: Some(addr()), wire: carrier, stream: () })
+        }
+    }
+}
+
+impl Protocol for Scripted {
+    const NAME: &'static str = "scripted";
+    const HAS_FALLBACK: bool = true;
+    type Wire = Carrier;
+    type Stream = ();
+
+    async fn dial(hub: Arc<Hub<Self>>, _: SocketAddr, _: Option<Arc<str>>) -> Dialled {
+        dial(&hub, Preferred).await
+    }
+
+    async fn dial_fallback(hub: Arc<Hub<Self>>, _: SocketAddr, _: Option<Arc<str>>) -> Dialled {
+        dial(&hub, Fallback).await
+    }
+
+    /// The peer echoes each message.
+    async fn carry(hub: Arc<Hub<Self>>, link: Arc<Link<Carrier>>, (): ()) -> (End, Vec<Bytes>) {
+        while !link.is_closing() {
+            sleep(ROUND_TRIP).await;
+            let Some(message) = link.queue.pop_small() else { continue };
+            link.note_sent();
+            match (hub.protocol.port(link.wire), link.wire) {
+                (Open | Slow | Busy, _) => hub.deliver(&link, message),
+                (Closed, Preferred) => hub.refused(addr()),
+                (Closed, Fallback) => return (End::Lost("reset"), vec![message]),
+                (Silent | Stalls, _) => {}
+            }
+        }
+        (End::Orderly, link.queue.close())
+    }
+}
+
+struct Stage {
+    hub: Arc<Hub<Scripted>>,
+    inbox: Inbox,
+}
+
+#[derive(Debug, PartialEq)]
+enum Outcome {
+    Reply,
+    Refusal,
+    Nothing,
+}
+
+impl Stage {
+    fn new(ports: [Port; 2]) -> Self {
+        let protocol = Scripted { ports: ports.into(), dials: Mutex::default() };
+        let config = ConnectionConfig::default();
+        let (hub, inbox) =
+            Hub::new(protocol, config, "us".into(), vec![addr()], OpenSockets::default(), 64);
+        hub.spawn(janitor::run(Arc::clone(&hub)));
+        Self { hub, inbox }
+    }
+
+    fn set(&self, ports: [Port; 2]) {
+        *self.hub.protocol.ports.lock().unwrap() = ports;
+    }
+
+    /// Sends one request, and returns the first outcome within that time.
+    async fn ask(&mut self, within: Duration) -> Outcome {
+        self.hub.send(&Destination::node("peer", [addr()]), "request".into()).unwrap();
+        sleep(within).await;
+        let received: Vec<_> = std::iter::from_fn(|| self.inbox.try_recv()).collect();
+        let outcome = received.iter().find_map(|inbound| match inbound {
+            Inbound::Message(_) => Some(Outcome::Reply),
+            Inbound::Refused { .. } => Some(Outcome::Refusal),
+            _ => None,
+        });
+        outcome.unwrap_or(Outcome::Nothing)
+    }
+
+    fn dials(&self) -> [usize; 2] {
+        *self.hub.protocol.dials.lock().unwrap()
+    }
+
+    fn carriers(&self) -> Vec<Carrier> {
+        self.hub.connections().iter().map(|(link, _)| link.wire).collect()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_that_answers_is_not_dialled_twice() {
+    for port in [Open, Slow, Busy] {
+        let mut stage = Stage::new([port, Open]);
+        stage.ask(SECOND * 10).await;
+        assert_eq!(stage.dials(), [1, 0], "{port:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_ends_the_head_start_and_the_loser_is_cancelled() {
+    for (port, early) in [(Silent, Outcome::Nothing), (Closed, Outcome::Reply)] {
+        let mut stage = Stage::new([port, Open]);
+        assert_eq!(stage.ask(SECOND / 5).await, early);
+        assert_eq!(stage.ask(SECOND / 5).await, Outcome::Reply);
+        assert!(stage.hub.attempts.waiting_for(addr()).is_empty());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_middlebox_that_always_answers_busy_only_delays_the_fallback() {
+    let mut stage = Stage::new([Busy, Open]);
+    for _ in 0..5 {
+        stage.ask(SECOND).await;
+    }
+    assert_eq!(stage.carriers(), [Fallback]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_counts_if_both_refuse_or_the_one_in_use_does_and_the_other_is_silent() {
+    for (before, after, outcome) in [
+        ([Open, Open], [Closed, Closed], Outcome::Refusal),
+        ([Open, Silent], [Closed, Silent], Outcome::Refusal),
+        ([Silent, Open], [Silent, Closed], Outcome::Refusal),
+        ([Open, Closed], [Silent, Closed], Outcome::Nothing),
+        ([Closed, Open], [Closed, Silent], Outcome::Nothing),
+        ([Open, Open], [Closed, Slow], Outcome::Reply),
+        ([Open, Open], [Silent, Open], Outcome::Reply),
+        ([Silent, Open], [Open, Silent], Outcome::Reply),
+        ([Silent, Open], [Slow, Closed], Outcome::Reply),
+    ] {
+        let mut stage = Stage::new(before);
+        assert_eq!(stage.ask(SECOND).await, Outcome::Reply);
+        stage.set(after);
+        assert_eq!(stage.ask(SECOND * 2).await, outcome, "{before:?}, then {after:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn retries_back_off_and_delay_no_message_and_never_end() {
+    let mut stage = Stage::new([Silent, Open]);
+    stage.ask(SECOND).await;
+    for _ in 0..600 {
+        assert_eq!(stage.ask(ROUND_TRIP * 2).await, Outcome::Reply);
+        sleep(SECOND).await;
+    }
+    assert!(matches!(stage.dials(), [20..50, 1]), "{:?}", stage.dials());
+    stage.set([Open, Open]);
+    for _ in 0..40 {
+        assert_eq!(stage.ask(SECOND).await, Outcome::Reply);
+    }
+    assert_eq!(stage.carriers(), [Preferred]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handshake_that_leads_nowhere_does_not_reset_the_backoff() {
+    let mut stage = Stage::new([Stalls, Open]);
+    for _ in 0..300 {
+        assert_eq!(stage.ask(SECOND).await, Outcome::Reply);
+    }
+    assert!(matches!(stage.dials(), [10..30, _]), "{:?}", stage.dials());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_that_is_no_longer_used_is_forgotten() {
+    let mut stage = Stage::new([Silent, Open]);
+    stage.ask(SECOND).await;
+    assert!(!stage.hub.connections().carriers.is_empty());
+    sleep(SECOND * 100).await;
+    assert!(stage.hub.connections().carriers.is_empty());
+    let dials = stage.dials();
+    sleep(SECOND * 100).await;
+    assert_eq!(stage.dials(), dials);
+}

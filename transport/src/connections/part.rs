@@ -1,0 +1,79 @@
+//! Lets the code of one protocol run on a [`Hub`](super::Hub) that it shares with another.
+
+use std::ops::Deref;
+
+use crate::connections::link::Link;
+use crate::connections::protocol::{Established, Protocol};
+
+/// Which of a hub's two protocols a dial or a connection uses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "not part of the API")]
+pub enum Carrier {
+    /// The one to use where it works. Most hubs have no other.
+    Preferred,
+    /// The one to use otherwise.
+    Fallback,
+}
+
+impl Carrier {
+    pub(crate) fn other(self) -> Self {
+        match self {
+            Self::Preferred => Self::Fallback,
+            Self::Fallback => Self::Preferred,
+        }
+    }
+}
+
+/// A protocol that is `Part` itself, or combines `Part` with another.
+pub trait Includes<Part: Protocol>: Protocol {
+    /// The role of `Part`.
+    const CARRIER: Carrier;
+
+    /// The state of `Part`.
+    fn part(&self) -> &Part;
+
+    /// `None` if the connection belongs to the other protocol.
+    fn part_link(link: &Link<Self::Wire>) -> Option<PartLink<'_, Self::Wire, Part::Wire>>;
+
+    /// Converts a new connection of `Part`.
+    fn include(established: Established<Part>) -> Established<Self>;
+}
+
+impl<P: Protocol> Includes<P> for P {
+    const CARRIER: Carrier = Carrier::Preferred;
+
+    fn part(&self) -> &P {
+        self
+    }
+
+    fn part_link(link: &Link<P::Wire>) -> Option<PartLink<'_, P::Wire, P::Wire>> {
+        Some(PartLink::new(link, &link.wire))
+    }
+
+    fn include(established: Established<P>) -> Established<P> {
+        established
+    }
+}
+
+/// A [`Link`] whose `wire` has the type of the protocol that carries it.
+#[derive(Debug)]
+pub struct PartLink<'a, W, PartWire> {
+    link: &'a Link<W>,
+    /// That protocol's state.
+    pub wire: &'a PartWire,
+}
+
+impl<'a, W, PartWire> PartLink<'a, W, PartWire> {
+    /// `wire` must belong to `link`.
+    pub fn new(link: &'a Link<W>, wire: &'a PartWire) -> Self {
+        Self { link, wire }
+    }
+}
+
+impl<W, PartWire> Deref for PartLink<'_, W, PartWire> {
+    type Target = Link<W>;
+
+    fn deref(&self) -> &Link<W> {
+        self.link
+    }
+}
