@@ -233,7 +233,7 @@ impl Driver {
         if let Some(line) = logging::report_line(&report, joined)
             && let Some(suppressed) = self.limiter.allow(line, self.shared.clock.now())
         {
-            logging::write_report(&report, self.sender.stats().ip_protocol.as_deref(), suppressed);
+            logging::write_report(&report, &self.sender.stats(), suppressed);
         }
         if let Report::Credentials(CredentialsReport::Reloaded { .. }) = &report {
             self.renew_credentials()?;

@@ -237,10 +237,17 @@ mod taken_address;
 #[cfg(feature = "testing")]
 pub mod testing;
 
+/// QUIC with a fallback to TLS over TCP.
+#[cfg(feature = "auto")]
+pub mod auto {
+    pub use chitchat_transport_quic::AutoTransport;
+}
+
 /// For the other crates of this workspace. Not part of the API.
 #[doc(hidden)]
 pub mod __internal {
     pub use crate::background::{lookup_host, restart_on_panic, run_blocking, warn_if_hung};
+    pub use crate::logging::fallback_hint;
     pub use crate::seeds::{LookupTrouble, lookup_troubles, mark_remembered_seeds};
 }
 

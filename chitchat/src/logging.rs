@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use chitchat_protocol::message::Rejection;
 use chitchat_protocol::{Event, NodeHealth, NodeId, Notice};
-use chitchat_transport::{CredentialsReport, Report, UnreachableReason};
+use chitchat_transport::{CredentialsReport, Report, TransportStats, UnreachableReason};
 
 use crate::error::CloseReason;
 
@@ -377,8 +377,16 @@ pub(crate) fn report_line(report: &Report, joined: bool) -> Option<Line> {
     }
 }
 
-/// Writes a report that has a line. `ip_protocol` is that of the transport, if it names one.
-pub(crate) fn write_report(report: &Report, ip_protocol: Option<&str>, suppressed: u64) {
+/// What to add to advice about firewalls if the transport is QUIC alone.
+pub fn fallback_hint(transport: &TransportStats) -> Option<&'static str> {
+    let has_certificate = transport.credentials_expire_at.is_some();
+    let is_quic = has_certificate && transport.ip_protocol.as_deref() == Some("UDP");
+    is_quic.then_some("where UDP is blocked, the `auto` transport falls back to TCP")
+}
+
+/// Writes a report that has a line.
+pub(crate) fn write_report(report: &Report, transport: &TransportStats, suppressed: u64) {
+    let ip_protocol = transport.ip_protocol.as_deref();
     match report {
         Report::Unreachable { addr, reason: UnreachableReason::Busy, .. } => tracing::warn!(
             %addr, suppressed, "seed is busy: waiting for a turn; if this lasts, give it more CPU time"
@@ -386,6 +394,7 @@ pub(crate) fn write_report(report: &Report, ip_protocol: Option<&str>, suppresse
         Report::Unreachable { addr, reason, .. } => tracing::warn!(
             %addr, %reason, suppressed,
             firewall_must_allow = ip_protocol.map(|name| format!("{name} port {}", addr.port())),
+            hint = fallback_hint(transport),
             "seed is unreachable: retrying until one responds"
         ),
         Report::RejectedByPeer { node_id, addr, reason } => tracing::warn!(

@@ -123,6 +123,8 @@ metrics! {
     CONNECTIONS: Gauge, Count, "chitchat_connections";
     /// Connections established, in both directions
     CONNECTIONS_OPENED: Counter, Count, "chitchat_connections_opened_total";
+    /// Peers that the auto transport reaches over TCP instead of QUIC
+    PEERS_ON_FALLBACK: Gauge, Count, "chitchat_peers_on_fallback";
     /// When the certificate of this node, or one above it, expires, in seconds since 1970; absent
     /// without certificates
     CERTIFICATE_EXPIRY: Gauge, Seconds, "chitchat_certificate_expiry_timestamp_seconds";
@@ -391,6 +393,7 @@ fn samples(statuses: &[NodeStatus], stats: &Stats) -> impl Iterator<Item = Sampl
         ),
         (CONNECTIONS, "", transport.connections as u64),
         (CONNECTIONS_OPENED, "", transport.connections_opened),
+        (PEERS_ON_FALLBACK, "", transport.peers_on_fallback as u64),
         (TRANSPORT_REPORTS, "unreachable", reports.unreachable),
         (TRANSPORT_REPORTS, "rejected_by_peer", reports.rejected_by_peer),
         (

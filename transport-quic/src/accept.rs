@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use chitchat_tls::PeerRole;
+use chitchat_transport::connections::__internal::Includes;
 use chitchat_transport::connections::{ConnectError, Established, Hub, RejectionSlot, Verdict};
 use chitchat_transport::{UnreachableReason, canonical};
 use quinn::{ConnectionId, Incoming, ServerConfig};
@@ -33,7 +34,11 @@ impl Drop for Wait {
 }
 
 /// Accepts connections on one socket until the transport closes.
-pub(crate) async fn listen(hub: Arc<Hub<Quic>>, listener: Listener, config: Arc<ServerConfig>) {
+pub(crate) async fn listen<P: Includes<Quic>>(
+    hub: Arc<Hub<P>>,
+    listener: Listener,
+    config: Arc<ServerConfig>,
+) {
     while let Some(incoming) = listener.endpoint.accept().await {
         let addr = canonical(incoming.remote_address());
         match hub.judge(addr, incoming.remote_address_validated()) {
@@ -58,14 +63,14 @@ pub(crate) async fn listen(hub: Arc<Hub<Quic>>, listener: Listener, config: Arc<
 
 /// If this future is dropped before it is polled, quinn sends CONNECTION_REFUSED, which tells the
 /// client that this node is busy. That packet is much shorter than the one that it answers.
-async fn accept_handshake(
-    hub: Arc<Hub<Quic>>,
+async fn accept_handshake<P: Includes<Quic>>(
+    hub: Arc<Hub<P>>,
     incoming: Incoming,
     wait: Wait,
     config: Arc<ServerConfig>,
-) -> Result<Established<Quic>, ConnectError> {
+) -> Result<Established<P>, ConnectError> {
     wait.end();
-    let quic = &hub.protocol;
+    let quic = hub.protocol.part();
     let credentials = quic.tls.current();
     let rejection = RejectionSlot::default();
     let mut config = (*config).clone();
@@ -77,4 +82,5 @@ async fn accept_handshake(
     let connection =
         handshake.await.map_err(|error| handshake_failed(&error, &rejection, false))?;
     verify(quic, connection, guard, PeerRole::Dialler, None, None, credentials.leaf_epoch())
+        .map(P::include)
 }

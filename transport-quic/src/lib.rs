@@ -31,6 +31,8 @@
 compile_error!("QUIC needs cryptography: turn on the feature `aws-lc-rs` of chitchat, or `ring`");
 
 mod accept;
+#[cfg(feature = "auto")]
+mod auto;
 mod busy;
 mod code;
 mod config;
@@ -46,6 +48,8 @@ mod timer;
 mod train;
 mod transport;
 
+#[cfg(feature = "auto")]
+pub use auto::AutoTransport;
 pub use chitchat_transport::connections::ConnectionConfig;
 pub use config::QuicConfig;
 pub use transport::QuicTransport;

@@ -11,8 +11,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use bytes::Bytes;
 use chitchat_tls::{NodeTls, PeerRole};
 use chitchat_transport::UnreachableReason;
+use chitchat_transport::connections::__internal::Includes;
 use chitchat_transport::connections::{
-    CloseCode, ConnectError, End, Established, Hub, Links, OpenSockets, Proof, Protocol, RemoteNode,
+    CloseCode, ConnectError, End, Established, Hub, Link, Links, OpenSockets, Proof, Protocol,
+    RemoteNode,
 };
 use chitchat_transport::errno::{Class, Failure};
 use quinn::{Connection, ConnectionId, Endpoint};
@@ -25,6 +27,8 @@ use crate::link::{QuicLink, QuicWire, drive, note_answers};
 use crate::quinn_tasks::{ConnectionGuard, QuinnTasks};
 use crate::setup::Setup;
 use crate::socket::{SocketObserver, SteadySocket};
+
+pub(crate) use dial::{dial, dial_afresh};
 
 /// Bounds the set `unroutable`, which the janitor empties at each tick. Replies to forged addresses
 /// can fill it, so it needs a bound. It is four times the default `max_connections`, so that all
@@ -137,9 +141,9 @@ impl Quic {
 }
 
 /// Reports a socket's events to the hub, without keeping the transport alive.
-pub(crate) struct Observer(pub(crate) Weak<Hub<Quic>>);
+pub(crate) struct Observer<P: Protocol>(pub(crate) Weak<Hub<P>>);
 
-impl SocketObserver for Observer {
+impl<P: Includes<Quic>> SocketObserver for Observer<P> {
     fn received(&self, from: SocketAddr) {
         if let Some(hub) = self.0.upgrade() {
             hub.dial_answered(from);
@@ -149,7 +153,7 @@ impl SocketObserver for Observer {
     fn send_failed(&self, to: SocketAddr, failure: Failure) {
         if let Some(hub) = self.0.upgrade() {
             hub.sink.os_failure(&failure);
-            hub.protocol.note_send_failure(to, failure.class);
+            hub.protocol.part().note_send_failure(to, failure.class);
         }
     }
 
@@ -164,14 +168,17 @@ impl SocketObserver for Observer {
     }
 
     fn turned_away(&self, dial: ConnectionId) {
-        if let Some(dial) = self.0.upgrade().and_then(|hub| lock(&hub.protocol.dials).remove(&dial))
+        if let Some(dial) =
+            self.0.upgrade().and_then(|hub| lock(&hub.protocol.part().dials).remove(&dial))
         {
             dial.fail(UnreachableReason::Busy);
         }
     }
 
     fn sends_trains(&self) -> bool {
-        self.0.upgrade().is_some_and(|hub| Arc::strong_count(&hub.protocol.long_messages) > 1)
+        self.0
+            .upgrade()
+            .is_some_and(|hub| Arc::strong_count(&hub.protocol.part().long_messages) > 1)
     }
 
     fn recv_failed(&self, failure: Failure) {
@@ -212,6 +219,21 @@ pub(crate) fn verify(
     }
 }
 
+/// See [`Protocol::look_after`].
+pub(crate) fn look_after<P: Includes<Quic>>(hub: &Hub<P>, links: &Links<P::Wire>, now: Instant) {
+    let unroutable = std::mem::take(&mut *lock(&hub.protocol.part().unroutable));
+    for (link, is_draining) in links {
+        let Some(link) = P::part_link(link) else { continue };
+        note_answers(&link);
+        // On an accepted connection, we must send from the address that the peer dialled. If this
+        // host has lost that address, retire the connection. The next message then dials the peer
+        // from an address that we still have.
+        if !is_draining && link.dialled.is_none() && unroutable.contains(&link.remote()) {
+            hub.connections().retire(&link, now);
+        }
+    }
+}
+
 impl Protocol for Quic {
     const NAME: &'static str = "quic";
     const IP_PROTOCOL: Option<&'static str> = Some("UDP");
@@ -223,41 +245,26 @@ impl Protocol for Quic {
         addr: SocketAddr,
         expected: Option<Arc<str>>,
     ) -> Result<Established<Self>, ConnectError> {
-        let local = hub.local_for(addr).ok_or(dial::NO_SOCKET)?;
-        let endpoint = hub.protocol.endpoint(local).ok_or(dial::NO_SOCKET)?;
-        if hub.connections().backoffs.in_a_row(addr) > 0 {
-            mtu::examine(&hub, local, addr);
-        }
-        dial::connect(&hub, &endpoint, addr, expected).await
+        dial(&hub, addr, expected).await
     }
 
     async fn dial_afresh(
         hub: Arc<Hub<Self>>,
         addr: SocketAddr,
     ) -> Result<Established<Self>, ConnectError> {
-        let endpoint = dial::spare_endpoint(&hub, addr)?;
-        dial::connect(&hub, &endpoint, addr, None).await
+        dial_afresh(&hub, addr).await
     }
 
     async fn carry(
         hub: Arc<Hub<Self>>,
-        link: Arc<QuicLink>,
+        link: Arc<Link<QuicWire>>,
         (connection, _guard): Self::Stream,
     ) -> (End, Vec<Bytes>) {
-        drive(hub, link, connection).await
+        drive(&hub, QuicLink::new(&link, &link.wire), connection).await
     }
 
     fn look_after(hub: &Hub<Self>, links: &Links<QuicWire>, now: Instant) {
-        links.iter().for_each(|(link, _)| note_answers(link));
-        // On an accepted connection, we must send from the address that the peer dialled. If this
-        // host has lost that address, retire the connection. The next message then dials the peer
-        // from an address that we still have.
-        let unroutable = std::mem::take(&mut *lock(&hub.protocol.unroutable));
-        for (link, is_draining) in links {
-            if !is_draining && link.dialled.is_none() && unroutable.contains(&link.remote()) {
-                hub.connections().retire(link, now);
-            }
-        }
+        look_after(hub, links, now);
     }
 
     fn close(&self, code: CloseCode) -> impl Future<Output = ()> + Send {

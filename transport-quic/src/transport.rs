@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use chitchat_tls::TlsConfig;
+use chitchat_transport::connections::__internal::Includes;
 use chitchat_transport::connections::{ConnectionSender, Hub};
 use chitchat_transport::{Inbox, OpenError, OpenOptions, SettingError, Transport};
 use quinn::Endpoint;
@@ -30,7 +31,7 @@ use crate::socket::{BoundSocket, SteadySocket};
 #[derive(Debug, Clone)]
 pub struct QuicTransport {
     identity: TlsConfig,
-    config: QuicConfig,
+    pub(crate) config: QuicConfig,
 }
 
 impl QuicTransport {
@@ -71,49 +72,56 @@ impl QuicTransport {
         self,
         options: OpenOptions,
     ) -> Result<(ConnectionSender, Arc<Hub<Quic>>, Inbox), OpenError> {
-        options.check_listen()?;
-        let tls =
-            self.identity.bind(&options.cluster_id, &options.node_id).map_err(config_error)?;
-        let credentials = tls.current();
-        let setup = Setup::new(&self.config);
-        let server = Arc::new(setup.server(&credentials).map_err(config_error)?);
+        let quic = self.protocol(&options)?;
         let bind = |addr: &SocketAddr| {
             BoundSocket::bind(*addr, self.config.socket_buffer_bytes)
                 .map_err(|error| OpenError::Bind { addr: *addr, error })
         };
         let bound = options.listen.iter().map(bind).collect::<Result<Vec<_>, _>>()?;
+        self.start(quic, options.node_id, bound)
+    }
 
+    /// Checks the options, and that the certificate belongs to their node.
+    pub(crate) fn protocol(&self, options: &OpenOptions) -> Result<Quic, OpenError> {
+        options.check_listen()?;
+        let tls =
+            self.identity.bind(&options.cluster_id, &options.node_id).map_err(config_error)?;
+        Ok(Quic::new(tls, Setup::new(&self.config)))
+    }
+
+    /// Starts a hub that accepts QUIC connections on the `bound` sockets.
+    pub(crate) fn start<P: Includes<Quic>>(
+        self,
+        protocol: P,
+        node_id: Arc<str>,
+        bound: Vec<BoundSocket>,
+    ) -> Result<(ConnectionSender, Arc<Hub<P>>, Inbox), OpenError> {
         let locals = bound.iter().map(|socket| socket.local).collect();
         let QuicConfig { connections, max_unproven_handshakes, .. } = self.config;
-        let quic = Quic::new(tls, setup);
-        let sockets = quic.sockets.clone();
-        let (hub, inbox) = Hub::new(
-            quic,
-            connections,
-            options.node_id,
-            locals,
-            sockets.clone(),
-            max_unproven_handshakes,
-        );
+        let sockets = protocol.part().sockets.clone();
+        let (hub, inbox) =
+            Hub::new(protocol, connections, node_id, locals, sockets, max_unproven_handshakes);
+        let quic = hub.protocol.part();
+        let server = Arc::new(quic.setup.server(&quic.tls.current()).map_err(config_error)?);
         let sender = ConnectionSender::start(Arc::clone(&hub))?;
         let mut listeners = Vec::new();
         for socket in bound {
             let local = socket.local;
             let bind_error = |error| OpenError::Bind { addr: local, error };
-            let reset_key = ResetKey::new(&hub.protocol.tls, local);
+            let reset_key = ResetKey::new(&quic.tls, local);
             let reset_key = reset_key.ok_or(NoCipherSuite).map_err(config_error)?;
             let observer = Arc::new(Observer(Arc::downgrade(&hub)));
             let socket =
-                Arc::new(SteadySocket::new(socket, observer, &sockets).map_err(bind_error)?);
+                Arc::new(SteadySocket::new(socket, observer, &quic.sockets).map_err(bind_error)?);
             let endpoint = Endpoint::new_with_abstract_socket(
-                hub.protocol.setup.endpoint(Arc::new(reset_key)),
+                quic.setup.endpoint(Arc::new(reset_key)),
                 Some((*server).clone()),
                 socket.clone(),
-                hub.protocol.quinn_tasks.clone(),
+                quic.quinn_tasks.clone(),
             );
             listeners.push(Listener { local, endpoint: endpoint.map_err(bind_error)?, socket });
         }
-        hub.protocol.set_listeners(listeners.clone());
+        quic.set_listeners(listeners.clone());
         for listener in listeners {
             hub.spawn_essential(listen(Arc::clone(&hub), listener, Arc::clone(&server)));
         }

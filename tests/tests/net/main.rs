@@ -8,6 +8,7 @@ mod awkward_paths;
 mod broken_tcp;
 mod certificate_rotation;
 mod dual_stack;
+mod fallback;
 mod interfaces;
 mod joining;
 mod long_link;

@@ -8,14 +8,15 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use chitchat_transport::canonical;
-use chitchat_transport::connections::{CloseCode, Link, Wire};
+use chitchat_transport::connections::__internal::PartLink;
+use chitchat_transport::connections::{CloseCode, Wire};
 use quinn::Connection;
 
 use crate::code::varint;
 
 pub(crate) use drive::drive;
 
-pub(crate) type QuicLink = Link<QuicWire>;
+pub(crate) type QuicLink<'a, W> = PartLink<'a, W, QuicWire>;
 
 /// The state of a connection that all tasks can see.
 #[derive(Debug)]
@@ -68,7 +69,7 @@ impl Wire for QuicWire {
 }
 
 /// Starts the wait for an answer, unless one is running already.
-fn note_sent(link: &QuicLink) {
+fn note_sent(link: &QuicLink<'_, impl Wire>) {
     // End an answered wait first. Otherwise its answer would count for this message too.
     note_answers(link);
     if !link.unanswered.holds() {
@@ -79,7 +80,7 @@ fn note_sent(link: &QuicLink) {
 
 /// Ends the wait for an answer if any UDP datagram has arrived since it began. QUIC acknowledges
 /// every message, so a reachable peer always sends one.
-pub(crate) fn note_answers(link: &QuicLink) {
+pub(crate) fn note_answers(link: &QuicLink<'_, impl Wire>) {
     let received_before = link.wire.received_before.load(Ordering::Relaxed);
     if link.unanswered.holds() && link.wire.received() != received_before {
         link.unanswered.end();

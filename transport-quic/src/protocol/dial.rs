@@ -6,34 +6,57 @@ use std::sync::Arc;
 
 use chitchat_tls::PeerRole;
 use chitchat_transport::UnreachableReason;
+use chitchat_transport::connections::__internal::Includes;
 use chitchat_transport::connections::{ConnectError, Established, Hub, RejectionSlot};
 use quinn::Endpoint;
 use quinn_proto::{ConnectionIdGenerator as _, RandomConnectionIdGenerator};
 
 use crate::busy::FIRST_ID_LEN;
 use crate::ending::handshake_failed;
-use crate::protocol::{Observer, Quic, verify};
+use crate::protocol::{Observer, Quic, mtu, verify};
 use crate::quinn_tasks::guarded;
 use crate::reset_key::ResetKey;
 use crate::setup::NoCipherSuite;
 use crate::socket::{BoundSocket, SteadySocket};
 
 /// No socket can reach the address.
-pub(crate) const NO_SOCKET: ConnectError =
-    ConnectError::Unreachable(UnreachableReason::NetworkUnreachable);
+const NO_SOCKET: ConnectError = ConnectError::Unreachable(UnreachableReason::NetworkUnreachable);
 
 fn dial_error(error: impl Error) -> ConnectError {
     ConnectError::Unreachable(UnreachableReason::Other(error.to_string().into()))
 }
 
+/// Connects to `addr` from the listening port.
+pub(crate) async fn dial<P: Includes<Quic>>(
+    hub: &Arc<Hub<P>>,
+    addr: SocketAddr,
+    expected: Option<Arc<str>>,
+) -> Result<Established<P>, ConnectError> {
+    let local = hub.local_for(addr).ok_or(NO_SOCKET)?;
+    let endpoint = hub.protocol.part().endpoint(local).ok_or(NO_SOCKET)?;
+    if hub.connections().backoffs.in_a_row(addr) > 0 {
+        mtu::examine(hub, local, addr);
+    }
+    connect(hub, &endpoint, addr, expected).await
+}
+
+/// Connects to any node at `addr`, from a new port.
+pub(crate) async fn dial_afresh<P: Includes<Quic>>(
+    hub: &Arc<Hub<P>>,
+    addr: SocketAddr,
+) -> Result<Established<P>, ConnectError> {
+    let endpoint = spare_endpoint(hub, addr)?;
+    connect(hub, &endpoint, addr, None).await
+}
+
 /// Connects to `addr`. `expected` is the node that must be there, if known.
-pub(crate) async fn connect(
-    hub: &Hub<Quic>,
+async fn connect<P: Includes<Quic>>(
+    hub: &Hub<P>,
     endpoint: &Endpoint,
     addr: SocketAddr,
     expected: Option<Arc<str>>,
-) -> Result<Established<Quic>, ConnectError> {
-    let quic = &hub.protocol;
+) -> Result<Established<P>, ConnectError> {
+    let quic = hub.protocol.part();
     let was_busy = hub.connections().backoffs.was_busy(addr);
     let credentials = quic.tls.current();
     let rejection = RejectionSlot::default();
@@ -52,17 +75,18 @@ pub(crate) async fn connect(
     let connection = connected.map_err(|error| handshake_failed(&error, &rejection, true))?;
     let (role, leaf_epoch) = (PeerRole::Listener, credentials.leaf_epoch());
     verify(quic, connection, guard, role, Some(addr), expected.as_deref(), leaf_epoch)
+        .map(P::include)
 }
 
 /// Opens an endpoint on a free port, for one connection to `addr`. It closes with that connection.
 ///
 /// A load balancer treats all connections from our listening port as one flow, and sends them to
 /// the same node. From a new port, we can reach another.
-pub(crate) fn spare_endpoint(
-    hub: &Arc<Hub<Quic>>,
+fn spare_endpoint<P: Includes<Quic>>(
+    hub: &Arc<Hub<P>>,
     addr: SocketAddr,
 ) -> Result<Endpoint, ConnectError> {
-    let quic = &hub.protocol;
+    let quic = hub.protocol.part();
     let mut local = hub.local_for(addr).ok_or(NO_SOCKET)?;
     local.set_port(0);
     let bound = BoundSocket::bind(local, 0).map_err(dial_error)?;

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use chitchat_transport::connections::__internal::Includes;
 use chitchat_transport::connections::Hub;
 use chitchat_transport::{SmallMtu, error_queue};
 use quinn::udp::UdpSocketState;
@@ -47,8 +48,8 @@ const COOLDOWN: Duration = Duration::from_secs(2);
 const COOLDOWN_JITTER_MS: u64 = 4_000;
 
 /// Probes the path to `addr` in the background. Does nothing during another probe or its cooldown.
-pub(super) fn examine(hub: &Arc<Hub<Quic>>, local: SocketAddr, addr: SocketAddr) {
-    if hub.protocol.examines_mtu.swap(true, Ordering::Relaxed) {
+pub(super) fn examine(hub: &Arc<Hub<impl Includes<Quic>>>, local: SocketAddr, addr: SocketAddr) {
+    if hub.protocol.part().examines_mtu.swap(true, Ordering::Relaxed) {
         return;
     }
     let shared = Arc::clone(hub);
@@ -62,7 +63,7 @@ pub(super) fn examine(hub: &Arc<Hub<Quic>>, local: SocketAddr, addr: SocketAddr)
         }
         let jitter = RandomState::new().hash_one(addr) % COOLDOWN_JITTER_MS;
         sleep(COOLDOWN + Duration::from_millis(jitter)).await;
-        shared.protocol.examines_mtu.store(false, Ordering::Relaxed);
+        shared.protocol.part().examines_mtu.store(false, Ordering::Relaxed);
     });
 }
 

@@ -1,10 +1,9 @@
 //! The task of a connection.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use chitchat_transport::connections::{CloseCode, End, Hub};
+use chitchat_transport::connections::{CloseCode, End, Hub, Protocol};
 use chitchat_transport::errno::classify;
 use tokio::io::split;
 use tokio::time::timeout;
@@ -13,7 +12,6 @@ use crate::link::TcpLink;
 use crate::link::read::Reader;
 use crate::link::write::Writer;
 use crate::stream::Stream;
-use crate::transport::Tcp;
 
 /// How long to wait for the peer to close after we have. Messages that it has already sent are
 /// still accepted, so this covers the round trip of an ordinary link. Much longer, and peers that
@@ -21,9 +19,9 @@ use crate::transport::Tcp;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs until the connection ends. Returns the reason, and the messages that were not sent.
-pub(crate) async fn drive(
-    hub: Arc<Hub<Tcp>>,
-    link: Arc<TcpLink>,
+pub(crate) async fn drive<P: Protocol>(
+    hub: &Hub<P>,
+    link: &TcpLink<'_, P::Wire>,
     stream: Stream,
     input: BytesMut,
 ) -> (End, Vec<Bytes>) {
@@ -31,10 +29,10 @@ pub(crate) async fn drive(
     let mut reader = Reader::new(read_half, input);
     let mut writer = Writer::new(write_half);
     let end = tokio::select! {
-        end = reader.run(&link, &hub) => Some(end),
-        error = writer.run(&link, &hub) => {
+        end = reader.run(link, hub) => Some(end),
+        error = writer.run(link, hub) => {
             // The peer may have sent a goodbye before it closed.
-            let peer_end = timeout(CLOSE_TIMEOUT, reader.run(&link, &hub)).await;
+            let peer_end = timeout(CLOSE_TIMEOUT, reader.run(link, hub)).await;
             Some(peer_end.unwrap_or(End::Lost(classify(&error).name)))
         }
         () = link.wire.close_now.notified() => None,
@@ -42,7 +40,7 @@ pub(crate) async fn drive(
     let mut unsent = link.queue.close();
     unsent.extend(writer.unsent());
     let Some(end) = end else {
-        close(&mut reader, &mut writer, &link, &hub).await;
+        close(&mut reader, &mut writer, link, hub).await;
         return (End::Orderly, unsent);
     };
     if !matches!(end, End::Lost(_)) {
@@ -60,8 +58,12 @@ pub(crate) async fn drive(
 }
 
 /// Sends the peer the code and the reason, and waits until it closes its end too.
-async fn close<R, W>(reader: &mut Reader<R>, writer: &mut Writer<W>, link: &TcpLink, hub: &Hub<Tcp>)
-where
+async fn close<P: Protocol, R, W>(
+    reader: &mut Reader<R>,
+    writer: &mut Writer<W>,
+    link: &TcpLink<'_, P::Wire>,
+    hub: &Hub<P>,
+) where
     R: tokio::io::AsyncRead + Unpin,
     W: tokio::io::AsyncWrite + Unpin,
 {

@@ -9,7 +9,8 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use chitchat_transport::connections::{CloseCode, End, Link, Wire};
+use chitchat_transport::connections::__internal::PartLink;
+use chitchat_transport::connections::{CloseCode, End, Wire};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -25,11 +26,11 @@ const PING_DUE: u8 = 1;
 /// One ping is enough until something arrives.
 const PING_SENT: u8 = 2;
 
-pub(crate) type TcpLink = Link<TcpWire>;
+pub(crate) type TcpLink<'a, W> = PartLink<'a, W, TcpWire>;
 
 /// The state of a connection that all tasks can see.
 #[derive(Debug)]
-pub(crate) struct TcpWire {
+pub struct TcpWire {
     remote: SocketAddr,
     /// Bytes have left the queue, but have not reached the operating system yet.
     writing: AtomicBool,
@@ -85,7 +86,7 @@ impl Wire for TcpWire {
 }
 
 /// Pings the peer if it has not answered for a while.
-pub(crate) fn ping_if_silent(link: &TcpLink, now: Instant) {
+pub(crate) fn ping_if_silent(link: &TcpLink<'_, impl Wire>, now: Instant) {
     let is_silent = link.unanswered.elapsed(now).is_some_and(|silent| silent >= PING_AFTER);
     if (is_silent || link.is_overdue()) && link.wire.swap_ping(PING_NONE, PING_DUE) {
         link.queue.filled.notify_one();
@@ -93,14 +94,14 @@ pub(crate) fn ping_if_silent(link: &TcpLink, now: Instant) {
 }
 
 /// Records that bytes have arrived. Any bytes count as an answer.
-fn note_heard(link: &TcpLink) {
+fn note_heard(link: &TcpLink<'_, impl Wire>) {
     link.confirm();
     link.unanswered.end();
     link.wire.ping.store(PING_NONE, Ordering::Relaxed);
 }
 
 /// Classifies a connection that the peer has closed without a goodbye.
-fn ended_abruptly(link: &TcpLink, name: &'static str) -> End {
+fn ended_abruptly(link: &TcpLink<'_, impl Wire>, name: &'static str) -> End {
     // An accepted connection that never carried data is no failure: the peer has dialled two of our
     // addresses at once, and dropped the slower one.
     let has_lost_race = link.dialled.is_none() && !link.is_confirmed();

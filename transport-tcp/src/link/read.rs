@@ -9,7 +9,7 @@ use std::task::{Poll, ready};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use chitchat_transport::connections::{End, Hub, SharedBucket};
+use chitchat_transport::connections::{End, Hub, Protocol, SharedBucket};
 use chitchat_transport::errno::classify;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::time::{Instant, sleep, timeout};
@@ -17,7 +17,6 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::frame::{Decoder, FRAME_LIMIT, HEADER, Malformed, Received};
 use crate::greeting::drain;
 use crate::link::{TcpLink, ended_abruptly, note_heard};
-use crate::transport::Tcp;
 
 /// The connection is closed if the peer is silent for this long in the middle of a message. That
 /// leaves time for retransmissions at a round trip of 2 s, but keeps a stalled peer from holding a
@@ -39,7 +38,11 @@ impl<R: AsyncRead + Unpin> Reader<R> {
     }
 
     /// Receives messages until the connection ends. Dropping the future loses nothing.
-    pub(super) async fn run(&mut self, link: &TcpLink, hub: &Hub<Tcp>) -> End {
+    pub(super) async fn run<P: Protocol>(
+        &mut self,
+        link: &TcpLink<'_, P::Wire>,
+        hub: &Hub<P>,
+    ) -> End {
         loop {
             if let Err(end) = self.handle_frames(link, hub).await {
                 return end;
@@ -70,7 +73,11 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         timeout(STALL_TIMEOUT, reading).await.map_err(|_| End::Malformed("too slow"))
     }
 
-    async fn handle_frames(&mut self, link: &TcpLink, hub: &Hub<Tcp>) -> Result<(), End> {
+    async fn handle_frames<P: Protocol>(
+        &mut self,
+        link: &TcpLink<'_, P::Wire>,
+        hub: &Hub<P>,
+    ) -> Result<(), End> {
         while let Some(received) = self.decoder.next(&mut self.input).map_err(malformed)? {
             match received {
                 Received::Message(message) => hub.deliver(link, message),

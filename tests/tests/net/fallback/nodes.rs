@@ -1,0 +1,61 @@
+//! Whole nodes on the `auto` transport.
+
+use chitchat::{ChitchatConfig, ChitchatHandle};
+use chitchat_test_support::wait::until;
+use rand::distr::{Alphanumeric, SampleString};
+use rand::{SeedableRng, rngs::SmallRng};
+use tokio::time::timeout;
+
+use super::gateway::{Gateway, Udp};
+use super::*;
+
+/// Starts a node that advertises the address of its gateway.
+async fn start(
+    ca: &ClusterCa,
+    node_id: &str,
+    seed: Option<SocketAddr>,
+) -> (ChitchatHandle, Gateway) {
+    let gateway = Gateway::new("127.0.0.1:0".parse().unwrap(), Udp::Pass).await;
+    let config = ChitchatConfig::builder(CLUSTER, node_id)
+        .listen(["127.0.0.1:0"])
+        .advertise([gateway.addr])
+        .seeds(seed)
+        .build()
+        .unwrap();
+    let node = chitchat::spawn(config, AutoTransport::new(identity(ca, node_id))).await.unwrap();
+    gateway.set_target(node.local_addrs()[0]);
+    (node, gateway)
+}
+
+#[tokio::test]
+async fn synced_waits_for_a_seed_whose_port_forwards_only_tcp() {
+    let ca = new_ca();
+    let (seed, gateway) = start(&ca, "seed", None).await;
+    seed.set("key", "value").unwrap();
+    gateway.close_udp().await;
+    let (node, _gateway) = start(&ca, "node", Some(gateway.addr)).await;
+    timeout(GUARD, node.synced()).await.unwrap().unwrap();
+    assert_eq!(node.snapshot().node("seed").unwrap().get("key"), Some("value"));
+    assert_eq!(node.stats().reports.unreachable, 0);
+}
+
+#[tokio::test]
+async fn a_large_transfer_survives_the_loss_of_udp() {
+    let ca = new_ca();
+    let (writer, first) = start(&ca, "writer", None).await;
+    let (reader, second) = start(&ca, "reader", Some(first.addr)).await;
+    let on_fallback = || reader.stats().transport.peers_on_fallback;
+    until("both use QUIC", || reader.snapshot().len() == 2 && on_fallback() == 0).await;
+    let alive_since = reader.snapshot().node("writer").unwrap().status_since();
+
+    for gateway in [&first, &second] {
+        gateway.set_udp(Udp::DropAfter(300_000));
+    }
+    let value = Alphanumeric.sample_string(&mut SmallRng::seed_from_u64(1), 1_000_000);
+    writer.set("large", &value).unwrap();
+    until("the value arrives", || {
+        reader.snapshot().node("writer").unwrap().get("large") == Some(&value)
+    })
+    .await;
+    assert_eq!(reader.snapshot().node("writer").unwrap().status_since(), alive_since);
+}
