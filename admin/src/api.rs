@@ -98,6 +98,10 @@ pub struct Node {
     /// Its advertised addresses.
     #[cfg_attr(test, schema(value_type = Vec<String>))]
     pub addrs: Vec<SocketAddr>,
+    /// What reaches it, `quic` or `tcp-tls`, if the responding member runs the `auto` transport and
+    /// is connected to it. Not in the events of a watch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transport: Option<String>,
     /// Its certificate. `None` if it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<Certificate>,

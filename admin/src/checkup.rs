@@ -269,13 +269,14 @@ impl Checkup {
 
     /// Such as `no firewall blocks UDP port 7280`.
     fn firewall_advice(&self, ports: BTreeSet<u16>) -> String {
-        let protocol = self.node.stats().transport.ip_protocol;
-        let protocol = protocol.map(|name| format!("{name} ")).unwrap_or_default();
+        let transport = self.node.stats().transport;
+        let hint = chitchat::__internal::fallback_hint(&transport);
+        let hint = hint.map(|hint| format!(" ({hint})")).unwrap_or_default();
+        let protocol = transport.ip_protocol.map(|name| format!("{name} ")).unwrap_or_default();
         let ports: Vec<_> = ports.iter().map(u16::to_string).collect();
         let plural = if ports.len() == 1 { "" } else { "s" };
-        format!("no firewall blocks {protocol}port{plural} {}", listed(&ports))
-            .trim_end()
-            .to_owned()
+        let advice = format!("no firewall blocks {protocol}port{plural} {}", listed(&ports));
+        format!("{}{hint}", advice.trim_end())
     }
 
     fn joining(&self, seeds: &[String]) -> Finding {

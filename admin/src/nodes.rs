@@ -28,8 +28,10 @@ pub(crate) async fn all(
     let snapshot = view.node.snapshot();
     let (cluster_id, self_node_id) = (json!(snapshot.cluster_id()), json!(view.node.id().node_id));
     let before = format!(r#"{{"cluster_id":{cluster_id},"self_node_id":{self_node_id},"nodes":"#);
+    let transports = view.node.stats().transport.peer_transports;
     Ok(list(view, filter, (before, "}"), move |view, state| {
-        Some(view.describe(state, &keys, |node| node))
+        let transport = transports.get(&*state.id().node_id).map(ToString::to_string);
+        Some(view.describe(state, &keys, |node| api::Node { transport, ..node }))
     }))
 }
 
@@ -42,7 +44,9 @@ pub(crate) async fn one(
 ) -> Result<Response, ErrorResponse> {
     let keys = KeyFilter::take(&mut parameters, &headers)?;
     parameters.end("prefix")?;
-    let mut transfers = view.node.stats().transfers.into_iter();
+    let stats = view.node.stats();
+    let transport = stats.transport.peer_transports.get(&*node_id).map(ToString::to_string);
+    let mut transfers = stats.transfers.into_iter();
     let transfer = transfers.find(|transfer| transfer.owner == node_id).map(api::Transfer::from);
     let snapshot = view.node.snapshot();
     let state = snapshot.node(&node_id).ok_or_else(|| {
@@ -53,7 +57,7 @@ pub(crate) async fn one(
             None => format!("there is no node {node_id:?}; check the name"),
         })
     })?;
-    let node = view.describe(state, &keys, |node| api::Node { transfer, ..node });
+    let node = view.describe(state, &keys, |node| api::Node { transport, transfer, ..node });
     Ok(respond(concat(vec![node])))
 }
 

@@ -74,6 +74,7 @@ impl View {
             since: state.status_since(),
             reason: reason(state, health),
             addrs: state.advertise_addrs().to_vec(),
+            transport: None,
             certificate: certificate(state),
             health: health.map(Into::into),
             gossip_interval_ms: gossip_interval.map(milliseconds),

@@ -208,6 +208,9 @@ fn show(node: &Node) -> Result<(), Failure> {
     row("status", style, format!("{status} for {}{reason}", since(node)));
     row("generation", Style::Plain, node.generation_id.to_string());
     row("addresses", Style::Plain, addrs(node));
+    if let Some(transport) = &node.transport {
+        row("transport", Style::Plain, transport.clone());
+    }
     if let Some(health) = node.health {
         let (silence, tolerated) = (health.silence_ms, health.tolerated_silence_ms);
         let text = format!("{} of {} tolerated", seconds(silence), seconds(tolerated));

@@ -32,6 +32,7 @@ pub(crate) use tls::{SECRET_VARIABLE, TlsFiles};
 
 #[derive(Clone, Debug)]
 pub(crate) enum Transport {
+    Auto(TlsFiles, QuicConfig),
     Quic(TlsFiles, QuicConfig),
     TcpTls(TlsFiles, ConnectionConfig),
     Tcp(ConnectionConfig),
@@ -41,6 +42,7 @@ pub(crate) enum Transport {
 impl Transport {
     pub(crate) fn name(&self) -> &'static str {
         match self {
+            Self::Auto(..) => "auto",
             Self::Quic(..) => "quic",
             Self::TcpTls(..) => "tcp-tls",
             Self::Tcp(_) => "tcp",
@@ -51,7 +53,8 @@ impl Transport {
     pub(crate) fn link_limits(&self) -> LinkLimits {
         match self {
             Self::Udp(udp) => LinkLimits::new(udp.preferred_message_len, udp.max_message_len),
-            Self::Quic(_, QuicConfig { connections, .. })
+            Self::Auto(_, QuicConfig { connections, .. })
+            | Self::Quic(_, QuicConfig { connections, .. })
             | Self::TcpTls(_, connections)
             | Self::Tcp(connections) => {
                 LinkLimits::new(connections.preferred_message_len, connections.max_message_len)
@@ -62,7 +65,7 @@ impl Transport {
     /// `None` for transports without authentication.
     pub(crate) fn tls(&self) -> Option<&TlsFiles> {
         match self {
-            Self::Quic(files, _) | Self::TcpTls(files, _) => Some(files),
+            Self::Auto(files, _) | Self::Quic(files, _) | Self::TcpTls(files, _) => Some(files),
             Self::Tcp(_) | Self::Udp(_) => None,
         }
     }
@@ -215,7 +218,7 @@ fn transport(values: &Values) -> Result<Transport, ConfigError> {
         choice(
             &text.replace('_', "-"),
             "transport",
-            &["quic", "tcp-tls", "tcp", "udp"].map(|name| (name, name)),
+            &["quic", "auto", "tcp-tls", "tcp", "udp"].map(|name| (name, name)),
         )
     })?;
     let transport = match name {
@@ -224,6 +227,7 @@ fn transport(values: &Values) -> Result<Transport, ConfigError> {
         Some("tcp-tls") => {
             Transport::TcpTls(TlsFiles::new(values, "tcp-tls")?, tuning::connections(values)?)
         }
+        Some("auto") => Transport::Auto(TlsFiles::new(values, "auto")?, tuning::quic(values)?),
         _ => Transport::Quic(TlsFiles::new(values, "quic")?, tuning::quic(values)?),
     };
     let is_allowed = transport.tls().is_some() || values.single("insecure", boolean)? == Some(true);

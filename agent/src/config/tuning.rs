@@ -103,7 +103,7 @@ pub(super) fn quic(values: &Values) -> Result<QuicConfig, ConfigError> {
 /// Warnings about settings that this transport does not have.
 pub(super) fn unused(values: &Values, transport: &str) -> Vec<String> {
     let names = match transport {
-        "quic" => Vec::new(),
+        "auto" | "quic" => Vec::new(),
         "udp" => CONNECTION_TUNING.iter().map(|(name, ..)| *name).collect(),
         _ => vec!["socket_buffer_bytes", "max_unproven_handshakes"],
     };

@@ -100,14 +100,15 @@ fn resolve(seed: &str) -> io::Result<Vec<SocketAddr>> {
 /// If no agent is running, checks whether one could listen on the configured addresses.
 pub(super) fn examine_ports(config: &Config, findings: &mut Findings) {
     for addr in config.node.listen_addrs() {
-        let (protocol, bound) = match config.transport {
-            Transport::Quic(..) | Transport::Udp(_) => ("udp", UdpSocket::bind(addr).map(|_| ())),
-            Transport::Tcp(_) | Transport::TcpTls(..) => {
-                ("tcp", TcpListener::bind(addr).map(|_| ()))
-            }
+        let udp = || ("udp", UdpSocket::bind(addr).map(|_| ()));
+        let tcp = || ("tcp", TcpListener::bind(addr).map(|_| ()));
+        let results = match config.transport {
+            Transport::Auto(..) => vec![udp(), tcp()],
+            Transport::Quic(..) | Transport::Udp(_) => vec![udp()],
+            Transport::Tcp(_) | Transport::TcpTls(..) => vec![tcp()],
         };
-        if let Err(error) = bound {
-            findings.add(Level::Fault, "port", not_bound(*addr, protocol, &error));
+        if let Some((protocol, Err(error))) = results.iter().find(|(_, bound)| bound.is_err()) {
+            findings.add(Level::Fault, "port", not_bound(*addr, protocol, error));
         }
     }
 }

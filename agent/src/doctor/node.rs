@@ -1,6 +1,8 @@
 //! Checks the running node and its peers. Whether it is in contact with them is left to its verdict.
 
-use std::collections::BTreeMap;
+use std::borrow::Borrow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chitchat::Stats;
@@ -38,6 +40,7 @@ pub(super) async fn examine(
         examine_signatures(&stats, findings);
         examine_lag(&stats, findings);
     }
+    examine_fallback(&nodes, findings);
     examine_dead(&nodes, problems, findings);
     if let Some(own_ms) = own.and_then(|node| node.gossip_interval_ms) {
         examine_intervals(own_ms, &nodes, findings);
@@ -46,6 +49,31 @@ pub(super) async fn examine(
         examine_clock(&nodes, findings);
     }
     views::examine(client, &nodes, findings).await;
+}
+
+/// Names the peers that the `auto` transport reaches over TCP, and their UDP ports.
+fn examine_fallback(nodes: &Nodes, findings: &mut Findings) {
+    let on_tcp = nodes.nodes.iter().filter(|node| node.transport.as_deref() == Some("tcp-tls"));
+    let names: Vec<&str> = on_tcp.clone().map(|node| &*node.node_id).collect();
+    if names.is_empty() {
+        return;
+    }
+    let ports: BTreeSet<u16> = on_tcp.flat_map(|node| &node.addrs).map(SocketAddr::port).collect();
+    let ports: Vec<String> = ports.iter().map(u16::to_string).collect();
+    let text = format!(
+        "using TCP because QUIC does not reach {}; for peers that do not run tcp-tls, check that \
+         firewalls allow UDP port {} in both directions",
+        listed(&names),
+        listed(&ports)
+    );
+    findings.add(Level::Warning, "transport", text);
+}
+
+/// The first few items, and the number of the others.
+fn listed(items: &[impl Borrow<str>]) -> String {
+    let (first, rest) = items.split_at(items.len().min(MAX_LISTED));
+    let first = first.join(", ");
+    if rest.is_empty() { first } else { format!("{first} and {} more", rest.len()) }
 }
 
 fn examine_lag(stats: &Stats, findings: &mut Findings) {
@@ -103,12 +131,9 @@ fn examine_intervals(own_ms: u64, nodes: &Nodes, findings: &mut Findings) {
     for (other_ms, names) in by_interval.into_iter().take(MAX_LISTED) {
         let [own, other] =
             [own_ms, other_ms].map(|ms| humantime::format_duration(Duration::from_millis(ms)));
-        let (listed, rest) = names.split_at(names.len().min(MAX_LISTED));
-        let more =
-            if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
         let text = format!(
-            "`gossip_interval` is {own} here, but {other} on {}{more}; set the same on all nodes",
-            listed.join(", ")
+            "`gossip_interval` is {own} here, but {other} on {}; set the same on all nodes",
+            listed(&names)
         );
         findings.add(Level::Warning, "intervals", text);
     }

@@ -134,7 +134,7 @@ fn advice_names_the_transport_if_the_seed_has_another() {
     command.env("CHITCHAT_SECRET", crate::process::run(&mut chitchat(["secret"])).success());
     command.args(["--transport=quic", "--seeds", seed.addr()]);
     let agent = Agent::start_command(&mut command, folder);
-    assert_found(&doctor(&agent), &["fault peers", "same transport"]);
+    assert_found(&doctor(&agent), &["fault peers", "same transport", "`auto`"]);
 }
 
 #[test]

@@ -11,6 +11,7 @@ mod condition;
 mod config;
 mod doctor;
 mod document;
+mod fallback;
 mod handlers;
 mod hold;
 mod host_state;
