@@ -51,9 +51,14 @@ async fn main() -> Result<(), Failure> {
     })
     .await?;
 
-    // Mutual TLS over QUIC: the recommended transport.
+    // Mutual TLS over QUIC, for networks that allow UDP.
     #[cfg(feature = "quic")]
     cluster("quic", |node| Ok(chitchat::quic::QuicTransport::new(ca.issue(node)?.tls_config()?)))
+        .await?;
+
+    // QUIC with a fallback to TCP, for networks that you do not control.
+    #[cfg(feature = "auto")]
+    cluster("auto", |node| Ok(chitchat::auto::AutoTransport::new(ca.issue(node)?.tls_config()?)))
         .await?;
 
     Ok(())

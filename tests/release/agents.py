@@ -103,7 +103,7 @@ class Cluster:
             transport = "{self.transport}"
             listen = ["127.0.0.1:0"]
             seeds = {json.dumps(seeds)}
-            {tls if self.transport in ("quic", "tcp-tls") else "insecure = true"}
+            {tls if self.transport in ("auto", "quic", "tcp-tls") else "insecure = true"}
             [admin]
             socket = "{name}.sock"
         """)

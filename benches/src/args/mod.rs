@@ -217,7 +217,10 @@ impl Bench {
                 (args.value_bytes as usize) < MAX_DATAGRAM
             }
             (Bench::Churn(args), _) if args.value_bytes > MAX_VALUE_IN_DATAGRAM => {
-                matches!(transport, TransportKind::Quic | TransportKind::TcpTls)
+                matches!(
+                    transport,
+                    TransportKind::Quic | TransportKind::TcpTls | TransportKind::Auto
+                )
             }
             _ => true,
         }

@@ -28,6 +28,8 @@ pub(crate) enum TransportKind {
     Quic,
     /// TCP with mutual TLS, each node with a certificate.
     TcpTls,
+    /// QUIC with a fallback to TCP, each node with a certificate.
+    Auto,
 }
 
 /// One run of a node.
@@ -100,6 +102,7 @@ pub(crate) trait Subject: 'static {
         match kind {
             TransportKind::Memory | TransportKind::Udp => Self::NAME.to_owned(),
             TransportKind::Quic => format!("{} over QUIC", Self::NAME),
+            TransportKind::Auto => format!("{} over auto", Self::NAME),
             TransportKind::TcpTls => format!("{} over TCP with TLS", Self::NAME),
         }
     }

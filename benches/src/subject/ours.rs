@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use chitchat::auto::AutoTransport;
 use chitchat::quic::QuicTransport;
 use chitchat::tcp::TlsTcpTransport;
 use chitchat::testing::{Cluster, ClusterBuilder};
@@ -26,9 +27,9 @@ const PREFERRED_LEN: usize = 1_400;
 pub(crate) enum Network {
     Memory(MemoryNetwork),
     Udp,
-    /// QUIC, or TCP with TLS.
+    /// QUIC, TCP with TLS, or both.
     Secure {
-        over_quic: bool,
+        kind: TransportKind,
         ca: Box<ClusterCa>,
         /// CPU time that certificates took, in nanoseconds.
         issuing: AtomicU64,
@@ -44,8 +45,8 @@ impl Subject for Ours {
         Ok(match kind {
             TransportKind::Memory => Network::Memory(MemoryNetwork::new(seed)),
             TransportKind::Udp => Network::Udp,
-            TransportKind::Quic | TransportKind::TcpTls => Network::Secure {
-                over_quic: kind == TransportKind::Quic,
+            TransportKind::Quic | TransportKind::TcpTls | TransportKind::Auto => Network::Secure {
+                kind,
                 ca: Box::new(ClusterCa::generate(CLUSTER)?),
                 issuing: AtomicU64::new(0),
             },
@@ -84,7 +85,7 @@ impl Subject for Ours {
                 chitchat::spawn(config, transport).await?
             }
             Network::Udp => chitchat::spawn(config, PlainUdpTransport::new()).await?,
-            Network::Secure { over_quic, ca, issuing } => {
+            Network::Secure { kind, ca, issuing } => {
                 let begin = thread_time();
                 let identity = match spec.secret {
                     Some(secret) => TlsConfig::from_secret(secret)?,
@@ -92,9 +93,14 @@ impl Subject for Ours {
                 };
                 let took = (thread_time() - begin).as_nanos();
                 issuing.fetch_add(u64::try_from(took)?, Relaxed);
-                match over_quic {
-                    true => chitchat::spawn(config, QuicTransport::new(identity)).await?,
-                    false => chitchat::spawn(config, TlsTcpTransport::new(identity)).await?,
+                match kind {
+                    TransportKind::Auto => {
+                        chitchat::spawn(config, AutoTransport::new(identity)).await?
+                    }
+                    TransportKind::Quic => {
+                        chitchat::spawn(config, QuicTransport::new(identity)).await?
+                    }
+                    _ => chitchat::spawn(config, TlsTcpTransport::new(identity)).await?,
                 }
             }
         })

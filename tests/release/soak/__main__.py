@@ -21,8 +21,9 @@ TROUBLE_LENGTHS = (0.5, 2, 3, 4, 6, 10, 15, 40)
 
 def disturb(stage: Stage, episode: int) -> None:
     """The troubles take turns, and most get a second one."""
-    first = troubles.ALL[episode % len(troubles.ALL)]
-    second = stage.rng.choice(troubles.ALL)
+    kinds = troubles.WITH_FALLBACK if stage.cluster.transport == "auto" else troubles.ALL
+    first = kinds[episode % len(kinds)]
+    second = stage.rng.choice(kinds)
     seconds = stage.rng.choice(TROUBLE_LENGTHS)
     load.run(stage, 3)
     with ExitStack() as stack:
@@ -64,7 +65,7 @@ def parse_args() -> argparse.Namespace:
         "--minutes", type=float, default=10, help=f"but {MIN_EPISODES} episodes at least"
     )
     parser.add_argument("--agents", type=int, default=12, help="default: %(default)s")
-    parser.add_argument("--transport", choices=("quic", "tcp-tls"), default="quic")
+    parser.add_argument("--transport", choices=("auto", "quic", "tcp-tls"), default="quic")
     parser.add_argument("--seed", type=int, default=random.randrange(10**6), help="repeat a run")
     parser.add_argument("--plant", choices=planted.FAULTS, help="a fault that must fail the soak")
     args = parser.parse_args()

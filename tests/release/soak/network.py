@@ -50,3 +50,15 @@ class Host:
 
     def plug_into(self, switch: str) -> None:
         ip(f"link set {self.name} master {switch}")
+
+    def block_udp(self, action: str) -> None:
+        """Lets the host's firewall `drop` or `reject` the datagrams that arrive."""
+        self.nft("add table inet soak")
+        self.nft("add chain inet soak input { type filter hook input priority 0; }")
+        self.nft(f"add rule inet soak input meta l4proto udp {action}")
+
+    def unblock_udp(self) -> None:
+        self.nft("delete table inet soak")
+
+    def nft(self, command: str) -> None:
+        ip(f"netns exec {self.name} nft {command}")

@@ -76,4 +76,18 @@ def renew(stage: Stage) -> Iterator[str]:
     yield f"{node.name} gets a new certificate"
 
 
+@contextmanager
+def block_udp(stage: Stage) -> Iterator[str]:
+    """The agents must fall back to TCP. This excuses no death."""
+    nodes = stage.rng.sample(stage.nodes, stage.rng.randint(1, len(stage.nodes)))
+    action = stage.rng.choice(("drop", "reject"))
+    stage.counts["UDP outages"] += 1
+    for node in nodes:
+        node.host.block_udp(action)
+    yield f"firewalls {action} UDP for {', '.join(node.name for node in nodes)}"
+    for node in nodes:
+        node.host.unblock_udp()
+
+
 ALL = (crash, pause, replace, partition, renew)
+WITH_FALLBACK = (*ALL, block_udp)
