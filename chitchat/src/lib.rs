@@ -49,12 +49,13 @@
 //!
 //! # Transports
 //!
-//! You choose a transport by passing it to [`spawn`]. All nodes in a cluster must use the same one.
-//! Every transport supports IPv4 and IPv6.
+//! You choose a transport by passing it to [`spawn`]. All nodes in a cluster must use the same one,
+//! except that `auto` also works with `quic` and `tcp-tls`. Every transport supports IPv4 and IPv6.
 //!
 //! | Transport | Feature | Use it for |
 //! | --- | --- | --- |
 //! | `quic::QuicTransport` | `quic` | untrusted networks (mutual TLS) |
+//! | `auto::AutoTransport` | `auto` | untrusted networks that might block UDP: QUIC with a fallback to TCP (mutual TLS) |
 //! | `tcp::TlsTcpTransport` | `tcp-tls` | untrusted networks that block UDP (mutual TLS) |
 //! | `udp::PlainUdpTransport` | `udp` | trusted networks only: no authentication, no encryption |
 //! | `tcp::PlainTcpTransport` | `tcp` | trusted networks that block UDP: no authentication, no encryption |
@@ -166,6 +167,7 @@
 //! - `quic`: `chitchat::quic` and `chitchat::tls`. QUIC with mutual TLS, for untrusted networks.
 //! - `tcp-tls`: `chitchat::tcp` and `chitchat::tls`. TCP with mutual TLS, for networks that block
 //!   UDP.
+//! - `auto`: `chitchat::auto`. QUIC with a fallback to TLS over TCP. Enables `quic` and `tcp-tls`.
 //! - `dev-ca`: a certificate authority for development and tests.
 //! - `aws-lc-rs` (default): uses aws-lc-rs as the cryptography provider for TLS, with post-quantum
 //!   key exchange. It has no effect unless `quic` or `tcp-tls` is enabled.

@@ -3,7 +3,8 @@
 //!
 //! Both sides of every connection authenticate with a certificate that identifies a node of the
 //! cluster (see [`chitchat_tls`]), so outsiders can neither read nor modify the state.
-//! Authentication and encryption cannot be disabled.
+//! Authentication and encryption cannot be disabled. The feature `auto` adds `AutoTransport`, which
+//! falls back to TLS over TCP where UDP is blocked.
 //!
 //! - Each listen address has its own UDP socket. IPv6 sockets are IPv6-only, so a node can listen
 //!   on `0.0.0.0` and `[::]` with the same port. A peer's addresses are dialled in parallel, with

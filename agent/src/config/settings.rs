@@ -168,7 +168,8 @@ pub(super) static BASIC: &[Setting] = &[
         value: "NAME",
         takes: Takes::One,
         default: "quic",
-        help: "quic, tcp-tls, tcp or udp; must be the same on all nodes",
+        help: "quic, tcp-tls, auto (quic with a fallback to tcp-tls), tcp or udp; must be the same \
+               on all nodes, except that auto also works with quic and tcp-tls",
     },
     Setting {
         name: "insecure",
