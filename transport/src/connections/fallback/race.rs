@@ -143,8 +143,8 @@ impl<P: Protocol> CarrierRace<P> {
         }
     }
 
-    /// Repeats a refused dial for as long as the preferred carrier keeps trying. Otherwise a peer
-    /// that is just starting would be found only after that carrier's timeout.
+    /// Repeats a dial that is refused or reset for as long as the preferred carrier keeps trying.
+    /// Otherwise a peer's start or crash would be detected only after that carrier's timeout.
     async fn dial_fallback(&self) -> Dialled<P> {
         if self.silent.is_none() {
             self.head_start().await;
@@ -153,14 +153,17 @@ impl<P: Protocol> CarrierRace<P> {
         loop {
             let expected = self.owner.node_id().cloned();
             let dial = P::dial_fallback(Arc::clone(&self.hub), self.addr, expected);
-            match self.attempt(Carrier::Fallback, Box::pin(dial)).await {
+            self.fallback.has_answered.store(false, Ordering::Relaxed);
+            let dialled = self.attempt(Carrier::Fallback, Box::pin(dial)).await;
+            match dialled {
                 Err(ConnectError::Unreachable(Rejected)) => self.fallback.note_refused(),
-                dialled => return dialled,
+                Err(ConnectError::Gone) => {}
+                _ => return dialled,
             }
             // This part of the pause is never cut short, so that the refusal can be passed on.
             sleep(FIRST_REDIAL).await;
             if timeout(pause - FIRST_REDIAL, self.preferred_failed.notified()).await.is_ok() {
-                return Err(ConnectError::Unreachable(Rejected));
+                return dialled;
             }
             pause *= 2;
         }

@@ -14,7 +14,7 @@ use crate::connections::{
 use crate::{Destination, Inbound, Inbox, TransportReceiver as _, UnreachableReason};
 
 use Carrier::{Fallback, Preferred};
-use Port::{Busy, Closed, Open, Silent, Slow, Stalls};
+use Port::{Busy, Closed, Open, Resets, Silent, Slow, Stalls};
 
 const ROUND_TRIP: Duration = Duration::from_millis(10);
 const SECOND: Duration = Duration::from_secs(1);
@@ -28,6 +28,8 @@ enum Port {
     Stalls,
     Silent,
     Closed,
+    /// It accepts a connection and resets it, as a process does while it dies.
+    Resets,
     Busy,
 }
 
@@ -72,6 +74,7 @@ async fn dial(hub: &Hub<Scripted>, carrier: Carrier) -> Dialled {
             pending().await
         }
         (Closed, Fallback) => Err(ConnectError::Unreachable(UnreachableReason::Rejected)),
+        (Resets, _) => Err(ConnectError::Gone),
         (Busy, _) => Err(ConnectError::Unreachable(UnreachableReason::Busy)),
         (port, _) => {
             hub.carrier_answered(addr(), carrier);
@@ -105,7 +108,7 @@ impl Protocol for Scripted {
             match (hub.protocol.port(link.wire), link.wire) {
                 (Open | Slow | Busy, _) => hub.deliver(&link, message),
                 (Closed, Preferred) => hub.refused(addr()),
-                (Closed, Fallback) => return (End::Lost("reset"), vec![message]),
+                (Closed | Resets, _) => return (End::Lost("reset"), vec![message]),
                 (Silent | Stalls, _) => {}
             }
         }
@@ -206,6 +209,19 @@ async fn a_refusal_counts_if_both_refuse_or_the_one_in_use_does_and_the_other_is
         assert_eq!(stage.ask(SECOND).await, Outcome::Reply);
         stage.set(after);
         assert_eq!(stage.ask(SECOND * 2).await, outcome, "{before:?}, then {after:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_fallback_is_repeated_without_waiting_for_the_silent_carrier() {
+    for (then, outcome) in [(Closed, Outcome::Refusal), (Open, Outcome::Reply),
+    ] {
+        let mut stage = Stage::new([Silent, Open]);
+        stage.ask(SECOND * 2).await;
+        stage.set([Silent, Resets]);
+        assert_eq!(stage.ask(SECOND / 10).await, Outcome::Nothing);
+        stage.set([Silent, then]);
+        assert_eq!(stage.ask(SECOND).await, outcome);
     }
 }
 
