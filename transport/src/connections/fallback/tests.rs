@@ -214,8 +214,7 @@ async fn a_refusal_counts_if_both_refuse_or_the_one_in_use_does_and_the_other_is
 
 #[tokio::test(start_paused = true)]
 async fn a_failed_fallback_is_repeated_without_waiting_for_the_silent_carrier() {
-    for (then, outcome) in [(Closed, Outcome::Refusal), (Open, Outcome::Reply),
-    ] {
+    for (then, outcome) in [(Closed, Outcome::Refusal), (Open, Outcome::Reply)] {
         let mut stage = Stage::new([Silent, Open]);
         stage.ask(SECOND * 2).await;
         stage.set([Silent, Resets]);
@@ -242,8 +241,14 @@ async fn retries_back_off_and_delay_no_message_and_never_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handshake_that_leads_nowhere_does_not_reset_the_backoff() {
+async fn a_handshake_that_leads_nowhere_neither_blocks_a_join_nor_resets_the_backoff() {
     let mut stage = Stage::new([Stalls, Open]);
+    // A node repeats its request to a seed in each round.
+    for _ in 0..2 {
+        stage.hub.send(&Destination::addr(addr()), "request".into()).unwrap();
+        sleep(SECOND / 2).await;
+    }
+    assert!(matches!(stage.inbox.try_recv(), Some(Inbound::Message(_))));
     for _ in 0..300 {
         assert_eq!(stage.ask(SECOND).await, Outcome::Reply);
     }
