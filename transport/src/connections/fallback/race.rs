@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::UnreachableReason::{Busy, Rejected, TimedOut};
 use crate::connections::dial::{Owner, attempt};
@@ -29,6 +29,10 @@ const FIRST_REDIAL: Duration = Duration::from_millis(300);
 /// A busy peer needs no second dial. But that answer is not authenticated, and may come from a
 /// middlebox, so the fallback is still tried after this many of them.
 const BUSY_ANSWERS_PER_FALLBACK: u32 = 3;
+/// The head start ends with this many short sleeps. They cost a healthy process next to nothing,
+/// but an overloaded one wakes late from each, and meanwhile reads the answers that have piled up.
+const HEAD_START_TICKS: u32 = 8;
+const TICK: Duration = Duration::from_millis(1);
 
 type Dialled<P> = Result<Established<P>, ConnectError>;
 
@@ -146,8 +150,9 @@ impl<P: Protocol> CarrierRace<P> {
     /// Repeats a dial that is refused or reset for as long as the preferred carrier keeps trying.
     /// Otherwise a peer's start or crash would be detected only after that carrier's timeout.
     async fn dial_fallback(&self) -> Dialled<P> {
-        if self.silent.is_none() {
-            self.head_start().await;
+        tokio::select! {
+            _ = timeout(LONGEST_HEAD_START, self.head_start()) => {}
+            () = self.end_head_start.notified() => {}
         }
         let mut pause = FIRST_REDIAL;
         loop {
@@ -169,15 +174,20 @@ impl<P: Protocol> CarrierRace<P> {
         }
     }
 
+    /// Overload at either end must not be mistaken for a blocked carrier, because a second dial
+    /// would add to it.
     async fn head_start(&self) {
-        let wait = |limit| timeout_at(self.begun + limit, self.end_head_start.notified());
-        let head_start = self.hub.connections().carriers.head_start(self.owner.node_id());
-        if wait(head_start).await.is_ok() {
-            return;
+        let is_new = self.silent.is_none();
+        if is_new {
+            let head_start = self.hub.connections().carriers.head_start(self.owner.node_id());
+            sleep(head_start).await;
         }
-        // An overloaded peer must not be mistaken for a blocked carrier, and be dialled twice.
-        if self.preferred.has_answered() || self.hub.connections().backoffs.was_busy(self.addr) {
-            let _ = wait(LONGEST_HEAD_START).await;
+        for _ in 0..HEAD_START_TICKS {
+            sleep(TICK).await;
+        }
+        let was_busy = self.hub.connections().backoffs.was_busy(self.addr);
+        if is_new && (was_busy || self.preferred.has_answered()) {
+            pending().await
         }
     }
 

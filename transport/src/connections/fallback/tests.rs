@@ -174,6 +174,17 @@ async fn a_peer_that_answers_is_not_dialled_twice() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_overloaded_node_gives_a_longer_head_start() {
+    let mut stage = Stage::new([Silent, Open]);
+    stage.ask(ROUND_TRIP).await;
+    for _ in 0..5 {
+        tokio::time::advance(SECOND / 5).await;
+    }
+    assert_eq!(stage.dials(), [1, 0]);
+    assert_eq!(stage.ask(SECOND / 10).await, Outcome::Reply);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_refusal_ends_the_head_start_and_the_loser_is_cancelled() {
     for (port, early) in [(Silent, Outcome::Nothing), (Closed, Outcome::Reply)] {
         let mut stage = Stage::new([port, Open]);
