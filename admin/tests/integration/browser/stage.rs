@@ -215,9 +215,8 @@ async fn a_transfer_has_a_progress_bar_while_it_lasts() {
     browser.end(&[]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_problem_of_the_serving_node_is_the_headline_although_all_are_alive() {
-    let Some(browser) = crate::browser::chromium::Browser::start().await else { return };
+/// Two live nodes, of which the serving one has a problem.
+async fn stage_with_a_full_disk() -> Stage {
     let problem = json!({
         "kind": "storage", "level": "bad", "reason": "the disk is full", "details": "<i>ENOSPC",
         "remedy": "free some space",
@@ -226,9 +225,33 @@ async fn a_problem_of_the_serving_node_is_the_headline_although_all_are_alive() 
     let condition: NodeCondition = serde_json::from_value(condition).expect("a condition");
     let stage = Stage::open(Router::new().route("/v1/condition", get(Json(condition)))).await;
     stage.begin(&[node("a", "10.0.0.1", "x"), node("b", "10.0.0.2", "x")], json!([]));
+    stage
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_problem_of_the_serving_node_is_the_headline_although_all_are_alive() {
+    let Some(browser) = crate::browser::chromium::Browser::start().await else { return };
+    let stage = stage_with_a_full_disk().await;
     browser.open(&format!("http://{}/", stage.addr)).await;
     browser.until_verdict("The disk is full").await;
     assert!(browser.text("#problems").await.contains("<i>ENOSPC"));
+    browser.end(&[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_for_the_condition_that_times_out_does_not_hide_a_problem() {
+    let Some(browser) = crate::browser::chromium::Browser::start().await else { return };
+    let stage = stage_with_a_full_disk().await;
+    let first_request_times_out = "const realFetch = window.fetch;
+        window.fetch = async () => {
+            window.fetch = realFetch;
+            throw new DOMException('signal timed out', 'TimeoutError');
+        };";
+    let script = json!({ "source": first_request_times_out });
+    browser.send_to_browser("Page.addScriptToEvaluateOnNewDocument", script).await;
+    browser.open(&format!("http://{}/", stage.addr)).await;
+    browser.until("document.getElementById('link').textContent === 'live'").await;
+    assert_eq!(browser.text("#verdict").await, "The disk is full");
     browser.end(&[]).await;
 }
 
