@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use tempfile::TempDir;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::webdriver::Session;
 
@@ -16,9 +17,14 @@ const REQUIRED: &str = "CHITCHAT_REQUIRE_BROWSER";
 /// Only for tests that hang. Nothing takes this long on any machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 
+/// Unlike most tests, a browser keeps the CPU busy. Many at once would starve each other's pages
+/// until their requests time out.
+static RUNNING: Semaphore = Semaphore::const_new(4);
+
 pub(crate) struct Browser {
     session: Session,
     _server: Server,
+    _permit: SemaphorePermit<'static>,
 }
 
 /// The process that controls the browser, and the browser's files.
@@ -89,6 +95,7 @@ impl Deref for Browser {
 impl Browser {
     /// Prints a message and returns `None` if there is no browser.
     pub(crate) async fn start() -> Option<Self> {
+        let permit = RUNNING.acquire().await.expect("it is never closed");
         let Some(server) = Server::start() else {
             assert!(std::env::var_os(REQUIRED).is_none(), "chromedriver is missing: install it");
             println!("skipped: there is no chromedriver here (apt-get install chromium-driver)");
@@ -108,7 +115,7 @@ impl Browser {
             flags.push("--no-sandbox".to_owned());
         }
         let session = Session::start(server.port, &flags).await;
-        Some(Self { session, _server: server })
+        Some(Self { session, _server: server, _permit: permit })
     }
 
     /// Sets the colour scheme (`dark` or `light`) and the size of the window.

@@ -90,5 +90,12 @@ async fn the_page_shows_a_lost_connection_and_recovers_from_it() {
     let _c = Process::start("c", addr);
     browser.until("document.querySelector('#node-c:not(.dead)')").await;
     browser.until("document.getElementById('link').textContent === 'live'").await;
-    browser.end(&["ERR_CONNECTION_REFUSED", "ERR_INCOMPLETE_CHUNKED_ENCODING"]).await;
+    // The error depends on how far a request had got when its server was killed.
+    let of_the_kill = [
+        "ERR_CONNECTION_REFUSED",
+        "ERR_CONNECTION_RESET",
+        "ERR_EMPTY_RESPONSE",
+        "ERR_INCOMPLETE_CHUNKED_ENCODING",
+    ];
+    browser.end(&of_the_kill).await;
 }
