@@ -26,9 +26,9 @@ struct End {
 }
 
 impl End {
-    async fn open(ca: &ClusterCa, node_id: &str) -> End {
+    async fn open(ca: &ClusterCa, node_id: &str, listen: &str) -> End {
         let identity = ca.issue(node_id).unwrap().tls_config().unwrap();
-        let options = OpenOptions::new("chaos", node_id, vec!["127.0.0.1:0".parse().unwrap()]);
+        let options = OpenOptions::new("chaos", node_id, vec![listen.parse().unwrap()]);
         let (sender, receiver) = TlsTcp.transport(identity).open(options).await.unwrap();
         End { sender, receiver }
     }
@@ -66,7 +66,10 @@ struct Link {
 impl Link {
     async fn new(elsewhere: &Runtime) -> Link {
         let ca = ClusterCa::generate("chaos").unwrap();
-        let (a, b) = (End::open(&ca, "a").await, End::open(&ca, "b").await);
+        // If a connection ends with a reply unsent, b dials a's port at the IP address of the relay.
+        // That would bypass the relay, so a listens on another loopback address where there is one.
+        let hidden = if cfg!(target_os = "linux") { "127.0.0.2:0" } else { "127.0.0.1:0" };
+        let (a, b) = (End::open(&ca, "a", hidden).await, End::open(&ca, "b", "127.0.0.1:0").await);
         let target = b.addr();
         let relay = elsewhere.spawn(TcpRelay::new(target, LinkProfile::default()));
         let relay = relay.await.unwrap().unwrap();
@@ -158,7 +161,7 @@ fn connections_that_are_stalled_reset_or_half_closed_heal_and_leave_no_tasks() {
             let noticed = || link.a.sender.stats().failures.get("unanswered").copied();
             let (before, stalled) = (noticed(), Instant::now());
             while noticed() == before {
-                assert!(stalled.elapsed() < GUARD, "nobody noticed");
+                assert!(stalled.elapsed() < GUARD, "nobody noticed: {:?}", link.a.sender.stats());
                 let _ = link.a.sender.send(&link.to_b, Bytes::from_static(b"into a black hole"));
                 sleep(Duration::from_millis(20)).await;
             }
