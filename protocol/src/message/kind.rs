@@ -53,9 +53,9 @@ pub(crate) enum PullStep {
     /// It opens the pull. The reply is a train, unless the reader `offers_credit` for a stream.
     /// If it `asks_to_fetch`, the recipient should fetch the logs that it lacks (rule T2).
     Open { offers_credit: bool, asks_to_fetch: bool },
-    /// So many `parts` of a stream have arrived, at least one. If it `closes`, no credit follows.
+    /// Acknowledges the first `parts` of a stream, at least one. If it `closes`, no credit follows.
     Credit { parts: u32, closes: bool },
-    /// So many `parts` have arrived, and the reader needs no more. After a complete reply, this lets
+    /// Acknowledges the first `parts`, and requests no more. After a complete reply, this lets
     /// the source measure its uplink (rule T5). A stream that is still running ends.
     Receipt { parts: u32 },
 }
