@@ -106,7 +106,15 @@ pub(crate) async fn simultaneous_open_loses_nothing<W: Wire>(wire: W) {
         let mut bob = open(&wire, "bob", identity(&ca, "bob"), any()).await;
         let to_bob = Destination::node("bob", [bob.addr()]);
         let to_alice = Destination::node("alice", [alice.addr()]);
+        let begun = std::time::Instant::now();
         for number in 0..MESSAGES {
+            // By design, a new message replaces those that have waited a second for a connection.
+            // Handshakes can take that long on a busy machine.
+            if number > 0 && begun.elapsed() > Duration::from_millis(500) {
+                let are_connected =
+                    || [&alice, &bob].iter().all(|end| end.sender.stats().connections > 0);
+                until("both are connected", are_connected).await;
+            }
             alice.sender.send(&to_bob, Bytes::from(vec![number; 100])).unwrap();
             bob.sender.send(&to_alice, Bytes::from(vec![number; 100])).unwrap();
             // Spread over the duration of the handshakes and the closing of one connection.
