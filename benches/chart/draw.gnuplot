@@ -4,19 +4,20 @@ set output "docs/figures/delay-by-size.svg"
 set datafile separator comma
 data = "benches/chart/delays.csv"
 
-set title "Median time until 20 nodes have a write, with round trips of 50 ms"
+set title "Propagation latency: 20 nodes, 50 ms round trip (median and range of three runs)"
 set logscale xy
 set xrange [70:1500000]
-set yrange [30:6000]
+set yrange [30:3000]
 set xtics nomirror ("100 B" 100, "1 KB" 1e3, "8 KB" 8e3, "30 KB" 3e4, "100 KB" 1e5, "1 MB" 1e6)
 set ytics nomirror ("30 ms" 30, "100 ms" 100, "300 ms" 300, "1 s" 1000, "3 s" 3000)
-set xlabel "size of the value"
+set xlabel "value size"
 set border 3 linecolor "#666666"
 set grid ytics linetype 1 linecolor "#e5e5e5"
 set key bottom right Left reverse autotitle columnheader
 
-set style data linespoints
-set pointsize 0.7
-plot data using 1:4 linewidth 2 pointtype 9 linecolor "#777777", \
-     data using 1:3 linewidth 2 pointtype 5 linecolor "#d55e00", \
-     data using 1:2 linewidth 3 pointtype 7 linecolor "#0072b2"
+set style data yerrorlines
+set pointsize 0.6
+# The series are shifted slightly, so that their ranges do not hide each other.
+plot data using ($1 * 0.95):8:9:10 title columnheader(8) linewidth 2 pointtype 9 linecolor "#777777", \
+     data using ($1 * 1.05):5:6:7 title columnheader(5) linewidth 2 pointtype 5 linecolor "#d55e00", \
+     data using 1:2:3:4 title columnheader(2) linewidth 2.5 pointtype 7 linecolor "#0072b2"
