@@ -69,7 +69,8 @@ impl Link {
         // If a connection ends with a reply unsent, b dials a's port at the IP address of the relay.
         // That would bypass the relay, so a listens on another loopback address where there is one.
         let hidden = if cfg!(target_os = "linux") { "127.0.0.2:0" } else { "127.0.0.1:0" };
-        let (a, b) = (End::open(&ca, "a", hidden).await, End::open(&ca, "b", "127.0.0.1:0").await);
+        let a = End::open(&ca, "a", hidden).await;
+        let b = End::open(&ca, "b", "127.0.0.1:0").await;
         let target = b.addr();
         let relay = elsewhere.spawn(TcpRelay::new(target, LinkProfile::default()));
         let relay = relay.await.unwrap().unwrap();
