@@ -1,6 +1,7 @@
 //! Writes log lines: one per change of state, and rate-limited ones for everything else.
 //!
-//! Operators search for these texts and build alerts on them, so do not change them.
+//! Operators build alerts on these messages, so `docs/compatibility.md` promises to keep their
+//! wording. The error texts and advice that they quote may change.
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
