@@ -48,10 +48,10 @@ spec:
           env:
             - { name: CHITCHAT_CLUSTER, value: prod }
             - name: CHITCHAT_NODE
-              valueFrom: { fieldRef: { fieldPath: metadata.name } }
+              valueFrom: { fieldRef: { apiVersion: v1, fieldPath: metadata.name } }
             # The pod's addresses of both families. Peers may see that of its machine instead.
             - name: CHITCHAT_ADVERTISE
-              valueFrom: { fieldRef: { fieldPath: status.podIPs } }
+              valueFrom: { fieldRef: { apiVersion: v1, fieldPath: status.podIPs } }
             - { name: CHITCHAT_SEEDS, value: "chitchat:7280" }
             # A new pod may get outdated addresses from DNS. A rollout must wait until it has found a
             # peer. For a single replica, set 1.
