@@ -1,5 +1,6 @@
 //! What the tests of all crates share.
 
+pub mod clock;
 pub mod log;
 pub mod process;
 pub mod wait;
