@@ -9,10 +9,12 @@ use crate::config::{ChitchatConfig, FailureDetectorConfig};
 use crate::error::ConfigError;
 use crate::host::NamedZone;
 
-/// Builds the configuration of a node. Create one with [`ChitchatConfig::builder`], and finish it
-/// with [`build`](Self::build), which is the only method that can fail.
+/// A builder for a node's configuration.
 ///
-/// Methods that take several values replace earlier ones.
+/// Create one with [`ChitchatConfig::builder`], and finish it with [`build`](Self::build), which is
+/// the only method that can fail.
+///
+/// Methods that take a list replace the previous list instead of extending it.
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until `build` is called"]
 pub struct ChitchatConfigBuilder {
@@ -45,43 +47,53 @@ impl ChitchatConfigBuilder {
         }
     }
 
-    /// Addresses to listen on: IP addresses with ports, as text or as [`SocketAddr`], IPv4, IPv6 or
-    /// both. Required. Port 0 picks a free port; see
-    /// [`ChitchatHandle::local_addrs`](crate::ChitchatHandle::local_addrs).
+    /// Sets the addresses to listen on. This setting is required.
+    ///
+    /// Pass IPv4 or IPv6 addresses with ports, as strings or as [`SocketAddr`]. Port 0 picks a free
+    /// port, which [`local_addrs`](crate::ChitchatHandle::local_addrs) returns.
     pub fn listen<T: ToString>(mut self, addrs: impl IntoIterator<Item = T>) -> Self {
         self.listen = texts(addrs);
         self
     }
 
-    /// Addresses at which peers reach this node, as text or as [`SocketAddr`]: at most 8.
+    /// Sets up to 8 addresses that peers use to reach this node.
     ///
-    /// Default: specific listen addresses, and for unspecified ones (`0.0.0.0`, `[::]`) the source
-    /// of the route to the cluster, or behind NAT the address that peers see.
+    /// Pass strings or [`SocketAddr`]s. This is mainly needed with port forwarding.
+    ///
+    /// By default, the node advertises its listen addresses. In place of `0.0.0.0` or `[::]`, it
+    /// advertises the source address of its route to the cluster or, behind NAT, the address that
+    /// peers observe.
     pub fn advertise<T: ToString>(mut self, addrs: impl IntoIterator<Item = T>) -> Self {
         self.advertise = texts(addrs);
         self
     }
 
-    /// Where to find the cluster: `host:port`, with a DNS name or an IP address (IPv6 in brackets).
-    /// Default: none, for a node that others find.
+    /// Sets the nodes to contact in order to join the cluster.
     ///
-    /// All nodes can share one list, even if it contains them. Names are resolved regularly, and
-    /// all their addresses are used.
+    /// Each seed is `host:port`, with a DNS name or an IP address (IPv6 in brackets). Names are
+    /// resolved periodically, and all their addresses are used. The list may include this node, so
+    /// all nodes can share it.
+    ///
+    /// Default: none, so the node waits for others to contact it.
     pub fn seeds<T: ToString>(mut self, seeds: impl IntoIterator<Item = T>) -> Self {
         self.seeds = texts(seeds);
         self
     }
 
-    /// How often to resolve the seeds' names. Default: 30 s; 1 s to 1 day. While a name does not
-    /// resolve, no other node is alive, or no live node has a seed's address, lookups start 1 s
-    /// apart and slow down to this.
+    /// Sets the time between DNS lookups of the seeds.
+    ///
+    /// While a name does not resolve, no other node is alive, or no live node has a seed's address,
+    /// lookups start 1 s apart and back off to this interval.
+    ///
+    /// Default: 30 s. Range: 1 s to 1 day.
     pub fn seeds_interval(mut self, interval: Duration) -> Self {
         self.seeds_interval = interval;
         self
     }
 
-    /// Key-values that the node starts with. Other nodes see the node with all of them or not at
-    /// all. Default: none.
+    /// Sets the key-value pairs that the node starts with.
+    ///
+    /// They are already present when peers first see the node. Default: none.
     pub fn initial_key_values<K: Into<String>, V: Into<String>>(
         mut self,
         key_values: impl IntoIterator<Item = (K, V)>,
@@ -91,72 +103,97 @@ impl ChitchatConfigBuilder {
         self
     }
 
-    /// Preset for one data centre or several nearby ones: gossip every 500 ms. The default.
+    /// Sets a gossip interval of 500 ms (the default), for one or several nearby data centres.
     pub fn lan(mut self) -> Self {
         self.protocol.gossip_interval = Config::lan("", "").gossip_interval;
         self
     }
 
-    /// Preset across data centres: gossip every second.
+    /// Sets a gossip interval of 1 s, for a cluster that spans distant data centres.
     pub fn wan(mut self) -> Self {
         self.protocol.gossip_interval = Config::wan("", "").gossip_interval;
         self
     }
 
-    /// Preset for one machine, for tests and demos: gossip every 100 ms.
+    /// Sets a gossip interval of 100 ms, for tests and demos on one machine.
     pub fn local(mut self) -> Self {
         self.protocol.gossip_interval = Config::local("", "").gossip_interval;
         self
     }
 
-    /// Time between two rounds of gossip. Default: 500 ms; 10 ms to 1 h. A shorter interval spreads
-    /// changes and detects failures faster, and causes more traffic. Use the same one on all nodes.
+    /// Sets the time between gossip rounds.
+    ///
+    /// A shorter interval detects failures and repairs lost pushes sooner, but uses more bandwidth
+    /// and CPU time. Nodes normally use the same interval, but may differ by a factor of ten.
+    ///
+    /// Default: 500 ms. Range: 10 ms to 1 h.
     pub fn gossip_interval(mut self, interval: Duration) -> Self {
         self.protocol.gossip_interval = interval;
         self
     }
 
-    /// How many live peers to gossip with in a round at most. Default: 3; 1 to 16. A round ends
-    /// with the first peer that replies and has the same state, so an idle cluster uses one.
+    /// Sets the maximum number of live peers to contact in a gossip round.
+    ///
+    /// A round stops at the first peer that replies with the same state, so nodes in an idle
+    /// cluster contact only one. Raise this on lossy networks.
+    ///
+    /// Default: 3. Range: 1 to 16.
     pub fn fanout(mut self, peers: usize) -> Self {
         self.protocol.fanout = peers;
         self
     }
 
-    /// Writes are pushed along a tree, to one member of each branch. A node that cannot reach all
-    /// branches pushes to this many members of the others. Default: 3; 0 to 16. With 0, writes spread
-    /// by rounds only: they take a few gossip intervals to reach all nodes, and cause no messages of
-    /// their own.
+    /// Sets the redundancy of pushes in a partly connected cluster, or disables them.
+    ///
+    /// Writes are normally pushed along a tree, to one member of each branch. A node that cannot
+    /// reach all branches pushes to this many members of the others.
+    ///
+    /// With 0, writes spread only through gossip rounds. They then cause no extra messages, but
+    /// take a few gossip intervals to reach all nodes.
+    ///
+    /// Default: 3. Range: 0 to 16.
     pub fn push_fanout(mut self, peers: usize) -> Self {
         self.protocol.push_fanout = peers;
         self
     }
 
-    /// The least time between two pushes of this node's writes; the first is pushed at once.
-    /// Default: 20 ms; 1 ms to 1 s.
+    /// Sets the minimum time between pushes of this node's writes.
+    ///
+    /// The first write after a pause is pushed immediately. A higher value saves messages, but
+    /// slows recovery from lost pushes.
+    ///
+    /// Default: 20 ms. Range: 1 ms to 1 s.
     pub fn push_delay(mut self, delay: Duration) -> Self {
         self.protocol.push_delay = delay;
         self
     }
 
-    /// Bounds the time for which a fast writer, or a node under load, collects changes.
-    /// Default: no bound, so that under heavy load only rounds remain. At least
-    /// [`push_delay`](Self::push_delay); up to twice that, the node keeps pushing at any load.
+    /// Limits how long a fast writer or a busy node holds back changes before pushing them.
+    ///
+    /// Without a limit, a node under heavy load stops pushing and relies on gossip rounds. At twice
+    /// `push_delay` or less, it keeps pushing under any load, at the cost of more traffic.
+    ///
+    /// Default: unlimited. Minimum: [`push_delay`](Self::push_delay).
     pub fn max_push_delay(mut self, delay: Duration) -> Self {
         self.protocol.max_push_delay = Some(delay);
         self
     }
 
-    /// Traffic budget for pushes and the requests that follow from them, in bytes per second.
-    /// When it runs low, changes are only offered, and their recipients pull them.
-    /// Default: 65,536; at least 1,024.
+    /// Sets the bandwidth budget for pushes and the requests that they trigger.
+    ///
+    /// When the budget runs low, the node only announces changes. Peers then pull them, which adds
+    /// a round trip.
+    ///
+    /// Default: 65,536 bytes per second. Minimum: 1,024.
     pub fn push_bytes_per_second(mut self, bytes: u64) -> Self {
         self.protocol.push_bytes_per_second = bytes;
         self
     }
 
-    /// Sets [`phi_threshold`](Self::phi_threshold), [`max_interval`](Self::max_interval) and
-    /// [`dead_node_grace_period`](Self::dead_node_grace_period) at once.
+    /// Applies a [`FailureDetectorConfig`].
+    ///
+    /// This overwrites [`phi_threshold`](Self::phi_threshold), [`max_interval`](Self::max_interval)
+    /// and [`dead_node_grace_period`](Self::dead_node_grace_period).
     pub fn failure_detector(mut self, config: FailureDetectorConfig) -> Self {
         self.protocol.phi_threshold = config.phi_threshold;
         self.protocol.max_interval = config.max_interval;
@@ -164,72 +201,98 @@ impl ChitchatConfigBuilder {
         self
     }
 
-    /// Above this level of suspicion, a node is marked dead. Default: 8; 1 to 1,000. The time to
-    /// notice a silent node is proportional to it. A [closed port](Self::detect_closed_ports) is
-    /// noticed at once, whatever this is.
+    /// Sets the suspicion level above which an unresponsive node is marked dead.
+    ///
+    /// The detection time is proportional to this threshold. Raise it for overloaded nodes or an
+    /// unreliable network. [Closed-port detection](Self::detect_closed_ports) does not depend on
+    /// it.
+    ///
+    /// Default: 8. Range: 1 to 1,000.
     pub fn phi_threshold(mut self, phi: f64) -> Self {
         self.protocol.phi_threshold = phi;
         self
     }
 
-    /// The longest time between two heartbeats that the failure detector learns; longer ones count
-    /// as this. Default: 10 s, or 10 gossip intervals if that is longer; at least two gossip
-    /// intervals.
+    /// Sets the maximum heartbeat interval that the failure detector adapts to.
+    ///
+    /// Longer gaps between heartbeats are capped at this value.
+    ///
+    /// Default: 10 s, or 10 gossip intervals if that is longer. Minimum: two gossip intervals.
     pub fn max_interval(mut self, interval: Duration) -> Self {
         self.protocol.max_interval = Some(interval);
         self
     }
 
-    /// The maximum extra time that a silent node gets when others are silent too, because then the
-    /// network has probably failed. A single silent node gets no extra time. If a quarter of the
-    /// cluster is silent, each gets all of it.
+    /// Sets how far the timeout can be extended when several nodes go silent together.
     ///
-    /// Default: 14 gossip intervals; at most half of the
-    /// [`dead_node_grace_period`](Self::dead_node_grace_period). With zero, the loss of many nodes
-    /// is noticed as fast as that of one, and so is a short outage of a link.
+    /// In that case, the network is the likely cause. A single silent node gets no extension, and
+    /// the full period applies when a quarter of the cluster is silent. With zero, the loss of many
+    /// nodes is detected as quickly as the loss of one, but short network outages cause false
+    /// positives.
+    ///
+    /// Default: 14 gossip intervals. Maximum: half of
+    /// [`dead_node_grace_period`](Self::dead_node_grace_period).
     pub fn shared_silence_grace_period(mut self, period: Duration) -> Self {
         self.protocol.shared_silence_grace_period = Some(period);
         self
     }
 
-    /// Whether a node is marked dead at once when its host answers that nobody listens at its port,
-    /// and a peer has found the same. Default: true. With false, a crash takes as long as any
-    /// silence, so a quick restart goes unseen. Each node decides for itself, so set it on all.
+    /// Sets whether to detect a crashed process by its closed port.
+    ///
+    /// This usually takes up to four gossip intervals. The host must stay up and refuse requests,
+    /// and a node with several peers needs one of them to confirm that. Over UDP and QUIC, it works
+    /// only on Linux.
+    ///
+    /// If disabled, a crash is detected by the heartbeat timeout, so a quick restart is not
+    /// reported as a failure. Each node detects failures independently, so use the same setting on
+    /// all of them.
+    ///
+    /// Default: `true`.
     pub fn detect_closed_ports(mut self, detect: bool) -> Self {
         self.protocol.detect_closed_ports = detect;
         self
     }
 
-    /// How long tombstones of deleted keys are kept. Default: 2 h; at least one gossip interval. A
-    /// node that was cut off for longer needs more traffic to catch up, but loses nothing.
+    /// Sets how long the tombstones of deleted keys are kept.
+    ///
+    /// A node that was disconnected for longer needs more traffic to catch up, but deleted keys
+    /// stay deleted regardless.
+    ///
+    /// Default: 2 h. Minimum: one gossip interval.
     pub fn marked_for_deletion_grace_period(mut self, period: Duration) -> Self {
         self.protocol.marked_for_deletion_grace_period = period;
         self
     }
 
-    /// How long a dead node is kept, counted from its last heartbeat. It is gossiped for half of
-    /// that time. At least 8 times the expected detection time. Default: 24 h, or that minimum if
-    /// it is longer.
+    /// Sets how long a dead node is kept after its last heartbeat.
+    ///
+    /// It is gossiped for the first half of this period. Lower it if node ids are never reused.
+    ///
+    /// Default: 24 h, or the minimum if that is longer. Minimum: 8 times the expected detection
+    /// time.
     pub fn dead_node_grace_period(mut self, period: Duration) -> Self {
         self.protocol.dead_node_grace_period = Some(period);
         self
     }
 
-    /// The generation of this run, which must grow from run to run. Default: the wall clock in
-    /// milliseconds at the start. Seconds, microseconds and nanoseconds since 1970 work as well.
+    /// Sets the node's generation, which should increase with every restart.
     ///
-    /// A running node may raise it: see [`ChitchatId`](crate::ChitchatId).
+    /// Use a persistent counter, or a Unix timestamp in seconds, milliseconds, microseconds or
+    /// nanoseconds. A running node may raise its generation; see [`ChitchatId`](crate::ChitchatId).
+    ///
+    /// Default: the Unix time at startup, in milliseconds.
     pub fn generation_id(mut self, generation_id: u64) -> Self {
         self.protocol.generation_id = Some(generation_id);
         self
     }
 
-    /// Whether to reject generations that are more than a day ahead of the wall clock, because no
-    /// later start could supersede them. Default: true.
+    /// Sets whether to reject generations that are more than a day ahead of the wall clock.
     ///
-    /// A generation may be a small counter, or a time since 1970 in seconds, milliseconds,
-    /// microseconds or nanoseconds. The unit is inferred from its magnitude. If yours are large
-    /// numbers of another kind, switch this off on every node.
+    /// No later restart could supersede such a generation. The check accepts small counters, and
+    /// infers the unit of a Unix timestamp from its magnitude. If your generations are large
+    /// numbers of another kind, disable it on every node.
+    ///
+    /// Default: `true`.
     pub fn reject_future_generations(mut self, reject: bool) -> Self {
         self.protocol.reject_future_generations = reject;
         self
@@ -241,42 +304,51 @@ impl ChitchatConfigBuilder {
         self.reject_future_generations(refuse)
     }
 
-    /// Limits for everything that peers or the application could make grow. Default:
-    /// [`Limits::default`].
+    /// Sets the limits on the number of members, the size of states, and buffers.
+    ///
+    /// Use the same limits on all nodes. Default: [`Limits::default`].
     pub fn limits(mut self, limits: Limits) -> Self {
         self.protocol.limits = limits;
         self
     }
 
-    /// How many events are kept for slow readers of [`events`](crate::ChitchatHandle::events). A
-    /// reader that falls further behind misses some, and gets an error. Default: 4,096; 1 to
-    /// 1,048,576. All readers share one buffer. Each event takes about 100 bytes, and keeps its
-    /// value in memory even if the key has changed since.
+    /// Sets how many [events](crate::ChitchatHandle::events) are buffered for slow readers.
+    ///
+    /// A reader that falls further behind receives [`Lagged`](crate::Lagged). All readers share one
+    /// buffer. Each event takes about 100 bytes, and keeps its value in memory even if the key has
+    /// changed since.
+    ///
+    /// Default: 4,096. Range: 1 to 1,048,576.
     pub fn event_capacity(mut self, events: usize) -> Self {
         self.event_capacity = events;
         self
     }
 
-    /// The seed of the node's random number generator, for repeatable tests. Default: from the
-    /// operating system. Never set it in production, because peers could predict the node's nonces.
+    /// Seeds the node's random number generator, for reproducible tests.
+    ///
+    /// Never use this in production, because peers could predict the node's nonces. By default, the
+    /// seed comes from the operating system.
     pub fn random_seed(mut self, seed: u64) -> Self {
         self.random_seed = Some(seed);
         self
     }
 
-    /// Uses tokio's clock instead of the system's, so that tests can pause time
-    /// (`#[tokio::test(start_paused = true)]`). Do not use it in production: it stands still while
-    /// the machine is suspended. Default: the system's clock.
+    /// Uses tokio's clock instead of the system's, so that tests can pause time.
+    ///
+    /// Use this with `#[tokio::test(start_paused = true)]`. It is unsuitable for production,
+    /// because tokio's clock may stop while the machine is suspended.
     pub fn tokio_clock(mut self) -> Self {
         self.tokio_clock = true;
         self
     }
 
-    /// Validates everything that does not depend on the network.
+    /// Validates the settings and returns the configuration.
+    ///
+    /// Checks that depend on the network or the transport are left to [`spawn`](crate::spawn).
     ///
     /// # Errors
     ///
-    /// [`ConfigError`], which names the option and the remedy.
+    /// Returns a [`ConfigError`] that names the invalid setting.
     pub fn build(self) -> Result<ChitchatConfig, ConfigError> {
         let mut protocol = self.protocol;
         protocol.advertise_addrs = parse_addrs("advertise", self.advertise)?;

@@ -7,8 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::builder::ChitchatConfigBuilder;
 
-/// The settings of the failure detector as one value, for applications that pass them on or read
-/// them from a file.
+/// The failure detector's settings, grouped so that they can be passed around or deserialized.
 ///
 /// ```
 /// use chitchat::{ChitchatConfig, FailureDetectorConfig};
@@ -27,11 +26,11 @@ use crate::builder::ChitchatConfigBuilder;
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FailureDetectorConfig {
-    /// As for [`ChitchatConfigBuilder::phi_threshold`].
+    /// See [`ChitchatConfigBuilder::phi_threshold`].
     pub phi_threshold: f64,
-    /// As for [`ChitchatConfigBuilder::max_interval`]; `None` for the default.
+    /// See [`ChitchatConfigBuilder::max_interval`]; `None` for the default.
     pub max_interval: Option<Duration>,
-    /// As for [`ChitchatConfigBuilder::dead_node_grace_period`]; `None` for the default.
+    /// See [`ChitchatConfigBuilder::dead_node_grace_period`]; `None` for the default.
     pub dead_node_grace_period: Option<Duration>,
 }
 
@@ -62,11 +61,11 @@ pub struct ChitchatConfig {
 }
 
 impl ChitchatConfig {
-    /// Starts a configuration with the two ids, which have no defaults:
+    /// Creates a builder for the given cluster id and node id.
     ///
-    /// - `cluster_id`: nodes gossip only within one cluster id. 1 to 255 bytes.
-    /// - `node_id`: the name of this node, stable over restarts and unique in the cluster. 1 to 255
-    ///   bytes.
+    /// - `cluster_id` names the cluster, in 1 to 255 bytes. Nodes of other clusters are rejected.
+    /// - `node_id` names this node, in 1 to 255 bytes. It must be unique in the cluster, and should
+    ///   stay the same across restarts.
     ///
     /// ```
     /// use chitchat::ChitchatConfig;
@@ -86,31 +85,31 @@ impl ChitchatConfig {
         ChitchatConfigBuilder::new(cluster_id.into(), node_id.into())
     }
 
-    /// The cluster id.
+    /// Returns the cluster id.
     #[must_use]
     pub fn cluster_id(&self) -> &str {
         &self.protocol.cluster_id
     }
 
-    /// The node id.
+    /// Returns the node id.
     #[must_use]
     pub fn node_id(&self) -> &str {
         &self.protocol.node_id
     }
 
-    /// The addresses to listen on.
+    /// Returns the addresses to listen on.
     #[must_use]
     pub fn listen_addrs(&self) -> &[SocketAddr] {
         &self.listen
     }
 
-    /// The seeds, as `host:port`.
+    /// Returns the seeds, as `host:port`.
     #[must_use]
     pub fn seeds(&self) -> &[String] {
         &self.seeds
     }
 
-    /// The configuration of the protocol: intervals, grace periods, limits.
+    /// Returns the protocol's settings, such as intervals, grace periods and limits.
     #[must_use]
     pub fn protocol(&self) -> &chitchat_protocol::Config {
         &self.protocol

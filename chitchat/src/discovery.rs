@@ -28,8 +28,10 @@ fn check_address(address: &str) -> Result<(), Error> {
 }
 
 impl ChitchatHandle {
-    /// Replaces the [seeds](crate::ChitchatConfigBuilder::seeds), for example with addresses from
-    /// mDNS, SRV records or a database. Known members stay. Passing the same list again is cheap.
+    /// Replaces the node's [seeds](crate::ChitchatConfigBuilder::seeds).
+    ///
+    /// Use this with addresses from mDNS, SRV records or a database. Existing members are
+    /// unaffected, and passing the same list again is cheap.
     ///
     /// Until the node has received the state of a cluster, [`joined`](Self::joined) waits for the
     /// current seeds, even if it returned earlier because there were none. After that, it never
@@ -45,30 +47,33 @@ impl ChitchatHandle {
     ///
     /// # Errors
     ///
-    /// [`Error::BadSeed`], [`Error::Closed`]. The seeds stay as they were.
+    /// Returns [`Error::BadSeed`] if a seed is not `host:port`, and [`Error::Closed`] if the node
+    /// has stopped. The seeds are unchanged in either case.
     pub fn set_seeds<T: ToString>(&self, seeds: impl IntoIterator<Item = T>) -> Result<(), Error> {
         let names = texts(seeds);
         names.iter().try_for_each(|name| check_address(name))?;
         Ok(seeds::set(self.shared(), names)?)
     }
 
-    /// The addresses of the seeds, as far as their names have been resolved.
+    /// Returns the seed addresses that have been resolved so far.
     #[must_use]
     pub fn seed_addrs(&self) -> Vec<SocketAddr> {
         self.shared().core_even_if_closed().seeds.addrs()
     }
 
-    /// Gossips with the node at `host:port` now, which merges the members that both know. Returns
-    /// the id of that node, which is this node's own if the address leads only here. All addresses
-    /// of a name are tried, for up to ten seconds after the system has resolved it. A node with
-    /// another secret or an untrusted certificate ends the wait early. Cancel-safe.
+    /// Gossips with the node at `host:port` immediately, which merges their member lists.
+    ///
+    /// Returns the id of that node, or this node's own id if the address leads only to itself.
+    /// After resolving a name, it tries all the addresses for up to ten seconds. It fails early if
+    /// the peer has a different secret or an untrusted certificate. This method is cancel-safe.
     ///
     /// The address does not become a seed: it is not tried again later, and
     /// [`joined`](Self::joined) does not wait for it.
     ///
     /// # Errors
     ///
-    /// [`Error::BadSeed`], [`Error::Unreachable`], [`Error::Closed`].
+    /// Returns [`Error::BadSeed`] if the address is not `host:port`, [`Error::Unreachable`] if no
+    /// node of this cluster replies, and [`Error::Closed`] if this node has stopped.
     pub async fn contact(&self, address: impl ToString) -> Result<NodeId, Error> {
         let address = address.to_string();
         check_address(&address)?;

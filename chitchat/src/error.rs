@@ -6,20 +6,22 @@ use std::sync::Arc;
 use chitchat_protocol::{ForgetError, WriteError};
 use chitchat_transport::OpenError;
 
-/// A call on a [`ChitchatHandle`](crate::ChitchatHandle) failed. Nothing changed.
+/// An error from a method of [`ChitchatHandle`](crate::ChitchatHandle).
+///
+/// A write that fails leaves the state unchanged.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The write exceeds a limit or is invalid. The caller can correct that.
+    /// The write is invalid or exceeds a limit.
     #[error(transparent)]
     Rejected(#[from] WriteError),
-    /// The node was not [forgotten](crate::ChitchatHandle::forget). The error has the reason.
+    /// The node could not be [forgotten](crate::ChitchatHandle::forget).
     #[error(transparent)]
     NotForgotten(#[from] ForgetError),
-    /// The node has ended. Only a new [`spawn`](crate::spawn) helps.
+    /// The node has stopped. Call [`spawn`](crate::spawn) to start another.
     #[error("the node is closed: {reason}; spawn a new one")]
     Closed {
-        /// Why it has ended.
+        /// The reason why it stopped.
         reason: CloseReason,
     },
     /// A seed or an address to contact is not `host:port`.
@@ -30,7 +32,7 @@ pub enum Error {
     Unreachable {
         /// The address, as it was given.
         address: String,
-        /// What happened.
+        /// A description of the problem.
         reason: String,
     },
     /// A [broadcast](crate::ChitchatHandle::broadcast) or its topic exceeds a limit or is invalid.
@@ -61,7 +63,7 @@ impl From<CloseReason> for Error {
     }
 }
 
-/// Why a node has ended.
+/// The reason why a node stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CloseReason {
@@ -69,7 +71,7 @@ pub enum CloseReason {
     Shutdown,
     /// The last handle was dropped.
     HandlesDropped,
-    /// The transport has ended.
+    /// The transport closed unexpectedly.
     TransportClosed,
     /// The node's task panicked, with this message: a bug in this library or in the transport.
     Panicked(Arc<str>),
@@ -78,7 +80,7 @@ pub enum CloseReason {
 }
 
 impl CloseReason {
-    /// Whether the application wanted it.
+    /// Returns whether the application stopped the node, by shutting it down or dropping it.
     #[must_use]
     pub fn is_orderly(&self) -> bool {
         matches!(self, CloseReason::Shutdown | CloseReason::HandlesDropped)
@@ -99,7 +101,7 @@ impl fmt::Display for CloseReason {
     }
 }
 
-/// [`build`](crate::ChitchatConfigBuilder::build) has rejected a configuration.
+/// An invalid configuration, as reported by [`build`](crate::ChitchatConfigBuilder::build).
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
@@ -116,7 +118,7 @@ pub enum ConfigError {
     BadAddress {
         /// The option: `listen` or `advertise`.
         option: &'static str,
-        /// The text.
+        /// The address, as it was given.
         text: String,
     },
     /// The zone of a link-local address does not name an interface of this host.
@@ -127,7 +129,7 @@ pub enum ConfigError {
     UnknownZone {
         /// The option: `listen` or `advertise`.
         option: &'static str,
-        /// The text.
+        /// The address, as it was given.
         text: String,
     },
     /// The seed has no port.
@@ -139,9 +141,9 @@ pub enum ConfigError {
     /// The seed is not `host:port`.
     #[error("seed {seed:?}: {reason}; write host:port, for example seed.example.org:7280")]
     BadSeed {
-        /// What was given.
+        /// The seed, as it was given.
         seed: String,
-        /// What is wrong with it.
+        /// A description of the problem.
         reason: &'static str,
     },
     /// An option of this crate is out of range.
@@ -149,13 +151,12 @@ pub enum ConfigError {
     OutOfRange {
         /// The option.
         option: &'static str,
-        /// Its value.
+        /// The rejected value.
         value: String,
         /// The allowed values.
         expected: &'static str,
     },
-    /// The protocol has rejected an option: an empty or too long id, an interval, a limit, an
-    /// address that no peer could reach, or an initial key-value.
+    /// An id, interval, limit, advertised address or initial key-value pair is invalid.
     #[error(transparent)]
     Protocol(#[from] chitchat_protocol::ConfigError),
 }
@@ -167,9 +168,10 @@ impl fmt::Debug for ConfigError {
     }
 }
 
-/// A node could not be started. Nothing stays open.
+/// An error from [`spawn`](crate::spawn).
 ///
-/// `main` can return it. The output says what is wrong and what to do.
+/// No socket stays open. The `Debug` output is a readable message, so `main` can return this error
+/// directly.
 ///
 /// ```no_run
 /// #[tokio::main]
@@ -192,8 +194,7 @@ pub enum SpawnError {
     /// The transport could not be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// The configuration does not fit the transport: its messages are too short, in general or for
-    /// an initial key-value.
+    /// The transport's maximum message size is too small for the protocol or an initial key.
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// The operating system returned no random bytes.

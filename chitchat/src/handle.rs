@@ -18,14 +18,15 @@ use crate::readers::watch::{Scope, Watcher};
 use crate::shared::{Progress, Shared};
 use crate::stats::Stats;
 
-/// A running node. Clones are cheap, and refer to the same node.
+/// A handle to a running node.
+///
+/// Cloning is cheap, and all clones refer to the same node.
 ///
 /// When the last handle is dropped, the node stops as with [`shutdown`](Self::shutdown). Streams
-/// and watchers do not keep it running. For tasks that should not either, use a [weak
-/// handle](Self::downgrade).
+/// and watchers do not keep it running. Neither does a [weak handle](Self::downgrade).
 ///
-/// If the node ends for another reason, such as a failed transport, all methods that need it return
-/// [`Error::Closed`] with the reason. [`closed`](Self::closed) waits for that.
+/// If the node stops for another reason, such as a transport failure, methods that need a running
+/// node return [`Error::Closed`]. Use [`closed`](Self::closed) to be notified of this.
 ///
 /// Writes are synchronous and never wait for the network. Snapshots are immutable, and block
 /// neither writers nor gossip, however long you keep them.
@@ -55,15 +56,18 @@ impl std::fmt::Debug for ChitchatHandle {
     }
 }
 
-/// Refers to a node without keeping it running. Created by [`ChitchatHandle::downgrade`].
+/// A handle that does not keep its node running.
+///
+/// Created by [`ChitchatHandle::downgrade`].
 #[derive(Clone)]
 pub struct WeakChitchatHandle {
     inner: Weak<Inner>,
 }
 
 impl WeakChitchatHandle {
-    /// The handle, unless the last one has been dropped. Drop it when you no longer need it,
-    /// because it keeps the node running.
+    /// Returns a regular handle, or `None` if the last one has been dropped.
+    ///
+    /// The returned handle keeps the node running, so hold it only as long as you need it.
     #[must_use]
     pub fn upgrade(&self) -> Option<ChitchatHandle> {
         Some(ChitchatHandle { inner: self.inner.upgrade()? })
@@ -76,15 +80,16 @@ impl std::fmt::Debug for WeakChitchatHandle {
     }
 }
 
-/// The result of joining.
+/// The result of [`ChitchatHandle::joined`].
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub struct JoinReport {
     /// The seed addresses that have replied so far. Empty if this node is the only seed.
     pub responding_seeds: Vec<SocketAddr>,
-    /// The nodes whose state was missing or outdated when the wait ended: its transfer had made no
-    /// progress for ten gossip intervals, or it exceeds the limits. Usually empty. The node goes on
-    /// trying; [`Stats::transfers`] shows how far it has come.
+    /// The nodes whose state was still missing or outdated. Usually empty.
+    ///
+    /// A state is listed if it exceeds the limits, or if its transfer made no progress for ten
+    /// gossip intervals. The node keeps trying, and reports its progress in [`Stats::transfers`].
     pub incomplete: Vec<NodeId>,
 }
 
@@ -101,7 +106,7 @@ impl ChitchatHandle {
         &self.inner.shared
     }
 
-    /// A handle that does not keep the node running, for tasks that should end with the node.
+    /// Returns a handle that does not keep the node running, for use in background tasks.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -116,7 +121,7 @@ impl ChitchatHandle {
     ///         let _ = node.set("peers", snapshot.len().to_string());
     ///     }
     /// });
-    /// drop(node); // the last handle: the node ends, and the task with it
+    /// drop(node); // the last handle: the node stops, and so does the task
     /// task.await?;
     /// # Ok(())
     /// # }
@@ -126,32 +131,37 @@ impl ChitchatHandle {
         WeakChitchatHandle { inner: Arc::downgrade(&self.inner) }
     }
 
-    /// The node's id with its current generation. Do not store it: the generation may grow while
-    /// the node runs, see [`ChitchatId`]. [`ClusterStateSnapshot::is_self`] recognises earlier ids.
+    /// Returns the node's id and current generation.
+    ///
+    /// Avoid caching it, because the generation may increase while the node runs (see
+    /// [`ChitchatId`]). [`ClusterStateSnapshot::is_self`] also recognises earlier ids.
     #[must_use]
     pub fn id(&self) -> ChitchatId {
         self.shared().snapshot().self_id().clone()
     }
 
-    /// The addresses that the node is bound to, with the actual ports, in the configured order.
-    /// Unspecified addresses stay unspecified.
+    /// Returns the addresses that the node is bound to, in the configured order.
+    ///
+    /// Port 0 is replaced by the actual port, but `0.0.0.0` and `[::]` are returned unchanged.
     #[must_use]
     pub fn local_addrs(&self) -> &[SocketAddr] {
         &self.shared().local_addrs
     }
 
-    /// The configured time between two rounds of gossip.
+    /// Returns the configured time between gossip rounds.
     #[must_use]
     pub fn gossip_interval(&self) -> Duration {
         self.shared().core_even_if_closed().node.config().gossip_interval
     }
 
-    /// Sets a key of this node. Returns the version of the write, or `None` if the key already had
-    /// this value and no time to live.
+    /// Sets a key of this node.
     ///
-    /// [`get`](Self::get) and [`snapshot`](Self::snapshot) show it as soon as this returns. Other
-    /// nodes receive it by gossip. If you write a key several times, they may see only the last
-    /// value.
+    /// Returns the version of the write, or `None` if the key already had this value and no time to
+    /// live.
+    ///
+    /// [`get`](Self::get) and [`snapshot`](Self::snapshot) reflect the write as soon as this
+    /// returns. Other nodes receive it asynchronously. If you write a key several times, they may
+    /// see only the last value.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -167,19 +177,21 @@ impl ChitchatHandle {
     ///
     /// # Errors
     ///
-    /// [`Error::Rejected`] if the key or value exceeds a limit, including the transport's message
-    /// length. [`Error::Closed`]. Nothing changes in either case.
+    /// Returns [`Error::Rejected`] if the key is reserved, the node has left, or the write exceeds
+    /// a limit, including the transport's maximum message size. Returns [`Error::Closed`] if the
+    /// node has stopped. The state is unchanged in either case.
     pub fn set(&self, key: impl AsRef<str>, value: impl AsRef<str>) -> Result<Option<u64>, Error> {
         let (key, value) = (key.as_ref(), value.as_ref());
         self.flush_deferred(|deferred| deferred == key);
         Ok(self.shared().with_node(|node, now| node.set(key, value, now))??)
     }
 
-    /// Sets several keys of this node, or none if one is rejected. All nodes see them together. If
-    /// a key occurs twice, the last entry counts. Returns how many keys changed.
+    /// Sets several keys atomically, and returns how many of them changed.
     ///
-    /// This is much faster than calling [`set`](Self::set) for each key. It takes some microseconds
-    /// per key on the calling thread, while gossip and other writes go on. So call it with
+    /// No node observes part of the update. If a key occurs twice, the last value wins.
+    ///
+    /// This is much faster than calling [`set`](Self::set) for each key. It takes a few
+    /// microseconds per key on the calling thread, while gossip and other writes continue. Use
     /// [`spawn_blocking`](tokio::task::spawn_blocking) for more than a few thousand keys.
     ///
     /// ```
@@ -197,7 +209,8 @@ impl ChitchatHandle {
     ///
     /// # Errors
     ///
-    /// As for [`set`](Self::set), if one key or all together exceed a limit.
+    /// Fails like [`set`](Self::set) if any entry is rejected, or if the entries together exceed a
+    /// limit. No key is changed in that case.
     pub fn set_many<K: Into<String>, V: Into<String>>(
         &self,
         key_values: impl IntoIterator<Item = (K, V)>,
@@ -208,12 +221,14 @@ impl ChitchatHandle {
         self.write_after_deferred(Writes::Many(&entries))
     }
 
-    /// Sets a key of this node that expires on all nodes after `ttl`, even if this node crashes.
-    /// Setting it again renews it, even with the same value. Returns the version of the write.
+    /// Sets a key that expires on all nodes after `ttl`, even if this node crashes.
+    ///
+    /// Calling this again renews the key, even with the same value. Returns the version of the
+    /// write.
     ///
     /// # Errors
     ///
-    /// As for [`set`](Self::set), and [`Error::Rejected`] for a `ttl` of zero.
+    /// Fails like [`set`](Self::set), and with [`Error::Rejected`] if `ttl` is zero.
     pub fn set_with_ttl(
         &self,
         key: impl AsRef<str>,
@@ -225,24 +240,28 @@ impl ChitchatHandle {
         Ok(self.shared().with_node(|node, now| node.set_with_ttl(key, value, ttl, now))??)
     }
 
-    /// Deletes a key of this node. Returns the version of the deletion, or `None` if the key was
-    /// not set.
+    /// Deletes a key of this node.
+    ///
+    /// Returns the version of the deletion, or `None` if the key was not set.
     ///
     /// # Errors
     ///
-    /// [`Error::Rejected`] for a reserved key. [`Error::Closed`].
+    /// Returns [`Error::Rejected`] if the key is reserved or the node has left, and
+    /// [`Error::Closed`] if it has stopped.
     pub fn delete(&self, key: impl AsRef<str>) -> Result<Option<u64>, Error> {
         let key = key.as_ref();
         self.flush_deferred(|deferred| deferred == key);
         Ok(self.shared().with_node(|node, now| node.delete(key, now))??)
     }
 
-    /// Sets or replaces the time to live of an existing key of this node. Returns the version of
-    /// the write.
+    /// Sets or replaces the time to live of an existing key of this node.
+    ///
+    /// Returns the version of the write.
     ///
     /// # Errors
     ///
-    /// [`Error::Rejected`] if the key is not set, or `ttl` is zero; [`Error::Closed`].
+    /// Returns [`Error::Rejected`] if the key is not set, `ttl` is zero or the node has left, and
+    /// [`Error::Closed`] if it has stopped.
     pub fn delete_after_ttl(
         &self,
         key: impl AsRef<str>,
@@ -253,8 +272,9 @@ impl ChitchatHandle {
         Ok(self.shared().with_node(|node, now| node.delete_after_ttl(key, ttl, now))??)
     }
 
-    /// Applies all writes of a batch, or none if one is rejected. All nodes see them together.
-    /// Returns how many keys changed.
+    /// Applies a batch of writes atomically, and returns how many keys changed.
+    ///
+    /// No node observes part of the batch.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -274,16 +294,17 @@ impl ChitchatHandle {
     ///
     /// # Errors
     ///
-    /// As for [`set_with_ttl`](Self::set_with_ttl) and [`delete`](Self::delete), if one write or
-    /// all together are rejected.
+    /// Fails like [`set_with_ttl`](Self::set_with_ttl) and [`delete`](Self::delete) if any write is
+    /// rejected, or if the writes together exceed a limit. No key is changed in that case.
     pub fn apply_batch(&self, batch: &Batch) -> Result<u64, Error> {
         self.write_after_deferred(Writes::Batch(batch))
     }
 
-    /// Replaces all keys of this node that start with `prefix` with these. Other keys with the
-    /// prefix are deleted, and unchanged ones keep their version. Nothing changes if an entry is
-    /// rejected. All nodes see the change at once. Returns how many keys changed. The keys of
-    /// [broadcasts](Self::broadcast) stay.
+    /// Replaces all of this node's keys that start with `prefix`, and returns how many changed.
+    ///
+    /// The update is atomic: no node observes part of it. Keys with the prefix that are missing
+    /// from `key_values` are deleted, except those that store [broadcasts](Self::broadcast).
+    /// Unchanged keys keep their version.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -300,8 +321,8 @@ impl ChitchatHandle {
     ///
     /// # Errors
     ///
-    /// As for [`set`](Self::set), and [`Error::Rejected`] for a key that does not start with
-    /// `prefix`.
+    /// Fails like [`set_many`](Self::set_many), and with [`Error::Rejected`] if a key does not
+    /// start with `prefix`.
     pub fn replace_prefix<K: Into<String>, V: Into<String>>(
         &self,
         prefix: impl AsRef<str>,
@@ -314,8 +335,9 @@ impl ChitchatHandle {
         self.write_after_deferred(Writes::Prefix(prefix, &entries))
     }
 
-    /// The value of a key of this node; `None` if it is not set or has expired. For other nodes'
-    /// keys, see [`snapshot`](Self::snapshot).
+    /// Returns the value of one of this node's keys, or `None` if it is unset or has expired.
+    ///
+    /// For other nodes' keys, see [`snapshot`](Self::snapshot).
     #[must_use]
     pub fn get(&self, key: impl AsRef<str>) -> Option<Arc<str>> {
         let snapshot = self.shared().snapshot();
@@ -323,8 +345,9 @@ impl ChitchatHandle {
         entry.value_arc().cloned()
     }
 
-    /// An immutable snapshot of the whole cluster as this node sees it. Takes no lock, and is cheap
-    /// enough to call for every read.
+    /// Returns an immutable snapshot of the cluster, as seen by this node.
+    ///
+    /// This takes no lock, and is cheap enough to call for every read.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -344,16 +367,18 @@ impl ChitchatHandle {
         self.shared().snapshot()
     }
 
-    /// Wakes up when anything in the state changes: nodes or keys. Several quick changes may count
-    /// as one.
+    /// Returns a watcher for any change to the members or their keys.
+    ///
+    /// Changes in quick succession may be reported as one.
     #[must_use]
     pub fn watcher(&self) -> Watcher {
         Watcher::new(&self.shared().published, Scope::All)
     }
 
-    /// Wakes up when a value that you derive from the snapshot changes.
+    /// Returns a watcher for a value that is derived from the snapshot.
     ///
-    /// `derive` runs in the task that reads the watcher, after any change of the state.
+    /// After the state changes, `derive` runs in the task that polls the watcher. The watcher
+    /// yields the result only if it differs from the previous one.
     ///
     /// ```no_run
     /// # async fn example(node: chitchat::ChitchatHandle) {
@@ -375,18 +400,22 @@ impl ChitchatHandle {
         ValueWatcher::new(self.watcher(), derive)
     }
 
-    /// **Does not wake up when keys change**, unlike the method of this name in chitchat 0.13. If
-    /// you select nodes by a key, such as `ready`, use [`watch`](Self::watch).
+    /// Returns a watcher for membership changes.
     ///
-    /// Wakes up when nodes join, leave, die, recover, are removed, or change their addresses or
-    /// certificates.
+    /// **It does not wake up when keys change**, unlike the method of this name in chitchat 0.13.
+    /// If you select nodes by a key, such as `ready`, use [`watch`](Self::watch).
+    ///
+    /// It wakes up when nodes join, leave, are marked dead, recover, are removed, or change their
+    /// addresses or certificates.
     #[must_use]
     pub fn live_nodes_watcher(&self) -> Watcher {
         Watcher::new(&self.shared().published, Scope::Members)
     }
 
-    /// The current snapshot and all later changes, including this node's own. If you apply the
-    /// events to the snapshot, you get every later snapshot.
+    /// Returns the current snapshot, and a stream of all later changes.
+    ///
+    /// The stream includes this node's own changes. Applying the events to the snapshot reproduces
+    /// every later snapshot.
     ///
     /// ```
     /// use chitchat::Event;
@@ -416,8 +445,11 @@ impl ChitchatHandle {
         (shared.snapshot(), EventStream::new(core.events()))
     }
 
-    /// All changes from now on of keys that start with `prefix`, on all nodes including this one.
-    /// See [`PrefixSubscription`] for how joining and dead nodes affect it.
+    /// Subscribes to changes of the keys that start with `prefix`, on all nodes.
+    ///
+    /// This includes the node's own keys. Only future changes are reported, unless you call
+    /// [`with_existing`](PrefixSubscription::with_existing). See [`PrefixSubscription`] for how
+    /// joining and dead nodes affect it.
     ///
     /// ```
     /// use chitchat::KeyEvent;
@@ -436,7 +468,8 @@ impl ChitchatHandle {
     /// # }
     /// ```
     ///
-    /// To call a function for each change, use it as a stream, in a task that ends with the node:
+    /// To run a callback for each change, consume the stream in a task. The task finishes when the
+    /// node stops:
     ///
     /// ```
     /// use futures_util::StreamExt as _; // or from futures or tokio-stream
@@ -457,25 +490,27 @@ impl ChitchatHandle {
         PrefixSubscription::new(prefix.as_ref().into(), &self.shared().published)
     }
 
-    /// Notices for operators, from now on.
+    /// Returns a stream of future diagnostics for operators.
     #[must_use]
     pub fn notices(&self) -> NoticeStream {
         NoticeStream::new(self.shared().core_even_if_closed().notices())
     }
 
-    /// Waits until the [snapshot](Self::snapshot) contains every node and key that a seed had when
-    /// it replied. Returns at once if it already does, or if this node is the only seed. If the
-    /// seed dies in the meantime, any other node takes its place after ten gossip intervals.
+    /// Waits until this node has received the state of a seed.
     ///
-    /// On a slow link, it waits for as long as bytes keep arriving. A state that stops arriving is
-    /// named in [`JoinReport::incomplete`], so the node may then see only itself. Before you act on
-    /// the snapshot, wait for [`synced`](Self::synced) instead.
+    /// The [snapshot](Self::snapshot) then contains every node and key that the seed had when it
+    /// replied. If that is already the case, or this node is the only seed, it returns immediately.
+    /// If the seed fails in the meantime, another node takes its place after ten gossip intervals.
     ///
-    /// If a new cluster has several seeds, its first nodes have joined after six gossip intervals
-    /// if all seeds are there, or else after ten.
+    /// On a slow link, it waits for as long as data keeps arriving. However, it gives up on a
+    /// stalled transfer and lists it in [`JoinReport::incomplete`], so the node may then see only
+    /// itself. Use [`synced`](Self::synced) if you need a complete view.
     ///
-    /// May wait for ever if nobody replies, so use [`tokio::time::timeout`] if the node should run
-    /// without its cluster. Cancel-safe.
+    /// In a new cluster with several seeds, the first nodes wait six gossip intervals, or ten if a
+    /// seed does not respond.
+    ///
+    /// If no seed replies, this waits indefinitely. Wrap it in [`tokio::time::timeout`] if the node
+    /// should also run without its cluster. This method is cancel-safe.
     ///
     /// A node that listens on an unspecified address recognises itself among the seeds only when
     /// one of its own messages comes back. If the network does not deliver that, it waits for
@@ -483,7 +518,7 @@ impl ChitchatHandle {
     ///
     /// # Errors
     ///
-    /// [`Error::Closed`].
+    /// Returns [`Error::Closed`] if the node has stopped.
     pub async fn joined(&self) -> Result<JoinReport, Error> {
         self.wait_for(|progress| progress.joined.then_some(())).await?;
         let core = self.shared().core()?;
@@ -493,20 +528,23 @@ impl ChitchatHandle {
         })
     }
 
-    /// Leaves the cluster. Other nodes see this node as left at once, instead of marking it dead
-    /// later. Waits until three peers that stay have all of this node's writes, or all such peers if
-    /// there are fewer. Gives up when the others are silent for two gossip intervals and some round
-    /// trips, or after 15 s. A node that has not joined yet gives its seeds six intervals. If nobody
-    /// has confirmed, the last writes may be lost. Cancel-safe: the node leaves anyway.
+    /// Leaves the cluster gracefully, so that peers report this node as left instead of dead.
     ///
-    /// First it relays the [broadcasts](Self::broadcast) that still wait for a relay.
+    /// Waits until three peers that are staying have all of this node's writes, or all such peers
+    /// if there are fewer. It gives up after 15 s, or earlier if no peer responds for two gossip
+    /// intervals plus a few round trips. A node that has not joined yet waits six intervals for its
+    /// seeds. Check the [`LeaveOutcome`]: without a confirmation, the last writes may be lost.
     ///
-    /// This is final: later writes are rejected. The node still sees the others, and replies to
-    /// them, until [`shutdown`](Self::shutdown), which usually follows.
+    /// Any [broadcasts](Self::broadcast) that still need a relay are relayed first.
+    ///
+    /// Leaving is final, and later writes are rejected. The node still sees its peers and replies
+    /// to them until you call [`shutdown`](Self::shutdown).
+    ///
+    /// This method is cancel-safe: once polled, the leave continues even if the future is dropped.
     ///
     /// # Errors
     ///
-    /// [`Error::Closed`].
+    /// Returns [`Error::Closed`] if the node has stopped.
     pub async fn leave(&self) -> Result<LeaveOutcome, Error> {
         self.flush_deferred(|_| true);
         let shared = self.shared();
@@ -520,14 +558,16 @@ impl ChitchatHandle {
         self.wait_for(|progress| progress.left).await
     }
 
-    /// Removes a node that is dead or has left, with its key-values, from the whole cluster: here
-    /// before this returns, elsewhere in the next round if it has left, or when it has been dead
-    /// for ten gossip intervals. Otherwise it disappears after the
-    /// [`dead_node_grace_period`](crate::ChitchatConfigBuilder::dead_node_grace_period).
+    /// Removes a node that is dead or has left from the whole cluster, along with its keys.
     ///
-    /// Nodes that still receive its heartbeats keep it. If it restarts, or can be reached again, it
-    /// is back immediately. [`Event::Removed`](crate::Event::Removed) names the node on which
-    /// `forget` was called.
+    /// Use this to avoid waiting for the
+    /// [`dead_node_grace_period`](crate::ChitchatConfigBuilder::dead_node_grace_period). The local
+    /// removal is immediate. Other nodes remove it in the next round if it has left, and otherwise
+    /// once it has been dead for ten gossip intervals.
+    ///
+    /// Nodes that still receive its heartbeats keep it. It reappears if it restarts or becomes
+    /// reachable again. [`Event::Removed`](crate::Event::Removed) names the node on which `forget`
+    /// was called.
     ///
     /// ```
     /// # use chitchat::{ChitchatConfig, Error, ForgetError};
@@ -546,7 +586,8 @@ impl ChitchatHandle {
     ///
     /// # Errors
     ///
-    /// [`Error::NotForgotten`], for example if the node is alive; [`Error::Closed`].
+    /// Returns [`Error::NotForgotten`] if that node cannot be removed, for example because it is
+    /// alive, and [`Error::Closed`] if this node has stopped.
     pub fn forget(&self, node_id: impl AsRef<str>) -> Result<(), Error> {
         let node_id = node_id.as_ref();
         Ok(self.shared().with_core(|core, now| {
@@ -554,21 +595,25 @@ impl ChitchatHandle {
         })??)
     }
 
-    /// Stops the node: sends what is queued, within a time limit, and closes the transport. When
-    /// this returns, the ports are free. You may call it again.
+    /// Stops the node and closes its transport.
     ///
-    /// Other nodes see a failure, unless this node has [left](Self::leave) before.
+    /// Queued messages are sent first, within a time limit. The ports are free when this returns.
+    /// Calling it again has no effect.
+    ///
+    /// Peers report the node as failed, unless you call [`leave`](Self::leave) first.
     ///
     /// # Errors
     ///
-    /// [`Error::Closed`] with the reason, if the node had already ended in another way.
+    /// Returns [`Error::Closed`] if the node had already stopped because of a failure.
     pub async fn shutdown(&self) -> Result<(), Error> {
         self.shared().request_stop(true);
         let reason = self.closed().await;
         if reason.is_orderly() { Ok(()) } else { Err(Error::Closed { reason }) }
     }
 
-    /// Waits until the node has ended, and returns the reason. Cancel-safe.
+    /// Waits until the node has stopped, and returns the reason.
+    ///
+    /// This method is cancel-safe.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -589,36 +634,38 @@ impl ChitchatHandle {
         reason.ok().flatten().unwrap_or(CloseReason::RuntimeStopped)
     }
 
-    /// Whether the node has ended.
+    /// Returns whether the node has stopped.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.shared().closed.borrow().is_some()
     }
 
-    /// Why the node has ended; `None` while it runs.
+    /// Returns the reason why the node stopped, or `None` if it is running.
     #[must_use]
     pub fn close_reason(&self) -> Option<CloseReason> {
         self.shared().closed.borrow().clone()
     }
 
-    /// What the node did, rejected and lost since its start. Also works after the node has ended.
+    /// Returns the node's counters since startup, and its current gauges.
+    ///
+    /// This also works after the node has stopped.
     #[must_use]
     pub fn stats(&self) -> Stats {
         self.shared().stats()
     }
 
-    /// What the failure detector knows about another node; `None` if that node is unknown.
+    /// Returns the failure detector's state for another node, or `None` if that node is unknown.
     ///
     /// # Errors
     ///
-    /// [`Error::Closed`].
+    /// Returns [`Error::Closed`] if the node has stopped.
     pub fn node_health(&self, node_id: impl AsRef<str>) -> Result<Option<NodeHealth>, Error> {
         let node_id = node_id.as_ref();
         let core = self.shared().core()?;
         Ok(core.node.node_health(node_id, self.shared().clock.now()))
     }
 
-    /// What the failure detector knows about all other nodes, whatever their status.
+    /// Returns the failure detector's state for all other nodes, including dead ones.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -635,7 +682,7 @@ impl ChitchatHandle {
     ///
     /// # Errors
     ///
-    /// [`Error::Closed`].
+    /// Returns [`Error::Closed`] if the node has stopped.
     pub fn health(&self) -> Result<BTreeMap<NodeId, NodeHealth>, Error> {
         let core = self.shared().core()?;
         Ok(core.node.health(self.shared().clock.now()))

@@ -6,8 +6,11 @@
 //! sharing metadata. If you are new to the library, start with the [`guide`], which builds a
 //! service step by step.
 //!
-//! This example starts two nodes that communicate over QUIC with mutual TLS. It requires the `quic`
-//! feature.
+//! The library is made for untrusted networks: nodes gossip over QUIC with mutual TLS. QUIC also
+//! lifts UDP's MTU limit on deltas, so a large change is streamed instead of having to fit into
+//! datagrams.
+//!
+//! This example starts two nodes. It requires the `quic` feature.
 //!
 //! ```
 //! # #[cfg(feature = "quic")]
@@ -142,7 +145,7 @@
 //! | react to key changes | [`subscribe`](ChitchatHandle::subscribe) to a prefix; its documentation shows how to run a callback |
 //! | send a message to all nodes | [`broadcast`](ChitchatHandle::broadcast), [`broadcasts`](ChitchatHandle::broadcasts) |
 //! | see every change | [`events`](ChitchatHandle::events) |
-//! | serialize what you read | all types implement `Serialize` and `Deserialize`; [as JSON](ClusterStateSnapshot#as-json) |
+//! | serialize what you read | snapshots, events, notices and counters implement `Serialize` and `Deserialize`; [as JSON](ClusterStateSnapshot#as-json) |
 //! | measure the state | [`ClusterStateSnapshot::size_bytes`], [`NodeState::size_bytes`] |
 //! | run a task alongside the node | [`downgrade`](ChitchatHandle::downgrade): a handle that does not keep the node running |
 //! | leave the cluster | [`leave`](ChitchatHandle::leave), then [`shutdown`](ChitchatHandle::shutdown) |

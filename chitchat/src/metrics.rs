@@ -1,5 +1,4 @@
-//! Exports metrics through the crate [`metrics`](https://docs.rs/metrics), for Prometheus and
-//! others (feature `metrics`).
+//! Metrics for Prometheus and other systems, via the [`metrics`](https://docs.rs/metrics) crate.
 //!
 //! Install a recorder for `metrics` 0.25, the version that this crate uses. With another version,
 //! there are no metrics, and no error either. Every node reports once per gossip interval, with the
@@ -28,9 +27,9 @@ pub struct Metric {
     /// Counter or gauge.
     pub kind: MetricKind,
     unit: Unit,
-    /// Its label, in addition to `cluster_id` and `node_id`.
+    /// The metric's label, in addition to `cluster_id` and `node_id`.
     pub label: Option<&'static str>,
-    /// Its meaning, and the values of its label.
+    /// The help text, which includes the label's values.
     pub description: &'static str,
 }
 
@@ -38,9 +37,9 @@ pub struct Metric {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MetricKind {
-    /// It only grows while the process runs.
+    /// A total that only increases while the process runs.
     Counter,
-    /// The current value.
+    /// A value that can go up and down.
     Gauge,
 }
 
@@ -183,7 +182,7 @@ pub const REPORTS: &str = TRANSPORT_REPORTS.name;
 pub const MISSED: &str = EVENTS_MISSED.name;
 
 impl Metric {
-    /// The unit of the values: `count`, `bytes` or `seconds`.
+    /// Returns the unit of the values: `count`, `bytes` or `seconds`.
     #[must_use]
     pub fn unit(&self) -> &'static str {
         self.unit.as_str()
@@ -197,8 +196,9 @@ impl Metric {
     }
 }
 
-/// Reports the current metrics of a node to a new recorder. Use it with
-/// [`metrics::with_local_recorder`] and a recorder for a single scrape.
+/// Reports the current metrics of a node to a new recorder.
+///
+/// Use it with [`metrics::with_local_recorder`] and a recorder for a single scrape.
 pub fn report(node: &ChitchatHandle) {
     Meter::new(&node.snapshot()).update(node.shared(), Timestamp::MIN);
 }

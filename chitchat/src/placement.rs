@@ -14,13 +14,19 @@ use siphasher::sip::SipHasher24;
 /// Binary digits of a logarithm after the point.
 const FRACTION_BITS: u32 = 24;
 
-/// What [`rank`] can rank: a node's state, id or name, or a pair of one of these and a weight.
+/// An item that [`rank`] can order.
+///
+/// Implemented for node states, ids and names, and for a pair of any of these and a weight.
 pub trait Candidate {
-    /// The name that is hashed. For a node this is its node id, so a restart moves no keys.
+    /// Returns the name to hash.
+    ///
+    /// For a node, this is its node id, so a restart does not change its rank.
     fn name(&self) -> &str;
 
-    /// A candidate ranks first for a share of the keys that is proportional to its weight. With 0,
-    /// it is not ranked at all. Default: 1.
+    /// Returns the candidate's weight, which is 1 by default.
+    ///
+    /// A candidate ranks first for a share of the keys that is proportional to its weight. A weight
+    /// of 0 excludes it.
     fn weight(&self) -> u32 {
         1
     }
@@ -29,8 +35,8 @@ pub trait Candidate {
 /// Ranks nodes for a key by rendezvous hashing, best first.
 ///
 /// The order depends only on the key, the names and the weights, and is the same on every platform
-/// and in every version of this crate. If a node comes, goes or changes its weight, the others keep
-/// their order, so only keys of that node move. Each call hashes all names.
+/// and in every version of this crate. If a node joins, leaves or changes its weight, the others
+/// keep their order, so only keys of that node move. Each call hashes all names.
 ///
 /// **This is not a lock.** Nodes with different views, as during a partition, choose differently.
 ///

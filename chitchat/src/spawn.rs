@@ -16,12 +16,14 @@ use crate::handle::ChitchatHandle;
 use crate::link::{Receiver, Sender};
 use crate::shared::Shared;
 
-/// Starts a node: opens the transport, and spawns the task that gossips until
-/// [`shutdown`](ChitchatHandle::shutdown) or until the last handle is dropped.
+/// Starts a node on the given transport, and returns a handle to it.
 ///
-/// Returns as soon as the node listens, without waiting for other nodes: see
-/// [`joined`](ChitchatHandle::joined). On Linux it first waits, for up to 30 s, for IPv6 listen
-/// addresses that are still tentative.
+/// The node runs as a task on the current tokio runtime, until you call
+/// [`shutdown`](ChitchatHandle::shutdown) or drop the last handle.
+///
+/// This returns as soon as the node is listening. To wait for the cluster's state, call
+/// [`synced`](ChitchatHandle::synced). On Linux, startup waits up to 30 s for IPv6 listen addresses
+/// that are still tentative.
 ///
 /// ```
 /// use chitchat::ChitchatConfig;
@@ -40,8 +42,8 @@ use crate::shared::Shared;
 ///
 /// # Errors
 ///
-/// [`SpawnError`]: there is no tokio runtime, the transport cannot be opened, or the configuration
-/// does not fit the transport. Nothing stays open.
+/// Returns a [`SpawnError`] if there is no tokio runtime, the transport cannot be opened, or the
+/// configuration exceeds the transport's limits. No socket stays open.
 pub async fn spawn<T: Transport>(
     config: ChitchatConfig,
     transport: T,

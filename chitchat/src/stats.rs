@@ -8,86 +8,91 @@ use chitchat_protocol::{Counters, FamilyStatus, TransferStatus};
 use chitchat_transport::{Report, SendError, TransportStats};
 use serde::{Deserialize, Serialize};
 
-/// What a node did, rejected and lost since its start. Returned by
-/// [`ChitchatHandle::stats`](crate::ChitchatHandle::stats).
+/// A node's counters since startup, and its current gauges.
+///
+/// Returned by [`ChitchatHandle::stats`](crate::ChitchatHandle::stats).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Stats {
-    /// The protocol: rounds, messages, and rejections by reason.
+    /// Protocol counters: rounds, messages, and rejections by reason.
     pub protocol: Counters,
-    /// The transport: messages, drops, survived failures, and queue lengths.
+    /// Transport statistics: messages, drops, recoverable errors, and queue sizes.
     pub transport: TransportStats,
     /// Messages that the transport did not accept.
     pub send_errors: SendErrors,
-    /// Reports of the transport about peers.
+    /// Problems that the transport has reported.
     pub reports: ReportCounts,
-    /// Lookups of the seeds' names.
+    /// DNS lookups of the seeds.
     pub seeds: SeedStats,
     /// Number of snapshots published.
     pub publications: u64,
-    /// Number of events published. Events of keys count only while there are event streams, because
-    /// otherwise they are not computed. For thousands of keys at once, the number is an estimate.
+    /// Number of events published.
+    ///
+    /// Key events are computed and counted only while an event stream exists. For a change of
+    /// thousands of keys, the number is an estimate.
     pub events: u64,
     /// Events and notices missed by slow readers, counted for each reader.
     pub missed_by_readers: u64,
-    /// The states of other nodes that are on their way to this one now.
+    /// Incoming transfers of other nodes' states that are in progress.
     pub transfers: Vec<TransferStatus>,
     /// Whether peers reach this node over IPv4; `None` if it has no such socket.
     pub ipv4: Option<FamilyStatus>,
-    /// The same for IPv6.
+    /// Whether peers reach this node over IPv6; `None` if it has no such socket.
     pub ipv6: Option<FamilyStatus>,
-    /// Broadcasts, and the room that is left for them.
+    /// Broadcast counters and remaining capacity.
     pub broadcasts: BroadcastStats,
-    /// How late this node's timers have lately fired, on average, up to half a gossip interval. A
-    /// single pause does not count. With lag, the node takes longer to mark a member dead.
+    /// The recent average delay of this node's timers, capped at half a gossip interval.
+    ///
+    /// A single pause is excluded. A lagging node takes longer to mark members dead.
     pub lag: Duration,
     /// Whether the lag is so high that the node gossips less, to save CPU time.
     pub is_overloaded: bool,
 }
 
-/// What a node did with [broadcasts](crate::ChitchatHandle::broadcast), and its room for more.
+/// Counters and remaining capacity for [broadcasts](crate::ChitchatHandle::broadcast).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct BroadcastStats {
-    /// Sent by this node.
+    /// Broadcasts sent by this node.
     pub sent: u64,
-    /// Received under any topic, including this node's own. Copies are not counted.
+    /// Broadcasts received on any topic, including this node's own but excluding duplicates.
     pub received: u64,
-    /// Relayed by this node.
+    /// Broadcasts relayed by this node.
     pub relayed: u64,
-    /// Dropped because too many waited for a reader, counted for each reader.
+    /// Broadcasts dropped because a reader's queue was full, counted for each reader.
     pub missed: u64,
-    /// How many more this node can send before some expire.
+    /// Number of additional broadcasts that this node can currently send.
     pub room_to_send: u64,
-    /// The same in bytes, with topics and headers.
+    /// Remaining capacity for sending, in bytes, including topics and headers.
     pub room_to_send_bytes: u64,
-    /// How many more this node can relay before some expire.
+    /// Number of additional broadcasts that this node can currently relay.
     pub room_to_relay: u64,
-    /// The same in bytes, with topics and headers.
+    /// Remaining capacity for relaying, in bytes, including topics and headers.
     pub room_to_relay_bytes: u64,
 }
 
-/// Messages that the transport did not accept, by reason. They are lost, but gossip repeats their
-/// content.
+/// Counts of messages that the transport did not accept, by reason.
+///
+/// These messages are dropped, and later gossip repairs the loss.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct SendErrors {
     /// The queue was full.
     pub queue_full: u64,
-    /// The message was too long: the node and the transport disagree about the limit.
+    /// The message was too large: the node and the transport disagree about the limit.
     pub too_large: u64,
     /// The peer has no address of a supported family.
     pub no_usable_address: u64,
     /// The transport was already closed.
     pub closed: u64,
-    /// Anything else.
+    /// All other errors.
     pub other: u64,
 }
 
-/// Reports of the transport, by kind.
+/// Counts of the transport's reports, by kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -102,18 +107,18 @@ pub struct ReportCounts {
     pub identity_rejected: u64,
     /// Reports about this node's own credentials.
     pub credentials: u64,
-    /// Anything else.
+    /// All other reports.
     pub other: u64,
 }
 
-/// Lookups of the seeds' names.
+/// Statistics on DNS lookups of the seeds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct SeedStats {
     /// Number of lookups.
     pub lookups: u64,
-    /// Lookups that failed or took too long.
+    /// Number of failed lookups.
     pub failures: u64,
     /// Current number of addresses of all seeds.
     pub addresses: u64,

@@ -4,22 +4,25 @@ use crate::error::Error;
 use crate::handle::ChitchatHandle;
 
 impl ChitchatHandle {
-    /// Waits until this node has seen its cluster, so that it can decide which work is its own.
-    /// Returns at once if this node is the only seed. Cancel-safe.
+    /// Waits until this node has a complete view of its cluster.
     ///
-    /// It returns when this node has everything that a peer has which is itself synced. In
-    /// contrast, [`joined`](Self::joined) gives up on a state that stops arriving: a node that is
-    /// cut off during its first transfer has joined, but sees only itself. This call goes on
-    /// waiting.
+    /// Call this before making decisions based on the snapshot, such as which shards to serve. It
+    /// returns immediately if this node is the only seed.
+    ///
+    /// A node is synced once it has caught up with a peer that is already synced. Unlike
+    /// [`joined`](Self::joined), this keeps waiting if a transfer stalls. A node that is
+    /// disconnected during its first transfer has joined, but is not synced.
     ///
     /// A new cluster has no synced peer. Seeds that have all just started wait six gossip intervals
-    /// for a running member to dial them, or ten if a seed is silent, and then assume that the
-    /// cluster is new. In a running cluster, a dead or unknown seed gets six intervals to reply,
-    /// unless its address refuses or has no route.
+    /// for a running member to dial them, or ten if a seed is silent, and then bootstrap a new
+    /// cluster, even though one may exist that they cannot reach. In a running cluster, a dead or
+    /// unknown seed gets six intervals to reply, unless its port is closed or there is no route to
+    /// it.
     ///
-    /// It waits for ever if nobody replies, or if the state of a live node exceeds the
-    /// [limits](crate::Limits) of this one. Once it has returned it no longer waits, even during a
-    /// later partition.
+    /// This waits indefinitely if no seed replies, or if the state of a live node exceeds this
+    /// node's [limits](crate::Limits). A synced node stays synced during later partitions.
+    ///
+    /// This method is cancel-safe.
     ///
     /// ```no_run
     /// # async fn example(node: chitchat::ChitchatHandle) -> Result<(), chitchat::Error> {
@@ -31,12 +34,12 @@ impl ChitchatHandle {
     ///
     /// # Errors
     ///
-    /// [`Error::Closed`].
+    /// Returns [`Error::Closed`] if the node stops before it is synced.
     pub async fn synced(&self) -> Result<(), Error> {
         self.wait_for(|progress| progress.synced.then_some(())).await
     }
 
-    /// Whether [`synced`](Self::synced) would return at once, for a readiness check.
+    /// Returns whether the node is [synced](Self::synced), for use in a readiness check.
     #[must_use]
     pub fn is_synced(&self) -> bool {
         self.shared().progress.borrow().synced

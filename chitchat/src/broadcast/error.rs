@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-/// Why a [broadcast](crate::ChitchatHandle::broadcast) or its topic was rejected.
+/// The reason why a [broadcast](crate::ChitchatHandle::broadcast) or its topic was rejected.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BroadcastError {
@@ -13,19 +13,21 @@ pub enum BroadcastError {
     /// The topic is longer than the limit.
     #[error("the topic has {len} bytes and the limit is {limit}; shorten it")]
     TopicTooLong {
-        /// Bytes of the topic.
+        /// The size of the topic, in bytes.
         len: usize,
         /// The limit.
         limit: usize,
     },
-    /// The text is longer than [`Broadcast::MAX_TEXT_LEN`](crate::Broadcast::MAX_TEXT_LEN), or than
-    /// the node's limits and transport allow.
+    /// The text is too large.
+    ///
+    /// It exceeds [`Broadcast::MAX_TEXT_LEN`](crate::Broadcast::MAX_TEXT_LEN), the node's limits,
+    /// or the transport's message size.
     #[error(
         "the text has {len} bytes and the limit is {limit}; shorten it, or put it into a key and \
          broadcast the key's name"
     )]
     TextTooLong {
-        /// Bytes of the text.
+        /// The size of the text, in bytes.
         len: usize,
         /// The limit.
         limit: usize,
@@ -40,16 +42,18 @@ pub enum BroadcastError {
         /// The limit.
         limit: Duration,
     },
-    /// The node has as many unexpired broadcasts as another node would relay for it: 4,096, or 4
-    /// MiB in all. Low [limits](crate::Limits) on keys and bytes per node reduce both.
+    /// The node has too many unexpired broadcasts.
+    ///
+    /// The limit is 4,096 broadcasts or 4 MiB in total, so that another node can relay them all.
+    /// Low [limits](crate::Limits) on keys and bytes per node reduce both.
     #[error(
         "the node has reached its limit of {max_count} unexpired broadcasts or {max_bytes} bytes; \
          wait until some expire, or choose a shorter time to live"
     )]
     TooMany {
-        /// The limit of their number.
+        /// The maximum number of unexpired broadcasts.
         max_count: usize,
-        /// The limit of their size, with topics and headers.
+        /// Their maximum total size in bytes, including topics and headers.
         max_bytes: usize,
     },
 }

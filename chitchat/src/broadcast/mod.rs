@@ -62,30 +62,36 @@ use crate::stats::{BroadcastStats, Tally};
 /// Entries that are read or written before the driver runs again: about a millisecond of writes.
 const ENTRIES_PER_SLICE: usize = 256;
 
-/// A text that a node has [sent](ChitchatHandle::broadcast) to all nodes.
+/// A message that a node has [sent](ChitchatHandle::broadcast) to all nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Broadcast {
-    /// Distinguishes the broadcasts of one sender, also across its restarts. The same on all nodes.
+    /// An id that is the same on all nodes, and unique per sender even across restarts.
     pub id: Arc<str>,
     /// The node that sent it, with its generation at that time.
     pub sender: ChitchatId,
-    /// The node that passed it on after the sender's run had ended; `None` if it came in the
-    /// sender's own state. Only the relay vouches for a relayed broadcast, including its `sender`.
+    /// The node that relayed the broadcast, or `None` if it came from the sender's own state.
+    ///
+    /// Only the relay vouches for a relayed broadcast, including its `sender`.
     pub relay: Option<NodeId>,
     /// The topic.
     pub topic: Arc<str>,
     /// The text.
     pub text: Arc<str>,
-    /// What was left of its time to live when the stream returned it. Zero if it expired while it
-    /// waited for the reader.
+    /// The remaining time to live when the stream returned the broadcast.
+    ///
+    /// This is zero if it expired while it was queued for the reader.
     pub time_left: Duration,
-    /// The time since it was sent, when the stream returned it. No wall clock is involved, and its
-    /// time in transit is not counted. If the sender runs 0.1.2, a relay starts this time anew.
+    /// The time between sending the broadcast and the stream returning it.
+    ///
+    /// This excludes the time in transit, and does not depend on wall clocks. If the sender runs
+    /// 0.1.2, relaying resets the age.
     #[serde(default)]
     pub age: Duration,
-    /// Whether the stream has already returned a newer broadcast. Skip it if only the newest counts:
-    /// readers that have received the same broadcasts then end on the same one.
+    /// Whether the stream has already returned a newer broadcast.
+    ///
+    /// If only the newest matters, skip the late ones. Readers that have received the same
+    /// broadcasts then converge on the same one.
     ///
     /// Of two broadcasts whose [ages](Self::age) differ by more than 3 s, the younger is the newer.
     /// Within 3 s, a broadcast is newer than all that its sender had received, and otherwise the
@@ -93,26 +99,27 @@ pub struct Broadcast {
     /// after a wrong clock, a burst, or more than 3 s in transit; and if a sender runs 0.1.3 or earlier.
     #[serde(default)]
     pub is_late: bool,
-    /// How many broadcasts the stream dropped just before this one, because too many were waiting.
+    /// The number of broadcasts dropped just before this one, because the reader's queue was full.
     #[serde(default)]
     pub missed: u64,
 }
 
 impl Broadcast {
-    /// The longest topic, in bytes.
+    /// The maximum size of a topic, in bytes.
     pub const MAX_TOPIC_LEN: usize = 255;
-    /// The longest text, in bytes. It fits into a message of every built-in transport.
+    /// The maximum size of a text, in bytes, which fits into a message of every built-in transport.
     pub const MAX_TEXT_LEN: usize = 32 << 10;
-    /// The longest time to live.
+    /// The maximum time to live.
     pub const MAX_TTL: Duration = Duration::from_secs(3_600);
 }
 
 impl ChitchatHandle {
-    /// Sends a text to the [readers](Self::broadcasts) of a topic on all nodes, including this one.
-    /// Returns its [id](Broadcast::id), and never waits for the network.
+    /// Sends a message to a topic's [readers](Self::broadcasts) on all nodes, including this one.
     ///
-    /// If one node that stays up has received it, every node that is connected before `ttl` is over
-    /// receives it, even if this node crashes, leaves or restarts. Its broadcasts arrive in
+    /// Returns the broadcast's [id](Broadcast::id), and never waits for the network.
+    ///
+    /// If one node that stays up has received it, every node that is connected before `ttl` expires
+    /// receives it, even if this node crashes, leaves or restarts. This node's broadcasts arrive in
     /// order unless they are relayed. After a restart, another node needs a few gossip intervals to
     /// take over, so choose a `ttl` well above the outages that it should outlast.
     ///
@@ -137,9 +144,10 @@ impl ChitchatHandle {
     ///
     /// # Errors
     ///
-    /// [`Error::Broadcast`] if the topic, the text or `ttl` exceeds a limit of [`Broadcast`], or if
-    /// this node has [too many](BroadcastError::TooMany) unexpired broadcasts. [`Error::Rejected`]
-    /// if its state is full, or it has left. [`Error::Closed`]. Nothing is sent in these cases.
+    /// Returns [`Error::Broadcast`] if the topic, the text or `ttl` is invalid or exceeds a limit
+    /// of [`Broadcast`], or if this node has [too many](BroadcastError::TooMany) unexpired
+    /// broadcasts. Returns [`Error::Rejected`] if its state is full or it has left, and
+    /// [`Error::Closed`] if it has stopped. Nothing is sent in these cases.
     pub fn broadcast(
         &self,
         topic: impl AsRef<str>,
@@ -168,12 +176,15 @@ impl ChitchatHandle {
         })?
     }
 
-    /// The [broadcasts](Self::broadcast) of all nodes under this topic: first those that have not
-    /// expired, oldest first, then new ones. The stream returns each broadcast once.
+    /// Subscribes to the [broadcasts](Self::broadcast) of all nodes on a topic.
+    ///
+    /// The stream starts with the unexpired broadcasts, oldest first, and returns each broadcast
+    /// once.
     ///
     /// # Errors
     ///
-    /// [`Error::Broadcast`] if no broadcast can have this topic.
+    /// Returns [`Error::Broadcast`] if the topic is empty, too long, or contains control
+    /// characters.
     pub fn broadcasts(&self, topic: impl AsRef<str>) -> Result<BroadcastStream, Error> {
         let topic = topic.as_ref();
         check_topic(topic)?;

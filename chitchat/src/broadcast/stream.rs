@@ -13,16 +13,17 @@ use super::inbox::{Hold, Inbox};
 use crate::readers::waiter::Waiter;
 use crate::shared::Shared;
 
-/// The broadcasts of one topic, each once. Created by
-/// [`ChitchatHandle::broadcasts`](crate::ChitchatHandle::broadcasts).
+/// A stream that returns each broadcast on a topic once.
 ///
-/// Those that wait come oldest first. One can still arrive after a newer one, and is then marked as
-/// [late](Broadcast::is_late).
+/// Created by [`ChitchatHandle::broadcasts`](crate::ChitchatHandle::broadcasts).
 ///
-/// A slow reader blocks nothing. Up to 65,536 broadcasts with 64 MiB wait for it, also after they
-/// have expired. Beyond that, the oldest are dropped, and counted in [`Broadcast::missed`].
+/// Queued broadcasts are returned oldest first. One can still arrive after a newer one, and is then
+/// marked as [late](Broadcast::is_late).
 ///
-/// It is also a [`Stream`], which ends with the node. It does not keep its node running.
+/// A slow reader blocks nothing. Up to 65,536 broadcasts or 64 MiB are queued for it, even after
+/// they have expired. Beyond that, the oldest are dropped, and counted in [`Broadcast::missed`].
+///
+/// It is also a [`Stream`], which ends when the node stops. It does not keep its node running.
 #[derive(Debug)]
 pub struct BroadcastStream {
     reader: Registration,
@@ -52,25 +53,26 @@ impl BroadcastStream {
         Self { reader: Registration { inbox, number }, created_at, waiter }
     }
 
-    /// Skips the broadcasts that were sent before this stream was created, also those that reach
-    /// the node later.
+    /// Skips broadcasts that were sent before this stream was created, even if they arrive later.
     #[must_use]
     pub fn new_only(self) -> Self {
         self.reader.inbox.skip_older(self.reader.number, self.created_at);
         self
     }
 
-    /// Waits for the next broadcast. `None` if the node has ended and everything has been read.
+    /// Waits for the next broadcast.
     ///
-    /// While the node catches up after an outage, this waits for the states that are on their way,
-    /// for up to ten gossip intervals, because they may have older broadcasts.
+    /// Returns `None` once the node has stopped and all broadcasts have been read.
     ///
-    /// Cancel-safe: dropping the future loses nothing.
+    /// While the node catches up after an outage, this waits up to ten gossip intervals for
+    /// transfers in progress, because they may contain older broadcasts.
+    ///
+    /// This method is cancel-safe.
     pub async fn next(&mut self) -> Option<Broadcast> {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
-    /// The next broadcast, if there is one now. `None` does not mean that the node has ended.
+    /// Returns the next broadcast without waiting, or `None` if none is available.
     pub fn try_next(&mut self) -> Option<Broadcast> {
         let Registration { inbox, number } = &self.reader;
         inbox.sort_all();

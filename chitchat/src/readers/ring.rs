@@ -17,13 +17,14 @@ use tokio::sync::Notify;
 
 use crate::readers::waiter::Waiter;
 
-/// A reader was too slow and missed some items. It continues with the oldest that are still
-/// available.
+/// The error that a stream returns when its reader has fallen too far behind.
+///
+/// The stream continues with the oldest items that are still buffered.
 #[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the reader was too slow and missed {missed} items; continue from a new snapshot")]
 #[non_exhaustive]
 pub struct Lagged {
-    /// Number of missed items. For a change of thousands of keys at once, it is an estimate.
+    /// The number of missed items, which is an estimate for a change of thousands of keys.
     pub missed: u64,
 }
 

@@ -12,8 +12,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::readers::ring::{Lagged, RingReader};
 
-/// Every change after the snapshot that came with the stream. Created by
-/// [`ChitchatHandle::events`](crate::ChitchatHandle::events).
+/// A stream of all changes since the snapshot that was returned with it.
+///
+/// Created by [`ChitchatHandle::events`](crate::ChitchatHandle::events).
 ///
 /// A reader that is too slow gets a [`Lagged`] item instead of the missed events, and continues
 /// with the oldest that are still available. It does not block the node, and does not keep it
@@ -48,23 +49,25 @@ impl EventStream {
         Self { reader, changes: Changes::default() }
     }
 
-    /// Waits for the next event. `None` if the node has ended and everything has been read.
+    /// Waits for the next event.
     ///
-    /// Cancel-safe: dropping the future loses nothing.
+    /// Returns `None` once the node has stopped and all events have been read.
+    ///
+    /// This method is cancel-safe.
     ///
     /// # Errors
     ///
-    /// [`Lagged`] instead of missed events. A state that you have built from events is then
+    /// Returns [`Lagged`] if events were missed. A state that you have built from events is then
     /// outdated: call [`events`](crate::ChitchatHandle::events) again.
     pub async fn next(&mut self) -> Option<Result<Event, Lagged>> {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
-    /// The next event, if there is one now. `None` does not mean that the node has ended.
+    /// Returns the next event without waiting, or `None` if none is available.
     ///
     /// # Errors
     ///
-    /// As for [`next`](Self::next).
+    /// Fails like [`next`](Self::next).
     pub fn try_next(&mut self) -> Option<Result<Event, Lagged>> {
         loop {
             if let Some(event) = self.changes.next() {
@@ -105,16 +108,18 @@ impl Stream for EventStream {
     }
 }
 
-/// Information for operators that is not a change of the state.
+/// A diagnostic for operators, as opposed to a change of the cluster's state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum OperatorNotice {
-    /// From the node, about itself or the cluster.
+    /// A notice from the node, about itself or the cluster.
     Node(Notice),
-    /// From the transport, about a peer. A hint, not a proof.
+    /// A report from the transport. It may be based on unauthenticated input.
     Transport(Report),
-    /// A seed's name does not resolve, or takes more than 5 s. Each is reported once while it lasts.
+    /// A seed's DNS lookup failed, or took more than 5 s.
+    ///
+    /// Each condition is reported once for as long as it lasts.
     SeedUnresolved {
         /// The seed, as configured.
         seed: Arc<str>,
@@ -123,8 +128,9 @@ pub enum OperatorNotice {
     },
 }
 
-/// Information for operators. Created by
-/// [`ChitchatHandle::notices`](crate::ChitchatHandle::notices).
+/// A stream of diagnostics for operators.
+///
+/// Created by [`ChitchatHandle::notices`](crate::ChitchatHandle::notices).
 ///
 /// The most important notices are also logged. At most 1,024 are kept for slow readers.
 #[derive(Debug)]
@@ -137,21 +143,23 @@ impl NoticeStream {
         Self { reader }
     }
 
-    /// Waits for the next notice. `None` if the node has ended and everything has been read.
-    /// Cancel-safe.
+    /// Waits for the next notice.
+    ///
+    /// Returns `None` once the node has stopped and all notices have been read. This method is
+    /// cancel-safe.
     ///
     /// # Errors
     ///
-    /// [`Lagged`] instead of missed notices.
+    /// Returns [`Lagged`] if notices were missed.
     pub async fn next(&mut self) -> Option<Result<OperatorNotice, Lagged>> {
         self.reader.next().await
     }
 
-    /// The next notice, if there is one now. `None` does not mean that the node has ended.
+    /// Returns the next notice without waiting, or `None` if none is available.
     ///
     /// # Errors
     ///
-    /// As for [`next`](Self::next).
+    /// Fails like [`next`](Self::next).
     pub fn try_next(&mut self) -> Option<Result<OperatorNotice, Lagged>> {
         self.reader.try_next()
     }

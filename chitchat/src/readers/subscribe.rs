@@ -13,7 +13,7 @@ use crate::readers::published::Published;
 use crate::readers::stream::poll_changes;
 use crate::readers::waiter::Waiter;
 
-/// A change of a key with the prefix of a [`PrefixSubscription`].
+/// A change to a key, as reported by a [`PrefixSubscription`].
 ///
 /// In JSON: `{"set": {"owner": …, "key": "role", "value": "indexer", "version": 4}}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,21 +40,22 @@ pub enum KeyEvent {
     },
 }
 
-/// Changes of all keys that start with a prefix, on all nodes including this one. Created by
-/// [`ChitchatHandle::subscribe`](crate::ChitchatHandle::subscribe), which also shows how to call a
-/// function for each change.
+/// A stream of changes to the keys that start with a prefix, on all nodes including this one.
+///
+/// Created by [`ChitchatHandle::subscribe`](crate::ChitchatHandle::subscribe), which also shows how
+/// to call a function for each change.
 ///
 /// - When a node joins, there is a [`KeyEvent::Set`] for each of its keys.
 /// - When a node is removed, or replaced by its next generation, there is a [`KeyEvent::Deleted`]
 ///   for each.
-/// - A node that dies or leaves keeps its keys until it is removed. Look into the
+/// - A node that dies or leaves keeps its keys until it is removed. Check the
 ///   [snapshot](crate::ChitchatHandle::snapshot) to see whether the owner of a key is alive.
 ///
 /// Starting from [`with_existing`](Self::with_existing), the changes always lead to the current
 /// snapshot. A slow reader misses no key, but sees only the last of several writes to it. Changes
 /// of one node's keys come in the order of its writes.
 ///
-/// It is also a [`Stream`], which ends with the node. A subscription does not keep its node
+/// It is also a [`Stream`], which ends when the node stops. A subscription does not keep its node
 /// running. If you do not read it, it keeps an old snapshot in memory.
 #[derive(Debug)]
 pub struct PrefixSubscription {
@@ -91,20 +92,21 @@ impl PrefixSubscription {
         self
     }
 
-    /// The prefix.
+    /// Returns the subscribed prefix.
     #[must_use]
     pub fn prefix(&self) -> &str {
         &self.prefix
     }
 
-    /// Waits for the next change. `None` if the node has ended and everything has been read.
+    /// Waits for the next change.
     ///
-    /// Cancel-safe: dropping the future loses nothing.
+    /// Returns `None` once the node has stopped and all changes have been read. This method is
+    /// cancel-safe.
     pub async fn next(&mut self) -> Option<KeyEvent> {
         poll_fn(|cx| self.poll(cx)).await
     }
 
-    /// The next change, if there is one now. `None` does not mean that the node has ended.
+    /// Returns the next change without waiting, or `None` if none is available.
     pub fn try_next(&mut self) -> Option<KeyEvent> {
         loop {
             if let Some(event) = self.position.changes.find_map(key_event) {

@@ -12,8 +12,9 @@ use futures_core::Stream;
 use crate::error::{CloseReason, Error};
 use crate::readers::watch::Watcher;
 
-/// Wakes up when a value that is derived from the snapshot has changed. Created by
-/// [`ChitchatHandle::watch`](crate::ChitchatHandle::watch).
+/// Watches a value that is derived from the snapshot.
+///
+/// Created by [`ChitchatHandle::watch`](crate::ChitchatHandle::watch).
 ///
 /// Like a [`Watcher`], it skips intermediate values, is a [`Stream`] of what
 /// [`changed`](Self::changed) returns, and does not keep its node running.
@@ -33,27 +34,31 @@ impl<T: Clone + PartialEq> ValueWatcher<T> {
         Self { snapshots, derive: Arc::new(derive), seen }
     }
 
-    /// The value for the latest snapshot. Marks it as seen.
+    /// Returns the value for the latest snapshot, and marks it as seen.
     pub fn current(&mut self) -> T {
         self.seen = (self.derive)(&self.snapshots.current());
         self.seen.clone()
     }
 
-    /// Waits until the value differs from the last one that this watcher returned, or had at its
-    /// creation. Cancel-safe.
+    /// Waits until the value differs from the last one seen, and returns it.
+    ///
+    /// The value at the watcher's creation counts as seen. This method is cancel-safe.
     ///
     /// # Errors
     ///
-    /// [`Error::Closed`] if the node has ended.
+    /// Returns [`Error::Closed`] if the node has stopped.
     pub async fn changed(&mut self) -> Result<T, Error> {
         Ok(poll_fn(|cx| self.poll_changed(cx)).await?)
     }
 
-    /// Waits until `condition` holds. It is checked now and after every change. Cancel-safe.
+    /// Waits until the value satisfies `condition`, and returns it.
+    ///
+    /// The condition is checked immediately, and whenever the value changes. This method is
+    /// cancel-safe.
     ///
     /// # Errors
     ///
-    /// [`Error::Closed`] if the node has ended.
+    /// Returns [`Error::Closed`] if the node has stopped.
     pub async fn wait_for(&mut self, mut condition: impl FnMut(&T) -> bool) -> Result<T, Error> {
         let mut value = self.current();
         while !condition(&value) {

@@ -12,14 +12,15 @@ use crate::error::{CloseReason, Error};
 use crate::readers::published::{Newest, Published};
 use crate::readers::waiter::Waiter;
 
-/// Wakes up when the state has changed, and returns the latest snapshot. Created by
-/// [`ChitchatHandle::watcher`](crate::ChitchatHandle::watcher) for any change, and by
+/// Watches the cluster's state, and yields the latest snapshot after a change.
+///
+/// Created by [`ChitchatHandle::watcher`](crate::ChitchatHandle::watcher) for any change, and by
 /// [`ChitchatHandle::live_nodes_watcher`](crate::ChitchatHandle::live_nodes_watcher) for changes of
 /// members.
 ///
 /// It skips intermediate states, so it cannot lag behind. It is also a [`Stream`] of what
-/// [`changed`](Self::changed) returns, which ends with the node. A watcher does not keep its node
-/// running.
+/// [`changed`](Self::changed) returns, which ends when the node stops. A watcher does not keep its
+/// node running.
 #[derive(Clone, Debug)]
 pub struct Watcher {
     published: Arc<Published>,
@@ -61,16 +62,17 @@ impl Watcher {
         Watcher { published: Arc::clone(published), scope, seen, waiter }
     }
 
-    /// The latest snapshot. Marks it as seen.
+    /// Returns the latest snapshot, and marks it as seen.
     pub fn current(&mut self) -> Arc<ClusterStateSnapshot> {
         let newest = self.published.newest();
         self.seen = self.scope.count_in(&newest);
         Arc::clone(&newest.snapshot)
     }
 
-    /// Waits until the state has changed since the last call of this or of
-    /// [`current`](Self::current), or since the watcher was created. Returns the latest snapshot.
-    /// Cancel-safe.
+    /// Waits for a change that this watcher has not seen, and returns the latest snapshot.
+    ///
+    /// Changes count as seen if they precede the watcher's creation, or the last call to this
+    /// method or [`current`](Self::current). This method is cancel-safe.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -90,7 +92,7 @@ impl Watcher {
     ///
     /// # Errors
     ///
-    /// [`Error::Closed`] if the node has ended.
+    /// Returns [`Error::Closed`] if the node has stopped.
     pub async fn changed(&mut self) -> Result<Arc<ClusterStateSnapshot>, Error> {
         Ok(poll_fn(|cx| self.poll_changed(cx)).await?)
     }
@@ -110,7 +112,11 @@ impl Watcher {
         })
     }
 
-    /// Waits until `condition` holds. It is checked now and after every change. Cancel-safe.
+    /// Waits until the snapshot satisfies `condition`, and returns it.
+    ///
+    /// The condition is checked immediately, and whenever this watcher wakes up. If it depends on
+    /// keys, do not use a [`live_nodes_watcher`](crate::ChitchatHandle::live_nodes_watcher), which
+    /// ignores them. This method is cancel-safe.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -126,7 +132,7 @@ impl Watcher {
     ///
     /// # Errors
     ///
-    /// [`Error::Closed`] if the node has ended.
+    /// Returns [`Error::Closed`] if the node has stopped.
     pub async fn wait_for(
         &mut self,
         mut condition: impl FnMut(&ClusterStateSnapshot) -> bool,

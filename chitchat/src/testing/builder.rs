@@ -23,8 +23,9 @@ const MAX_NODES: usize = 1_000;
 type Configure = dyn Fn(usize, ChitchatConfigBuilder) -> ChitchatConfigBuilder;
 type ConfigureTransport = dyn Fn(usize, MemoryTransport) -> MemoryTransport;
 
-/// Configures a [`Cluster`]. Start it with [`start`](Self::start) or
-/// [`start_with`](Self::start_with).
+/// A builder for a simulated [`Cluster`].
+///
+/// Start it with [`start`](Self::start) or [`start_with`](Self::start_with).
 ///
 /// ```
 /// use std::time::Duration;
@@ -56,14 +57,16 @@ pub struct ClusterBuilder {
 }
 
 impl ClusterBuilder {
-    /// A cluster of this many nodes, named `node-0`, `node-1` and so on. `seed` determines
-    /// everything random: when the nodes start, which peers they choose, and what the network does.
+    /// Creates a builder for `nodes` nodes, named `node-0`, `node-1` and so on.
+    ///
+    /// `seed` determines everything random: when the nodes start, which peers they choose, and what
+    /// the network does.
     ///
     /// Each node has its own address. The first three are the seed nodes, through which all join.
     ///
     /// # Panics
     ///
-    /// Unless there are 1 to 1,000 nodes.
+    /// Panics unless `nodes` is between 1 and 1,000.
     #[track_caller]
     pub fn new(seed: u64, nodes: usize) -> Self {
         assert!(
@@ -82,8 +85,10 @@ impl ClusterBuilder {
         }
     }
 
-    /// Changes the configuration of each node. The closure gets the node's number, and is called
-    /// again at every restart. Default: that of [`ChitchatConfig::builder`].
+    /// Changes the configuration of each node.
+    ///
+    /// The closure receives the node's number, and is called again at every restart. Default: that
+    /// of [`ChitchatConfig::builder`].
     ///
     /// The cluster sets addresses, clock, randomness and generation, so these cannot be configured.
     pub fn configure(
@@ -94,9 +99,10 @@ impl ClusterBuilder {
         self
     }
 
-    /// Changes the transport of each node, such as message lengths and queues. Default: the limits
-    /// of UDP. [`MemoryTransport::with_connections`] makes it behave like TCP and QUIC. For loss
-    /// and latency, see [`Conditions`].
+    /// Changes the transport of each node, such as its message and queue sizes.
+    ///
+    /// Default: the limits of UDP. [`MemoryTransport::with_connections`] makes it behave like TCP
+    /// and QUIC. For loss and latency, see [`Conditions`].
     pub fn transport(
         mut self,
         configure_transport: impl Fn(usize, MemoryTransport) -> MemoryTransport + 'static,
@@ -105,36 +111,40 @@ impl ClusterBuilder {
         self
     }
 
-    /// Gives nodes wrong wall clocks. The closure gets a node's number when it starts, and returns
-    /// the milliseconds by which its clock is ahead, or behind if negative. Default: 0.
+    /// Skews the nodes' wall clocks.
     ///
-    /// The wall clock decides generations, and the order of broadcasts that are sent at once.
+    /// The closure receives a node's number when it starts, and returns the milliseconds by which
+    /// its clock is ahead, or behind if negative. Default: 0.
+    ///
+    /// The wall clock determines generations, and the order of concurrent broadcasts.
     pub fn clock_skew_ms(mut self, skew: impl Fn(usize) -> i64 + 'static) -> Self {
         self.clock_skew_ms = Box::new(skew);
         self
     }
 
-    /// Sets latency, loss and other conditions. Default: a latency of 1 to 10 ms, without loss or
-    /// duplicates. Messages can overtake each other within that range. [`Cluster::set_conditions`]
-    /// changes them later.
+    /// Sets latency, loss and other network conditions.
+    ///
+    /// Default: a latency of 1 to 10 ms, without loss or duplicates. Messages can overtake each
+    /// other within that range. [`Cluster::set_conditions`] changes them later.
     pub fn conditions(mut self, conditions: Conditions) -> Self {
         self.conditions = conditions;
         self
     }
 
-    /// The maximum time for each `until…`, in virtual time. Default: 120 s.
+    /// Sets the timeout of the `until` methods, in virtual time. Default: 120 s.
     ///
     /// Each wait adds the
     /// [`shared_silence_grace_period`](ChitchatConfigBuilder::shared_silence_grace_period) of node
-    /// 0, because a partition is noticed that much later than a crash. [`Cluster::until_within`]
+    /// 0, because a partition is detected that much later than a crash. [`Cluster::until_within`]
     /// does not add it.
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.deadline = deadline;
         self
     }
 
-    /// How often to check conditions and [invariants](Cluster::always), in virtual time. Default:
-    /// 10 ms; at least 1 ms, the resolution of tokio's timers.
+    /// Sets how often to check conditions and [invariants](Cluster::always), in virtual time.
+    ///
+    /// Default: 10 ms; at least 1 ms, the resolution of tokio's timers.
     pub fn pace(mut self, pace: Duration) -> Self {
         self.pace = pace.max(Duration::from_millis(1));
         self
@@ -144,23 +154,25 @@ impl ClusterBuilder {
     ///
     /// # Panics
     ///
-    /// As for [`start_with`](Self::start_with).
+    /// Panics like [`start_with`](Self::start_with).
     #[track_caller]
     pub fn start(self) -> impl Future<Output = Cluster> {
         self.start_with(|_| ())
     }
 
-    /// Starts the cluster with your application. `application` is called after each start of a
-    /// node, also after a restart. It starts tasks with [`TestNode::spawn`]. The test can read what
-    /// it returns with [`Cluster::app`] until that run of the node ends.
+    /// Starts the cluster, and runs your application on each node.
+    ///
+    /// `application` is called whenever a node starts or restarts, and should start its tasks with
+    /// [`TestNode::spawn`]. Its return value is available through [`Cluster::app`] until the node
+    /// stops.
     ///
     /// The nodes start at random times within one gossip interval. This does not wait until they
-    /// know each other: see [`until_converged`](Cluster::until_converged).
+    /// have discovered each other; see [`until_converged`](Cluster::until_converged).
     ///
     /// # Panics
     ///
-    /// If the tokio runtime is not single-threaded with paused time, if a node's configuration is
-    /// invalid, or if its transport does not start.
+    /// Panics if the tokio runtime is not single-threaded with paused time, if a node's
+    /// configuration is invalid, or if its transport does not start.
     #[track_caller]
     pub fn start_with<A>(
         mut self,

@@ -26,14 +26,13 @@ const STOP_GRACE: Duration = Duration::from_secs(30);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Generation {
-    /// From the wall clock, as in production. It advances with virtual time, and the generation
-    /// always grows.
+    /// A higher generation, taken from the simulated wall clock as in production.
     Next,
     /// The same as before: the host's clock stood still, or the generation is configured.
     Same,
     /// One lower than before: the host's clock went back.
     Lower,
-    /// This generation.
+    /// The given generation.
     Exactly(u64),
 }
 
@@ -53,20 +52,21 @@ pub(super) struct Host<A> {
     pub(super) absence: String,
 }
 
-/// A cluster in one process and in virtual time, on a simulated network. Created by
-/// [`ClusterBuilder`].
+/// A cluster that runs in one process, in virtual time, on a simulated network.
+///
+/// Created by [`ClusterBuilder`].
 ///
 /// Nodes are numbered from 0. `A` is what your application returns, see
 /// [`ClusterBuilder::start_with`].
 ///
 /// Virtual time passes only in `async` methods, while the test waits. When the cluster is dropped,
-/// its nodes end.
+/// its nodes stop.
 ///
 /// # Panics
 ///
-/// All methods panic if a node does not exist, or does not run although it should. Methods that
-/// wait also panic if a task of the application has panicked, or an [invariant](Self::always) is
-/// violated.
+/// All methods panic if a node does not exist, or has stopped and the method needs it to be
+/// running. Methods that wait also panic if a task of the application has panicked, or an
+/// [invariant](Self::always) is violated.
 pub struct Cluster<A = ()> {
     pub(super) setup: ClusterBuilder,
     pub(super) network: MemoryNetwork,
@@ -129,12 +129,13 @@ impl<A> Cluster<A> {
         host.generation = generation;
     }
 
-    /// Kills a node's process. The node and its [tasks](TestNode::spawn) end immediately, without
-    /// leaving the cluster. Messages in transit still arrive. You can also call this during a
-    /// [pause](Self::pause).
+    /// Simulates the failure of a node's host.
     ///
-    /// Its host falls silent, so the others wait for their timeout. For a host that stays up, see
-    /// [`crash_process`](Self::crash_process).
+    /// The node and its [tasks](TestNode::spawn) stop immediately, without leaving the cluster.
+    /// Messages in transit still arrive. You can also call this during a [pause](Self::pause).
+    ///
+    /// The host no longer responds, so peers detect the failure by a timeout. For a host that stays
+    /// up, see [`crash_process`](Self::crash_process).
     #[track_caller]
     pub fn crash(&mut self, node: usize) {
         self.expect_run(node);
@@ -142,9 +143,11 @@ impl<A> Cluster<A> {
         self.end(node, "crashed");
     }
 
-    /// Like [`crash`](Self::crash), but the host stays up and answers that nobody listens, as after a
-    /// panic or `kill -9`. The others [notice](crate::ChitchatConfigBuilder::detect_closed_ports)
-    /// that within about two gossip intervals, unless the node has run for less than a round.
+    /// Simulates the crash of a node's process, as after a panic or `kill -9`.
+    ///
+    /// Unlike with [`crash`](Self::crash), the host stays up and reports a closed port. Peers
+    /// usually [detect](crate::ChitchatConfigBuilder::detect_closed_ports) this within four gossip
+    /// intervals, unless the node has run for less than a round.
     #[track_caller]
     pub fn crash_process(&mut self, node: usize) {
         self.expect_run(node);
@@ -153,14 +156,15 @@ impl<A> Cluster<A> {
         self.network.refuse_at(addr_of(node));
     }
 
-    /// Restarts a node that has crashed or left, with its application, as a new process with the
-    /// same address. As in production, the generation comes from the wall clock.
+    /// Restarts a node that has crashed or left, together with its application.
+    ///
+    /// The node keeps its address. As in production, the generation comes from the wall clock.
     #[track_caller]
     pub fn restart(&mut self, node: usize) -> impl Future<Output = ()> {
         self.restart_as(node, Generation::Next)
     }
 
-    /// Like [`restart`](Self::restart), with this generation.
+    /// Restarts a node like [`restart`](Self::restart), but with the given generation.
     #[track_caller]
     pub fn restart_as(&mut self, node: usize, generation: Generation) -> impl Future<Output = ()> {
         let host = self.host(node);
@@ -187,10 +191,10 @@ impl<A> Cluster<A> {
         index
     }
 
-    /// Pauses a node's process, like a stop signal, the migration of a virtual machine, or a long
-    /// garbage collection: the node and its [tasks](TestNode::spawn) do nothing until
-    /// [`resume`](Self::resume). Their timers continue, and messages are queued until the queue is
-    /// full.
+    /// Pauses a node and its [tasks](TestNode::spawn) until [`resume`](Self::resume) is called.
+    ///
+    /// This simulates `SIGSTOP`, the migration of a virtual machine, or a long garbage collection.
+    /// Their timers continue, and messages are queued until the queue is full.
     ///
     /// Calls that the test makes on the node's handle still work.
     #[track_caller]
@@ -202,7 +206,7 @@ impl<A> Cluster<A> {
         self.history.done(format!("{} is paused", node_id(node)));
     }
 
-    /// Ends a [pause](Self::pause).
+    /// Resumes a [paused](Self::pause) node.
     #[track_caller]
     pub fn resume(&mut self, node: usize) {
         let run = self.expect_run_mut(node);
@@ -227,7 +231,7 @@ impl<A> Cluster<A> {
     /// down](ChitchatHandle::shutdown), unless the application has already done that. Remaining
     /// tasks are dropped.
     ///
-    /// `None` if the application has already shut the node down.
+    /// Returns `None` if the application has already shut the node down.
     #[track_caller]
     pub fn leave(&mut self, node: usize) -> impl Future<Output = Option<LeaveOutcome>> {
         let run = self.expect_run(node);
@@ -266,47 +270,47 @@ impl<A> Cluster<A> {
         host.absence = format!("{how} at {:.3} s", at.as_secs_f64());
     }
 
-    /// The seed from which all randomness of this cluster is derived.
+    /// Returns the seed from which all randomness of this cluster is derived.
     #[must_use]
     pub fn seed(&self) -> u64 {
         self.setup.seed
     }
 
-    /// Virtual time since the start of the cluster.
+    /// Returns the virtual time since the cluster started.
     #[must_use]
     pub fn elapsed(&self) -> Duration {
         self.history.elapsed()
     }
 
-    /// Number of nodes, including those that do not run.
+    /// Returns the number of nodes, including stopped ones.
     #[must_use]
     #[expect(clippy::len_without_is_empty, reason = "there is at least one")]
     pub fn len(&self) -> usize {
         self.hosts.len()
     }
 
-    /// The numbers of all running nodes, including paused ones, in ascending order.
+    /// Returns the numbers of all running nodes, including paused ones, in ascending order.
     #[must_use]
     pub fn running(&self) -> Vec<usize> {
         let runs = |index: &usize| self.hosts[*index].run.is_some();
         (0..self.hosts.len()).filter(runs).collect()
     }
 
-    /// Whether a node runs, even if it is paused.
+    /// Returns whether a node is running. A paused node counts as running.
     #[must_use]
     #[track_caller]
     pub fn is_running(&self, node: usize) -> bool {
         self.host(node).run.is_some()
     }
 
-    /// The handle of a running node.
+    /// Returns the handle of a running node.
     #[must_use]
     #[track_caller]
     pub fn node(&self, node: usize) -> &ChitchatHandle {
         &self.expect_run(node).node.handle
     }
 
-    /// The numbers of all nodes that a node considers alive, including itself, in ascending order.
+    /// Returns the nodes that `node` considers alive, including itself, in ascending order.
     #[must_use]
     #[track_caller]
     pub fn live(&self, node: usize) -> Vec<usize> {
@@ -319,15 +323,16 @@ impl<A> Cluster<A> {
             .collect()
     }
 
-    /// What the application returned when it was started with this node.
+    /// Returns the value that the application returned when it started on this node.
     #[must_use]
     #[track_caller]
     pub fn app(&self, node: usize) -> &A {
         &self.expect_run(node).app
     }
 
-    /// Everything that has happened so far, oldest first: what the test did to nodes and the
-    /// network, and every event that any node saw. Only the latest 20,000 entries are kept.
+    /// Returns the test's actions and all nodes' events, oldest first.
+    ///
+    /// Only the latest 20,000 entries are kept.
     #[must_use]
     pub fn history(&self) -> Vec<HistoryEntry> {
         self.history.all()

@@ -21,15 +21,15 @@ const MAX_VALUE_CHARS: usize = 40;
 pub struct HistoryEntry {
     /// Virtual time since the start of the cluster.
     pub at: Duration,
-    /// What happened.
+    /// The action or event.
     pub what: Occurrence,
 }
 
-/// What happened.
+/// An action or event in a cluster's history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Occurrence {
-    /// The test did this.
+    /// An action of the test, such as a crash or a partition.
     Done(String),
     /// A node saw an event.
     Seen {
@@ -38,7 +38,7 @@ pub enum Occurrence {
         /// The event, as in the node's own [`events`](crate::ChitchatHandle::events).
         event: Event,
     },
-    /// Some events of a node are missing here, because they came too fast.
+    /// Some of a node's events were not recorded, because the event stream lagged.
     Missed {
         /// The node's number.
         by: usize,

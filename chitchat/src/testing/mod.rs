@@ -1,5 +1,6 @@
-//! Deterministic simulation testing for applications: runs a cluster in one process, in virtual
-//! time, on a simulated network.
+//! Deterministic simulation testing for applications.
+//!
+//! This module runs a cluster in one process, in virtual time, on a simulated network.
 //!
 //! The nodes and their [`ChitchatHandle`](crate::ChitchatHandle)s run the same code as in
 //! production. Only the network, the clock and the source of randomness are simulated. An hour of

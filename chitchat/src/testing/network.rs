@@ -9,17 +9,20 @@ use super::builder::addr_of;
 use super::cluster::Cluster;
 
 impl<A> Cluster<A> {
-    /// Changes the conditions for all messages that are sent from now on: latency, rate, loss,
-    /// duplicates, reordering and the maximum length. Links with [their own
-    /// conditions](Self::set_conditions_between) keep them, and partitions remain.
+    /// Changes the network conditions for all future messages.
+    ///
+    /// They cover latency, bandwidth, loss, duplication, reordering and the maximum message size.
+    /// Links with [their own conditions](Self::set_conditions_between) keep them, and partitions
+    /// remain.
     pub fn set_conditions(&mut self, conditions: Conditions) {
         self.history.done(format!("network conditions: {conditions:?}"));
         self.network.set_conditions(conditions.clone());
         self.setup.conditions = conditions;
     }
 
-    /// Changes the conditions for messages from nodes in `from` to nodes in `to`, in this direction
-    /// only. `None` restores the general conditions.
+    /// Changes the conditions for messages from the nodes in `from` to those in `to`.
+    ///
+    /// The opposite direction is unaffected. `None` restores the general conditions.
     #[track_caller]
     pub fn set_conditions_between(
         &mut self,
@@ -40,12 +43,13 @@ impl<A> Cluster<A> {
         self.history.done(format!("network conditions from {from:?} to {to:?}: {description}"));
     }
 
-    /// Drops all messages between two groups of nodes, in both directions. Nodes in neither group
-    /// can reach both. Messages on their way still arrive.
+    /// Drops all messages between two groups of nodes, in both directions.
+    ///
+    /// Nodes in neither group can reach both. Messages in transit still arrive.
     ///
     /// # Panics
     ///
-    /// If a node is in both groups.
+    /// Panics if a node is in both groups.
     #[track_caller]
     pub fn partition(&mut self, one: &[usize], other: &[usize]) {
         let both: Vec<_> = one.iter().filter(|node| other.contains(node)).collect();
@@ -73,14 +77,14 @@ impl<A> Cluster<A> {
         self.history.done(format!("messages from {from:?} to {to:?} are blocked"));
     }
 
-    /// Ends all partitions and blocks. Conditions remain.
+    /// Removes all partitions and blocks, without changing the network conditions.
     pub fn heal(&mut self) {
         self.network.heal();
         self.blocked.clear();
         self.history.done("the network heals");
     }
 
-    /// The network's counters: how many messages were sent, delivered and lost, and why.
+    /// Returns the number of messages that the network has sent, delivered and dropped.
     #[must_use]
     pub fn network_stats(&self) -> NetworkStats {
         self.network.stats()

@@ -5,7 +5,9 @@ use tokio::sync::watch;
 use super::process::Process;
 use crate::handle::ChitchatHandle;
 
-/// One run of a node, for the application that is started with it. Clones refer to the same run.
+/// The context that an application receives each time its node starts.
+///
+/// Clones refer to the same run of the node.
 ///
 /// ```
 /// use chitchat::testing::{ClusterBuilder, TestNode, for_each_seed};
@@ -37,42 +39,45 @@ pub struct TestNode {
 }
 
 impl TestNode {
-    /// The number of the node in its cluster, starting at 0.
+    /// Returns the number of the node in its cluster, starting at 0.
     #[must_use]
     pub fn index(&self) -> usize {
         self.index
     }
 
-    /// The number of this run: 0 for the first, 1 after the first restart.
+    /// Returns the number of this run: 0 for the first, 1 after the first restart.
     #[must_use]
     pub fn run(&self) -> u64 {
         self.run
     }
 
-    /// A seed for the application's randomness. It is derived from the seed of the cluster, and
-    /// differs for each node and run.
+    /// Returns a seed for the application's randomness.
+    ///
+    /// It is derived from the seed of the cluster, and differs for each node and run.
     #[must_use]
     pub fn seed(&self) -> u64 {
         self.seed
     }
 
-    /// The handle of the node, as [`spawn`](crate::spawn) returns it.
+    /// Returns the node's handle.
     #[must_use]
     pub fn handle(&self) -> &ChitchatHandle {
         &self.handle
     }
 
-    /// Starts a task that belongs to the node's process. It stops while the node is
-    /// [paused](super::Cluster::pause), ends immediately when it [crashes](super::Cluster::crash),
-    /// and fails the test if it panics.
+    /// Starts a task that belongs to the node's process.
+    ///
+    /// The task is suspended while the node is [paused](super::Cluster::pause), is dropped when the
+    /// node [crashes](super::Cluster::crash), and fails the test if it panics.
     ///
     /// Tasks that you start with [`tokio::spawn`] do none of this.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.process.spawn(task);
     }
 
-    /// Waits until the process should shut down, because of
-    /// [`Cluster::leave`](super::Cluster::leave). In production this is a termination signal.
+    /// Waits until [`Cluster::leave`](super::Cluster::leave) asks the application to shut down.
+    ///
+    /// This stands in for a termination signal.
     pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut stopping = self.stopping.subscribe();
         async move {

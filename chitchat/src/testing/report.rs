@@ -11,8 +11,9 @@ use super::cluster::Cluster;
 const SHOWN_ENTRIES: usize = 60;
 
 impl<A> Cluster<A> {
-    /// The seed, the network's conditions, what each node sees, and what has happened last.
-    /// Contained in every failure message, and printed by `{:?}`.
+    /// Returns a report with the seed, the network conditions, each node's view, and recent events.
+    ///
+    /// Failure messages and the `Debug` output include this report.
     #[must_use]
     pub fn report(&self) -> String {
         let mut text = String::new();

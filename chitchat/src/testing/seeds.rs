@@ -14,8 +14,9 @@ const SEED_VAR: &str = "CHITCHAT_TEST_SEED";
 /// The environment variable that overrides the test's number of seeds.
 const SEED_COUNT_VAR: &str = "CHITCHAT_TEST_SEEDS";
 
-/// Runs a test with each seed from 0 to `seeds - 1`, each time on a new single-threaded runtime
-/// with paused time.
+/// Runs a test once for each seed in `0..seeds`.
+///
+/// Each run uses a new single-threaded runtime with paused time.
 ///
 /// If the test panics, the seed is printed and the test fails. The environment variable
 /// `CHITCHAT_TEST_SEED=n` runs only seed `n`, and `CHITCHAT_TEST_SEEDS=n` runs `n` seeds.
@@ -33,8 +34,8 @@ const SEED_COUNT_VAR: &str = "CHITCHAT_TEST_SEEDS";
 ///
 /// # Panics
 ///
-/// If the test panics, if called within a tokio runtime, if `seeds` is 0, or if one of the
-/// variables is not a number.
+/// Panics if the test panics, if called within a tokio runtime, if `seeds` is 0, or if one of the
+/// environment variables is not a number.
 #[track_caller]
 pub fn for_each_seed(seeds: u64, test: impl AsyncFn(u64)) {
     require_no_runtime("for_each_seed");
@@ -48,8 +49,9 @@ pub fn for_each_seed(seeds: u64, test: impl AsyncFn(u64)) {
     }
 }
 
-/// Runs a test like [`for_each_seed`] until it fails, and returns the failure. Use it to show that
-/// a test finds a faulty application. The environment variables have no effect.
+/// Runs a test like [`for_each_seed`] until it fails, and returns the failure.
+///
+/// Use it to show that a test detects a deliberate bug. The environment variables have no effect.
 ///
 /// ```
 /// use chitchat::testing::{ClusterBuilder, find_failure};
@@ -65,7 +67,7 @@ pub fn for_each_seed(seeds: u64, test: impl AsyncFn(u64)) {
 ///
 /// # Panics
 ///
-/// If called within a tokio runtime, or if `seeds` is 0.
+/// Panics if called within a tokio runtime, or if `seeds` is 0.
 #[track_caller]
 pub fn find_failure(seeds: u64, test: impl AsyncFn(u64)) -> Option<SeedFailure> {
     require_no_runtime("find_failure");

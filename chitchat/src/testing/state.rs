@@ -7,8 +7,9 @@ use chitchat_protocol::{ClusterStateSnapshot, NodeState, NodeStatus};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
-/// Builds the state of a node for unit tests of code that reads snapshots. [`snapshot`] combines
-/// several.
+/// A builder for a node's state, for unit tests of code that reads snapshots.
+///
+/// Use [`snapshot`] to combine several states.
 ///
 /// ```
 /// use chitchat::testing::{NodeStateBuilder, snapshot};
@@ -42,7 +43,7 @@ pub struct NodeStateBuilder {
 }
 
 impl NodeStateBuilder {
-    /// A live node of generation 1, without addresses and keys.
+    /// Creates a builder for a live node of generation 1, without addresses or keys.
     pub fn new(node_id: impl Into<String>) -> Self {
         Self {
             node_id: node_id.into(),
@@ -55,25 +56,25 @@ impl NodeStateBuilder {
         }
     }
 
-    /// Which run of the node it is. Default: 1.
+    /// Sets the generation. Default: 1.
     pub fn generation_id(mut self, generation_id: u64) -> Self {
         self.generation_id = generation_id;
         self
     }
 
-    /// Default: [`NodeStatus::Alive`].
+    /// Sets the status. Default: [`NodeStatus::Alive`].
     pub fn status(mut self, status: NodeStatus) -> Self {
         self.status = status;
         self
     }
 
-    /// Since when the node has its status, in whole milliseconds. Default: 1970.
+    /// Sets the time of the last status change, in whole milliseconds. Default: the Unix epoch.
     pub fn status_since(mut self, since: SystemTime) -> Self {
         self.status_since = since.duration_since(UNIX_EPOCH).unwrap_or_default();
         self
     }
 
-    /// The addresses that the node advertises. Default: none.
+    /// Sets the addresses that the node advertises. Default: none.
     pub fn advertise(mut self, addrs: impl IntoIterator<Item = SocketAddr>) -> Self {
         self.addrs = addrs.into_iter().collect();
         self
@@ -93,12 +94,12 @@ impl NodeStateBuilder {
         self
     }
 
-    /// The state.
+    /// Builds the state.
     ///
     /// # Panics
     ///
-    /// If no node can have it: a node id that is empty or too long, more than 8 addresses, a key
-    /// that belongs to the protocol.
+    /// Panics if the node id is empty or too long, there are more than 8 addresses, or a key is
+    /// reserved for the protocol.
     #[must_use]
     #[track_caller]
     pub fn build(self) -> NodeState {
@@ -116,11 +117,11 @@ impl NodeStateBuilder {
     }
 }
 
-/// A snapshot of these nodes, as the first of them sees it.
+/// Builds a snapshot of the given nodes, as seen by the first of them.
 ///
 /// # Panics
 ///
-/// If there is no node, or one twice.
+/// Panics if `nodes` is empty or contains a node twice.
 #[must_use]
 #[track_caller]
 pub fn snapshot(nodes: impl IntoIterator<Item = NodeState>) -> ClusterStateSnapshot {

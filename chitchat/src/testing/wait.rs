@@ -19,8 +19,9 @@ pub(super) struct Invariant<A> {
     condition: Box<Condition<A>>,
 }
 
-/// The result of a condition: `bool`, or `Result<(), E>`, whose error says what is missing and is
-/// shown if the wait fails.
+/// The result of a condition: either `bool` or `Result<(), E>`.
+///
+/// An error should explain what is missing, and is shown if the wait times out.
 pub trait Verdict: sealed::Sealed {
     #[doc(hidden)]
     fn verdict(self) -> Result<(), String>;
@@ -45,7 +46,7 @@ impl<E: Display> Verdict for Result<(), E> {
 }
 
 impl<A> Cluster<A> {
-    /// Lets this much virtual time pass.
+    /// Runs the cluster for the given amount of virtual time.
     pub async fn run_for(&mut self, duration: Duration) {
         let end = Instant::now() + duration;
         self.check();
@@ -54,19 +55,21 @@ impl<A> Cluster<A> {
         }
     }
 
-    /// Lets this many gossip intervals of node 0 pass.
+    /// Runs the cluster for the given number of node 0's gossip intervals.
     pub async fn run_rounds(&mut self, rounds: u32) {
         self.run_for(self.interval * rounds).await;
     }
 
-    /// The gossip interval of node 0: the length of a round.
+    /// Returns the gossip interval of node 0: the length of a round.
     #[must_use]
     pub fn gossip_interval(&self) -> Duration {
         self.interval
     }
 
-    /// Adds an invariant. From now on it is checked at the cluster's
-    /// [pace](super::ClusterBuilder::pace), and the test fails if it does not hold.
+    /// Adds an invariant.
+    ///
+    /// From now on it is checked at the cluster's [pace](super::ClusterBuilder::pace), and the test
+    /// fails if it does not hold.
     ///
     /// ```
     /// use chitchat::testing::{ClusterBuilder, for_each_seed};
@@ -117,8 +120,9 @@ impl<A> Cluster<A> {
     ///
     /// # Panics
     ///
-    /// If it does not hold within the [deadline](super::ClusterBuilder::deadline). The message
-    /// contains the [report](Self::report).
+    /// Panics if the condition does not hold within the
+    /// [deadline](super::ClusterBuilder::deadline). The message contains the
+    /// [report](Self::report).
     #[track_caller]
     pub fn until<V: Verdict>(
         &mut self,
@@ -139,16 +143,17 @@ impl<A> Cluster<A> {
         self.wait(Location::caller(), limit, what.into(), condition)
     }
 
-    /// Waits until all running nodes see exactly each other as alive, with their current
-    /// generations and key-values. Returns how long that took. [Paused](Self::pause) nodes are
-    /// ignored.
+    /// Waits until all running nodes have the same view, and returns how long that took.
+    ///
+    /// Each must list exactly the running nodes as alive, with their current generations and keys.
+    /// [Paused](Self::pause) nodes are ignored.
     ///
     /// If the application writes all the time, this may never be the case: use
     /// [`until_live`](Self::until_live) instead.
     ///
     /// # Panics
     ///
-    /// As for [`until`](Self::until).
+    /// Panics like [`until`](Self::until).
     #[track_caller]
     pub fn until_converged(&mut self) -> impl Future<Output = Duration> {
         let what = "all running nodes agree".to_owned();
@@ -158,11 +163,11 @@ impl<A> Cluster<A> {
         })
     }
 
-    /// As [`until_converged`](Self::until_converged), for the nodes on one side of a partition.
+    /// Waits for [convergence](Self::until_converged) among the nodes on one side of a partition.
     ///
     /// # Panics
     ///
-    /// As for [`until`](Self::until), and if one of the nodes does not run.
+    /// Panics like [`until`](Self::until), and if one of the nodes is not running.
     #[track_caller]
     pub fn until_converged_among(&mut self, nodes: &[usize]) -> impl Future<Output = Duration> {
         let mut nodes = nodes.to_vec();
@@ -176,13 +181,14 @@ impl<A> Cluster<A> {
         })
     }
 
-    /// Waits until a node considers exactly these nodes alive, including itself. Returns how long
-    /// that took.
+    /// Waits until a node considers exactly these nodes alive, including itself.
+    ///
+    /// Returns how long that took.
     ///
     /// # Panics
     ///
-    /// As for [`until`](Self::until), and if the node does not run, or one of the others does not
-    /// exist.
+    /// Panics like [`until`](Self::until), and if the node is not running, or one of the others
+    /// does not exist.
     #[track_caller]
     pub fn until_live(&mut self, node: usize, live: &[usize]) -> impl Future<Output = Duration> {
         self.expect_run(node);
