@@ -12,7 +12,7 @@ use crate::log::MAX_RESERVED_VALUE_LEN;
 /// accept for the value of a reserved key.
 const MAX_TRUST_ANCHORS: usize = 16;
 
-/// When a node's certificate expires, and which CAs it accepts.
+/// The expiry of a node's certificate, and the CAs that the node trusts.
 ///
 /// Each node with a certificate publishes this about itself, and again when its credentials are
 /// reloaded. Before an old CA is dropped, every node has to accept the new one:
@@ -35,16 +35,20 @@ const MAX_TRUST_ANCHORS: usize = 16;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct CertificateInfo {
-    /// When the node's certificate expires, or one above it in its chain. After that, peers reject
-    /// the node. In whole seconds, and serialized as seconds since 1970.
+    /// The earliest expiry in the node's certificate chain, after which peers reject the node.
+    ///
+    /// Serialized as a Unix timestamp in whole seconds.
     #[serde(with = "unix_seconds")]
     pub not_after: SystemTime,
-    /// Subjects of the CAs that the node trusts, by fingerprint: the first eight bytes of the
-    /// output of `openssl x509 -noout -fingerprint -sha256`, in the same notation. Up to 16. With
-    /// many, long subjects are cut, so that the announcement has at most 1,024 bytes.
+    /// The subjects of up to 16 CAs that the node trusts, by fingerprint.
+    ///
+    /// A fingerprint is the first eight bytes of the output of
+    /// `openssl x509 -noout -fingerprint -sha256`, in the same notation. Long subjects may be
+    /// truncated to keep the announcement within 1,024 bytes.
     pub trust_anchors: BTreeMap<String, String>,
-    /// Fingerprint of the CA that issued the node's certificate: no node may drop that CA yet.
-    /// `None` if unknown.
+    /// The fingerprint of the CA that issued the node's certificate, if known.
+    ///
+    /// All nodes must keep trusting this CA for as long as the certificate is in use.
     pub issuer: Option<String>,
 }
 

@@ -14,8 +14,9 @@ use crate::time::Timestamp;
 use crate::tuning::SHARED_SILENCE;
 use crate::wire::{MAX_CREDENTIAL_LEN, VersionRange, single_entry_overhead};
 
-/// How a node takes part in its cluster. Create one with [`Config::new`] or a preset, and change
-/// fields as needed.
+/// The settings of the protocol's state machine.
+///
+/// Create one with [`Config::new`] or a preset, and change fields as needed.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Config {
@@ -23,80 +24,102 @@ pub struct Config {
     pub cluster_id: Arc<str>,
     /// Name of this node, stable over restarts, unique in the cluster. No default.
     pub node_id: NodeId,
-    /// Generation of this run, which must grow from run to run. `None`, the default, takes the wall
-    /// clock in milliseconds at the start. See also [`Config::reject_future_generations`].
+    /// Generation of this run, which must grow from run to run.
+    ///
+    /// `None`, the default, takes the wall clock in milliseconds at the start. See also
+    /// [`Config::reject_future_generations`].
     pub generation_id: Option<u64>,
-    /// Wall clock at the start, in milliseconds since 1970. Default: 0, unknown. Used for the
-    /// default generation, to reject generations that lie in the future, and for the time since
-    /// which a node has its status.
+    /// Wall clock at the start, in milliseconds since 1970.
+    ///
+    /// Default: 0, unknown. Used for the default generation, to reject generations that lie in the
+    /// future, and for the time since which a node has its status.
     pub wall_clock_ms: u64,
-    /// Rejects generations that are more than a day ahead of the wall clock, because no later start
-    /// could supersede them. Default: true.
+    /// Whether to reject generations that are more than a day ahead of the wall clock.
+    ///
+    /// No later restart could supersede them. Default: `true`.
     ///
     /// A generation may be a time since 1970 in seconds, milliseconds, microseconds or nanoseconds,
     /// or a small counter. Its magnitude tells the unit. If yours are large numbers of another
     /// kind, switch this off on every node.
     pub reject_future_generations: bool,
-    /// Addresses at which peers reach this node: 0 to 8, IPv4, IPv6 or both. If empty, they are
-    /// derived from `bound_addrs`, the host's routes, and what peers observe.
+    /// Addresses at which peers reach this node: 0 to 8, IPv4, IPv6 or both.
+    ///
+    /// If empty, they are derived from `bound_addrs`, the host's routes, and what peers observe.
     pub advertise_addrs: Vec<SocketAddr>,
     /// Addresses that the transport is bound to.
     pub bound_addrs: Vec<SocketAddr>,
-    /// The seeds as configured, for the snapshot. Set their addresses with
-    /// [`Node::set_seed_addrs`](crate::Node::set_seed_addrs).
+    /// The seeds as configured, for the snapshot.
+    ///
+    /// Set their addresses with [`Node::set_seed_addrs`](crate::Node::set_seed_addrs).
     pub seeds: Vec<String>,
-    /// Time between two rounds of gossip (`T`). Default: 500 ms; 10 ms to 1 h. A shorter interval
-    /// spreads changes and detects failures faster, and causes more traffic.
+    /// Time between two rounds of gossip (`T`).
+    ///
+    /// Default: 500 ms; 10 ms to 1 h. A shorter interval detects failures and repairs lost pushes
+    /// sooner, but causes more traffic.
     pub gossip_interval: Duration,
-    /// How many live peers to gossip with in a round at most. Default: 3; 1 to 16. A round ends
-    /// with the first peer that replies and has the same state, so an idle cluster uses one.
+    /// Maximum number of live peers to contact in a gossip round.
+    ///
+    /// Default: 3; 1 to 16. A round ends with the first peer that replies and has the same state,
+    /// so an idle cluster uses one.
     pub fanout: usize,
-    /// Changes are pushed along a tree, to one member of each branch (docs/algorithm.md, rules N1 to
-    /// N4). A node that cannot reach all branches pushes to this many members of the others.
+    /// The redundancy of pushes in a partly connected cluster.
+    ///
+    /// Changes are pushed along a tree, to one member of each branch (docs/algorithm.md, rules N1
+    /// to N4). A node that cannot reach all branches pushes to this many members of the others.
     /// Default: 3; 0 to 16. With 0 the node neither pushes nor reacts to pushes with requests, and
     /// changes spread by rounds only.
     pub push_fanout: usize,
-    /// The least time between two pushes of this node's writes; the first is pushed at once.
-    /// Default: 20 ms; 1 ms to 1 s.
+    /// Minimum time between pushes of this node's writes. Default: 20 ms; 1 ms to 1 s.
     pub push_delay: Duration,
-    /// Bounds the time for which a fast writer, or a node under load, collects changes.
-    /// Default: `None`, no bound, so that under heavy load only rounds remain. At least
-    /// `push_delay`; up to twice that, the node keeps pushing at any load.
+    /// Maximum time for which a fast writer or a busy node holds back changes.
+    ///
+    /// With `None`, the default, a node under heavy load relies on gossip rounds. The minimum is
+    /// `push_delay`. At twice that or less, the node keeps pushing under any load.
     pub max_push_delay: Option<Duration>,
     /// Traffic budget for pushes and the requests that follow from them, in bytes per second.
-    /// When it runs low, changes are only offered, and their recipients pull them.
-    /// Default: 65,536; at least 1,024.
+    ///
+    /// When it runs low, changes are only offered, and their recipients pull them. Default: 65,536;
+    /// at least 1,024.
     pub push_bytes_per_second: u64,
-    /// A node is marked dead when its phi exceeds this. Default: 8, which tolerates three intervals
-    /// more than the usual time between heartbeats. Detection time is proportional to it.
+    /// A node is marked dead when its phi exceeds this.
+    ///
+    /// Default: 8, which tolerates three intervals more than the usual time between heartbeats.
+    /// Detection time is proportional to it.
     pub phi_threshold: f64,
-    /// The longest time between two heartbeats that the failure detector learns; longer ones count
-    /// as this. `None`, the default: 10 s, or 10 gossip intervals if that is longer. At least two
-    /// gossip intervals.
+    /// Maximum heartbeat interval that the failure detector adapts to.
+    ///
+    /// `None`, the default: 10 s, or 10 gossip intervals if that is longer. At least two gossip
+    /// intervals.
     pub max_interval: Option<Duration>,
-    /// The most extra time that a silent member gets because others are silent too: then the
-    /// network has probably failed. A member that is silent alone gets none of it, and all of it if
-    /// a quarter of the cluster is silent. `None`, the default: 14 gossip intervals. At most half
-    /// of [`dead_node_grace_period`](Config#structfield.dead_node_grace_period). With zero, the
-    /// loss of many nodes is noticed as fast as that of one, and so is a short outage of a link.
+    /// Maximum extension of the timeout when several members go silent together.
+    ///
+    /// A single silent member gets no extension, and the full period applies when a quarter of the
+    /// cluster is silent. `None`, the default, means 14 gossip intervals. The maximum is half of
+    /// [`dead_node_grace_period`](Config#structfield.dead_node_grace_period).
     pub shared_silence_grace_period: Option<Duration>,
-    /// Marks a node dead at once when its host answers that nobody listens at its port, and a peer
-    /// has found the same. Default: true. With false, a crash takes as long as any silence, so a
-    /// quick restart goes unseen by this node.
+    /// Whether to detect a crashed process by its closed port. Default: `true`.
+    ///
+    /// If disabled, this node waits for the heartbeat timeout, and does not report a quick restart
+    /// as a failure.
     pub detect_closed_ports: bool,
-    /// How long tombstones are kept. Default: 2 h. To bring a node up to date that was cut off for
-    /// longer costs more traffic, but loses nothing.
+    /// How long tombstones are kept. Default: 2 h.
+    ///
+    /// A node that was disconnected for longer needs more traffic to catch up, but deleted keys
+    /// stay deleted regardless.
     pub marked_for_deletion_grace_period: Duration,
-    /// How long a dead node is kept, counted from its last heartbeat. It is gossiped for half of
-    /// that time. At least 8 times the [detection time](Config::expected_detection_time). `None`,
-    /// the default: 24 h, or that minimum if it is longer.
+    /// How long a dead node is kept, counted from its last heartbeat.
+    ///
+    /// It is gossiped for half of that time. At least 8 times the [detection
+    /// time](Config::expected_detection_time). `None`, the default: 24 h, or that minimum if it is
+    /// longer.
     pub dead_node_grace_period: Option<Duration>,
     /// Key-values that the node starts with. Peers see the node with all of them or not at all.
     pub initial_key_values: Vec<(String, String)>,
-    /// What the node announces about its certificate. Default: `None`. See
-    /// [`Node::set_certificate`](crate::Node::set_certificate).
+    /// What the node announces about its certificate.
+    ///
+    /// Default: `None`. See [`Node::set_certificate`](crate::Node::set_certificate).
     pub certificate: Option<CertificateInfo>,
-    /// Upper bounds.
+    /// Limits on the resources that the node uses.
     pub limits: Limits,
     /// Wire versions that the node reads and writes: all that the build supports, except in tests.
     pub(crate) wire_versions: VersionRange,
@@ -105,9 +128,9 @@ pub struct Config {
 }
 
 impl Config {
-    /// The shortest gossip interval.
+    /// The minimum gossip interval.
     pub const MIN_INTERVAL: Duration = Duration::from_millis(10);
-    /// The longest gossip interval.
+    /// The maximum gossip interval.
     pub const MAX_INTERVAL: Duration = Duration::from_secs(3600);
 
     /// The defaults, for a cluster in one data centre or several nearby ones.
@@ -158,7 +181,7 @@ impl Config {
         Config { gossip_interval, ..Config::new(cluster_id, node_id) }
     }
 
-    /// How long it takes to detect a lone death on a steady network.
+    /// Returns the time needed to detect a single unresponsive node on a stable network.
     pub fn expected_detection_time(&self) -> Duration {
         liveness::steady_timeout(self.gossip_interval, self.phi_threshold)
     }

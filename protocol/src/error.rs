@@ -20,14 +20,14 @@ macro_rules! debug_is_message {
 
 debug_is_message!(WriteError, ForgetError, ConfigError, DecodeError);
 
-/// Why a write was rejected. Nothing changed.
+/// An error from a write. The state is unchanged.
 #[derive(Clone, Error, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum WriteError {
     /// The key is empty.
     #[error("the key is empty; choose a key")]
     EmptyKey,
-    /// Keys that begin with a NUL character belong to the protocol.
+    /// The key starts with a NUL character, which is reserved for the protocol.
     #[error("keys that start with a NUL character are reserved; choose another key")]
     ReservedKey,
     /// The key is longer than the limit.
@@ -36,24 +36,24 @@ pub enum WriteError {
          nodes"
     )]
     KeyTooLong {
-        /// Bytes of the key.
+        /// The size of the key, in bytes.
         len: usize,
         /// The limit.
         limit: usize,
     },
-    /// The value is longer than the limit, or than the transport can carry.
+    /// The value exceeds the node's limits or the transport's maximum message size.
     #[error(
         "key and value have {len} bytes and the limit is {limit}; split the value, or make room \
          for it on all nodes in max_value_len, max_decompressed_len and the transport's \
          max_message_len (below 64 KiB over UDP, up to 4 MiB over QUIC and TCP)"
     )]
     ValueTooLong {
-        /// Bytes of key and value.
+        /// The combined size of the key and the value, in bytes.
         len: usize,
         /// The limit for both together.
         limit: usize,
     },
-    /// The node has as many entries as allowed. Tombstones count until the grace period is over.
+    /// The node has too many entries. Tombstones count until their grace period is over.
     #[error(
         "the node has reached the limit of {limit} entries; raise max_keys_per_node on all nodes, \
          or delete some and wait: deleted keys count for marked_for_deletion_grace_period"
@@ -62,7 +62,7 @@ pub enum WriteError {
         /// The limit.
         limit: usize,
     },
-    /// The node's entries have reached their limit in bytes.
+    /// The node's state would exceed its size limit.
     #[error(
         "the node's state would exceed {limit} bytes; delete some keys, or raise \
          max_bytes_per_node on all nodes"
@@ -71,7 +71,7 @@ pub enum WriteError {
         /// The limit.
         limit: usize,
     },
-    /// A time to live of zero.
+    /// The time to live is zero.
     #[error("a time to live of zero expires immediately; delete the key instead")]
     ZeroTtl,
     /// The key is not set, so it cannot get a time to live.
@@ -88,7 +88,7 @@ pub enum WriteError {
     Left,
 }
 
-/// Why a node was not [forgotten](crate::Node::forget). Nothing changed.
+/// An error from [`forget`](crate::Node::forget). The state is unchanged.
 #[derive(Clone, Error, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ForgetError {
@@ -97,23 +97,24 @@ pub enum ForgetError {
         "the node {node_id:?} is alive; stop it, and forget it when it is listed as dead or left"
     )]
     Alive {
-        /// Which node.
+        /// The id of the node.
         node_id: NodeId,
     },
     /// No such node is known.
     #[error("there is no node {node_id:?}; check the name, or it has been removed already")]
     Unknown {
-        /// The name.
+        /// The id of the node.
         node_id: NodeId,
     },
     /// The node was asked to forget itself.
     #[error("a node cannot forget itself; let it leave")]
     Itself,
-    /// The node that was asked does not gossip: it has left, is a
-    /// [duplicate](crate::NodeStatus::Duplicate), or has no valid certificate.
+    /// This node is not gossiping.
+    ///
+    /// It has left, is a [duplicate](crate::NodeStatus::Duplicate), or has no valid certificate.
     #[error("this node does not gossip, so no other node would hear of it; ask another one")]
     NotGossiping,
-    /// The log of the node that was asked already has the maximum number of requests to forget.
+    /// This node's state already holds the maximum number of requests to forget a node.
     #[error(
         "this node has been asked to forget {limit} nodes lately, the most it may; ask another one"
     )]
@@ -124,7 +125,7 @@ pub enum ForgetError {
     /// The request would exceed a limit of the node's state.
     #[error("the request cannot be written: {error}")]
     NoRoom {
-        /// Which limit.
+        /// The limit that was exceeded.
         error: WriteError,
     },
 }
@@ -135,28 +136,28 @@ impl From<WriteError> for ForgetError {
     }
 }
 
-/// Why a configuration was rejected.
+/// An invalid protocol configuration.
 #[derive(Clone, Error, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// No cluster id.
+    /// The cluster id is empty.
     #[error("the cluster id is empty; choose one for all nodes of the cluster")]
     EmptyClusterId,
     /// The cluster id is too long.
     #[error("the cluster id has {len} bytes and the limit is {limit}; shorten it")]
     ClusterIdTooLong {
-        /// Bytes of the id.
+        /// The length of the id, in bytes.
         len: usize,
         /// The limit.
         limit: usize,
     },
-    /// No node id.
+    /// The node id is empty.
     #[error("the node id is empty; give every node a unique id")]
     EmptyNodeId,
     /// The node id is too long.
     #[error("the node id has {len} bytes and the limit is {limit}; shorten it")]
     NodeIdTooLong {
-        /// Bytes of the id.
+        /// The length of the id, in bytes.
         len: usize,
         /// The limit.
         limit: usize,
@@ -203,7 +204,7 @@ pub enum ConfigError {
         preferred: usize,
         /// Maximum length.
         max: usize,
-        /// Least preferred length.
+        /// The minimum for the preferred length.
         needed: usize,
     },
     /// An address that no peer could reach.
@@ -231,12 +232,12 @@ pub enum ConfigError {
     /// The initial key-values exceed a limit together.
     #[error("the initial key-values do not fit: {error}")]
     InitialKeyValues {
-        /// Which limit.
+        /// The limit that was exceeded.
         error: WriteError,
     },
 }
 
-/// Why a message cannot be decoded. No state changed.
+/// An error from decoding a message.
 #[derive(Clone, Error, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DecodeError {

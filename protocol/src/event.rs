@@ -12,10 +12,10 @@ use crate::snapshot::NodeState;
 use crate::transfers::TransferStatus;
 use crate::wire::VersionRange;
 
-/// A change of the published state.
+/// A change to the cluster's state.
 ///
-/// The events between two publications are the difference of their snapshots: applied to the first,
-/// they give the second. A key that was deleted and set again in between is one [`Event::KeySet`].
+/// Applying the events between two snapshots to the first one produces the second. A key that was
+/// deleted and set again in between is one [`Event::KeySet`].
 ///
 /// Changes of one node's keys come in the order of its writes. If a tombstone has already been
 /// dropped, the deletion comes after all writes that may be older. Keys that expire come last.
@@ -26,49 +26,54 @@ use crate::wire::VersionRange;
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Event {
-    /// A node appeared with all its initial key-values (see [`Event::Joined::state`]), or a later
-    /// generation has replaced the previous one.
+    /// A node appeared, or a new generation of it replaced the previous one.
+    ///
+    /// Its [`state`](Event::Joined::state) includes all its initial key-values.
     Joined {
         /// Its state at that moment.
         state: Arc<NodeState>,
     },
-    /// A node left on purpose, which is final for its generation.
+    /// A node left gracefully, which is final for its generation.
     Left {
-        /// Which node.
+        /// The node.
         id: ChitchatId,
     },
-    /// A node was marked dead: its port is closed, or it had no heartbeat for too long.
+    /// A node was marked dead, because its port is closed or its heartbeats timed out.
     Failed {
-        /// Which node.
+        /// The node.
         id: ChitchatId,
     },
     /// A dead node is alive again.
     Recovered {
-        /// Which node.
+        /// The node.
         id: ChitchatId,
     },
-    /// Another process uses this node's id, and this one has stopped gossiping. Happens only to the
-    /// node itself. When the other process is gone, this node joins again with a later generation.
+    /// Another process uses this node's id, and this one has stopped gossiping.
+    ///
+    /// A node reports this only about itself. When the other process is gone, this node joins again
+    /// with a later generation.
     Duplicate {
         /// This node. It keeps its generation until the other process is gone.
         id: ChitchatId,
     },
     /// A dead node, or one that has left, is no longer gossiped and will be removed.
     ScheduledForDeletion {
-        /// Which node.
+        /// The node.
         id: ChitchatId,
     },
-    /// A node and its key-values were removed from the state: after its grace period, on request,
-    /// or because a later generation replaces it, which [`Event::Joined`] then reports.
+    /// A node and its keys were removed.
+    ///
+    /// This happens after its grace period, on request, or when a new generation replaces it. In
+    /// the last case, [`Event::Joined`] reports the new one.
     Removed {
-        /// Which node.
+        /// The node.
         id: ChitchatId,
         /// The node that was asked to [forget](crate::Node::forget) it, if any.
         forgotten_by: Option<NodeId>,
     },
     /// A node's advertised addresses changed. Its identity did not.
     AddressesChanged {
-        /// Which node.
+        /// The node.
         id: ChitchatId,
         /// The new addresses.
         addrs: Arc<[SocketAddr]>,
@@ -80,7 +85,7 @@ pub enum Event {
     },
     /// A key was set.
     KeySet {
-        /// Whose key.
+        /// The node that owns the key.
         id: ChitchatId,
         /// The key.
         key: Arc<str>,
@@ -91,25 +96,27 @@ pub enum Event {
     },
     /// A key was deleted, or has expired.
     KeyDeleted {
-        /// Whose key.
+        /// The node that owns the key.
         id: ChitchatId,
         /// The key.
         key: Arc<str>,
     },
 }
 
-/// Something for operators that is not a change of the published state.
+/// A diagnostic for operators, as opposed to a change of the cluster's state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Notice {
-    /// A peer knew a later incarnation of this node that is not running. This node has taken a
-    /// higher generation and announced its keys again. The generation is lower instead if the wall
-    /// clock was more than a day ahead at the start, and has been corrected.
+    /// This node changed its generation, and announced its keys again.
+    ///
+    /// Usually, it raised the generation because a peer had seen a later incarnation that is not
+    /// running. It lowers it instead if the wall clock was more than a day ahead at startup, and
+    /// has since been corrected.
     GenerationBumped {
-        /// Before.
+        /// The previous incarnation.
         from: Incarnation,
-        /// After.
+        /// The new incarnation.
         to: Incarnation,
     },
     /// Another process uses this node's id. This one has stopped announcing itself.
@@ -119,25 +126,26 @@ pub enum Notice {
     },
     /// The other process has stopped. This node announces itself again.
     IdentityConflictOver,
-    /// No message from any peer for three intervals. The fault may be on this host. As in any
-    /// [shared silence](crate::Config#structfield.shared_silence_grace_period), peers get extra time.
+    /// No peer's message has arrived for three gossip intervals.
+    ///
+    /// The cause may be on this host. As in any [shared
+    /// silence](crate::Config#structfield.shared_silence_grace_period), peers get extra time.
     Deaf,
-    /// After [`Notice::Deaf`]: a message has arrived.
+    /// Messages are arriving again after [`Notice::Deaf`].
     HearingAgain {
-        /// How long none arrived.
+        /// The duration of the silence.
         silence: Duration,
     },
-    /// At least half of the live nodes died while others were still heard.
+    /// At least half of the live nodes were marked dead, while others were still reachable.
     MassFailure {
         /// How many were marked dead within two intervals.
         failed: usize,
         /// How many are still alive.
         live: usize,
     },
-    /// This process did not run for a while: CPU overload, a stopped process, or a suspended
-    /// machine.
+    /// This process was paused, for example by CPU overload, `SIGSTOP` or a suspended machine.
     Paused {
-        /// How long.
+        /// The duration of the pause.
         pause: Duration,
     },
     /// A peer sent changes of this node's own keys. They were ignored.
@@ -147,25 +155,26 @@ pub enum Notice {
     },
     /// A node's state exceeds the limits of this node, and is not updated for now.
     OwnerFrozen {
-        /// Whose state.
+        /// The owner of the state.
         id: ChitchatId,
     },
     /// This node has rejected another one.
     NodeRejected {
-        /// Which node.
+        /// The node.
         node_id: NodeId,
-        /// Why.
+        /// The reason for the rejection.
         reason: Rejection,
     },
     /// A peer has rejected this node.
     RejectedByPeer {
         /// The peer.
         peer: NodeId,
-        /// Why.
+        /// The reason for the rejection.
         reason: Rejection,
     },
-    /// A peer has no wire version in common with this node, so the two cannot talk. Reported once
-    /// per peer.
+    /// A peer has no wire version in common with this node, so the two cannot communicate.
+    ///
+    /// Reported once per peer.
     UnsupportedVersion {
         /// The peer, if known.
         peer: Option<NodeId>,
@@ -183,8 +192,10 @@ pub enum Notice {
         /// The verified name.
         verified: NodeId,
     },
-    /// A verified peer falsified another node's state. For an hour, this node takes no keys of
-    /// others from it. Find out who controls that peer, and revoke its certificate.
+    /// A verified peer falsified another node's state.
+    ///
+    /// For an hour, this node accepts no relayed state from it. Find out who controls that peer,
+    /// and revoke its certificate.
     Liar {
         /// The peer.
         peer: NodeId,
@@ -193,82 +204,87 @@ pub enum Notice {
     },
     /// A node was rejected because its certificate is not trusted here.
     CredentialRejected {
-        /// Which node.
+        /// The node.
         node_id: NodeId,
         /// The peer that passed it on. It is not at fault if it trusts other CAs.
         from: NodeId,
-        /// What is wrong with the credential, and what to do.
+        /// The problem, and how to fix it.
         reason: String,
     },
-    /// A member was removed, with its state, because it is no longer trusted after a change of CAs
-    /// or revocation lists.
+    /// A member and its state were removed, because a new CA or revocation list distrusts it.
     NoLongerTrusted {
-        /// Which node.
+        /// The node.
         node_id: NodeId,
-        /// What is wrong with the credential, and what to do.
+        /// The problem, and how to fix it.
         reason: String,
     },
-    /// This node has no valid credential. It only observes the cluster, and tries again in the next
-    /// round.
+    /// This node has no valid credential.
+    ///
+    /// It only observes the cluster, and tries again in the next round.
     NoCredential {
-        /// What is wrong, and what to do.
+        /// The problem, and how to fix it.
         reason: String,
     },
-    /// A node has signed two different states with the same version: it runs twice from one memory
-    /// image, or it lies. Readers end up with one of them.
+    /// A node signed two different states with the same version.
+    ///
+    /// It may be a cloned virtual machine, or malicious. Each reader keeps one of the two states.
     TwoHistories {
-        /// Which node.
+        /// The node.
         id: ChitchatId,
         /// The version.
         version: u64,
     },
-    /// An entry is too large for this node's transport, and cannot be passed on. Only the first
-    /// such entry is reported; the others are counted.
+    /// An entry is too large for this node's transport, and cannot be passed on.
+    ///
+    /// Only the first such entry is reported; the others are counted.
     EntryTooLarge {
-        /// Whose entry.
+        /// The owner of the entry.
         id: ChitchatId,
         /// Its version.
         version: u64,
     },
-    /// The transport verifies its peers, but has no notary. So this node neither signs nor verifies
-    /// state, and any member can forge the keys of others. Usually a wrapper of the transport does
-    /// not forward `notary()`. Reported once.
+    /// The transport verifies its peers, but has no notary.
+    ///
+    /// This node therefore neither signs nor verifies state, and any member can forge the keys of
+    /// others. Usually a wrapper of the transport does not forward `notary()`. Reported once.
     NoNotary,
     /// A verified peer does not sign its state, so it is not admitted. Its transport has no notary.
     UnsignedState {
-        /// Which peer.
+        /// The peer.
         peer: NodeId,
     },
-    /// The state of another node has stopped arriving. This node goes on trying.
+    /// The transfer of another node's state has stalled. This node keeps trying.
     TransferStalled {
-        /// Whose state, from where, and how far it has come.
+        /// The transfer's owner, source and progress.
         transfer: TransferStatus,
     },
-    /// This node, which listens on `0.0.0.0` or `[::]`, advertises other addresses from now on.
+    /// This node, which listens on `0.0.0.0` or `[::]`, changed its advertised addresses.
     AdvertisedAddrsChanged {
-        /// Before. Empty until a peer has replied.
+        /// The previous addresses, which are empty until a peer has replied.
         from: Vec<SocketAddr>,
-        /// After.
+        /// The new addresses.
         to: Vec<SocketAddr>,
-        /// Why, as text for people.
+        /// A human-readable explanation.
         reason: String,
     },
-    /// This node has waited in vain for these seeds before it counted as synced.
+    /// This node is synced, but timed out waiting for some seeds.
     #[non_exhaustive]
     SeedsSilent {
         /// Their addresses.
         addrs: Vec<SocketAddr>,
     },
-    /// A member has restarted, and died before its new state had arrived. It is no longer listed,
-    /// even as dead.
+    /// A member has restarted, and died before its new state had arrived.
+    ///
+    /// It is no longer listed, even as dead.
     #[non_exhaustive]
     DiedWhileRestarting {
-        /// Which node.
+        /// The node.
         node_id: NodeId,
     },
-    /// The transport has a notary, but delivered a message without a verified peer. Signed state
-    /// requires authenticated peers, so all such messages are dropped. The transport must call
-    /// `InboundMessage::with_peer`, or return no notary. Reported once.
+    /// The transport has a notary, but delivered a message without a verified peer.
+    ///
+    /// Signed state requires authenticated peers, so all such messages are dropped. The transport
+    /// must call `InboundMessage::with_peer`, or return no notary. Reported once.
     NoVerifiedPeer,
 }
 

@@ -12,20 +12,21 @@ use serde::{Deserialize, Deserializer, Serialize};
 /// node could take a generation that no later start exceeds (rule L3).
 const FUTURE_MS: u64 = 24 * 3600 * 1000;
 
-/// The name of a node: stable over restarts, unique in its cluster. Cheap to clone.
+/// The name of a node, which is unique in its cluster and stable across restarts.
 ///
-/// 1 to [`NodeId::MAX_LEN`] bytes of UTF-8 without control characters, so that it can be logged and
-/// shown as it is.
+/// A valid id is 1 to [`NodeId::MAX_LEN`] bytes of UTF-8 without control characters, so it is safe
+/// to log. Cloning is cheap.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(transparent)]
 pub struct NodeId(Arc<str>);
 
 impl NodeId {
-    /// The longest node id, in bytes.
+    /// The maximum length of a node id, in bytes.
     pub const MAX_LEN: usize = 255;
 
-    /// Creates a node id. It is checked where ids enter: in the configuration, the decoder and
-    /// serde.
+    /// Creates a node id without validating it.
+    ///
+    /// Ids are validated when they are configured, decoded or deserialized.
     pub fn new(name: impl Into<Arc<str>>) -> NodeId {
         NodeId(name.into())
     }
@@ -35,12 +36,12 @@ impl NodeId {
         (1..=NodeId::MAX_LEN).contains(&text.len()) && !text.contains(char::is_control)
     }
 
-    /// The name.
+    /// Returns the id as a string slice.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The shared string behind the name.
+    /// Returns the underlying shared string.
     pub fn as_arc(&self) -> &Arc<str> {
         &self.0
     }
@@ -115,15 +116,15 @@ impl<'de> Deserialize<'de> for NodeId {
 
 /// One run of a node, as opposed to earlier runs of the same node.
 ///
-/// Incarnations are compared as pairs. The highest one replaces all others (docs/algorithm.md, rule
-/// L2).
+/// Incarnations are ordered by `generation_id`, and then by `boot`. The highest one supersedes all
+/// others (docs/algorithm.md, rule L2).
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Incarnation {
-    /// Grows with every start. By default, the wall clock in milliseconds.
+    /// The generation, which by default is the Unix time at startup in milliseconds.
     pub generation_id: u64,
-    /// Random, to distinguish two processes that start with the same generation.
+    /// A random number that distinguishes two processes with the same generation.
     pub boot: u64,
 }
 
@@ -133,11 +134,10 @@ impl fmt::Display for Incarnation {
     }
 }
 
-/// Identifies one run of a node to users: node id and generation.
+/// A node id and a generation, which together identify one run of a node.
 ///
-/// A running node takes a higher generation when it learns that the cluster has seen a later run of
-/// it, for example after a restart with a clock that was set back. So do not store a node's own id
-/// to recognise it later: use
+/// A running node raises its generation if the cluster has seen a later run of it, for example
+/// after a restart with a clock that was set back. To recognise a node's own id, therefore use
 /// [`ClusterStateSnapshot::is_self`](crate::ClusterStateSnapshot::is_self), or compare node ids.
 /// [`Notice::GenerationBumped`](crate::Notice::GenerationBumped) reports the change. In the events,
 /// the old generation is removed and the new one joins.

@@ -44,11 +44,13 @@ const MAX_RECENT_LEAVERS: usize = 64;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub struct LeaveOutcome {
-    /// Peers that have the leave and all writes before it, and were not leaving themselves.
+    /// The number of peers that confirmed the leave and all earlier writes, and were not leaving.
     pub confirmed: usize,
-    /// How many confirmations were needed: 3, or the number of reachable live peers that stay, if
-    /// that is lower. It is 1 if the node has waited in vain for seeds or dead members. If
-    /// `confirmed` is below this, other nodes may see a failure instead of the leave.
+    /// The number of confirmations that were needed.
+    ///
+    /// This is 3, or the number of reachable live peers that are staying if that is lower. It is 1
+    /// if the node timed out waiting for seeds or dead members. If `confirmed` is lower, other
+    /// nodes may report a failure instead of the leave.
     pub needed: usize,
 }
 

@@ -20,41 +20,47 @@ impl Exceeded {
     }
 }
 
-/// Limits of a node. What exceeds them is rejected and counted, and affects nothing else.
+/// Limits on the resources that a node uses.
+///
+/// Input that exceeds a limit is rejected and counted, and affects nothing else.
 ///
 /// They also apply to the node's own writes: a write that peers would have to reject returns an
-/// error. So use the same limits on all nodes. If another node's state exceeds them, readers keep
-/// the last copy that did not.
+/// error. Use the same limits on all nodes. If another node's state exceeds them, readers keep the
+/// last copy that did not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Limits {
-    /// Number of nodes in the state, including this one. Default: 16,384.
+    /// Maximum number of nodes, including this one and dead ones. Default: 16,384.
     pub max_nodes: usize,
-    /// Length of a key, in bytes. Default: 1,024; at most 32,768.
+    /// Maximum size of a key, in bytes. Default: 1,024; at most 32,768.
     pub max_key_len: usize,
-    /// Length of a value, in bytes. Default: 1 MiB. The transport and `max_decompressed_len` may
-    /// allow less.
+    /// Maximum size of a value, in bytes. Default: 1 MiB.
+    ///
+    /// The transport and `max_decompressed_len` may allow less.
     pub max_value_len: usize,
-    /// Number of entries per node, including tombstones. Default: 2,097,152.
+    /// Maximum number of entries per node, including tombstones. Default: 2,097,152.
     pub max_keys_per_node: usize,
-    /// Size of a node's entries, in bytes: keys, values and 64 bytes for each. Default: 1 GiB.
+    /// Maximum size of a node's keys and values, plus 64 bytes per entry. Default: 1 GiB.
     pub max_bytes_per_node: usize,
-    /// Number of requests that are remembered: open ones, and ended ones whose late replies are
-    /// still accepted. Default: 4,096.
+    /// Maximum number of outstanding requests. Default: 4,096.
+    ///
+    /// This includes finished requests whose late replies are still accepted.
     pub max_pending_exchanges: usize,
-    /// Bytes kept of log parts that arrived before their predecessors, for all nodes together.
-    /// Default: 16 MiB.
+    /// Maximum bytes buffered for data that arrives out of order, in total. Default: 16 MiB.
     pub max_early_bytes: usize,
-    /// Bytes requested from one peer in one exchange. The window starts at 8 KiB and adapts up to
-    /// this limit. Over a transport with connections, three times as many may be on their way to
-    /// one reader. Default: 1 MiB.
+    /// Maximum bytes requested from a peer in one exchange. Default: 1 MiB.
+    ///
+    /// The window starts at 8 KiB, and adapts up to this limit. Over a connection-oriented
+    /// transport, three times this amount can be in flight to one reader.
     pub max_train_bytes: usize,
-    /// Size of a message after decompression, in bytes. Default: 16 MiB. The node sends no longer
-    /// ones either.
+    /// Maximum size of a message after decompression, in bytes. Default: 16 MiB.
+    ///
+    /// This also limits the messages that the node sends.
     pub max_decompressed_len: usize,
-    /// Number of removed nodes that are remembered, so that old gossip does not bring them back. A
-    /// record outlives the grace period only while at most half of this room is used. Default:
-    /// 65,536.
+    /// Maximum number of records of removed nodes. Default: 65,536.
+    ///
+    /// These records prevent old gossip from bringing a node back. They are kept beyond the grace
+    /// period only while at most half of this capacity is in use.
     pub max_removed_nodes: usize,
 }
 
@@ -94,31 +100,32 @@ pub(crate) const MAX_PACKED_LEN: usize = 64 << 10;
 /// The highest `max_key_len`. A message without its values has at most [`MAX_PACKED_LEN`] bytes.
 pub(crate) const MAX_KEY_LEN: usize = 32 << 10;
 
-/// What the transport can carry, without its own overhead.
+/// A transport's limits on message sizes and peers. Sizes exclude its own overhead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LinkLimits {
-    /// Messages are packed up to this length, in bytes, and at most 64 KiB. Only a message with a
-    /// single entry may be longer.
+    /// The target size of a message in bytes, of which at most 64 KiB are used.
+    ///
+    /// Only a message with a single entry may be larger.
     pub preferred_message_len: usize,
     /// The maximum length of a message, in bytes.
     pub max_message_len: usize,
-    /// How many peers the transport can hold connections with; `None` for no limit. With more live
-    /// peers, a node gossips with a slowly changing set of half as many, because other nodes
-    /// connect to it too (docs/algorithm.md, rule P8).
+    /// The number of peers that the transport can stay connected to, or `None` for no limit.
+    ///
+    /// With more live peers, a node gossips with a slowly changing set of half as many, because
+    /// other nodes connect to it too (docs/algorithm.md, rule P8).
     pub max_peers: Option<usize>,
 }
 
 impl LinkLimits {
-    /// The smallest valid `preferred_message_len`: room for two node ids of maximum length and all
-    /// other fields.
+    /// The minimum `preferred_message_len`, which fits a header with the longest node ids.
     pub const MIN_PREFERRED: usize = 1_024;
 
-    /// Limits for these message lengths, and any number of peers.
+    /// Creates limits with the given message sizes, for any number of peers.
     pub const fn new(preferred_message_len: usize, max_message_len: usize) -> LinkLimits {
         LinkLimits { preferred_message_len, max_message_len, max_peers: None }
     }
 
-    /// These limits, for a transport that can hold connections with at most `max_peers` peers.
+    /// Sets the number of peers that the transport can stay connected to.
     #[must_use]
     pub const fn with_max_peers(self, max_peers: Option<usize>) -> LinkLimits {
         LinkLimits { max_peers, ..self }

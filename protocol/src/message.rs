@@ -45,8 +45,10 @@ use crate::wire::VersionRange;
 
 pub(crate) use kind::{Echo, GossipKind, PullStep, Token, Window};
 
-/// Header and content of a message. A [`Packet`](crate::wire::Packet) adds the wire version, the
-/// compression flag and the annex of a transfer.
+/// Header and content of a message.
+///
+/// A [`Packet`](crate::wire::Packet) adds the wire version, the compression flag and the annex of a
+/// transfer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Message<'a> {
     /// Fields that every message has.
@@ -64,7 +66,7 @@ pub enum Content<'a> {
     Gossip(Gossip<'a>),
     /// The sender of a request is not accepted.
     Rejected {
-        /// Why.
+        /// The reason for the rejection.
         reason: Rejection,
     },
 }
@@ -72,29 +74,32 @@ pub enum Content<'a> {
 /// A gossip message between members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gossip<'a> {
-    /// This is a reply to the message whose nonce it echoes.
+    /// Whether this is a reply to the message whose nonce it echoes.
     pub is_reply: bool,
     /// Position among the messages of one reply.
     pub part: Part,
-    /// What the sender holds.
+    /// The digest of the sender's state.
     pub have: Option<Digest<'a>>,
-    /// What the recipient lacks, as far as the sender knows.
+    /// The deltas that the recipient appears to be missing.
     pub give: Vec<LogDelta<'a>>,
-    /// How many bytes of deltas the sender accepts in return. A message that is not a reply is a
-    /// request if this is above 0, and a follow-up or a push otherwise. In a part of a stream, this
-    /// is the largest credit that the source uses.
+    /// How many bytes of deltas the sender accepts in return.
+    ///
+    /// A message that is not a reply is a request if this is above 0, and a follow-up or a push
+    /// otherwise. In a part of a stream, this is the largest credit that the source uses.
     pub wants: u64,
 }
 
 /// Position among messages that belong together. Each can be applied alone, in any order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part {
-    /// Starting at 0.
+    /// The index of this part, starting at 0.
     pub index: u32,
-    /// No further part follows.
+    /// Whether this is the last part.
     pub last: bool,
-    /// The sender has more than these messages carry. A node that cannot vouch for the cluster's
-    /// state yet sets this in every reply to a gossip request (rule P14).
+    /// The sender has more than these messages carry.
+    ///
+    /// A node that cannot vouch for the cluster's state yet sets this in every reply to a gossip
+    /// request (rule P14).
     pub more: bool,
 }
 
@@ -110,8 +115,9 @@ impl Default for Part {
 pub struct Header<'a> {
     /// Hash of the cluster id, see [`cluster_id_hash`](crate::wire::cluster_id_hash).
     pub cluster_id_hash: u64,
-    /// Random in a request. In a reply and in a follow-up, a token: the recipient proves its
-    /// address by echoing it.
+    /// A random number in a request, or a token in a reply or follow-up.
+    ///
+    /// The recipient proves its address by echoing the token.
     pub nonce: u64,
     /// In a reply, the nonce of the request. Otherwise the last token that the peer sent, or 0.
     pub echo: u64,
@@ -121,13 +127,13 @@ pub struct Header<'a> {
     pub gossip_interval: Duration,
     /// The sender itself.
     pub sender: SenderEntry<'a>,
-    /// The sender does not announce itself: another process has its node id (rule C3), or it has no
-    /// credential yet (rule A1).
+    /// Whether the sender only observes the cluster, without announcing itself.
+    ///
+    /// Either another process has its node id (rule C3), or it has no credential yet (rule A1).
     pub observer: bool,
     /// The recipient's address as seen by the sender.
     pub your_addr: Option<SocketAddr>,
-    /// What the sender knows of the recipient's own node id, if that is newer than what the
-    /// recipient has said about itself (rule L4).
+    /// The sender's record of the recipient, if newer than the recipient's own claim (rule L4).
     pub about_you: Option<SelfReport<'a>>,
 }
 
@@ -138,10 +144,11 @@ pub struct SenderEntry<'a> {
     pub node_id: Cow<'a, str>,
     /// Its incarnation. Zeros if there is a `place`.
     pub incarnation: Incarnation,
-    /// The sender's place in the member set, if the digest names one: in a request by its
-    /// fingerprint, in a reply as the set of the request.
+    /// The sender's position in the member set, if the digest refers to one.
+    ///
+    /// A request identifies the set by its fingerprint, and a reply uses the set of the request.
     pub place: Option<u32>,
-    /// Grows by one in each round that it starts.
+    /// The sender's heartbeat, which increases by one in each of its rounds.
     pub heartbeat: u64,
     /// Time since the sender last raised its heartbeat.
     pub age: Duration,
@@ -149,15 +156,14 @@ pub struct SenderEntry<'a> {
     pub version: u64,
 }
 
-/// What a peer knows of the recipient's own node id.
+/// A peer's record of the recipient's own node id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SelfReport<'a> {
     /// The highest incarnation that the peer has seen.
     pub incarnation: Incarnation,
     /// Its latest heartbeat.
     pub heartbeat: u64,
-    /// Time since the heartbeat was emitted; `None` if the node has been removed and this is
-    /// unknown.
+    /// The age of the heartbeat, or `None` if it is unknown because the node has been removed.
     pub age: Option<Duration>,
     /// The version of its log.
     pub version: u64,
@@ -175,13 +181,14 @@ pub struct Proof<'a> {
     pub head: Cow<'a, Head>,
 }
 
-/// Why a node is rejected.
+/// The reason why a node was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Rejection {
-    /// Its generation is more than a day ahead of the responder's wall clock. No later start could
-    /// supersede it.
+    /// Its generation is more than a day ahead of the responder's wall clock.
+    ///
+    /// No later start could supersede it.
     GenerationFromTheFuture,
     /// The responder has reached its limit of nodes.
     TooManyNodes,

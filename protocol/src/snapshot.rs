@@ -21,23 +21,24 @@ use serde_form::{UncheckedNode, UncheckedSnapshot, key_values, node_states};
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum NodeStatus {
-    /// A heartbeat has arrived in time.
+    /// The node's heartbeats are arriving in time.
     Alive,
-    /// Its port is closed, or it had no heartbeat for longer than the failure detector tolerates.
+    /// The node's port is closed, or its heartbeats have timed out.
     Dead,
-    /// Left on purpose.
+    /// The node left the cluster gracefully.
     Left,
-    /// Dead or left for more than half of the grace period. No longer gossiped, and soon removed.
+    /// The node has been dead or gone for half of the grace period, and is no longer gossiped.
     ScheduledForDeletion,
-    /// Only for the node itself, in its own snapshot: another process uses its node id, and this
-    /// one has stopped gossiping. Other nodes see the other process. When that is gone, this node
-    /// is alive again with a later generation.
+    /// This node has stopped gossiping, because another process uses its node id.
+    ///
+    /// The status appears only in the node's own snapshot; its peers see the other process. When
+    /// that process is gone, this node becomes alive again with a later generation.
     Duplicate,
 }
 
-/// The state of one node as of a snapshot. Read-only: only the node's own writes change it.
+/// A read-only view of one node's status and keys, at the time of a snapshot.
 ///
-/// Two states are equal if readers see the same in them. For its JSON form see
+/// Two states are equal if their visible content is equal. For its JSON form see
 /// [`ClusterStateSnapshot`].
 ///
 /// ```compile_fail,E0616
@@ -116,38 +117,38 @@ impl PartialEq for NodeState {
 impl Eq for NodeState {}
 
 impl NodeState {
-    /// The node's id and generation.
+    /// Returns the node's id and generation.
     pub fn id(&self) -> &ChitchatId {
         &self.id
     }
 
-    /// The incarnation that this state belongs to.
+    /// Returns the incarnation that this state belongs to.
     pub fn incarnation(&self) -> Incarnation {
         self.incarnation
     }
 
-    /// The node's status, according to the node that this snapshot is from.
+    /// Returns the node's status, as seen by the node that took the snapshot.
     pub fn status(&self) -> NodeStatus {
         self.status
     }
 
-    /// Since when the node has this status, according to the node that this snapshot is from. If it
-    /// was already dead or had left when that node first heard of it: the time of its last
-    /// heartbeat.
+    /// Returns the time of the last status change, as seen by the node that took the snapshot.
     ///
-    /// Computed from the wall clock at that node's start and the time since.
+    /// For a node that was already dead or had left when it was discovered, this is the time of its
+    /// last heartbeat.
+    ///
+    /// The time is based on the wall clock of the node that took the snapshot.
     pub fn status_since(&self) -> SystemTime {
         let since_1970 = Duration::from_millis(self.status_since_ms);
         UNIX_EPOCH.checked_add(since_1970).unwrap_or(UNIX_EPOCH)
     }
 
-    /// The node's advertised addresses, 0 to 8.
+    /// Returns the node's advertised addresses, of which there are up to 8.
     pub fn advertise_addrs(&self) -> &Arc<[SocketAddr]> {
         &self.addrs
     }
 
-    /// When the node's certificate expires, and which CAs it trusts; `None` without a certificate,
-    /// or if the node does not announce it.
+    /// Returns the expiry of the node's certificate and its trusted CAs, if it announces them.
     pub fn certificate(&self) -> Option<CertificateInfo> {
         CertificateInfo::decode(self.entries.get(KEY_CERTIFICATE)?.value()?)
     }
@@ -158,22 +159,22 @@ impl NodeState {
         text(self) == text(other)
     }
 
-    /// Version of the node's log that this state has.
+    /// Returns the version of the latest write that this state includes.
     pub fn max_version(&self) -> u64 {
         self.max_version
     }
 
-    /// The watermark: tombstones up to this version may have been dropped.
+    /// Returns the watermark: tombstones up to this version may have been dropped.
     pub fn last_gc_version(&self) -> u64 {
         self.last_gc_version
     }
 
-    /// The value of a key, or `None` if it is not set or has expired.
+    /// Returns the value of a key, or `None` if it is not set or has expired.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.get_versioned(key)?.value()
     }
 
-    /// The value of a key with its version, or `None` if the key is not set or has expired.
+    /// Returns the value of a key with its version, or `None` if the key is not set or has expired.
     pub fn get_versioned(&self, key: &str) -> Option<&VersionedValue> {
         let entry = self.entries.get(key)?;
         (entry.is_readable() && !Self::is_reserved(key)).then_some(entry)
@@ -185,13 +186,14 @@ impl NodeState {
         self.ttls_ms.find(&entry.version()).copied().map(Duration::from_millis)
     }
 
-    /// All keys and values, in key order, except those of broadcasts.
+    /// Returns all keys and values, in key order, except those of broadcasts.
     pub fn key_values(&self) -> impl Iterator<Item = (&str, &str)> {
         self.iter_prefix("").filter_map(|(key, entry)| Some((key, entry.value()?)))
     }
 
-    /// All keys that start with `prefix`, with their values, in key order. The keys of broadcasts
-    /// are among them only if `prefix` starts with `chitchat:broadcast/`.
+    /// Returns all keys that start with `prefix`, with their values, in key order.
+    ///
+    /// The keys of broadcasts are included only if `prefix` starts with `chitchat:broadcast/`.
     pub fn iter_prefix<'a>(
         &'a self,
         prefix: &'a str,
@@ -222,12 +224,12 @@ impl NodeState {
             .filter(|(key, entry)| entry.is_readable() && !Self::is_reserved(key))
     }
 
-    /// Number of keys. The first call counts them, and later ones cost nothing.
+    /// Returns the number of keys, which is counted on the first call and then cached.
     pub fn num_key_values(&self) -> usize {
         *self.key_count.get_or_init(|| self.iter_prefix("").count())
     }
 
-    /// Bytes of the keys that are set, and of their values. Each call visits all keys.
+    /// Returns the total size of the keys and values in bytes, by iterating over all of them.
     pub fn size_bytes(&self) -> usize {
         let key_values = self.key_values();
         key_values.map(|(key, value)| key.len() + value.len()).sum()
@@ -242,8 +244,9 @@ impl NodeState {
     }
 }
 
-/// The state of the whole cluster as one node sees it. It is immutable, and shares data with the
-/// snapshots before and after it, so it is cheap to create, clone and keep.
+/// An immutable view of the whole cluster, as seen by one node.
+///
+/// Consecutive snapshots share their unchanged data, so they are cheap to create, clone and keep.
 ///
 /// # As JSON
 ///
@@ -299,27 +302,27 @@ impl PartialEq for ClusterStateSnapshot {
 }
 
 impl ClusterStateSnapshot {
-    /// The cluster id.
+    /// Returns the cluster id.
     pub fn cluster_id(&self) -> &str {
         &self.cluster_id
     }
 
-    /// The seeds of the node that this snapshot is from, as configured.
+    /// Returns the configured seeds of the node that took the snapshot.
     pub fn seeds(&self) -> &[String] {
         &self.seeds
     }
 
-    /// The node that this snapshot is from.
+    /// Returns the id of the node that took the snapshot.
     pub fn self_id(&self) -> &ChitchatId {
         &self.self_id
     }
 
-    /// The state of the node that this snapshot is from.
+    /// Returns the state of the node that took the snapshot.
     pub fn self_state(&self) -> Option<&Arc<NodeState>> {
         self.node(&self.self_id.node_id)
     }
 
-    /// Whether this is the id of the node that this snapshot is from, in any of its generations.
+    /// Returns whether `id` is any generation of the node that took the snapshot.
     ///
     /// The generation can grow while a node runs (see [`ChitchatId`]), so an id stored at its start
     /// may differ from [`ClusterStateSnapshot::self_id`].
@@ -327,29 +330,29 @@ impl ClusterStateSnapshot {
         id.node_id == self.self_id.node_id
     }
 
-    /// The state of a node. A snapshot has only its latest generation.
+    /// Returns the state of a node's latest generation, regardless of its status.
     pub fn node(&self, node_id: &str) -> Option<&Arc<NodeState>> {
         self.nodes.get(node_id)
     }
 
-    /// All nodes, sorted by id.
+    /// Returns all nodes, sorted by id.
     pub fn nodes(&self) -> impl Iterator<Item = &Arc<NodeState>> {
         self.nodes.iter().map(|(_, state)| state)
     }
 
-    /// Number of nodes with any status.
+    /// Returns the number of nodes, regardless of their status.
     pub fn len(&self) -> usize {
         self.nodes.len()
     }
 
-    /// Number of keys that are set, of all nodes. Counts those of nodes that have changed since the
-    /// last call.
+    /// Returns the total number of keys of all nodes.
+    ///
+    /// Only the states that have changed since the last call are counted again.
     pub fn num_key_values(&self) -> usize {
         self.nodes().map(|node| node.num_key_values()).sum()
     }
 
-    /// Bytes of the keys that are set, and of their values, of all nodes. Each call visits all
-    /// keys.
+    /// Returns the total size of all nodes' keys and values in bytes, by iterating over them.
     ///
     /// ```
     /// # use chitchat_protocol::{Config, LinkLimits, Node, Timestamp};
@@ -365,28 +368,29 @@ impl ClusterStateSnapshot {
         self.nodes().map(|node| node.size_bytes()).sum()
     }
 
-    /// Whether there are no nodes. Never true: the node itself is always included.
+    /// Returns `false`, because a snapshot always includes the node that took it.
     pub fn is_empty(&self) -> bool {
         self.nodes.len() == 0
     }
 
-    /// All nodes with this status, sorted by id.
+    /// Returns all nodes with this status, sorted by id.
     pub fn with_status(&self, status: NodeStatus) -> impl Iterator<Item = &Arc<NodeState>> {
         self.nodes().filter(move |node| node.status() == status)
     }
 
-    /// All live nodes, sorted by id. Includes the node itself, unless it has left or is a
-    /// [duplicate](NodeStatus::Duplicate).
+    /// Returns all live nodes, sorted by id.
+    ///
+    /// Includes the node itself, unless it has left or is a [duplicate](NodeStatus::Duplicate).
     pub fn live_nodes(&self) -> impl Iterator<Item = &Arc<NodeState>> {
         self.with_status(NodeStatus::Alive)
     }
 
-    /// The dead nodes.
+    /// Returns the dead nodes.
     pub fn dead_nodes(&self) -> impl Iterator<Item = &Arc<NodeState>> {
         self.with_status(NodeStatus::Dead)
     }
 
-    /// Nodes that are dead or have left, and are no longer gossiped.
+    /// Returns the nodes that are dead or have left, and are no longer gossiped.
     pub fn scheduled_for_deletion(&self) -> impl Iterator<Item = &Arc<NodeState>> {
         self.with_status(NodeStatus::ScheduledForDeletion)
     }

@@ -24,22 +24,23 @@ const LONGEST_LOOPBACK_PAUSE: Intervals = Intervals(32);
 /// A family without traffic is tested this often. A test may cost a handshake.
 const RETEST_AFTER: Intervals = Intervals(1_200);
 
-/// Whether peers reach this node over an address family for which it has a socket.
+/// The reachability of this node over one address family.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct FamilyStatus {
-    /// The host's address in this family on the cluster's network; `None` if it has none there, or if
-    /// that is unknown.
+    /// The host's address in this family on the cluster's network, if it has one and it is known.
     pub host_ip: Option<IpAddr>,
-    /// The time since a peer last replied over this family, excluding pauses of this process;
-    /// `None` if none ever has. While the other family carries the traffic, this one is tested every
-    /// 1,200 gossip intervals.
+    /// The time since a peer last replied over this family, or `None` if none ever has.
+    ///
+    /// This excludes pauses of this process. While the other family carries the traffic, this one
+    /// is tested every 1,200 gossip intervals.
     pub since_reply: Option<Duration>,
-    /// Tests since then that have no reply.
+    /// The number of unanswered tests since the last reply.
     pub unanswered_tests: u32,
-    /// The advertised address, if it is not the host's, although peers on a private network see it.
-    /// They may be unable to dial it: some overlay networks rewrite the source of packets.
+    /// The advertised address, if peers on a private network observe one that is not the host's.
+    ///
+    /// Some overlay networks rewrite source addresses, and peers may be unable to dial the result.
     pub masqueraded_as: Option<SocketAddr>,
 }
 

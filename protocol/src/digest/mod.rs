@@ -23,8 +23,10 @@ pub(crate) use hash::{FullHash, HeartbeatHash, MemberHash, fixed_hash, mix};
 pub(crate) use layout::Layout;
 pub(crate) use set::{MemberSet, SetMember};
 
-/// How many members share one hash of their log versions. Larger buckets would shorten every
-/// digest, but a reply lists all versions of a bucket whose hash differs (rule P11).
+/// How many members share one hash of their log versions.
+///
+/// Larger buckets would shorten every digest, but a reply lists all versions of a bucket whose hash
+/// differs (rule P11).
 pub const BUCKET: usize = 32;
 
 /// The highest age code in a [`Cell`]: 32 intervals or more.
@@ -33,8 +35,9 @@ pub const MAX_CELL_AGE: u8 = 29;
 /// A [`Cell`] has the heartbeat modulo this. With 4, dead nodes stay alive on irregular links.
 pub const HEARTBEAT_WRAP: u8 = 8;
 
-/// The short hash of a member in a message with this nonce, for tools and tests that use the
-/// protocol without a [`Node`](crate::Node).
+/// Returns the short hash of a member in a message with this nonce.
+///
+/// This is for tools and tests that use the protocol without a [`Node`](crate::Node).
 pub fn short_hash(
     cluster_id_hash: u64,
     nonce: u64,
@@ -45,7 +48,7 @@ pub fn short_hash(
     hash.short(hash.member(node_id, incarnation), nonce)
 }
 
-/// What a node holds of some or all members.
+/// A summary of the heartbeats and log versions that a node has for some or all members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Digest<'a> {
     /// The members. Everything else refers to them by position, from 0.
@@ -83,15 +86,16 @@ pub enum Scope<'a> {
         start: Cow<'a, str>,
         /// First node id after the range; `None` if the range has no end.
         end: Option<Cow<'a, str>>,
-        /// In order of the node ids, mixed with the message's nonce.
+        /// The hashes, mixed with the message's nonce, in the order of the node ids.
         hashes: Vec<u32>,
     },
     /// Any members, by their short hashes.
     Hashes {
-        /// The nonce that the hashes are mixed with. It may be that of an earlier message: a reply
-        /// repeats hashes that it does not know.
+        /// The nonce that the hashes are mixed with.
+        ///
+        /// It may be that of an earlier message: a reply repeats hashes that it does not know.
         nonce: u64,
-        /// In any order.
+        /// The hashes, in any order.
         hashes: Vec<u32>,
     },
     /// In a reply: the members of the request.
@@ -112,7 +116,7 @@ impl Default for Scope<'_> {
 }
 
 impl Scope<'_> {
-    /// Number of members.
+    /// Returns the number of members.
     pub fn count(&self) -> usize {
         match self {
             Scope::Set { count, .. } | Scope::AsRequested { count, .. } => {
@@ -139,6 +143,7 @@ pub struct Heartbeats {
     /// In a reply: members for which the responder knows a later heartbeat. Ascending by position.
     pub newer: Vec<(u32, Cell)>,
     /// In a reply: full heartbeats of members that one of the two nodes does not consider alive.
+    ///
     /// Ascending by position.
     pub listed: Vec<Heartbeat>,
 }
@@ -151,8 +156,10 @@ pub enum Cell {
     Live {
         /// The latest heartbeat modulo [`HEARTBEAT_WRAP`].
         heartbeat: u8,
-        /// The range that its age is in: code `n` begins at `n` half intervals up to 22, and each
-        /// above that three intervals later. At most [`MAX_CELL_AGE`].
+        /// A code for the heartbeat's age, up to [`MAX_CELL_AGE`].
+        ///
+        /// Up to 22, the range of code `n` begins at `n` half intervals. Each higher code begins
+        /// three intervals after the previous one.
         age: u8,
     },
     /// The sender considers the member dead, or it has left.
@@ -175,18 +182,19 @@ pub struct Heartbeat {
 pub struct Versions {
     /// One hash for each [`BUCKET`] of members, in a [`Scope::Set`] or [`Scope::Range`].
     pub hashes: Vec<u16>,
-    /// Ascending by position.
+    /// Individually listed versions, in ascending order of position.
     pub listed: Vec<LogState>,
 }
 
-/// What the sender holds of one log.
+/// The sender's version of one member's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogState {
     /// Position of the member.
     pub position: u32,
     /// The version of its copy; 0 without one.
     pub version: u64,
-    /// How much of a later state it has fetched. Boxed because it is rare, and would otherwise
-    /// enlarge every element of a long list.
+    /// How much of a later state it has fetched.
+    ///
+    /// Boxed because it is rare, and would otherwise enlarge every element of a long list.
     pub progress: Option<Box<Progress>>,
 }

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Writes to a node's own keys that take effect together: every node sees all of them or none. If
-/// a key is written twice, only the last write counts.
+/// A set of writes to a node's own keys that is applied atomically.
+///
+/// No node observes part of a batch. If a key is written twice, the last write wins.
 ///
 /// Pass it to `apply_batch` of the handle, or to [`Node::apply_batch`](crate::Node::apply_batch).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -14,7 +15,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// An empty batch.
+    /// Creates an empty batch.
     #[must_use]
     pub fn new() -> Batch {
         Batch::default()

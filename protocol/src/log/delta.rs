@@ -42,8 +42,9 @@ pub struct LogDelta<'a> {
     pub from: u64,
     /// It is complete up to this version. The part that ends at the head's version is the last.
     pub to: u64,
-    /// Versions of entries that the recipient already has, ascending. Listed only if tombstones
-    /// have been dropped that the recipient may have missed.
+    /// Versions of entries that the recipient already has, ascending.
+    ///
+    /// Listed only if tombstones have been dropped that the recipient may have missed.
     pub kept: Vec<u64>,
     /// All other entries, ascending by version.
     pub entries: Vec<DeltaEntry<'a>>,
@@ -60,27 +61,27 @@ pub struct DeltaEntry<'a> {
     pub op: DeltaOp<'a>,
 }
 
-/// What a write did to a key.
+/// The operation that a write performed on a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DeltaOp<'a> {
-    /// It set a value.
+    /// Sets a value.
     Set {
         /// The value.
         value: Cow<'a, str>,
         /// Its time to live; `None` if it has none.
         lease: Option<Lease>,
     },
-    /// It deleted the key.
+    /// Deletes the key.
     Delete,
 }
 
 /// Time to live of an entry, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
-    /// Counted from the write, as signed by the owner.
+    /// The original time to live, as signed by the owner.
     pub ttl_ms: u64,
-    /// What is left of it, according to the sender. At most `ttl_ms`.
+    /// The remaining time according to the sender, which is at most `ttl_ms`.
     pub left_ms: u64,
 }
 
@@ -125,8 +126,10 @@ impl LogDelta<'_> {
         (self.from, self.to) == (0, 0) && self.kept.is_empty() && self.entries.is_empty()
     }
 
-    /// Whether the delta is consistent in itself. Checked before it is applied. An offer has an
-    /// empty range, so this is false for it.
+    /// Returns whether the delta is internally consistent.
+    ///
+    /// Nodes check this before they apply a delta. An offer has an empty range, so it fails the
+    /// check.
     pub fn is_valid(&self) -> bool {
         self.from < self.to
             && self.to <= self.head.version
@@ -169,13 +172,15 @@ impl LogDelta<'_> {
             + self.node_id.len()
     }
 
-    /// Signs the delta with a new credential, for tools and tests that use the protocol without a
-    /// [`Node`](crate::Node). The credential is valid from the head's
-    /// [`credential_version`](Head::credential_version), or from the first version.
+    /// Signs the delta with a new credential.
+    ///
+    /// This is for tools and tests that use the protocol without a [`Node`](crate::Node). The
+    /// credential is valid from the head's [`credential_version`](Head::credential_version), or
+    /// from the first version.
     ///
     /// # Errors
     ///
-    /// If the notary issues no credential.
+    /// Fails if the notary issues no credential.
     pub fn sign(&mut self, cluster_id: &str, notary: &dyn Notary) -> Result<(), NotaryError> {
         let owner = Owner { cluster_id, node_id: &self.node_id, incarnation: self.incarnation };
         let credential = notary.issue(&owner.claim())?;

@@ -13,12 +13,15 @@ use crate::time::Timestamp;
 /// in RFC 9345).
 const CONTEXT: &[u8] = b"chitchat log head v1\0";
 
-/// An owner's summary of its log at one version. Every copy of the log is exactly the state that
-/// some head describes (docs/algorithm.md, rule K1).
+/// An owner's summary of its log at one version.
+///
+/// Every copy of the log is exactly the state that some head describes (docs/algorithm.md, rule
+/// K1).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
-    /// Version of the log. Each write takes one, and so does each move of the watermark and each
-    /// new credential.
+    /// The version of the log.
+    ///
+    /// It increases with each write, each move of the watermark, and each new credential.
     pub version: u64,
     /// The watermark: tombstones up to this version have been dropped.
     pub watermark: u64,
@@ -31,7 +34,7 @@ pub struct Head {
     /// Hash that identifies the state.
     #[serde(with = "crate::wire::bytes_as_hex")]
     pub root: Root,
-    /// Made with the key in the owner's credential; `None` without one.
+    /// The signature, made with the key in the owner's credential; `None` without one.
     #[serde(with = "crate::wire::bytes_as_hex::option")]
     pub signature: Option<Signature>,
 }
@@ -59,8 +62,9 @@ impl Owner<'_> {
 }
 
 impl Head {
-    /// The head of a state with these entries, without a signature: for tools and tests that use
-    /// the protocol without a [`Node`](crate::Node).
+    /// Computes the unsigned head of a state with these entries.
+    ///
+    /// This is for tools and tests that use the protocol without a [`Node`](crate::Node).
     ///
     /// ```
     /// use chitchat_protocol::{DeltaEntry, DeltaOp, Head};

@@ -12,7 +12,7 @@ use crate::members::Member;
 use crate::node::Node;
 use crate::time::Timestamp;
 
-/// What a node did and rejected since its start. All fields only grow.
+/// The protocol's counters since startup, which only increase.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -33,17 +33,19 @@ pub struct Counters {
     pub deltas_applied: u64,
     /// Deltas that were added to a state that is being fetched.
     pub deltas_staged: u64,
-    /// Pulls of long logs, and requests for gossip that an earlier message had no room for.
+    /// Pulls of large states, and requests for gossip that did not fit into an earlier message.
     pub pulls: u64,
-    /// Pushes, each counted once for all its peers, and the exchanges that replace them in a busy
-    /// cluster.
+    /// Pushes, and the exchanges that replace them in a busy cluster.
+    ///
+    /// A push to several peers counts once.
     pub pushes: u64,
     /// Pushes left to the rounds because the traffic budget was used up.
     pub pushes_withheld: u64,
     /// Rejected: not a valid message.
     pub rejected_malformed: u64,
-    /// Rejected: written in a wire version that this node does not read. If both share another
-    /// version, the sender switches to it.
+    /// Rejected: written in a wire version that this node does not read.
+    ///
+    /// If both share another version, the sender switches to it.
     pub rejected_version: u64,
     /// Requests repeated in another wire version because the peer could not read the first.
     pub renegotiated: u64,
@@ -77,17 +79,18 @@ pub struct Counters {
     pub deltas_with_gap: u64,
     /// Deltas whose state did not match the owner's signed head.
     pub deltas_mismatched: u64,
-    /// Deltas that could not be verified: the signature or the credential is missing, or they do
-    /// not match the credential that is known here.
+    /// Deltas whose signature or credential is missing, or does not match the known credential.
     pub deltas_unsigned: u64,
-    /// Deltas from a peer that has lied, or has sent too many untrusted credentials.
+    /// Deltas from a peer that has forged state, or has sent too many untrusted credentials.
     pub deltas_distrusted: u64,
-    /// Deltas of a log that has taken too much CPU time, and has to wait. Also those with a time to
-    /// live that may have waited in a queue during a pause or an outage.
+    /// Deltas that were not applied for now, because of their cost or their age.
+    ///
+    /// Either their owner's state has used too much CPU time, or they have a time to live and may
+    /// have been queued during a pause or an outage.
     pub deltas_postponed: u64,
     /// Credentials that are not trusted here.
     pub credentials_rejected: u64,
-    /// Statements in the name of a node that did not make them.
+    /// Forged statements in another node's name.
     pub forgeries: u64,
     /// Rejected: reports about this node's own id without proof.
     pub rejected_reports: u64,
@@ -107,26 +110,26 @@ pub struct Counters {
     pub unsigned_states: u64,
     /// Pushes that only offered a change, which their recipients then pull.
     pub pushes_offered: u64,
-    /// How often own writes have waited because this node writes often or much.
+    /// Times that this node's writes were delayed because of their rate or size.
     pub waits_for_pace: u64,
-    /// How often own writes have waited because the traffic budget was used up.
+    /// Times that this node's writes were delayed because the push budget was exhausted.
     pub waits_for_budget: u64,
-    /// How often own writes were left to an exchange because the cluster writes too often.
+    /// Times that this node's writes were left to an exchange because of the cluster's write rate.
     pub waits_for_busy_cluster: u64,
-    /// How often own writes were left to an exchange because this node is short of CPU time.
+    /// Times that this node's writes were left to an exchange because it was short of CPU time.
     pub waits_for_slow_host: u64,
     /// Pulls that had to wait because their source served other readers first.
     pub waits_for_source: u64,
     /// Pulls that had to wait because a near peer was fetching the change from another site.
     pub waits_for_site: u64,
-    /// Messages dropped because this node has a notary, but the transport had not verified their
-    /// sender. They also count in `rejected_identity`.
+    /// Messages dropped because this node has a notary, but their sender was not authenticated.
+    ///
+    /// They also count in `rejected_identity`.
     pub messages_without_peer: u64,
 }
 
 impl Counters {
-    /// Rejections that a correct member never causes, by name. If they grow, that is worth a log
-    /// line.
+    /// Returns the names and counts of the rejections that a correct member never causes.
     pub fn suspicious(&self) -> [(&'static str, u64); 7] {
         [
             ("malformed", self.rejected_malformed),
@@ -201,41 +204,40 @@ impl Node {
     }
 }
 
-/// What a node knows about another one: the view of its failure detector, and the traffic between
-/// them.
+/// The failure detector's state for a peer, and statistics on the traffic with it.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct NodeHealth {
-    /// The suspicion level. Above the configured threshold, the node is dead.
+    /// The suspicion level, which is compared with the configured `phi_threshold`.
     pub phi: f64,
     /// Time since the node's last heartbeat.
     pub silence: Duration,
-    /// How long a silence the failure detector currently tolerates, including the extra time while
-    /// other nodes are silent too.
+    /// The current timeout, including any extension because other nodes are silent too.
     pub tolerated_silence: Duration,
     /// The latest heartbeat.
     pub heartbeat: u64,
-    /// Smoothed time from a request to its first reply, including the processing time of both
-    /// nodes. `None` until the node has replied.
+    /// The smoothed round-trip time, or `None` until the node has replied.
+    ///
+    /// This includes the processing time on both nodes.
     pub round_trip: Option<Duration>,
     /// Bytes sent to the node's current generation, without the transport's overhead.
     pub bytes_sent: u64,
-    /// Bytes received from it, counted likewise. Without certificates, other nodes may send in its
-    /// name.
+    /// Bytes received from the node's current generation, without the transport's overhead.
+    ///
+    /// Without certificates, other nodes may send in its name.
     pub bytes_received: u64,
-    /// The node's gossip interval, in whole milliseconds. `None` until it has said so.
+    /// The node's gossip interval in whole milliseconds, or `None` until it has reported it.
     #[serde(default)]
     pub gossip_interval: Option<Duration>,
-    /// While the node's state is too large to be accepted here: the name of the field in
-    /// [`Limits`](crate::Limits) that it exceeds, as text for people.
+    /// The field of [`Limits`](crate::Limits) that the node's state exceeds here, for display.
     #[serde(skip)]
     pub exceeded_limit: Option<&'static str>,
-    /// Whether the node has left on purpose. Its status stops saying so when it is scheduled for
-    /// deletion.
+    /// Whether the node left gracefully. This stays set when it is scheduled for deletion.
     #[serde(default)]
     pub has_left: bool,
-    /// The node's host has answered that nobody listens at its port, and the node has shown no sign
-    /// of life since. If the node is dead, this is why; otherwise it was silent for too long.
+    /// Whether the node's host reported a closed port, with no sign of life since.
+    ///
+    /// For a dead node, this distinguishes a closed port from a heartbeat timeout.
     #[serde(default)]
     pub port_closed: bool,
 }

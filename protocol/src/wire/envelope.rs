@@ -22,8 +22,9 @@ pub(super) const COMPRESSED: u8 = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Kind {
-    /// The sender cannot read the version of a message. The envelope has its own range, and there
-    /// is no body.
+    /// The sender cannot read the version of a message.
+    ///
+    /// The envelope contains the sender's supported range, and there is no body.
     Unsupported = 0,
     /// [`Content::Gossip`].
     Gossip = 1,
@@ -57,7 +58,7 @@ pub struct Envelope {
     pub version: u8,
     /// [`Kind`] as a number, because later versions may have further kinds.
     pub kind: u8,
-    /// Flags.
+    /// Flags. Bit 0 indicates a compressed body.
     pub flags: u8,
     /// Oldest wire version that the sender reads.
     pub min_version: u8,
@@ -72,8 +73,9 @@ pub struct Envelope {
 }
 
 impl Envelope {
-    /// Reads an envelope without checking the version, the kind or the body, so that you can answer
-    /// a message in an unknown version.
+    /// Parses an envelope without checking the version, the kind or the body.
+    ///
+    /// Use this to respond to a message in an unknown version.
     ///
     /// ```
     /// use chitchat_protocol::wire::{Envelope, encode_unsupported};
@@ -158,11 +160,12 @@ impl Envelope {
         Ok((Kind::from_byte(self.kind)?, version.filter(|_| !unsupported)))
     }
 
-    /// The wire versions that the sender reads.
+    /// Returns the wire versions that the sender reads.
     ///
     /// # Errors
     ///
-    /// [`DecodeError::Malformed`] if the range is empty, or does not include the message's version.
+    /// Returns [`DecodeError::Malformed`] if the range is empty, or does not include the message's
+    /// version.
     pub fn versions(&self) -> Result<VersionRange, DecodeError> {
         VersionRange::new(self.min_version, self.max_version)
             .filter(|versions| versions.contains(self.version))
@@ -172,8 +175,8 @@ impl Envelope {
 
 /// A message with its envelope read and its body decompressed.
 ///
-/// What [`Frame::packet`] and [`Frame::message`] return borrows its strings from the frame. So the
-/// frame must outlive the result. In return, decoding allocates nothing per node id.
+/// The results of [`Frame::packet`] and [`Frame::message`] borrow their strings from the frame,
+/// which avoids an allocation for each node id.
 ///
 /// ```
 /// # use chitchat_protocol::message::Message;
@@ -206,7 +209,8 @@ impl<'a> Frame<'a> {
     ///
     /// # Errors
     ///
-    /// All except [`DecodeError::OtherCluster`], which the caller has to check.
+    /// Returns a [`DecodeError`] for invalid input. The cluster id is not checked, so the caller
+    /// must compare [`Frame::cluster_id_hash`].
     pub fn parse(bytes: &'a [u8], limits: &DecodeLimits) -> Result<Frame<'a>, DecodeError> {
         let (envelope, body) = Envelope::split(bytes)?;
         let (kind, codec) = envelope.check(limits.versions)?;
@@ -229,7 +233,7 @@ impl<'a> Frame<'a> {
     ///
     /// # Errors
     ///
-    /// [`DecodeError::Truncated`] and [`DecodeError::Malformed`].
+    /// Returns [`DecodeError::Truncated`] or [`DecodeError::Malformed`] if the body is invalid.
     pub fn packet(&self) -> Result<Packet<'_>, DecodeError> {
         let Envelope { version, flags, cluster_id_hash, nonce, echo, .. } = self.envelope;
         let (body, annex) = match self.codec {
@@ -245,13 +249,12 @@ impl<'a> Frame<'a> {
         Ok(Packet { version, compressed: flags & COMPRESSED != 0, body, annex })
     }
 
-    /// Decodes the body, but omits the annex and any piece of a long value, as [`Message::decode`]
-    /// does.
+    /// Decodes the body like [`Message::decode`], omitting the annex and any partial value.
     ///
     /// # Errors
     ///
-    /// [`DecodeError::Truncated`] and [`DecodeError::Malformed`]; the latter also for
-    /// [`Kind::Unsupported`], which carries no message.
+    /// Fails like [`Frame::packet`], and with [`DecodeError::Malformed`] for [`Kind::Unsupported`],
+    /// which carries no message.
     pub fn message(&self) -> Result<Message<'_>, DecodeError> {
         let Packet { body: Body::Message(mut message), annex, .. } = self.packet()? else {
             return Err(DecodeError::Malformed("an unsupported response has no message"));
@@ -263,44 +266,45 @@ impl<'a> Frame<'a> {
         Ok(message)
     }
 
-    /// The kind of the message.
+    /// Returns the kind of the message.
     pub fn kind(&self) -> Kind {
         self.kind
     }
 
-    /// The wire version of the message.
+    /// Returns the wire version of the message.
     pub fn version(&self) -> u8 {
         self.envelope.version
     }
 
-    /// The wire versions that the sender reads.
+    /// Returns the wire versions that the sender reads.
     pub fn peer_range(&self) -> VersionRange {
         self.versions
     }
 
-    /// Hash of the sender's cluster id.
+    /// Returns the hash of the sender's cluster id.
     pub fn cluster_id_hash(&self) -> u64 {
         self.envelope.cluster_id_hash
     }
 
-    /// The sender's nonce.
+    /// Returns the sender's nonce.
     pub fn nonce(&self) -> u64 {
         self.envelope.nonce
     }
 
-    /// The nonce that the sender echoes.
+    /// Returns the nonce that the sender echoes.
     pub fn echo(&self) -> u64 {
         self.envelope.echo
     }
 
-    /// Length of the body after decompression, in bytes.
+    /// Returns the size of the body after decompression, in bytes.
     pub fn plain_body_len(&self) -> usize {
         self.body.len()
     }
 }
 
-/// The response to a message in a version that this build does not read. It contains this build's
-/// range, and that message's nonce as `echo`.
+/// Encodes the response to a message in an unsupported wire version.
+///
+/// The response contains this build's version range. Pass the nonce of that message as `echo`.
 ///
 /// ```
 /// use chitchat_protocol::wire::{DecodeLimits, Envelope, Frame, encode_unsupported};

@@ -23,7 +23,7 @@ use crate::wire::{DecodeLimits, EncodeOptions, Envelope, Frame, Kind, compress, 
 const INITIAL_CAPACITY: usize = 512;
 
 impl Message<'_> {
-    /// Encodes the message, and compresses its body if that makes it shorter.
+    /// Encodes the message, and compresses its body if that makes it smaller.
     ///
     /// Encoding never fails and never panics. A message that breaks a rule of the
     /// [format](crate::wire), such as a version above 2^62 or a digest that does not ascend,
@@ -64,7 +64,7 @@ impl Message<'_> {
         self.encode_with(&EncodeOptions::default())
     }
 
-    /// Encodes the message. See [`Message::encode`].
+    /// Encodes the message like [`Message::encode`], with the given options.
     pub fn encode_with(&self, options: &EncodeOptions) -> Vec<u8> {
         self.encode_with_annex(None, options)
     }
@@ -99,9 +99,9 @@ impl Message<'_> {
         }
     }
 
-    /// Decodes a message, but omits the annex of wire version 2, and any delta that holds a piece
-    /// of a long value. To relay messages, use [`Packet`](super::Packet) instead: otherwise long
-    /// values never arrive.
+    /// Decodes a message, omitting the annex of wire version 2 and any partial value.
+    ///
+    /// To relay messages, use [`Packet`](super::Packet) instead, or large values will never arrive.
     ///
     /// This copies the strings. [`Frame`] avoids the copies.
     ///
@@ -111,7 +111,8 @@ impl Message<'_> {
     ///
     /// # Errors
     ///
-    /// All except [`DecodeError::OtherCluster`], which the caller has to check. Never panics.
+    /// Returns a [`DecodeError`] for invalid input, and never panics. The cluster id is not
+    /// checked, so the caller must compare its hash in the header.
     pub fn decode(bytes: &[u8], limits: &DecodeLimits) -> Result<Message<'static>, DecodeError> {
         let frame = Frame::parse(bytes, limits)?;
         let message = frame.message()?;

@@ -50,13 +50,14 @@
 //! kinds. So if you respond only to that error, you never respond to `Unsupported` with
 //! `Unsupported`.
 //!
-//! Version 2 has the messages of version 1, and an *annex* after those that transfer a long log. A
-//! [`Packet`] keeps it. [`Message`](crate::message::Message) has no annex, and no incomplete
+//! Version 2 has the messages of version 1, and an *annex* after those that transfer a large state.
+//! A [`Packet`] keeps it. [`Message`](crate::message::Message) has no annex, and no incomplete
 //! values. A program that writes its requests in version 1, as `Message::encode` does, gets whole
 //! entries in reply, once it echoes a token. Its first request may be answered with offers, unless
 //! its header says that it reads only version 1.
 //!
-//! A new field is a new version. Bits and bytes that a version does not define are rejected.
+//! Adding a field requires a new version. Bits and bytes that a version does not define are
+//! rejected.
 //!
 //! # Body
 //!
@@ -123,10 +124,11 @@ pub const WIRE_VERSION_MAX: u8 = 2;
 /// The key for cluster hashes: part of the format, not a secret.
 const CLUSTER_HASH_KEY: &[u8; 16] = b"chitchat cluster";
 
-/// Hash of a cluster id, as messages contain it: SipHash-1-3 with a fixed key, the same on every
-/// machine and in every release.
+/// Returns the hash of a cluster id, as it appears in messages.
 ///
-/// It separates clusters that share a network by mistake. It does not protect against attackers.
+/// The hash is SipHash-1-3 with a fixed key, and is the same on every platform and in every
+/// release. It separates clusters that share a network by mistake, but does not protect against
+/// attackers.
 ///
 /// ```
 /// use chitchat_protocol::wire::cluster_id_hash;

@@ -3,24 +3,25 @@
 use crate::limits::Limits;
 use crate::wire::{Version, VersionRange};
 
-/// How to encode a message.
+/// Options for encoding a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct EncodeOptions {
-    /// Compress the body if that makes the message shorter. Default: true.
+    /// Whether to compress the body if that makes the message smaller. Default: `true`.
     pub compress: bool,
     /// The oldest version of this build, unless the recipient is known to read a later one.
     pub(crate) version: Version,
 }
 
 impl EncodeOptions {
-    /// Without compression: for networks that are faster than LZ4, and for tools that compare
-    /// bytes.
+    /// Returns options that disable compression.
+    ///
+    /// Use them on networks that are faster than LZ4, and in tools that compare bytes.
     pub const fn plain() -> EncodeOptions {
         EncodeOptions { compress: false, version: Version::OLDEST }
     }
 
-    /// These options with another wire version; `None` if this build does not write that version.
+    /// Selects a wire version, or returns `None` if this build cannot write it.
     ///
     /// ```
     /// use chitchat_protocol::wire::{EncodeOptions, WIRE_VERSION_MAX};
@@ -55,18 +56,20 @@ impl Default for EncodeOptions {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DecodeLimits {
-    /// Maximum length of a body after decompression, in bytes. It must also be at most 16 times the
-    /// message. Default: [`Limits::max_decompressed_len`].
+    /// Maximum length of a body after decompression, in bytes.
     ///
-    /// Senders plan messages by their uncompressed length. So no message is lost if this is as low
-    /// as the transport's longest message.
+    /// It must also be at most 16 times the size of the message. Default:
+    /// [`Limits::max_decompressed_len`].
+    ///
+    /// Senders fill messages by their uncompressed size, so this can safely be as low as the
+    /// transport's maximum message size.
     pub max_decompressed_len: usize,
     /// Wire versions to accept: all that this build supports, except in tests.
     pub(crate) versions: VersionRange,
 }
 
 impl DecodeLimits {
-    /// Limits with this maximum length after decompression.
+    /// Creates limits with the given maximum size after decompression.
     pub const fn new(max_decompressed_len: usize) -> DecodeLimits {
         DecodeLimits { max_decompressed_len, versions: VersionRange::BUILD }
     }

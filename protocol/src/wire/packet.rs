@@ -9,11 +9,10 @@ use crate::wire::{
     Annex, DecodeLimits, EncodeOptions, Envelope, Frame, Kind, Version, VersionRange,
 };
 
-/// The complete content of one message, of any [`Kind`] and in any wire version that this build
-/// reads.
+/// A losslessly decoded message, of any [`Kind`] and any supported wire version.
 ///
-/// Nodes read every message as a packet, so it omits nothing. Use it to inspect, record or change
-/// messages, or to carry them in a format of your own:
+/// Nodes use this type to decode every message. Use it to inspect, record or change messages, or to
+/// carry them in a format of your own:
 ///
 /// ```
 /// use chitchat_protocol::wire::{DecodeLimits, Packet};
@@ -32,8 +31,8 @@ use crate::wire::{
 /// # Serialization
 ///
 /// Text formats such as JSON and binary ones such as postcard both work. In text, hashes of states,
-/// signatures and credentials are hexadecimal. Nonces use all 64 bits, so tools that read numbers as
-/// floating point damage them.
+/// signatures and credentials are hexadecimal. Nonces use all 64 bits, so tools that read numbers
+/// as floating point corrupt them.
 ///
 /// Deserialization accepts only what [`Packet::decode`] can return, and owns its data. It does not
 /// limit the length of its input.
@@ -66,7 +65,8 @@ impl<'a> Packet<'a> {
     ///
     /// # Errors
     ///
-    /// All except [`DecodeError::OtherCluster`], which the caller has to check. Never panics.
+    /// Returns a [`DecodeError`] for invalid input, and never panics. The cluster id is not
+    /// checked, so the caller must compare [`Envelope::cluster_id_hash`].
     ///
     /// After [`DecodeError::UnsupportedVersion`], a transport wrapper should forward the bytes
     /// unchanged: the recipient may read that version, and must answer if it does not.
@@ -97,7 +97,7 @@ impl<'a> Packet<'a> {
         }
     }
 
-    /// The kind of the message.
+    /// Returns the kind of the message.
     pub fn kind(&self) -> Kind {
         match &self.body {
             Body::Message(message) => Kind::of(&message.content),
@@ -105,7 +105,7 @@ impl<'a> Packet<'a> {
         }
     }
 
-    /// The fields that all kinds have, such as the wire version.
+    /// Returns the fields that all kinds have, such as the wire version.
     pub fn envelope(&self) -> Envelope {
         let (cluster_id_hash, nonce, echo, versions) = match &self.body {
             Body::Message(Message { header, .. }) => {
@@ -127,8 +127,9 @@ impl<'a> Packet<'a> {
         }
     }
 
-    /// Header and content; `None` for [`Kind::Unsupported`]. The last delta may have only a
-    /// [piece](Packet::piece) of a value.
+    /// Returns the header and content, or `None` for [`Kind::Unsupported`].
+    ///
+    /// The last delta may have only a [piece](Packet::piece) of a value.
     pub fn message(&self) -> Option<&Message<'a>> {
         match &self.body {
             Body::Message(message) => Some(message),
@@ -136,8 +137,9 @@ impl<'a> Packet<'a> {
         }
     }
 
-    /// Like [`Packet::message`], but mutable. If a change breaks a rule of the format, recipients
-    /// reject the bytes.
+    /// Returns a mutable reference to the [message](Packet::message).
+    ///
+    /// If a change breaks a rule of the format, recipients reject the bytes.
     pub fn message_mut(&mut self) -> Option<&mut Message<'a>> {
         match &mut self.body {
             Body::Message(message) => Some(message),
@@ -145,8 +147,9 @@ impl<'a> Packet<'a> {
         }
     }
 
-    /// If the last delta has only a piece of a long value: the offset of the piece, and the length
-    /// of the whole value, in bytes.
+    /// Returns the position of the piece, if the last delta holds only part of a large value.
+    ///
+    /// The result is the piece's offset and the length of the whole value, both in bytes.
     pub fn piece(&self) -> Option<(usize, usize)> {
         match self.annex {
             Some(Annex::Piece(piece)) => Some((piece.offset, piece.total)),

@@ -30,27 +30,27 @@ impl VersionRange {
     pub const BUILD: VersionRange =
         VersionRange { oldest: WIRE_VERSION_MIN, newest: WIRE_VERSION_MAX };
 
-    /// Creates a range; `None` if it is empty.
+    /// Creates a range, or returns `None` if it would be empty.
     pub const fn new(oldest: u8, newest: u8) -> Option<VersionRange> {
         if oldest <= newest { Some(VersionRange { oldest, newest }) } else { None }
     }
 
-    /// The oldest version of the range.
+    /// Returns the oldest version of the range.
     pub const fn oldest(self) -> u8 {
         self.oldest
     }
 
-    /// The newest version of the range.
+    /// Returns the newest version of the range.
     pub const fn newest(self) -> u8 {
         self.newest
     }
 
-    /// Whether the range contains the version.
+    /// Returns whether the range contains the version.
     pub const fn contains(self, version: u8) -> bool {
         self.oldest <= version && version <= self.newest
     }
 
-    /// The newest version in both ranges, which two nodes use with each other.
+    /// Returns the newest version in both ranges, which two nodes use with each other.
     pub fn newest_common(self, other: VersionRange) -> Option<u8> {
         let newest = self.newest.min(other.newest);
         (self.contains(newest) && other.contains(newest)).then_some(newest)

@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::time::Timestamp;
 
-/// The value of a key, as written in one version of its owner's log.
+/// The value of a key, together with the version at which it was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VersionedValue {
     /// `None` is a tombstone.
@@ -73,28 +73,28 @@ impl VersionedValue {
         }
     }
 
-    /// The value, unless the key is deleted or expired.
+    /// Returns the value, unless the key is deleted or expired.
     pub fn value(&self) -> Option<&str> {
         if self.is_expired() { None } else { self.value.0.as_deref() }
     }
 
-    /// The value as a shared string, unless the key is deleted or expired.
+    /// Returns the value as a shared string, unless the key is deleted or expired.
     pub fn value_arc(&self) -> Option<&Arc<str>> {
         if self.is_expired() { None } else { self.value.0.as_ref() }
     }
 
-    /// Version of the write, which is its position in the owner's log, starting at 1.
+    /// Returns the version of the write, counting all of the owner's writes from 1.
     pub fn version(&self) -> u64 {
         self.version
     }
 
-    /// When the entry expires, on this node's clock; `None` if it does not.
+    /// Returns the entry's expiry on this node's clock, or `None` if it does not expire.
     pub fn deadline(&self) -> Option<Timestamp> {
         let deadline = self.raw_deadline();
         (deadline != Timestamp::MAX).then_some(deadline)
     }
 
-    /// Whether readers see the value.
+    /// Returns whether the key is neither deleted nor expired.
     pub fn is_readable(&self) -> bool {
         self.value.0.is_some() && !self.is_expired()
     }
@@ -105,7 +105,7 @@ impl VersionedValue {
         self.is_readable() && self.raw_deadline() > now
     }
 
-    /// Whether the key was deleted.
+    /// Returns whether the key was deleted.
     pub fn is_tombstone(&self) -> bool {
         self.value.0.is_none()
     }

@@ -9,22 +9,23 @@ use crate::members::Member;
 use crate::time::Timestamp;
 use crate::transfers::Transfer;
 
-/// The state of another node that is on its way to this one.
+/// The progress of an incoming transfer of another node's state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct TransferStatus {
-    /// Whose state it is. Snapshots lack a new node until its first state is complete.
+    /// The owner of the state. A new node appears in snapshots only once its state is complete.
     pub owner: NodeId,
     /// The peer that sends it; `None` while this node looks for another one.
     pub source: Option<NodeId>,
-    /// The bytes so far: keys, values, and 64 for each entry.
+    /// The bytes received so far: keys and values, plus 64 bytes per entry.
     pub received_bytes: u64,
-    /// The bytes in all, as far as they are known: a value that replaces another counts when it
-    /// begins to arrive.
+    /// The total size in bytes, as far as it is known.
+    ///
+    /// A value that replaces another is counted only when it starts to arrive.
     pub total_bytes: u64,
-    /// The time since the last progress. To wait behind other transfers counts as progress.
+    /// The time since the last progress. Queueing behind other transfers counts as progress.
     pub idle: Duration,
-    /// There has been no progress for ten gossip intervals.
+    /// Whether there has been no progress for ten gossip intervals.
     pub is_stalled: bool,
 }
 
