@@ -24,18 +24,20 @@ use crate::verify::verifier::HandshakeVerifier;
 const GOSSIP_ALPN_PREFIX: &str = "chitchat/";
 
 impl NodeTls {
-    /// A configuration for your own server, which admits only nodes of this cluster.
-    /// [`authorize_client`](Self::authorize_client) says which node a client is.
+    /// Returns a rustls configuration for your own server that admits only nodes of this cluster.
     ///
-    /// `alpn` has the protocols that you serve, such as `h2` and `http/1.1`, the preferred one
-    /// first. They keep your connections apart from those of gossip.
+    /// Use [`authorize_client`](Self::authorize_client) to identify a client.
+    ///
+    /// `alpn` lists the protocols that you serve, such as `h2` and `http/1.1`, in order of
+    /// preference. They keep your connections apart from those of gossip.
     ///
     /// Create it once. Each handshake uses the current secrets, certificate, CAs and revocation
     /// lists of the [`TlsConfig`](crate::TlsConfig), and no session is resumed. Files are watched
     /// while a transport has a clone of that `TlsConfig`, or [`run`](Self::run) runs.
     ///
     /// A rejected certificate is logged as a warning, once a minute for each kind of error. rustls
-    /// itself rejects a client without a certificate, and tells only the code that accepts it.
+    /// itself rejects a client without a certificate, and reports that only to the code that
+    /// accepts the connection.
     ///
     /// ```
     /// # use chitchat_tls::{TlsConfig, generate_secret};
@@ -48,16 +50,17 @@ impl NodeTls {
     ///
     /// # Errors
     ///
-    /// If `alpn` is empty, or a protocol is empty, longer than 255 bytes, or starts with
+    /// Fails if `alpn` is empty, or a protocol is empty, longer than 255 bytes, or starts with
     /// `chitchat/`.
     pub fn server_config(&self, alpn: &[&str]) -> Result<ServerConfig, TlsError> {
         let (verifier, resolver) = (self.verifier(None), CurrentCertificate::of(self));
         Ok(self.current().generation.server_config_with(protocols(alpn)?, verifier, resolver))
     }
 
-    /// A configuration for your own connections to the node `node_id`. With any other peer, the
-    /// handshake fails, and the error contains the [`IdentityError`]. The address and server name
-    /// that you dial do not matter, and the name is not sent.
+    /// Returns a rustls configuration for your own connections to the node `node_id`.
+    ///
+    /// With any other peer, the handshake fails, and the error contains the [`IdentityError`]. The
+    /// address and server name that you dial do not matter, and the name is not sent.
     ///
     /// Keep a pool of connections for each node: another node may take over an address. `alpn` and
     /// reloads work as in [`server_config`](Self::server_config).
@@ -70,25 +73,26 @@ impl NodeTls {
     ///
     /// # Errors
     ///
-    /// As for [`server_config`](Self::server_config).
+    /// Fails like [`server_config`](Self::server_config).
     pub fn client_config(&self, node_id: &str, alpn: &[&str]) -> Result<ClientConfig, TlsError> {
         let (verifier, resolver) =
             (self.verifier(Some(node_id.into())), CurrentCertificate::of(self));
         Ok(self.current().generation.client_config_with(protocols(alpn)?, verifier, resolver))
     }
 
-    /// Says which node a client of your server is. `chain` has the `peer_certificates` of its
-    /// connection.
+    /// Verifies a client of your server, and returns its identity.
     ///
-    /// An open connection outlasts a revocation, an expiry and the removal of a secret. This method
-    /// verifies the chain with the current credentials, so call it for each request. An accepted
-    /// chain is remembered until it expires or the credentials are reloaded, so further calls cost
-    /// the same with any CAs and revocation lists. To check a server again, call
+    /// Pass the connection's `peer_certificates` as `chain`.
+    ///
+    /// A connection stays open after a revocation, an expiry or the removal of a secret. This
+    /// method verifies the chain with the current credentials, so call it for each request. An
+    /// accepted chain is cached until it expires or the credentials are reloaded, so further calls
+    /// are cheap. To check a server again, call
     /// [`Credentials::authorize`](crate::Credentials::authorize) with [`PeerRole::Listener`].
     ///
     /// # Errors
     ///
-    /// If a handshake with this client would fail now.
+    /// Fails if a handshake with this client would fail now.
     pub fn authorize_client(
         &self,
         chain: &[CertificateDer<'_>],

@@ -22,11 +22,11 @@ const DEFAULT_WATCH_INTERVAL: Duration = Duration::from_secs(10);
 /// loop, and is still short enough for tests.
 const MIN_WATCH_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Settings of a [`TlsConfig`].
+/// A builder for a [`TlsConfig`].
 ///
 /// A node needs certificates ([`pem_files`](Self::pem_files) or [`der`](Self::der)) or a shared
-/// secret ([`secret`](Self::secret) or [`secret_file`](Self::secret_file)). Of each kind, the last
-/// call counts. With both kinds, the node shows its certificate and also trusts the secret.
+/// secret ([`secret`](Self::secret) or [`secret_file`](Self::secret_file)). For each kind, the last
+/// call wins. With both kinds, the node presents its certificate and also trusts the secret.
 ///
 /// ```no_run
 /// use chitchat_tls::TlsConfig;
@@ -50,9 +50,11 @@ pub struct TlsConfigBuilder {
 }
 
 impl TlsConfigBuilder {
-    /// Sets the PEM files: the certificates of the trusted CAs; this node's certificate, followed
-    /// by intermediate ones; its private key (PKCS #8, SEC 1 or PKCS #1, not encrypted). Each
-    /// may also be in DER, and has at most 16 MiB. Revocation lists in them are used too.
+    /// Sets the files with the trusted CAs, this node's certificate chain, and its private key.
+    ///
+    /// The chain starts with the node's own certificate. The key must be unencrypted, in PKCS #8,
+    /// SEC 1 or PKCS #1 format. Each file may be PEM or DER, and up to 16 MiB in size. Any
+    /// revocation lists in these files are used too.
     pub fn pem_files(
         mut self,
         ca: impl AsRef<Path>,
@@ -67,7 +69,9 @@ impl TlsConfigBuilder {
         self
     }
 
-    /// Sets the same in DER. Revocation lists in `material` replace those of [`crls`](Self::crls).
+    /// Sets the trusted CAs, the certificate chain and the private key from memory.
+    ///
+    /// If `material` has revocation lists, they replace those set with [`crls`](Self::crls).
     pub fn der(mut self, mut material: TlsMaterial) -> Self {
         if !material.crls.is_empty() {
             self.source.crls = std::mem::take(&mut material.crls);
@@ -83,33 +87,35 @@ impl TlsConfigBuilder {
         self
     }
 
-    /// Sets a file with one shared secret per line, which is reloaded when it changes. The first
-    /// secret issues this node's certificate, and all are trusted. `#` starts a comment. See
-    /// [`TlsConfig::from_secret`].
+    /// Sets a file with one shared secret per line, which is reloaded when it changes.
+    ///
+    /// The first secret issues this node's certificate, and all are trusted. `#` starts a comment.
+    /// See [`TlsConfig::from_secret`].
     pub fn secret_file(mut self, file: impl AsRef<Path>) -> Self {
         self.source.secrets = SecretSource::File(file.as_ref().to_owned());
         self
     }
 
-    /// Trusts the CAs in this file, while this node's certificate comes from a shared secret: the
-    /// first step from a secret to a CA. Takes the place of [`pem_files`](Self::pem_files).
+    /// Trusts the CAs in a file, while this node's certificate still comes from a shared secret.
+    ///
+    /// This is the first step in moving from a secret to a CA. It replaces an earlier call to
+    /// [`pem_files`](Self::pem_files).
     pub fn ca_file(mut self, ca: impl AsRef<Path>) -> Self {
         self.source.identity = IdentitySource::CaFile(ca.as_ref().to_owned());
         self
     }
 
-    /// Sets files with certificate revocation lists, in PEM or DER, of at most 256 MiB each.
-    /// Default: none.
+    /// Sets the files with certificate revocation lists. Default: none.
     ///
-    /// The newest list of each issuer and scope counts. An outdated list stays in use, and is
-    /// reported as
+    /// Each file may be PEM or DER, and up to 256 MiB in size. The newest list of each issuer and
+    /// scope is used. An outdated list stays in use, and is reported as
     /// [`StaleRevocationList`](crate::CredentialsEvent::StaleRevocationList).
     pub fn crl_files(mut self, files: impl IntoIterator<Item = impl AsRef<Path>>) -> Self {
         self.source.crl_files = files.into_iter().map(|file| file.as_ref().to_owned()).collect();
         self
     }
 
-    /// Adds revocation lists in DER to those from files. Default: none.
+    /// Sets DER-encoded revocation lists, to use in addition to those from files. Default: none.
     pub fn crls(
         mut self,
         crls: impl IntoIterator<Item = CertificateRevocationListDer<'static>>,
@@ -118,47 +124,61 @@ impl TlsConfigBuilder {
         self
     }
 
-    /// Whether every issuer in a peer's chain must have a revocation list. Default: no, so that a
-    /// list of one CA does not exclude nodes of others. If you require lists, every CA and
-    /// intermediate CA needs one, even if it is empty. Shared secrets need none.
+    /// Sets whether every issuer in a peer's chain must have a revocation list.
+    ///
+    /// If enabled, every CA and intermediate CA needs a list, even an empty one. Shared secrets
+    /// need none.
+    ///
+    /// Default: `false`, so that adding a list for one CA does not exclude the nodes of others.
     pub fn crl_required(mut self, required: bool) -> Self {
         self.crl_required = required;
         self
     }
 
-    /// Sets the form of node names in certificates. Default:
-    /// [`chitchat://{cluster_id}/{node_id}`](crate::DEFAULT_SAN_TEMPLATE). Must be the same on all
-    /// nodes; see [`SanTemplate`]. Certificates from a shared secret always have the default form.
+    /// Sets the template for node names in certificates.
+    ///
+    /// Default: [`chitchat://{cluster_id}/{node_id}`](crate::DEFAULT_SAN_TEMPLATE). It must be the
+    /// same on all nodes; see [`SanTemplate`]. Certificates from a shared secret always have the
+    /// default form.
     pub fn san_template(mut self, template: impl Into<String>) -> Self {
         self.san_template = Some(template.into());
         self
     }
 
-    /// Sets the cryptography. Default: aws-lc-rs, or ring if only that feature is enabled. The
-    /// process-wide default of rustls is not used.
+    /// Sets the cryptography provider.
+    ///
+    /// Default: aws-lc-rs, or ring if only that feature is enabled. The process-wide default of
+    /// rustls is not used.
     pub fn crypto_provider(mut self, provider: Arc<CryptoProvider>) -> Self {
         self.provider = Some(provider);
         self
     }
 
-    /// Sets when to start reporting [`Expiring`](crate::CredentialsEvent::Expiring), before this
-    /// node's certificate expires. After that it is reported daily. Default: a third of the
-    /// certificate's lifetime, at most 30 days.
+    /// Sets how long before this node's certificate expires to start warning about it.
+    ///
+    /// From then on, [`Expiring`](crate::CredentialsEvent::Expiring) is reported daily.
+    ///
+    /// Default: a third of the certificate's lifetime, but at most 30 days.
     pub fn warn_before_expiry(mut self, before: Duration) -> Self {
         self.warn_before_expiry = Some(before);
         self
     }
 
-    /// Whether to check files for changes while a transport uses them. Default: yes. If not, call
-    /// [`TlsConfig::reload`].
+    /// Sets whether to reload the files automatically when they change. Default: `true`.
+    ///
+    /// Files are watched only while a transport uses them. If you disable this, call
+    /// [`TlsConfig::reload`] instead.
     pub fn watch_files(mut self, watch: bool) -> Self {
         self.watch_files = Some(watch);
         self
     }
 
-    /// Sets how often to check the content of files. Default: 10 s. Minimum: 10 ms. A change is
-    /// applied after two identical reads, half an interval and at most 500 ms apart, so that
-    /// half-written files are not used.
+    /// Sets how often the files are checked for changes.
+    ///
+    /// To avoid using half-written files, a change is applied only after two identical reads. These
+    /// are half an interval apart, but at most 500 ms.
+    ///
+    /// Default: 10 s. Minimum: 10 ms.
     pub fn watch_interval(mut self, interval: Duration) -> Self {
         self.watch_interval = Some(interval);
         self
@@ -168,8 +188,8 @@ impl TlsConfigBuilder {
     ///
     /// # Errors
     ///
-    /// If there is neither a certificate nor a secret, if something cannot be read or used, or if
-    /// key and certificate do not match.
+    /// Fails if there is neither a certificate nor a secret, the credentials are unreadable or
+    /// invalid, or the key does not match the certificate.
     pub fn build(self) -> Result<TlsConfig, TlsError> {
         let (settings, source) = self.into_parts()?;
         TlsConfig::new(settings, source)

@@ -24,10 +24,10 @@ use crate::verify::chain::imminent_start;
 use crate::verify::identity::{IdentityError, PeerRole};
 use crate::verify::x509::{claimed_san, unix_time};
 
-/// Keys, certificates and trust anchors, which can be replaced while they are in use.
+/// The keys, certificates and trusted CAs for mutual TLS, which can be replaced at runtime.
 ///
-/// Cheap to clone; all clones share the current credentials. A transport [`bind`](Self::bind)s them
-/// to its node.
+/// Cloning is cheap, and all clones share the current credentials. A transport
+/// [`bind`](Self::bind)s them to its node.
 #[derive(Clone)]
 pub struct TlsConfig {
     pub(crate) inner: Arc<ConfigInner>,
@@ -63,15 +63,18 @@ impl Binding {
 }
 
 impl TlsConfig {
-    /// Uses a secret that all nodes share, instead of a CA. Each node derives the same CA from it
-    /// and the cluster id, and issues its own certificate in memory. Nothing expires.
+    /// Creates a configuration from a secret that all nodes share.
     ///
-    /// This keeps strangers out. **Any holder of the secret can be any node**, so protection from
-    /// members, and revocation, need a real CA.
+    /// Each node derives the same CA from the secret and the cluster id, and issues its own
+    /// certificate in memory. These certificates do not expire.
+    ///
+    /// This keeps unauthenticated clients out, but **anyone who has the secret can impersonate any
+    /// node**. Use certificates from your own CA to protect members from each other, or to revoke a
+    /// node.
     ///
     /// A secret is at least 32 random bytes in base64 or hex, from `openssl rand -base64 32` or
-    /// [`generate_secret`](crate::generate_secret). For a rotation, pass up to eight, separated by
-    /// line breaks or commas: the first issues, and all are trusted.
+    /// [`generate_secret`](crate::generate_secret). To rotate secrets, pass up to eight, separated
+    /// by line breaks or commas. The first one issues this node's certificate, and all are trusted.
     /// [`TlsConfigBuilder::secret_file`] reads them from a file, and reloads it.
     ///
     /// ```no_run
@@ -81,18 +84,20 @@ impl TlsConfig {
     ///
     /// # Errors
     ///
-    /// If there is no secret, or one is too short or looks like a password.
+    /// Fails if there is no secret, or one is too short or looks like a password.
     pub fn from_secret(secret: impl AsRef<str>) -> Result<TlsConfig, TlsError> {
         TlsConfig::builder().secret(secret).build()
     }
 
-    /// Reads PEM files: `ca` has the certificates of the trusted CAs, `cert` this node's
-    /// certificate followed by intermediate ones, and `key` its private key. While a transport uses
-    /// them, they are watched for changes. See [`builder`](Self::builder) for more settings.
+    /// Creates a configuration from PEM files.
+    ///
+    /// `ca` contains the certificates of the trusted CAs, `cert` this node's certificate followed
+    /// by any intermediates, and `key` its private key. While a transport uses the configuration,
+    /// the files are reloaded when they change. See [`builder`](Self::builder) for more settings.
     ///
     /// # Errors
     ///
-    /// If a file cannot be read or used, or key and certificate do not match.
+    /// Fails if a file is unreadable or invalid, or if the key does not match the certificate.
     pub fn from_pem_files(
         ca: impl AsRef<Path>,
         cert: impl AsRef<Path>,
@@ -101,13 +106,14 @@ impl TlsConfig {
         TlsConfig::builder().pem_files(ca, cert, key).build()
     }
 
-    /// Uses credentials in DER: the certificates of the trusted CAs, this node's certificate
-    /// followed by intermediate ones, and its private key. Replace them with
-    /// [`update`](Self::update).
+    /// Creates a configuration from DER-encoded credentials in memory.
+    ///
+    /// `trust_anchors` are the certificates of the trusted CAs, and `chain` is this node's
+    /// certificate followed by any intermediates. Use [`update`](Self::update) to replace them.
     ///
     /// # Errors
     ///
-    /// If something cannot be used, or key and certificate do not match.
+    /// Fails if a certificate or the key is invalid, or if the key does not match the certificate.
     pub fn from_der(
         trust_anchors: Vec<CertificateDer<'static>>,
         chain: Vec<CertificateDer<'static>>,
@@ -116,7 +122,7 @@ impl TlsConfig {
         TlsConfig::builder().der(TlsMaterial::new(trust_anchors, chain, key)).build()
     }
 
-    /// For revocation lists, SPIFFE ids, another provider of cryptography, and more.
+    /// Returns a builder with more settings, such as revocation lists and SPIFFE ids.
     pub fn builder() -> TlsConfigBuilder {
         TlsConfigBuilder::default()
     }
@@ -135,23 +141,33 @@ impl TlsConfig {
         })
     }
 
-    /// Reads the files again, and applies them everywhere at once. Blocks while reading.
+    /// Reloads the credentials from their files.
+    ///
+    /// They are applied atomically to all clones of this configuration. Other processes must reload
+    /// their own. New connections use the new credentials, and the built-in transports verify the
+    /// peers of open connections again.
+    ///
+    /// This method blocks while it reads the files.
     ///
     /// # Errors
     ///
-    /// If there are no files, if a file cannot be read or used, or if this node's new certificate
-    /// would be rejected by its peers. Then nothing changes.
+    /// Fails if the configuration has no files, a file is unreadable or invalid, or this node's new
+    /// certificate fails the checks of [`bind`](Self::bind). The previous credentials then stay in
+    /// use.
     pub fn reload(&self) -> Result<(), TlsError> {
         self.inner.reload(Switch::Now)
     }
 
-    /// Applies new credentials everywhere at once. Their revocation lists replace the previous
-    /// ones, except those from files, which are read again. Shared secrets stay trusted.
+    /// Replaces the credentials with new ones from memory.
+    ///
+    /// Like [`reload`](Self::reload), this is atomic, and affects only this configuration and its
+    /// clones. The revocation lists in `material` replace the previous ones, except those from
+    /// files, which are read again. Shared secrets stay trusted.
     ///
     /// # Errors
     ///
-    /// If certificates and key come from files, and as for [`reload`](Self::reload). Then nothing
-    /// changes.
+    /// Fails if the current certificates come from files, the new credentials are invalid, or they
+    /// fail the checks of [`bind`](Self::bind). The previous credentials then stay in use.
     pub fn update(&self, mut material: TlsMaterial) -> Result<(), TlsError> {
         let mut state = self.inner.state();
         if !state.source.identity.files().is_empty() {
@@ -166,14 +182,18 @@ impl TlsConfig {
         self.inner.replace(&mut state, source, Switch::Now)
     }
 
-    /// Switches to the secrets, certificates and revocation lists of `builder`, everywhere at once.
-    /// With it, a running node can get another secret, or move from a secret to a CA. Its provider
-    /// and its settings for watching and warning stay as they are. Blocks while reading.
+    /// Switches to the secrets, certificates and revocation lists of `builder`.
+    ///
+    /// Use this to give a running node another secret, or to move it from a secret to a CA. Like
+    /// [`reload`](Self::reload), it is atomic, affects only this configuration and its clones, and
+    /// blocks while it reads files. The cryptography provider, and the settings for file watching
+    /// and expiry warnings, are unchanged.
     ///
     /// # Errors
     ///
-    /// If `san_template` or `crl_required` differ from the current ones, if something cannot be
-    /// read or used, or if peers would reject this node's new certificate. Then nothing changes.
+    /// Fails if `san_template` or `crl_required` would change, the new credentials are unreadable
+    /// or invalid, or they fail the checks of [`bind`](Self::bind). The previous credentials then
+    /// stay in use.
     pub fn reconfigure(&self, builder: TlsConfigBuilder) -> Result<(), TlsError> {
         let current = &self.inner.settings;
         let (settings, source) = builder.crypto_provider(current.provider.clone()).into_parts()?;
@@ -186,21 +206,24 @@ impl TlsConfig {
         self.inner.replace(&mut self.inner.state(), source, Switch::Now)
     }
 
-    /// What gives less protection than it may seem to, such as a section of a file that is not
-    /// used. Each warning has a remedy, and is also logged when it first applies.
+    /// Returns warnings about credentials that may give less protection than intended.
+    ///
+    /// An example is a section of a file that is ignored. Each warning has a remedy, and is also
+    /// logged when it first applies.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         self.inner.current().warnings.iter().cloned().collect()
     }
 
-    /// When this node's certificate expires, or one above it in its chain. For a certificate from a
-    /// shared secret, the end of the year 9999.
+    /// Returns the earliest expiry in this node's certificate chain.
+    ///
+    /// For a certificate from a shared secret, this is the end of the year 9999.
     #[must_use]
     pub fn not_after(&self) -> SystemTime {
         self.inner.current().not_after()
     }
 
-    /// The form of node names in certificates.
+    /// Returns the template for node names in certificates.
     #[must_use]
     pub fn san_template(&self) -> &SanTemplate {
         &self.inner.settings.template
@@ -210,19 +233,20 @@ impl TlsConfig {
     ///
     /// # Errors
     ///
-    /// If peers would reject this node's certificate. It must name exactly this cluster and node,
-    /// lead to one of the trust anchors, be valid now and not revoked, and be usable for both sides
-    /// of a connection. The error says what was found, what was expected, and what to do.
+    /// Fails if a peer with the same CAs would reject this node's certificate. It must name exactly
+    /// this cluster and node, chain to a trusted CA, be currently valid and not revoked, and allow
+    /// both client and server authentication.
     pub fn bind(&self, cluster_id: &str, node_id: &str) -> Result<NodeTls, TlsError> {
         self.bind_if(cluster_id, node_id, |credentials| check_own(credentials, SystemTime::now()))
     }
 
-    /// Like [`bind`](Self::bind), but does not check this node's own certificate. For tests of how
-    /// a cluster treats a node that it has to reject.
+    /// Binds the credentials like [`bind`](Self::bind), without checking this node's certificate.
+    ///
+    /// Use this to test how a cluster handles a node with an invalid certificate.
     ///
     /// # Errors
     ///
-    /// Only if an id is empty or too long.
+    /// Fails if an id is empty or too long.
     #[cfg(feature = "dev-ca")]
     pub fn bind_unchecked(&self, cluster_id: &str, node_id: &str) -> Result<NodeTls, TlsError> {
         self.bind_if(cluster_id, node_id, |_| Ok(()))

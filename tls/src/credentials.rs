@@ -29,7 +29,7 @@ pub(crate) struct Names {
     pub(crate) node_id: Arc<str>,
 }
 
-/// One version of a node's credentials, which never changes. After a reload there is a new one.
+/// An immutable version of a node's credentials. Each reload creates a new one.
 ///
 /// Connections that were opened with an older version keep it. Verify their peers again with
 /// [`authorize`](Self::authorize) of the new version, and close those that fail.
@@ -60,38 +60,44 @@ impl Credentials {
         self.template_for(self.chain()).node_san(&self.names.cluster_id, &self.names.node_id)
     }
 
-    /// The number of this version, from 0, of one [`TlsConfig`](crate::TlsConfig).
+    /// Returns the number of this version within its [`TlsConfig`](crate::TlsConfig), from 0.
     #[must_use]
     pub fn epoch(&self) -> u64 {
         self.generation.epoch
     }
 
-    /// Counts changes of this node's own chain and key. If it has changed, replace connections, so
-    /// that peers see the new certificate.
+    /// Returns the number of changes to this node's own chain and key.
+    ///
+    /// If it has changed, replace connections, so that peers see the new certificate.
     #[must_use]
     pub fn leaf_epoch(&self) -> u64 {
         self.generation.leaf_epoch
     }
 
-    /// For outgoing connections: TLS 1.3 with this node's certificate. The peer's chain is
-    /// verified, and there is no resumption and no early data. After the handshake,
-    /// [`authorize`](Self::authorize) says which node the peer is.
+    /// Returns a TLS 1.3 configuration for outgoing connections.
+    ///
+    /// It presents this node's certificate, verifies the peer's chain, and disables resumption and
+    /// early data. It does not check the peer's name, so you must call
+    /// [`authorize`](Self::authorize) after the handshake.
     #[must_use]
     pub fn client_config(&self, alpn: &[u8]) -> ClientConfig {
         self.generation.client_config(alpn, None)
     }
 
-    /// For incoming connections: TLS 1.3, with a required client certificate whose chain is
-    /// verified. There are no tickets, no stored sessions and no early data. After the handshake,
-    /// [`authorize`](Self::authorize) says which node the peer is.
+    /// Returns a TLS 1.3 configuration for incoming connections.
+    ///
+    /// It requires a client certificate, verifies its chain, and disables resumption and early
+    /// data. It does not check the peer's name, so you must call [`authorize`](Self::authorize)
+    /// after the handshake.
     #[must_use]
     pub fn server_config(&self, alpn: &[u8]) -> ServerConfig {
         self.generation.server_config(alpn, None)
     }
 
-    /// Like [`client_config`](Self::client_config), but `on_rejected` is called if a peer is
-    /// rejected during the handshake. Create one for each connection, to know which peer it was.
-    /// The callback must not block.
+    /// Returns a [client configuration](Self::client_config) that reports rejected certificates.
+    ///
+    /// `on_rejected` is called during the handshake, and must not block. Create one configuration
+    /// per connection to tell which peer was rejected.
     #[must_use]
     pub fn client_config_reporting(
         &self,
@@ -101,9 +107,10 @@ impl Credentials {
         self.generation.client_config(alpn, Some(Arc::new(on_rejected)))
     }
 
-    /// Like [`server_config`](Self::server_config), with `on_rejected` as in
-    /// [`client_config_reporting`](Self::client_config_reporting). Peers without a certificate are
-    /// rejected by TLS itself, and not reported.
+    /// Returns a [server configuration](Self::server_config) that reports rejected certificates.
+    ///
+    /// `on_rejected` works as in [`client_config_reporting`](Self::client_config_reporting). Peers
+    /// without a certificate are rejected by TLS itself, and not reported.
     #[must_use]
     pub fn server_config_reporting(
         &self,
@@ -113,17 +120,19 @@ impl Credentials {
         self.generation.server_config(alpn, Some(Arc::new(on_rejected)))
     }
 
-    /// Verifies a peer completely. Call it after the handshake, and again after a reload.
+    /// Verifies a peer's certificate chain and name, and returns its identity.
+    ///
+    /// Call it after the handshake, and again after a reload.
     ///
     /// `chain` has the peer's certificates, its own first. It must lead to a trust anchor, be valid
     /// at `now` and not revoked, and be usable for the peer's `role`. The certificate must have
     /// exactly one SAN of the template's form, which must name this node's cluster, and
-    /// `expected_node` if given. To allow for clocks, a certificate counts as valid from five
+    /// `expected_node` if given. To allow for clock skew, a certificate counts as valid from five
     /// minutes before its start.
     ///
     /// # Errors
     ///
-    /// The first of these conditions that is violated.
+    /// Returns the first of these conditions that is violated.
     pub fn authorize(
         &self,
         chain: &[CertificateDer<'_>],
@@ -145,44 +154,45 @@ impl Credentials {
         Ok(PeerIdentity { node_id: node_id.into(), san: san.into(), not_after })
     }
 
-    /// When this node's certificate expires, or one above it in its chain.
+    /// Returns the earliest expiry in this node's certificate chain.
     #[must_use]
     pub fn not_after(&self) -> SystemTime {
         self.generation.own.validity.not_after
     }
 
-    /// When the certificate that [`not_after`](Self::not_after) refers to became valid.
+    /// Returns the start of validity of the certificate that [expires first](Self::not_after).
     #[must_use]
     pub fn not_before(&self) -> SystemTime {
         self.generation.own.validity.not_before
     }
 
-    /// Subjects of the trusted CAs, truncated and escaped, by fingerprint: the first eight bytes of
-    /// the certificate's SHA-256 hash, as `openssl x509 -noout -fingerprint -sha256` prints them.
+    /// Returns the subjects of the trusted CAs, truncated and escaped, by fingerprint.
+    ///
+    /// A fingerprint is the first eight bytes of the certificate's SHA-256 hash, as
+    /// `openssl x509 -noout -fingerprint -sha256` prints them.
     #[must_use]
     pub fn trust_anchors(&self) -> &BTreeMap<String, String> {
         &self.generation.trust_anchors
     }
 
-    /// Fingerprint of the trusted CA that issued this node's certificate. `None` if none of them
-    /// did.
+    /// Returns the fingerprint of the trusted CA that issued this node's certificate, if any.
     #[must_use]
     pub fn issuer(&self) -> Option<&str> {
         self.generation.own.issuer.as_deref()
     }
 
-    /// This node's certificate chain, its own certificate first.
+    /// Returns this node's certificate chain, its own certificate first.
     #[must_use]
     pub fn chain(&self) -> &[CertificateDer<'static>] {
         &self.generation.own.certified.cert
     }
 
-    /// The revocation lists in use: the newest of each issuer and scope.
+    /// Returns the revocation lists in use: the newest of each issuer and scope.
     pub fn revocation_lists(&self) -> impl Iterator<Item = &RevocationListInfo> {
         self.generation.trust.cas.lists.infos()
     }
 
-    /// A server name, for interfaces that require one. It is not sent, and has no meaning.
+    /// Returns a placeholder server name for APIs that require one. It is never sent.
     #[must_use]
     pub fn server_name(&self) -> ServerName<'static> {
         // This name is valid, but the type system does not know that.
@@ -192,8 +202,7 @@ impl Credentials {
         }
     }
 
-    /// A secret that only the holder of the private key can derive; see
-    /// [`NodeTls::secret`](crate::NodeTls::secret).
+    /// Derives a secret from the private key; see [`NodeTls::secret`](crate::NodeTls::secret).
     #[must_use]
     pub fn secret(&self, label: &[u8]) -> [u8; 32] {
         self.generation.own.secrets.derive(label)

@@ -21,7 +21,9 @@ pub(crate) use debug_is_message;
 
 debug_is_message!(TlsError);
 
-/// A node's own credentials cannot be used. The previous ones stay in use.
+/// An error in a node's own credentials.
+///
+/// If it occurs during a reload, the previous credentials stay in use.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsError {
@@ -38,7 +40,7 @@ pub enum TlsError {
     Pem {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// A description of the problem.
         reason: Arc<str>,
     },
     /// A file has the wrong content.
@@ -46,21 +48,21 @@ pub enum TlsError {
     WrongContent {
         /// The file.
         path: PathBuf,
-        /// Its content.
+        /// The kind of content that was found.
         found: &'static str,
         /// The expected content.
         expected: &'static str,
-        /// What to do.
+        /// Advice on how to fix it.
         remedy: &'static str,
     },
-    /// Something is missing.
+    /// A required part of the credentials is missing.
     #[error("no {what} in {origin}; {remedy}")]
     Missing {
         /// What is missing.
         what: &'static str,
         /// Where it should be.
         origin: Arc<str>,
-        /// What to do.
+        /// Advice on how to fix it.
         remedy: &'static str,
     },
     /// A trusted certificate, or one of the node's own, cannot be read.
@@ -68,7 +70,7 @@ pub enum TlsError {
     BadCertificate {
         /// The certificate.
         what: &'static str,
-        /// What is wrong.
+        /// A description of the problem.
         reason: Arc<str>,
     },
     /// The private key cannot be used.
@@ -77,7 +79,7 @@ pub enum TlsError {
          with 2048, 3072 or 4096 bits"
     )]
     BadKey {
-        /// What is wrong.
+        /// A description of the problem.
         reason: Arc<str>,
     },
     /// The private key does not match the certificate.
@@ -95,11 +97,13 @@ pub enum TlsError {
     /// The SAN template is invalid.
     #[error(transparent)]
     Template(#[from] TemplateError),
-    /// No cryptography is available: neither the feature `aws-lc-rs` nor `ring` is enabled and no
-    /// provider was passed, or the provider does not support TLS 1.3.
+    /// No suitable cryptography provider is available.
+    ///
+    /// Either the provider does not support TLS 1.3, or none was passed and neither the `aws-lc-rs`
+    /// nor the `ring` feature is enabled.
     #[error("no cryptography for TLS 1.3: {reason}")]
     Provider {
-        /// What is wrong, and what to do.
+        /// The problem, and how to fix it.
         reason: Arc<str>,
     },
     /// A cluster or node id is empty or longer than 255 bytes.
@@ -115,7 +119,7 @@ pub enum TlsError {
     OwnCertificate {
         /// The SAN that it should have.
         expected: Arc<str>,
-        /// Why peers would reject it, and what to do.
+        /// The reason why peers would reject it.
         error: IdentityError,
     },
     /// There are no files to reload.
@@ -137,9 +141,9 @@ pub enum TlsError {
     BadSecret {
         /// Where the secrets come from.
         origin: Arc<str>,
-        /// Which of them it is, from 1.
+        /// The position of the invalid secret, starting at 1.
         position: usize,
-        /// What is wrong.
+        /// A description of the problem.
         reason: &'static str,
     },
     /// There are too many shared secrets.
@@ -147,7 +151,7 @@ pub enum TlsError {
     TooManySecrets {
         /// Where the secrets come from.
         origin: Arc<str>,
-        /// How many there may be.
+        /// The maximum number of secrets.
         limit: usize,
     },
     /// The SAN template is a DNS name, which cannot contain this id.
@@ -165,8 +169,7 @@ pub enum TlsError {
         /// The setting.
         name: &'static str,
     },
-    /// The ALPN protocols of an application would not keep its connections apart from gossip, or
-    /// are not valid in TLS.
+    /// The application's ALPN protocols are invalid, or could be confused with gossip.
     #[error(
         "cannot use the ALPN protocols {protocols:?}; pass at least one, such as \"http/1.1\", each \
          of 1 to 255 bytes and without the prefix \"chitchat/\""
@@ -182,7 +185,7 @@ pub enum TlsError {
         path: PathBuf,
         /// The expected content.
         expected: &'static str,
-        /// What to do.
+        /// Advice on how to fix it.
         remedy: &'static str,
     },
 }

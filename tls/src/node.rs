@@ -39,19 +39,22 @@ pub struct NodeTls {
 pub enum CredentialsEvent {
     /// New credentials are in use, from files or from the application.
     Reloaded {
-        /// When the first certificate in this node's chain expires.
+        /// The earliest expiry in this node's certificate chain.
         not_after: SystemTime,
     },
-    /// For a minute, changed files have been unusable, or the files could not be checked. The previous
-    /// credentials stay in use, and each check tries again. Reported once for the same failure.
+    /// The files have been invalid or unreadable for a minute.
+    ///
+    /// The previous credentials stay in use, and each check tries again. Reported once for the same
+    /// failure.
     ReloadFailed {
-        /// What is wrong, and what to do.
+        /// The problem, and how to fix it.
         reason: Arc<str>,
     },
-    /// The first certificate in this node's chain expires soon, or has expired. Peers then reject
-    /// this node. Reported daily.
+    /// A certificate in this node's chain expires soon, or has expired.
+    ///
+    /// Peers reject this node after the expiry. Reported daily.
     Expiring {
-        /// When.
+        /// The earliest expiry in this node's certificate chain.
         not_after: SystemTime,
     },
     /// A revocation list is out of date. It stays in use. Reported daily.
@@ -64,21 +67,24 @@ pub enum CredentialsEvent {
 }
 
 impl NodeTls {
-    /// The current credentials. Get them again for every connection.
+    /// Returns the current credentials. Call this again for each new connection.
     #[must_use]
     pub fn current(&self) -> Arc<Credentials> {
         self.binding.current()
     }
 
-    /// A channel with the version of the credentials. When it changes, call
-    /// [`current`](Self::current) again.
+    /// Returns a channel that reports the credentials' epoch after each reload.
+    ///
+    /// When it changes, call [`current`](Self::current) again.
     #[must_use]
     pub fn subscribe(&self) -> watch::Receiver<u64> {
         self.config.epochs.subscribe()
     }
 
-    /// Watches files and reports changes of the credentials. Never returns, so drop it to stop. Run
-    /// it in one task per node, because nothing else watches files.
+    /// Watches files and reports changes of the credentials.
+    ///
+    /// The future never completes; drop it to stop watching. Run it in one task per node, because
+    /// nothing else watches files.
     ///
     /// `on_event` must not block. Files are read on a dedicated thread.
     pub async fn run(&self, mut on_event: impl FnMut(CredentialsEvent) + Send) {
@@ -111,30 +117,33 @@ impl NodeTls {
         }
     }
 
-    /// A secret of 32 bytes, derived from this node's private key with HKDF. Use a different
-    /// `label` for each purpose, such as the key for stateless resets. It stays the same while the
-    /// key file does, and does not reveal the key.
+    /// Derives a 32-byte secret from this node's private key with HKDF.
+    ///
+    /// Use a different `label` for each purpose, such as the key for stateless resets. The result
+    /// changes only with the key file, and does not reveal the key.
     #[must_use]
     pub fn secret(&self, label: &[u8]) -> [u8; 32] {
         self.current().secret(label)
     }
 
-    /// The notary that signs this node's log and verifies others, with the current credentials.
+    /// Returns a notary that signs this node's state and verifies that of others.
+    ///
+    /// It always uses the current credentials.
     ///
     /// # Errors
     ///
-    /// If the cryptography does not support Ed25519 signatures.
+    /// Fails if the cryptography provider does not support Ed25519 signatures.
     pub fn notary(&self) -> Result<Arc<dyn Notary>, TlsError> {
         Ok(Arc::new(TlsNotary::new(self.clone())?))
     }
 
-    /// The cluster id.
+    /// Returns the cluster id.
     #[must_use]
     pub fn cluster_id(&self) -> &str {
         &self.binding.names.cluster_id
     }
 
-    /// The node id.
+    /// Returns the node id.
     #[must_use]
     pub fn node_id(&self) -> &str {
         &self.binding.names.node_id

@@ -37,7 +37,7 @@ pub struct CaOptions {
 }
 
 impl CaOptions {
-    /// Sets the form of node names. Default: [`DEFAULT_SAN_TEMPLATE`](crate::DEFAULT_SAN_TEMPLATE).
+    /// Sets the SAN template. Default: [`DEFAULT_SAN_TEMPLATE`](crate::DEFAULT_SAN_TEMPLATE).
     pub fn san_template(mut self, template: impl Into<String>) -> Self {
         self.san_template = Some(template.into());
         self
@@ -49,8 +49,9 @@ impl CaOptions {
         self
     }
 
-    /// Sets the CA's name. Default: the cluster and a random part, so that no two CAs have the same
-    /// name.
+    /// Sets the CA's name.
+    ///
+    /// Default: the cluster and a random part, so that no two CAs have the same name.
     pub fn common_name(mut self, name: impl Into<String>) -> Self {
         self.common_name = Some(name.into());
         self
@@ -63,8 +64,10 @@ impl CaOptions {
     }
 }
 
-/// A certificate authority for development and tests. It issues and revokes certificates for the
-/// nodes of one cluster, and does not record what it has issued.
+/// A certificate authority for development and tests.
+///
+/// It issues and revokes certificates for the nodes of one cluster, and does not record what it has
+/// issued.
 ///
 /// Its key is in a plain file or in memory. Use a real CA in production.
 ///
@@ -92,16 +95,16 @@ impl ClusterCa {
     ///
     /// # Errors
     ///
-    /// If the cluster id is empty or too long, or the system provides no randomness.
+    /// Fails if the cluster id is empty or too long, or the system provides no randomness.
     pub fn generate(cluster_id: &str) -> Result<ClusterCa, CaError> {
         ClusterCa::generate_with(cluster_id, CaOptions::default())
     }
 
-    /// Like [`generate`](Self::generate), with settings.
+    /// Creates a CA with a new key and the given options.
     ///
     /// # Errors
     ///
-    /// As for [`generate`](Self::generate), or if a setting is invalid.
+    /// Fails like [`generate`](Self::generate), or if a setting is invalid.
     pub fn generate_with(cluster_id: &str, options: CaOptions) -> Result<ClusterCa, CaError> {
         check_id("cluster", cluster_id)?;
         let template = match &options.san_template {
@@ -123,13 +126,14 @@ impl ClusterCa {
         })
     }
 
-    /// Creates an intermediate CA below this one. Nodes still trust the root, and send the
-    /// intermediate certificate along with their own.
+    /// Creates an intermediate CA below this one.
+    ///
+    /// Nodes still trust the root, and send the intermediate certificate along with their own. The
+    /// new CA inherits this one's SAN template.
     ///
     /// # Errors
     ///
-    /// If the system provides no randomness, or a setting is invalid. The SAN template is that of
-    /// this CA.
+    /// Fails if the system provides no randomness, or a setting is invalid.
     pub fn intermediate(&self, options: CaOptions) -> Result<ClusterCa, CaError> {
         let key = new_key().map_err(failed("generate a key"))?;
         let (params, serial) = ca_params(&self.cluster_id, &options)?;
@@ -153,7 +157,8 @@ impl ClusterCa {
     ///
     /// # Errors
     ///
-    /// If one of them cannot be read. It is not checked whether they match.
+    /// Fails if either cannot be parsed, or if the cluster id or SAN template is invalid. This does
+    /// not check that the key matches the certificate.
     pub fn from_pem(
         cluster_id: &str,
         certificate: &str,
@@ -194,11 +199,11 @@ impl ClusterCa {
         })
     }
 
-    /// Loads a CA from a folder written by [`write_pem_files`](Self::write_pem_files).
+    /// Loads a CA from a directory written by [`write_pem_files`](Self::write_pem_files).
     ///
     /// # Errors
     ///
-    /// If a file cannot be read or used.
+    /// Fails if a file cannot be read or used.
     pub fn read_pem_files(
         cluster_id: &str,
         folder: impl AsRef<Path>,
@@ -210,49 +215,50 @@ impl ClusterCa {
         ClusterCa::from_pem(cluster_id, &certificate, &key, options)
     }
 
-    /// Writes the certificate to `ca.pem`, and the private key to `ca-key.pem`, which only its
-    /// owner can read (mode 0600 from the start). Each file is replaced atomically.
+    /// Writes the certificate to `ca.pem`, and the private key to `ca-key.pem`.
+    ///
+    /// Each file is replaced atomically. On Unix, the key file is created with mode 0600.
     ///
     /// # Errors
     ///
-    /// If a file cannot be written.
+    /// Fails if a file cannot be written.
     pub fn write_pem_files(&self, folder: impl AsRef<Path>) -> Result<(), CaError> {
         let folder = folder.as_ref();
         write(&folder.join(KEY_FILE), &self.key_pem(), Secrecy::OwnerOnly)?;
         write(&folder.join(CERTIFICATE_FILE), self.certificate_pem(), Secrecy::Public)
     }
 
-    /// The cluster for whose nodes it issues certificates.
+    /// Returns the cluster for whose nodes it issues certificates.
     #[must_use]
     pub fn cluster_id(&self) -> &str {
         &self.cluster_id
     }
 
-    /// The CA's own certificate.
+    /// Returns the CA's own certificate.
     #[must_use]
     pub fn certificate(&self) -> &CertificateDer<'static> {
         &self.certificate.der
     }
 
-    /// The certificate that nodes must trust: that of the root CA.
+    /// Returns the certificate that nodes must trust: that of the root CA.
     #[must_use]
     pub fn trust_anchor(&self) -> &CertificateDer<'static> {
         &self.root.der
     }
 
-    /// The serial number of the CA's own certificate, for revoking it.
+    /// Returns the serial number of the CA's own certificate, for revoking it.
     #[must_use]
     pub fn serial(&self) -> &[u8] {
         &self.serial
     }
 
-    /// The CA's own certificate in PEM.
+    /// Returns the CA's own certificate in PEM.
     #[must_use]
     pub fn certificate_pem(&self) -> &str {
         &self.certificate.pem
     }
 
-    /// The private key in PEM (PKCS #8).
+    /// Returns the private key in PEM (PKCS #8).
     #[must_use]
     pub fn key_pem(&self) -> String {
         self.issuer.key().serialize_pem()

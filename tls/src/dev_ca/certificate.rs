@@ -39,21 +39,21 @@ pub struct PemFiles {
 }
 
 impl NodeCertificate {
-    /// Converts this to credentials for a process.
+    /// Creates a [`TlsConfig`] with this certificate.
     ///
     /// # Errors
     ///
-    /// If no cryptography is available.
+    /// Fails if no cryptography provider is available.
     pub fn tls_config(&self) -> Result<TlsConfig, TlsError> {
         self.tls_config_builder().build()
     }
 
-    /// The same as a builder, for further settings. The SAN template is already set.
+    /// Returns a builder with this certificate and its SAN template already set.
     pub fn tls_config_builder(&self) -> TlsConfigBuilder {
         TlsConfig::builder().der(self.material()).san_template(self.template.to_string())
     }
 
-    /// Converts this to material for [`TlsConfig::update`].
+    /// Returns the credentials in the form that [`TlsConfig::update`] takes.
     #[must_use]
     pub fn material(&self) -> TlsMaterial {
         TlsMaterial::new(
@@ -63,31 +63,31 @@ impl NodeCertificate {
         )
     }
 
-    /// The cluster for which it was issued.
+    /// Returns the cluster for which it was issued.
     #[must_use]
     pub fn cluster_id(&self) -> &str {
         &self.cluster_id
     }
 
-    /// The node for which it was issued.
+    /// Returns the node for which it was issued.
     #[must_use]
     pub fn node_id(&self) -> &str {
         &self.node_id
     }
 
-    /// The serial number, in bytes.
+    /// Returns the serial number, in bytes.
     #[must_use]
     pub fn serial(&self) -> &[u8] {
         &self.serial
     }
 
-    /// The certificate, followed by intermediate ones.
+    /// Returns the certificate, followed by intermediate ones.
     #[must_use]
     pub fn chain(&self) -> &[CertificateDer<'static>] {
         &self.chain
     }
 
-    /// The private key (PKCS #8).
+    /// Returns the private key (PKCS #8).
     #[must_use]
     pub fn private_key(&self) -> PrivateKeyDer<'static> {
         PrivatePkcs8KeyDer::from(self.key.serialize_der()).into()
@@ -97,37 +97,38 @@ impl NodeCertificate {
         self.key.serialized_der()
     }
 
-    /// The certificate to trust: that of the root CA.
+    /// Returns the certificate to trust: that of the root CA.
     #[must_use]
     pub fn trust_anchor(&self) -> &CertificateDer<'static> {
         &self.trust_anchor.der
     }
 
-    /// The chain in PEM.
+    /// Returns the chain in PEM.
     #[must_use]
     pub fn chain_pem(&self) -> &str {
         &self.chain_pem
     }
 
-    /// The private key in PEM (PKCS #8).
+    /// Returns the private key in PEM (PKCS #8).
     #[must_use]
     pub fn key_pem(&self) -> String {
         self.key.serialize_pem()
     }
 
-    /// The trusted CA in PEM.
+    /// Returns the trusted CA in PEM.
     #[must_use]
     pub fn ca_pem(&self) -> &str {
         &self.trust_anchor.pem
     }
 
-    /// Writes `ca.pem`, `cert.pem` and `key.pem`, which only its owner can read (mode 0600 from the
-    /// start). Creates the folder if necessary. Each file is replaced atomically, the key before
-    /// the certificate.
+    /// Writes `ca.pem`, `cert.pem` and `key.pem` to a directory, which is created if necessary.
+    ///
+    /// Each file is replaced atomically, the key before the certificate. On Unix, the key file is
+    /// created with mode 0600.
     ///
     /// # Errors
     ///
-    /// If a file cannot be written.
+    /// Fails if a file cannot be written.
     pub fn write_pem_files(&self, folder: impl AsRef<Path>) -> Result<PemFiles, CaError> {
         let folder = folder.as_ref();
         let files = PemFiles {

@@ -20,7 +20,7 @@ use super::{
 /// for years.
 const NODE_VALIDITY: Duration = DAY.saturating_mul(365);
 
-/// What a certificate may be used for (extended key usage).
+/// An extended key usage, which restricts what a certificate may be used for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Usage {
@@ -32,7 +32,7 @@ pub enum Usage {
     CodeSigning,
 }
 
-/// The content of a new certificate. For tests, it can also be wrong in many ways.
+/// Options for a new certificate, including deliberately invalid ones for tests.
 ///
 /// ```
 /// use std::time::{Duration, SystemTime};
@@ -58,7 +58,7 @@ pub struct IssueOptions {
 }
 
 impl IssueOptions {
-    /// An ordinary certificate for a node.
+    /// Creates the options for a valid node certificate.
     pub fn new(node_id: impl Into<String>) -> Self {
         IssueOptions {
             node_id: node_id.into(),
@@ -78,15 +78,17 @@ impl IssueOptions {
         self
     }
 
-    /// Replaces the SAN that names the node with these, or with none: URIs, and DNS names behind
-    /// `DNS:`. ASCII only.
+    /// Replaces the SAN that names the node with the given ones, which may be none.
+    ///
+    /// Each is a URI, or a DNS name with the prefix `DNS:`, and must be ASCII.
     pub fn sans(mut self, sans: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.sans = Some(sans.into_iter().map(Into::into).collect());
         self
     }
 
-    /// Adds the DNS names or IP addresses of the node's host, for clients that verify them, such as
-    /// curl. Nodes do not need them. Default: none.
+    /// Adds DNS names or IP addresses of the node's host.
+    ///
+    /// Nodes do not need them, but clients such as curl do. Default: none.
     pub fn hosts(mut self, hosts: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.hosts.extend(hosts.into_iter().map(Into::into));
         self
@@ -98,8 +100,9 @@ impl IssueOptions {
         self
     }
 
-    /// Sets the extended key usage. If empty, the extension is omitted. Default: both sides of a
-    /// connection.
+    /// Sets the extended key usage.
+    ///
+    /// If empty, the extension is omitted. Default: client and server authentication.
     pub fn usages(mut self, usages: impl IntoIterator<Item = Usage>) -> Self {
         self.usages = usages.into_iter().collect();
         self
@@ -119,12 +122,11 @@ impl IssueOptions {
 }
 
 impl ClusterCa {
-    /// Issues a certificate for a node of the cluster, with a new key (ECDSA, P-256), valid for a
-    /// year.
+    /// Issues a node certificate that is valid for a year, with a new ECDSA P-256 key.
     ///
     /// # Errors
     ///
-    /// If the node id is empty or too long, or the system provides no randomness.
+    /// Fails if the node id is empty or too long, or the system provides no randomness.
     pub fn issue(&self, node_id: &str) -> Result<NodeCertificate, CaError> {
         self.issue_with(IssueOptions::new(node_id))
     }
@@ -133,7 +135,7 @@ impl ClusterCa {
     ///
     /// # Errors
     ///
-    /// As for [`issue`](Self::issue), or if an option is invalid.
+    /// Fails like [`issue`](Self::issue), or if an option is invalid.
     pub fn issue_with(&self, options: IssueOptions) -> Result<NodeCertificate, CaError> {
         let cluster_id = options.cluster_id.as_deref().unwrap_or(&self.cluster_id);
         check_id("cluster", cluster_id)?;

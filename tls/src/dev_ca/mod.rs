@@ -33,7 +33,7 @@ const LAST_SECOND: u64 = 253_402_300_799;
 
 debug_is_message!(CaError);
 
-/// The development CA cannot do something.
+/// An error from the development CA.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CaError {
@@ -42,13 +42,13 @@ pub enum CaError {
     Crypto {
         /// What was attempted.
         action: &'static str,
-        /// What is wrong.
+        /// A description of the problem.
         reason: Arc<str>,
     },
     /// A file cannot be written or read.
     #[error("cannot access {}: {reason}; check the path and its permissions", path.display())]
     File {
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
         /// The operating system's error.
         reason: Arc<str>,
@@ -72,7 +72,7 @@ pub enum CaError {
     BadHost {
         /// The host, as given.
         host: Arc<str>,
-        /// What is wrong, and what to do.
+        /// The problem, and how to fix it.
         reason: &'static str,
     },
 }

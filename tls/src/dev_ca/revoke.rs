@@ -27,15 +27,17 @@ pub struct RevocationListOptions {
 }
 
 impl RevocationListOptions {
-    /// Sets the number of the list. The highest number counts. Default: milliseconds since 1970, so
-    /// that it grows.
+    /// Sets the CRL number.
+    ///
+    /// Nodes use the list with the highest number. Default: the Unix time in milliseconds.
     pub fn number(mut self, number: u64) -> Self {
         self.number = Some(number);
         self
     }
 
-    /// Sets when the list was created and when the next one is due, in whole seconds. Default: an
-    /// hour ago, and in a week.
+    /// Sets when the list was created and when the next one is due, in whole seconds.
+    ///
+    /// Default: an hour ago, and in a week.
     pub fn updates(mut self, this_update: SystemTime, next_update: SystemTime) -> Self {
         self.updates = Some((this_update, next_update));
         self
@@ -56,13 +58,13 @@ pub struct RevocationList {
 }
 
 impl RevocationList {
-    /// The list in DER.
+    /// Returns the list in DER.
     #[must_use]
     pub fn der(&self) -> &CertificateRevocationListDer<'static> {
         &self.der
     }
 
-    /// The list in PEM.
+    /// Returns the list in PEM.
     #[must_use]
     pub fn pem(&self) -> &str {
         &self.pem
@@ -72,28 +74,29 @@ impl RevocationList {
     ///
     /// # Errors
     ///
-    /// If the file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn write_pem_file(&self, path: impl AsRef<Path>) -> Result<(), CaError> {
         write(path.as_ref(), &self.pem, Secrecy::Public)
     }
 }
 
 impl ClusterCa {
-    /// Creates a list that revokes exactly these certificates. The CA does not remember earlier
-    /// revocations.
+    /// Creates a list that revokes exactly these certificates.
+    ///
+    /// The CA does not remember earlier revocations.
     ///
     /// # Errors
     ///
-    /// If the list cannot be signed.
+    /// Fails if the list cannot be signed.
     pub fn revoke(&self, certificates: &[&NodeCertificate]) -> Result<RevocationList, CaError> {
         self.revoke_with(certificates, RevocationListOptions::default())
     }
 
-    /// Like [`revoke`](Self::revoke), with settings.
+    /// Creates a list like [`revoke`](Self::revoke), with the given options.
     ///
     /// # Errors
     ///
-    /// As for [`revoke`](Self::revoke), or if the next update is not after this one.
+    /// Fails like [`revoke`](Self::revoke), or if the next update is not after this one.
     pub fn revoke_with(
         &self,
         certificates: &[&NodeCertificate],

@@ -15,10 +15,11 @@ pub const DEFAULT_SAN_TEMPLATE: &str = "chitchat://{cluster_id}/{node_id}";
 /// for the rest.
 const MAX_URI_LEN: usize = 4096;
 
-/// The form of node names in certificates: a URI or a DNS name with placeholders for the cluster
-/// and the node.
+/// A template for the subject alternative name (SAN) that identifies a node.
 ///
-/// `chitchat://{cluster_id}/{node_id}` by default; with SPIFFE, for example
+/// It is a URI or a DNS name, with placeholders for the cluster and the node.
+///
+/// The default is `chitchat://{cluster_id}/{node_id}`. With SPIFFE, you might use
 /// `spiffe://example.org/cluster/{cluster_id}/node/{node_id}`. A placeholder stands for a whole
 /// segment between slashes. Ids are percent-encoded once.
 ///
@@ -96,11 +97,11 @@ enum Part {
 
 debug_is_message!(TemplateError);
 
-/// A template cannot be used.
+/// An error from parsing a [`SanTemplate`].
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TemplateError {
-    /// It is not a URI with a scheme and an authority.
+    /// The template is not a URI with a scheme and an authority.
     #[error(
         "the SAN template {template:?} is not a URI; write it like {DEFAULT_SAN_TEMPLATE}, or \
          like DNS:{{node_id}}.{{cluster_id}}.example.org"
@@ -109,13 +110,13 @@ pub enum TemplateError {
         /// The template.
         template: String,
     },
-    /// It has no placeholder for the node.
+    /// The template has no placeholder for the node.
     #[error("the SAN template {template:?} has no {{node_id}}; every node needs its own name")]
     NoNodeId {
         /// The template.
         template: String,
     },
-    /// It has a placeholder twice.
+    /// The template has a placeholder twice.
     #[error("the SAN template {template:?} has {place} twice; remove one of them")]
     Repeated {
         /// The template.
@@ -123,8 +124,7 @@ pub enum TemplateError {
         /// The placeholder.
         place: &'static str,
     },
-    /// It has braces that are not a placeholder, or a placeholder with other text in the same
-    /// segment.
+    /// A segment has an unknown placeholder, or mixes a placeholder with other text.
     #[error(
         "the part {part:?} of the SAN template {template:?} is neither {{cluster_id}}, nor \
          {{node_id}}, nor plain text; a place takes up a whole part between slashes, or a whole \
@@ -145,7 +145,7 @@ pub enum TemplateError {
         template: String,
         /// The segment.
         part: String,
-        /// What is wrong.
+        /// The reason why it is invalid.
         error: SanError,
     },
 }
@@ -186,8 +186,10 @@ impl SanTemplate {
         })
     }
 
-    /// The percent-encoded SAN of a node. The cluster is omitted if the template has no placeholder
-    /// for it. A DNS name starts with `DNS:`.
+    /// Returns the percent-encoded SAN of a node.
+    ///
+    /// The cluster is omitted if the template has no placeholder for it. A DNS name starts with
+    /// `DNS:`.
     #[must_use]
     pub fn node_san(&self, cluster_id: &str, node_id: &str) -> String {
         self.fill(cluster_id, &encode(node_id))
@@ -215,11 +217,11 @@ impl SanTemplate {
         san
     }
 
-    /// The node that a URI names, or a DNS name behind `DNS:`.
+    /// Extracts the ids from a URI, or from a DNS name with the prefix `DNS:`.
     ///
     /// # Errors
     ///
-    /// If the URI does not match the template, or is malformed.
+    /// Fails if the URI does not match the template, or is malformed.
     pub fn parse_san(&self, uri: &str) -> Result<SanNames, SanError> {
         if uri.len() > MAX_URI_LEN {
             return Err(SanError::TooLong);
@@ -265,7 +267,7 @@ impl SanTemplate {
     }
 }
 
-/// The SAN of a node with the default template, `chitchat://<cluster_id>/<node_id>`.
+/// Returns the SAN of a node with the default template, `chitchat://<cluster_id>/<node_id>`.
 ///
 /// ```
 /// assert_eq!(chitchat_tls::node_san("blue", "rack 1/7"), "chitchat://blue/rack%201%2F7");

@@ -12,35 +12,35 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b
 
 debug_is_message!(SanError);
 
-/// A SAN does not name a node.
+/// The reason why a SAN is not a valid node name.
 #[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SanError {
-    /// It has no scheme, or no `://` after it.
+    /// The SAN has no scheme, or no `://` after it.
     #[error("it is not a URI with a scheme and an authority")]
     NotAUri,
-    /// It is a valid URI, but does not match the template.
+    /// The SAN is a valid URI, but does not match the template.
     #[error("it does not match the template")]
     OtherForm,
-    /// It is too long.
+    /// The SAN is too long.
     #[error("it is longer than 4096 bytes")]
     TooLong,
-    /// It has an empty segment.
+    /// The SAN has an empty segment.
     #[error("it has an empty segment")]
     EmptyPart,
     /// A segment is `.` or `..`, which tools that resolve URIs remove.
     #[error("it has a dot segment")]
     DotSegment,
-    /// It has a query or a fragment.
+    /// The SAN has a query or a fragment.
     #[error("it has a query or a fragment")]
     QueryOrFragment,
     /// The authority has a user or a port.
     #[error("its authority has a user or a port")]
     UserOrPort,
-    /// It has a character that must be percent-encoded.
+    /// The SAN has a character that must be percent-encoded.
     #[error("it has a character that must be percent-encoded")]
     NotEncoded,
-    /// It has a percent sign without two hexadecimal digits.
+    /// The SAN has a percent sign without two hexadecimal digits.
     #[error("it has a percent sign without two hexadecimal digits")]
     BadPercent,
     /// An id is not valid UTF-8 after decoding.
@@ -49,13 +49,13 @@ pub enum SanError {
     /// An id is longer than [`MAX_ID_LEN`] bytes after decoding.
     #[error("an id in it is longer than 255 bytes")]
     IdTooLong,
-    /// It is a DNS name with a wildcard, which many nodes could share.
+    /// The SAN is a DNS name with a wildcard, which many nodes could share.
     #[error("it has a wildcard")]
     Wildcard,
     /// A label of a DNS name is malformed.
     #[error("a label is not 1 to 63 letters, digits, hyphens and underscores")]
     NotALabel,
-    /// The template is a DNS name, and a `chitchat:` URI beside it does not name the same node.
+    /// The template is a DNS name, and the certificate's `chitchat:` URI names a different node.
     #[error("it contradicts the DNS name")]
     ContradictsDnsName,
 }

@@ -30,7 +30,7 @@ pub(crate) const MAX_LIST_FILE_MIB: u32 = 256;
 ///
 /// # Errors
 ///
-/// If the file cannot be read, is damaged, is larger than 16 MiB, or has no certificate.
+/// Fails if the file cannot be read, is damaged, is larger than 16 MiB, or has no certificate.
 pub fn read_certificates(path: impl AsRef<Path>) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let path = path.as_ref();
     Items::parse(path, &file(path, MAX_FILE_MIB)?).take_certificates("a certificate")

@@ -13,8 +13,10 @@ pub struct TlsMaterial {
 }
 
 impl TlsMaterial {
+    /// Creates credentials without revocation lists.
+    ///
     /// `trust_anchors` are the certificates of the trusted CAs, `chain` is this node's certificate
-    /// followed by intermediate ones, and `key` its private key.
+    /// followed by any intermediates, and `key` is its private key.
     #[must_use]
     pub fn new(
         trust_anchors: Vec<CertificateDer<'static>>,
@@ -24,7 +26,7 @@ impl TlsMaterial {
         TlsMaterial { trust_anchors, chain, key, crls: Vec::new() }
     }
 
-    /// Sets the revocation lists. The newest list of each issuer counts. Default: none.
+    /// Sets the revocation lists. The newest list of each issuer is used. Default: none.
     #[must_use]
     pub fn with_crls(mut self, crls: Vec<CertificateRevocationListDer<'static>>) -> TlsMaterial {
         self.crls = crls;

@@ -45,12 +45,13 @@ pub(crate) struct ParsedSecrets {
     pub(crate) warnings: Vec<String>,
 }
 
-/// A new secret for [`TlsConfig::from_secret`](crate::TlsConfig::from_secret): 32 random bytes in
-/// base64.
+/// Generates a secret for [`TlsConfig::from_secret`](crate::TlsConfig::from_secret).
+///
+/// The secret is 32 random bytes in base64.
 ///
 /// # Errors
 ///
-/// If the operating system provides no randomness.
+/// Fails if the operating system provides no randomness.
 pub fn generate_secret() -> std::io::Result<String> {
     let mut bytes = [0; MIN_BYTES];
     getrandom::fill(&mut bytes)?;

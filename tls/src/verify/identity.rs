@@ -10,9 +10,9 @@ use crate::time_text::Utc;
 /// The role of a peer on a connection. Its certificate must be usable for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum PeerRole {
-    /// It has opened the connection (TLS client authentication).
+    /// The peer opened the connection (TLS client authentication).
     Dialler,
-    /// It has accepted the connection (TLS server authentication).
+    /// The peer accepted the connection (TLS server authentication).
     Listener,
 }
 
@@ -24,18 +24,19 @@ pub struct PeerIdentity {
     pub node_id: Arc<str>,
     /// The SAN that names it, exactly as in the certificate.
     pub san: Arc<str>,
-    /// When the first certificate of the verified chain expires. After that, reject the peer, even
-    /// on an open connection.
+    /// The earliest expiry in the verified chain.
+    ///
+    /// After that, reject the peer, even on an open connection.
     pub not_after: SystemTime,
 }
 
 debug_is_message!(IdentityError);
 
-/// A peer's certificate is not accepted. Nothing has changed.
+/// The reason why a peer's certificate was rejected.
 ///
 /// `san` in each variant is the name in the certificate, truncated and escaped for logs; several
-/// are separated by commas. Anyone may have written it, unless the chain was verified
-/// ([`WrongCluster`], [`WrongNode`], [`BadSan`], [`NoSan`], [`SeveralSans`]).
+/// are separated by commas. It is untrusted, unless the chain was verified ([`WrongCluster`],
+/// [`WrongNode`], [`BadSan`], [`NoSan`], [`SeveralSans`]).
 ///
 /// [`WrongCluster`]: Self::WrongCluster
 /// [`WrongNode`]: Self::WrongNode
@@ -53,7 +54,7 @@ pub enum IdentityError {
     Malformed {
         /// The name in the certificate.
         san: Option<Arc<str>>,
-        /// What is wrong.
+        /// A description of the problem.
         reason: Arc<str>,
     },
     /// The chain does not lead to a trust anchor.
@@ -74,7 +75,7 @@ pub enum IdentityError {
     BadSignature {
         /// The name in the certificate.
         san: Option<Arc<str>>,
-        /// What is wrong.
+        /// A description of the problem.
         reason: Arc<str>,
     },
     /// A certificate of the chain has expired.
@@ -89,7 +90,7 @@ pub enum IdentityError {
         /// When it expired.
         not_after: SystemTime,
     },
-    /// A certificate of the chain is not valid yet. Peers allow five minutes for clocks.
+    /// A certificate of the chain is not valid yet. Peers allow five minutes of clock skew.
     #[error(
         "the certificate{}, or one above it, is valid only from {}; set the clock, or wait",
         named(.san),
@@ -130,7 +131,7 @@ pub enum IdentityError {
     RevocationListUnusable {
         /// The name in the certificate.
         san: Option<Arc<str>>,
-        /// What is wrong.
+        /// A description of the problem.
         reason: Arc<str>,
     },
     /// The certificate may not be used for the peer's role.
@@ -146,8 +147,9 @@ pub enum IdentityError {
         /// The peer's role.
         role: PeerRole,
     },
-    /// The chain violates a constraint of an issuer, or has an unsupported one. Name constraints on
-    /// URIs or directory names are not supported, and therefore rejected.
+    /// The chain violates a constraint of an issuer, or has an unsupported one.
+    ///
+    /// Name constraints on URIs or directory names are not supported, and therefore rejected.
     #[error(
         "the chain of the certificate{} is not allowed ({reason}); issue it again \
          without this fault, or under another CA",
@@ -156,7 +158,7 @@ pub enum IdentityError {
     NotAllowed {
         /// The name in the certificate.
         san: Option<Arc<str>>,
-        /// What is wrong.
+        /// A description of the problem.
         reason: Arc<str>,
     },
     /// The certificate has no SAN of the template's type, URI or DNS name.
@@ -190,7 +192,7 @@ pub enum IdentityError {
         san: Arc<str>,
         /// The expected SAN.
         expected: Arc<str>,
-        /// What is wrong.
+        /// A description of the problem.
         error: SanError,
     },
     /// The certificate names a node of another cluster.
@@ -242,7 +244,7 @@ pub enum IdentityError {
         /// The peer's role.
         role: PeerRole,
     },
-    /// The provider of cryptography lacks an algorithm of the chain. Its kind is `bad_signature`.
+    /// The cryptography provider lacks an algorithm of the chain. Its kind is `bad_signature`.
     #[error(
         "the certificate{} cannot be verified: {reason}; use P-256, P-384 or RSA of at least 2048 \
          bits with SHA-256 or SHA-384, or Ed25519, which all providers have",
@@ -257,7 +259,9 @@ pub enum IdentityError {
 }
 
 impl IdentityError {
-    /// The name of the variant in `snake_case`, unless the variant states another. For counters.
+    /// Returns a label for counters and metrics.
+    ///
+    /// This is the variant's name in `snake_case`, unless its documentation states another.
     #[must_use]
     pub fn kind(&self) -> &'static str {
         match self {
@@ -281,7 +285,7 @@ impl IdentityError {
         }
     }
 
-    /// The name in the certificate, truncated and escaped; `None` if it has no readable SAN.
+    /// Returns the name in the certificate, truncated and escaped, if it has a readable SAN.
     #[must_use]
     pub fn presented(&self) -> Option<&str> {
         match self {

@@ -21,7 +21,7 @@ use crate::verify::x509::system_time;
 pub struct RevocationListInfo {
     /// The issuer's distinguished name, escaped for logs.
     pub issuer: Arc<str>,
-    /// Its number in decimal, which grows from list to list. Some issuers omit it.
+    /// The CRL number in decimal, which some issuers omit.
     pub number: Option<String>,
     /// When it was created.
     pub this_update: SystemTime,
@@ -37,14 +37,16 @@ debug_is_message!(RevocationListError);
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RevocationListError {
-    /// It cannot be read, or is of an unsupported kind: a delta or indirect list, without a next
-    /// update, or restricted to certain reasons.
+    /// The list is malformed, or of an unsupported kind.
+    ///
+    /// Delta lists, indirect lists, lists without a next update, and lists that are restricted to
+    /// certain reasons are not supported.
     #[error("a revocation list cannot be used: {reason}; publish complete lists (RFC 5280, v2)")]
     Unusable {
-        /// What is wrong.
+        /// A description of the problem.
         reason: Arc<str>,
     },
-    /// It names a trusted CA as issuer, but that CA has not signed it.
+    /// The list names a trusted CA as issuer, but that CA has not signed it.
     #[error(
         "the revocation list of {issuer} is not signed by a trusted CA of that name; fetch it \
          again, or remove it if that CA's key is no longer trusted"
