@@ -17,26 +17,39 @@ pub(crate) const MAX_DATAGRAM: usize = 65_507;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PlainUdpConfig {
-    /// Length up to which the node packs messages, in bytes. Default: 1,400, which fits into an
-    /// Ethernet frame with IPv6 and a tunnel's header. Limits: 1 to
-    /// [`max_message_len`](Self::max_message_len). Use the smallest MTU between any two nodes minus
-    /// 48.
+    /// The target size of a message, in bytes.
+    ///
+    /// Use the smallest MTU between any two nodes, minus 48. The default of 1,400 fits into an
+    /// Ethernet frame with IPv6 and a tunnel's header.
+    ///
+    /// Range: 1 to [`max_message_len`](Self::max_message_len), but a node needs at least 1,024 to
+    /// start.
     pub preferred_message_len: usize,
-    /// Length of the longest message that is sent, in bytes. Only for single entries that exceed
-    /// the preferred length. Messages from peers are accepted up to 65,507 bytes, so nodes with
-    /// different settings work together. Default and upper limit: 65,507. If your network drops
-    /// fragments, set it to the preferred length.
+    /// The maximum size of an outgoing message, in bytes.
+    ///
+    /// Only a message with a single large entry exceeds the preferred size. If your network drops
+    /// IP fragments, set both to the same value. Incoming messages are always accepted up to 65,507
+    /// bytes, so nodes with different settings interoperate.
+    ///
+    /// Default and maximum: 65,507.
     pub max_message_len: usize,
-    /// Queue for sending, in bytes, per socket. Default: 4 MiB. Limits: 64 KiB to 1 GiB.
+    /// The size of each socket's send queue, in bytes.
+    ///
+    /// Default: 4 MiB. Range: 64 KiB to 1 GiB.
     pub send_queue_bytes: usize,
-    /// Queue for the node, in bytes, for all sockets together. Default: 8 MiB. Limits: 64 KiB to 1
-    /// GiB.
+    /// The size of the receive queue that all sockets share, in bytes.
+    ///
+    /// Default: 8 MiB. Range: 64 KiB to 1 GiB.
     pub receive_queue_bytes: usize,
-    /// Number of messages and reports in the queue for the node. Default: 8,192. Limits: 16 to
-    /// 1,048,576.
+    /// The maximum number of messages and reports in the receive queue.
+    ///
+    /// Default: 8,192. Range: 16 to 1,048,576.
     pub receive_queue_messages: usize,
-    /// Requested size of the operating system's buffers, in bytes, per socket and direction. The
-    /// system may grant less. Default: 2 MiB. Limits: 0 (no request) to 1 GiB.
+    /// The socket buffer size to request from the operating system, in bytes.
+    ///
+    /// This applies to each socket and direction, and the system may grant less.
+    ///
+    /// Default: 2 MiB. Range: 0 (keep the system's default) to 1 GiB.
     pub socket_buffer_bytes: usize,
 }
 

@@ -21,8 +21,9 @@ use crate::{failover, mtu};
 /// limit keeps a blocked or failing one from holding up the shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Plain UDP, without authentication and encryption. The [crate's documentation](crate) says where
-/// that is acceptable.
+/// A transport over plain UDP, with no authentication and no encryption.
+///
+/// Use it only on [trusted networks](crate).
 ///
 /// Open it in a tokio runtime with I/O and time enabled.
 #[derive(Debug, Clone, Default)]
@@ -31,17 +32,17 @@ pub struct PlainUdpTransport {
 }
 
 impl PlainUdpTransport {
-    /// Uses the default settings.
+    /// Creates a transport with the default settings.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Uses the given settings.
+    /// Creates a transport with the given settings.
     ///
     /// # Errors
     ///
-    /// If a setting is out of range.
+    /// Fails if a setting is out of range.
     pub fn with_config(config: PlainUdpConfig) -> Result<Self, SettingError> {
         config.validate()?;
         Ok(Self { config })

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 
-/// The canonical form of a socket address.
+/// Returns the canonical form of a socket address.
 ///
 /// An IPv4-mapped IPv6 address (`::ffff:192.0.2.1`) becomes that IPv4 address. The flow label is
 /// dropped, and so is the scope id, unless the address is link-local. After that, addresses that
@@ -39,7 +39,7 @@ pub enum AddressFamily {
 }
 
 impl AddressFamily {
-    /// The family of `addr` in its [`canonical`] form.
+    /// Returns the family of `addr` in its [`canonical`] form.
     #[must_use]
     pub fn of(addr: SocketAddr) -> Self {
         if canonical(addr).is_ipv4() { Self::V4 } else { Self::V6 }

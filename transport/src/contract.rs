@@ -16,7 +16,7 @@ use crate::stats::TransportStats;
 /// A node cannot advertise more addresses than this.
 const MAX_LISTEN_ADDRS: usize = 8;
 
-/// What the node tells a transport when it opens it.
+/// The parameters that a node passes to [`Transport::open`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OpenOptions {
@@ -24,11 +24,12 @@ pub struct OpenOptions {
     pub cluster_id: Arc<str>,
     /// This node. A transport with certificates checks that its own one names this node.
     pub node_id: Arc<str>,
-    /// Where to listen: one or more [`canonical`] addresses, IPv4, IPv6 or both. Port 0 picks a
-    /// free port.
+    /// The [`canonical`] IPv4 and IPv6 addresses to listen on. Port 0 picks a free port.
     pub listen: Vec<SocketAddr>,
-    /// The addresses that the node was configured to advertise. Usually none: then it advertises
-    /// the transport's [`local_addrs`](TransportSender::local_addrs).
+    /// The addresses that the node was configured to advertise.
+    ///
+    /// This is usually empty, in which case the node derives them from the transport's
+    /// [`local_addrs`](TransportSender::local_addrs).
     pub advertise: Vec<SocketAddr>,
 }
 
@@ -52,7 +53,7 @@ impl OpenOptions {
     ///
     /// # Errors
     ///
-    /// [`OpenError::NoListenAddress`], [`OpenError::TooManyListenAddresses`].
+    /// Returns [`OpenError::NoListenAddress`] or [`OpenError::TooManyListenAddresses`].
     pub fn check_listen(&self) -> Result<(), OpenError> {
         match self.listen.len() {
             0 => Err(OpenError::NoListenAddress),
@@ -63,8 +64,10 @@ impl OpenOptions {
         }
     }
 
-    /// The [`local_addrs`](TransportSender::local_addrs) of a transport that reaches nodes by their
-    /// [id](Destination::node_id), for example through a proxy.
+    /// Returns placeholder addresses for a transport that routes by node id.
+    ///
+    /// Use them as the [`local_addrs`](TransportSender::local_addrs) of a transport that reaches
+    /// nodes by their [id](Destination::node_id), for example through a proxy.
     ///
     /// Each node needs a unique address, because it never sends to its own, and failures are
     /// tracked by address. The placeholders are derived from the node id, one for each family in
@@ -73,8 +76,8 @@ impl OpenOptions {
     ///
     /// # Errors
     ///
-    /// [`OpenError::Config`] if the node would [advertise](Self::advertise) other addresses, and
-    /// those of [`check_listen`](Self::check_listen).
+    /// Fails like [`check_listen`](Self::check_listen), and with [`OpenError::Config`] if
+    /// [`advertise`](Self::advertise) is not empty.
     pub fn placeholder_addrs(&self) -> Result<Vec<SocketAddr>, OpenError> {
         self.check_listen()?;
         if let Some(addr) = self.advertise.first() {
@@ -97,88 +100,105 @@ impl OpenOptions {
     }
 }
 
-/// Carries messages between nodes. This is its configured form, before it is opened.
+/// A way to carry messages between nodes.
 ///
-/// A transport has its own constructor and configuration. The node opens it once, and gets a sender
-/// and a receiver. It closes on [`TransportSender::close`], or when the sender is dropped. If only
-/// the receiver is dropped, it stays open, and arriving messages are dropped and counted.
+/// A value of this type holds the transport's configuration. The node opens it once, which produces
+/// a sender and a receiver. The transport must close on [`TransportSender::close`], or when the
+/// sender is dropped. If only the receiver is dropped, it stays open, and discards and counts
+/// incoming messages.
 pub trait Transport: Send + 'static {
-    /// The sender.
+    /// The sending half of the open transport.
     type Sender: TransportSender;
-    /// The receiver.
+    /// The receiving half of the open transport.
     type Receiver: TransportReceiver;
 
-    /// Binds all of [`OpenOptions::listen`], and starts. A transport that is part of the
-    /// application's server binds nothing, and treats them as the addresses of that server.
+    /// Binds all addresses in [`OpenOptions::listen`], and starts the transport.
+    ///
+    /// A transport that is part of the application's server binds nothing, and treats them as the
+    /// addresses of that server.
     ///
     /// # Errors
     ///
-    /// If any listen address cannot be bound. Nothing stays open then.
+    /// Fails if any listen address cannot be bound, or if the configuration does not match the
+    /// node. The addresses that were already bound must be released.
     fn open(
         self,
         options: OpenOptions,
     ) -> impl Future<Output = Result<(Self::Sender, Self::Receiver), OpenError>> + Send;
 }
 
-/// The sender of an open transport.
+/// The sending half of an open transport.
 ///
 /// Its methods may be called from any thread within the runtime's context.
 pub trait TransportSender: Send + Sync + 'static {
-    /// Sends a message without waiting. It goes to a bounded queue per peer or per socket, so that
-    /// a dead or slow peer delays nobody else. `Ok` does not mean that it was delivered.
+    /// Queues a message for sending, without blocking.
     ///
-    /// Messages may be lost, duplicated or reordered, but must arrive whole and separate. This
-    /// includes empty ones.
+    /// Use a bounded queue per peer or per socket, so that a dead or slow peer does not delay the
+    /// others. `Ok` does not imply delivery.
+    ///
+    /// Messages may be lost, duplicated or reordered, but never truncated, split or merged. Empty
+    /// messages are valid too.
     ///
     /// If the destination has a [reply path](Destination::reply_path), the message takes that path.
     ///
     /// # Errors
     ///
-    /// See [`SendError`]. Every rejection is counted in [`stats`](Self::stats).
+    /// Returns a [`SendError`] if the message is not accepted. Every error except
+    /// [`SendError::Closed`] must be counted in [`stats`](Self::stats).
     fn send(&self, to: &Destination, message: Bytes) -> Result<(), SendError>;
 
-    /// The longest message, in bytes, that travels without extra cost (for example without IP
-    /// fragmentation), excluding the transport's overhead. The node packs messages up to this
-    /// length, and exceeds it only for a single larger entry. Constant, above 0, and at most
-    /// [`max_message_len`](Self::max_message_len).
+    /// Returns the target size of a message in bytes, excluding the transport's overhead.
+    ///
+    /// Choose the largest size that has no extra cost, such as IP fragmentation. The node exceeds
+    /// it only for a single larger entry. The value must be constant and at most
+    /// [`max_message_len`](Self::max_message_len), and a node needs at least 1,024 to start.
     fn preferred_message_len(&self) -> usize;
 
-    /// The longest message that can be sent, in bytes, excluding the transport's overhead.
-    /// Constant. It applies only to sending: peers may have other limits, and their messages are
-    /// accepted.
+    /// Returns the maximum size of a message in bytes, excluding the transport's overhead.
+    ///
+    /// The value must be constant. It applies only to sending: peers may have other limits, and
+    /// their messages must still be accepted.
     fn max_message_len(&self) -> usize;
 
-    /// How many peers the node should hold connections with; `None`, the default, if connections
-    /// cost nothing.
+    /// Returns the number of peers that the node should stay connected to.
+    ///
+    /// The default, `None`, is for connectionless transports.
     ///
     /// With more live peers than this, the node gossips only with a slowly changing set of half as
-    /// many, because other nodes connect to it too. Constant.
+    /// many, because other nodes connect to it too. The value must be constant.
     ///
-    /// With `Some`, the node also relies on the transport to repair loss and to set the speed of
-    /// large transfers, and queues up to 3 MiB for a peer. With `None`, it paces them itself.
+    /// With `Some`, the node also relies on the transport for retransmission and congestion
+    /// control, and queues up to 3 MiB for a peer. With `None`, it paces large transfers itself.
     fn peer_capacity(&self) -> Option<usize> {
         None
     }
 
-    /// The bound addresses with their actual ports, in the order of [`OpenOptions::listen`]. An
-    /// unspecified address (`0.0.0.0`) stays unspecified.
+    /// Returns the bound addresses, in the order of [`OpenOptions::listen`].
     ///
-    /// The node sends nothing to address families that are missing here. So list a socket that
+    /// Port 0 is replaced by the actual port, but an unspecified address (`0.0.0.0`) stays
+    /// unspecified.
+    ///
+    /// The node sends nothing to address families that are missing here, so list a socket that
     /// serves both families once for each. An empty list stands for all families.
     fn local_addrs(&self) -> Vec<SocketAddr>;
 
-    /// Whether the [bound addresses](Self::local_addrs) are sockets of this host's own network
-    /// stack. The node then consults the host's routing table, to find its address in a family over
-    /// which no peer has reached it yet. Default: false. Constant.
+    /// Returns whether the [bound addresses](Self::local_addrs) are in this host's network stack.
+    ///
+    /// If so, the node consults the routing table to find its address in a family over which no
+    /// peer has reached it yet. The value must be constant, and is `false` by default.
     fn uses_host_network(&self) -> bool {
         false
     }
 
-    /// Signs for this node and verifies others, with the transport's certificates if it has any.
-    /// The node then accepts from each member only what that member has signed. `None`, the
-    /// default: nothing is signed. Must always return the same notary. After
-    /// [`CredentialsReport::Reloaded`](crate::CredentialsReport::Reloaded), the node verifies all
-    /// members again, so a revocation takes effect only if the transport sends that report.
+    /// Returns the notary that signs this node's state and verifies that of others.
+    ///
+    /// With a notary, the node accepts a member's state only if that member has signed it. With
+    /// `None`, the default, nothing is signed. Every call must return the same notary, and a
+    /// wrapper must forward this method.
+    ///
+    /// The node verifies all members again after
+    /// [`CredentialsReport::Reloaded`](crate::CredentialsReport::Reloaded), so a revocation takes
+    /// effect only if the transport sends that report.
     ///
     /// Signed state requires authenticated peers: with a notary, the node drops every message that
     /// has no [verified peer](crate::InboundMessage::with_peer).
@@ -186,25 +206,29 @@ pub trait TransportSender: Send + Sync + 'static {
         None
     }
 
-    /// The current counters.
+    /// Returns the current counters.
     fn stats(&self) -> TransportStats;
 
-    /// Sends what is queued, within a time limit, and closes. When this returns, the ports are
-    /// free, `send` returns [`SendError::Closed`], and the receiver ends after the messages that
-    /// have already arrived. May be called more than once.
+    /// Flushes the queued messages within a time limit, and closes the transport.
+    ///
+    /// When this returns, the ports are free, `send` returns [`SendError::Closed`], and the
+    /// receiver ends after the messages that have already arrived. It may be called more than once.
     fn close(&self) -> impl Future<Output = ()> + Send;
 }
 
-/// The receiver of an open transport.
+/// The receiving half of an open transport.
 pub trait TransportReceiver: Send + 'static {
-    /// Waits for the next message or report. `None` if the transport is closed and everything has
-    /// been received.
+    /// Waits for the next message or report.
     ///
-    /// Cancel-safe: dropping the future loses nothing.
+    /// Returns `None` once the transport is closed and everything has been received.
+    ///
+    /// This method must be cancel-safe: dropping the future must not lose a message.
     fn recv(&mut self) -> impl Future<Output = Option<Inbound>> + Send;
 
-    /// The next message or report that is ready, for handling in batches. `None` does not mean
-    /// closed.
+    /// Returns the next message or report without waiting, or `None` if none is available.
+    ///
+    /// The node uses this to process messages in batches. `None` does not imply that the transport
+    /// is closed.
     fn try_recv(&mut self) -> Option<Inbound>;
 }
 

@@ -20,7 +20,7 @@ impl Counter {
         self.0.fetch_add(amount, Ordering::Relaxed);
     }
 
-    /// The current value.
+    /// Returns the current value.
     #[must_use]
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
@@ -65,13 +65,14 @@ pub struct TransportCounters {
 }
 
 impl TransportCounters {
-    /// Counts a failure of the environment that the transport survived.
+    /// Counts a recoverable error under the given name.
     pub fn failure(&self, name: &'static str) {
         *lock(&self.failures).entry(name.into()).or_default() += 1;
     }
 
-    /// Records a path that loses long packets. True if the caller should log it, which is at most
-    /// once a minute.
+    /// Records a path that drops large packets.
+    ///
+    /// Returns `true` if the caller should log it, which is at most once a minute.
     pub fn small_mtu(&self, found: SmallMtu) -> bool {
         self.failure("small MTU");
         self.small_mtu.record(found)
@@ -88,8 +89,9 @@ impl TransportCounters {
         self.bytes_sent.add(len as u64);
     }
 
-    /// Counts a received message of `len` bytes. Pass the result of pushing it to the
-    /// [`inbox`](crate::inbox()).
+    /// Counts a received message of `len` bytes.
+    ///
+    /// Pass the result of pushing it to the [`inbox`](crate::inbox()).
     pub fn arrived(&self, len: usize, queued: Result<(), InboxFull>) {
         match queued {
             Ok(()) => {
@@ -110,7 +112,7 @@ impl TransportCounters {
         }
     }
 
-    /// All current values, except queue lengths, which the transport has to add.
+    /// Returns all current values, except queue lengths, which the transport has to add.
     #[must_use]
     pub fn snapshot(&self) -> TransportStats {
         TransportStats {

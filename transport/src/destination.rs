@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use crate::addr::canonical;
 
-/// The destination of a message: a known node with all its addresses, a single address of which
-/// nothing else is known (a seed), or the path back to a sender.
+/// The destination of a message.
+///
+/// This is a known node with all its addresses, a bare address such as a seed, or the path back to
+/// a sender.
 ///
 /// Cheap to clone. Addresses are [`canonical`], unique, and in order of preference.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -18,7 +20,7 @@ pub struct Destination {
 }
 
 impl Destination {
-    /// A known node with its advertised addresses.
+    /// Creates a destination for a known node with its advertised addresses.
     ///
     /// A transport that verifies identities rejects any other node at these addresses.
     #[must_use]
@@ -32,53 +34,58 @@ impl Destination {
         Self { node_id: Some(node_id.into()), addrs: unique.into(), reply: None, fresh_dial: false }
     }
 
-    /// Any node that listens at `addr`, for example a seed.
+    /// Creates a destination for whichever node listens at `addr`, for example a seed.
     #[must_use]
     pub fn addr(addr: SocketAddr) -> Self {
         Self { node_id: None, addrs: Arc::new([canonical(addr)]), reply: None, fresh_dial: false }
     }
 
-    /// Back along the path of a received message, even if the sender's addresses are unknown. This
-    /// is how nodes behind NAT take part.
+    /// Creates a destination that replies along the path of a received message.
+    ///
+    /// This works even if the sender's addresses are unknown, or it is behind NAT.
     #[must_use]
     pub fn reply(path: ReplyPath) -> Self {
         Self { node_id: None, addrs: Arc::new([]), reply: Some(path), fresh_dial: false }
     }
 
-    /// This destination, but along `path` while that works. If it no longer does, because its
-    /// connection is closed, the transport uses the addresses.
+    /// Adds a reply path, which takes precedence over the addresses.
+    ///
+    /// The transport falls back to the addresses if the path's connection has closed.
     #[must_use]
     pub fn with_reply(self, path: ReplyPath) -> Self {
         Self { reply: Some(path), ..self }
     }
 
-    /// Sets or clears the hint for a [fresh dial](Self::wants_fresh_dial). Has no effect on a known
-    /// node or a reply.
+    /// Sets or clears the hint for a [fresh dial](Self::wants_fresh_dial).
+    ///
+    /// This has no effect on a known node or a reply.
     #[must_use]
     pub fn with_fresh_dial(self, fresh: bool) -> Self {
         Self { fresh_dial: fresh && self.node_id.is_none() && self.reply.is_none(), ..self }
     }
 
-    /// Whether the address may be a load balancer, where a new connection can lead to another node
-    /// than the last one did. This is a hint, which transports may ignore.
+    /// Returns whether the node would prefer a new connection for this message.
+    ///
+    /// The address may be a load balancer, where a new connection can lead to a different node.
+    /// This is a hint, which transports may ignore.
     #[must_use]
     pub fn wants_fresh_dial(&self) -> bool {
         self.fresh_dial
     }
 
-    /// The node's id, if known.
+    /// Returns the node's id, if known.
     #[must_use]
     pub fn node_id(&self) -> Option<&Arc<str>> {
         self.node_id.as_ref()
     }
 
-    /// The addresses, canonical and in order of preference. Empty for a plain reply.
+    /// Returns the addresses, canonical and in order of preference. Empty for a plain reply.
     #[must_use]
     pub fn addrs(&self) -> &Arc<[SocketAddr]> {
         &self.addrs
     }
 
-    /// The return path, if this is a reply.
+    /// Returns the reply path, if there is one.
     #[must_use]
     pub fn reply_path(&self) -> Option<ReplyPath> {
         self.reply
@@ -95,6 +102,8 @@ pub struct ReplyPath {
 }
 
 impl ReplyPath {
+    /// Creates a reply path.
+    ///
     /// `remote` is the peer's address as seen by the transport, and is made [`canonical`]. `token`
     /// is anything that the transport needs to find the socket or connection again.
     #[must_use]
@@ -102,13 +111,13 @@ impl ReplyPath {
         Self { remote: canonical(remote), token }
     }
 
-    /// The peer's address as seen by this node. Behind NAT, the peer does not know it.
+    /// Returns the peer's address as seen by this node, which may be that of a NAT gateway.
     #[must_use]
     pub fn remote(&self) -> SocketAddr {
         self.remote
     }
 
-    /// The transport's token.
+    /// Returns the transport's token.
     #[must_use]
     pub fn token(&self) -> u64 {
         self.token

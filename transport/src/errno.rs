@@ -1,6 +1,6 @@
-//! What operating system errors mean for a socket that has to keep working.
+//! Classifies operating system errors, so that a transport can recover from them.
 //!
-//! A transport survives all of them.
+//! None of these errors should close a transport.
 
 use std::io;
 
@@ -10,15 +10,15 @@ pub use crate::platform::error_numbers::by_number;
 /// The name under which unknown errors are counted.
 const UNKNOWN: &str = "other";
 
-/// What an error concerns, and thus what to do.
+/// The category of an error, which determines how to recover from it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "a transport has to handle each")]
 pub enum Class {
     /// Not an error: try again when the socket is ready.
     WouldBlock,
-    /// Not an error: try again at once.
+    /// Not an error: try again immediately.
     Interrupted,
-    /// The datagram is too long for its path.
+    /// The datagram is too large for its path.
     TooLong,
     /// The peer's address cannot be reached now.
     Peer(UnreachableReason),
@@ -38,7 +38,7 @@ pub enum Class {
 pub struct Failure {
     /// The name in the operating system's manual, for example `ENOBUFS`.
     pub name: &'static str,
-    /// What to do about it.
+    /// The category of the error.
     pub class: Class,
 }
 
@@ -67,8 +67,10 @@ pub fn classify(error: &io::Error) -> Failure {
     Failure { name, class }
 }
 
-/// Like [`classify`], for the error of a send to one address. An unknown error then concerns that
-/// address: tunnels and filters have errors of their own, and those of a broken socket are known.
+/// Classifies the error of a send to one address.
+///
+/// Unlike [`classify`], this attributes an unknown error to that address instead of the socket,
+/// because tunnels and filters return errors of their own.
 #[must_use]
 pub fn classify_send(error: &io::Error) -> Failure {
     let mut failure = classify(error);

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::fmt;
 use std::net::SocketAddr;
 
-/// Opening a transport failed. Nothing stays open.
+/// An error from opening a transport. No socket stays open.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
@@ -27,8 +27,9 @@ pub enum OpenError {
         /// The error of the operating system.
         error: std::io::Error,
     },
-    /// The transport's configuration does not match the node, for example a certificate for another
-    /// node. The error's message must say what to change.
+    /// The transport's configuration does not match the node.
+    ///
+    /// An example is a certificate for another node. The error's message must say what to change.
     #[error(transparent)]
     Config(Box<dyn Error + Send + Sync>),
 }
@@ -54,12 +55,13 @@ impl fmt::Debug for OpenError {
     }
 }
 
-/// A message was not accepted. Nothing was sent, and only a counter has changed.
+/// An error from sending a message. Nothing was sent.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SendError {
-    /// The queue for this peer or socket is full. The message is lost, but gossip repeats its
-    /// content later.
+    /// The queue for this peer or socket is full.
+    ///
+    /// The message is dropped, and later gossip repairs the loss.
     #[error("the send queue is full, because the peer or the network is slow; send less or later")]
     QueueFull,
     /// The message is longer than [`max_message_len`](crate::TransportSender::max_message_len).
@@ -70,8 +72,10 @@ pub enum SendError {
         /// The limit.
         limit: usize,
     },
-    /// No address of the destination can be used: there is none, no socket of its family, or the
-    /// network currently rejects them all.
+    /// The destination has no usable address.
+    ///
+    /// Either it has no address in a family for which there is a socket, or the network currently
+    /// rejects them all.
     #[error(
         "none of the destination's addresses is usable from here; listen on an address of \
          the same family"

@@ -17,8 +17,9 @@ use crate::inbox::{InboxFull, InboxGauge, InboxSender, InboxShare};
 use crate::reports::Reports;
 use crate::stats::TransportStats;
 
-/// Connects the tasks of a transport with its node. It delivers messages and reports, counts, and
-/// summarises failures for the log.
+/// Connects the tasks of a transport with its node.
+///
+/// It delivers messages and reports, keeps counters, and summarises failures for the log.
 ///
 /// Share it between the tasks and the sender, and [close](Self::close) it with the transport.
 ///
@@ -69,22 +70,25 @@ impl EventSink {
         self.counters.arrived(len, queued);
     }
 
-    /// The part of the node's queue that a connection may fill, together with others of the same
-    /// peer; `None` if the transport is closed.
+    /// Returns a peer's share of the receive queue, or `None` if the transport is closed.
+    ///
+    /// All connections of the peer use the same share.
     #[must_use]
     pub fn share_of_inbox(&self, peer: &Arc<str>) -> Option<InboxShare> {
         self.inbox().as_ref().map(|inbox| inbox.share(peer))
     }
 
-    /// Delivers a message through its connection's share of the queue. If that is full, the message
-    /// is dropped and counted.
+    /// Delivers a message through its connection's share of the queue.
+    ///
+    /// If that is full, the message is dropped and counted.
     pub fn deliver_by(&self, share: &InboxShare, message: InboundMessage) {
         let len = message.bytes.len();
         self.counters.arrived(len, share.push(Inbound::Message(message)));
     }
 
-    /// Delivers a report to the node. Reports about the same address that come too often are only
-    /// counted.
+    /// Delivers a report to the node.
+    ///
+    /// Reports about the same address are rate-limited, and the suppressed ones are counted.
     pub fn tell(&self, report: Report) {
         self.try_tell(report);
     }
@@ -113,8 +117,9 @@ impl EventSink {
         self.tell(Report::Unreachable { node_id, addr, reason });
     }
 
-    /// Tells the node that nobody listens at an address of `node_id`: see [`Inbound::Refused`]. For
-    /// the operator, also call [`unreachable`](Self::unreachable).
+    /// Reports a closed port of `node_id` to the failure detector, as [`Inbound::Refused`].
+    ///
+    /// To inform the operator, also call [`unreachable`](Self::unreachable).
     pub fn refused(&self, addr: SocketAddr, node_id: Arc<str>) {
         self.hint(Inbound::Refused { node_id, addr: canonical(addr) });
     }
@@ -139,17 +144,20 @@ impl EventSink {
         self.tell(Report::RejectedByPeer { node_id, addr, reason });
     }
 
-    /// Sends a message of `len` bytes along the reply path, or to the first address that accepts
-    /// it. For transports without a queue, whose network accepts or rejects a message at once.
-    /// `attempt` sends to one address, and must not wait.
+    /// Sends a message along the reply path, or to the first address that accepts it.
+    ///
+    /// This is for transports without a queue, whose network accepts or rejects a message
+    /// immediately. `len` is the message's size. `attempt` sends it to one address, and must not
+    /// block.
     ///
     /// Counts what was sent, rejected and dropped, and reports unreachable addresses. If all are
     /// unreachable, the message is dropped, which is not an error.
     ///
     /// # Errors
     ///
-    /// [`SendError::QueueFull`] if the network has no room ([`Class::WouldBlock`] or `ENOBUFS`),
-    /// [`SendError::NoUsableAddress`] if the destination has neither a reply path nor an address.
+    /// Returns [`SendError::QueueFull`] if the network has no room ([`Class::WouldBlock`] or
+    /// `ENOBUFS`), and [`SendError::NoUsableAddress`] if the destination has neither a reply path
+    /// nor an address.
     pub fn send_to_any(
         &self,
         to: &Destination,
@@ -183,8 +191,9 @@ impl EventSink {
         outcome
     }
 
-    /// Counts a failure of this host, or a limit of this transport that was reached, for the stats
-    /// and the log. Use a fixed set of names, because each keeps its own counter.
+    /// Counts a local error or an exceeded limit, for the statistics and the log.
+    ///
+    /// Use a fixed set of names, because each keeps its own counter.
     ///
     /// For failures of a peer or the path to it, use [`TransportCounters::failure`]: the node
     /// already logs when a peer dies.
@@ -193,8 +202,9 @@ impl EventSink {
         lock(&self.log).record(name);
     }
 
-    /// Counts an operating system error: as a [failure](Self::failure) if it concerns this host,
-    /// otherwise only in the stats.
+    /// Counts an operating system error.
+    ///
+    /// It is logged as a [failure](Self::failure) only if it concerns this host.
     pub fn os_failure(&self, failure: &Failure) {
         match failure.class {
             Class::Local | Class::Socket => self.failure(failure.name),
@@ -202,18 +212,19 @@ impl EventSink {
         }
     }
 
-    /// The summary of failures for the log, if it is due: at most once a minute.
+    /// Returns the summary of failures for the log, if it is due: at most once a minute.
     #[must_use]
     pub fn summary(&self) -> Option<String> {
         lock(&self.log).due(Instant::now())
     }
 
-    /// Checks whether a message of this length may be sent. Call it first in every `send`.
-    /// Rejections are counted.
+    /// Checks whether a message of this length may be sent.
+    ///
+    /// Call it first in every `send`. Rejections are counted.
     ///
     /// # Errors
     ///
-    /// [`SendError::Closed`], [`SendError::TooLarge`].
+    /// Returns [`SendError::Closed`] or [`SendError::TooLarge`].
     pub fn may_send(&self, len: usize, limit: usize) -> Result<(), SendError> {
         if self.is_closed() {
             return Err(SendError::Closed);
@@ -225,7 +236,7 @@ impl EventSink {
         Ok(())
     }
 
-    /// The counters, including the length of the node's queue.
+    /// Returns the counters, including the length of the node's queue.
     #[must_use]
     pub fn stats(&self) -> TransportStats {
         let mut stats = self.counters.snapshot();
@@ -233,13 +244,14 @@ impl EventSink {
         stats
     }
 
-    /// Closes the sink. The receiver ends after everything has been read and all shares have been
-    /// dropped.
+    /// Closes the sink.
+    ///
+    /// The receiver ends after everything has been read and all shares have been dropped.
     pub fn close(&self) {
         *self.inbox() = None;
     }
 
-    /// Whether [`close`](Self::close) was called.
+    /// Returns whether [`close`](Self::close) was called.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.inbox().is_none()

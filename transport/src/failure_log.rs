@@ -10,7 +10,7 @@ use tokio::time::Instant;
 /// interval would flood the log. A much longer one would delay the first mention of a new fault.
 const INTERVAL: Duration = Duration::from_secs(60);
 
-/// Collects failures by name, and says when a log line is due.
+/// Collects failures by name, and summarises them for the log at most once a minute.
 #[derive(Debug, Default)]
 pub struct FailureLog {
     since_last: BTreeMap<&'static str, u64>,
@@ -30,8 +30,9 @@ impl FailureLog {
         }
     }
 
-    /// The summary, if anything has failed and the last summary is at least a minute old. The first
-    /// failure is reported at once.
+    /// Returns a summary if there are new failures, and the last summary is at least a minute old.
+    ///
+    /// The first failure is reported immediately.
     #[must_use]
     pub fn due(&mut self, now: Instant) -> Option<String> {
         if self.since_last.is_empty()

@@ -19,22 +19,24 @@ pub enum Inbound {
     Message(InboundMessage),
     /// Information about a peer or about this node's credentials.
     Report(Report),
-    /// The host of a node has answered that nobody listens at its address: an ICMP "port
-    /// unreachable", or a refused connection. With these, the node notices a crashed process without
-    /// waiting for a timeout. Optional.
+    /// A node's host reported a closed port, by ICMP "port unreachable" or a refused connection.
     ///
-    /// Deliver one for every such answer, without the rate limit of reports, and for nothing else:
-    /// neither for silence, an unreachable host or a firewall's "prohibited", nor for the same answer
-    /// from a router, nor for a proxy that is down. It may be forged, so a message that is on its way
-    /// must still get its chance.
+    /// This event is optional. It lets the node detect a crashed process without waiting for a
+    /// timeout.
+    ///
+    /// Deliver one for every such response, without a rate limit. Do not deliver one for a timeout,
+    /// an unreachable host, a firewall's "prohibited", a refusal from a router, or a proxy that is
+    /// down. A refusal may be forged, so it must not cancel messages that are in flight.
     Refused {
         /// The node that the message was for.
         node_id: Arc<str>,
         /// The address that has refused, in its [canonical](crate::canonical) form.
         addr: SocketAddr,
     },
-    /// A connection broke without a goodbye. The node then asks the peer at once, which may lead to
-    /// [`Refused`](Self::Refused). Optional.
+    /// A connection was lost without being closed gracefully.
+    ///
+    /// This event is optional. The node probes the peer immediately, which may lead to
+    /// [`Refused`](Self::Refused).
     ConnectionLost {
         /// The node at the other end.
         node_id: Arc<str>,
@@ -54,21 +56,22 @@ pub struct InboundMessage {
 }
 
 impl InboundMessage {
-    /// A message from an unverified sender.
+    /// Creates a message from an unverified sender.
     #[must_use]
     pub fn new(bytes: Bytes, from: ReplyPath) -> Self {
         Self { bytes, from, peer: None }
     }
 
-    /// The same message from a sender that was verified as `peer`.
+    /// Marks the sender as authenticated, with the node id `peer`.
     #[must_use]
     pub fn with_peer(self, peer: Arc<str>) -> Self {
         Self { peer: Some(peer), ..self }
     }
 }
 
-/// Information about a peer. It is a hint, not a proof: without authentication, reports can be
-/// forged like messages.
+/// A diagnostic from the transport, about a peer or this node's credentials.
+///
+/// Without authentication, reports can be forged like messages.
 ///
 /// Transports limit the rate of reports per address. If the queue is full, a report is dropped and
 /// counted.
@@ -78,25 +81,25 @@ impl InboundMessage {
 pub enum Report {
     /// `addr` cannot be reached now.
     Unreachable {
-        /// The node that should have been there, if known.
+        /// The node that was expected there, if known.
         node_id: Option<Arc<str>>,
         /// The address.
         addr: SocketAddr,
-        /// Why.
+        /// The cause of the failure.
         reason: UnreachableReason,
     },
-    /// The peer at `addr` rejected this node, for example because of a revoked certificate or
-    /// another cluster.
+    /// The peer rejected this node, for example because of its certificate or cluster id.
     RejectedByPeer {
-        /// The node that should have been there, if known.
+        /// The node that was expected there, if known.
         node_id: Option<Arc<str>>,
         /// The peer's address.
         addr: SocketAddr,
         /// The peer's explanation, truncated and escaped by the transport. Do not trust it.
         reason: Arc<str>,
     },
-    /// An unauthenticated client rejected this node's certificate. It may not belong to the cluster
-    /// at all.
+    /// An unauthenticated client rejected this node's certificate.
+    ///
+    /// It may not belong to the cluster at all.
     RejectedByUnauthenticatedClient {
         /// The client's address.
         addr: SocketAddr,
@@ -111,7 +114,7 @@ pub enum Report {
         expected: Option<Arc<str>>,
         /// The name that the peer presented, if it was readable.
         presented: Option<Arc<str>>,
-        /// What is wrong, and what to do.
+        /// The problem, and how to fix it.
         reason: Arc<str>,
     },
     /// Information about this node's own credentials.
@@ -133,36 +136,37 @@ impl Report {
         Self::IdentityRejected { addr, expected, presented, reason }
     }
 
-    /// Whether this is an [`IdentityRejected`](Self::IdentityRejected) with a valid certificate:
-    /// the peer is a node of this cluster, but not the one that was dialled. That is normal when a
-    /// new node gets the address of one that has stopped.
+    /// Returns whether a different node of this cluster answered than the one that was dialled.
+    ///
+    /// This is an [`IdentityRejected`](Self::IdentityRejected) with a valid certificate. That is
+    /// normal when a new node gets the address of one that has stopped.
     #[must_use]
     pub fn is_another_node(&self) -> bool {
         matches!(self, Self::IdentityRejected { reason, .. } if reason.starts_with(ANOTHER_NODE))
     }
 }
 
-/// Information about the credentials with which a transport proves this node's identity and
-/// verifies others.
+/// A change or a problem in this node's credentials.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum CredentialsReport {
-    /// New credentials are in use. Peers that do not pass verification with them have been
-    /// disconnected.
+    /// New credentials are in use.
+    ///
+    /// Peers that do not pass verification with them have been disconnected.
     Reloaded {
-        /// When this node's certificate expires, or one above it in its chain.
+        /// The earliest expiry in this node's certificate chain.
         #[serde(with = "unix_seconds")]
         not_after: SystemTime,
     },
     /// New credentials could not be loaded. The previous ones stay in use.
     ReloadFailed {
-        /// What is wrong, and what to do.
+        /// The problem, and how to fix it.
         reason: Arc<str>,
     },
     /// This node's certificate expires soon or has expired. Peers then reject it.
     Expiring {
-        /// When.
+        /// The earliest expiry in this node's certificate chain.
         #[serde(with = "unix_seconds")]
         not_after: SystemTime,
     },
@@ -176,13 +180,14 @@ pub enum CredentialsReport {
     },
 }
 
-/// Why an address cannot be reached.
+/// The reason why an address cannot be reached.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum UnreachableReason {
-    /// Nobody listens there (ICMP port unreachable, TCP reset). Despite the name, no peer has
-    /// rejected this node: that is `Report::RejectedByPeer`.
+    /// The port is closed (ICMP port unreachable, TCP reset).
+    ///
+    /// Despite the name, no peer has rejected this node: that is `Report::RejectedByPeer`.
     Rejected,
     /// A router or the local network reports that the host is unreachable.
     HostUnreachable,
@@ -196,8 +201,7 @@ pub enum UnreachableReason {
     ConnectionLost,
     /// Another reason.
     Other(Arc<str>),
-    /// The peer runs, but has no time for a handshake. It is dialled again after a pause of up to
-    /// 8 s.
+    /// The peer is too busy for a handshake, and will be dialled again within 8 s.
     Busy,
 }
 

@@ -18,9 +18,9 @@ const ENTRY_OVERHEAD: usize = 64;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "two limits, nothing to add")]
 pub struct InboxLimits {
-    /// Number of messages and reports. At least 1.
+    /// Maximum number of messages and reports. At least 1.
     pub entries: usize,
-    /// Number of bytes, including 64 for each entry. A single entry may be longer.
+    /// Maximum size in bytes, including 64 for each entry. A single entry may exceed it.
     pub bytes: usize,
 }
 
@@ -31,11 +31,12 @@ impl Default for InboxLimits {
     }
 }
 
-/// Creates a bounded queue from the tasks of a transport to its node. [`Inbox`] implements
-/// [`TransportReceiver`].
+/// Creates a bounded queue from the tasks of a transport to its node.
+///
+/// [`Inbox`] implements [`TransportReceiver`].
 ///
 /// The entries of each peer stay in order. Among peers, the next entry comes from the one on which
-/// the node has spent the least time. So a peer that sends too many or too expensive messages
+/// the node has spent the least time, so a peer that sends too many or too expensive messages
 /// delays only itself. This needs an `InboxShare` for each peer: all entries that are pushed
 /// without one count as a single peer.
 #[must_use]
@@ -77,7 +78,7 @@ struct PeerQueue {
     lag: Lag,
 }
 
-/// The queue is full, or the node no longer reads it. The entry was dropped: count it.
+/// The entry was dropped, because the queue is full or closed. The caller should count it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the queue towards the node is full or closed; the newest entry was dropped")]
 #[non_exhaustive]
@@ -92,8 +93,9 @@ pub struct InboxSender {
     limits: InboxLimits,
 }
 
-/// The part of an [`inbox`] that one peer may fill, so that there is room for others. Created by
-/// [`InboxSender::share`]. It keeps the queue open like any sender.
+/// The part of an [`inbox`] that one peer may fill, so that there is room for others.
+///
+/// Created by [`InboxSender::share`]. It keeps the queue open like any sender.
 #[derive(Debug)]
 pub struct InboxShare {
     sender: InboxSender,
@@ -110,7 +112,7 @@ impl InboxShare {
     ///
     /// # Errors
     ///
-    /// [`InboxFull`] if the entry was dropped.
+    /// Returns [`InboxFull`] if the entry was dropped.
     pub fn push(&self, inbound: Inbound) -> Result<(), InboxFull> {
         self.sender.queue(inbound, Some(&self.peer))
     }
@@ -121,13 +123,15 @@ impl InboxSender {
     ///
     /// # Errors
     ///
-    /// [`InboxFull`] if the entry was dropped.
+    /// Returns [`InboxFull`] if the entry was dropped.
     pub fn push(&self, inbound: Inbound) -> Result<(), InboxFull> {
         self.queue(inbound, None)
     }
 
-    /// A share for one connection of a peer. All shares of a peer together may fill at most a
-    /// quarter of the queue. If the peer's node id is unknown, use another name for it.
+    /// Returns a share for one connection of a peer.
+    ///
+    /// All shares of a peer together may fill at most a quarter of the queue. If the peer's node id
+    /// is unknown, use another name for it.
     #[must_use]
     pub fn share(&self, peer: &Arc<str>) -> InboxShare {
         InboxShare { sender: self.clone(), peer: Arc::clone(peer) }
@@ -213,7 +217,7 @@ pub struct InboxGauge {
 }
 
 impl InboxGauge {
-    /// Bytes in the queue, including 64 for each entry.
+    /// Returns the size of the queue in bytes, including 64 for each entry.
     #[must_use]
     pub fn queued_bytes(&self) -> usize {
         lock(&self.fair_queue).bytes

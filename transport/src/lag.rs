@@ -15,7 +15,7 @@ use tokio::time::Instant;
 /// A longer lag is overload. One stop by a CPU quota is shorter.
 pub(crate) const OVERLOAD: Duration = Duration::from_millis(500);
 
-/// For how long a queue or a timer has been behind. By default, it is not.
+/// Tracks how long a queue or a timer has had a backlog.
 #[derive(Debug, Clone, Copy, Default)]
 #[non_exhaustive]
 pub struct Lag {
@@ -33,7 +33,7 @@ impl Lag {
         self.behind_since = is_behind.then(|| self.behind_since.unwrap_or_else(Instant::now));
     }
 
-    /// Whether the lag has lasted for half a second, so that new clients should be turned away.
+    /// Returns whether the backlog has lasted 500 ms, after which new clients should be refused.
     #[must_use]
     pub fn is_overload(&self, now: Instant) -> bool {
         self.behind_since.is_some_and(|start| now - start >= OVERLOAD)

@@ -23,9 +23,11 @@ const KINDS: usize = 6;
 /// The kind of a rejected identity, if the peer is a member or was dialled.
 const REJECTED_PEER: usize = 2;
 
-/// Delivers reports to the node, with a rate limit for each kind: in ten seconds, at most one per
-/// address, and 1,024 in all. The kinds are limited separately, so clients, who may have any number
-/// of addresses, cannot suppress reports about the peers that this node dials.
+/// Delivers reports to the node, with a rate limit for each kind.
+///
+/// The limit is one report per address, and 1,024 in total, every ten seconds. The kinds are
+/// limited separately, so clients, who may have any number of addresses, cannot suppress reports
+/// about the peers that this node dials.
 #[derive(Debug, Default)]
 pub struct Reports {
     /// For each kind, when an address was last reported.
@@ -50,8 +52,9 @@ fn subject(report: &Report) -> Option<(usize, SocketAddr)> {
 }
 
 impl Reports {
-    /// Delivers a report, unless the same was reported recently or the queue is full, which is
-    /// counted. Returns whether it was delivered.
+    /// Delivers a report, and returns whether it was queued.
+    ///
+    /// It is suppressed and counted if it repeats a recent one, or if the queue is full.
     pub fn tell(&self, report: Report, inbox: &InboxSender, counters: &TransportCounters) -> bool {
         self.tell_about(subject(&report), report, inbox, counters)
     }

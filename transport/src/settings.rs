@@ -4,14 +4,14 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// A setting of a transport is out of its limits.
+/// A setting of a transport is out of range.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{setting} is {value}; set it to {min} to {max}")]
 #[non_exhaustive]
 pub struct SettingError {
     /// The name of the field.
     pub setting: &'static str,
-    /// Its value; for durations in milliseconds.
+    /// The rejected value, in milliseconds for a duration.
     pub value: usize,
     /// The minimum, given the other settings.
     pub min: usize,
@@ -37,7 +37,7 @@ impl fmt::Debug for SettingError {
 ///
 /// # Errors
 ///
-/// The first one that is out of its limits.
+/// Returns an error for the first setting that is out of range.
 pub fn check_settings(
     settings: impl IntoIterator<Item = (&'static str, usize, RangeInclusive<usize>)>,
 ) -> Result<(), SettingError> {
@@ -50,7 +50,7 @@ pub fn check_settings(
     Ok(())
 }
 
-/// A duration in milliseconds, as [`check_settings`] compares it.
+/// Converts a duration to milliseconds, for use with [`check_settings`].
 #[must_use]
 pub fn setting_millis(duration: Duration) -> usize {
     usize::try_from(duration.as_millis()).unwrap_or(usize::MAX)

@@ -17,8 +17,9 @@ const REPEAT_AFTER: Duration = Duration::from_secs(60);
 /// would keep blaming a path that works again.
 const VALID_FOR: Duration = Duration::from_secs(300);
 
-/// A path on which long packets are lost while short ones arrive. Its `Display` text names the
-/// remedy.
+/// A network path that drops large packets but delivers small ones.
+///
+/// Its `Display` text names the remedy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SmallMtu {
@@ -31,14 +32,14 @@ pub struct SmallMtu {
 }
 
 impl SmallMtu {
-    /// From the lengths of UDP payloads, in bytes.
+    /// Creates a finding from the sizes of UDP payloads, in bytes.
     #[must_use]
     pub fn of_datagrams(addr: SocketAddr, lost: usize, works: Option<usize>) -> Self {
         let packet = |len: usize| len.saturating_add(Self::headers(addr));
         Self { addr, lost: packet(lost), works: works.map(packet) }
     }
 
-    /// The bytes that IP and UDP add to a datagram for this address.
+    /// Returns the size of the IP and UDP headers for this address, in bytes.
     #[must_use]
     pub fn headers(addr: SocketAddr) -> usize {
         if addr.is_ipv4() { 28 } else { 48 }

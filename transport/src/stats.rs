@@ -31,18 +31,19 @@ pub struct TransportStats {
     pub rejected_too_large: u64,
     /// Rejected with [`SendError::NoUsableAddress`](crate::SendError::NoUsableAddress).
     pub rejected_no_usable_address: u64,
-    /// Accepted for sending but dropped later, because the network rejected them, they went stale
-    /// during a dial, or the transport was closed.
+    /// Messages that were accepted for sending, but dropped later.
+    ///
+    /// The network rejected them, they went stale during a dial, or the transport was closed.
     pub dropped_sending: u64,
     /// Received but dropped, because the node reads too slowly.
     pub dropped_receive_queue_full: u64,
-    /// Received but dropped, because they were truncated, too long or no message at all.
+    /// Received but dropped, because they were truncated, too large or malformed.
     pub dropped_malformed: u64,
     /// Reports dropped, because the queue was full or the address had just been reported.
     pub reports_suppressed: u64,
     /// How often a socket or connection was reopened after failures.
     pub reopened: u64,
-    /// Failures of the environment that the transport survived, by name (for example `ENOBUFS`).
+    /// Recoverable errors, by name (for example `ENOBUFS`).
     pub failures: BTreeMap<Cow<'static, str>, u64>,
     /// Peers rejected because of their identity or certificate, by reason (for example `revoked`).
     pub identities_rejected: BTreeMap<Cow<'static, str>, u64>,
@@ -50,11 +51,11 @@ pub struct TransportStats {
     pub connections_opened: u64,
     /// Connections that are open now, including draining ones.
     pub connections: usize,
-    /// With the `auto` transport: what reaches each connected peer, `quic` or `tcp-tls`, by node id.
+    /// With the `auto` transport: each connected peer's protocol, `quic` or `tcp-tls`, by node id.
     pub peer_transports: BTreeMap<Arc<str>, Cow<'static, str>>,
     /// With the `auto` transport: the number of peers that are reached over TCP instead of QUIC.
     pub peers_on_fallback: usize,
-    /// When this node's certificate expires, or one above it in its chain.
+    /// The earliest expiry in this node's certificate chain.
     #[serde(with = "unix_seconds::option")]
     pub credentials_expire_at: Option<SystemTime>,
     /// When that certificate became valid.
@@ -64,25 +65,26 @@ pub struct TransportStats {
     pub trust_anchors: BTreeMap<String, String>,
     /// Fingerprint of the CA that issued this node's certificate.
     pub certificate_issuer: Option<String>,
-    /// A path that was found to lose long packets within the last five minutes.
+    /// A path that was found to drop large packets within the last five minutes.
     pub small_mtu: Option<SmallMtu>,
     /// Bytes in send queues.
     pub send_queue_bytes: usize,
-    /// Bytes that wait for the node.
+    /// Bytes in the receive queue.
     pub receive_queue_bytes: usize,
-    /// What firewalls must allow for this transport, `UDP`, `TCP` or `UDP and TCP`. Advice to
-    /// operators names it.
+    /// The protocols that firewalls must allow: `UDP`, `TCP` or `UDP and TCP`.
+    ///
+    /// This is used in advice to operators.
     pub ip_protocol: Option<Cow<'static, str>>,
 }
 
 impl TransportStats {
-    /// Everything that was rejected or dropped because a queue was full, in either direction.
+    /// Returns the number of messages lost to a full queue, in either direction.
     #[must_use]
     pub fn lost_to_full_queues(&self) -> u64 {
         self.rejected_queue_full + self.dropped_receive_queue_full
     }
 
-    /// Total number of survived failures.
+    /// Returns the total number of recoverable errors.
     #[must_use]
     pub fn failures_total(&self) -> u64 {
         self.failures.values().sum()

@@ -15,11 +15,7 @@ use crate::destination::Destination;
 use crate::inbound::Inbound;
 use crate::stats::TransportStats;
 
-/// Two nodes reach each other, and count what they sent and received.
-///
-/// # Errors
-///
-/// Describes the fault.
+/// Checks that two nodes reach each other, and count what they sent and received.
 pub async fn delivers_both_ways<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
@@ -51,11 +47,7 @@ fn check_counters(stats: &TransportStats) -> Result<(), ConformanceFailure> {
     Ok(())
 }
 
-/// A node can reply with only a [`Destination::reply`], without knowing the peer's addresses.
-///
-/// # Errors
-///
-/// Describes the fault.
+/// Checks that a [`Destination::reply`] works without the peer's addresses.
 pub async fn answers_by_the_reply_path<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
@@ -77,11 +69,7 @@ pub async fn answers_by_the_reply_path<F: ConformanceFactory>(
     Ok(Outcome::Passed)
 }
 
-/// `try_recv` returns messages that have arrived, and nothing otherwise.
-///
-/// # Errors
-///
-/// Describes the fault.
+/// Checks that `try_recv` returns messages that have arrived, and nothing otherwise.
 pub async fn hands_out_what_is_ready_without_waiting<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
@@ -115,11 +103,7 @@ pub async fn hands_out_what_is_ready_without_waiting<F: ConformanceFactory>(
     ))
 }
 
-/// Dropping the future of `recv` after it was polled once loses no message.
-///
-/// # Errors
-///
-/// Describes the fault.
+/// Checks that dropping the future of `recv` after it was polled once loses no message.
 pub async fn loses_nothing_when_recv_is_cancelled<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
@@ -163,11 +147,7 @@ pub async fn loses_nothing_when_recv_is_cancelled<F: ConformanceFactory>(
     Ok(Outcome::Passed)
 }
 
-/// Two nodes reach each other over IPv4, and two over IPv6.
-///
-/// # Errors
-///
-/// Describes the fault.
+/// Checks that two nodes reach each other over IPv4, and two over IPv6.
 pub async fn works_on_ipv4_and_ipv6<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::addr::AddressFamily;
 use crate::contract::Transport;
 
-/// Creates the transports for a check, and says what they can do.
+/// Creates the transports for a check, and describes their capabilities.
 ///
 /// Only [`transport`](Self::transport) is required. The defaults suit an ordinary transport over
 /// IP.
@@ -15,12 +15,14 @@ pub trait ConformanceFactory: Send + Sync {
     /// The transport to check.
     type Transport: Transport;
 
-    /// Creates a transport for the node `node_id` of the cluster `conformance`. All transports of
-    /// one factory can reach each other.
+    /// Creates a transport for the node `node_id` of the cluster `conformance`.
+    ///
+    /// All transports of one factory can reach each other.
     fn transport(&self, node_id: &str) -> Self::Transport;
 
-    /// Where to listen for this family; `None` if the transport or the host does not support it. By
-    /// default, this is determined by binding a socket.
+    /// Returns a listen address, or `None` if the transport or host does not support the family.
+    ///
+    /// By default, this is determined by binding a socket.
     fn listen_addr(&self, family: AddressFamily) -> Option<SocketAddr> {
         let addr = match family {
             AddressFamily::V4 => SocketAddr::from((own_loopback(), 0)),
@@ -29,69 +31,78 @@ pub trait ConformanceFactory: Send + Sync {
         UdpSocket::bind(addr).is_ok().then_some(addr)
     }
 
-    /// For a transport that binds no port itself: starts the server that it is a part of at `addr`,
-    /// and returns the server's address with its real port. The transport is then opened with that
-    /// address, and the checks about binding and releasing ports are skipped. This is called
-    /// within the check's runtime, whose tasks end with the check.
+    /// Starts a server at `addr` for a transport that does not bind a port itself.
     ///
-    /// `None`, the default: the transport binds its ports.
+    /// Returns the server's address with its real port. The transport is then opened with that
+    /// address, and the checks about binding and releasing ports are skipped. This is called within
+    /// the check's runtime, whose tasks end with the check.
+    ///
+    /// The default, `None`, means that the transport binds its own ports.
     fn start_server(&self, transport: &Self::Transport, addr: SocketAddr) -> Option<SocketAddr> {
         let _ = (transport, addr);
         None
     }
 
-    /// The address family for checks that use only one.
+    /// Returns the address family for checks that use only one.
     fn family(&self) -> AddressFamily {
         AddressFamily::V4
     }
 
-    /// Whether the transport notices and reports that nobody listens at an address.
+    /// Returns whether the transport reports an address with a closed port as unreachable.
     fn reports_unreachable(&self) -> bool {
         false
     }
 
-    /// Whether the transport delivers [`Inbound::Refused`](crate::Inbound::Refused) for the [dead
+    /// Returns whether the transport reports closed ports to the failure detector.
+    ///
+    /// If so, it must deliver [`Inbound::Refused`](crate::Inbound::Refused) for the [dead
     /// address](Self::dead_addr).
     fn reports_refusals(&self) -> bool {
         false
     }
 
-    /// An address where nothing listens, and a guard that reserves it while the check runs: for UDP
-    /// a socket that is connected elsewhere, for TCP one that is bound but does not listen. By
-    /// default, the suite opens and closes a transport and uses its address, which another process
-    /// could take.
+    /// Returns an address with a closed port, and a guard that reserves it during the check.
+    ///
+    /// For UDP, use a socket that is connected elsewhere, and for TCP one that is bound but does
+    /// not listen. By default, the suite opens and closes a transport and uses its address, which
+    /// another process could take.
     fn dead_addr(&self) -> Option<(SocketAddr, Box<dyn Any + Send>)> {
         None
     }
 
-    /// An address that accepts everything and never replies, if the test can provide one. For a
-    /// stream transport, that is a listener that never accepts.
+    /// Returns an address that accepts everything and never replies, if one is available.
+    ///
+    /// For a stream transport, that is a listener that never accepts.
     fn black_hole(&self) -> Option<SocketAddr> {
         None
     }
 
-    /// Maximum number of bytes between `send` and `recv`, including buffers of the operating
-    /// system. The suite sends three times as much.
+    /// Returns the maximum number of bytes that can be buffered between `send` and `recv`.
+    ///
+    /// This includes the operating system's buffers. The suite sends three times as much.
     fn queue_bound(&self) -> usize {
         16 << 20
     }
 
-    /// Sends bytes that are not in the transport's format to a listening transport. Returns false
-    /// if there is no way to do so, which skips the check.
+    /// Sends bytes that are not in the transport's format to a listening transport.
+    ///
+    /// Returns false if there is no way to do so, which skips the check.
     fn inject_garbage(&self, to: SocketAddr, bytes: &[u8]) -> impl Future<Output = bool> + Send {
         let _ = (to, bytes);
         async { false }
     }
 
-    /// The timeout for operations that should take milliseconds. Only a failing check waits this
-    /// long, so be generous.
+    /// Returns the timeout for operations that should take milliseconds.
+    ///
+    /// Only a failing check waits this long, so be generous.
     fn patience(&self) -> Duration {
         Duration::from_secs(20)
     }
 }
 
-/// Sends a datagram, for transports over UDP to [inject
-/// garbage](ConformanceFactory::inject_garbage). False if that is not possible.
+/// Sends a raw UDP datagram, and returns whether that succeeded.
+///
+/// Use it to implement [`ConformanceFactory::inject_garbage`] for a transport over UDP.
 #[must_use]
 pub fn inject_datagram(to: SocketAddr, bytes: &[u8]) -> bool {
     let from = SocketAddr::new(to.ip(), 0);

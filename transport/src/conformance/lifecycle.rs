@@ -11,11 +11,7 @@ use crate::error::SendError;
 
 const BINDS_NO_PORT: Outcome = Outcome::Skipped("this transport binds no port itself");
 
-/// After `close`, `recv` ends and `send` fails. A second `close` returns too.
-///
-/// # Errors
-///
-/// Describes the fault.
+/// Checks that `recv` ends and `send` fails after `close`, and that `close` can be repeated.
 pub async fn ends_when_closed<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
@@ -45,11 +41,7 @@ pub async fn ends_when_closed<F: ConformanceFactory>(
     Ok(Outcome::Passed)
 }
 
-/// Dropping the sender closes the transport, and `recv` ends.
-///
-/// # Errors
-///
-/// Describes the fault.
+/// Checks that dropping the sender closes the transport, and `recv` ends.
 pub async fn ends_when_the_sender_is_dropped<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
@@ -60,12 +52,7 @@ pub async fn ends_when_the_sender_is_dropped<F: ConformanceFactory>(
     Ok(Outcome::Passed)
 }
 
-/// When `close` returns, the port can be bound again at once, even if the sender and the receiver
-/// still exist.
-///
-/// # Errors
-///
-/// Describes the fault.
+/// Checks that the port is free as soon as `close` returns, even if both halves still exist.
 pub async fn releases_its_port_when_closed<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
@@ -92,11 +79,7 @@ pub async fn releases_its_port_when_closed<F: ConformanceFactory>(
     }
 }
 
-/// When sender and receiver are dropped, the port soon becomes free.
-///
-/// # Errors
-///
-/// Describes the fault.
+/// Checks that the port becomes free soon after the sender and the receiver are dropped.
 pub async fn releases_its_port_when_dropped<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
@@ -121,11 +104,7 @@ pub async fn releases_its_port_when_dropped<F: ConformanceFactory>(
     }
 }
 
-/// If one of several listen addresses is in use, nothing is opened, and the others stay free.
-///
-/// # Errors
-///
-/// Describes the fault.
+/// Checks that `open` fails and releases all addresses if one of them is in use.
 pub async fn opens_all_addresses_or_none<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {

@@ -12,11 +12,7 @@ use crate::contract::{TransportReceiver, TransportSender};
 use crate::error::SendError;
 use crate::inbound::Inbound;
 
-/// Messages of many lengths, including an empty one, sent in one burst, arrive whole and separate.
-///
-/// # Errors
-///
-/// Describes the fault.
+/// Checks that a burst of messages of many sizes, including an empty one, arrives intact.
 pub async fn keeps_message_boundaries<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
@@ -54,12 +50,7 @@ pub async fn keeps_message_boundaries<F: ConformanceFactory>(
     }
 }
 
-/// A message one byte longer than the maximum is rejected with [`SendError::TooLarge`], which
-/// states the length and the limit. The rejection is counted.
-///
-/// # Errors
-///
-/// Describes the fault.
+/// Checks that an oversized message is rejected with [`SendError::TooLarge`], and counted.
 pub async fn rejects_a_message_that_is_too_large<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
@@ -86,11 +77,7 @@ pub async fn rejects_a_message_that_is_too_large<F: ConformanceFactory>(
     Ok(Outcome::Passed)
 }
 
-/// A message of the maximum length arrives.
-///
-/// # Errors
-///
-/// Describes the fault.
+/// Checks that a message of the maximum size arrives.
 pub async fn delivers_a_message_of_maximum_length<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
@@ -102,12 +89,9 @@ pub async fn delivers_a_message_of_maximum_length<F: ConformanceFactory>(
     Ok(Outcome::Passed)
 }
 
-/// If a flood of messages goes unread, the excess is dropped and counted, and memory is bounded.
-/// Afterwards, messages arrive again.
+/// Checks that a flood of unread messages uses bounded memory.
 ///
-/// # Errors
-///
-/// Describes the fault.
+/// The excess must be dropped and counted, and later messages must arrive again.
 pub async fn bounds_its_queues<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {

@@ -2,7 +2,10 @@
 //!
 //! Implement [`ConformanceFactory`] for your transport, and call
 //! [`conformance_suite!`](crate::conformance_suite) in a test file. It creates a `#[test]` for each
-//! check. Each check is also a function that returns a [`ConformanceFailure`] instead of panicking.
+//! check.
+//!
+//! Each check is also a function. If the transport fails it, the function returns a
+//! [`ConformanceFailure`] that describes the observed and the expected behaviour.
 //!
 //! ```
 //! use chitchat_transport::conformance::ConformanceFactory;
@@ -67,12 +70,12 @@ pub enum Outcome {
     Skipped(&'static str),
 }
 
-/// A fault in a transport.
+/// A violation of the transport contract, as found by a check.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{what}")]
 #[non_exhaustive]
 pub struct ConformanceFailure {
-    /// What happened, what was expected, and what to do.
+    /// The observed and the expected behaviour, and how to fix it.
     pub what: String,
 }
 
@@ -82,8 +85,7 @@ impl ConformanceFailure {
     }
 }
 
-/// The reason why no check of this factory can run on this host, if the host lacks the [address
-/// family](ConformanceFactory::family).
+/// Returns a reason to skip all checks if the host lacks the factory's address family.
 #[must_use]
 pub fn cannot_run(factory: &impl ConformanceFactory) -> Option<&'static str> {
     let family = factory.family();
@@ -97,7 +99,7 @@ pub fn cannot_run(factory: &impl ConformanceFactory) -> Option<&'static str> {
 ///
 /// # Panics
 ///
-/// If the check fails, or the runtime cannot be created.
+/// Panics if the check fails, or the runtime cannot be created.
 #[allow(clippy::panic, clippy::print_stderr, reason = "this is the body of a test")]
 pub fn run_check(name: &str, check: impl Future<Output = Result<Outcome, ConformanceFailure>>) {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
@@ -111,8 +113,9 @@ pub fn run_check(name: &str, check: impl Future<Output = Result<Outcome, Conform
     }
 }
 
-/// Creates a `#[test]` for every check in [`conformance`](crate::conformance). The argument is a
-/// closure without parameters that returns a future of a
+/// Creates a `#[test]` for every check in [`conformance`](crate::conformance).
+///
+/// The argument is a closure without parameters that returns a future of a
 /// [`ConformanceFactory`](crate::conformance::ConformanceFactory). Every test calls it once.
 ///
 /// To run the suite more than once in a file, for example with two configurations, put each call

@@ -10,11 +10,7 @@ use crate::contract::TransportReceiver;
 use crate::destination::Destination;
 use crate::inbound::{Inbound, Report};
 
-/// `send` to a dead peer returns at once, however much is sent, and a live peer stays reachable.
-///
-/// # Errors
-///
-/// Describes the fault.
+/// Checks that sending to a dead peer never blocks, and leaves a live peer reachable.
 pub async fn is_not_blocked_by_a_dead_peer<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
@@ -35,11 +31,7 @@ pub async fn is_not_blocked_by_a_dead_peer<F: ConformanceFactory>(
     Ok(Outcome::Passed)
 }
 
-/// The transport still delivers messages after it has received malformed bytes.
-///
-/// # Errors
-///
-/// Describes the fault.
+/// Checks that the transport still delivers messages after it has received malformed bytes.
 pub async fn survives_garbage<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
@@ -67,13 +59,10 @@ pub async fn survives_garbage<F: ConformanceFactory>(
     Ok(Outcome::Passed)
 }
 
-/// Sending to an address where nobody listens causes a [`Report::Unreachable`] with that address
-/// and the intended node, if the transport
-/// [reports unreachable peers](ConformanceFactory::reports_unreachable).
+/// Checks that sending to a closed port causes a [`Report::Unreachable`] for that destination.
 ///
-/// # Errors
-///
-/// Describes the fault.
+/// Skipped unless the transport [reports unreachable
+/// peers](ConformanceFactory::reports_unreachable).
 pub async fn reports_an_unreachable_peer<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
@@ -105,13 +94,10 @@ pub async fn reports_an_unreachable_peer<F: ConformanceFactory>(
     ))
 }
 
-/// Repeated sends to a closed port cause repeated [`Inbound::Refused`] with that address and the
-/// intended node, if the transport [reports refusals](ConformanceFactory::reports_refusals). A live
-/// peer and a silent address cause none.
+/// Checks that repeated sends to a closed port cause repeated [`Inbound::Refused`] events.
 ///
-/// # Errors
-///
-/// Describes the fault.
+/// They must name that address and the intended node. A live peer and a silent address must cause
+/// none. Skipped unless the transport [reports refusals](ConformanceFactory::reports_refusals).
 pub async fn reports_every_refusal<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {

@@ -3,33 +3,40 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// What the network does to messages. By default, it is perfect.
+/// The latency, loss and other impairments of a network. By default, there are none.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct Conditions {
-    /// Each message takes a random time from this range, so a wide range reorders messages.
-    /// Default: 0.
+    /// The range from which each message's latency is drawn. Default: 0.
+    ///
+    /// A wide range reorders messages.
     pub latency: RangeInclusive<Duration>,
     /// Fraction of lost messages, 0.0 to 1.0. Default: 0.0.
     pub loss: f64,
     /// Fraction of messages that arrive twice, each copy with its own latency. Default: 0.0.
     pub duplication: f64,
-    /// Fraction of messages that are delayed by an additional random latency plus 1 ms, so that
-    /// later ones overtake them even if the latency is constant. Default: 0.0.
+    /// Fraction of messages that are reordered. Default: 0.0.
+    ///
+    /// They are delayed by an additional random latency plus 1 ms, so that later ones overtake them
+    /// even if the latency is constant.
     pub reordering: f64,
-    /// Longer messages are lost without an error, as on a path that drops large packets. For a
-    /// limit that the sender knows, see
+    /// The size in bytes above which messages are silently dropped.
+    ///
+    /// For a limit that the sender knows, see
     /// [`MemoryTransport::with_message_lens`](super::MemoryTransport::with_message_lens). Default:
     /// none.
     pub mtu: Option<usize>,
-    /// Whether sending to an address where nobody listens causes a
-    /// [`Report::Unreachable`](crate::Report::Unreachable). Default: true.
+    /// Whether to report an address without a listener as unreachable. Default: `true`.
+    ///
+    /// See [`Report::Unreachable`](crate::Report::Unreachable).
     pub report_unreachable: bool,
-    /// Bytes per second that reach a receiver, from all senders with a limited rate together.
-    /// Default: no limit.
+    /// The bandwidth to each receiver, in bytes per second. Default: unlimited.
+    ///
+    /// All senders with a limited rate share it.
     pub rate: Option<u64>,
-    /// A message is lost if the [rate](Self::rate) would make it wait behind others for longer than
-    /// this. Default: 300 ms.
+    /// The maximum queueing delay on a [rate-limited](Self::rate) link. Default: 300 ms.
+    ///
+    /// A message that would wait longer is dropped.
     pub max_queue_delay: Duration,
 }
 
@@ -94,7 +101,7 @@ pub struct NetworkStats {
     pub messages_sent: u64,
     /// Bytes of those messages.
     pub bytes_sent: u64,
-    /// Length of the longest message.
+    /// Size of the largest message, in bytes.
     pub longest_message: usize,
     /// Copies queued for a receiver, including duplicates.
     pub messages_delivered: u64,

@@ -1,5 +1,6 @@
-//! A simulated network for tests, with latency, loss, duplicates, reordering, partitions and an
-//! MTU.
+//! A simulated network for tests.
+//!
+//! It supports latency, loss, duplication, reordering, partitions and an MTU.
 //!
 //! All randomness comes from one seed, and time from tokio. So in a single-threaded runtime with
 //! paused time (`#[tokio::test(start_paused = true)]`), a test is deterministic, and hours take
@@ -48,14 +49,15 @@ pub struct MemoryNetwork {
 }
 
 impl MemoryNetwork {
-    /// A perfect network without latency and loss. `seed` determines all randomness after
-    /// [`set_conditions`](Self::set_conditions).
+    /// Creates a network without latency or loss.
+    ///
+    /// `seed` determines all randomness after [`set_conditions`](Self::set_conditions).
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self { state: Arc::new(Mutex::new(NetworkState::new(seed))) }
     }
 
-    /// A transport for one node of this network.
+    /// Creates a transport for one node of this network.
     #[must_use]
     pub fn transport(&self) -> MemoryTransport {
         MemoryTransport::new(self.clone())
@@ -66,9 +68,10 @@ impl MemoryNetwork {
         self.lock().conditions = conditions;
     }
 
-    /// Changes the conditions for messages from addresses in `from` to addresses in `to`, in this
-    /// direction only. `None` restores the general conditions. Use the addresses that peers see
-    /// ([`MemorySender::network_addrs`]).
+    /// Changes the conditions for messages from addresses in `from` to addresses in `to`.
+    ///
+    /// The opposite direction is unaffected. `None` restores the general conditions. Use the
+    /// addresses that peers see ([`MemorySender::network_addrs`]).
     ///
     /// [`heal`](Self::heal) and [`set_conditions`](Self::set_conditions) do not affect such links.
     pub fn set_conditions_between(
@@ -86,10 +89,12 @@ impl MemoryNetwork {
         }
     }
 
-    /// Drops all messages from addresses in `from` to addresses in `to`, in this direction only.
-    /// For both directions, use [`partition`](Self::partition).
+    /// Drops all messages from addresses in `from` to addresses in `to`.
     ///
-    /// Messages on their way still arrive. Use the addresses that peers see
+    /// The opposite direction is unaffected. For both directions, use
+    /// [`partition`](Self::partition).
+    ///
+    /// Messages in transit still arrive. Use the addresses that peers see
     /// ([`MemorySender::network_addrs`]).
     pub fn block(&self, from: &[SocketAddr], to: &[SocketAddr]) {
         let mut state = self.lock();
@@ -114,19 +119,21 @@ impl MemoryNetwork {
         self.block(other, one);
     }
 
-    /// Lets the host of `addr` answer that nobody listens there, as after the crash of a process:
-    /// senders get [`Inbound::Refused`](crate::Inbound::Refused). This ends when a transport is opened
-    /// there. Other addresses without a listener are silent to a node's failure detector.
+    /// Simulates a closed port at `addr`, as after the crash of a process.
+    ///
+    /// Senders receive [`Inbound::Refused`](crate::Inbound::Refused) until a transport is opened
+    /// there. To the failure detector, any other address without a listener looks like an
+    /// unresponsive host.
     pub fn refuse_at(&self, addr: SocketAddr) {
         self.lock().refusing.insert(crate::canonical(addr));
     }
 
-    /// Ends all blocks and partitions.
+    /// Removes all blocks and partitions.
     pub fn heal(&self) {
         self.lock().blocked.clear();
     }
 
-    /// Counters of the whole network.
+    /// Returns the counters of the whole network.
     #[must_use]
     pub fn stats(&self) -> NetworkStats {
         self.lock().stats.clone()

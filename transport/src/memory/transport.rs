@@ -42,10 +42,11 @@ impl MemoryTransport {
         }
     }
 
-    /// Behaves like TCP and QUIC with their defaults, so that the node streams large states, and
-    /// gossips with a few partners in a large cluster.
+    /// Makes the transport behave like TCP and QUIC with their default settings.
     ///
-    /// Messages to a peer arrive once and in order, and may have about 1 MiB. The first waits a
+    /// The node then streams large states, and gossips with only a few peers in a large cluster.
+    ///
+    /// Messages to a peer arrive once and in order, and may be up to about 1 MiB. The first waits a
     /// round trip for the handshake. One that the network loses arrives a round trip late. A
     /// limited [rate](super::Conditions::rate) delays messages instead of dropping them. A block in
     /// either direction drops them in both, as a broken connection does.
@@ -56,22 +57,24 @@ impl MemoryTransport {
             .with_message_lens(64 << 10, (1 << 20) + (64 << 10))
     }
 
-    /// Sets the preferred and the maximum message length. The maximum is at least 1, and the
-    /// preferred length is at most the maximum.
+    /// Sets the preferred and the maximum message length.
+    ///
+    /// The maximum is at least 1, and the preferred length is at most the maximum.
     #[must_use]
     pub fn with_message_lens(self, preferred: usize, max: usize) -> Self {
         let max = max.max(1);
         Self { preferred: preferred.clamp(1, max), max, ..self }
     }
 
-    /// Sets the IP addresses that unspecified listen addresses stand for: the first one of the same
-    /// family is used.
+    /// Sets the IP addresses that unspecified listen addresses stand for.
+    ///
+    /// The first one of the same family is used.
     #[must_use]
     pub fn with_host_ips(self, ips: impl IntoIterator<Item = IpAddr>) -> Self {
         Self { host_ips: ips.into_iter().map(|ip| ip.to_canonical()).collect(), ..self }
     }
 
-    /// Limits the messages that are on their way to the node or waiting to be read.
+    /// Limits the messages that are in transit to the node or waiting to be read.
     #[must_use]
     pub fn with_receive_queue(self, limits: InboxLimits) -> Self {
         Self { queue: limits, ..self }
@@ -109,9 +112,11 @@ pub struct MemorySender {
 }
 
 impl MemorySender {
-    /// The addresses at which peers see this node, in the order of
-    /// [`local_addrs`](TransportSender::local_addrs). They differ from those if the node listens on
-    /// an unspecified address. Empty after the transport is closed and its receiver dropped.
+    /// Returns the addresses at which peers see this node.
+    ///
+    /// They are in the order of [`local_addrs`](TransportSender::local_addrs), and differ from
+    /// those if the node listens on an unspecified address. The list is empty after the transport
+    /// is closed and its receiver dropped.
     #[must_use]
     pub fn network_addrs(&self) -> Vec<SocketAddr> {
         let mut state = self.network.lock();
