@@ -48,6 +48,13 @@ impl Demo {
     }
 }
 
+impl Drop for Demo {
+    /// Spares the nodes, which then remove the directory and exit.
+    fn drop(&mut self) {
+        self.process.kill();
+    }
+}
+
 fn printed_folder(output: &str) -> PathBuf {
     let found = output.lines().find_map(|line| line.split_once(" are in "));
     found.expect("it names its folder").1.into()
@@ -112,18 +119,19 @@ fn the_demo_runs_on_a_host_without_ipv6() {
     let mut command = without_ipv6(env!("CARGO_BIN_EXE_chitchat"));
     let mut demo = Running::start(command.args(["demo", "--no-browser"]));
     let told = [(); 4].map(|()| demo.line()).join("\n");
+    demo.kill();
     assert!(told.contains("over IPv4 only"), "{told}");
     assert!(told.contains("all of them see each other"), "{told}");
 }
 
 #[test]
 fn a_killed_demo_leaves_nothing_behind_even_if_all_nodes_are_paused() {
-    let demo = Demo::start();
+    let mut demo = Demo::start();
     for number in 1..=5 {
         demo.call(&format!("POST /demo/actions/node-{number}/pause"), &Value::Null, 200);
     }
     assert!(demo.folder.exists());
-    drop(demo.process);
+    demo.process.kill();
     // The nodes detect it, remove the folder, and exit.
     until(|| !demo.folder.exists());
 }

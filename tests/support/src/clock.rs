@@ -1,6 +1,36 @@
-//! Virtual time for tests on loopback sockets.
+//! Virtual time for tests with real sockets.
+//!
+//! Tokio's paused clock is not enough for them: it jumps to the next timer while a packet is still
+//! in the kernel. This clock advances by one tick each time the runtime polls its sockets. A process
+//! that gets no CPU time therefore reaches no timeout.
 
 use std::time::{Duration, Instant};
+
+use tokio::runtime::Builder;
+use tokio::time::advance;
+
+/// The resolution of tokio's timers.
+const TICK: Duration = Duration::from_millis(1);
+/// Virtual time is at most this much faster than real time, so that the kernel and background
+/// threads keep up.
+const MAX_SPEED: u32 = 5;
+
+/// Runs a test on one thread, in virtual time. Its nodes need `tokio_clock()`.
+///
+/// Certificates, the kernel and other processes still follow real time.
+pub fn in_virtual_time<T>(test: impl Future<Output = T>) -> T {
+    let runtime = Builder::new_current_thread().enable_all().start_paused(true).build();
+    let runtime = runtime.expect("a runtime");
+    runtime.spawn(async {
+        loop {
+            for _ in 0..MAX_SPEED {
+                advance(TICK).await;
+            }
+            std::thread::sleep(TICK);
+        }
+    });
+    runtime.block_on(test)
+}
 
 const STEP: Duration = Duration::from_millis(1);
 /// Real time is awaited once per this many steps, because each wait is slow on a busy machine.

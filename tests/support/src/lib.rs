@@ -1,6 +1,9 @@
 //! What the tests of all crates share.
 
 pub mod clock;
+pub mod cores;
+pub mod detector;
 pub mod log;
+pub mod ports;
 pub mod process;
 pub mod wait;

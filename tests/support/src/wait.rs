@@ -1,15 +1,18 @@
-//! Waits for a condition by polling it. The time limits are only for tests that hang.
+//! Waits with deadlines, which only a test that hangs should reach.
 
-use std::panic::Location;
+use std::net::{TcpListener, TcpStream};
+use std::panic::{Location, resume_unwind};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use tokio::time::{sleep, timeout};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(5);
-/// Blocking waits are for other processes, which are slower to start and to ask.
-const BLOCKING_LIMIT: Duration = Duration::from_secs(120);
-const BLOCKING_PAUSE: Duration = Duration::from_millis(20);
+/// The deadline of blocking waits. They are for other processes, which are slower to respond.
+pub const BLOCKING_LIMIT: Duration = Duration::from_secs(120);
+const FIRST_BLOCKING_PAUSE: Duration = Duration::from_micros(200);
+const MAX_BLOCKING_PAUSE: Duration = Duration::from_millis(20);
 
 /// Waits until a condition holds.
 ///
@@ -18,15 +21,21 @@ const BLOCKING_PAUSE: Duration = Duration::from_millis(20);
 /// After a minute of tokio's time, with `what` and the place of the call.
 #[track_caller]
 pub fn until(what: &str, mut holds: impl FnMut() -> bool) -> impl Future<Output = ()> {
-    let caller = Location::caller();
     // Not through `holds_within`: with an async closure, the compiler cannot prove this `Send`.
-    let wait = async move {
+    soon(what, async move {
         while !holds() {
             sleep(PAUSE).await;
         }
-    };
+    })
+}
+
+/// Waits for a future, with the deadline of [`until`].
+#[track_caller]
+pub fn soon<T>(what: &str, future: impl Future<Output = T>) -> impl Future<Output = T> {
+    let caller = Location::caller();
     async move {
-        assert!(timeout(LIMIT, wait).await.is_ok(), "{caller}: timed out waiting for: {what}");
+        let result = timeout(LIMIT, future).await;
+        result.unwrap_or_else(|_| panic!("{caller}: timed out waiting for: {what}"))
     }
 }
 
@@ -51,15 +60,49 @@ pub fn block_until(what: &str, holds: impl FnMut() -> bool) {
     assert!(holds_eventually(holds), "timed out waiting for: {what}");
 }
 
+/// Like [`block_until`], for a value.
+#[track_caller]
+pub fn block_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
+    let mut value = None;
+    block_until(what, || {
+        value = poll();
+        value.is_some()
+    });
+    value.expect("the condition holds")
+}
+
+/// Runs a blocking call on another thread, with the deadline of [`block_until`].
+#[track_caller]
+pub fn finishes<T: Send + 'static>(what: &str, call: impl FnOnce() -> T + Send + 'static) -> T {
+    let (sender, result) = mpsc::channel();
+    let thread = std::thread::spawn(move || drop(sender.send(call())));
+    match result.recv_timeout(BLOCKING_LIMIT) {
+        Ok(value) => value,
+        Err(RecvTimeoutError::Timeout) => panic!("timed out waiting for: {what}"),
+        Err(RecvTimeoutError::Disconnected) => resume_unwind(thread.join().expect_err("a panic")),
+    }
+}
+
+/// Accepts a connection. That, and each read from it, has the deadline of [`block_until`].
+#[track_caller]
+pub fn accept(listener: &TcpListener) -> TcpStream {
+    let listener = listener.try_clone().expect("a descriptor");
+    let (stream, _) = finishes("a client", move || listener.accept()).expect("a client");
+    stream.set_read_timeout(Some(BLOCKING_LIMIT)).expect("a timeout");
+    stream
+}
+
 /// Whether a condition holds within two minutes. Blocks.
 #[must_use]
 pub fn holds_eventually(mut holds: impl FnMut() -> bool) -> bool {
     let start = Instant::now();
+    let mut pause = FIRST_BLOCKING_PAUSE;
     while !holds() {
         if start.elapsed() >= BLOCKING_LIMIT {
             return false;
         }
-        std::thread::sleep(BLOCKING_PAUSE);
+        std::thread::sleep(pause);
+        pause = MAX_BLOCKING_PAUSE.min(pause * 2);
     }
     true
 }
