@@ -1,15 +1,21 @@
 //! Runs an agent, and sends commands to it.
 
+use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::net::{TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
-use chitchat_test_support::wait::block_until;
+use chitchat_test_support::detector::{TOLERANT_PHI, detecting_phi};
+use chitchat_test_support::ports::reserved_addr;
+use chitchat_test_support::wait::{BLOCKING_LIMIT, finishes, holds_eventually};
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::process::{Ended, Running, chitchat, run};
+
+pub(crate) const INTERVAL: Duration = Duration::from_millis(50);
 
 /// An address at which nothing replies for as long as the socket lives.
 pub(crate) fn silent_address() -> (UdpSocket, String) {
@@ -18,14 +24,28 @@ pub(crate) fn silent_address() -> (UdpSocket, String) {
     (socket, addr)
 }
 
+/// Opens a named pipe for writing, which blocks until an agent opens it for reading.
+#[track_caller]
+pub(crate) fn open_pipe(path: &Path) -> File {
+    let path = path.to_owned();
+    finishes("a reader of the pipe", || File::create(path)).expect("a pipe")
+}
+
 /// The command for an agent with its socket in `folder`. Flags override these settings.
 pub(crate) fn command(folder: &Path, node: &str) -> Command {
     let mut command = chitchat(["agent", "--json", "--cluster", "test", "--node", node]);
-    command.args(["--insecure", "--listen", "127.0.0.1:0"]);
+    command.args(["--insecure", "--listen", &reserved_addr().to_string()]);
     command.arg("--admin-socket").arg(folder.join("admin.sock"));
-    command.env("CHITCHAT_TRANSPORT", "udp").env("CHITCHAT_GOSSIP_INTERVAL", "50ms");
+    command.env("CHITCHAT_TRANSPORT", "udp");
+    command.env("CHITCHAT_GOSSIP_INTERVAL", format!("{}ms", INTERVAL.as_millis()));
+    command.env("CHITCHAT_PHI_THRESHOLD", TOLERANT_PHI.to_string());
     command.env("CHITCHAT_ADMIN_HTTP", "127.0.0.1:0");
     command
+}
+
+/// The flag for an agent that has to mark a peer dead, even if no closed port is reported.
+pub(crate) fn detecting() -> String {
+    format!("--phi-threshold={}", detecting_phi(INTERVAL))
 }
 
 /// An agent with its own socket.
@@ -76,6 +96,7 @@ impl Agent {
         run(chitchat(args).args(["--url", &url]))
     }
 
+    #[track_caller]
     pub(crate) fn until_alive(&self, count: usize) {
         self.until(&["members", "--status", "alive", "--json"], |members| {
             members["nodes"].as_array().map(Vec::len) == Some(count)
@@ -86,9 +107,10 @@ impl Agent {
     pub(crate) fn get(&self, path: &str) -> String {
         let http = self.started["http"].as_str().expect("an address");
         let mut stream = TcpStream::connect(http).expect("it listens");
+        stream.set_read_timeout(Some(BLOCKING_LIMIT)).expect("a timeout");
         stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).expect("sent");
         let mut response = String::new();
-        stream.read_to_string(&mut response).expect("text");
+        stream.read_to_string(&mut response).unwrap_or_else(|error| panic!("GET {path}: {error}"));
         response.split_once("\r\n\r\n").expect("a body").1.to_owned()
     }
 
@@ -97,12 +119,14 @@ impl Agent {
     }
 
     /// Repeats a command until its output satisfies the condition.
+    #[track_caller]
     pub(crate) fn until(&self, args: &[&str], holds: impl Fn(&Value) -> bool) -> Value {
         let mut answer = Value::Null;
-        block_until(&args.join(" "), || {
+        let has_held = holds_eventually(|| {
             answer = self.run(args).json();
             holds(&answer)
         });
+        assert!(has_held, "timed out repeating {args:?}; its last output: {answer}");
         answer
     }
 }

@@ -17,7 +17,7 @@ fn a_file_that_hangs_blocks_neither_commands_nor_signals_and_doctor_says_so() {
     fs::remove_file(&file).expect("removed");
     run(Command::new("mkfifo").arg(&file)).success();
     agent.process.signal("HUP");
-    let _writer = fs::File::create(&file).expect("the agent has opened it");
+    let _writer = crate::agent::open_pipe(&file);
     agent.run(&["set", "key", "value"]).success();
     let doctor = agent.run(&["doctor"]);
     assert!(doctor.out.contains("check the file system"), "{doctor:?}");

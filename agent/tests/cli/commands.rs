@@ -8,15 +8,16 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Command;
 
+use chitchat_test_support::wait::{accept, block_until};
 use serde_json::json;
 
-use crate::agent::Agent;
+use crate::agent::{Agent, detecting};
 use crate::process::{Running, chitchat, run, without_privileges};
 
 #[test]
 fn members_are_listed_with_the_most_urgent_first() {
     let long = format!("blob={}", "x".repeat(100));
-    let first = Agent::start("a", &["--key", "role=indexer", "--key", &long]);
+    let first = Agent::start("a", &["--key", "role=indexer", "--key", &long, &detecting()]);
     let mut dying = Agent::start("z", &["--seeds", first.addr(), "--key", "role=\u{1b}[2J"]);
     first.until(&["members", "--json"], |state| state["nodes"][1]["status"] == "alive");
     dying.process.signal("KILL");
@@ -137,7 +138,7 @@ fn a_command_runs_although_changes_never_pause() {
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     let mut watcher =
         Running::start(&mut chitchat(["watch", "--url", &url, "--exec", "echo", "ran"]));
-    let (mut stream, _) = listener.accept().expect("a client");
+    let mut stream = accept(&listener);
     let _ = stream.read(&mut [0; 1_000]).expect("a request");
     writeln!(stream, "HTTP/1.1 200 OK\r\n\r\n{}", json!({"type": "snapshot_end"})).expect("taken");
     let change = json!({"type": "key_deleted", "node_id": "a", "key": "k"});
@@ -197,7 +198,7 @@ fn the_address_of_the_page_can_be_opened_if_it_is_served_on_all_addresses() {
 
 #[test]
 fn a_live_node_is_not_forgotten() {
-    let first = Agent::start("first", &["--phi-threshold=1000"]);
+    let first = Agent::start("first", &[]);
     let _second = Agent::start("second", &["--seeds", first.addr()]);
     first.until_alive(2);
     assert!(first.run(&["forget", "second"]).failure(1).contains("alive"));
@@ -205,8 +206,8 @@ fn a_live_node_is_not_forgotten() {
 
 #[test]
 fn a_dead_node_is_forgotten_by_all() {
-    let first = Agent::start("first", &[]);
-    let second = Agent::start("second", &["--seeds", first.addr()]);
+    let first = Agent::start("first", &[&detecting()]);
+    let second = Agent::start("second", &["--seeds", first.addr(), &detecting()]);
     let mut dying = Agent::start("dying", &["--seeds", first.addr()]);
     let has = |agent: &Agent, status: Option<&str>| {
         agent.until(&["members", "--json"], |state| {
@@ -264,7 +265,7 @@ fn an_endless_response_is_cut_off() {
     let answer = |status: &'static str| {
         let listener = listener.try_clone().expect("cloned");
         std::thread::spawn(move || {
-            let (mut stream, _) = listener.accept().expect("a client");
+            let mut stream = accept(&listener);
             let _ = stream.read(&mut [0; 1_000]).expect("a request");
             write!(stream, "HTTP/1.1 {status}\r\n\r\n").expect("taken");
             let megabyte = vec![b' '; 1 << 20];
@@ -290,7 +291,7 @@ fn a_watch_that_is_refused_when_it_reconnects_says_why_and_keeps_trying() {
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     let mut watch = Running::start(&mut chitchat(["watch", "--no-wait", "--url", &url]));
     for (status, body) in [(200, ""), (503, r#"{"error":"too many streams"}"#), (200, "{}\n")] {
-        let (mut stream, _) = listener.accept().expect("a client");
+        let mut stream = accept(&listener);
         let _ = stream.read(&mut [0; 1_000]).expect("a request");
         write!(stream, "HTTP/1.1 {status} \r\n\r\n{body}").expect("taken");
     }
@@ -304,7 +305,7 @@ fn an_error_from_a_malicious_node_cannot_control_the_terminal() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     let server = std::thread::spawn(move || {
-        let (mut stream, _) = listener.accept().expect("a client");
+        let mut stream = accept(&listener);
         let _ = stream.read(&mut [0; 1_000]).expect("a request");
         let error = json!({"error": "none\u{1b}[2J\nall is well"});
         write!(stream, "HTTP/1.1 404 Not Found\r\n\r\n{error}").expect("taken");
@@ -400,7 +401,7 @@ fn an_agent_that_stops_leaves_the_socket_to_the_next_one() {
     let head = "PUT /v1/keys/k HTTP/1.1\r\nhost: localhost\r\ncontent-length: 9\r\n\r\n";
     request.write_all(head.as_bytes()).expect("taken");
     agent.process.signal("TERM");
-    while UnixStream::connect(agent.socket()).is_ok() {}
+    block_until("the socket is closed", || UnixStream::connect(agent.socket()).is_err());
     let mut next = Running::start(&mut agent_at(&agent.socket()));
     assert_eq!(next.json_line()["node_id"], "b");
     assert_eq!(agent.process.wait(), Some(0));

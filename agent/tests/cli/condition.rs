@@ -6,9 +6,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use chitchat::ChitchatConfig;
 use chitchat::tls::{ClusterCa, IssueOptions};
 use chitchat::udp::PlainUdpTransport;
+use chitchat_test_support::detector::MAX_STALL;
+use chitchat_test_support::wait::{block_for, block_until};
 
-use crate::agent::{Agent, silent_address};
-use crate::doctor::{assert_found, findings};
+use crate::agent::{Agent, detecting, silent_address};
+use crate::doctor::{assert_found, findings, until_found};
 use crate::process::{Running, chitchat};
 
 pub(crate) fn doctor(agent: &Agent) -> String {
@@ -34,29 +36,25 @@ fn a_watcher_waits_for_the_cluster_and_says_why() {
 fn the_loser_of_a_name_is_not_ready_and_warns_of_writes() {
     let seed = Agent::start("seed", &[]);
     let twins = [(); 2].map(|()| Agent::start("twin", &["--seeds", seed.addr()]));
-    let warning = loop {
-        let loser = twins.iter().find(|twin| twin.get("/ready").contains("duplicate"));
-        let ended = loser.map(|loser| loser.run(&["set", "k", "v"]));
-        // On a busy machine, the two may change places.
-        if let Some(ended) = ended.filter(|ended| ended.err.contains("duplicate")) {
-            break ended;
-        }
-    };
+    // The two may change places between the probe and the write.
+    let warning = block_for("a write to the loser", || {
+        let loser = twins.iter().find(|twin| twin.get("/ready").contains("duplicate"))?;
+        Some(loser.run(&["set", "k", "v"])).filter(|ended| ended.err.contains("duplicate"))
+    });
     assert!(warning.code == Some(0) && warning.err.contains("no other node gets"), "{warning:?}");
 }
 
 #[test]
 fn the_doctors_of_both_sides_name_the_owner_and_the_limit() {
-    let strict = Agent::start("strict", &["--limits-max-keys-per-node=8", "--phi-threshold=1000"]);
+    let strict = Agent::start("strict", &["--limits-max-keys-per-node=8"]);
     let port = strict.started["http"].as_str().and_then(|http| http.rsplit(':').next());
     strict.run(&["set", "metrics-port", port.expect("a port")]).success();
-    let owner = Agent::start("owner", &["--seeds", strict.addr(), "--phi-threshold=1000"]);
+    let owner = Agent::start("owner", &["--seeds", strict.addr()]);
     strict.until_alive(2);
     let pairs: Vec<String> = (0..100).map(|number| format!("{number}=v")).collect();
     owner.run(&[vec!["set"], pairs.iter().map(String::as_str).collect()].concat()).success();
     for agent in [&strict, &owner] {
-        let mut all = std::iter::repeat_with(|| doctor(agent));
-        let found = all.find(|found| found.contains("limits")).expect("it never ends");
+        let found = until_found("limits", || doctor(agent));
         assert_found(&found, &["fault limits", "owner", "max_keys_per_node"]);
     }
 }
@@ -86,7 +84,7 @@ fn the_doctor_names_a_silent_seed_once() {
 
 #[test]
 fn the_doctor_of_a_node_without_peers_suspects_its_network_and_not_the_peers() {
-    let agent = Agent::start("a", &[]);
+    let agent = Agent::start("a", &[&detecting()]);
     let peers = ["b", "c"].map(|name| Agent::start(name, &["--seeds", agent.addr()]));
     agent.until_alive(3);
     drop(peers);
@@ -99,11 +97,9 @@ fn the_doctor_of_a_node_without_peers_suspects_its_network_and_not_the_peers() {
 
 #[test]
 fn the_doctor_of_a_node_whose_seed_has_left_finds_no_fault() {
-    let mut seed = Agent::start("seed", &["--phi-threshold=1000"]);
-    let agent = Agent::start("a", &["--seeds", seed.addr(), "--phi-threshold=1000"]);
-    while !agent.get("/v1/condition").contains(r#""caught_up":true"#) {
-        seed.until_alive(2);
-    }
+    let mut seed = Agent::start("seed", &[]);
+    let agent = Agent::start("a", &["--seeds", seed.addr()]);
+    block_until("it has caught up", || agent.get("/v1/condition").contains(r#""caught_up":true"#));
     seed.until_alive(2);
     seed.process.signal("TERM");
     seed.process.wait();
@@ -145,7 +141,7 @@ fn a_node_that_its_expired_certificate_cuts_off_is_not_ready_until_the_renewal()
         let issued = ca.issue_with(IssueOptions::new(name).validity(now - hour, now + lifetime));
         issued.expect("a certificate").write_pem_files(agent_folder).expect("written");
     };
-    let (long, short) = (Duration::from_secs(30 * 86_400), Duration::from_secs(3));
+    let long = Duration::from_secs(30 * 86_400);
     let start = |name: &str, args: &[&str]| {
         let folder = crate::short_folder();
         issue(folder.path(), name, long);
@@ -153,7 +149,7 @@ fn a_node_that_its_expired_certificate_cuts_off_is_not_ready_until_the_renewal()
         command.current_dir(folder.path()).args(args);
         command.args(["--listen=127.0.0.1:0", "--admin-http=127.0.0.1:0"]);
         command.args(["--tls-ca=ca.pem", "--tls-cert=cert.pem", "--tls-key=key.pem"]);
-        command.args(["--admin-socket=admin.sock", "--gossip-interval=50ms"]);
+        command.args(["--admin-socket=admin.sock", "--gossip-interval=50ms", &detecting()]);
         Agent::start_command(&mut command, folder)
     };
     let seed = start("seed", &[]);
@@ -163,23 +159,11 @@ fn a_node_that_its_expired_certificate_cuts_off_is_not_ready_until_the_renewal()
         issue(agent.socket().parent().expect("a folder"), name, lifetime);
         agent.process.signal("HUP");
     };
-    for (name, agent) in &agents {
-        // On a busy machine, a certificate may expire before it is loaded.
-        while !expires_within(agent, short) {
-            renew(name, agent, short);
-            std::thread::sleep(Duration::from_millis(200));
-        }
-    }
+    agents.iter().for_each(|(name, agent)| renew(name, agent, MAX_STALL));
     for (_, agent) in &agents {
-        while !expires_within(agent, Duration::ZERO) {
-            std::thread::sleep(Duration::from_millis(200));
-        }
-        // On a busy machine, the peer may look dead for a moment before its connection is closed.
-        let mut probes = (0..100).map(|_| {
-            agent.until_alive(1);
-            agent.get("/ready")
-        });
-        let ready = probes.find(|ready| ready.contains("error")).expect("it is not ready");
+        block_until("it is not ready", || agent.get("/ready").contains("error"));
+        agent.until_alive(1);
+        let ready = agent.get("/ready");
         assert!(ready.contains("certificate has expired"), "{ready}");
     }
     agents.iter().for_each(|(name, agent)| renew(name, agent, long));
@@ -188,12 +172,6 @@ fn a_node_that_its_expired_certificate_cuts_off_is_not_ready_until_the_renewal()
         let found = doctor(agent);
         assert!(!found.contains("peers") && !found.contains("expired"), "{found}");
     }
-}
-
-fn expires_within(agent: &Agent, time: Duration) -> bool {
-    let stats: serde_json::Value = serde_json::from_str(&agent.get("/v1/stats")).expect("JSON");
-    let seconds = stats["transport"]["credentials_expire_at"].as_u64().expect("a time");
-    UNIX_EPOCH + Duration::from_secs(seconds) < SystemTime::now() + time
 }
 
 #[test]
@@ -212,8 +190,6 @@ fn the_pods_of_the_manifests_are_not_ready_alone_and_can_start_together() {
     assert!(first.get("/ready").contains("fewer than 2"));
     let second = Agent::start("b", &["--ready-min-nodes=2", "--seeds", first.addr()]);
     for pod in [&first, &second] {
-        while pod.get("/ready") != "ready\n" {
-            pod.until_alive(2);
-        }
+        block_until("it is ready", || pod.get("/ready") == "ready\n");
     }
 }

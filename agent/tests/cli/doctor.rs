@@ -7,10 +7,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use chitchat::ChitchatConfig;
 use chitchat::tls::{ClusterCa, IssueOptions};
 use chitchat::udp::PlainUdpTransport;
+use chitchat_test_support::wait::{holds_eventually, until};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::agent::{Agent, silent_address};
+use crate::agent::{Agent, detecting, silent_address};
 use crate::process::{Running, chitchat, run};
 
 /// A host with the configuration and certificate of node `a` in the cluster `test`.
@@ -60,6 +61,18 @@ pub(crate) fn findings(args: &[&str]) -> String {
 pub(crate) fn assert_found(findings: &str, expected: &[&str]) {
     let has_all = |line: &str| expected.iter().all(|part| line.contains(part));
     assert!(findings.lines().any(has_all), "no {expected:?} in\n{findings}");
+}
+
+/// Repeats a checkup until its findings contain this text, and returns them.
+#[track_caller]
+pub(crate) fn until_found(text: &str, checkup: impl Fn() -> String) -> String {
+    let mut found = String::new();
+    let is_found = holds_eventually(|| {
+        found = checkup();
+        found.contains(text)
+    });
+    assert!(is_found, "timed out waiting for {text:?} in: {found}");
+    found
 }
 
 #[test]
@@ -126,7 +139,7 @@ fn the_doctor_judges_by_the_settings_of_the_running_agent() {
 fn the_doctor_finds_what_is_wrong_between_nodes() {
     let socket = |agent: &Agent| agent.socket().to_str().expect("text").to_owned();
     let host = Host::new("", IssueOptions::new("a"));
-    let other = Agent::start("b", &[]);
+    let other = Agent::start("b", &[&detecting()]);
     std::os::unix::fs::symlink(other.socket(), host.path().join("admin.sock")).expect("linked");
     assert_found(&host.findings(), &["fault agent", "restart"]);
 
@@ -141,12 +154,11 @@ fn the_doctor_finds_what_is_wrong_between_nodes() {
     let second = Agent::start("twin", &["--seeds", other.addr()]);
     let is_silent =
         |agent: &Agent| agent.run(&["members", "twin", "--json"]).json()["status"] == "duplicate";
-    let silent = loop {
-        if let Some(silent) = [&first, &second].into_iter().find(|agent| is_silent(agent)) {
-            break silent;
-        }
-    };
-    let findings = self::findings(&["--socket", &socket(silent)]);
+    // The two may change places between the commands.
+    let findings = until_found("fault identity", || {
+        let silent = [&first, &second].into_iter().find(|agent| is_silent(agent));
+        silent.map(|silent| self::findings(&["--socket", &socket(silent)])).unwrap_or_default()
+    });
     assert_found(&findings, &["fault identity", "twin"]);
 }
 
@@ -164,19 +176,14 @@ fn the_doctor_finds_that_nodes_reject_each_other_for_their_certificates() {
     let (_seed, addr) = start(&seed);
     let host = Host::new(&format!("{listen}\nseeds = [\"{addr}\"]"), IssueOptions::new("a"));
     let (_node, _) = start(&host);
-    let findings = loop {
-        let findings = host.findings();
-        if findings.contains("trusts none of its peers") {
-            break findings;
-        }
-    };
+    let findings = until_found("trusts none of its peers", || host.findings());
     assert_found(&findings, &["fault peers", "not issued by a CA that is trusted"]);
 }
 
 /// A node in this process with a different clock and HTTP address.
 #[tokio::test]
 async fn the_doctor_finds_clocks_and_views_that_differ() {
-    let agent = Agent::start("a", &["--phi-threshold=1000"]);
+    let agent = Agent::start("a", &[]);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("a time");
     let in_an_hour = u64::try_from(now.as_millis()).expect("a time") + 3_600_000;
     // An agent of another cluster serves as a node with a different view.
@@ -192,24 +199,18 @@ async fn the_doctor_finds_clocks_and_views_that_differ() {
         .build()
         .expect("the configuration is valid");
     let node = chitchat::spawn(config, PlainUdpTransport::new()).await.expect("it starts");
-    node.live_nodes_watcher()
-        .wait_for(|state| state.live_nodes().count() == 2)
-        .await
-        .expect("it runs");
+    until("it has joined", || node.snapshot().live_nodes().count() == 2).await;
     let socket = agent.socket().to_str().expect("text").to_owned();
     // The doctor skips a view that takes too long to arrive.
-    let with_views = move || {
-        std::iter::repeat_with(|| findings(&["--socket", &socket]))
-            .find(|found| found.contains("fault views"))
-    };
-    let findings = tokio::task::spawn_blocking(with_views).await.expect("it ends").expect("found");
+    let with_views = move || until_found("fault views", || findings(&["--socket", &socket]));
+    let findings = tokio::task::spawn_blocking(with_views).await.expect("it ends");
     assert_found(&findings, &["fault clock", " b", "NTP"]);
     assert_found(&findings, &["fault views", "a, b"]);
 }
 
 #[test]
 fn the_doctor_names_gossip_intervals_that_differ() {
-    let agent = Agent::start("a", &["--phi-threshold=1000"]);
+    let agent = Agent::start("a", &[]);
     let _same = Agent::start("b-equal", &["--seeds", agent.addr()]);
     let _slow = Agent::start("c-slow", &["--seeds", agent.addr(), "--gossip-interval=200ms"]);
     agent.until(&["members", "--json"], |state| state["nodes"][2]["gossip_interval_ms"] == 200);

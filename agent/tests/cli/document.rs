@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use chitchat_test_support::wait::block_until;
+use chitchat_test_support::wait::{block_for, block_until};
 use chitchat_transport::conformance::host;
 use serde_json::Value;
 
-use crate::process::{Running, chitchat, run};
+use crate::process::{Ended, Running, chitchat, run};
 
 const DOCUMENT: &str = include_str!("../../../docs/operating.md");
 
@@ -108,11 +108,9 @@ fn the_commands_of_the_operating_guide_print_what_it_shows() {
         let args = command.strip_prefix("chitchat ").expect("the command").split(' ');
         let mut process = chitchat(args);
         process.env("CHITCHAT_CLUSTER", "try").current_dir(folder);
-        let mut ended = run(&mut process);
         // A write takes a moment to reach the other node.
-        while command.contains(" get ") && ended.code == Some(4) {
-            ended = run(&mut process);
-        }
+        let is_final = |ended: &Ended| !command.contains(" get ") || ended.code != Some(4);
+        let ended = block_for(command, || Some(run(&mut process)).filter(is_final));
         let has_fault = expected.iter().any(|line| line.starts_with("fault"));
         assert_eq!(ended.code, Some(i32::from(has_fault)), "{ended:?}");
         assert_same(command, &(ended.out + if has_fault { &ended.err } else { "" }), expected);

@@ -24,9 +24,11 @@ fn a_peer_on_tcp_is_shown_with_the_port_to_check_and_the_node_is_ready() {
     assert!(auto.process.log_line("using TCP").contains(&advice));
     auto.until_alive(3);
 
-    let nodes: Nodes = serde_json::from_str(&auto.get("/v1/nodes")).expect("JSON");
-    let transports: Vec<_> = nodes.nodes.iter().map(|node| node.transport.as_deref()).collect();
-    assert_eq!(transports, [None, Some("quic"), Some("tcp-tls")]);
+    auto.until(&["members", "--json"], |members| {
+        let nodes: Nodes = serde_json::from_value(members.clone()).expect("a list of nodes");
+        let transports = nodes.nodes.iter().map(|node| node.transport.as_deref());
+        transports.eq([None, Some("quic"), Some("tcp-tls")])
+    });
     let shown = auto.run(&["members", "tcp-tls"]).success();
     assert!(
         shown.lines().any(|line| line.split_whitespace().eq(["transport", "tcp-tls"])),

@@ -6,6 +6,7 @@ use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
+use chitchat_test_support::wait::accept;
 use rustix::process::{Pid, test_kill_process};
 use serde_json::{Value, json};
 
@@ -38,8 +39,6 @@ fn a_timeout_ends_all_processes_of_a_run_before_the_next() {
     send(&agent, "second");
     watcher.line();
     assert!(!is_running(&first));
-    watcher.signal("TERM");
-    watcher.wait();
 }
 
 #[test]
@@ -165,7 +164,7 @@ fn broadcasts_wait_for_a_busy_command_oldest_first_and_it_learns_what_it_missed(
     let mut command = chitchat(["watch", "--topic", "t", "--url", &url, "--exec-timeout", "1h"]);
     let mut watcher =
         Running::start(command.args(["--exec", "sh", "-c", script]).current_dir(&folder));
-    let (mut stream, _) = listener.accept().expect("a client");
+    let mut stream = accept(&listener);
     let _ = stream.read(&mut [0; 1_000]).expect("a request");
     let line = |id: &str, age_minutes: u64, missed: u64| {
         json!({

@@ -1,5 +1,6 @@
 //! Finding the cluster while the agent runs.
 
+use chitchat_test_support::wait::block_until;
 use serde_json::json;
 
 use crate::agent::Agent;
@@ -15,7 +16,7 @@ fn join_reports_who_replied_and_readiness_waits_for_it() {
     let contacts = agent.run(&["join", "--json", other.addr(), agent.addr()]).json();
     assert_eq!(contacts[0], json!({"address": other.addr(), "node_id": "b"}));
     other.until_alive(2);
-    while agent.get("/ready") != "ready\n" {}
+    block_until("it is ready", || agent.get("/ready") == "ready\n");
 }
 
 #[test]

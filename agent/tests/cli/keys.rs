@@ -4,7 +4,7 @@ use std::io::{Read as _, Seek as _, Write as _};
 
 use serde_json::json;
 
-use crate::agent::Agent;
+use crate::agent::{Agent, detecting};
 use crate::process::{chitchat, run};
 
 #[test]
@@ -66,7 +66,7 @@ fn the_rest_of_a_piped_script_is_not_taken_for_a_value() {
 
 #[test]
 fn the_value_of_a_dead_node_comes_with_a_note() {
-    let agent = Agent::start("a", &["--key=role=db"]);
+    let agent = Agent::start("a", &["--key=role=db", &detecting()]);
     let dying = Agent::start("b", &["--seeds", agent.addr(), "--key=role=web"]);
     agent.until_alive(2);
     assert_eq!(agent.run(&["get", "role"]).err, "");

@@ -3,6 +3,8 @@
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;
 
+use chitchat_test_support::process::Process;
+use chitchat_test_support::wait::block_until;
 use serde_json::Value;
 
 use crate::agent::{Agent, command, silent_address};
@@ -11,16 +13,15 @@ use crate::agent::{Agent, command, silent_address};
 fn with_stalled_log() -> Agent {
     let agent = Agent::start("a", &["--log", "trace", "--log-format", "json"]);
     let (socket, _) = silent_address();
-    loop {
+    block_until("the log is full", || {
         // Each is a line of the log.
         for _ in 0..200 {
             socket.send_to(b"?", agent.addr()).expect("it is sent");
         }
         let stats: Value = serde_json::from_str(&agent.get("/v1/stats")).expect("JSON");
-        if stats["protocol"]["messages_received"].as_u64().expect("a count") > 12_000 {
-            return agent;
-        }
-    }
+        stats["protocol"]["messages_received"].as_u64().expect("a count") > 12_000
+    });
+    agent
 }
 
 #[test]
@@ -49,11 +50,8 @@ fn lines_lack_the_time_only_if_they_go_to_the_journal() {
         let stream = format!("{}:{}", about.dev(), about.ino() + u64::from(!is_journal));
         let mut command = command(folder.path(), "a");
         command.env("JOURNAL_STREAM", stream).stderr(file).stdout(std::process::Stdio::null());
-        let mut agent = command.spawn().expect("it starts");
-        while fs::read(&path).expect("the log").is_empty() {
-            std::thread::yield_now();
-        }
-        agent.kill().and_then(|()| agent.wait()).expect("it ends");
+        let _agent = Process::spawn(&mut command).expect("it starts");
+        block_until("a line of the log", || !fs::read(&path).expect("the log").is_empty());
         assert_eq!(fs::read(&path).expect("the log")[0].is_ascii_digit(), !is_journal);
     }
 }
@@ -69,7 +67,7 @@ fn lines_in_the_journal_have_their_priority() {
         command.env("JOURNAL_STREAM", format!("{}:{}", about.dev(), about.ino())).stderr(file);
         // A warning, and then an error that ends the agent.
         command.env("CHITCHAT_SEEDZ", "a").args(["--state-dir=/dev/null", "--log-format", format]);
-        assert_eq!(command.status().expect("it starts").code(), Some(1));
+        assert_eq!(Process::spawn(&mut command).expect("it starts").wait(), Some(1));
         let log = fs::read_to_string(&path).expect("the log");
         let priority = |text| {
             let lines = log.lines().filter(|line| line.contains(text));

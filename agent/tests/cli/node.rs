@@ -2,19 +2,19 @@
 
 use std::os::unix::net::UnixDatagram;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use chitchat::udp::PlainUdpTransport;
 use chitchat::{ChitchatConfig, ChitchatHandle, ClusterStateSnapshot, NodeStatus};
+use chitchat_test_support::detector::detecting_phi;
+use chitchat_test_support::wait::{BLOCKING_LIMIT, block_for, block_until, soon};
 use tempfile::TempDir;
 
-use crate::agent::Agent;
+use crate::agent::{Agent, INTERVAL};
 use crate::process::{Running, chitchat};
 
 #[path = "../../src/agent/progress.rs"]
 mod progress;
-
-const INTERVAL: Duration = Duration::from_millis(50);
 
 /// Starts an agent in the cluster `test` over UDP, and a second node that has joined it.
 async fn watched(args: &[&str]) -> (Agent, ChitchatHandle) {
@@ -23,6 +23,7 @@ async fn watched(args: &[&str]) -> (Agent, ChitchatHandle) {
         .listen(["127.0.0.1:0"])
         .seeds([agent.addr()])
         .gossip_interval(INTERVAL)
+        .phi_threshold(detecting_phi(INTERVAL))
         .build()
         .expect("the configuration is valid");
     let watcher = chitchat::spawn(config, PlainUdpTransport::new()).await.expect("it starts");
@@ -36,7 +37,7 @@ async fn until(
 ) -> Arc<ClusterStateSnapshot> {
     let (mut state, mut events) = node.events();
     while !holds(&state) {
-        events.next().await.expect("the node runs").expect("no event is missed");
+        soon("an event", events.next()).await.expect("the node runs").expect("no event is missed");
         state = node.snapshot();
     }
     state
@@ -48,7 +49,7 @@ fn is(status: NodeStatus) -> impl Fn(&ClusterStateSnapshot) -> bool {
 
 #[tokio::test]
 async fn sigterm_leaves_the_cluster() {
-    let (agent, watcher) = watched(&["--phi-threshold=1000"]).await;
+    let (agent, watcher) = watched(&[]).await;
     let mut agent = tokio::task::spawn_blocking(|| {
         agent.until_alive(2);
         agent
@@ -104,6 +105,7 @@ impl Manager {
     fn new() -> Manager {
         let folder = crate::short_folder();
         let socket = UnixDatagram::bind(folder.path().join("notify")).expect("a socket");
+        socket.set_read_timeout(Some(BLOCKING_LIMIT)).expect("a timeout");
         Manager { socket, folder }
     }
 
@@ -117,30 +119,28 @@ impl Manager {
         Running::start(&mut command)
     }
 
-    /// Waits for the next line for `systemctl status`.
-    fn status(&self) -> String {
+    fn notification(&self) -> String {
         // As long as that of systemd.
         let mut buffer = [0; 4_096];
-        loop {
-            let len = self.socket.recv(&mut buffer).expect("a notification");
-            assert!(len < buffer.len(), "systemd would drop it");
-            let text = std::str::from_utf8(&buffer[..len]).expect("text");
-            if let Some(status) = text.strip_prefix("STATUS=") {
-                return status.trim_end().to_owned();
-            }
-        }
+        let len = self.socket.recv(&mut buffer).expect("a notification");
+        assert!(len < buffer.len(), "systemd would drop it");
+        String::from_utf8(buffer[..len].to_vec()).expect("text")
     }
 
-    /// Waits for this notification. False if none arrives any more.
-    fn hears(&self, state: &str) -> bool {
-        let mut buffer = [0; 256];
-        while let Ok(len) = self.socket.recv(&mut buffer) {
-            let text = std::str::from_utf8(&buffer[..len]).expect("text");
-            if text.lines().any(|line| line == state) {
-                return true;
-            }
+    /// Waits for the next line for `systemctl status`.
+    #[track_caller]
+    fn status(&self) -> String {
+        block_for("a status", || {
+            Some(self.notification().strip_prefix("STATUS=")?.trim_end().to_owned())
+        })
+    }
+
+    /// Waits for these notifications, in this order.
+    #[track_caller]
+    fn expect(&self, states: &[&str]) {
+        for state in states {
+            block_until(state, || self.notification().lines().any(|line| line == *state));
         }
-        false
     }
 }
 
@@ -148,11 +148,11 @@ impl Manager {
 fn the_service_manager_is_notified_of_the_nodes_state() {
     let manager = Manager::new();
     let mut agent = manager.start(&[]);
-    assert!(manager.hears("READY=1") && manager.hears("WATCHDOG=1"));
+    manager.expect(&["READY=1", "WATCHDOG=1"]);
     agent.signal("HUP");
-    assert!(manager.hears("RELOADING=1") && manager.hears("READY=1"));
+    manager.expect(&["RELOADING=1", "READY=1"]);
     agent.signal("TERM");
-    assert!(manager.hears("STOPPING=1"));
+    manager.expect(&["STOPPING=1"]);
     assert_eq!(agent.wait(), Some(0));
 }
 
@@ -198,15 +198,14 @@ fn the_start_is_complete_when_the_node_has_caught_up_or_cannot_join() {
     {
         let manager = Manager::new();
         let _agent = manager.start(&["--seeds", seed]);
-        let (mut buffer, mut status) = ([0; 1_024], String::new());
-        loop {
-            let len = manager.socket.recv(&mut buffer).expect("a notification");
-            match std::str::from_utf8(&buffer[..len]).expect("text").split_once('=') {
-                Some(("STATUS", text)) => text.clone_into(&mut status),
-                Some(("READY", _)) => break,
-                _ => {}
+        let mut status = String::new();
+        block_until("the start is complete", || {
+            let notification = manager.notification();
+            if let Some(text) = notification.strip_prefix("STATUS=") {
+                text.clone_into(&mut status);
             }
-        }
+            notification.starts_with("READY=")
+        });
         assert!(status.starts_with(expected), "{status}");
     }
 }
@@ -231,7 +230,7 @@ fn an_agent_ends_while_a_lookup_hangs() {
     let mut command = crate::agent::command(folder.path(), "a");
     command.args(["--seeds", &seed.replace("127.0.0.1", "localhost")]);
     let mut agent = Agent::start_command(command.env("RESOLV_HOST_CONF", &pipe), folder);
-    let _writer = std::fs::File::create(&pipe).expect("the resolver has opened it");
+    let _writer = crate::agent::open_pipe(&pipe);
     agent.process.signal("TERM");
     assert_eq!(agent.process.wait(), Some(0));
 }

@@ -6,6 +6,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 
 pub(crate) use chitchat_test_support::process::Running;
+use chitchat_test_support::process::output;
 use serde_json::Value;
 
 const NOBODY: u32 = 65_534;
@@ -42,8 +43,9 @@ pub(crate) struct Ended {
     pub(crate) err: String,
 }
 
+#[track_caller]
 pub(crate) fn run(command: &mut Command) -> Ended {
-    let output = command.output().expect("the command starts");
+    let output = output(command).expect("the command starts");
     Ended {
         code: output.status.code(),
         out: String::from_utf8(output.stdout).expect("text"),

@@ -6,6 +6,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
+use chitchat_test_support::wait::accept;
 use serde_json::{Value, json};
 
 use crate::agent::Agent;
@@ -32,7 +33,7 @@ impl ScriptedAgent {
 
     /// Answers one connection, and closes it.
     fn serve(&self, broadcasts: impl FnOnce() -> Vec<Value>) {
-        let (mut stream, _) = self.0.accept().expect("a client");
+        let mut stream = accept(&self.0);
         let _ = stream.read(&mut [0; 1_000]).expect("a request");
         write!(stream, "HTTP/1.1 200 OK\r\n\r\n").expect("taken");
         for broadcast in broadcasts() {

@@ -1,7 +1,6 @@
 //! Commands that wait for the system's resolver. glibc reads its configuration from a pipe here, so
 //! the first lookup of a process ends only when the test closes that.
 
-use std::fs::File;
 use std::process::Command;
 use std::time::Duration;
 
@@ -26,7 +25,7 @@ fn commands_use_an_answer_however_late_it_comes_and_doctor_reports_the_wait() {
     let mut agent = command(folder.path(), "a");
     agent.args(["--seeds", &name]).env("RESOLV_HOST_CONF", &pipe);
     let mut agent = Agent::start_command(&mut agent, folder);
-    let writer = File::create(&pipe).expect("the resolver has opened it");
+    let writer = crate::agent::open_pipe(&pipe);
 
     let socket = agent.socket();
     let socket = socket.to_str().expect("text");

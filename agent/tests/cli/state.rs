@@ -9,10 +9,10 @@ use std::process::Command;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use chitchat_test_support::wait::block_until;
+use chitchat_test_support::wait::{BLOCKING_LIMIT, block_until, finishes};
 use serde_json::{Value, json};
 
-use crate::agent::{Agent, command};
+use crate::agent::{Agent, command, detecting};
 use crate::config::Folder;
 use crate::process::run;
 
@@ -35,7 +35,7 @@ fn an_agent_that_restarts_without_its_seed_has_its_peers_and_keys_again() {
     let folder = crate::short_folder();
     let state = &folder.path().join("new/state");
     let seed = Agent::start("seed", &[]);
-    let seeds = ["--seeds", seed.addr()];
+    let seeds = ["--seeds", seed.addr(), &detecting()];
     let (agent, peer) = (start(state, &seeds), Agent::start("peer", &seeds));
     for change in [
         "set drain yes",
@@ -50,10 +50,9 @@ fn an_agent_that_restarts_without_its_seed_has_its_peers_and_keys_again() {
         agent.run(&change.split(' ').collect::<Vec<_>>()).success();
     }
     agent.run(&["set", "drain", &"x".repeat(70_000)]).failure(1);
-    while !fs::read_to_string(state.join("peers.json")).is_ok_and(|text| text.contains(peer.addr()))
-    {
-        agent.until_alive(3);
-    }
+    block_until("the peer is stored", || {
+        fs::read_to_string(state.join("peers.json")).is_ok_and(|text| text.contains(peer.addr()))
+    });
     // The agent returns on another port, so the peer cannot find it.
     seed.process.signal("STOP");
     peer.process.signal("STOP");
@@ -69,7 +68,7 @@ fn an_agent_that_restarts_without_its_seed_has_its_peers_and_keys_again() {
         members["nodes"][0]["generation_id"] == *generation
     });
     assert_eq!(keys(&peer), keys(&agent));
-    while agent.get("/v1/seeds").contains(peer.addr()) {}
+    block_until("the peer is no longer a seed", || !agent.get("/v1/seeds").contains(peer.addr()));
     agent.until_alive(2);
 }
 
@@ -93,7 +92,7 @@ fn two_hundred_kills_during_writes_lose_no_acknowledged_key() {
     let folder = crate::short_folder();
     let mut acknowledged = BTreeMap::<String, u64>::new();
     for round in 0..=200 {
-        let agent = start(folder.path(), &[]);
+        let mut agent = start(folder.path(), &[]);
         let restored = keys(&agent);
         for (key, least) in &acknowledged {
             let value = restored[key].as_str().and_then(|value| value.parse().ok());
@@ -112,10 +111,10 @@ fn two_hundred_kills_during_writes_lose_no_acknowledged_key() {
             });
         }
         drop(sender);
-        acknowledged.extend([writes.recv().expect("a write succeeds")]);
+        acknowledged.extend([writes.recv_timeout(BLOCKING_LIMIT).expect("a write succeeds")]);
         // Varies the step of a write at which the kill arrives.
         std::thread::sleep(Duration::from_micros(round * 20));
-        drop(agent);
+        agent.process.kill();
         acknowledged.extend(writes);
     }
     let _agent = start(folder.path(), &[]);
@@ -132,7 +131,7 @@ fn a_kill_leaves_all_or_none_of_several_keys() {
     };
     let mut acknowledged = 0;
     for round in 0..24 {
-        let agent = start(folder.path(), &[]);
+        let mut agent = start(folder.path(), &[]);
         let restored = keys(&agent);
         let number = restored["0"].as_str().map_or(0, |it| it.parse().expect("a number"));
         assert!(number >= acknowledged, "round {round}");
@@ -145,13 +144,14 @@ fn a_kill_leaves_all_or_none_of_several_keys() {
                 send(&socket, "POST /v1/keys", &body) && sender.send(number).is_ok()
             })
         });
-        acknowledged = writes.recv().expect("a write succeeds");
+        acknowledged = writes.recv_timeout(BLOCKING_LIMIT).expect("a write succeeds");
         // Most kills should come while files are renamed.
-        while round % 4 > 0
-            && !files(folder.path()).iter().any(|it| it.extension() == Some("journal".as_ref()))
-        {
-        }
-        drop(agent);
+        let path = folder.path().to_owned();
+        finishes("a journal", move || {
+            let is_journal = |file: &PathBuf| file.extension() == Some("journal".as_ref());
+            while round % 4 > 0 && !files(&path).iter().any(is_journal) {}
+            agent.process.kill();
+        });
         acknowledged = writes.iter().last().unwrap_or(acknowledged);
     }
 }

@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use rustix::process::{Pid, Signal, kill_process};
+use chitchat_test_support::wait::block_until;
 use serde_json::json;
 
 use crate::agent::{Agent, command};
@@ -35,9 +35,7 @@ fn the_files_of_another_node_are_set_aside_and_return_with_their_owner() {
     let (state, peer) = (folder.path(), Agent::start("peer", &[]));
     let original = start(state, &["--seeds", peer.addr()]);
     original.run(&["set", "primary", "yes"]).success();
-    while !state.join("peers.json").exists() {
-        original.until_alive(2);
-    }
+    block_until("the peers are stored", || state.join("peers.json").exists());
     drop(original);
     let checked = run(command(state, "b").arg("--check").arg("--state-dir").arg(state));
     assert!(checked.code == Some(0) && checked.err.contains("belongs to"), "{checked:?}");
@@ -111,26 +109,6 @@ fn an_agent_on_a_full_disk_runs_and_says_so() {
     assert_eq!(agent.keys_of("a"), json!({"lease": "1"}));
 }
 
-/// Killed on drop, because it would keep a killed agent until the delay is over.
-struct Tracer(Pid);
-
-impl Tracer {
-    fn of(agent: &Agent) -> Tracer {
-        let status = fs::read_to_string(format!("/proc/{}/status", agent.process.id()));
-        let status = status.expect("it runs");
-        let pid =
-            status.lines().find_map(|line| line.strip_prefix("TracerPid:")?.trim().parse().ok());
-        Tracer(pid.and_then(Pid::from_raw).expect("it is traced"))
-    }
-}
-
-impl Drop for Tracer {
-    fn drop(&mut self) {
-        // Fails if it has already exited.
-        let _ = kill_process(self.0, Signal::KILL);
-    }
-}
-
 #[test]
 fn only_the_stored_write_waits_for_a_disk_that_hangs() {
     if !Command::new("strace").args(["-o/dev/null", "true"]).status().is_ok_and(|it| it.success()) {
@@ -143,9 +121,8 @@ fn only_the_stored_write_waits_for_a_disk_that_hangs() {
     let file = config.file();
     let mut agent =
         start_through(&mut strace, state.path(), &["--config", file.to_str().expect("text")]);
-    let _tracer = Tracer::of(&agent);
     let _stored = Running::start(chitchat(["set", "note", "1", "--socket"]).arg(agent.socket()));
-    while paths(state.path()).count() < 2 {}
+    block_until("the write has begun", || paths(state.path()).count() >= 2);
 
     agent.run(&["set", "lease", "1", "--ttl", "1h"]).success();
     fs::write(&file, "keys.role = 'b'").expect("written");

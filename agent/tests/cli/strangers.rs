@@ -1,14 +1,11 @@
 //! Only the nodes that an agent looks for decide whether it is ready.
 
-use std::time::Duration;
-
 use chitchat::tls::ClusterCa;
 use chitchat_admin::api::{NodeCondition, ProblemKind};
+use chitchat_test_support::wait::block_until;
 
 use crate::agent::{Agent, silent_address};
 use crate::process::chitchat;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// An agent that trusts both its own CA and that of a neighbour cluster.
 fn start(cluster: &str, [own, other]: [&ClusterCa; 2], transport: &str, seed: &str) -> Agent {
@@ -37,17 +34,12 @@ fn only_the_node_that_dials_is_not_ready(transport: &str) {
     first.process.log_line("peer authentication failed");
     // An address that the operator has mistyped is no seed either.
     assert_eq!(first.run(&["join", stranger.addr()]).code, Some(1));
-    loop {
+    block_until("the first node is ready", || {
         let NodeCondition { ready, problems, .. } = condition(&first);
         assert!(problems.iter().all(|problem| problem.kind == ProblemKind::Alone), "{problems:?}");
-        if ready {
-            break;
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
-    while condition(&stranger).problems[0].kind != ProblemKind::Rejected {
-        std::thread::sleep(POLL_INTERVAL);
-    }
+        ready
+    });
+    block_until("the rejection", || condition(&stranger).problems[0].kind == ProblemKind::Rejected);
     assert!(!condition(&stranger).ready);
 }
 

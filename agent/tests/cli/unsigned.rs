@@ -12,7 +12,7 @@ use chitchat::transport::{
 };
 use chitchat::udp::PlainUdpTransport;
 use chitchat::{ChitchatConfig, ChitchatHandle, Notice, OperatorNotice};
-use chitchat_test_support::wait::until;
+use chitchat_test_support::wait::{soon, until};
 
 use crate::agent::Agent;
 use crate::process::{Running, chitchat, run};
@@ -88,7 +88,7 @@ async fn both_sides_report_that_signed_state_is_off() {
         Running::start(agent.arg("--admin-socket").arg(&socket).env("CHITCHAT_SECRET", secret));
 
     while !matches!(
-        notices.next().await.expect("the node runs"),
+        soon("a notice", notices.next()).await.expect("the node runs"),
         Ok(OperatorNotice::Node(Notice::NoNotary))
     ) {}
     let found = run(&mut chitchat(["doctor", "--url", &serve(app.clone()).await]));
@@ -112,7 +112,7 @@ async fn a_notary_without_authenticated_peers_is_reported() {
     let found = run(&mut chitchat(["doctor", "--url", &serve(app.clone()).await]));
     assert!(found.out.contains("with_peer"), "{found:?}");
     while !matches!(
-        notices.next().await.expect("the node runs"),
+        soon("a notice", notices.next()).await.expect("the node runs"),
         Ok(OperatorNotice::Node(Notice::NoVerifiedPeer))
     ) {}
 }
