@@ -3,33 +3,31 @@
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::ops::Deref;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
+use chitchat_test_support::cores::{Reservation, reserve_cpu};
+use chitchat_test_support::process::Process;
+use chitchat_test_support::wait::{BLOCKING_LIMIT, finishes};
 use serde_json::json;
 use tempfile::TempDir;
-use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::webdriver::Session;
 
 /// If set, tests fail without a browser. CI sets it.
 const REQUIRED: &str = "CHITCHAT_REQUIRE_BROWSER";
-/// Only for tests that hang. Nothing takes this long on any machine.
-const PATIENCE: Duration = Duration::from_secs(120);
-
-/// Unlike most tests, a browser keeps the CPU busy. Many at once would starve each other's pages
-/// until their requests time out.
-static RUNNING: Semaphore = Semaphore::const_new(4);
+/// A browser is busy about half of the time.
+const CPU_PERCENT: usize = 50;
 
 pub(crate) struct Browser {
     session: Session,
     _server: Server,
-    _permit: SemaphorePermit<'static>,
+    _cpu: Reservation,
 }
 
 /// The process that controls the browser, and the browser's files.
 struct Server {
-    process: Child,
+    _process: Process,
     port: u16,
     profile: TempDir,
 }
@@ -40,42 +38,41 @@ impl Server {
         // It picks an IPv4 port, and ends if something else uses the same one over IPv6.
         for _ in 0..10 {
             let mut command = Command::new("chromedriver");
-            command.arg("--port=0").stdout(Stdio::piped()).stderr(Stdio::null());
+            command.arg("--port=0");
             if cfg!(unix) {
                 // Chromium puts a socket there, whose path has at most 103 bytes.
                 command.env("TMPDIR", "/tmp");
             }
-            let mut process = match command.spawn() {
+            let (process, out, mut err) = match Process::try_start(&mut command) {
                 Err(error) if error.kind() == ErrorKind::NotFound => return None,
                 started => started.expect("chromedriver starts"),
             };
-            let mut lines = BufReader::new(process.stdout.take().expect("a pipe")).lines();
+            std::thread::spawn(move || std::io::copy(&mut err, &mut std::io::sink()));
+            let mut lines = BufReader::new(out).lines();
             let port = lines.find_map(|line| {
                 let line = line.expect("chromedriver says where it listens");
                 line.rsplit_once(" successfully on port ")?.1.trim_end_matches('.').parse().ok()
             });
             let Some(port) = port else {
-                process.wait().expect("it ends");
                 continue;
             };
             // Keep reading, because the process would die if its output were closed.
             std::thread::spawn(move || lines.for_each(drop));
             let profile = TempDir::new().expect("a temporary folder can be made");
-            return Some(Self { process, port, profile });
+            return Some(Self { _process: process, port, profile });
         }
         panic!("chromedriver does not start")
     }
 }
 
 impl Drop for Server {
-    /// Also stops the browser, even after a failure.
+    /// Lets the browser remove its temporary files before it is killed.
     fn drop(&mut self) {
         if let Ok(mut stream) = TcpStream::connect(("127.0.0.1", self.port)) {
+            let _ = stream.set_read_timeout(Some(BLOCKING_LIMIT));
             let _ = stream.write_all(b"GET /shutdown HTTP/1.1\r\nhost: localhost\r\n\r\n");
             let _ = stream.read(&mut [0; 64]);
         }
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 
@@ -95,8 +92,8 @@ impl Deref for Browser {
 impl Browser {
     /// Prints a message and returns `None` if there is no browser.
     pub(crate) async fn start() -> Option<Self> {
-        let permit = RUNNING.acquire().await.expect("it is never closed");
-        let Some(server) = Server::start() else {
+        let cpu = reserve_cpu(CPU_PERCENT);
+        let Some(server) = finishes("chromedriver listens", Server::start) else {
             assert!(std::env::var_os(REQUIRED).is_none(), "chromedriver is missing: install it");
             println!("skipped: there is no chromedriver here (apt-get install chromium-driver)");
             return None;
@@ -115,7 +112,7 @@ impl Browser {
             flags.push("--no-sandbox".to_owned());
         }
         let session = Session::start(server.port, &flags).await;
-        Some(Self { session, _server: server, _permit: permit })
+        Some(Self { session, _server: server, _cpu: cpu })
     }
 
     /// Sets the colour scheme (`dark` or `light`) and the size of the window.
@@ -135,7 +132,7 @@ impl Browser {
     pub(crate) async fn until(&self, expression: &str) {
         let begin = Instant::now();
         while !self.run::<bool>(&format!("return Boolean({expression})")).await {
-            if begin.elapsed() > PATIENCE {
+            if begin.elapsed() > BLOCKING_LIMIT {
                 let page: String = self.run("return document.body.innerText").await;
                 panic!("never came true: {expression}\n{page}");
             }

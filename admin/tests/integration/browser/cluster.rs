@@ -22,7 +22,6 @@ async fn a_killed_node_is_listed_at_the_top_with_the_reason_until_it_returns() {
     browser.until_verdict("All 3 nodes are alive").await;
     drop(c);
     browser.until_verdict("c is dead").await;
-    // On a busy machine, b may seem dead for a moment too. So each step waits for its state.
     let reason = "/^c dead .*(port is closed|tolerated)/";
     browser.until(&format!("{reason}.test(document.querySelector('#missing').innerText)")).await;
     browser.until("document.querySelector('.row[aria-rowindex=\"1\"]').id === 'node-c'").await;

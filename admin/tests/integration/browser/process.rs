@@ -3,10 +3,13 @@
 use std::future::pending;
 use std::net::SocketAddr;
 use std::process::Command;
+use std::time::Duration;
 
 use chitchat::udp::PlainUdpTransport;
 use chitchat::{ChitchatConfig, ChitchatHandle};
 use chitchat_admin::{Access, router_with, serve};
+use chitchat_test_support::detector::{TOLERANT_PHI, detecting_phi};
+use chitchat_test_support::ports::reserved_addr;
 use chitchat_test_support::process::Running;
 use tokio::net::TcpListener;
 
@@ -18,11 +21,11 @@ const SEED: &str = "CHITCHAT_TEST_SEED";
 const PAGE: &str = "CHITCHAT_TEST_PAGE";
 /// Printed before its two addresses.
 const STARTED: &str = "started: ";
+const INTERVAL: Duration = Duration::from_millis(100);
 
 /// Starts a node of the test cluster, with values that must be escaped.
 pub(crate) async fn spawn(node_id: &str, seed: Option<SocketAddr>) -> ChitchatHandle {
-    // These are never killed, and must not seem dead while the browser takes the CPU.
-    spawn_at("127.0.0.1:0", node_id, seed, 1_000.0).await
+    spawn_at("127.0.0.1:0", node_id, seed, TOLERANT_PHI).await
 }
 
 async fn spawn_at(
@@ -34,7 +37,7 @@ async fn spawn_at(
     let config = ChitchatConfig::builder("test", node_id)
         .listen([listen])
         .seeds(seed)
-        .gossip_interval(std::time::Duration::from_millis(100))
+        .gossip_interval(INTERVAL)
         .phi_threshold(phi)
         .initial_key_values([("role", "indexer"), ("note", "<img src=x onerror=alert(1)>")])
         .build()
@@ -54,12 +57,12 @@ pub(crate) struct Process {
 impl Process {
     /// Starts a node with a seed.
     pub(crate) fn start(node_id: &str, seed: SocketAddr) -> Self {
-        Self::start_with(node_id, &[(SEED, seed)])
+        Self::start_with(node_id, &[(LISTEN, reserved_addr()), (SEED, seed)])
     }
 
     /// Starts the first node, the seed of the others.
     pub(crate) fn first(node_id: &str) -> Self {
-        Self::start_with(node_id, &[])
+        Self::again(node_id, reserved_addr(), reserved_addr())
     }
 
     /// Starts a node at the addresses of a killed one.
@@ -94,7 +97,7 @@ async fn node_that_runs_until_it_is_killed() {
     let Ok(node_id) = std::env::var(NODE) else { return };
     let addr = |name| std::env::var(name).unwrap_or_else(|_| "127.0.0.1:0".to_owned());
     let seed = std::env::var(SEED).ok().map(|seed| seed.parse().expect("an address"));
-    let node = spawn_at(&addr(LISTEN), &node_id, seed, 8.0).await;
+    let node = spawn_at(&addr(LISTEN), &node_id, seed, detecting_phi(INTERVAL)).await;
     let listener = TcpListener::bind(addr(PAGE)).await.expect("the port is free");
     println!("{STARTED}{} {}", node.local_addrs()[0], listener.local_addr().expect("an address"));
     serve(listener, router_with(node, Access::default().show(["role", "note"])), pending()).await;

@@ -3,6 +3,7 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use chitchat_test_support::wait::BLOCKING_LIMIT;
 use http_body_util::BodyExt;
 use hyper::client::conn::http1::handshake;
 use hyper::{Method, Request};
@@ -10,6 +11,7 @@ use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 /// Special keys for [`Session::send_keys`].
 pub(crate) const ENTER: &str = "\u{E007}";
@@ -31,8 +33,9 @@ async fn send(port: u16, method: Method, path: &str, body: &Value) -> Result<Val
     let (mut sender, connection) = handshake(TokioIo::new(stream)).await.expect("it speaks HTTP");
     tokio::spawn(connection);
     let request = Request::builder().method(method).uri(path).header("host", "localhost");
-    let response = sender.send_request(request.body(body.to_string()).expect("a request")).await;
-    let response = response.expect("a response");
+    let response = sender.send_request(request.body(body.to_string()).expect("a request"));
+    let response =
+        timeout(BLOCKING_LIMIT, response).await.map_err(|_| "timed out")?.expect("a response");
     let is_success = response.status().is_success();
     let body = response.into_body().collect().await.expect("all of it").to_bytes();
     let value = serde_json::from_slice::<Value>(&body).expect("JSON")["value"].take();

@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::process::Command;
 
 use chitchat_admin::{router, serve};
+use chitchat_test_support::process::output;
 use tokio::net::TcpListener;
 
 use crate::http::common::cluster;
@@ -36,7 +37,8 @@ async fn the_documented_clients_list_the_live_nodes() {
     for (program, arguments) in clients {
         let mut command = Command::new(program);
         command.args(arguments).env("CHITCHAT_URL", &url);
-        let output = tokio::task::spawn_blocking(move || command.output()).await.expect("it ends");
+        let output =
+            tokio::task::spawn_blocking(move || output(&mut command)).await.expect("it ends");
         let output = match output {
             Ok(output) => output,
             Err(error) if error.kind() == ErrorKind::NotFound => {
