@@ -4,7 +4,7 @@
 //! cargo run --example discovery
 //! ```
 //!
-//! The registry here is a folder with a file for each node. A database table, SRV records or mDNS
+//! The registry here is a directory with a file for each node. A database table, SRV records or mDNS
 //! work in the same way: read the addresses now and then, and pass them to `set_seeds`.
 
 use std::error::Error;
@@ -39,8 +39,8 @@ async fn run(name: &str, registry: &Path) -> Result<chitchat::ChitchatHandle, Bo
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let folder = tempfile::tempdir()?;
-    let registry = folder.path();
+    let directory = tempfile::tempdir()?;
+    let registry = directory.path();
     tokio::try_join!(run("node-0", registry), run("node-1", registry), run("node-2", registry))?;
     Ok(())
 }

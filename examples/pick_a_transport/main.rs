@@ -81,14 +81,11 @@ async fn cluster<T: Transport>(
         nodes.push(chitchat::spawn(config, transport(node)?).await?);
     }
     nodes[0].set("picked", name)?;
-    let has_it = async {
-        let mut watcher = nodes[2].live_nodes_watcher();
-        watcher.wait_for(|seen| seen.live_nodes().count() == 3).await?;
-        while nodes[2].snapshot().node("node-0").and_then(|state| state.get("picked")).is_none() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        Ok::<_, Failure>(())
-    };
+    let mut watcher = nodes[2].watcher();
+    let has_it = watcher.wait_for(|snapshot| {
+        let picked = snapshot.node("node-0").and_then(|state| state.get("picked"));
+        snapshot.live_nodes().count() == 3 && picked == Some(name)
+    });
     tokio::time::timeout(Duration::from_secs(30), has_it).await??;
     println!("{name:8} 3 nodes see each other and share a key after {:?}", since.elapsed());
     for node in nodes {

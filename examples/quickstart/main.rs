@@ -1,5 +1,7 @@
 //! Demonstrates a cluster on this machine: joining, keys, failure, restart and leaving.
 //!
+//! It reports how long each step takes. For a minimal program, see the `hello` example.
+//!
 //! ```text
 //! cargo run --example quickstart
 //! cargo run --example quickstart -- --nodes 25 --transport tcp-tls --json
@@ -11,6 +13,7 @@ use std::net::UdpSocket;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use chitchat::auto::AutoTransport;
 use chitchat::quic::QuicTransport;
 use chitchat::tcp::{PlainTcpTransport, TlsTcpTransport};
 use chitchat::tls::ClusterCa;
@@ -32,7 +35,7 @@ struct Args {
     nodes: u16,
 
     /// The transport. Those with TLS get a temporary CA.
-    #[arg(long, default_value = "quic", value_parser = ["quic", "tcp-tls", "tcp", "udp"])]
+    #[arg(long, default_value = "quic", value_parser = ["quic", "auto", "tcp-tls", "tcp", "udp"])]
     transport: String,
 
     /// Gossip interval in milliseconds.
@@ -135,6 +138,7 @@ async fn start(
     let tls = ca.issue(&name)?.tls_config()?;
     Ok(match args.transport.as_str() {
         "quic" => chitchat::spawn(config, QuicTransport::new(tls)).await?,
+        "auto" => chitchat::spawn(config, AutoTransport::new(tls)).await?,
         "tcp-tls" => chitchat::spawn(config, TlsTcpTransport::new(tls)).await?,
         "tcp" => chitchat::spawn(config, PlainTcpTransport::new()).await?,
         _ => chitchat::spawn(config, PlainUdpTransport::new()).await?,
