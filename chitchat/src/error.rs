@@ -92,7 +92,7 @@ impl fmt::Display for CloseReason {
         match self {
             CloseReason::Shutdown => f.write_str("it was shut down"),
             CloseReason::HandlesDropped => f.write_str("its last handle was dropped"),
-            CloseReason::TransportClosed => f.write_str("its transport ended"),
+            CloseReason::TransportClosed => f.write_str("its transport closed unexpectedly"),
             CloseReason::Panicked(message) => {
                 write!(f, "its task panicked, which is a bug: {message}")
             }
@@ -106,13 +106,11 @@ impl fmt::Display for CloseReason {
 #[non_exhaustive]
 pub enum ConfigError {
     /// There is no address to listen on.
-    #[error(
-        "no listen address; give at least one with listen, for example 0.0.0.0:7280 or [::]:7280"
-    )]
+    #[error("no listen address; set `listen`, for example 0.0.0.0:7280 or [::]:7280")]
     NoListenAddress,
     /// The text is not an IP address with a port.
     #[error(
-        "{option}: {text:?} is not an IP address with a port; write for example 192.0.2.7:7280 or \
+        "{option}: {text:?} is not an IP address with a port; use a form such as 192.0.2.7:7280 or \
          [2001:db8::7]:7280"
     )]
     BadAddress {
@@ -123,8 +121,8 @@ pub enum ConfigError {
     },
     /// The zone of a link-local address does not name an interface of this host.
     #[error(
-        "{option}: the zone of {text:?} is no interface of this host; write the name or the number \
-         of one, such as [fe80::1%eth0]:7280"
+        "{option}: the zone of {text:?} is not an interface of this host; use an interface's name \
+         or index, as in [fe80::1%eth0]:7280"
     )]
     UnknownZone {
         /// The option: `listen` or `advertise`.

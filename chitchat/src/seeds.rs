@@ -398,7 +398,7 @@ impl Lookup {
 /// All addresses of `host:port`. Waits for as long as the system's resolver does.
 pub(crate) async fn look_up(name: &str) -> Result<BTreeSet<SocketAddr>, String> {
     if let (Err(_), Some(zone)) = (name.parse::<SocketAddr>(), NamedZone::parse(name)) {
-        let addr = zone.resolve().ok_or("its zone is no interface of this host")?;
+        let addr = zone.resolve().ok_or("its zone is not an interface of this host")?;
         return Ok(BTreeSet::from([addr]));
     }
     let addrs = lookup_host(name).await.map_err(|error| error.to_string())?;

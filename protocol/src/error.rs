@@ -31,10 +31,7 @@ pub enum WriteError {
     #[error("keys that start with a NUL character are reserved; choose another key")]
     ReservedKey,
     /// The key is longer than the limit.
-    #[error(
-        "the key has {len} bytes and the limit is {limit}; shorten it, or raise max_key_len on all \
-         nodes"
-    )]
+    #[error("the key is {len} bytes, but the limit is {limit} (max_key_len); use a shorter key")]
     KeyTooLong {
         /// The size of the key, in bytes.
         len: usize,
@@ -43,9 +40,8 @@ pub enum WriteError {
     },
     /// The value exceeds the node's limits or the transport's maximum message size.
     #[error(
-        "key and value have {len} bytes and the limit is {limit}; split the value, or make room \
-         for it on all nodes in max_value_len, max_decompressed_len and the transport's \
-         max_message_len (below 64 KiB over UDP, up to 4 MiB over QUIC and TCP)"
+        "the key and value total {len} bytes, but the limit is {limit} (from max_value_len, \
+         max_message_len and max_decompressed_len); split the value across several keys"
     )]
     ValueTooLong {
         /// The combined size of the key and the value, in bytes.
@@ -55,8 +51,8 @@ pub enum WriteError {
     },
     /// The node has too many entries. Tombstones count until their grace period is over.
     #[error(
-        "the node has reached the limit of {limit} entries; raise max_keys_per_node on all nodes, \
-         or delete some and wait: deleted keys count for marked_for_deletion_grace_period"
+        "the node has reached the limit of {limit} entries, including deleted keys within \
+         marked_for_deletion_grace_period; raise max_keys_per_node on all nodes"
     )]
     TooManyKeys {
         /// The limit.
@@ -101,22 +97,22 @@ pub enum ForgetError {
         node_id: NodeId,
     },
     /// No such node is known.
-    #[error("there is no node {node_id:?}; check the name, or it has been removed already")]
+    #[error("there is no node {node_id:?}; check the name against the member list")]
     Unknown {
         /// The id of the node.
         node_id: NodeId,
     },
     /// The node was asked to forget itself.
-    #[error("a node cannot forget itself; let it leave")]
+    #[error("a node cannot forget itself; use `leave` instead")]
     Itself,
     /// This node is not gossiping.
     ///
     /// It has left, is a [duplicate](crate::NodeStatus::Duplicate), or has no valid certificate.
-    #[error("this node does not gossip, so no other node would hear of it; ask another one")]
+    #[error("this node is not gossiping, so it cannot propagate the removal; use another node")]
     NotGossiping,
     /// This node's state already holds the maximum number of requests to forget a node.
     #[error(
-        "this node has been asked to forget {limit} nodes lately, the most it may; ask another one"
+        "this node has reached its limit of {limit} recently forgotten nodes; use another node"
     )]
     TooMany {
         /// The limit.
@@ -144,7 +140,7 @@ pub enum ConfigError {
     #[error("the cluster id is empty; choose one for all nodes of the cluster")]
     EmptyClusterId,
     /// The cluster id is too long.
-    #[error("the cluster id has {len} bytes and the limit is {limit}; shorten it")]
+    #[error("the cluster id is {len} bytes, but the limit is {limit}; shorten it")]
     ClusterIdTooLong {
         /// The length of the id, in bytes.
         len: usize,
@@ -155,7 +151,7 @@ pub enum ConfigError {
     #[error("the node id is empty; give every node a unique id")]
     EmptyNodeId,
     /// The node id is too long.
-    #[error("the node id has {len} bytes and the limit is {limit}; shorten it")]
+    #[error("the node id is {len} bytes, but the limit is {limit}; shorten it")]
     NodeIdTooLong {
         /// The length of the id, in bytes.
         len: usize,
@@ -181,9 +177,7 @@ pub enum ConfigError {
         expected: &'static str,
     },
     /// A duration is too short in combination with other settings.
-    #[error(
-        "{field} is {value:?}, but with {beside} it must be at least {needed:?}; change either"
-    )]
+    #[error("{field} is {value:?}, but with {beside} it must be at least {needed:?}; increase it")]
     TooShort {
         /// Name of the field.
         field: &'static str,
@@ -196,8 +190,8 @@ pub enum ConfigError {
     },
     /// The transport's limits are too small.
     #[error(
-        "the transport prefers messages of {preferred} bytes and carries {max} at most, which \
-         cannot carry the protocol; let it prefer at least {needed}, and carry no less than that"
+        "the transport's preferred_message_len is {preferred}, and its max_message_len is {max}; \
+         use a preferred size of at least {needed}, and a maximum that is no smaller"
     )]
     LinkTooSmall {
         /// Preferred length.

@@ -84,15 +84,15 @@ pub enum TlsError {
     },
     /// The private key does not match the certificate.
     #[error(
-        "the private key does not belong to the certificate; replace both together, the first \
-         certificate of the chain being this node's own"
+        "the private key does not belong to the certificate; use the key of the first certificate \
+         in the chain, which must be this node's own"
     )]
     KeyMismatch,
     /// A revocation list cannot be used.
     #[error(transparent)]
     RevocationList(#[from] RevocationListError),
     /// Revocation lists are required, but there is none.
-    #[error("revocation lists are required, but there is none; add one, or do not require them")]
+    #[error("revocation lists are required, but there is none; add a list for each CA")]
     NoRevocationList,
     /// The SAN template is invalid.
     #[error(transparent)]
@@ -107,7 +107,7 @@ pub enum TlsError {
         reason: Arc<str>,
     },
     /// A cluster or node id is empty or longer than 255 bytes.
-    #[error("the {which} id has {len} bytes; give it 1 to 255")]
+    #[error("the {which} id is {len} bytes; use an id of 1 to 255 bytes")]
     BadId {
         /// "cluster" or "node".
         which: &'static str,
@@ -115,7 +115,7 @@ pub enum TlsError {
         len: usize,
     },
     /// Peers would reject this node's certificate.
-    #[error("this node's certificate cannot be used as {expected}: {}", own_fault(.error))]
+    #[error("this node's certificate {}", own_fault(.expected, .error))]
     OwnCertificate {
         /// The SAN that it should have.
         expected: Arc<str>,
@@ -164,7 +164,7 @@ pub enum TlsError {
         id: Arc<str>,
     },
     /// [`TlsConfig::reconfigure`](crate::TlsConfig::reconfigure) cannot change this setting.
-    #[error("{name} cannot change while the node runs; restart it")]
+    #[error("{name} cannot change while the node runs; restart the node to apply it")]
     FixedSetting {
         /// The setting.
         name: &'static str,
@@ -179,7 +179,7 @@ pub enum TlsError {
         protocols: Vec<String>,
     },
     /// A file is empty. Another program may have created it, and not written to it yet.
-    #[error("{} contains nothing instead of {expected}; {remedy}", path.display())]
+    #[error("{} is empty, but should contain {expected}; {remedy}", path.display())]
     EmptyFile {
         /// The file.
         path: PathBuf,
@@ -196,13 +196,13 @@ impl TlsError {
     }
 }
 
-/// The message of `WrongNode` suspects an address, which a node's own certificate does not have.
-fn own_fault(error: &IdentityError) -> String {
+/// For a wrong name, the usual advice is about addresses, which do not apply to the node itself.
+fn own_fault(expected: &str, error: &IdentityError) -> String {
     match error {
-        IdentityError::WrongNode { san, expected } => format!(
-            "the certificate's SAN {san} is of another node, expected {expected}; use the \
-             certificate that was issued to this node"
+        IdentityError::WrongNode { san, .. } | IdentityError::WrongCluster { san, .. } => format!(
+            "was issued to \"{san}\", but this node is \"{expected}\"; use a certificate with \
+             this node's name"
         ),
-        _ => error.to_string(),
+        _ => format!("cannot be used as {expected}: {error}"),
     }
 }

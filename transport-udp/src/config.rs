@@ -104,7 +104,7 @@ mod tests {
         let config = PlainUdpConfig { max_message_len: 1_000, ..PlainUdpConfig::default() };
         assert_eq!(
             config.validate().unwrap_err().to_string(),
-            "preferred_message_len is 1400; set it to 1 to 1000"
+            "preferred_message_len is 1400; set it to between 1 and 1000"
         );
     }
 }

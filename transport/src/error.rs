@@ -9,10 +9,10 @@ use std::net::SocketAddr;
 #[non_exhaustive]
 pub enum OpenError {
     /// There is no address to listen on.
-    #[error("no listen address; give at least one, for example 0.0.0.0:7280 or [::]:7280")]
+    #[error("no listen address; specify at least one, for example 0.0.0.0:7280 or [::]:7280")]
     NoListenAddress,
     /// There are more listen addresses than allowed.
-    #[error("{count} listen addresses; give at most {limit}")]
+    #[error("too many listen addresses ({count}); specify at most {limit}")]
     TooManyListenAddresses {
         /// Number of addresses.
         count: usize,
@@ -62,7 +62,7 @@ pub enum SendError {
     /// The queue for this peer or socket is full.
     ///
     /// The message is dropped, and later gossip repairs the loss.
-    #[error("the send queue is full, because the peer or the network is slow; send less or later")]
+    #[error("the send queue is full, because the peer or the network is slow; try again later")]
     QueueFull,
     /// The message is longer than [`max_message_len`](crate::TransportSender::max_message_len).
     #[error("a message of {len} bytes exceeds the transport's limit of {limit} bytes; split it")]

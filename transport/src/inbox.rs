@@ -80,7 +80,7 @@ struct PeerQueue {
 
 /// The entry was dropped, because the queue is full or closed. The caller should count it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the queue towards the node is full or closed; the newest entry was dropped")]
+#[error("the receive queue is full or closed; the newest entry was dropped")]
 #[non_exhaustive]
 pub struct InboxFull;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 /// A setting of a transport is out of range.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{setting} is {value}; set it to {min} to {max}")]
+#[error("{setting} is {value}; set it to between {min} and {max}")]
 #[non_exhaustive]
 pub struct SettingError {
     /// The name of the field.
@@ -32,7 +32,7 @@ impl fmt::Debug for SettingError {
 /// use chitchat_transport::check_settings;
 ///
 /// let error = check_settings([("queue_bytes", 10, 64..=1_024)]).unwrap_err();
-/// assert_eq!(error.to_string(), "queue_bytes is 10; set it to 64 to 1024");
+/// assert_eq!(error.to_string(), "queue_bytes is 10; set it to between 64 and 1024");
 /// ```
 ///
 /// # Errors

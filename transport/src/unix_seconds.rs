@@ -18,7 +18,7 @@ pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
     let seconds = u64::deserialize(deserializer)?;
     SystemTime::UNIX_EPOCH
         .checked_add(Duration::from_secs(seconds))
-        .ok_or_else(|| serde::de::Error::custom("a moment that no clock here can reach"))
+        .ok_or_else(|| serde::de::Error::custom("the timestamp is out of range"))
 }
 
 /// The same for optional times.

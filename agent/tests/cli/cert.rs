@@ -76,9 +76,9 @@ fn a_certificate_is_checked_as_peers_check_it() {
 
     let rejected = |args: &[&str]| show(folder.path(), args).failure(1);
     let text = rejected(&["node-1/cert.pem", "--cluster", "test"]);
-    assert!(text.contains("is of another cluster"), "{text}");
+    assert!(text.contains("issued for another cluster"), "{text}");
     let text = rejected(&["node-1/cert.pem", "--node", "node-2"]);
-    assert!(text.contains("is of another node"), "{text}");
+    assert!(text.contains("issued to another node"), "{text}");
     let text = rejected(&["ca.pem"]);
     assert!(text.starts_with("peers reject it: "), "{text}");
 

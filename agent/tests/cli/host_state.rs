@@ -23,7 +23,7 @@ fn an_interface_or_an_address_may_still_come() {
     let folder = crate::short_folder();
     for flag in ["--listen", "--advertise"] {
         for (address, code, text) in [
-            ("[fe80::5%missing0]:7280", 1, "no interface of this host"),
+            ("[fe80::5%missing0]:7280", 1, "not an interface of this host"),
             ("2001:db8::1:5", 1, "[2001:db8::1]:5"),
             ("2001:db8::7:7280", 2, "[2001:db8::7]:7280"),
             ("[2001:db8::5%missing0]:7280", 2, "not an IP address"),

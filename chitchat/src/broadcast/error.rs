@@ -11,7 +11,7 @@ pub enum BroadcastError {
     #[error("the topic is empty or has control characters; choose a printable name")]
     BadTopic,
     /// The topic is longer than the limit.
-    #[error("the topic has {len} bytes and the limit is {limit}; shorten it")]
+    #[error("the topic is {len} bytes, but the limit is {limit}; shorten it")]
     TopicTooLong {
         /// The size of the topic, in bytes.
         len: usize,
@@ -23,8 +23,8 @@ pub enum BroadcastError {
     /// It exceeds [`Broadcast::MAX_TEXT_LEN`](crate::Broadcast::MAX_TEXT_LEN), the node's limits,
     /// or the transport's message size.
     #[error(
-        "the text has {len} bytes and the limit is {limit}; shorten it, or put it into a key and \
-         broadcast the key's name"
+        "the text is {len} bytes, but the limit is {limit}; store it in a key, and broadcast the \
+         key's name"
     )]
     TextTooLong {
         /// The size of the text, in bytes.
@@ -33,9 +33,7 @@ pub enum BroadcastError {
         limit: usize,
     },
     /// The time to live is zero, or longer than the limit.
-    #[error(
-        "the time to live is {ttl:?} and the limit is {limit:?}; choose one above zero within it"
-    )]
+    #[error("the time to live of {ttl:?} is out of range; use one above zero and up to {limit:?}")]
     TtlOutOfRange {
         /// The time to live.
         ttl: Duration,

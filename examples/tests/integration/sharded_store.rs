@@ -104,7 +104,7 @@ async fn a_node_at_the_endpoint_of_another_gets_no_request_and_the_next_one_is_t
         .watch(|snapshot| snapshot.node("c").and_then(|c| c.get("endpoint")).map(str::to_owned));
     seen.wait_for(|endpoint| endpoint.as_ref() == Some(&taken)).await.unwrap();
     cluster.write_and_read(0, 0, &key, "value").await;
-    assert_eq!(cluster.lines("chitchat://store/b is of another node").len(), 2);
+    assert_eq!(cluster.lines("issued to another node (chitchat://store/b)").len(), 2);
     assert_eq!(cluster.lines(" from "), [""; 0]);
 }
 

@@ -175,7 +175,7 @@ fn a_stranger_with_another_ca_causes_no_warning(transport: &'static str) {
     let warnings = stranger.warnings();
     assert_eq!(warnings.len(), 1, "{}", stranger.transcript());
     assert!(warnings[0].contains("peer authentication failed"), "{}", stranger.transcript());
-    assert!(warnings[0].contains("if you expect this CA, add it"), "{}", stranger.transcript());
+    assert!(warnings[0].contains("check the trusted CAs"), "{}", stranger.transcript());
 }
 
 #[test]

@@ -57,7 +57,7 @@ pub enum CaError {
     #[error(transparent)]
     Template(#[from] TemplateError),
     /// A cluster or node id is empty or longer than 255 bytes.
-    #[error("the {which} id has {len} bytes; give it 1 to 255")]
+    #[error("the {which} id is {len} bytes; use an id of 1 to 255 bytes")]
     BadId {
         /// "cluster" or "node".
         which: &'static str,
@@ -65,7 +65,7 @@ pub enum CaError {
         len: usize,
     },
     /// The validity ends before it begins.
-    #[error("the validity ends before it begins; swap the two")]
+    #[error("the validity ends before it begins; swap `not_before` and `not_after`")]
     BadValidity,
     /// One of the [`hosts`](IssueOptions::hosts) cannot be put into the certificate.
     #[error("the host {host:?} {reason}")]

@@ -103,8 +103,8 @@ debug_is_message!(TemplateError);
 pub enum TemplateError {
     /// The template is not a URI with a scheme and an authority.
     #[error(
-        "the SAN template {template:?} is not a URI; write it like {DEFAULT_SAN_TEMPLATE}, or \
-         like DNS:{{node_id}}.{{cluster_id}}.example.org"
+        "the SAN template {template:?} is not a URI; use a form such as {DEFAULT_SAN_TEMPLATE} or \
+         DNS:{{node_id}}.{{cluster_id}}.example.org"
     )]
     NotAUri {
         /// The template.
@@ -127,8 +127,7 @@ pub enum TemplateError {
     /// A segment has an unknown placeholder, or mixes a placeholder with other text.
     #[error(
         "the part {part:?} of the SAN template {template:?} is neither {{cluster_id}}, nor \
-         {{node_id}}, nor plain text; a place takes up a whole part between slashes, or a whole \
-         DNS label"
+         {{node_id}}, nor plain text; give each placeholder its own path segment or DNS label"
     )]
     BadPlace {
         /// The template.

@@ -70,7 +70,7 @@ fn split_section(piece: &str) -> Result<(&str, &str, &str), &'static str> {
     let start = piece.split_once(DASHES).filter(|(label, _)| !label.contains('\n'));
     let (label, rest) = start.ok_or("a section begins with a malformed line")?;
     let end = rest.split_once(&format!("{END}{label}{DASHES}"));
-    let (body, rest) = end.ok_or("a section has no end; is it still being written?")?;
+    let (body, rest) = end.ok_or("a section has no END line, and may be incomplete")?;
     Ok((label, body, rest))
 }
 

@@ -59,8 +59,8 @@ pub enum IdentityError {
     },
     /// The chain does not lead to a trust anchor.
     #[error(
-        "the certificate{} was not issued by a CA that is trusted here; if you expect this CA, \
-         add it to the trusted ones, or send the intermediate certificates along",
+        "the certificate{} was not issued by a CA that is trusted here; check the trusted CAs, and \
+         that the chain includes all intermediate certificates",
         named(.san)
     )]
     UnknownIssuer {
@@ -80,7 +80,8 @@ pub enum IdentityError {
     },
     /// A certificate of the chain has expired.
     #[error(
-        "the certificate{}, or one above it, expired at {}; renew it, or set the clock",
+        "the certificate{} or its issuer expired at {}; renew it, unless this host's clock is \
+         wrong",
         named(.san),
         Utc(*.not_after)
     )]
@@ -92,7 +93,7 @@ pub enum IdentityError {
     },
     /// A certificate of the chain is not valid yet. Peers allow five minutes of clock skew.
     #[error(
-        "the certificate{}, or one above it, is valid only from {}; set the clock, or wait",
+        "the certificate{} or its issuer is valid only from {}; check this host's clock",
         named(.san),
         Utc(*.not_before)
     )]
@@ -104,8 +105,8 @@ pub enum IdentityError {
     },
     /// A certificate of the chain has been revoked.
     #[error(
-        "the certificate{}, or one above it, has been revoked; issue a new one with a new key if \
-         the node is to come back",
+        "the certificate{} or its issuer has been revoked; to readmit the node, issue a new one \
+         with a new key",
         named(.san)
     )]
     Revoked {
@@ -114,8 +115,7 @@ pub enum IdentityError {
     },
     /// Revocation lists are required, and an issuer in the chain has none.
     #[error(
-        "no revocation list covers the certificate{}; add the list of every issuer in its chain, \
-         or do not require lists",
+        "no revocation list covers the certificate{}; add the list of every issuer in its chain",
         named(.san)
     )]
     RevocationUnknown {
@@ -137,7 +137,7 @@ pub enum IdentityError {
     /// The certificate may not be used for the peer's role.
     #[error(
         "the certificate{} is not meant for TLS {} authentication; issue it for both client and \
-         server authentication, or without extended key usage",
+         server authentication",
         named(.san),
         role_name(*.role)
     )]
@@ -151,8 +151,7 @@ pub enum IdentityError {
     ///
     /// Name constraints on URIs or directory names are not supported, and therefore rejected.
     #[error(
-        "the chain of the certificate{} is not allowed ({reason}); issue it again \
-         without this fault, or under another CA",
+        "the chain of the certificate{} is not allowed ({reason}); correct this and issue it again",
         named(.san)
     )]
     NotAllowed {
@@ -164,7 +163,7 @@ pub enum IdentityError {
     /// The certificate has no SAN of the template's type, URI or DNS name.
     #[error(
         "the certificate has no {} SAN, expected {expected}; issue it with that SAN, or set a SAN \
-         template that fits it",
+         template that matches it",
         if .expected.starts_with(crate::name::dns::PREFIX) { "DNS" } else { "URI" }
     )]
     NoSan {
@@ -184,8 +183,8 @@ pub enum IdentityError {
     },
     /// The certificate's SAN names no node.
     #[error(
-        "the certificate's SAN {san} names no node ({error}), expected {expected}; issue it with \
-         that SAN"
+        "the certificate's SAN {san} is not a valid node name ({error}), expected {expected}; \
+         issue it with that SAN"
     )]
     BadSan {
         /// The SAN.
@@ -197,8 +196,8 @@ pub enum IdentityError {
     },
     /// The certificate names a node of another cluster.
     #[error(
-        "the certificate's SAN {san} is of another cluster, expected {expected}; connect to \
-         nodes of this cluster only, or issue it for this one"
+        "the certificate was issued for another cluster ({san}), expected {expected}; check the \
+         cluster id and the seeds"
     )]
     WrongCluster {
         /// The SAN.
@@ -208,9 +207,8 @@ pub enum IdentityError {
     },
     /// The certificate names another node.
     #[error(
-        "the certificate's SAN {san} is of another node, expected {expected}; after dialling, the \
-         usual cause is a stale address, so look the node up again; otherwise use the certificate \
-         that was issued to it"
+        "the certificate was issued to another node ({san}), expected {expected}; check for a \
+         stale address or a misplaced certificate"
     )]
     WrongNode {
         /// The SAN.
@@ -247,7 +245,7 @@ pub enum IdentityError {
     /// The cryptography provider lacks an algorithm of the chain. Its kind is `bad_signature`.
     #[error(
         "the certificate{} cannot be verified: {reason}; use P-256, P-384 or RSA of at least 2048 \
-         bits with SHA-256 or SHA-384, or Ed25519, which all providers have",
+         bits with SHA-256 or SHA-384, or Ed25519, which all providers support",
         named(.san)
     )]
     UnsupportedAlgorithm {

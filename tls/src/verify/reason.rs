@@ -13,7 +13,7 @@ pub(crate) fn reason(error: &Error) -> String {
         Error::UnsupportedSignatureAlgorithmForPublicKeyContext(context)
         | Error::UnsupportedCrlSignatureAlgorithmForPublicKeyContext(context) => {
             return format!(
-                "it does not fit the issuer's {} key",
+                "it does not match the issuer's {} key",
                 name(&context.public_key_algorithm_id)
             );
         }

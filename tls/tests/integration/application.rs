@@ -137,9 +137,9 @@ fn a_member_is_served_and_named_and_no_session_is_resumed() {
 #[test]
 fn a_client_rejects_every_node_but_its_own() {
     for [one, two] in pairs() {
-        let reason = "chitchat://c/two is of another node, expected chitchat://c/three";
+        let reason = "issued to another node (chitchat://c/two), expected chitchat://c/three";
         assert_rejected(two.call_with(&one.client_for("three")), reason, "alert");
-        assert_rejected(two.call_with(&one.client_for("")), "is of another node", "alert");
+        assert_rejected(two.call_with(&one.client_for("")), "issued to another node", "alert");
         assert_rejected(two.call_with(&one.client_for("three")), "a stale address", "alert");
     }
 }
@@ -180,7 +180,7 @@ fn nodes_of_another_cluster_are_rejected_on_both_sides() {
         let us = Service::with_certificate(&provider, &ca.issue("us").unwrap());
         let issued = ca.issue_with(IssueOptions::new("two").cluster_id("d")).unwrap();
         let other = Service::with_certificate(&provider, &issued);
-        let reason = "chitchat://d/two is of another cluster";
+        let reason = "issued for another cluster (chitchat://d/two)";
         assert_rejected(other.call_with(&us.client_for("two")), reason, "alert");
         assert_rejected(us.call_with(&trusting(other.client_for("us"))), "alert", reason);
 

@@ -244,9 +244,13 @@ fn binding_explains_what_is_wrong_with_our_own_certificate() {
     assert_eq!(kind(IssueOptions::new("n").validity(in_days(1), in_days(2))), "not_yet_valid");
     assert_eq!(kind(IssueOptions::new("n").usages([Usage::ClientAuth])), "wrong_purpose");
     assert_eq!(kind(IssueOptions::new("n").usages([Usage::ServerAuth])), "wrong_purpose");
-    let text = bind(IssueOptions::new("m")).unwrap_err().to_string();
-    for part in ["chitchat://c/n", "chitchat://c/m", "issued to this node"] {
-        assert!(text.contains(part), "{text}");
+    for (cluster, node) in [("c", "m"), ("d", "n")] {
+        let text = bind(IssueOptions::new(node).cluster_id(cluster)).unwrap_err().to_string();
+        let expected = format!(
+            "this node's certificate was issued to \"chitchat://{cluster}/{node}\", but this node \
+             is \"chitchat://c/n\"; use a certificate with this node's name"
+        );
+        assert_eq!(text, expected);
     }
 }
 

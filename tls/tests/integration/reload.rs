@@ -114,8 +114,8 @@ fn a_reload_that_fails_changes_nothing() {
     for (file, content) in files.iter().zip(&contents) {
         let file = *file;
         fails(&|| fs::remove_file(file).unwrap(), "check the path");
-        fails(&|| fs::write(file, &content[..content.len() / 2]).unwrap(), "no end");
-        fails(&|| fs::write(file, "").unwrap(), "contains nothing instead of");
+        fails(&|| fs::write(file, &content[..content.len() / 2]).unwrap(), "no END line");
+        fails(&|| fs::write(file, "").unwrap(), "is empty, but should contain");
     }
     let other = disk.ca.issue("us").unwrap();
     fails(&|| fs::write(&disk.files.key, other.key_pem()).unwrap(), "does not belong");

@@ -146,7 +146,7 @@ mod tests {
         let config = ConnectionConfig { max_message_len: 2_000, ..ConnectionConfig::default() };
         assert_eq!(
             config.validate().unwrap_err().to_string(),
-            "preferred_message_len is 65536; set it to 1024 to 2000"
+            "preferred_message_len is 65536; set it to between 1024 and 2000"
         );
     }
 }

@@ -152,5 +152,5 @@ async fn quinn_connects_to_the_named_node_which_knows_its_caller_until_the_secre
     pair.rotate_secret(async || {}).await;
     assert_eq!(quic::caller(&pair.server, &accepted), None);
     let error = connect("other").await.unwrap_err().to_string();
-    assert!(error.contains("is of another node"), "{error}");
+    assert!(error.contains("issued to another node"), "{error}");
 }
