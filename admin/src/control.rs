@@ -21,7 +21,7 @@ pub(crate) async fn join(
     parameters.end("address")?;
     if !(1..=MAX_CONTACTS).contains(&addresses.len()) {
         return Err(ErrorResponse::bad_request(format!(
-            "{} addresses were given; give 1 to {MAX_CONTACTS}",
+            "{} addresses were given; specify 1 to {MAX_CONTACTS}",
             addresses.len()
         )));
     }
@@ -37,9 +37,10 @@ pub(crate) async fn join(
 
 async fn contact(node: &ChitchatHandle, address: String) -> Contact {
     let (node_id, error) = match node.contact(&address).await {
-        Ok(node_id) if node_id == node.id().node_id => {
-            (None, Some(format!("{address} leads to this node's own id; name another node")))
-        }
+        Ok(node_id) if node_id == node.id().node_id => (
+            None,
+            Some(format!("{address} leads to this node's own id; use the address of another node")),
+        ),
         Ok(node_id) => (Some(node_id.to_string()), None),
         Err(error) => (None, Some(error.to_string())),
     };

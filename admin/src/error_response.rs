@@ -41,7 +41,9 @@ pub(crate) async fn as_json(response: Response) -> Response {
         _ if is_json => return response,
         StatusCode::BAD_REQUEST => "cannot read the path or the body; send UTF-8 text".to_owned(),
         StatusCode::REQUEST_TIMEOUT => {
-            "the request took too long, and may still take effect; check, or try again".to_owned()
+            "the request took too long, and may still take effect; check the result before you \
+             retry"
+                .to_owned()
         }
         StatusCode::PAYLOAD_TOO_LARGE => {
             format!(

@@ -33,7 +33,7 @@ pub trait KeyStore: Send + Sync {
         apply: &mut dyn FnMut() -> bool,
     ) -> io::Result<()> {
         let _ = (changes, apply);
-        let error = "this server cannot store several keys at once; write them one by one";
+        let error = "this server cannot store several keys atomically; write them one by one";
         Err(io::Error::new(io::ErrorKind::Unsupported, error))
     }
 

@@ -147,7 +147,7 @@ pub(crate) async fn change(
     let ttl = ttl(parameters)?;
     // The node would not notice if no key is set.
     if ttl == Some(Duration::ZERO) {
-        return Err(ErrorResponse::bad_request("the ttl is zero; write for example ttl=30s"));
+        return Err(ErrorResponse::bad_request("the ttl is zero; use a duration such as ttl=30s"));
     }
     let changes = parse(&body).map_err(ErrorResponse::bad_request)?;
     let changed = write(&checkup, Several { changes, ttl }).await?;
@@ -158,13 +158,13 @@ fn parse(body: &str) -> Result<KeyChanges, String> {
     const FORM: &str = r#"send {"set": {"KEY": "VALUE"}, "delete": ["KEY"]}"#;
     // serde would also read a struct from an array.
     if !body.trim_start().starts_with('{') {
-        return Err(format!("the body is no JSON object; {FORM}"));
+        return Err(format!("the body is not a JSON object; {FORM}"));
     }
     let changes: KeyChanges =
         serde_json::from_str(body).map_err(|error| format!("{error}; {FORM}"))?;
     let count = changes.set.len() + changes.delete.len();
     if count > MAX_KEYS {
-        return Err(format!("{count} keys were given; change at most {MAX_KEYS} at once"));
+        return Err(format!("{count} keys were given; change at most {MAX_KEYS} per request"));
     }
     // No other route could address it.
     if changes.set.keys().chain(&changes.delete).any(String::is_empty) {
@@ -182,7 +182,9 @@ pub(crate) fn ttl(mut parameters: Parameters) -> Result<Option<Duration>, ErrorR
     ttl.map(|text| {
         let duration = humantime::parse_duration(&text);
         duration.map_err(|error| {
-            ErrorResponse::bad_request(format!("ttl={text}: {error}; write for example ttl=30s"))
+            ErrorResponse::bad_request(format!(
+                "ttl={text}: {error}; use a duration such as ttl=30s"
+            ))
         })
     })
     .transpose()

@@ -46,7 +46,7 @@ fn of_node(notice: &Notice) -> Option<Entry> {
     Some(match notice {
         Notice::Deaf => this(
             Warning,
-            "this node receives nothing; it may be disconnected itself"
+            "this node is not receiving any messages, and may be disconnected"
                 .into(),
         ),
         Notice::HearingAgain { silence } => {
@@ -54,11 +54,12 @@ fn of_node(notice: &Notice) -> Option<Entry> {
         }
         Notice::MassFailure { failed, live } => this(
             Warning,
-            format!("{failed} nodes failed at once, leaving this one and {live} more: a partition?"),
+            format!("{failed} nodes failed together, leaving this one and {live} more; check for a \
+                 network partition"),
         ),
         Notice::Paused { pause } => this(
             Warning,
-            format!("this process did not run for {}: is its machine overloaded?", Brief(*pause)),
+            format!("this process did not run for {}; check the host's load", Brief(*pause)),
         ),
         Notice::IdentityConflictOver => {
             this(Good, "the other process with this node's id is gone".into())
@@ -104,8 +105,8 @@ Notice::TransferStalled { transfer } => about(&transfer.owner, Warning, format!(
         Notice::TwoHistories { id, .. } => about(
             &id.node_id,
             Warning,
-            "signed two different states as one version: it runs twice from one memory image, or \
-             it lies"
+            "signed two different states with the same version; it may be a cloned VM, or \
+             malicious"
                 .into(),
         ),
         Notice::CredentialRejected { node_id, reason, .. } => {

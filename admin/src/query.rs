@@ -144,7 +144,8 @@ fn status(name: &str) -> Result<Status, ErrorResponse> {
     let named = Status::deserialize(StrDeserializer::<de::value::Error>::new(name));
     named.ok().filter(|status| *status != Status::Other).ok_or_else(|| {
         ErrorResponse::bad_request(format!(
-            "unknown status {name}; use alive, dead, left, scheduled_for_deletion or duplicate"
+            "unknown status {name:?}; use one of: alive, dead, left, scheduled_for_deletion, \
+             duplicate"
         ))
     })
 }

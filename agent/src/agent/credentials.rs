@@ -41,7 +41,8 @@ pub(super) fn check(config: &Config) -> Result<Vec<String>, ConfigError> {
 pub(super) fn unused(config: &Config) -> Option<String> {
     (config.transport.tls().is_none() && config.values.has_credentials()).then(|| {
         format!(
-            "{} ignores secrets and certificates, so nothing is protected; use quic or tcp-tls",
+            "{} ignores secrets and certificates, so nothing is protected; use quic, auto or \
+             tcp-tls",
             config.transport.name()
         )
     })

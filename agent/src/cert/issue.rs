@@ -82,7 +82,7 @@ pub(super) fn make_ca(args: &CaArgs) -> Result<(), Failure> {
         ["ca-key.pem", "ca.pem"].map(|name| folder.join(name)).iter().find(|it| it.exists())
     {
         return Err(Failure::failed(format!(
-            "{} exists, and nodes may rely on it; remove it, or choose another folder",
+            "{} exists, and nodes may rely on it; choose another directory",
             present.display()
         )));
     }
@@ -102,7 +102,7 @@ pub(super) fn issue(args: &IssueArgs) -> Result<(), Failure> {
     let options = CaOptions::default().san_template(&args.san_template);
     let ca = ClusterCa::read_pem_files(&args.cluster, &args.ca, options).map_err(|error| {
         Failure::failed(format!(
-            "{error}; create a CA with `chitchat cert ca`, or name its folder with --ca"
+            "{error}; create a CA with `chitchat cert ca`, or specify its directory with --ca"
         ))
     })?;
     let now = SystemTime::now();
@@ -121,7 +121,7 @@ pub(super) fn issue(args: &IssueArgs) -> Result<(), Failure> {
         let files = certificate.write_pem_files(folder).map_err(Failure::failed)?;
         if !args.json {
             output::line(&format!(
-                "{}  for {node}, with key.pem and ca.pem beside it",
+                "{}  for {node}, with key.pem and ca.pem in the same directory",
                 files.cert.display()
             ))?;
         }
@@ -136,7 +136,7 @@ fn folder_of(parent: &Path, node: &str) -> Result<PathBuf, Failure> {
     match (parts.next(), parts.next()) {
         (Some(Component::Normal(_)), None) => Ok(parent.join(node)),
         _ => Err(Failure::usage(format!(
-            "cannot create a folder named {node:?}; choose a node id without slashes"
+            "cannot create a directory named {node:?}; choose a node id without slashes"
         ))),
     }
 }

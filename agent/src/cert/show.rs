@@ -65,7 +65,7 @@ pub(super) fn run(args: &ShowArgs) -> Result<(), Failure> {
     let ca = args.ca.clone().unwrap_or_else(|| args.file.with_file_name("ca.pem"));
     if args.ca.is_none() && !ca.exists() {
         return Err(Failure::usage(format!(
-            "{} does not exist; name the file with the CAs that peers trust with --ca",
+            "{} does not exist; use --ca to specify the CAs that peers trust",
             ca.display()
         )));
     }

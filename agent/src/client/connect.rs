@@ -163,8 +163,8 @@ impl Target {
         let start = self.start_command();
         Failure::unreachable(match (&self.url, error.kind()) {
             (None, ErrorKind::NotFound) => format!(
-                "no agent is running: {name} does not exist; start one with `{start}`, or \
-                 name its socket with --socket"
+                "no agent is running: {name} does not exist; start one with `{start}`, or specify \
+                 its socket with --socket"
             ),
             (None, ErrorKind::ConnectionRefused) => {
                 format!("the agent at {name} has stopped; start it with `{start}`")

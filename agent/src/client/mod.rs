@@ -159,7 +159,7 @@ impl Client {
             Err(_) if !reads && self.target.is_http() => self.target.read_only(),
             // Earlier agents lack these routes.
             Err(_) if !reads || path.starts_with("/v1/broadcasts/") => Failure::failed(format!(
-                "the agent answers {status}; check that it is as new as this command"
+                "the agent responded with {status}; check that it is not older than this command"
             )),
             Err(_) => self.target.foreign(),
         })

@@ -47,7 +47,7 @@ pub(super) fn topic_path(topic: &str) -> Result<String, Failure> {
     if !(1..=limit).contains(&topic.len()) {
         let len = topic.len();
         return Err(Failure::usage(format!(
-            "the topic has {len} bytes; choose one of 1 to {limit} bytes"
+            "the topic is {len} bytes; choose one of 1 to {limit} bytes"
         )));
     }
     Ok(format!("/v1/broadcasts/{}", encoded(topic)))
@@ -56,7 +56,7 @@ pub(super) fn topic_path(topic: &str) -> Result<String, Failure> {
 fn read_text() -> Result<String, Failure> {
     let (input, limit) = (std::io::stdin(), chitchat::Broadcast::MAX_TEXT_LEN);
     if input.is_terminal() {
-        return Err(Failure::usage("the text is missing; write it after the topic, or pipe it in"));
+        return Err(Failure::usage("the text is missing; pass it after the topic, or pipe it in"));
     }
     let mut text = Vec::new();
     input.take(limit as u64 + 1).read_to_end(&mut text).map_err(|error| {
@@ -64,8 +64,8 @@ fn read_text() -> Result<String, Failure> {
     })?;
     if text.len() > limit {
         return Err(Failure::failed(format!(
-            "the input exceeds the limit of {limit} bytes; shorten it, or put it into a key and \
-             broadcast the key's name"
+            "the input exceeds the limit of {limit} bytes; store it in a key, and broadcast the \
+             key's name"
         )));
     }
     String::from_utf8(text)

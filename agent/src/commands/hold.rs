@@ -60,12 +60,16 @@ pub(crate) struct HoldArgs {
 
 fn time_to_live(text: &str) -> Result<Duration, String> {
     let ttl = duration(text)?;
-    if ttl < MIN_TTL { Err("that is too short to renew; use at least 1s".into()) } else { Ok(ttl) }
+    if ttl < MIN_TTL {
+        Err("the time to live is too short to renew; use at least 1s".into())
+    } else {
+        Ok(ttl)
+    }
 }
 
 pub(crate) async fn hold(args: &HoldArgs) -> Result<(), Failure> {
     let Some((program, arguments)) = args.command.split_first() else {
-        return Err(Failure::usage("the command is missing; write it after --"));
+        return Err(Failure::usage("the command is missing; pass it after --"));
     };
     let holder = getrandom::u64().map_err(Failure::failed)?;
     let lease = Lease {
@@ -83,7 +87,10 @@ pub(crate) async fn hold(args: &HoldArgs) -> Result<(), Failure> {
     let ended = run(child::command(program, arguments)).await;
     drop(stop);
     if !matches!(timeout(MAX_CLEAN_UP, renewals).await, Ok(Ok(Ok(())))) {
-        output::notice(&format!("warning: cannot delete the key {:?}; it expires", args.key));
+        output::notice(&format!(
+            "warning: cannot delete the key {:?}; it will expire after its time to live",
+            args.key
+        ));
     }
     // The codes are those of shells.
     let status = ended.map_err(|error| {

@@ -85,7 +85,7 @@ pub(crate) async fn get(args: &GetArgs) -> Result<(), Failure> {
     let (path, key) = match &args.node_and_key[..] {
         [node, key] => (format!("/v1/nodes/{}", node_in_path(node)?), key),
         [key, ..] => ("/v1/self".to_owned(), key),
-        [] => return Err(Failure::usage("name a key")),
+        [] => return Err(Failure::usage("the key is missing; pass it as an argument")),
     };
     let client = Client::new(&args.target);
     let node: Node = client.get(&format!("{path}?prefix={}", encoded(key))).await?;
@@ -93,24 +93,27 @@ pub(crate) async fn get(args: &GetArgs) -> Result<(), Failure> {
         let node = &node.node_id;
         return Err(if args.target.is_http() {
             Failure::failed(format!(
-                "{node} has no key {key:?}, or it is hidden over HTTP; run this on the node's \
-                 host, without --url"
+                "node {node:?} has no key {key:?}, or it is hidden over HTTP; run this on the \
+                 node's host, without --url"
             ))
         } else {
             Failure::not_found(format!(
-                "{node} has no key {key:?}; `chitchat members {node}` lists its keys"
+                "node {node:?} has no key {key:?}; `chitchat members {node}` lists its keys"
             ))
         });
     };
     let doubt = match node.status {
         Status::Alive => None,
         Status::Left => Some("has left"),
-        Status::Duplicate => Some("runs twice, and other nodes hear the other process"),
+        Status::Duplicate => Some("is a duplicate of another process with the same id"),
         Status::Dead => Some("is dead"),
         _ => Some("is dead or has left"),
     };
     if let Some(doubt) = doubt {
-        output::notice(&format!("note: {} {doubt}; the value may be outdated", node.node_id));
+        output::notice(&format!(
+            "note: node {:?} {doubt}; the value may be outdated",
+            node.node_id
+        ));
     }
     if args.json {
         output::json(&Value { node_id: &node.node_id, key, value })
@@ -125,7 +128,7 @@ pub(crate) async fn set(args: &SetArgs) -> Result<(), Failure> {
     let mut key_values = match &args.words[..] {
         [key] if args.stdin => vec![with_input(key)?],
         _ if args.stdin => {
-            return Err(Failure::usage("--stdin takes one key; remove the other words"));
+            return Err(Failure::usage("--stdin takes one key; remove the other arguments"));
         }
         words => key_values(words)?,
     };
@@ -156,30 +159,31 @@ fn key_values(words: &[String]) -> Result<Vec<(&str, String)>, Failure> {
                 && is_input_redirected()
             {
                 output::notice(&format!(
-                    "note: this sets the key {key:?}, and reads no input; if the whole word is the \
-                     key and the input its value, add --stdin"
+                    "note: this sets the key {key:?}, and reads no input; to use the whole \
+                     argument as the key and read its value from the input, add --stdin"
                 ));
             }
             Ok(pairs)
         }
         ([word], None) if word.starts_with('=') => Err(Failure::usage(
-            "the key before `=` is empty; choose a key, or add --stdin if the whole word is the key",
+            "the key before `=` is empty; choose a key, or add --stdin if the whole argument is \
+             the key",
         )),
         ([_], None) if std::io::stdin().is_terminal() => {
-            Err(Failure::usage("the value is missing; write it after the key, or pipe it in"))
+            Err(Failure::usage("the value is missing; pass it after the key, or pipe it in"))
         }
         ([key], None) => Ok(vec![with_input(key)?]),
         ([key, value], None) => {
             if key.contains('=') {
                 output::notice(&format!(
-                    "warning: this sets the one key {key:?}; for several keys, write each as \
+                    "warning: this sets the single key {key:?}; for several keys, write each as \
                      KEY=VALUE"
                 ));
             }
             Ok(vec![(key, value.clone())])
         }
         _ => Err(Failure::usage(
-            "there are too many words; quote a value with spaces, or write each key as KEY=VALUE",
+            "too many arguments; quote a value with spaces, or write each key as KEY=VALUE",
         )),
     }
 }
@@ -245,8 +249,10 @@ pub(super) async fn warn_if_held_back(client: &Client, held_back: Option<Problem
     let condition = client.get::<NodeCondition>("/v1/condition").await;
     let mut problems = condition.into_iter().flat_map(|condition| condition.problems);
     let problem = problems.find(|problem| problem.kind == kind).map(|problem| problem.to_string());
-    let problem = problem.unwrap_or_else(|| "see `chitchat doctor`".to_owned());
-    output::notice(&format!("warning: no other node gets this change for now: {problem}"));
+    output::notice(&match problem {
+        Some(problem) => format!("warning: not replicated yet: {problem}"),
+        None => "warning: not replicated yet; run `chitchat doctor`".to_owned(),
+    });
 }
 
 async fn write_all(

@@ -16,7 +16,9 @@ use crate::exit::Failure;
 /// A node id as a part of a path.
 fn node_in_path(node_id: &str) -> Result<String, Failure> {
     if node_id.is_empty() {
-        return Err(Failure::usage("the node is not named; `chitchat members` lists all"));
+        return Err(Failure::usage(
+            "the node id is empty; run `chitchat members` to list the nodes",
+        ));
     }
     Ok(encoded(node_id))
 }

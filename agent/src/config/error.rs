@@ -29,7 +29,7 @@ pub(crate) enum ConfigError {
         }
     )]
     Unknown { origin: Origin, name: String, like: Option<&'static str> },
-    #[error("{origin}: `{name}` cannot have this type; write a string in quotes")]
+    #[error("{origin}: `{name}` has the wrong type; use a quoted string")]
     NotAText { origin: Origin, name: String },
     #[error("{origin}: {reason}")]
     BadValue { origin: Origin, reason: String },
@@ -45,16 +45,16 @@ pub(crate) enum ConfigError {
     NoHostName,
     #[error(
         "{transport} needs certificates or a shared secret, and `{missing}` is not set; set `ca`, \
-         `cert` and `key` in [tls], or else put the output of `chitchat secret` into \
-         CHITCHAT_SECRET or a `secret_file`"
+         `cert` and `key` in [tls], or put the output of `chitchat secret` into CHITCHAT_SECRET or \
+         a `secret_file`"
     )]
     NoCertificate { transport: &'static str, missing: &'static str },
     #[error(
-        "{origin}: {transport} has no authentication or encryption; use quic or tcp-tls, or set \
-         `insecure = true` in a trusted network"
+        "{origin}: {transport} has no authentication or encryption; use quic, auto or tcp-tls, or \
+         set `insecure = true` on a trusted network"
     )]
     Insecure { origin: Origin, transport: &'static str },
-    #[error("{} is longer than the limit of {limit_mib} MiB; check the path", path.display())]
+    #[error("{} is larger than the limit of {limit_mib} MiB; check the path", path.display())]
     TooLong { path: PathBuf, limit_mib: u64 },
     /// A misspelt variable or a misplaced line is often the cause of the error.
     #[error("{error} (note: {})", warnings.join(" / "))]

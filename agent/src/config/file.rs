@@ -91,7 +91,7 @@ impl<'a> File<'a> {
                     && name.trim().len() < SECRET_LEN =>
             {
                 let reason = format!(
-                    "invalid TOML: the text of `{}` needs quotes; write it as \"text\"",
+                    "invalid TOML: the value of `{}` needs quotes; write it as \"text\"",
                     name.trim()
                 );
                 ConfigError::BadValue { origin, reason }

@@ -139,7 +139,7 @@ pub(super) fn choice<T: Copy>(text: &str, kind: &str, choices: &[(&str, T)]) -> 
     let chosen = choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(text.trim()));
     chosen.map(|(_, value)| *value).ok_or_else(|| {
         let names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
-        format!("unknown {kind} {text:?}; use {}", names.join(" or "))
+        format!("unknown {kind} {text:?}; use one of: {}", names.join(", "))
     })
 }
 

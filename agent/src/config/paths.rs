@@ -71,7 +71,7 @@ pub(crate) fn claim_socket_folder(socket: &Path) -> io::Result<()> {
     if found.is_dir() && found.uid() == geteuid().as_raw() && found.mode() & 0o022 == 0 {
         return Ok(());
     }
-    Err(io::Error::other("other users can change its folder"))
+    Err(io::Error::other("other users can modify its directory"))
 }
 
 /// The socket that the agent's configuration file names, for commands.

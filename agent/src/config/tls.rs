@@ -113,8 +113,8 @@ impl Values {
             return Ok(self.path(name));
         };
         let reason = format!(
-            "`{name}` names no file, and looks like a secret itself; put that into a file, and \
-             give the file's path"
+            "`{name}` looks like a secret instead of a path; save it in a file, and specify that \
+             file's path"
         );
         Err(ConfigError::BadValue { origin: given.origin.clone(), reason })
     }

@@ -116,7 +116,12 @@ impl Folder {
     /// Creates the folder if necessary, locks it, and completes or removes what a killed agent was
     /// writing.
     pub(super) fn lock(path: &Path) -> io::Result<Folder> {
-        DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
+        created.map_err(|error| match error.kind() {
+            // An existing directory is no error, so something else has this name.
+            ErrorKind::AlreadyExists => ErrorKind::NotADirectory.into(),
+            _ => error,
+        })?;
         let handle = File::open(path)?;
         flock(&handle, FlockOperation::NonBlockingLockExclusive).map_err(|error| match error {
             Errno::WOULDBLOCK => io::Error::other("another agent uses it"),

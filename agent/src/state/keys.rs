@@ -151,7 +151,7 @@ impl StoredKeys {
     fn explain(&self, error: &io::Error, outcome: &str) -> io::Error {
         let path = self.folder.path.display();
         io::Error::other(format!(
-            "cannot write to {path}, so {outcome}: {error}; check its space and permissions"
+            "cannot write to {path}, so {outcome}: {error}; check the free space and permissions"
         ))
     }
 }

@@ -52,7 +52,8 @@ fn check_format(path: &Path) -> io::Result<()> {
 
 fn unusable(path: &Path, error: &io::Error) -> Failure {
     Failure::failed(format!(
-        "cannot use the state folder {}: {error}; correct that, or set another `state_dir`",
+        "cannot use the state directory {}: {error}; set `state_dir` to a writable directory that \
+         only this agent uses",
         path.display()
     ))
 }
@@ -64,8 +65,8 @@ pub(crate) fn check(config: &Config) -> Result<Option<String>, Failure> {
         |found: std::fs::Metadata| ![0, rustix::process::geteuid().as_raw()].contains(&found.uid());
     match examine(path) {
         Ok(Content::Whole(found)) if found != Owner::of(config) => Ok(Some(format!(
-            "the state folder {} belongs to {found}, so a start sets its keys and peers aside; to \
-             adopt them, delete {} in it",
+            "the state directory {} belongs to {found}, so its keys and peers will be set aside at \
+             startup; to adopt them, delete {} in it",
             path.display(),
             owner::FILE
         ))),
@@ -75,7 +76,9 @@ pub(crate) fn check(config: &Config) -> Result<Option<String>, Failure> {
                 && path.metadata().is_ok_and(is_of_another_user) =>
         {
             let path = path.display();
-            Ok(Some(format!("this user cannot write the state folder {path}; check as its owner")))
+            Ok(Some(format!(
+                "this user cannot write to the state directory {path}; run the check as its owner"
+            )))
         }
         Err(error) => Err(unusable(path, &error)),
     }

@@ -41,7 +41,7 @@ fn the_loser_of_a_name_is_not_ready_and_warns_of_writes() {
         let loser = twins.iter().find(|twin| twin.get("/ready").contains("duplicate"))?;
         Some(loser.run(&["set", "k", "v"])).filter(|ended| ended.err.contains("duplicate"))
     });
-    assert!(warning.code == Some(0) && warning.err.contains("no other node gets"), "{warning:?}");
+    assert!(warning.code == Some(0) && warning.err.contains("not replicated yet"), "{warning:?}");
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn the_doctor_of_a_node_without_peers_suspects_its_network_and_not_the_peers() {
     let found = doctor(&agent);
     assert_found(&found, &["fault peers", "own network"]);
     assert!(!found.contains("forget"), "{found}");
-    assert!(agent.run(&["set", "k", "v"]).err.contains("no other node gets"));
+    assert!(agent.run(&["set", "k", "v"]).err.contains("not replicated yet"));
 }
 
 #[test]

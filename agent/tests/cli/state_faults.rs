@@ -77,8 +77,8 @@ fn check_and_doctor_report_a_folder_that_is_impossible_or_read_only() {
                 .env("CHITCHAT_STATE_DIR", path.join(state));
             run(command.env("CHITCHAT_ADMIN_SOCKET", path.join("no.sock")))
         };
-        assert!(with(&["agent", "--check"]).failure(1).contains("state folder"), "{state}");
-        assert_found(&with(&["doctor"]).out, &["fault", "state folder"]);
+        assert!(with(&["agent", "--check"]).failure(1).contains("state directory"), "{state}");
+        assert_found(&with(&["doctor"]).out, &["fault", "state directory"]);
     }
     fs::set_permissions(path, Permissions::from_mode(0o700)).expect("changed");
     run(folder.check().arg("--state-dir").arg(path.join("new/state"))).success();
