@@ -7,6 +7,7 @@ mod sigpipe;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use chitchat_test_support::clock::pace;
 use chitchat_test_support::wait::{holds_within, until};
 use chitchat_transport::connections::CloseCode;
 use chitchat_transport::{
@@ -14,7 +15,7 @@ use chitchat_transport::{
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::{advance, pause, resume, sleep, timeout};
+use tokio::time::{advance, pause, sleep, timeout};
 
 use super::*;
 use crate::frame::{Decoder, FRAME_LIMIT, Received, put_goodbye, put_message, put_pong};
@@ -106,35 +107,25 @@ async fn until_timeout(what: &str, holds: impl Fn() -> bool) {
 
 const STEP: Duration = Duration::from_millis(50);
 
-/// Runs the virtual clock at ten times real time. In each step, the sockets get a moment of real
-/// time.
+/// Lets time pass ten times as fast as [`pace`] does.
 async fn pass(time: Duration) {
     let end = Instant::now() + time;
     while Instant::now() < end {
-        pause();
-        advance(STEP * 9 / 10).await;
-        resume();
-        sleep(STEP / 10).await;
+        advance(Duration::from_millis(9)).await;
+        sleep(Duration::from_millis(1)).await;
     }
 }
 
-/// Stops the clock until it is dropped, so that no time limit passes on a busy machine.
+/// Stops the clock until it is dropped, so that no timeout expires.
 struct Frozen {
     _ends_task: std::sync::mpsc::Sender<()>,
 }
 
 fn freeze() -> Frozen {
-    pause();
     // A paused clock jumps to the next timer, except while a blocking task runs.
     let (_ends_task, dropped) = std::sync::mpsc::channel();
     tokio::task::spawn_blocking(move || dropped.recv_timeout(GUARD));
     Frozen { _ends_task }
-}
-
-impl Drop for Frozen {
-    fn drop(&mut self) {
-        resume();
-    }
 }
 
 /// A scripted peer.
@@ -215,8 +206,9 @@ async fn listener() -> (TcpListener, SocketAddr) {
     (listener, addr)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn peers_see_the_port_that_is_listened_on_and_a_connection_at_rest_is_flushed() {
+    tokio::spawn(pace());
     let (a, mut b) = (End::open("a").await, End::open("b").await);
     a.send(&b.to("b"), b"short");
     assert_eq!(b.message().await.from.remote(), a.addr());
@@ -231,8 +223,9 @@ async fn peers_see_the_port_that_is_listened_on_and_a_connection_at_rest_is_flus
 }
 
 /// Simultaneous dials are rare, and their order is random, so the test tries many pairs.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn two_that_dial_each_other_at_once_end_up_with_one_connection_and_lose_nothing() {
+    tokio::spawn(pace());
     let mut pairs = tokio::task::JoinSet::new();
     for pair in 0..30 {
         pairs.spawn(async move {
@@ -259,8 +252,9 @@ async fn two_that_dial_each_other_at_once_end_up_with_one_connection_and_lose_no
     assert!(opened.contains(&2), "no two dials at once: {opened:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_peer_that_was_restarted_is_found_again_and_what_waited_for_it_arrives() {
+    tokio::spawn(pace());
     let (mut a, mut b) = (End::open("a").await, End::open("b").await);
     let (addr, to_b) = (b.addr(), b.to("b"));
     a.send(&to_b, b"before");
@@ -277,8 +271,9 @@ async fn a_peer_that_was_restarted_is_found_again_and_what_waited_for_it_arrives
     assert_eq!(b.message().await.bytes, "after");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_peer_that_closes_in_order_is_no_failure_and_its_last_messages_arrive() {
+    tokio::spawn(pace());
     let (a, mut b) = (End::open("a").await, End::open("b").await);
     let to_b = b.to("b");
     a.send(&to_b, b"first");
@@ -294,8 +289,9 @@ async fn a_peer_that_closes_in_order_is_no_failure_and_its_last_messages_arrive(
     assert_eq!(b.sender.stats().failures.len(), 0, "{:?}", b.sender.stats().failures);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_peer_that_answers_nothing_is_given_up_after_it_was_asked() {
+    tokio::spawn(pace());
     let (mut a, (listener, addr)) = (End::open("a").await, listener().await);
     let to = Destination::node("mute", [addr]);
     a.send(&to, b"anybody there?");
@@ -314,8 +310,9 @@ async fn a_peer_that_answers_nothing_is_given_up_after_it_was_asked() {
     assert_eq!(a.message().await.bytes, "yes");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_peer_that_only_says_that_it_is_there_is_kept() {
+    tokio::spawn(pace());
     let (a, (listener, addr)) = (End::open("a").await, listener().await);
     a.send(&Destination::node("terse", [addr]), b"hello");
     let mut terse = Puppet::accept(&listener, "terse").await;
@@ -332,8 +329,9 @@ async fn a_peer_that_only_says_that_it_is_there_is_kept() {
     assert_eq!((a.connections(), a.failures("unanswered")), (1, 0));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_peer_that_takes_nothing_is_given_up_though_it_talks_and_delays_nobody() {
+    tokio::spawn(pace());
     let (a, mut b) = (End::open("a").await, End::open("b").await);
     let (listener, addr) = listener().await;
     let to = Destination::node("deaf", [addr]);
@@ -363,8 +361,9 @@ async fn a_peer_that_takes_nothing_is_given_up_though_it_talks_and_delays_nobody
     assert_eq!(a.failures("unanswered"), 1, "counted again while it closes");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn whoever_does_not_introduce_itself_gives_its_place_back() {
+    tokio::spawn(pace());
     let mut config = ConnectionConfig::default();
     (config.max_handshakes, config.max_handshakes_per_network) = (2, 2);
     let mut a = End::open_with(config, "a", "127.0.0.1:0".parse().unwrap()).await;
@@ -391,8 +390,9 @@ fn handshakes_leave_most_file_descriptors_to_others() {
 }
 
 /// A failed handshake may have cost as much CPU time as one that succeeds.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_failed_handshake_keeps_its_place_for_a_second() {
+    tokio::spawn(pace());
     let mut config = ConnectionConfig::default();
     (config.max_handshakes, config.max_handshakes_per_network) = (2, 2);
     let a = End::open_with(config, "a", "127.0.0.1:0".parse().unwrap()).await;
@@ -410,8 +410,9 @@ async fn a_failed_handshake_keeps_its_place_for_a_second() {
     Puppet::dial(a.addr(), "b").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_message_that_is_not_ended_is_not_waited_for_and_others_pass_meanwhile() {
+    tokio::spawn(pace());
     let mut a = End::open("a").await;
     let mut slow = Puppet::dial(a.addr(), "slow").await;
     let mut other = Puppet::dial(a.addr(), "other").await;
@@ -425,8 +426,9 @@ async fn a_message_that_is_not_ended_is_not_waited_for_and_others_pass_meanwhile
     assert_eq!(slow.frame().await, None, "closed");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_message_is_waited_for_while_its_bytes_keep_arriving() {
+    tokio::spawn(pace());
     let mut a = End::open("a").await;
     let mut slow = Puppet::dial(a.addr(), "slow").await;
     let mut frame = BytesMut::new();
@@ -438,8 +440,9 @@ async fn a_message_is_waited_for_while_its_bytes_keep_arriving() {
     assert_eq!(a.message().await.bytes, "a byte a second");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_flood_is_held_up_and_those_beside_it_are_not() {
+    tokio::spawn(pace());
     let mut a = End::open("a").await;
     let mut flood = Puppet::dial(a.addr(), "flood").await;
     let mut other = Puppet::dial(a.addr(), "other").await;
@@ -467,8 +470,9 @@ async fn a_flood_is_held_up_and_those_beside_it_are_not() {
     flooding.abort();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn nonsense_ends_a_connection_and_is_counted() {
+    tokio::spawn(pace());
     let mut a = End::open("a").await;
     let mut stranger = Puppet::unknown(a.addr()).await;
     stranger.stream.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
@@ -483,8 +487,9 @@ async fn nonsense_ends_a_connection_and_is_counted() {
     assert_eq!(a.sender.stats().dropped_malformed, 2);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn another_node_than_the_one_that_was_looked_for_gets_nothing() {
+    tokio::spawn(pace());
     let (mut a, mut b) = (End::open("a").await, End::open("b").await);
     a.send(&b.to("c"), b"for c only");
     match a.report().await {
@@ -500,8 +505,9 @@ async fn another_node_than_the_one_that_was_looked_for_gets_nothing() {
     assert_eq!(b.sender.stats().failures.len(), 0, "{:?}", b.sender.stats().failures);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_connection_that_is_not_used_is_closed_and_opened_again() {
+    tokio::spawn(pace());
     let mut config = ConnectionConfig::default();
     config.idle_timeout = Duration::from_secs(10);
     let a = End::open_with(config, "a", "127.0.0.1:0".parse().unwrap()).await;
@@ -515,8 +521,9 @@ async fn a_connection_that_is_not_used_is_closed_and_opened_again() {
     assert_eq!(b.message().await.bytes, "2");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_connection_that_was_used_longest_ago_makes_room() {
+    tokio::spawn(pace());
     let mut config = ConnectionConfig::default();
     (config.gossip_connections, config.max_connections) = (8, 8);
     let mut a = End::open_with(config, "a", "127.0.0.1:0".parse().unwrap()).await;
@@ -570,14 +577,16 @@ async fn five_dials_of_a_rude_peer(greeting: Option<&'static [u8]>) -> Duration 
     begin.elapsed()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_peer_that_takes_us_in_and_hangs_up_is_not_dialled_again_without_a_pause() {
+    tokio::spawn(pace());
     let taken = five_dials_of_a_rude_peer(None).await;
     assert!(taken >= Duration::from_millis(600), "{taken:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn nor_is_a_peer_that_says_one_word_before_it_hangs_up() {
+    tokio::spawn(pace());
     // The backoff does not grow, because each connection has carried a message.
     let taken = five_dials_of_a_rude_peer(Some(b"word")).await;
     assert!(taken >= Duration::from_millis(180), "{taken:?}");
@@ -653,15 +662,17 @@ async fn what_was_begun_arrives(security: Security, a: End) {
 }
 
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_was_begun_when_the_peer_says_goodbye_arrives_and_the_rest_goes_another_way() {
+    tokio::spawn(pace());
     what_was_begun_arrives(Security::None, End::open("a").await).await;
 }
 
 #[cfg(feature = "tls")]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn with_tls_too_what_was_begun_when_the_peer_says_goodbye_arrives() {
+    tokio::spawn(pace());
     let ca = chitchat_tls::ClusterCa::generate("c").unwrap();
     let [ours, slow] = ["a", "slow"].map(|node_id| {
         let identity = ca.issue(node_id).unwrap().tls_config().unwrap();
@@ -672,8 +683,9 @@ async fn with_tls_too_what_was_begun_when_the_peer_says_goodbye_arrives() {
     what_was_begun_arrives(slow, end).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_crowd_is_not_let_in_faster_than_it_is_closed() {
+    tokio::spawn(pace());
     rlimit::increase_nofile_limit(4_096).unwrap();
     let mut config = ConnectionConfig::default();
     (config.gossip_connections, config.max_connections) = (8, 8);
@@ -694,8 +706,9 @@ async fn a_crowd_is_not_let_in_faster_than_it_is_closed() {
     Puppet::dial(a.addr(), "b").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_client_that_rejects_us_delays_no_dial_to_another_node_at_its_address() {
+    tokio::spawn(pace());
     let (a, mut b) = (End::open("a").await, End::open("b").await);
     let now = Instant::now();
     for _ in 0..5 {
@@ -718,8 +731,9 @@ async fn a_client_that_rejects_us_delays_no_dial_to_another_node_at_its_address(
     assert_eq!(b.message().await.bytes, "hello");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_peer_that_connects_without_end_takes_no_place_from_others() {
+    tokio::spawn(pace());
     let mut config = ConnectionConfig::default();
     config.max_connections = 32;
     let mut a = End::open_with(config, "a", "127.0.0.1:0".parse().unwrap()).await;
@@ -742,19 +756,13 @@ async fn a_peer_that_connects_without_end_takes_no_place_from_others() {
     assert_eq!(a.message().await.bytes, "hello");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_waits_for_a_dial_is_sent_before_closing() {
+    tokio::spawn(pace());
     let (a, mut b) = (End::open("a").await, End::open("b").await);
     a.send(&b.to("b"), &[1; 100_000]);
     a.send(&b.to("b"), b"farewell");
-    // The time for closing cannot run out: virtual time stands still while a blocking task runs.
-    pause();
-    let (hold, held) = std::sync::mpsc::channel::<()>();
-    tokio::task::spawn_blocking(move || held.recv_timeout(GUARD));
-    let receive = async {
-        let _hold = hold;
-        [b.message().await.bytes.len(), b.message().await.bytes.len()]
-    };
+    let receive = async { [b.message().await.bytes.len(), b.message().await.bytes.len()] };
     let ((), mut got) = tokio::join!(a.sender.close(), receive);
     got.sort();
     assert_eq!(got, [8, 100_000]);
