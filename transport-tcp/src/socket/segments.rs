@@ -24,8 +24,10 @@ const SAFE_MSS: u32 = 536;
 /// usual size is then tried again. On a path that is really narrow, each such try stalls a
 /// connection, so it must be rare.
 const SAFE_MSS_DURATION: Duration = Duration::from_secs(3_600);
-/// Bounds the table, which also has an entry for each running handshake of a dial: up to 1,024 by
-/// default. An address that is evicted gets the usual size again, and may stall once more.
+/// A handshake that fails or is cancelled sooner has not stalled: it may have lost a race against
+/// another path. A stalled one lasts until the peer's timeout of 5 s.
+const STALLED_AFTER: Duration = Duration::from_secs(3);
+/// Bounds the table. An address that is evicted gets the usual size again, and may stall once more.
 const MAX_STALLED_ADDRS: NonZeroUsize = NonZeroUsize::new(4_096).expect("it is not zero");
 
 /// When a connection to each address last stalled.
@@ -52,25 +54,64 @@ impl Segments {
         self.lock().put(addr, Instant::now());
     }
 
-    /// Runs a handshake, and records a stall unless it succeeds, or the peer is only busy.
+    /// Runs a handshake, and records a stall if it hangs.
     pub(crate) async fn watch<T>(
         &self,
         addr: SocketAddr,
         handshake: impl Future<Output = Result<T, ConnectError>>,
     ) -> Result<T, ConnectError> {
-        let uses_usual_mss = self.size_for(addr) == Some(USUAL_MSS);
-        if uses_usual_mss {
-            // Record the stall in advance, because a timeout drops this future.
-            self.stalled(addr);
-        }
+        let mut running = Handshake { segments: self, addr, waits_since: Some(Instant::now()) };
         let ended = handshake.await;
-        if uses_usual_mss && matches!(ended, Ok(_) | Err(ConnectError::Unreachable(Busy))) {
-            self.lock().pop(&addr);
+        if matches!(ended, Ok(_) | Err(ConnectError::Unreachable(Busy))) {
+            running.waits_since.take();
         }
         ended
     }
 
     fn lock(&self) -> MutexGuard<'_, LruCache<SocketAddr, Instant>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Records a stall when it is dropped, because a timeout cancels the handshake.
+struct Handshake<'a> {
+    segments: &'a Segments,
+    addr: SocketAddr,
+    waits_since: Option<Instant>,
+}
+
+impl Drop for Handshake<'_> {
+    fn drop(&mut self) {
+        if self.waits_since.is_some_and(|since| since.elapsed() >= STALLED_AFTER) {
+            self.segments.stalled(self.addr);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{sleep, timeout};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_handshake_that_hangs_reduces_the_segment_size() {
+        let addr = SocketAddr::from(([192, 0, 2, 1], 7));
+        for (case, seconds, result, cancelled_after, size) in [
+            ("loses a race", 2, Ok(()), 1, USUAL_MSS),
+            ("closed by a proxy", 0, Err(ConnectError::Gone), 10, USUAL_MSS),
+            ("slow", 6, Ok(()), 10, USUAL_MSS),
+            ("busy", 4, Err(ConnectError::Unreachable(Busy)), 10, USUAL_MSS),
+            ("times out at the peer", 5, Err(ConnectError::Gone), 10, SAFE_MSS),
+            ("times out here", 60, Ok(()), 10, SAFE_MSS),
+        ] {
+            let segments = Segments::default();
+            let handshake = segments.watch(addr, async {
+                sleep(Duration::from_secs(seconds)).await;
+                result
+            });
+            let _ = timeout(Duration::from_secs(cancelled_after), handshake).await;
+            assert_eq!(segments.size_for(addr), Some(size), "{case}");
+        }
     }
 }
