@@ -64,13 +64,19 @@ pub(crate) fn turned_away_dial(datagram: &[u8]) -> Option<ConnectionId> {
         .then(|| ConnectionId::new(header.source))
 }
 
+/// Whether this is a handshake packet for a connection id that this node has issued. Its sender has
+/// then received a packet from this node.
+pub(crate) fn is_handshake_response(datagram: &[u8]) -> bool {
+    LongHeader::parse(datagram).is_some_and(|header| header.destination.len() == ISSUED_ID_LEN)
+}
+
 /// What to do with a datagram.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     Pass,
     /// Drop it, and send this to its sender.
     TurnAway(Vec<u8>),
-    /// Its sender has just been turned away.
+    /// Its sender has just been turned away, or this node is shutting down.
     Drop,
 }
 
@@ -81,6 +87,7 @@ pub(crate) struct InitialFilter {
     lag: Lag,
     /// Oldest first.
     decisions: VecDeque<Decision>,
+    is_closed: bool,
 }
 
 /// What was decided about a recent client.
@@ -95,6 +102,11 @@ struct Decision {
 impl InitialFilter {
     pub(crate) fn note_empty(&mut self) {
         self.lag.record(false);
+    }
+
+    /// Drops the packets of all new clients from now on.
+    pub(crate) fn close(&mut self) {
+        self.is_closed = true;
     }
 
     /// quinn has refused a client that was admitted here. It would take that client's remaining
@@ -122,6 +134,9 @@ impl InitialFilter {
         }) else {
             return Action::Pass;
         };
+        if self.is_closed {
+            return Action::Drop;
+        }
         let now = Instant::now();
         while self.decisions.len() >= MAX_DECISIONS
             || self.decisions.front().is_some_and(|oldest| oldest.until <= now)

@@ -144,7 +144,7 @@ impl Quic {
 pub(crate) struct Observer<P: Protocol>(pub(crate) Weak<Hub<P>>);
 
 impl<P: Includes<Quic>> SocketObserver for Observer<P> {
-    fn received(&self, from: SocketAddr) {
+    fn responded(&self, from: SocketAddr) {
         if let Some(hub) = self.0.upgrade() {
             hub.dial_answered(from);
         }
@@ -270,6 +270,7 @@ impl Protocol for Quic {
     fn close(&self, code: CloseCode) -> impl Future<Output = ()> + Send {
         let listeners = std::mem::take(&mut *lock(&self.listeners));
         for listener in &listeners {
+            listener.socket.stop_accepting();
             listener.endpoint.close(varint(code), b"");
         }
         async move {

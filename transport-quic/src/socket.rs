@@ -18,7 +18,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use tokio::io::Interest;
 use tokio::time::{Sleep, sleep};
 
-use crate::busy::{Action, InitialFilter, turned_away_dial};
+use crate::busy::{Action, InitialFilter, is_handshake_response, turned_away_dial};
 use crate::train::{Rest, datagrams_per_buffer, receive};
 
 /// After this many errors in a row, receiving pauses briefly. A single error can concern one
@@ -39,8 +39,8 @@ const ERRORS_AT_ONCE: usize = 64;
 
 /// Receives the events of a socket. Its methods must not block.
 pub(crate) trait SocketObserver: Send + Sync + 'static {
-    /// Datagrams have arrived.
-    fn received(&self, from: SocketAddr);
+    /// This address has responded to a handshake packet of this node.
+    fn responded(&self, from: SocketAddr);
     /// A datagram could not be sent, and is lost.
     fn send_failed(&self, to: SocketAddr, failure: Failure);
     /// The host at this address says that nobody listens there.
@@ -130,6 +130,11 @@ impl SteadySocket {
         self.receiving.lock().unwrap_or_else(PoisonError::into_inner).filter.note_refused(first_id);
     }
 
+    /// Ignores new clients. A closing endpoint would refuse them, which means "busy" to a node.
+    pub(crate) fn stop_accepting(&self) {
+        self.receiving.lock().unwrap_or_else(PoisonError::into_inner).filter.close();
+    }
+
     /// Empties the queue of ICMP errors, and wakes the task at the next one.
     fn poll_icmp_errors(&self, receiving: &mut Receiving, cx: &mut Context<'_>) {
         let waiting = receiving.icmp_error.get_or_insert_with(|| {
@@ -201,6 +206,9 @@ impl SteadySocket {
     fn filter(&self, filter: &mut InitialFilter, buffer: &[u8], meta: &mut RecvMeta) {
         // The datagrams of a buffer have one sender, so the first stands for all.
         let datagram = buffer.get(..meta.len.min(meta.stride)).unwrap_or_default();
+        if is_handshake_response(datagram) {
+            self.observer.responded(canonical(meta.addr));
+        }
         if let Some(dial) = turned_away_dial(datagram) {
             self.observer.turned_away(dial);
         }
@@ -298,9 +306,6 @@ impl AsyncUdpSocket for SteadySocket {
                 self.poll_train(&mut receiving, cx, &mut bufs[filled..], &mut meta[filled..])
         {
             (filled, was_single) = (filled + count, count == 1);
-        }
-        for run in meta[..filled].chunk_by(|left, right| left.addr == right.addr) {
-            self.observer.received(canonical(run[0].addr));
         }
         Poll::Ready(Ok(filled))
     }

@@ -4,10 +4,11 @@ mod socket;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chitchat_test_support::clock::pace;
 use chitchat_test_support::log::Log;
 use chitchat_test_support::wait::until;
 use chitchat_tls::ClusterCa;
-use chitchat_transport::connections::{CloseCode, connect};
+use chitchat_transport::connections::{CloseCode, Protocol as _, connect};
 use chitchat_transport::errno::classify;
 use chitchat_transport::{
     Destination, Inbound, InboundMessage, ReplyPath, Report, TransportReceiver, TransportSender,
@@ -16,7 +17,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::quic::{Keys, Version};
 use rustls::{CipherSuite, Side, Tls13CipherSuite};
 use tokio::runtime::Runtime;
-use tokio::time::{advance, pause, resume, sleep, timeout};
+use tokio::time::{Instant, advance, pause, sleep, timeout};
 use tracing::Level;
 
 use super::*;
@@ -77,8 +78,9 @@ async fn pair() -> (End, End) {
     (End::open(&ca, "a").await, End::open(&ca, "b").await)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_connection_on_which_nothing_waits_is_flushed() {
+    tokio::spawn(pace());
     let (a, mut b) = pair().await;
     a.send(&b.to("b"), b"a datagram");
     b.message().await;
@@ -110,8 +112,9 @@ async fn long_messages_keep_their_order_if_no_packet_is_lost() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn datagrams_go_in_trains_only_while_a_long_message_is_sent() {
+    tokio::spawn(pace());
     let (a, mut b) = pair().await;
     let socket = Observer(Arc::downgrade(&a.hub));
     a.send(&b.to("b"), &[0; 5_000]);
@@ -126,8 +129,9 @@ async fn datagrams_go_in_trains_only_while_a_long_message_is_sent() {
     until("it is acknowledged", || !socket.sends_trains()).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_address_that_could_not_be_sent_to_is_dialled_again() {
+    tokio::spawn(pace());
     let (a, mut b) = pair().await;
     let network_down = classify(&std::io::ErrorKind::NetworkUnreachable.into());
     Observer(Arc::downgrade(&a.hub)).send_failed(b.addr(), network_down);
@@ -135,8 +139,9 @@ async fn an_address_that_could_not_be_sent_to_is_dialled_again() {
     assert_eq!(b.message().await.bytes, "the network is back");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_peer_that_is_revoked_just_before_it_is_taken_in_is_cut_off() {
+    tokio::spawn(pace());
     let ca = ClusterCa::generate("c").unwrap();
     let papers = ca.issue("a").unwrap();
     let (identity, of_b) = (papers.tls_config().unwrap(), ca.issue("b").unwrap());
@@ -154,17 +159,16 @@ async fn a_peer_that_is_revoked_just_before_it_is_taken_in_is_cut_off() {
 
 #[test]
 fn a_connection_that_was_dialled_with_a_former_certificate_counts_as_such() {
-    let runs = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
-    let stands = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let (runs, stands) = (paced_runtime(), paced_runtime());
     let ca = ClusterCa::generate("c").unwrap();
     let identity = ca.issue("a").unwrap().tls_config().unwrap();
     let a = runs.block_on(End::open_with(identity.clone(), "a"));
-    let mut b = stands.block_on(End::open(&ca, "b"));
+    let b = stands.block_on(End::open(&ca, "b"));
     a.send(&b.to("b"), b"dialled with the former one");
     // The first packet is on its way, and nobody replies yet.
     runs.block_on(until("it dials", || held(&a) == 1));
     identity.update(ca.issue("a").unwrap().material()).unwrap();
-    stands.block_on(b.message());
+    take_turns([&runs, &stands], || b.sender.stats().messages_received == 1);
     let connections = a.hub.connections();
     let shown: Vec<u64> =
         connections.iter().map(|(link, _)| link.proof().unwrap().leaf_epoch()).collect();
@@ -173,8 +177,9 @@ fn a_connection_that_was_dialled_with_a_former_certificate_counts_as_such() {
 }
 
 /// The address of a node that is gone now belongs to another one.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_is_taken_for_another_keeps_its_connection() {
+    tokio::spawn(pace());
     let (a, mut b) = pair().await;
     a.send(&b.to("b"), b"hello");
     b.message().await;
@@ -197,8 +202,9 @@ async fn a_node_that_is_taken_for_another_keeps_its_connection() {
 }
 
 /// For the dialler, the handshake is complete before the listener has checked its certificate.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_peer_that_rejects_us_is_dialled_less_and_less_often() {
+    tokio::spawn(pace());
     let ca = ClusterCa::generate("c").unwrap();
     let (of_a, of_b) = (ca.issue("a").unwrap(), ca.issue("b").unwrap());
     let revoked = ca.revoke(&[&of_a]).unwrap().der().clone();
@@ -213,8 +219,9 @@ async fn a_peer_that_rejects_us_is_dialled_less_and_less_often() {
     assert!(a.hub.connections().backoffs.in_a_row(b.addr()) >= 4);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_short_message_does_not_wait_for_a_long_one_that_stands() {
+    tokio::spawn(pace());
     let (a, mut b) = pair().await;
     a.send(&b.to("b"), b"hello");
     b.message().await;
@@ -227,8 +234,9 @@ async fn a_short_message_does_not_wait_for_a_long_one_that_stands() {
     assert_eq!(b.message().await.bytes.len(), 10_000);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_short_stream_overtakes_a_long_one_that_has_begun_and_long_ones_keep_their_order() {
+    tokio::spawn(pace());
     let (a, mut b) = pair().await;
     a.send(&b.to("b"), b"hello");
     b.message().await;
@@ -244,8 +252,9 @@ async fn a_short_stream_overtakes_a_long_one_that_has_begun_and_long_ones_keep_t
     assert_eq!(b.message().await.bytes.len(), 1_000_000);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn streams_are_waited_for_while_one_of_them_advances() {
+    tokio::spawn(pace());
     let (a, mut b) = pair().await;
     a.send(&b.to("b"), b"hello");
     b.message().await;
@@ -256,9 +265,7 @@ async fn streams_are_waited_for_while_one_of_them_advances() {
     let mut slow = connection.open_uni().await.unwrap();
     let pass_a_second = async || {
         sleep(Duration::from_millis(40)).await;
-        pause();
         advance(Duration::from_secs(1)).await;
-        resume();
     };
     slow.write_all(&25_u32.to_be_bytes()).await.unwrap();
     for byte in 0..25 {
@@ -277,48 +284,51 @@ async fn streams_are_waited_for_while_one_of_them_advances() {
 /// Replies that arrived during a pause are still unread, so the time limit restarts.
 #[test]
 fn a_peer_is_not_given_up_because_we_were_stopped() {
-    let stops = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let stands = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
-    let ca = ClusterCa::generate("c").unwrap();
-    let a = stops.block_on(End::open(&ca, "a"));
-    let mut b = stands.block_on(End::open(&ca, "b"));
+    let (stops, stands, a, b) = pair_apart();
+    let waits = || a.hub.connections().of_node("b").unwrap().unanswered.holds();
+    take_turns([&stops, &stands], || !waits());
     stops.block_on(async {
-        a.send(&b.to("b"), b"hello");
-        let hello = stands.spawn(async move {
-            b.message().await;
-            b
-        });
-        let b = hello.await.unwrap();
-        let waits = || a.hub.connections().of_node("b").unwrap().unanswered.holds();
-        until("it is acknowledged", || !waits()).await;
-        stands.shutdown_background();
         a.send(&b.to("b"), b"and silence");
         until("it is sent", waits).await;
-        pause();
         advance(Duration::from_millis(3_500)).await;
         sleep(Duration::from_millis(500)).await;
         assert_eq!(a.sender.stats().failures.get("unanswered"), None);
-        resume();
         until("it is given up", || a.sender.stats().failures.contains_key("unanswered")).await;
     });
 }
 
-/// Two nodes, each with its own runtime. The tasks of the first always run. Those of the second run
-/// only while the test waits for them, so it receives everything at once.
+/// A runtime whose tasks and clock run only while the test blocks on it.
+fn paced_runtime() -> Runtime {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = builder.enable_all().start_paused(true).build().unwrap();
+    runtime.spawn(pace());
+    runtime
+}
+
+/// Runs both runtimes until a condition holds.
+fn take_turns(runtimes: [&Runtime; 2], holds: impl Fn() -> bool) {
+    let mut turns = runtimes.iter().cycle().take(10_000);
+    while !holds() {
+        let runtime = turns.next().expect("the condition holds within five seconds");
+        runtime.block_on(async { sleep(Duration::from_millis(1)).await });
+    }
+}
+
+/// Two connected nodes, each with its own runtime, so that one can be stopped while the other runs.
 fn pair_apart() -> (Runtime, Runtime, End, End) {
-    let runs = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
-    let stands = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let (runs, stands) = (paced_runtime(), paced_runtime());
     let ca = ClusterCa::generate("c").unwrap();
     let a = runs.block_on(End::open(&ca, "a"));
-    let b = stands.block_on(End::open(&ca, "b"));
+    let mut b = stands.block_on(End::open(&ca, "b"));
+    a.send(&b.to("b"), b"first");
+    take_turns([&runs, &stands], || b.sender.stats().messages_received == 1);
+    stands.block_on(b.message());
     (runs, stands, a, b)
 }
 
 #[test]
 fn the_last_messages_of_a_peer_that_closes_are_read() {
     let (runs, stands, a, mut b) = pair_apart();
-    a.send(&b.to("b"), b"first");
-    stands.block_on(b.message());
     for _ in 0..20 {
         a.send(&b.to("b"), b"one of the last");
     }
@@ -370,8 +380,9 @@ fn initial(
     packet
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_forged_packet_that_closes_its_connection_at_once_leaves_nothing_behind() {
+    tokio::spawn(pace());
     let (a, mut b) = pair().await;
     let client = a.hub.protocol.tls.current().client_config(b"");
     let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
@@ -386,8 +397,9 @@ async fn a_forged_packet_that_closes_its_connection_at_once_leaves_nothing_behin
 }
 
 /// quinn logs a warning for each packet whose token differs from that of the first packet.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn no_stranger_can_fill_the_log() {
+    tokio::spawn(pace());
     let warnings = Log::start("quinn", Level::WARN);
     let (a, b) = pair().await;
     let client = a.hub.protocol.tls.current().client_config(b"");
@@ -433,27 +445,29 @@ fn a_slow_peer_does_not_keep_a_closed_connection_in_memory() {
 
 #[test]
 fn a_peer_that_closes_gets_no_more_messages_through_than_its_rate_allows() {
-    let (runs, stands, a, mut b) = pair_apart();
-    a.send(&b.to("b"), b"first");
-    stands.block_on(b.message());
+    let (runs, stands, a, b) = pair_apart();
     for _ in 0..3_500 {
         a.send(&b.to("b"), b"m");
     }
     runs.block_on(until("quinn has them", || a.sender.stats().send_queue_bytes == 0));
     runs.block_on(a.sender.close());
-    let begin = std::time::Instant::now();
-    stands.block_on(until("the connection has ended", || b.hub.connections().is_empty()));
+    let elapsed = stands.block_on(async {
+        let begin = Instant::now();
+        until("the connection has ended", || b.hub.connections().is_empty()).await;
+        begin.elapsed()
+    });
     let stats = b.sender.stats();
     let received = stats.messages_received + stats.dropped_receive_queue_full;
     // The allowed burst, plus what the rate allows.
-    let allowed = 2_048 + 4_096 * u64::try_from(begin.elapsed().as_millis()).unwrap() / 1_000;
+    let allowed = 2_048 + 4_096 * u64::try_from(elapsed.as_millis()).unwrap() / 1_000;
     assert!(received > 1_000, "{received}");
     assert!(received <= allowed + 10, "{received} messages instead of {allowed}");
 }
 
 /// The node verifies its members again when it gets this report.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_reload_is_reported_although_the_queue_of_the_node_was_full() {
+    tokio::spawn(pace());
     let ca = ClusterCa::generate("c").unwrap();
     let identity = ca.issue("a").unwrap().tls_config().unwrap();
     let mut a = End::open_with(identity.clone(), "a").await;
@@ -467,4 +481,15 @@ async fn a_reload_is_reported_although_the_queue_of_the_node_was_full() {
         while !matches!(a.receiver.recv().await, Some(Inbound::Report(Report::Credentials(_)))) {}
     };
     timeout(GUARD, reloaded).await.expect("it was lost");
+}
+
+/// A client that is told "busy" would find the node later after its restart.
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_shutting_down_does_not_claim_to_be_busy() {
+    tokio::spawn(pace());
+    let (a, b) = pair().await;
+    let _still_open = b.hub.protocol.close(CloseCode::ShuttingDown);
+    a.send(&b.to("b"), b"hello");
+    until("the dial fails", || a.sender.stats().dropped_sending == 1).await;
+    assert!(!a.hub.connections().backoffs.was_busy(b.addr()));
 }

@@ -64,8 +64,9 @@ async fn a_client_learns_that_a_node_is_busy_and_connects_when_it_has_time() {
     is_turned_away_and_comes_back(End::open(&ca, "a").await, End::open(&ca, "slow").await).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_dial_repeats_first_packets_that_the_filter_recognises() {
+    tokio::spawn(pace());
     let client = End::open(&ClusterCa::generate("c").unwrap(), "a").await;
     let silent = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
     client.send(&Destination::addr(silent.local_addr().unwrap()), b"hello");
