@@ -13,6 +13,7 @@ use std::any::Any;
 use std::sync::Arc;
 use std::time::Instant;
 
+use quinn::Connection;
 use quinn::congestion::{Controller, ControllerFactory, ControllerMetrics, CubicConfig};
 use quinn_proto::RttEstimator;
 
@@ -26,6 +27,7 @@ impl ControllerFactory for Congestion {
         Box::new(LenientCubic {
             first_window_left: cubic.initial_window(),
             first_window_until: now,
+            acknowledgements: 0,
             cubic,
         })
     }
@@ -39,6 +41,16 @@ struct LenientCubic {
     first_window_left: u64,
     /// When the latest packet of the initial window was sent.
     first_window_until: Instant,
+    acknowledgements: u64,
+}
+
+/// A number that changes whenever the peer acknowledges a packet for the first time.
+///
+/// quinn tells only the controller. Its statistics also count repeated ACK frames, which keep
+/// arriving while all our packets are lost.
+pub(crate) fn acknowledgements(connection: &Connection) -> u64 {
+    let controller = connection.congestion_state().into_any();
+    controller.downcast_ref::<LenientCubic>().map_or(0, |cubic| cubic.acknowledgements)
 }
 
 impl Controller for LenientCubic {
@@ -61,6 +73,7 @@ impl Controller for LenientCubic {
     }
 
     fn on_end_acks(&mut self, now: Instant, in_flight: u64, idle: bool, largest: Option<u64>) {
+        self.acknowledgements += 1;
         self.cubic.on_end_acks(now, in_flight, idle, largest);
     }
 

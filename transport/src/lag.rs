@@ -39,3 +39,26 @@ impl Lag {
         self.behind_since.is_some_and(|start| now - start >= OVERLOAD)
     }
 }
+
+/// The lag of the runtime's timers.
+#[cfg(feature = "connections")]
+pub(crate) mod timers {
+    use super::{Duration, Instant};
+
+    /// Shorter than the time for which a CPU quota stops a process, so that each stop delays a tick.
+    pub(crate) const TICK: Duration = Duration::from_millis(10);
+    /// With a later tick, the timer is behind. A scheduler on a machine with idle time stays well
+    /// below this, and a quota of half a core reaches it.
+    pub(crate) const LATE: Duration = Duration::from_millis(40);
+
+    /// Waits for a tick that is not late. Until then, input may be waiting unread.
+    pub(crate) async fn until_punctual() {
+        loop {
+            let due = Instant::now() + TICK;
+            tokio::time::sleep_until(due).await;
+            if due.elapsed() <= LATE {
+                return;
+            }
+        }
+    }
+}

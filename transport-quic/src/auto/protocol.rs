@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chitchat_tls::NodeTls;
-use chitchat_transport::connections::__internal::{Carrier, Includes, PartLink};
+use chitchat_transport::connections::__internal::{Carrier, FallbackEvent, Includes, PartLink};
 use chitchat_transport::connections::{
     CloseCode, ConnectError, End, Established, Hub, Link, Links, Protocol, Wire,
 };
@@ -54,6 +54,10 @@ impl Wire for AutoWire {
         }
     }
 
+    fn __is_acknowledged(&self) -> bool {
+        self.inner().__is_acknowledged()
+    }
+
     fn close(&self, code: CloseCode, reason: &str) {
         self.inner().close(code, reason);
     }
@@ -99,6 +103,7 @@ impl Protocol for Auto {
     const NAME: &'static str = "auto";
     const IP_PROTOCOL: Option<&'static str> = Some("UDP and TCP");
     const HAS_FALLBACK: bool = true;
+    const __CARRIER_NAMES: [&'static str; 2] = ["quic", "tcp-tls"];
     type Wire = AutoWire;
     type Stream = Either<<Quic as Protocol>::Stream, <Tcp as Protocol>::Stream>;
 
@@ -123,6 +128,22 @@ impl Protocol for Auto {
         expected: Option<Arc<str>>,
     ) -> Result<Established<Self>, ConnectError> {
         Tcp::dial_on(&hub, addr, expected).await
+    }
+
+    fn __log_fallback(&self, event: FallbackEvent<'_>) {
+        // Operators' log filters may name this target.
+        const TARGET: &str = "chitchat_transport::connections::fallback";
+        match event {
+            FallbackEvent::RetryFailed(addr, error) => {
+                tracing::debug!(target: TARGET, %addr, ?error, "auto: staying on TCP");
+            }
+            FallbackEvent::Lasts(peer, addr, peers_on_tcp) => tracing::warn!(
+                target: TARGET, peer, %addr, peers_on_tcp,
+                "using TCP because QUIC does not reach a peer; unless it runs tcp-tls, check that \
+                 firewalls allow UDP port {} in both directions", addr.port()
+            ),
+            _ => {}
+        }
     }
 
     async fn carry(

@@ -13,6 +13,7 @@ use chitchat_transport::connections::{CloseCode, Wire};
 use quinn::Connection;
 
 use crate::code::varint;
+use crate::congestion::acknowledgements;
 
 pub(crate) use drive::drive;
 
@@ -25,8 +26,8 @@ pub(crate) struct QuicWire {
     /// Streams of this node that are not acknowledged yet, plus one while messages are being taken
     /// from the queue.
     in_flight: AtomicUsize,
-    /// Number of UDP datagrams that had arrived when the first unanswered message was sent.
-    received_before: AtomicU64,
+    /// The value of [`acknowledgements`] when the first unanswered message was sent.
+    acknowledged_before: AtomicU64,
     /// Free space in quinn's datagram buffer when it is empty.
     empty_buffer_space: usize,
 }
@@ -38,17 +39,13 @@ impl QuicWire {
             empty_buffer_space: connection.datagram_send_buffer_space(),
             connection,
             in_flight: AtomicUsize::new(0),
-            received_before: AtomicU64::new(0),
+            acknowledged_before: AtomicU64::new(0),
         }
     }
 
     #[cfg(test)]
     pub(crate) fn connection(&self) -> &Connection {
         &self.connection
-    }
-
-    fn received(&self) -> u64 {
-        self.connection.stats().udp_rx.datagrams
     }
 }
 
@@ -63,6 +60,10 @@ impl Wire for QuicWire {
             && self.connection.datagram_send_buffer_space() >= self.empty_buffer_space
     }
 
+    fn __is_acknowledged(&self) -> bool {
+        acknowledgements(&self.connection) != self.acknowledged_before.load(Ordering::Relaxed)
+    }
+
     fn close(&self, code: CloseCode, reason: &str) {
         self.connection.close(varint(code), reason.as_bytes());
     }
@@ -73,16 +74,15 @@ fn note_sent(link: &QuicLink<'_, impl Wire>) {
     // End an answered wait first. Otherwise its answer would count for this message too.
     note_answers(link);
     if !link.unanswered.holds() {
-        link.wire.received_before.store(link.wire.received(), Ordering::Relaxed);
+        let so_far = acknowledgements(&link.wire.connection);
+        link.wire.acknowledged_before.store(so_far, Ordering::Relaxed);
     }
     link.note_sent();
 }
 
-/// Ends the wait for an answer if any UDP datagram has arrived since it began. QUIC acknowledges
-/// every message, so a reachable peer always sends one.
+/// Ends the wait for an answer if the peer has acknowledged anything since it began.
 pub(crate) fn note_answers(link: &QuicLink<'_, impl Wire>) {
-    let received_before = link.wire.received_before.load(Ordering::Relaxed);
-    if link.unanswered.holds() && link.wire.received() != received_before {
+    if link.unanswered.holds() && link.wire.__is_acknowledged() {
         link.unanswered.end();
     }
 }

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroUsize;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lru::LruCache;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
+
+use crate::connections::lock;
 
 /// A handshake cannot be evicted before it is this old. An honest one takes one or two round trips,
 /// so with much less, a flood would evict it and cause more handshakes per second. With much more,
@@ -193,10 +195,6 @@ impl Drop for Place {
     fn drop(&mut self) {
         lock(&self.places).taken.remove(&self.number);
     }
-}
-
-fn lock(places: &Mutex<Places>) -> MutexGuard<'_, Places> {
-    places.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -1,11 +1,13 @@
 //! Limits how often a peer may connect, and how many messages it may send.
 
 use std::num::NonZeroUsize;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lru::LruCache;
 use tokio::time::Instant;
+
+use crate::connections::lock;
 
 /// How many messages a peer may send in a burst. A busy node needs a few, and one that sends a
 /// large state some hundreds, which must not be slowed down.
@@ -47,7 +49,7 @@ impl Default for RateLimits {
 
 impl RateLimits {
     pub(crate) fn of(&self, node_id: &Arc<str>) -> PeerBuckets {
-        let mut peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = lock(&self.0);
         let full = || PeerBuckets {
             connections: SharedBucket::new(CONNECTION_BURST, CONNECTIONS_PER_SECOND),
             bucket: SharedBucket::new(MESSAGE_BURST, MESSAGES_PER_SECOND),
@@ -57,7 +59,7 @@ impl RateLimits {
 
     /// Drops the buckets that are full and unused. New ones would be no different.
     pub(crate) fn forget_unused(&self, now: Instant) {
-        let mut peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = lock(&self.0);
         peers.retain(|_, buckets| {
             !(buckets.bucket.is_unused(now) && buckets.connections.is_unused(now))
         });
@@ -75,13 +77,12 @@ impl SharedBucket {
 
     /// Whether it is full, and no connection holds it.
     fn is_unused(&self, now: Instant) -> bool {
-        Arc::strong_count(&self.0) == 1
-            && self.0.lock().unwrap_or_else(PoisonError::into_inner).is_full(now)
+        Arc::strong_count(&self.0) == 1 && lock(&self.0).is_full(now)
     }
 
     /// Takes a token, or returns how long to wait for one.
     pub fn take(&self, now: Instant) -> Result<(), Duration> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take(now)
+        lock(&self.0).take(now)
     }
 }
 

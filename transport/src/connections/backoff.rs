@@ -20,8 +20,8 @@ pub(crate) const LONGEST_DELAY: Duration = Duration::from_secs(1);
 /// attempt costs both ends a handshake. It is also how long the repair may go unnoticed, and the
 /// longest backoff for which queued messages are kept.
 pub(crate) const LONGEST_DELAY_IF_REJECTED: Duration = Duration::from_secs(5);
-/// For a peer that has turned this node away. It is no longer than the ordinary delay, because a node
-/// that shuts down turns clients away too, and must be found as soon as ever after its restart.
+/// For a peer that has turned this node away. It is no longer than the ordinary delay, because up to
+/// 0.1.7, a node that shuts down does so too, and it must be found quickly after its restart.
 const FIRST_DELAY_IF_BUSY: Duration = LONGEST_DELAY;
 /// Turning a client away costs about a twentieth of letting it join. With much less, a crowd would
 /// take all the time of a busy seed. With much more, the seed would be idle while the last ones wait.

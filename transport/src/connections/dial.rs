@@ -6,7 +6,6 @@ mod tests;
 
 use std::fmt::Display;
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,10 +13,9 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::connections::code::CloseCode;
-use crate::connections::failover::SilentPath;
-use crate::connections::fallback::CarrierRace;
+use crate::connections::fallback;
 use crate::connections::hub::Hub;
-use crate::connections::link::PlannedClose;
+use crate::connections::link::{Link, PlannedClose};
 use crate::connections::protocol::{ConnectError, Established, Protocol};
 use crate::connections::race::race;
 use crate::connections::tasks::log_panic;
@@ -51,7 +49,7 @@ pub(crate) async fn explore<P: Protocol>(hub: Arc<Hub<P>>, addr: SocketAddr) {
     }
     let begun = Instant::now();
     let dial = P::dial_afresh(Arc::clone(&hub), addr);
-    let established = match dial_address(Arc::clone(&hub), addr, Owner::Seed, None, dial).await {
+    let established = match fallback::dial(Arc::clone(&hub), addr, Owner::Seed, None, dial).await {
         Ok(established) => established,
         Err(error) => {
             record_failure(&hub, addr, None, error);
@@ -82,7 +80,7 @@ pub(crate) async fn connect_avoiding<P: Protocol>(
     hub: &Arc<Hub<P>>,
     addrs: Vec<SocketAddr>,
     expected: Option<&Arc<str>>,
-    silent: Option<SilentPath>,
+    silent: Option<&Arc<Link<P::Wire>>>,
 ) -> Option<Established<P>> {
     let addrs = hub.connections().order.sort(addrs, expected);
     let had_choice = addrs.len() > 1;
@@ -93,14 +91,14 @@ pub(crate) async fn connect_avoiding<P: Protocol>(
         addrs,
         hurry,
         |addr| {
-            let silent = silent.filter(|path| path.addr == addr);
+            let silent = silent.filter(|link| link.remote() == addr).cloned();
             if let Some(hurry) = hurry.filter(|_| silent.is_some()) {
                 // This address has already had its head start over the next one.
                 hurry.notify_one();
             }
             let owner = of_node.clone().map_or(Owner::Seed, Owner::Node);
             let dial = P::dial(Arc::clone(hub), addr, expected.cloned());
-            dial_address(Arc::clone(hub), addr, owner, silent, dial)
+            fallback::dial(Arc::clone(hub), addr, owner, silent, dial)
         },
         |addr, error| record_failure(hub, addr, expected, error),
     )
@@ -109,22 +107,6 @@ pub(crate) async fn connect_avoiding<P: Protocol>(
         hub.connections().order.reached(addr, expected, had_choice);
     }
     Some(established)
-}
-
-/// Runs the `dial` of one address, and races it against the protocol's fallback, if it has one.
-async fn dial_address<P: Protocol>(
-    hub: Arc<Hub<P>>,
-    addr: SocketAddr,
-    owner: Owner,
-    silent: Option<SilentPath>,
-    dial: impl Future<Output = Result<Established<P>, ConnectError>>,
-) -> Result<Established<P>, ConnectError> {
-    let dial = pin!(dial);
-    if P::HAS_FALLBACK {
-        Box::pin(CarrierRace::new(hub, addr, owner, silent).run(dial)).await
-    } else {
-        attempt(&hub, addr, owner, dial).await
-    }
 }
 
 /// Runs one dial, within the limits of [`Attempts`].
@@ -153,8 +135,8 @@ fn record_failure<P: Protocol>(
 ) {
     tracing::debug!(%addr, ?expected, ?error, "{}: not reached", P::NAME);
     let sink = &hub.sink;
-    let back_off = |absent: Option<&Arc<str>>, rejected| {
-        hub.connections().backoffs.failed(addr, absent, rejected, Instant::now());
+    let back_off = |rejected| {
+        hub.connections().backoffs.failed(addr, None, rejected, Instant::now());
     };
     let unreachable = |reason| {
         sink.counters.failure("unreachable");
@@ -172,15 +154,15 @@ fn record_failure<P: Protocol>(
             sink.unreachable(addr, expected.cloned(), UnreachableReason::Busy);
         }
         ConnectError::Unreachable(reason) => {
-            back_off(None, false);
+            back_off(false);
             unreachable(reason);
         }
         ConnectError::Gone => {
-            back_off(None, false);
+            back_off(false);
             unreachable(UnreachableReason::ConnectionLost);
         }
         ConnectError::Malformed => {
-            back_off(None, true);
+            back_off(true);
             unreachable(UnreachableReason::Other("what answers is not a node".into()));
         }
         ConnectError::RejectedByPeer(reason) => hub.rejected(addr, true, expected, reason),
@@ -190,7 +172,7 @@ fn record_failure<P: Protocol>(
         }
         #[cfg(feature = "tls")]
         ConnectError::Identity(error) => {
-            back_off(None, true);
+            back_off(true);
             let report = super::trust::count_rejected(sink, addr, expected.cloned(), &error);
             sink.tell_of_dial(addr, report);
         }

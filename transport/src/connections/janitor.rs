@@ -44,9 +44,7 @@ pub(crate) async fn run<P: Protocol>(hub: Arc<Hub<P>>) {
             }
         }
         evict(&links, hub.config.max_connections, now);
-        if P::HAS_FALLBACK {
-            fallback::look_after(&hub, now);
-        }
+        fallback::look_after(&hub, now);
         hub.forget_unused(now);
         if let Some(failures) = hub.sink.summary() {
             tracing::warn!(

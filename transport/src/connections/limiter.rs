@@ -15,19 +15,16 @@
 //! the limit.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
 use crate::Lag;
+use crate::connections::lock;
+use crate::lag::timers::{LATE, TICK};
 
-/// Shorter than the time for which a CPU quota stops a process, so that each stop delays a tick.
-const TICK: Duration = Duration::from_millis(10);
-/// With a later tick, the timer is behind. A scheduler on a machine with idle time stays well below
-/// this, and a quota of half a core reaches it.
-const LATE: Duration = Duration::from_millis(40);
 /// With a single handshake, a slow node would be idle while it waits for the client.
 const MIN_LIMIT: usize = 2;
 /// After this time, a handshake no longer counts: it waits for its client, not for the CPU. It is
@@ -127,7 +124,7 @@ impl HandshakeLimiter {
         spawn: impl FnOnce(Timer),
     ) -> Permit {
         let (grant_on_drop, granted) = oneshot::channel();
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         let now = Instant::now();
         state.arrivals += 1;
         let rank = Rank { priority, arrival: state.arrivals };
@@ -144,7 +141,7 @@ impl HandshakeLimiter {
     /// Whether further clients have little chance: the timer or the line lags, and enough clients
     /// wait to use the next permits.
     pub(crate) fn is_overloaded(&self) -> bool {
-        let state = self.lock();
+        let state = lock(&self.state);
         let now = Instant::now();
         let last_in_line = state.line.values().next();
         let lags = state.timer_lag.is_overload(now)
@@ -154,7 +151,7 @@ impl HandshakeLimiter {
 
     /// Returns when the next tick is due; `None` if no client has a permit or waits for one.
     fn tick(&self) -> Option<Instant> {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         let now = Instant::now();
         state.limit = state.limit.saturating_mul(2).min(self.max_limit);
         state.running.retain(|_, granted_at| now - *granted_at < PERMIT_LIFETIME);
@@ -165,16 +162,11 @@ impl HandshakeLimiter {
         state.tick_due = has_clients.then(|| now + TICK);
         state.tick_due
     }
-
-    /// Nothing that happens under this lock can panic half-way.
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Timer {
     pub(crate) async fn run(self) {
-        let mut next = self.limiter.lock().tick_due;
+        let mut next = lock(&self.limiter.state).tick_due;
         while let Some(due) = next {
             sleep_until(due).await;
             next = self.limiter.tick();
@@ -192,7 +184,7 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let mut state = self.limiter.lock();
+        let mut state = lock(&self.limiter.state);
         state.line.remove(&self.rank);
         state.running.remove(&self.rank);
         state.grant_permits(Instant::now());
@@ -230,11 +222,11 @@ mod tests {
         let mut permits = Vec::new();
         for _ in 0..500 {
             permits.push(request(&limiter, Unknown));
-            assert!(limiter.lock().line.is_empty());
+            assert!(lock(&limiter.state).line.is_empty());
             sleep(TICK / 2).await;
         }
         sleep(PERMIT_LIFETIME + TICK).await;
-        assert_eq!(limiter.lock().tick_due, None, "nothing wakes the process any more");
+        assert_eq!(lock(&limiter.state).tick_due, None, "nothing wakes the process any more");
     }
 
     #[tokio::test(start_paused = true)]

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::connections::allowance::SharedBucket;
 use crate::connections::code::CloseCode;
 use crate::connections::failover::Failover;
-use crate::connections::part::Carrier;
+use crate::connections::lock;
 use crate::connections::protocol::Wire;
 use crate::connections::queue::SendQueue;
 use crate::connections::round_trip::RoundTrip;
@@ -84,7 +84,8 @@ pub struct Link<W> {
     pub(crate) round_trip: RoundTrip,
     pub(crate) failover: Failover,
     established: Instant,
-    last_message: Mutex<Instant>,
+    received_at: Mutex<Instant>,
+    sent_at: Mutex<Instant>,
     confirmed: AtomicBool,
     closing: AtomicBool,
     planned_close: Mutex<Option<PlannedClose>>,
@@ -132,7 +133,8 @@ impl<W: Wire> Link<W> {
             round_trip: RoundTrip::default(),
             failover: Failover::default(),
             established: now,
-            last_message: Mutex::new(now),
+            received_at: Mutex::new(now),
+            sent_at: Mutex::new(now),
             confirmed: AtomicBool::new(false),
             closing: AtomicBool::new(false),
             planned_close: Mutex::default(),
@@ -151,13 +153,9 @@ impl<W: Wire> Link<W> {
         self.wire.remote()
     }
 
-    pub(crate) fn carrier(&self) -> Carrier {
-        self.wire.__carrier()
-    }
-
     /// When the last message arrived, or else when the handshake ended.
     pub(crate) fn received_at(&self) -> Instant {
-        self.failover.received_at().unwrap_or(self.established)
+        *lock(&self.received_at)
     }
 
     /// The reply path for messages that arrive on it.
@@ -175,16 +173,18 @@ impl<W: Wire> Link<W> {
     /// a pong counts as one too.
     pub fn note_sent(&self) {
         let now = Instant::now();
-        *lock(&self.last_message) = now;
+        *lock(&self.sent_at) = now;
         self.unanswered.begin(now);
     }
 
     /// Notes that a message has arrived.
     pub(crate) fn note_received(&self) {
         self.confirm();
-        self.unanswered.end();
-        self.failover.note_received();
-        *lock(&self.last_message) = Instant::now();
+        *lock(&self.received_at) = Instant::now();
+        if self.wire.__is_acknowledged() {
+            self.unanswered.end();
+            self.failover.note_answered();
+        }
     }
 
     /// Records that the peer has accepted this node.
@@ -207,7 +207,7 @@ impl<W: Wire> Link<W> {
 
     /// Time since the last message in either direction.
     pub(crate) fn idle_time(&self, now: Instant) -> Duration {
-        now.saturating_duration_since(*lock(&self.last_message))
+        now.saturating_duration_since(self.received_at().max(*lock(&self.sent_at)))
     }
 
     /// Whether other addresses of the peer will be dialled unless it answers soon. A protocol that
@@ -223,7 +223,9 @@ impl<W: Wire> Link<W> {
     pub fn is_lost(&self, now: Instant) -> bool {
         let exceeds =
             |since: &Since, limit| since.elapsed(now).is_some_and(|elapsed| elapsed >= limit);
-        exceeds(&self.unanswered, ANSWER_TIMEOUT + self.round_trip.get())
+        let timeout = ANSWER_TIMEOUT + self.round_trip.get();
+        // While messages still arrive, this node's uplink may only be congested.
+        exceeds(&self.unanswered, timeout) && now >= self.received_at() + timeout
             || exceeds(&self.stuck, STUCK_TIMEOUT)
     }
 
@@ -306,9 +308,4 @@ impl Since {
     pub fn elapsed(&self, now: Instant) -> Option<Duration> {
         lock(&self.0).map(|since| now.saturating_duration_since(since))
     }
-}
-
-/// Nothing that happens under these locks can panic half-way.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,9 +1,10 @@
 //! Lets the code of one protocol run on a [`Hub`](super::Hub) that it shares with another.
 
+use std::net::SocketAddr;
 use std::ops::Deref;
 
 use crate::connections::link::Link;
-use crate::connections::protocol::{Established, Protocol};
+use crate::connections::protocol::{ConnectError, Established, Protocol};
 
 /// Which of a hub's two protocols a dial or a connection uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,13 +16,14 @@ pub enum Carrier {
     Fallback,
 }
 
-impl Carrier {
-    pub(crate) fn other(self) -> Self {
-        match self {
-            Self::Preferred => Self::Fallback,
-            Self::Fallback => Self::Preferred,
-        }
-    }
+/// What a hub asks a protocol with a fallback to log, in that protocol's terms.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum FallbackEvent<'a> {
+    /// A retry of the preferred carrier at this address has failed.
+    RetryFailed(SocketAddr, &'a ConnectError),
+    /// This peer, at this address, stays on the fallback. So many peers use it in all.
+    Lasts(&'a str, SocketAddr, usize),
 }
 
 /// A protocol that is `Part` itself, or combines `Part` with another.

@@ -11,7 +11,7 @@ use crate::UnreachableReason;
 use crate::connections::code::CloseCode;
 use crate::connections::hub::Hub;
 use crate::connections::link::{Link, RemoteNode};
-use crate::connections::part::Carrier;
+use crate::connections::part::{Carrier, FallbackEvent};
 
 /// A protocol that carries messages over connections.
 ///
@@ -27,6 +27,9 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     /// Whether it implements `dial_fallback`. Not part of the API.
     #[doc(hidden)]
     const HAS_FALLBACK: bool = false;
+    /// The names of the preferred carrier and the fallback in statistics. Not part of the API.
+    #[doc(hidden)]
+    const __CARRIER_NAMES: [&'static str; 2] = [Self::NAME; 2];
 
     /// The state of a connection that all tasks can see.
     type Wire: Wire;
@@ -62,6 +65,10 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
         let _ = (hub, addr, expected);
         std::future::pending()
     }
+
+    /// Logs an event of the fallback. Not part of the API.
+    #[doc(hidden)]
+    fn __log_fallback(&self, _event: FallbackEvent<'_>) {}
 
     /// The task of a connection: sends the queued messages, and delivers the received ones. Returns
     /// why the connection has ended, and the messages that were not sent.
@@ -130,6 +137,13 @@ pub trait Wire: Debug + Send + Sync + 'static {
     #[doc(hidden)]
     fn __carrier(&self) -> Carrier {
         Carrier::Preferred
+    }
+
+    /// Whether the peer has acknowledged anything since [`Link::unanswered`] began. On a byte
+    /// stream, which stalls without acknowledgements, any message implies it. Not part of the API.
+    #[doc(hidden)]
+    fn __is_acknowledged(&self) -> bool {
+        true
     }
 
     /// Closes the connection without waiting, and sends the peer the code and the reason. Called

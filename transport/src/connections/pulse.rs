@@ -2,11 +2,13 @@
 //! an idle process costs more CPU time than the checks do. A send that triggers the checks is a
 //! *beat*, which has nothing to do with heartbeats.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
+
+use crate::connections::lock;
 
 /// Minimum time between two beats, so that a burst of messages runs the checks only once. A little
 /// less than the default gossip interval of 500 ms, so that each round causes one.
@@ -26,7 +28,7 @@ impl Pulse {
     /// Wakes the waiting checks, unless they have just run. Called for each message that is sent.
     pub(crate) fn beat(&self) {
         let now = Instant::now();
-        let mut beaten_at = self.beaten_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut beaten_at = lock(&self.beaten_at);
         if now.duration_since(*beaten_at) >= MIN_BEAT_INTERVAL {
             *beaten_at = now;
             self.beats.notify_waiters();

@@ -2,9 +2,10 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use crate::SendError;
+use crate::connections::lock;
 use bytes::Bytes;
 use tokio::sync::Notify;
 
@@ -95,7 +96,7 @@ impl SendQueue {
     /// Queues a message, or returns it with an error.
     pub fn push(&self, message: Bytes) -> Result<(), (SendError, Bytes)> {
         let cost = cost(&message);
-        let mut lanes = self.lock();
+        let mut lanes = lock(&self.lanes);
         if lanes.closed {
             return Err((SendError::Closed, message));
         }
@@ -126,14 +127,14 @@ impl SendQueue {
 
     /// The next message of up to 16 KiB.
     pub fn pop_small(&self) -> Option<Bytes> {
-        let message = self.lock().small.pop()?;
+        let message = lock(&self.lanes).small.pop()?;
         self.total.release(cost(&message));
         Some(message)
     }
 
     /// The next longer message.
     pub fn pop_bulk(&self) -> Option<Bytes> {
-        let message = self.lock().bulk.pop()?;
+        let message = lock(&self.lanes).bulk.pop()?;
         self.total.release(cost(&message));
         Some(message)
     }
@@ -141,24 +142,19 @@ impl SendQueue {
     /// Whether the queue is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        let lanes = self.lock();
+        let lanes = lock(&self.lanes);
         lanes.small.waiting.is_empty() && lanes.bulk.waiting.is_empty()
     }
 
     /// Whether its connection has ended.
     pub(crate) fn is_closed(&self) -> bool {
-        self.lock().closed
+        lock(&self.lanes).closed
     }
 
     /// Closes the queue, and returns what was in it.
     pub fn close(&self) -> Vec<Bytes> {
-        self.lock().closed = true;
+        lock(&self.lanes).closed = true;
         std::iter::from_fn(|| self.pop_small().or_else(|| self.pop_bulk())).collect()
-    }
-
-    /// Nothing that happens under this lock can panic half-way.
-    fn lock(&self) -> MutexGuard<'_, Lanes> {
-        self.lanes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -63,12 +63,10 @@ impl<W: Wire> Registry<W> {
 
     /// Adds a new connection, and resolves a conflict with an existing one to the same node. If the
     /// same side dialled both, the newer one wins, because that side had a reason to dial again.
-    /// So does one over another carrier, because only one end may see that the old carrier fails.
     /// Otherwise, the one dialled by the smaller node id wins. Both ends agree without negotiation.
     pub(crate) fn admit(&mut self, link: Arc<Link<W>>) -> Vec<Surplus> {
         let (token, node_id) = (link.token, Arc::clone(link.node_id()));
         let by_us = link.dialled.is_some();
-        let carrier = link.carrier();
         if let Some(addr) = link.dialled {
             self.by_addr.insert(addr, token);
         }
@@ -88,16 +86,10 @@ impl<W: Wire> Registry<W> {
                 continue;
             };
             let same_direction = entry.link.dialled.is_some() == by_us;
-            let new_wins = same_direction || entry.link.carrier() != carrier || by_us == ours_wins;
+            let new_wins = same_direction || by_us == ours_wins;
             let loser = if new_wins { *old } else { token };
+            self.supersede(loser);
             surplus.push(Surplus::Drain(loser));
-        }
-        for connection in &surplus {
-            if let Surplus::Drain(loser) = connection
-                && let Some(entry) = self.links.get_mut(loser)
-            {
-                entry.state = State::Superseded;
-            }
         }
         // Keep at most two: the one in use, and one that drains.
         let too_many = (earlier.len() + 1).saturating_sub(2);
@@ -142,9 +134,7 @@ impl<W: Wire> Registry<W> {
         if entry.is_draining() || self.of_node(node_id).is_some() {
             return None;
         }
-        let tokens = self.by_node.get(node_id)?.iter().rev();
-        let state = |token: &u64| self.links.get(token).map(|entry| entry.state);
-        let next = tokens.copied().find(|token| state(token) == Some(State::Superseded))?;
+        let next = self.newest(node_id, State::Superseded)?;
         let next = self.links.get_mut(&next)?;
         next.state = State::Active;
         Some(Arc::clone(&next.link))
@@ -157,35 +147,27 @@ impl<W: Wire> Registry<W> {
 
     /// The connection in use for a node.
     pub(crate) fn of_node(&self, node_id: &str) -> Option<&Arc<Link<W>>> {
-        let tokens = self.by_node.get(node_id)?;
-        self.first_active(tokens.iter().rev())
+        self.get(self.newest(node_id, State::Active)?)
     }
 
     /// The connection in use for the node at an address that we dialled.
     pub(crate) fn of_addr(&self, addr: SocketAddr) -> Option<&Arc<Link<W>>> {
-        let entry = self.links.get(self.by_addr.get(&addr)?)?;
-        self.self_or_replacement(entry)
+        self.of_token(*self.by_addr.get(&addr)?)
     }
 
     /// This connection, or the one that has replaced it.
     pub(crate) fn of_token(&self, token: u64) -> Option<&Arc<Link<W>>> {
-        self.self_or_replacement(self.links.get(&token)?)
-    }
-
-    fn self_or_replacement<'a>(&'a self, entry: &'a Entry<W>) -> Option<&'a Arc<Link<W>>> {
+        let entry = self.links.get(&token)?;
         if !entry.is_draining() || *entry.link.node_id() == self.own_id {
             return Some(&entry.link);
         }
         self.of_node(entry.link.node_id())
     }
 
-    fn first_active<'a>(
-        &'a self,
-        mut tokens: impl Iterator<Item = &'a u64>,
-    ) -> Option<&'a Arc<Link<W>>> {
-        tokens
-            .find_map(|token| self.links.get(token).filter(|entry| !entry.is_draining()))
-            .map(|entry| &entry.link)
+    /// The token of a node's newest connection in this state.
+    fn newest(&self, node_id: &str, state: State) -> Option<u64> {
+        let mut tokens = self.by_node.get(node_id)?.iter().copied();
+        tokens.rfind(|token| self.links.get(token).is_some_and(|entry| entry.state == state))
     }
 
     /// All connections, and whether each is draining.

@@ -4,12 +4,13 @@
 //! no peer can stop the node. If a task ends that all peers need, the transport closes.
 
 use std::pin::Pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tracing::Instrument as _;
 
+use crate::connections::lock;
 use crate::unwind::catch_panic;
 
 /// Boxed, because each distinct task type makes rustc compile much of the runtime's code again.
@@ -36,7 +37,7 @@ impl Tasks {
 
     /// Starts a task, unless the tasks have been [ended](Self::end).
     pub(crate) fn spawn(&self, task: Task) {
-        if let Some(tasks) = self.lock().as_mut() {
+        if let Some(tasks) = lock(&self.running).as_mut() {
             // Remove finished tasks, so that they do not pile up.
             while tasks.try_join_next().is_some() {}
             tasks.spawn_on(log_panic(task).instrument(self.span.clone()), &self.runtime);
@@ -45,13 +46,9 @@ impl Tasks {
 
     /// Ends all tasks. No more can be started.
     pub(crate) fn end(&self) {
-        if let Some(mut tasks) = self.lock().take() {
+        if let Some(mut tasks) = lock(&self.running).take() {
             tasks.abort_all();
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<JoinSet<Option<()>>>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

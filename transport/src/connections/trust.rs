@@ -4,7 +4,7 @@
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use chitchat_tls::{Credentials, CredentialsEvent, IdentityError, NodeTls, PeerIdentity, PeerRole};
@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 use crate::connections::code::CloseCode;
 use crate::connections::hub::Hub;
 use crate::connections::link::{Link, RemoteNode};
+use crate::connections::lock;
 use crate::connections::protocol::{Links, Protocol, Wire};
 use crate::{CredentialsReport, EventSink, Report};
 
@@ -90,13 +91,13 @@ pub struct RejectionSlot(Arc<Mutex<Option<IdentityError>>>);
 impl RejectionSlot {
     /// Stores the reason.
     pub fn put(&self, error: &IdentityError) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(error.clone());
+        *lock(&self.0) = Some(error.clone());
     }
 
     /// The reason, if the peer was rejected.
     #[must_use]
     pub fn take(&self) -> Option<IdentityError> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        lock(&self.0).take()
     }
 }
 

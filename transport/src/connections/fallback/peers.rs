@@ -27,7 +27,7 @@ const FIRST_RETRY: Duration = Duration::from_secs(2);
 const HANDSHAKES_PER_RETRY: u32 = 15;
 /// Bounds how long a peer stays on the fallback after the network is repaired.
 const LONGEST_RETRY: Duration = Duration::from_secs(30);
-/// A fallback that the first retry ends is not worth a warning.
+/// A shorter fallback is not worth a warning, and neither is one that the first retry ends.
 const WARN_AFTER: Duration = Duration::from_secs(5);
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
@@ -45,6 +45,8 @@ pub(crate) struct Peers {
 struct PeerState {
     carrier: Carrier,
     switched_at: Instant,
+    /// The duration of its latest handshake over the fallback, without any wait for its restart.
+    handshake: Duration,
     received_at: Instant,
     connected_at: Instant,
     /// Retries since the preferred carrier last kept working. A handshake alone does not reset
@@ -60,17 +62,22 @@ impl Default for Peers {
 }
 
 impl Peers {
-    /// Records that `link` is in use for its peer.
-    pub(crate) fn record<W: Wire>(&mut self, link: &Link<W>, now: Instant) {
-        let carrier = link.carrier();
-        let peer = self.by_node.entry(Arc::clone(link.node_id())).or_insert(PeerState {
-            carrier,
+    fn entry(&mut self, node_id: &Arc<str>, now: Instant) -> &mut PeerState {
+        self.by_node.entry(Arc::clone(node_id)).or_insert(PeerState {
+            carrier: Carrier::Preferred,
             switched_at: now,
+            handshake: Duration::ZERO,
             received_at: now,
             connected_at: now,
             retries: 0,
             retry_at: None,
-        });
+        })
+    }
+
+    /// Records that `link` is in use for its peer.
+    pub(super) fn record<W: Wire>(&mut self, link: &Link<W>, now: Instant) {
+        let carrier = link.wire.__carrier();
+        let peer = self.entry(link.node_id(), now);
         if peer.carrier != carrier {
             peer.carrier = carrier;
             peer.switched_at = now;
@@ -85,11 +92,6 @@ impl Peers {
 
     pub(super) fn forget_unused(&mut self, now: Instant) {
         self.by_node.retain(|_, peer| now < peer.connected_at + RECENT);
-    }
-
-    #[cfg(test)]
-    pub(crate) fn is_empty(&self) -> bool {
-        self.by_node.is_empty()
     }
 
     /// Whether a node can be expected to answer over `carrier`. If it has sent nothing recently,
@@ -113,18 +115,21 @@ impl Peers {
         self.head_start = (ATTEMPT_DELAY + handshake).min(LONGEST_HEAD_START);
     }
 
+    pub(super) fn fallback_took(&mut self, node_id: &Arc<str>, handshake: Duration) {
+        self.entry(node_id, Instant::now()).handshake = handshake;
+    }
+
     pub(super) fn preferred_failed(&mut self) {
         self.head_start = Duration::ZERO;
     }
 
-    /// True if the caller should now retry the preferred carrier for the peer of `link`.
-    pub(super) fn take_retry<W: Wire>(&mut self, link: &Link<W>, now: Instant) -> bool {
-        let Some(peer) = self.by_node.get_mut(link.node_id()) else { return false };
+    /// True if a retry of the preferred carrier is now due for this peer.
+    pub(super) fn take_retry(&mut self, node_id: &str, now: Instant) -> bool {
+        let Some(peer) = self.by_node.get_mut(node_id) else { return false };
         peer.retry_at.get_or_insert_with(|| {
             // Four doublings reach the longest delay.
             let backoff = FIRST_RETRY * (1 << peer.retries.min(4));
-            let delay =
-                backoff.max(link.round_trip.get() * HANDSHAKES_PER_RETRY).min(LONGEST_RETRY);
+            let delay = backoff.max(peer.handshake * HANDSHAKES_PER_RETRY).min(LONGEST_RETRY);
             // Peers that fell back together must not retry together.
             now + delay.mul_f64(rand::rng().random_range(0.5..1.0))
         });
@@ -135,8 +140,8 @@ impl Peers {
 
     /// True if the caller should now warn that this peer is on the fallback.
     pub(super) fn take_warning(&mut self, node_id: &str, now: Instant) -> bool {
-        let has_lasted =
-            self.by_node.get(node_id).is_some_and(|peer| now >= peer.switched_at + WARN_AFTER);
+        let Some(peer) = self.by_node.get(node_id) else { return false };
+        let has_lasted = peer.retries > 1 && now >= peer.switched_at + WARN_AFTER;
         let is_due = has_lasted && self.warned_at.is_none_or(|at| now >= at + WARNING_INTERVAL);
         if is_due {
             self.warned_at = Some(now);

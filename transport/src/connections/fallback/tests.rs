@@ -1,20 +1,18 @@
 //! The timing of the fallback, in virtual time, with one scripted peer.
 
 use std::future::pending;
-use std::sync::Mutex;
-use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::sleep;
 
 use super::*;
 use crate::connections::{
-    CloseCode, ConnectError, ConnectionConfig, End, Established, OpenSockets, RemoteNode, janitor,
+    ConnectError, ConnectionConfig, End, Established, OpenSockets, RemoteNode, janitor,
 };
 use crate::{Destination, Inbound, Inbox, TransportReceiver as _, UnreachableReason};
 
 use Carrier::{Fallback, Preferred};
-use Port::{Busy, Closed, Open, Resets, Silent, Slow, Stalls};
+use Port::{Busy, Closed, Open, Proxy, Resets, Silent, Slow, Stalls};
 
 const ROUND_TRIP: Duration = Duration::from_millis(10);
 const SECOND: Duration = Duration::from_secs(1);
@@ -30,6 +28,8 @@ enum Port {
     Closed,
     /// It accepts a connection and resets it, as a process does while it dies.
     Resets,
+    /// It accepts a connection, and closes it this much later, because it has no backend.
+    Proxy(Duration),
     Busy,
 }
 
@@ -38,6 +38,7 @@ struct Scripted {
     /// By carrier.
     ports: Mutex<[Port; 2]>,
     dials: Mutex<[usize; 2]>,
+    has_warned: Mutex<bool>,
 }
 
 impl Scripted {
@@ -75,6 +76,11 @@ async fn dial(hub: &Hub<Scripted>, carrier: Carrier) -> Dialled {
         }
         (Closed, Fallback) => Err(ConnectError::Unreachable(UnreachableReason::Rejected)),
         (Resets, _) => Err(ConnectError::Gone),
+        (Proxy(closes_after), _) => {
+            hub.carrier_answered(addr(), carrier);
+            sleep(closes_after).await;
+            Err(ConnectError::Gone)
+        }
         (Busy, _) => Err(ConnectError::Unreachable(UnreachableReason::Busy)),
         (port, _) => {
             hub.carrier_answered(addr(), carrier);
@@ -99,6 +105,10 @@ impl Protocol for Scripted {
         dial(&hub, Fallback).await
     }
 
+    fn __log_fallback(&self, event: FallbackEvent<'_>) {
+        *lock(&self.has_warned) |= matches!(event, FallbackEvent::Lasts(..));
+    }
+
     /// The peer echoes each message.
     async fn carry(hub: Arc<Hub<Self>>, link: Arc<Link<Carrier>>, (): ()) -> (End, Vec<Bytes>) {
         while !link.is_closing() {
@@ -108,7 +118,7 @@ impl Protocol for Scripted {
             match (hub.protocol.port(link.wire), link.wire) {
                 (Open | Slow | Busy, _) => hub.deliver(&link, message),
                 (Closed, Preferred) => hub.refused(addr()),
-                (Closed | Resets, _) => return (End::Lost("reset"), vec![message]),
+                (Closed | Resets | Proxy(_), _) => return (End::Lost("reset"), vec![message]),
                 (Silent | Stalls, _) => {}
             }
         }
@@ -130,7 +140,8 @@ enum Outcome {
 
 impl Stage {
     fn new(ports: [Port; 2]) -> Self {
-        let protocol = Scripted { ports: ports.into(), dials: Mutex::default() };
+        let protocol =
+            Scripted { ports: ports.into(), dials: Mutex::default(), has_warned: false.into() };
         let config = ConnectionConfig::default();
         let (hub, inbox) =
             Hub::new(protocol, config, "us".into(), vec![addr()], OpenSockets::default(), 64);
@@ -153,6 +164,12 @@ impl Stage {
             _ => None,
         });
         outcome.unwrap_or(Outcome::Nothing)
+    }
+
+    /// The peer connects.
+    fn accept(&self, wire: Carrier, handshake: Duration) {
+        let node = RemoteNode::Claimed("peer".into());
+        self.hub.add_link(Established { node, dialled: None, wire, stream: () }, None, handshake);
     }
 
     fn dials(&self) -> [usize; 2] {
@@ -209,6 +226,10 @@ async fn a_refusal_counts_if_both_refuse_or_the_one_in_use_does_and_the_other_is
         ([Open, Open], [Closed, Closed], Outcome::Refusal),
         ([Open, Silent], [Closed, Silent], Outcome::Refusal),
         ([Silent, Open], [Silent, Closed], Outcome::Refusal),
+        ([Open, Open], [Closed, Proxy(ROUND_TRIP)], Outcome::Refusal),
+        ([Open, Open], [Closed, Proxy(SECOND)], Outcome::Refusal),
+        ([Closed, Open], [Closed, Proxy(ROUND_TRIP)], Outcome::Nothing),
+        ([Open, Open], [Closed, Busy], Outcome::Nothing),
         ([Open, Closed], [Silent, Closed], Outcome::Nothing),
         ([Closed, Open], [Closed, Silent], Outcome::Nothing),
         ([Open, Open], [Closed, Slow], Outcome::Reply),
@@ -270,10 +291,48 @@ async fn a_handshake_that_leads_nowhere_neither_blocks_a_join_nor_resets_the_bac
 async fn a_peer_that_is_no_longer_used_is_forgotten() {
     let mut stage = Stage::new([Silent, Open]);
     stage.ask(SECOND).await;
-    assert!(!stage.hub.connections().carriers.is_empty());
+    let is_known = || lock(&stage.hub.fallback).is_in_use("peer", Fallback, Instant::now());
+    assert!(is_known());
     sleep(SECOND * 100).await;
-    assert!(stage.hub.connections().carriers.is_empty());
+    assert!(!is_known());
     let dials = stage.dials();
     sleep(SECOND * 100).await;
     assert_eq!(stage.dials(), dials);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dial_from_before_a_restart_does_not_replace_the_connection_that_the_peer_opens() {
+    // The peer's handshake ends before ours, or after it.
+    for handshake in [ROUND_TRIP, SECOND / 2] {
+        let mut stage = Stage::new([Closed, Closed]);
+        stage.ask(SECOND / 10).await;
+        stage.set([Open, Open]);
+        sleep(handshake).await;
+        stage.accept(Preferred, handshake);
+        sleep(SECOND / 2).await;
+        assert_eq!(stage.carriers(), [Preferred], "{handshake:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_downtime_of_a_peer_does_not_delay_the_first_retry() {
+    let mut stage = Stage::new([Closed, Closed]);
+    stage.ask(SECOND * 2).await;
+    stage.set([Open, Open]);
+    for _ in 0..8 {
+        assert_eq!(stage.ask(SECOND / 2).await, Outcome::Reply);
+    }
+    assert_eq!(stage.hub.stats().peers_on_fallback, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_warning_requires_a_retry_that_does_not_help() {
+    for (then, warns) in [(Open, false), (Silent, true), (Stalls, true)] {
+        let mut stage = Stage::new([Silent, Slow]);
+        for _ in 0..25 {
+            stage.ask(SECOND * 2).await;
+            stage.set([then, Slow]);
+        }
+        assert_eq!(*lock(&stage.hub.protocol.has_warned), warns, "{then:?}");
+    }
 }

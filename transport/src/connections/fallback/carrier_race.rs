@@ -8,67 +8,36 @@ use std::future::pending;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::UnreachableReason::{Busy, Rejected, TimedOut};
+use crate::connections::answer::{Lane, Progress};
 use crate::connections::dial::{Owner, attempt};
-use crate::connections::failover::SilentPath;
 use crate::connections::fallback::peers::LONGEST_HEAD_START;
-use crate::connections::hub::Hub;
 use crate::connections::part::Carrier;
-use crate::connections::protocol::{ConnectError, Established, Protocol};
 use crate::connections::race::ATTEMPT_DELAY;
+use crate::connections::{ConnectError, Established, Hub, Link, Protocol, Wire as _, lock};
+use crate::lag::timers;
 
-/// The pause before a refused fallback is dialled again; it doubles each time. QUIC repeats its
-/// first packet on the same schedule, so the refusals of a closed address come in pairs.
+/// The pause before a refused fallback is dialled again; it doubles each time. The preferred
+/// carrier retransmits on the same schedule, so the refusals of a closed address come in pairs.
 const FIRST_REDIAL: Duration = Duration::from_millis(300);
 /// A busy peer needs no second dial. But that answer is not authenticated, and may come from a
 /// middlebox, so the fallback is still tried after this many of them.
 const BUSY_ANSWERS_PER_FALLBACK: u32 = 3;
-/// The head start ends with this many short sleeps. They cost a healthy process next to nothing,
-/// but an overloaded one wakes late from each, and meanwhile reads the answers that have piled up.
-const HEAD_START_TICKS: u32 = 8;
-const TICK: Duration = Duration::from_millis(1);
 
-type Dialled<P> = Result<Established<P>, ConnectError>;
-
-/// What the dial over one carrier has encountered so far.
-#[derive(Debug)]
-pub(crate) struct Lane {
-    pub(crate) carrier: Carrier,
-    refused: Notify,
-    has_answered: AtomicBool,
-}
-
-impl Lane {
-    pub(super) fn new(carrier: Carrier) -> Arc<Self> {
-        Arc::new(Self { carrier, refused: Notify::new(), has_answered: AtomicBool::new(false) })
-    }
-
-    pub(crate) fn note_refused(&self) {
-        self.refused.notify_one();
-    }
-
-    pub(crate) fn note_answered(&self) {
-        self.has_answered.store(true, Ordering::Relaxed);
-    }
-
-    fn has_answered(&self) -> bool {
-        self.has_answered.load(Ordering::Relaxed)
-    }
-}
+pub(super) type Dialled<P> = Result<Established<P>, ConnectError>;
 
 /// The two dials of one address.
-pub(crate) struct CarrierRace<P: Protocol> {
+pub(super) struct CarrierRace<P: Protocol> {
     hub: Arc<Hub<P>>,
     addr: SocketAddr,
     owner: Owner,
     /// A connection to this address. It takes the place of the dial over its carrier.
-    silent: Option<SilentPath>,
+    silent: Option<Arc<Link<P::Wire>>>,
     begun: Instant,
     preferred: Arc<Lane>,
     fallback: Arc<Lane>,
@@ -77,11 +46,11 @@ pub(crate) struct CarrierRace<P: Protocol> {
 }
 
 impl<P: Protocol> CarrierRace<P> {
-    pub(crate) fn new(
+    pub(super) fn new(
         hub: Arc<Hub<P>>,
         addr: SocketAddr,
         owner: Owner,
-        silent: Option<SilentPath>,
+        silent: Option<Arc<Link<P::Wire>>>,
     ) -> Self {
         Self {
             hub,
@@ -89,8 +58,8 @@ impl<P: Protocol> CarrierRace<P> {
             owner,
             silent,
             begun: Instant::now(),
-            preferred: Lane::new(Carrier::Preferred),
-            fallback: Lane::new(Carrier::Fallback),
+            preferred: Arc::new(Lane::new(Carrier::Preferred)),
+            fallback: Arc::new(Lane::new(Carrier::Fallback)),
             end_head_start: Notify::new(),
             preferred_failed: Notify::new(),
         }
@@ -98,9 +67,11 @@ impl<P: Protocol> CarrierRace<P> {
 
     /// Returns the first connection, and cancels the other dial. `dial` is that of the preferred
     /// carrier.
-    pub(crate) async fn run(self, dial: impl Future<Output = Dialled<P>> + Unpin) -> Dialled<P> {
-        if let Some(path) = self.silent.filter(|path| path.is_refused) {
-            self.lane(path.carrier).note_refused();
+    pub(super) async fn run(self, dial: impl Future<Output = Dialled<P>> + Unpin) -> Dialled<P> {
+        if let Some(link) = &self.silent
+            && link.unanswered.start().is_some_and(|since| link.failover.is_refused_since(since))
+        {
+            self.preferred.refused.notify_one();
         }
         tokio::select! {
             biased;
@@ -110,17 +81,13 @@ impl<P: Protocol> CarrierRace<P> {
     }
 
     async fn race(&self, dial: impl Future<Output = Dialled<P>> + Unpin) -> Dialled<P> {
-        let mut preferred = pin!(async {
-            let established = self.attempt(Carrier::Preferred, dial).await?;
-            self.hub.connections().carriers.preferred_took(self.begun.elapsed());
-            Ok(established)
-        });
+        let mut preferred = pin!(self.attempt(&self.preferred, dial));
         let mut fallback = pin!(self.dial_fallback());
         tokio::select! {
             biased;
             dialled = &mut preferred => match dialled {
                 // A handshake that the peer may already have paid for is not abandoned.
-                Err(error) if self.fallback.has_answered() || !self.is_final(&error) => {
+                Err(error) if !self.fallback.is_silent() || !self.is_final(&error) => {
                     self.end_head_start.notify_one();
                     self.preferred_failed.notify_one();
                     fallback.await.map_err(|other| more_telling(error, other))
@@ -158,10 +125,9 @@ impl<P: Protocol> CarrierRace<P> {
         loop {
             let expected = self.owner.node_id().cloned();
             let dial = P::dial_fallback(Arc::clone(&self.hub), self.addr, expected);
-            self.fallback.has_answered.store(false, Ordering::Relaxed);
-            let dialled = self.attempt(Carrier::Fallback, Box::pin(dial)).await;
+            let dialled = self.attempt(&self.fallback, Box::pin(dial)).await;
             match dialled {
-                Err(ConnectError::Unreachable(Rejected)) => self.fallback.note_refused(),
+                Err(ConnectError::Unreachable(Rejected)) => self.fallback.refused.notify_one(),
                 Err(ConnectError::Gone) => {}
                 _ => return dialled,
             }
@@ -179,46 +145,54 @@ impl<P: Protocol> CarrierRace<P> {
     async fn head_start(&self) {
         let is_new = self.silent.is_none();
         if is_new {
-            let head_start = self.hub.connections().carriers.head_start(self.owner.node_id());
+            let head_start = lock(&self.hub.fallback).head_start(self.owner.node_id());
             sleep(head_start).await;
         }
-        for _ in 0..HEAD_START_TICKS {
-            sleep(TICK).await;
-        }
+        timers::until_punctual().await;
         let was_busy = self.hub.connections().backoffs.was_busy(self.addr);
-        if is_new && (was_busy || self.preferred.has_answered()) {
+        if is_new && (was_busy || !self.preferred.is_silent()) {
             pending().await
         }
     }
 
     async fn attempt(
         &self,
-        carrier: Carrier,
+        lane: &Arc<Lane>,
         dial: impl Future<Output = Dialled<P>> + Unpin,
     ) -> Dialled<P> {
-        let is_connected = self.silent.is_some_and(|path| path.carrier == carrier);
+        let is_connected = self.silent.iter().any(|link| link.wire.__carrier() == lane.carrier);
         let dial = pin!(async { if is_connected { pending().await } else { dial.await } });
-        attempt(&self.hub, self.addr, Owner::Lane(Arc::clone(self.lane(carrier))), dial).await
+        let dialled = attempt(&self.hub, self.addr, Owner::Lane(Arc::clone(lane)), dial).await;
+        let result = dialled.as_ref().map_or_else(Progress::after, |_| Progress::Answered);
+        let progress = lane.progress.send_replace(result);
+        let established = dialled?;
+        if lane.carrier == Carrier::Preferred {
+            lock(&self.hub.fallback).preferred_took(self.begun.elapsed());
+        } else if let Progress::Handshaking(since) = progress {
+            lock(&self.hub.fallback).fallback_took(established.node.node_id(), since.elapsed());
+        }
+        Ok(established)
     }
 
     /// One closed port is not a crash: the peer may run a single transport, or a firewall may
     /// reject one. A refusal counts if the other carrier refuses too, or if it comes from the
-    /// carrier in use, and the other stays silent.
+    /// carrier in use, and the peer does not answer over the other.
     async fn pass_on_refusals(&self) -> Infallible {
-        let mut round_trip = self.silent.map(|path| path.usual_wait);
+        let mut round_trip = self.silent.as_ref().map(|link| link.failover.usual_wait());
         loop {
-            let (carrier, hold) = tokio::select! {
+            let (lane, other, hold) = tokio::select! {
                 () = self.preferred.refused.notified() => {
                     self.end_head_start.notify_one();
                     // The fallback may only be starting now.
                     let round_trip = *round_trip.get_or_insert_with(|| self.begun.elapsed());
-                    (Carrier::Preferred, ATTEMPT_DELAY + round_trip)
+                    (&self.preferred, &self.fallback, ATTEMPT_DELAY + round_trip)
                 }
-                () = self.fallback.refused.notified() => (Carrier::Fallback, ATTEMPT_DELAY),
+                () = self.fallback.refused.notified() => {
+                    (&self.fallback, &self.preferred, ATTEMPT_DELAY)
+                }
             };
-            let other = self.lane(carrier.other());
             let do_both_refuse = timeout(hold, other.refused.notified()).await.is_ok();
-            if do_both_refuse || !other.has_answered() && self.is_in_use(carrier) {
+            if do_both_refuse || !other.has_answered().await && self.is_in_use(lane.carrier) {
                 self.hub.dial_refused(self.addr, &self.owner);
             }
         }
@@ -226,15 +200,8 @@ impl<P: Protocol> CarrierRace<P> {
 
     fn is_in_use(&self, carrier: Carrier) -> bool {
         self.owner.node_id().is_some_and(|node_id| {
-            self.hub.connections().carriers.is_in_use(node_id, carrier, Instant::now())
+            lock(&self.hub.fallback).is_in_use(node_id, carrier, Instant::now())
         })
-    }
-
-    fn lane(&self, carrier: Carrier) -> &Arc<Lane> {
-        match carrier {
-            Carrier::Preferred => &self.preferred,
-            Carrier::Fallback => &self.fallback,
-        }
     }
 }
 
