@@ -18,6 +18,8 @@ pub(super) enum Udp {
     Drop,
     /// Only those from the node are dropped.
     DropReplies,
+    /// Only those to the node are dropped.
+    DropRequests,
     /// This many more bytes pass, and then none.
     DropAfter(usize),
     /// They go to another server, as with a middlebox that terminates QUIC.
@@ -36,7 +38,12 @@ impl State {
         if let Udp::DropAfter(left) = *udp {
             *udp = left.checked_sub(len).map_or(Udp::Drop, Udp::DropAfter);
         }
-        !(*udp == Udp::Drop || is_reply && *udp == Udp::DropReplies)
+        match *udp {
+            Udp::Drop => false,
+            Udp::DropReplies => !is_reply,
+            Udp::DropRequests => is_reply,
+            _ => true,
+        }
     }
 
     fn udp_target(&self) -> SocketAddr {
@@ -86,6 +93,10 @@ impl Gateway {
         self.state.datagrams.load(Ordering::Relaxed)
     }
 
+    pub(super) async fn send_to(&self, datagram: &[u8], client: SocketAddr) {
+        self.udp.send_to(datagram, client).await.unwrap();
+    }
+
     /// A connected socket keeps its port, but that port is closed to all other senders.
     pub(super) async fn close_udp(&self) {
         self.udp.connect(self.addr).await.unwrap();
@@ -110,7 +121,10 @@ async fn relay_streams(listener: TcpListener, state: Arc<State>) {
         let Ok((mut client, _)) = listener.accept().await else { continue };
         let target = *state.target.lock().unwrap();
         tasks.spawn(async move {
-            copy_bidirectional(&mut client, &mut TcpStream::connect(target).await?).await
+            let mut server = TcpStream::connect(target).await?;
+            client.set_nodelay(true)?;
+            server.set_nodelay(true)?;
+            copy_bidirectional(&mut client, &mut server).await
         });
     }
 }

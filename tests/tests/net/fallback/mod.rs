@@ -1,4 +1,4 @@
-//! The `auto` transport behind firewalls. Its timing is tested in virtual time, in `transport/`.
+//! The `auto` transport behind firewalls. The sockets are real, and the time is virtual.
 
 mod gateway;
 mod nodes;
@@ -16,6 +16,7 @@ use chitchat::transport::connections::ConnectionSender;
 use chitchat::transport::{
     Destination, Inbound, Inbox, OpenOptions, Transport, TransportReceiver, TransportSender,
 };
+use chitchat_test_support::clock::pace;
 use chitchat_test_support::wait::holds_within;
 use tokio::task::JoinSet;
 use tokio::time::sleep;

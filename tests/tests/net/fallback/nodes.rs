@@ -20,6 +20,7 @@ async fn start(
         .listen(["127.0.0.1:0"])
         .advertise([gateway.addr])
         .seeds(seed)
+        .tokio_clock()
         .build()
         .unwrap();
     let node = chitchat::spawn(config, AutoTransport::new(identity(ca, node_id))).await.unwrap();
@@ -27,8 +28,9 @@ async fn start(
     (node, gateway)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn synced_waits_for_a_seed_whose_port_forwards_only_tcp() {
+    tokio::spawn(pace());
     let ca = new_ca();
     let (seed, gateway) = start(&ca, "seed", None).await;
     seed.set("key", "value").unwrap();
@@ -39,8 +41,9 @@ async fn synced_waits_for_a_seed_whose_port_forwards_only_tcp() {
     assert_eq!(node.stats().reports.unreachable, 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_large_transfer_survives_the_loss_of_udp() {
+    tokio::spawn(pace());
     let ca = new_ca();
     let (writer, first) = start(&ca, "writer", None).await;
     let (reader, second) = start(&ca, "reader", Some(first.addr)).await;

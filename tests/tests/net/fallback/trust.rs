@@ -11,8 +11,9 @@ use super::gateway::{Gateway, Udp};
 use super::*;
 use crate::secure::stage::{material, revocation_list};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn nothing_is_exchanged_in_plaintext_or_with_another_ca() {
+    tokio::spawn(pace());
     let strangers = [
         End::open(PlainTcpTransport::new(), "b").await,
         End::open(TlsTcpTransport::new(identity(&new_ca(), "b")), "b").await,
@@ -29,8 +30,9 @@ async fn nothing_is_exchanged_in_plaintext_or_with_another_ca() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_peer_that_is_revoked_on_tcp_gets_in_over_neither_protocol() {
+    tokio::spawn(pace());
     let ca = new_ca();
     let credentials = TlsConfig::builder().der(material(&ca, "a", &[])).build().unwrap();
     let a = End::open(AutoTransport::new(credentials.clone()), "a").await;
@@ -57,8 +59,9 @@ async fn a_peer_that_is_revoked_on_tcp_gets_in_over_neither_protocol() {
     assert_eq!(reloads, 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn both_listeners_present_a_rotated_certificate() {
+    tokio::spawn(pace());
     let old_ca = new_ca();
     let next_ca = new_ca();
     let credentials = TlsConfig::builder().der(material(&old_ca, "a", &[])).build().unwrap();
@@ -70,8 +73,9 @@ async fn both_listeners_present_a_rotated_certificate() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn both_listeners_share_the_limit_on_handshakes() {
+    tokio::spawn(pace());
     let ca = new_ca();
     let mut config = QuicConfig::default();
     config.connections.max_handshakes_per_network = 1;
