@@ -47,18 +47,21 @@ pub struct AutoTransport {
 }
 
 impl AutoTransport {
-    /// Uses the default settings. `identity` has this node's certificate, and what it trusts.
+    /// Creates the transport with the default settings.
+    ///
+    /// `identity` holds this node's certificate and the CAs that it trusts.
     #[must_use]
     pub fn new(identity: TlsConfig) -> Self {
         Self { quic: QuicTransport::new(identity) }
     }
 
-    /// Uses the given settings. The limits in [`QuicConfig::connections`] apply to both protocols
-    /// together.
+    /// Creates the transport with the given settings.
+    ///
+    /// The limits in [`QuicConfig::connections`] apply to both protocols together.
     ///
     /// # Errors
     ///
-    /// [`SettingError`] names the setting that is out of its limits.
+    /// Returns a [`SettingError`] that names the first setting that is out of range.
     pub fn with_config(identity: TlsConfig, config: QuicConfig) -> Result<Self, SettingError> {
         Ok(Self { quic: QuicTransport::with_config(identity, config)? })
     }

@@ -3,22 +3,25 @@
 use chitchat_transport::connections::ConnectionConfig;
 use chitchat_transport::{SettingError, check_settings};
 
-/// Settings of a [`QuicTransport`](crate::QuicTransport).
+/// Settings of a [`QuicTransport`](crate::QuicTransport) or an `AutoTransport`.
 ///
 /// ```
 /// let mut config = chitchat_transport_quic::QuicConfig::default();
-/// config.connections.idle_timeout = std::time::Duration::from_secs(60);
+/// config.connections.idle_timeout = std::time::Duration::from_secs(120);
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QuicConfig {
-    /// Messages, queues and connections.
+    /// Limits and timeouts for messages, queues and connections.
     pub connections: ConnectionConfig,
-    /// Requested size of the operating system's buffers, in bytes, per socket and direction. The
-    /// system may grant less. Default: 2 MiB. Limits: 0 (no request) to 1 GiB.
+    /// Requested size of each UDP socket's send and receive buffers, in bytes.
+    ///
+    /// The system may grant less. Default: 2 MiB. Limits: 0 (no request) to 1 GiB.
     pub socket_buffer_bytes: usize,
-    /// Concurrent handshakes above which a new client must prove its address first, which costs it
-    /// a round trip. Default: 64. Limits: 1 to
+    /// Number of concurrent handshakes from which new clients must validate their address.
+    ///
+    /// Validation uses a QUIC Retry packet, and adds a round trip. `AutoTransport` caps this at
+    /// half of `max_handshakes`. Default: 64. Limits: 1 to
     /// [`max_handshakes`](ConnectionConfig::max_handshakes).
     pub max_unproven_handshakes: usize,
 }
@@ -34,11 +37,11 @@ impl Default for QuicConfig {
 }
 
 impl QuicConfig {
-    /// Checks all settings.
+    /// Checks that all settings are within their limits.
     ///
     /// # Errors
     ///
-    /// The first one that is out of its limits.
+    /// Returns an error for the first setting that is out of range.
     pub fn validate(&self) -> Result<(), SettingError> {
         self.connections.validate()?;
         let max_handshakes = self.connections.max_handshakes;

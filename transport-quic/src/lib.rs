@@ -1,5 +1,6 @@
-//! QUIC transport for chitchat (`chitchat-gossip`): mutual TLS over IPv4 and IPv6, and messages of
-//! up to 4 MiB.
+//! QUIC transport for chitchat (`chitchat-gossip`), with mutual TLS over IPv4 and IPv6.
+//!
+//! Unlike UDP datagrams, messages are independent of the MTU, and can be as large as 4 MiB.
 //!
 //! Both sides of every connection authenticate with a certificate that identifies a node of the
 //! cluster (see [`chitchat_tls`]), so outsiders can neither read nor modify the state.
@@ -10,8 +11,8 @@
 //!   on `0.0.0.0` and `[::]` with the same port. A peer's addresses are dialled in parallel, with
 //!   staggered starts (Happy Eyeballs, RFC 8305).
 //! - Each pair of nodes shares one connection, whichever side dialled it. The connection stays open
-//!   while it is in use, and sends nothing while idle. At most
-//!   [`max_connections`](ConnectionConfig::max_connections) are open at a time.
+//!   while it is in use, and sends nothing while idle. Above
+//!   [`max_connections`](ConnectionConfig::max_connections), the least recently used are closed.
 //! - A message that fits in a packet is sent as a QUIC datagram (RFC 9221), and each larger message
 //!   gets its own stream. Bulk messages (above 16 KiB) are limited and have a lower priority, so
 //!   they never block gossip.
@@ -29,7 +30,7 @@
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::panic))]
 
 #[cfg(not(any(feature = "aws-lc-rs", feature = "ring")))]
-compile_error!("QUIC needs cryptography: turn on the feature `aws-lc-rs` of chitchat, or `ring`");
+compile_error!("QUIC needs a crypto provider; enable the feature `aws-lc-rs` or `ring`");
 
 mod accept;
 #[cfg(feature = "auto")]

@@ -35,17 +35,19 @@ pub struct QuicTransport {
 }
 
 impl QuicTransport {
-    /// Uses the default settings. `identity` has this node's certificate, and what it trusts.
+    /// Creates the transport with the default settings.
+    ///
+    /// `identity` holds this node's certificate and the CAs that it trusts.
     #[must_use]
     pub fn new(identity: TlsConfig) -> Self {
         Self { identity, config: QuicConfig::default() }
     }
 
-    /// Uses the given settings.
+    /// Creates the transport with the given settings.
     ///
     /// # Errors
     ///
-    /// [`SettingError`] names the setting that is out of its limits.
+    /// Returns a [`SettingError`] that names the first setting that is out of range.
     pub fn with_config(identity: TlsConfig, config: QuicConfig) -> Result<Self, SettingError> {
         config.validate()?;
         Ok(Self { identity, config })

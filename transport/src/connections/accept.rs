@@ -24,10 +24,10 @@ const HARD_LIMIT_FACTOR: usize = 3;
 const TOO_BUSY: &str = "too busy for a handshake";
 
 impl<P: Protocol> Hub<P> {
-    /// Whether to turn a new client away before [`judge`](Self::judge), because others have long been
-    /// waiting for their handshake, or because the transport `is_behind` with its input, as its
-    /// [`Lag`](crate::Lag) says. An IP address from which a node with a certificate has connected is
-    /// never turned away here.
+    /// Returns whether the node is too overloaded to accept a new client.
+    ///
+    /// Call it before [`judge`](Self::judge). `is_behind` is whether the transport's own input
+    /// [lags](crate::Lag). The IP addresses of authenticated peers are exempt.
     ///
     /// Optional, for transports in which a client that waits causes work.
     #[must_use]
@@ -41,8 +41,9 @@ impl<P: Protocol> Hub<P> {
         is_too_busy
     }
 
-    /// Decides whether a new client may start its handshake. `proven` is true if the client has
-    /// shown that it receives packets at its address.
+    /// Decides whether a new client may start its handshake.
+    ///
+    /// `proven` is true if the client has shown that it receives packets at its address.
     pub fn judge(&self, addr: SocketAddr, proven: bool) -> Verdict {
         // The janitor closes surplus connections, but may be too slow for a flood.
         if self.connections().len() >= self.config.max_connections * HARD_LIMIT_FACTOR {
@@ -56,8 +57,10 @@ impl<P: Protocol> Hub<P> {
         verdict
     }
 
-    /// Runs the handshake of a new client, and adds the connection. If the handshake fails, `place`
-    /// stays taken for a while, so that a client cannot evade the limits by failing fast.
+    /// Runs the handshake of a new client, and adds the connection.
+    ///
+    /// If the handshake fails, `place` stays taken for a while, so that a client cannot evade the
+    /// limits by failing fast.
     ///
     /// A node that is short of CPU time lets the client wait for up to 1.5 s. If its turn has not
     /// come by then, `handshake` is dropped without having been polled. So do all work inside that

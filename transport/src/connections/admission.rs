@@ -22,7 +22,7 @@ const EVICTABLE_AFTER: Duration = Duration::from_secs(1);
 /// each new client, so a much larger one would make a flood more expensive for this node.
 const MAX_KNOWN_NODES: NonZeroUsize = NonZeroUsize::new(1_024).expect("it is not zero");
 
-/// What to do with a new client.
+/// The decision about a new client.
 #[derive(Debug)]
 #[allow(clippy::exhaustive_enums, reason = "a transport has to handle each")]
 pub enum Verdict {

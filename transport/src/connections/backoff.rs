@@ -61,9 +61,11 @@ enum Cause {
 /// What a backoff applies to: an address, or with a node id only dials to that node there.
 type Target = (SocketAddr, Option<Arc<str>>);
 
-/// Jittered exponential backoff for each address. If the wrong node answers, the missing node gets
-/// its own backoff, so that dials to the node that is there are not delayed. The table is bounded:
-/// evicting the oldest entry only costs an extra dial.
+/// Jittered exponential backoff for each address.
+///
+/// If the wrong node answers, the missing node gets its own backoff, so that dials to the node that
+/// is there are not delayed. The table is bounded: evicting the oldest entry only costs an extra
+/// dial.
 #[derive(Debug)]
 pub struct Backoffs {
     failing: LruCache<Target, Backoff>,
@@ -79,8 +81,10 @@ impl Default for Backoffs {
 }
 
 impl Backoffs {
-    /// Records a failed dial. `rejected` is true if one side rejected the other. With `absent`,
-    /// only dials to that node at `addr` are delayed; without it, all dials to `addr`.
+    /// Records a failed dial.
+    ///
+    /// `rejected` is true if one side rejected the other. With `absent`, only dials to that node at
+    /// `addr` are delayed; without it, all dials to `addr`.
     pub fn failed(
         &mut self,
         addr: SocketAddr,
@@ -172,8 +176,7 @@ impl Backoffs {
         self.failing.peek(&(addr, None)).map_or(0, |failing| failing.times_busy)
     }
 
-    /// How often dialling the address has failed in a row. A peer that is busy has answered, so
-    /// that ends the row.
+    /// Returns the number of consecutive failed dials. A "busy" response resets it.
     #[must_use]
     pub fn in_a_row(&self, addr: SocketAddr) -> u32 {
         self.failing.peek(&(addr, None)).map_or(0, |failing| failing.in_a_row)

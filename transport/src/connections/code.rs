@@ -7,18 +7,18 @@ use std::fmt;
 #[cfg(feature = "tls")]
 const MAX_REASON_LEN: usize = 200;
 
-/// Why a connection is closed. Sent to the peer.
+/// The reason for closing a connection, which is sent to the peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 #[allow(clippy::exhaustive_enums, reason = "the transports of this workspace know them all")]
 pub enum CloseCode {
     /// No reason; or another address of the same dial was faster.
     None = 0,
-    /// Nothing is wrong, for example after a new certificate.
+    /// An orderly close, for example after a certificate rotation.
     Normal = 1,
     /// Another connection to the same node is in use.
     Duplicate = 2,
-    /// It was idle.
+    /// The connection was idle.
     Idle = 3,
     /// The certificate names another cluster.
     WrongCluster = 4,
@@ -87,8 +87,9 @@ impl CloseCode {
         }
     }
 
-    /// Formats the code with the peer's reason, which is untrusted, and so truncated and escaped.
-    /// Without the feature `tls`, peers are not verified, and their reason is left out.
+    /// Formats the code with the peer's reason, truncated and escaped.
+    ///
+    /// Without the feature `tls`, the reason is omitted.
     #[must_use]
     #[cfg_attr(not(feature = "tls"), allow(unused_variables))]
     pub fn with_reason(self, reason: &[u8]) -> std::sync::Arc<str> {
@@ -116,8 +117,7 @@ impl CloseCode {
     }
 }
 
-/// Why the peer rejected this node during the TLS handshake (RFC 8446, section 6.2). An alert has a
-/// number but no text.
+/// Describes the TLS alert with which a peer rejected this node (RFC 8446, section 6.2).
 #[cfg(feature = "tls")]
 #[must_use]
 pub fn alert_in_words(alert: u8) -> std::sync::Arc<str> {
@@ -138,8 +138,8 @@ impl fmt::Display for CloseCode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             CloseCode::None => "no reason",
-            CloseCode::Normal => "nothing is wrong",
-            CloseCode::Duplicate => "another connection serves",
+            CloseCode::Normal => "closed normally",
+            CloseCode::Duplicate => "duplicate connection",
             CloseCode::Idle => "idle",
             CloseCode::WrongCluster => "wrong cluster",
             CloseCode::WrongNode => "wrong node",
@@ -149,7 +149,7 @@ impl fmt::Display for CloseCode {
             CloseCode::Untrusted => "certificate not trusted",
             CloseCode::Overloaded => "overloaded",
             CloseCode::ShuttingDown => "shutting down",
-            CloseCode::Unanswered => "nothing came back",
+            CloseCode::Unanswered => "no response",
         })
     }
 }

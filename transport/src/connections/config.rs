@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use crate::settings::{SettingError, check_settings, setting_millis};
 
-/// No message is longer than this, whatever the settings of its sender. It leaves ample room for a
-/// value of 1 MiB, and bounds the memory that a peer can tie up with an unfinished message. It is
-/// part of the wire format.
+/// The maximum size of any message, in bytes, as fixed by the wire format.
+///
+/// It bounds the memory that a peer can tie up with an unfinished message.
 pub const MESSAGE_LIMIT: usize = 4 << 20;
 
-/// How a transport with connections uses memory, and when it opens and closes connections.
+/// Limits and timeouts of a connection-based transport.
 ///
 /// ```
 /// let mut config = chitchat_transport::connections::ConnectionConfig::default();
@@ -19,47 +19,63 @@ pub const MESSAGE_LIMIT: usize = 4 << 20;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConnectionConfig {
-    /// Length up to which the node packs messages, in bytes. Default: 64 KiB, which a node handles
-    /// in well under a millisecond. Limits: 1,024 to [`max_message_len`](Self::max_message_len).
+    /// Size up to which the node fills a message, in bytes.
+    ///
+    /// Default: 64 KiB, which a node handles in well under a millisecond. Limits: 1,024 to
+    /// [`max_message_len`](Self::max_message_len).
     pub preferred_message_len: usize,
-    /// Longest message, in bytes, that is sent. Default: 1 MiB and 64 KiB, so that a value of
-    /// 1 MiB fits. Limits: 1,024 to 4 MiB. Received messages may always have up to 4 MiB, so nodes
-    /// with different settings work together.
+    /// Maximum size of an outgoing message, in bytes.
+    ///
+    /// Default: 1 MiB and 64 KiB, so that a value of 1 MiB fits. Limits: 1,024 to 4 MiB. Received
+    /// messages may always have up to 4 MiB, so nodes with different settings work together.
     pub max_message_len: usize,
-    /// Queue for each peer, in bytes. Default: 4 MiB. Limits: 64 KiB to 1 GiB.
+    /// Capacity of each peer's send queue, in bytes.
+    ///
+    /// Default: 4 MiB. Limits: 64 KiB to 1 GiB.
     pub send_queue_bytes: usize,
-    /// Limit for all send queues together, in bytes. Default: 64 MiB. Limits:
-    /// [`send_queue_bytes`](Self::send_queue_bytes) to 64 GiB.
+    /// Combined capacity of all send queues, in bytes.
+    ///
+    /// Default: 64 MiB. Limits: [`send_queue_bytes`](Self::send_queue_bytes) to 64 GiB.
     pub send_queue_bytes_total: usize,
-    /// Queue for the node, in bytes, for all peers together. Default: 16 MiB. Limits: 64 KiB to 1
-    /// GiB.
+    /// Capacity of the receive queue, which all peers share, in bytes.
+    ///
+    /// Default: 16 MiB. Limits: 64 KiB to 1 GiB.
     pub receive_queue_bytes: usize,
-    /// Number of messages and reports in the queue for the node. Default: 8,192. Limits: 16 to
-    /// 1,048,576.
+    /// Capacity of the receive queue, in messages and reports.
+    ///
+    /// Default: 8,192. Limits: 16 to 1,048,576.
     pub receive_queue_messages: usize,
-    /// Connections that gossip aims to use. With more live peers than this, the node dials a slowly
-    /// changing set of half as many, and other nodes dial it. Default: 12. Limits: 8 to
-    /// [`max_connections`](Self::max_connections).
+    /// Target number of connections for gossip.
+    ///
+    /// With more live peers than this, the node dials a slowly changing set of half as many, and
+    /// other nodes dial it. Default: 12. Limits: 8 to [`max_connections`](Self::max_connections).
     pub gossip_connections: usize,
-    /// Maximum number of open connections: those of gossip, and others that are used for a while,
-    /// for example by joining nodes. Above it, the one that has been unused for longest is closed,
-    /// and at three times as many, new clients are rejected. Default: 256. Limits: 8 to 65,536.
+    /// Number of open connections above which the least recently used are closed.
+    ///
+    /// It includes temporary connections, such as those of joining nodes. Busy ones are closed only
+    /// above twice this number, and new clients are rejected at three times. Default: 256. Limits:
+    /// 8 to 65,536.
     pub max_connections: usize,
-    /// Time after which a connection that carried no message is closed. Default: 60 s. Limits:
-    /// 10 s to 1 day.
+    /// Time without messages after which a connection is closed.
+    ///
+    /// Default: 60 s. Limits: 10 s to 1 day.
     pub idle_timeout: Duration,
-    /// How often idle connections are probed, to keep the mapping of a NAT or firewall alive. TCP
-    /// probes all connections, and QUIC those that this node has dialled. Default: `None`, so an
-    /// idle connection sends nothing. Limits: 1 s to half of [`idle_timeout`](Self::idle_timeout);
-    /// 20 s suits most networks.
+    /// Interval of keepalive probes, which preserve the mapping of a NAT or firewall.
+    ///
+    /// TCP probes all connections, and QUIC those that this node has dialled. Default: `None`, so
+    /// an idle connection sends nothing. Limits: 1 s to half of
+    /// [`idle_timeout`](Self::idle_timeout); 20 s suits most networks.
     pub keep_alive: Option<Duration>,
-    /// Maximum concurrent handshakes with clients. At the limit, a new client replaces the oldest
-    /// handshake if that is at least a second old, and is rejected otherwise. Default: 1,024.
-    /// Limits: 1 to 65,536. Over TCP, at most an eighth of the files that the process may open
-    /// (`ulimit -n`). Outgoing dials have a separate limit of the same size, but at least 64.
+    /// Maximum number of concurrent incoming handshakes.
+    ///
+    /// At the limit, a new client replaces the oldest handshake if that is at least a second old,
+    /// and is rejected otherwise. Default: 1,024. Limits: 1 to 65,536. Over TCP, at most an eighth
+    /// of the files that the process may open (`ulimit -n`). Outgoing dials have a separate limit
+    /// of the same size, but at least 64.
     pub max_handshakes: usize,
-    /// The same limit for one IPv4 address or IPv6 /64. Default: 32. Limits: 1 to
-    /// [`max_handshakes`](Self::max_handshakes).
+    /// Maximum number of concurrent handshakes from one IPv4 address or IPv6 /64.
+    ///
+    /// Default: 32. Limits: 1 to [`max_handshakes`](Self::max_handshakes).
     pub max_handshakes_per_network: usize,
 }
 
@@ -83,11 +99,11 @@ impl Default for ConnectionConfig {
 }
 
 impl ConnectionConfig {
-    /// Checks all settings.
+    /// Checks that all settings are within their limits.
     ///
     /// # Errors
     ///
-    /// The first one that is out of its limits.
+    /// Returns an error for the first setting that is out of range.
     pub fn validate(&self) -> Result<(), SettingError> {
         const QUEUE: std::ops::RangeInclusive<usize> = 64 << 10..=1 << 30;
         let idle = setting_millis(self.idle_timeout);

@@ -32,15 +32,15 @@ const STUCK_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum RemoteNode {
-    /// It claims to be this node, without proof.
+    /// An unauthenticated peer, with the node id that it claims.
     Claimed(Arc<str>),
-    /// Its certificate names it.
+    /// A peer that is authenticated by its certificate.
     #[cfg(feature = "tls")]
     Verified(Box<Proof>),
 }
 
 impl RemoteNode {
-    /// Its node id.
+    /// Returns the peer's node id.
     #[must_use]
     pub fn node_id(&self) -> &Arc<str> {
         match self {
@@ -50,7 +50,7 @@ impl RemoteNode {
         }
     }
 
-    /// Its node id, if it is proved.
+    /// Returns the peer's node id, if it is authenticated.
     #[must_use]
     pub fn verified_node_id(&self) -> Option<&Arc<str>> {
         match self {
@@ -64,7 +64,7 @@ impl RemoteNode {
 /// A connection, as all tasks see it. `W` is the protocol's part.
 #[derive(Debug)]
 pub struct Link<W> {
-    /// Its number, unique within the transport.
+    /// The connection's id, unique within the transport.
     pub token: u64,
     /// The node at the other end.
     pub node: RemoteNode,
@@ -74,7 +74,7 @@ pub struct Link<W> {
     pub wire: W,
     /// Messages that wait to be sent.
     pub queue: SendQueue,
-    /// Limits the messages of the peer.
+    /// The rate limit for incoming messages.
     pub bucket: SharedBucket,
     /// When the oldest unanswered message was sent.
     pub unanswered: Since,
@@ -163,14 +163,13 @@ impl<W: Wire> Link<W> {
         ReplyPath::new(self.remote(), self.token)
     }
 
-    /// Whether all its messages are sent.
+    /// Returns whether all queued messages have been sent.
     #[must_use]
     pub fn is_flushed(&self) -> bool {
         self.queue.is_empty() && self.wire.is_flushed()
     }
 
-    /// Notes that a message is being sent, and starts the wait for an answer. An acknowledgement or
-    /// a pong counts as one too.
+    /// Records that a message is being sent, and starts the wait for a reply or acknowledgement.
     pub fn note_sent(&self) {
         let now = Instant::now();
         *lock(&self.sent_at) = now;
@@ -210,15 +209,13 @@ impl<W: Wire> Link<W> {
         now.saturating_duration_since(self.received_at().max(*lock(&self.sent_at)))
     }
 
-    /// Whether other addresses of the peer will be dialled unless it answers soon. A protocol that
-    /// has no acknowledgements should then send a ping.
+    /// Returns whether a failover is imminent, so a protocol without acknowledgements should ping.
     #[must_use]
     pub fn is_overdue(&self) -> bool {
         self.failover.is_overdue() && self.unanswered.holds()
     }
 
-    /// Whether the peer has not answered, or has not read, for so long that the connection should
-    /// be closed.
+    /// Returns whether the peer has been silent, or has not read, for too long.
     #[must_use]
     pub fn is_lost(&self, now: Instant) -> bool {
         let exceeds =
@@ -229,13 +226,13 @@ impl<W: Wire> Link<W> {
             || exceeds(&self.stuck, STUCK_TIMEOUT)
     }
 
-    /// Restarts the time that the peer has for a reply.
+    /// Restarts the timeouts of [`is_lost`](Self::is_lost).
     pub fn restart_waits(&self, now: Instant) {
         self.unanswered.restart(now);
         self.stuck.restart(now);
     }
 
-    /// Closes it without waiting, and sends the peer the code and the reason.
+    /// Starts closing the connection, and sends the peer the code and the reason.
     pub fn close(&self, code: CloseCode, reason: &str) {
         if !self.closing.swap(true, Ordering::Relaxed) {
             self.wire.close(code, reason);
@@ -253,7 +250,7 @@ impl<W: Wire> Link<W> {
         *lock(&self.planned_close)
     }
 
-    /// Whether its close is planned: by one of the two ends when it is quiet, or at a deadline.
+    /// Returns whether the connection is scheduled to close, once it is quiet or at a deadline.
     #[must_use]
     pub fn is_ending(&self) -> bool {
         self.planned_close().is_some()
@@ -275,12 +272,12 @@ impl<W: Wire> Link<W> {
 pub struct Since(Mutex<Option<Instant>>);
 
 impl Since {
-    /// The condition holds. Keeps an earlier start.
+    /// Records that the condition holds, unless it already does.
     pub fn begin(&self, now: Instant) {
         lock(&self.0).get_or_insert(now);
     }
 
-    /// The condition has ended. True if it did hold.
+    /// Clears the condition, and returns whether it held.
     pub fn end(&self) -> bool {
         lock(&self.0).take().is_some()
     }
@@ -292,7 +289,7 @@ impl Since {
         }
     }
 
-    /// Whether it holds.
+    /// Returns whether the condition holds.
     #[must_use]
     pub fn holds(&self) -> bool {
         lock(&self.0).is_some()
@@ -303,7 +300,7 @@ impl Since {
         *lock(&self.0)
     }
 
-    /// For how long it has held; `None` if it does not.
+    /// Returns how long the condition has held, or `None` if it does not.
     #[must_use]
     pub fn elapsed(&self, now: Instant) -> Option<Duration> {
         lock(&self.0).map(|since| now.saturating_duration_since(since))

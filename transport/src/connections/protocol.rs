@@ -33,21 +33,22 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
 
     /// The state of a connection that all tasks can see.
     type Wire: Wire;
-    /// What only the task of a connection needs.
+    /// The state that only the connection's task uses.
     type Stream: Send + 'static;
 
-    /// Connects to an address. `expected` is the node that must be there, if known. The future is
-    /// dropped when another address was faster, or after three seconds. When anything arrives from
-    /// the address, call [`Hub::dial_answered`], which extends that to ten.
+    /// Connects to an address, at which the node `expected` must be, if given.
+    ///
+    /// The future is dropped if another address is faster, or after three seconds. When the address
+    /// responds, call [`Hub::dial_answered`], which extends that to ten.
     fn dial(
         hub: Arc<Hub<Self>>,
         addr: SocketAddr,
         expected: Option<Arc<str>>,
     ) -> impl Future<Output = Result<Established<Self>, ConnectError>> + Send + 'static;
 
-    /// Connects to any node at an address, from a new source port, so that a load balancer sees a
-    /// new flow. The default is [`dial`](Self::dial), which is right if each connection has a port
-    /// of its own.
+    /// Connects from a new source port, so that a load balancer may choose another node.
+    ///
+    /// The default calls [`dial`](Self::dial), which is right if each connection has its own port.
     fn dial_afresh(
         hub: Arc<Hub<Self>>,
         addr: SocketAddr,
@@ -70,8 +71,7 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     #[doc(hidden)]
     fn __log_fallback(&self, _event: FallbackEvent<'_>) {}
 
-    /// The task of a connection: sends the queued messages, and delivers the received ones. Returns
-    /// why the connection has ended, and the messages that were not sent.
+    /// Runs a connection until it closes, and returns the reason and the unsent messages.
     ///
     /// | when | call |
     /// | --- | --- |
@@ -95,15 +95,15 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
         stream: Self::Stream,
     ) -> impl Future<Output = (End, Vec<Bytes>)> + Send + 'static;
 
-    /// The place to send pings. Called about twice a second with all connections that are not
-    /// closing, before the janitor closes those without an answer. Also called when a connection is
-    /// overdue (`Link::is_overdue`). The default does nothing.
+    /// Performs periodic work, such as sending pings. The default does nothing.
+    ///
+    /// Called with all open connections about twice a second, before unresponsive ones are closed,
+    /// and also when one is [overdue](Link::is_overdue).
     fn look_after(hub: &Hub<Self>, links: &Links<Self::Wire>, now: Instant) {
         let _ = (hub, links, now);
     }
 
-    /// Closes the sockets that connections share, if there are any. The returned future waits until
-    /// all peers are notified.
+    /// Closes any shared sockets. The future completes when all peers are notified.
     fn close(&self, code: CloseCode) -> impl Future<Output = ()> + Send {
         let _ = code;
         async {}
@@ -127,8 +127,10 @@ pub trait Wire: Debug + Send + Sync + 'static {
     /// The peer's current address.
     fn remote(&self) -> SocketAddr;
 
-    /// Whether everything that has left the queue is sent. The default, true, suits a task that
-    /// finishes its current message before it closes the connection.
+    /// Returns whether all messages taken from the queue have been sent.
+    ///
+    /// The default, true, suits a task that finishes its current message before it closes the
+    /// connection.
     fn is_flushed(&self) -> bool {
         true
     }
@@ -146,8 +148,7 @@ pub trait Wire: Debug + Send + Sync + 'static {
         true
     }
 
-    /// Closes the connection without waiting, and sends the peer the code and the reason. Called
-    /// once.
+    /// Starts closing the connection, and sends the peer the code and the reason. Called once.
     fn close(&self, code: CloseCode, reason: &str);
 }
 
@@ -161,11 +162,11 @@ pub struct Established<P: Protocol> {
     pub dialled: Option<SocketAddr>,
     /// The state that all tasks can see.
     pub wire: P::Wire,
-    /// What only its task needs.
+    /// The state that only the connection's task uses.
     pub stream: P::Stream,
 }
 
-/// Why a connection was not established.
+/// The reason why a dial or a handshake failed.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum ConnectError {
@@ -178,14 +179,13 @@ pub enum ConnectError {
     Identity(chitchat_tls::IdentityError),
     /// The peer claims to be another node than the expected one, without proof.
     AnotherNode(Arc<str>),
-    /// The peer disconnected before it sent anything. It may have reached another of our addresses
-    /// first, or be a port scanner.
+    /// The other end disconnected during the handshake, as a cancelled dial or a port scan does.
     Gone,
     /// The other end does not speak the protocol.
     Malformed,
 }
 
-/// Why a connection has ended.
+/// The reason why a connection closed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "a transport has to know them all")]
 pub enum End {
@@ -200,8 +200,7 @@ pub enum End {
 }
 
 impl End {
-    /// Interprets the peer's close code and reason. `dialled_by_us` is true if this node opened the
-    /// connection.
+    /// Interprets the peer's close code and reason, depending on which side dialled.
     #[must_use]
     pub fn closed_by_peer(code: Option<CloseCode>, reason: &[u8], dialled_by_us: bool) -> End {
         match code {

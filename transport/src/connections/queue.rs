@@ -11,9 +11,9 @@ use tokio::sync::Notify;
 
 /// Bytes charged for each message on top of its length, so that empty ones fill the queue too.
 const ENTRY_OVERHEAD: usize = 64;
-/// Messages of more than this many bytes are *bulk*. They have their own lane, so that short
-/// messages, such as gossip, overtake them. With a much lower limit, gossip would queue behind
-/// transfers, and with a higher one, a short message would not fit into one TCP frame.
+/// The size in bytes above which a message is *bulk*, and is overtaken by smaller ones.
+///
+/// Gossip stays below it, and a message of this size fits into one TCP frame.
 pub const BULK_FROM: usize = 16 << 10;
 
 /// The total bytes in all queues of a transport.
@@ -71,8 +71,9 @@ struct Lanes {
     closed: bool,
 }
 
-/// Two lanes: messages of up to 16 KiB, which are sent first, and longer ones. Short ones have a
-/// quarter of the room and long ones the rest, so that there is always some for gossip.
+/// A connection's bounded send queue, in which messages of up to 16 KiB overtake larger ones.
+///
+/// A quarter of its capacity is reserved for small messages, so that gossip always has room.
 #[derive(Debug)]
 pub struct SendQueue {
     lanes: Mutex<Lanes>,
@@ -115,7 +116,7 @@ impl SendQueue {
         Ok(())
     }
 
-    /// Waits for the next message, short ones first. Cancel-safe. Only one task may wait.
+    /// Waits for the next message, small ones first. Cancel-safe. Only one task may wait.
     pub async fn next(&self) -> Bytes {
         loop {
             if let Some(message) = self.pop_small().or_else(|| self.pop_bulk()) {
@@ -125,14 +126,14 @@ impl SendQueue {
         }
     }
 
-    /// The next message of up to 16 KiB.
+    /// Removes the next message of up to 16 KiB.
     pub fn pop_small(&self) -> Option<Bytes> {
         let message = lock(&self.lanes).small.pop()?;
         self.total.release(cost(&message));
         Some(message)
     }
 
-    /// The next longer message.
+    /// Removes the next message of more than 16 KiB.
     pub fn pop_bulk(&self) -> Option<Bytes> {
         let message = lock(&self.lanes).bulk.pop()?;
         self.total.release(cost(&message));

@@ -32,7 +32,7 @@ const REPLACE_WITHIN: Duration = Duration::from_secs(5);
 /// after a reload.
 const REPORT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// How the peer of a connection has proved its identity.
+/// The verified identity and certificate chain of a peer.
 #[derive(Debug)]
 pub struct Proof {
     /// The peer's identity.
@@ -47,9 +47,10 @@ pub struct Proof {
 }
 
 impl Proof {
-    /// Verifies that a peer with this `chain` is a node of the cluster, and `expected` if that is
-    /// given. `leaf_epoch` is the version of the certificate that the peer has seen, which may be
-    /// older than `credentials`.
+    /// Verifies that `chain` identifies a node of the cluster, which must be `expected`, if given.
+    ///
+    /// `leaf_epoch` is the version of the certificate that the peer has seen, which may be older
+    /// than `credentials`.
     ///
     /// # Errors
     ///
@@ -84,7 +85,7 @@ impl<W> Link<W> {
     }
 }
 
-/// Why the peer of a handshake was rejected. The handshake's own error does not say that.
+/// Holds the reason why a certificate was rejected, which the TLS error does not include.
 #[derive(Clone, Debug, Default)]
 pub struct RejectionSlot(Arc<Mutex<Option<IdentityError>>>);
 
