@@ -25,20 +25,18 @@ const RESTART_DELAY: Duration = Duration::from_secs(5);
 ///
 /// # Errors
 ///
-/// If there is no thread, in which case `work` never runs; or if it panics.
+/// If no thread becomes available, in which case `work` never runs; or if it panics.
 pub async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
     static POOL: Pool = Pool::new(std::thread::Builder::new);
     let runtime = Handle::current();
-    let result = POOL.run(move || {
+    let task = POOL.run(move || {
         let _context = runtime.enter();
         work()
-    });
-    let result = result
-        .map_err(|_| io::Error::other("cannot start a thread; raise the limit on processes"))?;
+    })?;
     let _clock = hold_paused_clock();
-    let ended = result.await.map_err(io::Error::other)?;
+    let ended = task.join().await?;
     ended.map_err(|payload| {
         let panic = panic_message(&*payload);
         io::Error::other(format!("a panic has left the outcome unknown: {panic}"))
