@@ -236,6 +236,8 @@ pub struct Health {
 /// - `wait=false`: sends the snapshot at once, although running members may be missing. This is
 ///   the default with `monitor=true`.
 /// - `prefix=shard/`: only keys with this prefix.
+/// - `batches=true`: marks the end of each atomic group of changes with
+///   [`BatchEnd`](Self::BatchEnd).
 /// - `monitor=true`: for dashboards, also [`History`](Self::History), [`Timeline`](Self::Timeline)
 ///   and [`Vitals`](Self::Vitals).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -333,6 +335,9 @@ pub enum WatchEvent {
         /// The current counters.
         traffic: Traffic,
     },
+    /// With `batches=true`: ends a batch of changes. An atomic update never spans two batches, so
+    /// buffer the changes and apply them when this event arrives.
+    BatchEnd,
 }
 
 /// An event, as text for people.

@@ -158,6 +158,7 @@ fn own() {}
     path = "/v1/watch",
     params(
         ("prefix" = Option<String>, Query, description = "Only keys with this prefix"),
+        ("batches" = Option<bool>, Query, description = "Whether a batch_end event follows each atomic group of changes. Default: false"),
         ("monitor" = Option<bool>, Query, description = "Also history, timeline and vitals"),
         ("wait" = Option<bool>, Query, description = "Whether the snapshot waits until the node has caught up. Default: yes, unless monitor is true"),
     ),

@@ -65,9 +65,10 @@ pub(crate) async fn watch(
     let keys = KeyFilter::take(&mut parameters, &headers)?;
     let monitor = parameters.take_bool("monitor")?.unwrap_or(false);
     let waits = parameters.take_bool("wait")?.unwrap_or(!monitor);
-    parameters.end("prefix, monitor, wait")?;
+    let marks_batches = parameters.take_bool("batches")?.unwrap_or(false);
+    parameters.end("prefix, monitor, wait, batches")?;
     let (queue, mut events) = mpsc::channel(QUEUE_LEN);
-    let watcher = Watcher { view, keys, monitor, waits, queue: queue.clone() };
+    let watcher = Watcher { view, keys, monitor, waits, marks_batches, queue: queue.clone() };
     tokio::spawn(async move {
         tokio::select! {
             _ = watcher.run() => {}
@@ -123,6 +124,8 @@ struct Watcher {
     monitor: bool,
     /// Whether the snapshot waits until the node has caught up.
     waits: bool,
+    /// Whether the client has asked for [`WatchEvent::BatchEnd`].
+    marks_batches: bool,
     queue: mpsc::Sender<Parts>,
 }
 
@@ -153,8 +156,7 @@ impl Watcher {
                     drop(before);
                     events.retain(|event| self.sees(event));
                     events.shrink_to_fit();
-                    let events = events.into_iter();
-                    self.send(events.filter_map(|event| self.describe(event, &sent))).await?;
+                    self.send_batch(events, &sent).await?;
                 }
                 Some(events) = next_records(records.as_mut(), &mut position) => {
                     self.send(events.into_iter().map(|event| whole(&event))).await?;
@@ -183,6 +185,18 @@ impl Watcher {
         let nodes = nodes.map(|state| self.view.describe(&state, &self.keys, WatchEvent::Node));
         self.send(once(whole(&begin)).chain(nodes).chain(once(whole(&WatchEvent::SnapshotEnd))))
             .await
+    }
+
+    async fn send_batch(
+        &self,
+        events: Vec<Event>,
+        after: &ClusterStateSnapshot,
+    ) -> Result<(), Gone> {
+        let mut events = events.into_iter().filter_map(|event| self.describe(event, after));
+        // An empty batch would reveal that a hidden key has changed.
+        let Some(first) = events.next() else { return Ok(()) };
+        let end = self.marks_batches.then(|| whole(&WatchEvent::BatchEnd));
+        self.send(once(first).chain(events).chain(end)).await
     }
 
     fn sees(&self, event: &Event) -> bool {

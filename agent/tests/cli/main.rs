@@ -4,6 +4,7 @@
 
 mod agent;
 mod background;
+mod batches;
 mod broadcast;
 mod cert;
 mod commands;

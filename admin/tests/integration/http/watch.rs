@@ -178,6 +178,24 @@ async fn a_watcher_learns_when_certificates_expire_and_which_cas_the_nodes_trust
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_batches_with_visible_changes_are_marked() {
+    let [a, _b] = cluster().await;
+    let app = router_with(a.clone(), Access::default().show(["x", "y"]));
+    let mut client = Client::new(&app, "batches=true").await;
+    client.snapshot().await;
+    a.set("hidden", "1").expect("it is set");
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    for key in ["x", "y"] {
+        a.set(key, "1").expect("it is set");
+    }
+    let batch = client.until(|event| *event == WatchEvent::BatchEnd).await;
+    assert!(
+        matches!(batch[..], [WatchEvent::KeySet { .. }, WatchEvent::KeySet { .. }, _]),
+        "{batch:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn browsers_get_server_sent_events() {
     let [a, _b] = cluster().await;
     let request = Request::get("/v1/watch").header("accept", "text/event-stream");

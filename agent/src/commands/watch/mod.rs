@@ -1,6 +1,7 @@
 //! `chitchat watch`: prints changes or broadcasts as JSON, or runs a command for them.
 
 mod backlog;
+mod batches;
 mod events;
 mod handled;
 mod handler;
@@ -11,19 +12,18 @@ use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use chitchat_admin::api::{NodeCondition, WatchEvent};
+use chitchat_admin::api::NodeCondition;
 use clap::Args;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep};
 
+use self::batches::Batches;
 use self::events::Events;
 use self::handler::Handler;
-use crate::client::{Client, Lines, Target, encoded};
+use crate::client::{Client, Target, encoded};
 use crate::config::parse::duration;
 use crate::exit::Failure;
 use crate::output;
 
-/// Changes within this time after the first are passed to the command together.
-const COLLECTION_TIME: Duration = Duration::from_millis(100);
 /// Time between attempts to reconnect, or to start the command.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -54,8 +54,8 @@ pub(crate) struct WatchArgs {
     /// receives on standard input. All remaining arguments go to the command, so put --exec last.
     ///
     /// Only one instance runs at a time, including its child processes. Changes that arrive in the
-    /// meantime are batched for the next run. Keys and values come from other nodes, so treat them
-    /// as untrusted input.
+    /// meantime are batched for the next run, and an atomic update is never split between runs. Keys
+    /// and values come from other nodes, so treat them as untrusted input.
     #[arg(long, num_args = 1.., allow_hyphen_values = true, value_names = ["COMMAND", "ARGS"])]
     exec: Vec<String>,
     /// Send SIGTERM to the command and its child processes after this time, and SIGKILL 5s later.
@@ -113,13 +113,23 @@ async fn follow_keys(
     let client = Client::new(&args.target);
     let wait = if args.no_wait { "&wait=false" } else { "" };
     let path = format!("/v1/watch?prefix={}{wait}", encoded(&args.prefix));
+    let connect = async || {
+        if !args.exec.is_empty() {
+            match client.stream(&format!("{path}&batches=true")).await {
+                // Agents before 0.1.8 reject the parameter.
+                Err(failure) if failure.is_usage() => {}
+                lines => return Ok((lines?, true)),
+            }
+        }
+        Ok((client.stream(&path).await?, false))
+    };
     // If the first attempt fails, the command ends. After that, it reconnects.
-    let mut lines = client.stream(&path).await?;
+    let (mut lines, mut marks_batches) = connect().await?;
     loop {
         let events = Events::new(lines, args.skip_renewals);
         let follow = async {
             match &mut handler {
-                Some(handler) => run(handler, events).await,
+                Some(handler) => run(handler, events, marks_batches).await,
                 None => print(events).await,
             }
         };
@@ -127,17 +137,17 @@ async fn follow_keys(
             gone = follow => gone?,
             never = explain_wait(&client), if !args.no_wait => match never {},
         };
-        lines = reconnect(&client, &path, &gone).await;
+        (lines, marks_batches) = reconnect(&connect, &gone).await;
     }
 }
 
-async fn reconnect<'a>(client: &'a Client, path: &str, gone: &Failure) -> Lines<'a> {
+async fn reconnect<T>(connect: impl AsyncFn() -> Result<T, Failure>, gone: &Failure) -> T {
     output::notice(&format!("{gone}; waiting for it to return"));
     let mut has_reported_refusal = false;
     loop {
         sleep(RETRY_INTERVAL).await;
-        match client.stream(path).await {
-            Ok(lines) => return lines,
+        match connect().await {
+            Ok(stream) => return stream,
             Err(failure) if failure.is_unreachable() || has_reported_refusal => {}
             Err(refusal) => {
                 output::notice(&format!("{refusal}; trying again"));
@@ -177,37 +187,22 @@ async fn print(mut events: Events<'_>) -> Result<Failure, Failure> {
 /// Runs the command for events until the node is gone, and returns the reason.
 ///
 /// Reads nothing while the command runs, so the node skips intermediate changes.
-async fn run(handler: &mut Handler<'_>, mut events: Events<'_>) -> Result<Failure, Failure> {
-    // The first run gets the whole state, however long that takes to arrive.
-    let mut is_in_snapshot = true;
+async fn run(
+    handler: &mut Handler<'_>,
+    mut events: Events<'_>,
+    marks_batches: bool,
+) -> Result<Failure, Failure> {
+    let mut batches = Batches::new(async || events.next().await, marks_batches);
+    let mut last_run = Duration::ZERO;
     loop {
-        let mut changes = String::new();
-        let mut deadline = Instant::now();
-        let gone = loop {
-            let next = if changes.is_empty() {
-                let first = events.next().await;
-                deadline = Instant::now() + COLLECTION_TIME;
-                Some(first)
-            } else if is_in_snapshot {
-                Some(events.next().await)
-            } else {
-                timeout_at(deadline, events.next()).await.ok()
-            };
-            match next {
-                Some(Ok(line)) => {
-                    is_in_snapshot = is_in_snapshot
-                        && !matches!(serde_json::from_str(&line), Ok(WatchEvent::SnapshotEnd));
-                    changes.extend([&*line, "\n"]);
-                }
-                Some(Err(gone)) => break Some(gone),
-                None => break None,
-            }
-        };
-        // Half a snapshot would look like a smaller cluster.
-        if !changes.is_empty() && !is_in_snapshot {
-            handler.handle(&changes).await?;
+        let mut input = String::new();
+        let collected = batches.collect(&mut input, last_run).await;
+        if !input.is_empty() {
+            let start = Instant::now();
+            handler.handle(&input).await?;
+            last_run = start.elapsed();
         }
-        if let Some(gone) = gone {
+        if let Err(gone) = collected {
             return Ok(gone);
         }
     }

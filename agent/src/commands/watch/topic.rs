@@ -60,7 +60,7 @@ async fn read(
             }
             // Also with --new, ask for all: some may have been sent meanwhile.
             Err(gone) => {
-                lines = reconnect(&client, path, &gone).await;
+                lines = reconnect(async || client.stream(path).await, &gone).await;
                 backlog.borrow_mut().record_reconnect();
             }
         }
