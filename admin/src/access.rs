@@ -26,6 +26,9 @@ pub(crate) const MAX_SHOWN_LEN: usize = 4 << 10;
 /// pages from reading the responses, requests are rejected if they come from a page of another
 /// server, or use a host name that is not configured here (DNS rebinding). IP addresses and
 /// `localhost` are always accepted. The probes `/live` and `/ready` accept any name.
+///
+/// On a Unix socket, [`serve`](crate::serve) also accepts the placeholders that clients use there,
+/// such as `unix` or the socket's path.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
     keys: Shown,
@@ -101,7 +104,7 @@ impl Access {
         }
         Err(ErrorResponse::new(
             StatusCode::FORBIDDEN,
-            format!("the key {key:?} is not shown here; add it to `show` in the server's settings"),
+            format!("the key {key:?} is hidden on this server; add it to the server's `show`"),
         ))
     }
 
@@ -132,14 +135,17 @@ impl Access {
         let host = headers.get(HOST).map(|host| Authority::try_from(host.as_bytes()));
         let host = match host.or_else(|| uri.authority().cloned().map(Ok)) {
             Some(Ok(host)) => host,
-            Some(Err(_)) => return rejected("the Host header is not a host name".to_owned()),
+            Some(Err(_)) => {
+                return rejected(
+                    "the Host header is invalid; send a host name or an IP address".to_owned(),
+                );
+            }
             // Not a browser: they all send it.
             None => return Ok(()),
         };
         if !self.is_own_host(host.host()) {
             return rejected(format!(
-                "this server is not known as {:?}; use its IP address, or add the name to \
-                 `http_hosts` in its settings",
+                "the host name {:?} is not allowed; add it to the server's `http_hosts`",
                 host.host()
             ));
         }
@@ -149,7 +155,7 @@ impl Access {
         {
             return Ok(());
         }
-        rejected("the request comes from a page of another server".to_owned())
+        rejected("cross-origin requests are not allowed".to_owned())
     }
 }
 
@@ -165,12 +171,33 @@ fn same_server(a: &Authority, b: &Authority) -> bool {
     a.host().eq_ignore_ascii_case(b.host()) && port(a) == port(b)
 }
 
+/// Marks a request that has arrived on a Unix socket.
+#[derive(Clone, Copy)]
+pub(crate) struct OnUnixSocket;
+
+/// Whether a request names its Unix socket with a path, or a name that cannot be registered in the
+/// public DNS. Other names are still checked, because a tunnel may expose the socket to a browser.
+fn has_placeholder_host(request: &Request) -> bool {
+    let is_placeholder = |host: &str| {
+        let host = without_port(host).trim_end_matches('.').to_ascii_lowercase();
+        let top_level = host.rsplit_once('.').map(|(_, label)| label);
+        let is_path = host.contains('/') || host.contains("%2f");
+        is_path || matches!(top_level, None | Some("sock" | "socket" | "localhost"))
+    };
+    let headers = request.headers();
+    request.extensions().get::<OnUnixSocket>().is_some()
+        && !headers.contains_key(ORIGIN)
+        && headers.get(HOST).is_some_and(|host| host.to_str().is_ok_and(is_placeholder))
+}
+
 /// Rejects requests that pages of other servers make a browser send.
 pub(crate) async fn guard(
     State(access): State<Arc<Access>>,
     request: Request,
     next: Next,
 ) -> Result<Response, ErrorResponse> {
-    access.check(request.uri(), request.headers())?;
+    if !has_placeholder_host(&request) {
+        access.check(request.uri(), request.headers())?;
+    }
     Ok(next.run(request).await)
 }

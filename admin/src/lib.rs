@@ -92,7 +92,8 @@ pub fn router_with(node: ChitchatHandle, access: Access) -> Router {
 /// leave, and remove dead nodes from the cluster.
 ///
 /// There is no authentication. Never serve them over TCP. Use a Unix socket, and control access
-/// with its permissions. For remote access, use `ssh` or `kubectl exec`.
+/// with its permissions. For remote access, use `ssh` or `kubectl exec`. To allow further host
+/// names, use [`Admin::control_router_for`].
 ///
 /// ```no_run
 /// # #[cfg(unix)]
@@ -177,6 +178,12 @@ impl Admin {
 
     /// See [`control_router`], and its warning. Changes of keys go through the store, if any.
     pub fn control_router(&self) -> Router {
+        self.control_router_for(Access::default())
+    }
+
+    /// Like [`control_router`](Self::control_router), but also accepts the
+    /// [host names](Access::http_hosts) of `access`. Its other settings do not restrict these routes.
+    pub fn control_router_for(&self, access: Access) -> Router {
         Router::new()
             .route("/v1/forget/{node_id}", post(control::forget))
             .route("/v1/leave", post(control::leave))
@@ -191,7 +198,7 @@ impl Admin {
             // It reads no body, and waits for as long as the system's resolver does.
             .route("/v1/join", post(control::join).with_state(self.0.node.clone()))
             .layer((
-                from_fn_with_state(Arc::new(Access::default()), access::guard),
+                from_fn_with_state(Arc::new(access), access::guard),
                 map_response(error_response::as_json),
             ))
             .with_state(Arc::clone(&self.0))

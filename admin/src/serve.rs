@@ -22,6 +22,7 @@ use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 
+use crate::access::OnUnixSocket;
 use crate::connections::Connections;
 use crate::write_timeout::WriteTimeout;
 
@@ -79,10 +80,14 @@ pub async fn serve(mut listener: impl Listener, app: Router, end: impl Future<Ou
             // The connection works without these options.
             let _ = set_tcp_options(stream);
         }
+        let is_unix = is_unix_stream(&io);
         let io = TokioIo::new(WriteTimeout::new(io, WRITE_TIMEOUT));
         let app = TowerToHyperService::new(app.clone());
         connections.add(|slot| {
-            let service = service_fn(move |request| {
+            let service = service_fn(move |mut request: Request<_>| {
+                if is_unix {
+                    request.extensions_mut().insert(OnUnixSocket);
+                }
                 let slot = Arc::clone(&slot);
                 app.call(request).map_ok(move |response| slot.admit(response))
             });
@@ -128,6 +133,16 @@ pub async fn serve_on_own_thread(
     };
     thread::Builder::new().name("http".to_owned()).spawn(work)?;
     served.await.unwrap_or_else(|_| Err(io::Error::other("the thread of the server panicked")))
+}
+
+#[cfg(unix)]
+fn is_unix_stream(io: &dyn Any) -> bool {
+    io.is::<tokio::net::UnixStream>()
+}
+
+#[cfg(not(unix))]
+fn is_unix_stream(_: &dyn Any) -> bool {
+    false
 }
 
 fn set_tcp_options(stream: &TcpStream) -> io::Result<()> {

@@ -91,7 +91,8 @@ impl Listeners {
             async move { drop(end.changed().await) }
         };
         let mut servers = JoinSet::new();
-        let all = admin.router(full_access(config)).merge(admin.control_router()).merge(private);
+        let control = admin.control_router_for(full_access(config));
+        let all = admin.router(full_access(config)).merge(control).merge(private);
         servers.spawn(serve(self.socket, all, ended()));
         if let Some(http) = self.http {
             // The address is no secret, and Prometheus and `chitchat doctor` need it to find all
@@ -113,7 +114,7 @@ impl Listeners {
 }
 
 pub(super) fn full_access(config: &AdminConfig) -> Access {
-    Access::full().ready_min_nodes(config.ready_min_nodes)
+    Access::full().http_hosts(&config.http_hosts).ready_min_nodes(config.ready_min_nodes)
 }
 
 /// Tells other members where this node serves its metrics, unless keys already say so.

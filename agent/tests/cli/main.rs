@@ -15,6 +15,7 @@ mod document;
 mod fallback;
 mod handlers;
 mod hold;
+mod host_names;
 mod host_state;
 mod inputs;
 mod installed;
