@@ -8,13 +8,16 @@ use axum::{Json, Router};
 use chitchat::__internal::lookup_troubles;
 use chitchat::ChitchatHandle;
 
-use super::{Findings, examine_configuration, files};
+use super::{Findings, examine_configuration, fallback, files};
 use crate::config::{Config, Flags};
 
 pub(super) const PATH: &str = "/v1/doctor";
 
-/// A route for the agent's socket. It checks the configuration that a reload would read.
+/// Routes for the agent's socket. They check the TCP fallback, and the configuration that a reload
+/// would read.
 pub(crate) fn router(node: ChitchatHandle, file: Option<PathBuf>, flags: Flags) -> Router {
+    let prober = node.clone();
+    let probe = async move || Json(fallback::probe(&prober).await.0);
     let examine = async move || {
         let cluster_id = node.snapshot().cluster_id().to_owned();
         let node_id = node.id().node_id;
@@ -26,5 +29,5 @@ pub(crate) fn router(node: ChitchatHandle, file: Option<PathBuf>, flags: Flags) 
         }
         Json(findings.0)
     };
-    Router::new().route(PATH, get(examine))
+    Router::new().route(PATH, get(examine)).route(fallback::PATH, get(probe))
 }

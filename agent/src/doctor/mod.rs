@@ -3,6 +3,7 @@
 mod agent;
 mod blocking;
 mod condition;
+mod fallback;
 mod families;
 mod files;
 mod network;
@@ -137,6 +138,7 @@ async fn examine(args: &DoctorArgs, findings: &mut Findings) {
     match nodes {
         Ok(nodes) => {
             let problems = condition::examine(&client, findings).await;
+            fallback::examine(&client, &nodes, findings).await;
             node::examine(&client, &problems, nodes, findings).await;
         }
         Err(error) => {

@@ -13,6 +13,7 @@ mod config;
 mod doctor;
 mod document;
 mod fallback;
+mod fallback_port;
 mod handlers;
 mod hold;
 mod host_names;
