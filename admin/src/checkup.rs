@@ -96,7 +96,7 @@ impl Checkup {
             && ready_min_nodes > 1
         {
             let reason = format!("fewer than {ready_min_nodes} nodes are alive");
-            let remedy = "start more, or lower `ready_min_nodes`";
+            let remedy = "start more nodes, or lower `ready_min_nodes`";
             findings.push(Finding::new(ProblemKind::TooFewNodes, reason, remedy).may_pass());
         }
         if findings.iter().all(|finding| finding.problem.kind != ProblemKind::Expired) {
@@ -245,8 +245,7 @@ impl Checkup {
         // With a single peer, no other node has confirmed a refusal, which may be a firewall's.
         let have_ended = lost.len() > 1 && snapshot.nodes().filter(is_lost).all(is_closed);
         let remedy = if have_ended {
-            "start them again: their ports are closed; if they run, this node's own network rejects \
-             its messages".to_owned()
+            "they refuse connections, so restart them or check this host's firewall".to_owned()
         } else {
             format!(
                 "check this node's own network first, then that its peers are running, and that {}",
@@ -284,12 +283,12 @@ impl Checkup {
             || self.node.health().is_ok_and(|members| !members.is_empty())
         {
             let reason = "the state of the cluster has not arrived yet";
-            let remedy = "wait, or see /v1/transfers for its progress";
+            let remedy = "see /v1/transfers for its progress";
             return Finding::new(ProblemKind::Joining, reason, remedy).may_pass();
         }
         // The seed runs, so this node is not the first member.
         if let Some(seed) = self.rejections.busy_seed() {
-            let remedy = "wait; if this lasts, give the seed more CPU time";
+            let remedy = "allocate more CPU to the seed if this persists";
             let finding = Finding::new(ProblemKind::Joining, "the seed is busy", remedy);
             return finding.details(seed.to_string()).may_pass();
         }

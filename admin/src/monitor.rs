@@ -221,7 +221,7 @@ fn entries(
                 (id, Level::Info, format!("removed: {by} was asked to forget it"))
             }
             Event::Removed { id, .. } => (id, Level::Info, "removed".to_owned()),
-            Event::Left { id } => (id, Level::Info, "left on purpose".to_owned()),
+            Event::Left { id } => (id, Level::Info, "left gracefully".to_owned()),
             Event::Recovered { id } => {
                 let dead = before.node(&id.node_id).filter(|it| it.status() == NodeStatus::Dead);
                 let silence = dead.and_then(|state| state.status_since().elapsed().ok());

@@ -106,10 +106,10 @@ pub(crate) fn reason(state: &NodeState, health: Option<NodeHealth>) -> Option<St
         NodeStatus::Alive => None,
         NodeStatus::Dead if health.is_some_and(|health| health.port_closed) => {
             // The page looks for the first words.
-            Some("its port is closed: the process has ended".to_owned())
+            Some("its port is closed".to_owned())
         }
         NodeStatus::Dead => Some(health.map_or_else(
-            || "silent for too long".to_owned(),
+            || "heartbeat timeout".to_owned(),
             |health| {
                 let since = state.status_since().elapsed().unwrap_or_default();
                 // The silence when it was marked dead.
@@ -123,9 +123,9 @@ pub(crate) fn reason(state: &NodeState, health: Option<NodeHealth>) -> Option<St
                 format!("no heartbeat within the {} tolerated", Brief(tolerated))
             },
         )),
-        NodeStatus::Left => Some("left on purpose".to_owned()),
+        NodeStatus::Left => Some("left gracefully".to_owned()),
         NodeStatus::ScheduledForDeletion => {
-            Some("dead or left for long; will be removed soon".to_owned())
+            Some("dead or left, and will be removed soon".to_owned())
         }
         NodeStatus::Duplicate => Some(
             "duplicate node id: this process has stopped gossiping; give every node a unique id"

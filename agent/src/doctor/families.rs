@@ -26,16 +26,15 @@ fn examine_stats(stats: &Stats, findings: &mut Findings) {
     for (family, status) in with_names(stats) {
         if let Some(ip) = status.host_ip.filter(|_| status.unanswered_tests >= CONCLUSIVE_TESTS) {
             let text = format!(
-                "this host has {ip}, but no peer replies over {family}; check its routes and \
-                 firewalls, or remove the {family} address from `listen`; after a repair, the next \
-                 test can take 1,200 gossip intervals"
+                "this host has the address {ip}, but no peer replies over {family} (retested at \
+                 least every 1,200 gossip intervals); check its {family} routes and firewall rules"
             );
             findings.add(Level::Warning, "families", text);
         }
         if let Some((seen, ip)) = status.masqueraded_as.zip(status.host_ip) {
             let text = format!(
-                "this node advertises {seen}, where peers see it, but they may be unable to dial \
-                 that; if they can dial {ip}, set `listen` to it, and otherwise set `advertise`"
+                "this node advertises the translated address {seen}, which may be unreachable; if \
+                 peers can dial {ip}, set `listen` to it, and otherwise set `advertise`"
             );
             findings.add(Level::Warning, "address", text);
         }
@@ -52,8 +51,8 @@ pub(super) fn examine_seeds(config: &Config, seeds: &[SocketAddr], findings: &mu
     };
     if seeds.iter().all(|seed| AddressFamily::of(*seed) == missing) {
         let text = format!(
-            "all have only {missing} addresses, but this node has no {missing} socket; add {any} \
-             to `listen`"
+            "the seeds have only {missing} addresses, but this node has no {missing} socket; add \
+             {any} to `listen`"
         );
         findings.add(Level::Fault, "seeds", text);
     }

@@ -35,7 +35,7 @@ pub(super) async fn read<T: Send + 'static>(
     let text = match blocking::run(check).await {
         Some(Ok(result)) => return Some(result),
         Some(Err(error)) => error.to_string(),
-        None => format!("no answer within {}; check the file system", brief(blocking::PATIENCE)),
+        None => format!("timed out after {}; check the file system", brief(blocking::PATIENCE)),
     };
     findings.add(Level::Fault, subject, text);
     None
@@ -44,7 +44,8 @@ pub(super) async fn read<T: Send + 'static>(
 fn examine_credentials(config: &Config, findings: &mut Findings) {
     let Some(files) = config.transport.tls() else {
         let text = format!(
-            "{} has no authentication; use quic or tcp-tls, unless you trust the whole network",
+            "{:?} has no authentication; use quic, auto or tcp-tls unless you trust the whole \
+             network",
             config.transport.name()
         );
         return findings.add(Level::Warning, "transport", text);
@@ -65,7 +66,7 @@ fn examine_state(config: &Config, findings: &mut Findings) {
         return;
     }
     match crate::state::check(config) {
-        Ok(None) => findings.add(Level::Good, "state", "its folder can be written"),
+        Ok(None) => findings.add(Level::Good, "state", "the directory is writable"),
         Ok(Some(warning)) => findings.add(Level::Warning, "state", warning),
         Err(error) => findings.add(Level::Fault, "state", error),
     }
@@ -90,7 +91,7 @@ fn examine_certificate(config: &Config, files: &TlsFiles, findings: &mut Finding
     let left_in_words = brief(left);
     if left < SOON.min(lifetime / 4) {
         let text = format!(
-            "{} expires in {left_in_words}; replace the file, and the running node reloads it",
+            "{} expires in {left_in_words}; replace the file (no restart is needed)",
             cert.display()
         );
         findings.add(Level::Warning, "certificate", text);

@@ -129,7 +129,7 @@ async fn examine(args: &DoctorArgs, findings: &mut Findings) {
         let running = nodes.as_ref().ok().map(|nodes| (&*nodes.cluster_id, &*nodes.self_node_id));
         examine_configuration(loaded, running, &network::Troubles::new(), findings).await;
     } else {
-        let text = format!("{DEFAULT_FILE} does not exist; name the agent's file with --config");
+        let text = format!("{DEFAULT_FILE} does not exist; pass the agent's file with --config");
         findings.add(Level::Skipped, "configuration", text);
     }
     if nodes.is_ok() {
@@ -168,8 +168,8 @@ async fn examine_configuration(
     let configured = (config.node.cluster_id(), config.node.node_id());
     if let Some((cluster_id, node_id)) = running.filter(|running| *running != configured) {
         let text = format!(
-            "running as {node_id} of cluster {cluster_id}, but configured as {} of cluster {}; \
-             restart the agent",
+            "running as node {node_id:?} in cluster {cluster_id:?}, but configured as {:?} in \
+             {:?}; restart the agent",
             configured.1, configured.0
         );
         findings.add(Level::Fault, "agent", text);

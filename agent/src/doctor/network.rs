@@ -27,8 +27,8 @@ pub(super) async fn examine_seeds(
 ) -> Option<Vec<SocketAddr>> {
     let seeds = config.node.seeds();
     if seeds.is_empty() {
-        let text = "there are none: this node waits until others contact it; set `seeds`, unless \
-                    it is the first one";
+        let text = "no seeds are configured, so this node waits to be contacted; set `seeds` \
+                    unless it is the first node";
         findings.add(Level::Warning, "seeds", text);
         return None;
     }
@@ -47,14 +47,17 @@ pub(super) async fn examine_seeds(
                 are_resolved = false;
                 // The node may yet get a late answer, unless it has already waited in vain.
                 let is_failing = trouble == Some(&LookupTrouble::Failing);
-                let text =
-                    format!("no answer for {seed} within {}; check the name servers", brief(took));
+                let text = format!(
+                    "resolving {seed:?} timed out after {}; check the name servers",
+                    brief(took)
+                );
                 findings.add(if is_failing { Level::Fault } else { Level::Warning }, "seeds", text);
             }
             Some(Ok(_)) if took < SLOW_LOOKUP && trouble == Some(&LookupTrouble::Slow) => {
                 are_resolved = false;
                 let text = format!(
-                    "the node's last lookup of {seed} hangs or was slow; wait for its next one"
+                    "the node's last lookup of {seed:?} is stuck or was slow; wait for the next \
+                     one"
                 );
                 findings.add(Level::Warning, "seeds", text);
             }
@@ -62,13 +65,13 @@ pub(super) async fn examine_seeds(
                 all_addrs.extend(addrs);
                 if took >= SLOW_LOOKUP {
                     let took = brief(took);
-                    let text = format!("{seed} takes {took} to resolve; check the name servers");
+                    let text = format!("{seed:?} takes {took} to resolve; check the name servers");
                     findings.add(Level::Warning, "seeds", text);
                 }
             }
             Some(Err(reason)) => {
                 are_resolved = false;
-                let text = format!("cannot resolve {seed}: {reason}; correct `seeds` or DNS");
+                let text = format!("cannot resolve {seed:?}: {reason}; check the name in `seeds`");
                 findings.add(Level::Fault, "seeds", text);
             }
         }
@@ -117,10 +120,7 @@ fn not_bound(addr: SocketAddr, protocol: &str, error: &io::Error) -> String {
     match error.kind() {
         ErrorKind::AddrInUse => {
             let option = if protocol == "udp" { "-ulpn" } else { "-tlpn" };
-            format!(
-                "another program listens on {addr}/{protocol}; find it with `ss {option}`, or \
-                 change `listen`"
-            )
+            format!("{addr}/{protocol} is already in use; find the program with `ss {option}`")
         }
         ErrorKind::AddrNotAvailable => {
             format!("{} is not an address of this host; change `listen`", addr.ip())

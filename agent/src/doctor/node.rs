@@ -1,6 +1,5 @@
 //! Checks the running node and its peers. Whether it is in contact with them is left to its verdict.
 
-use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -26,7 +25,7 @@ pub(super) async fn examine(
     let own_id = &*nodes.self_node_id;
     let own = nodes.nodes.iter().find(|node| node.node_id == own_id);
     if own.is_none_or(|node| node.status == Status::Alive) {
-        findings.add(Level::Good, "agent", format!("{own_id} is running"));
+        findings.add(Level::Good, "agent", format!("node {own_id:?} is running"));
     }
     let peers = nodes.nodes.iter().filter(|node| node.node_id != own_id);
     if let alive @ 1.. = peers.filter(|node| node.status == Status::Alive).count() {
@@ -54,7 +53,7 @@ pub(super) async fn examine(
 /// Names the peers that the `auto` transport reaches over TCP, and their UDP ports.
 fn examine_fallback(nodes: &Nodes, findings: &mut Findings) {
     let on_tcp = nodes.nodes.iter().filter(|node| node.transport.as_deref() == Some("tcp-tls"));
-    let names: Vec<&str> = on_tcp.clone().map(|node| &*node.node_id).collect();
+    let names: Vec<_> = on_tcp.clone().map(|node| format!("{:?}", node.node_id)).collect();
     if names.is_empty() {
         return;
     }
@@ -70,7 +69,7 @@ fn examine_fallback(nodes: &Nodes, findings: &mut Findings) {
 }
 
 /// The first few items, and the number of the others.
-fn listed(items: &[impl Borrow<str>]) -> String {
+fn listed(items: &[String]) -> String {
     let (first, rest) = items.split_at(items.len().min(MAX_LISTED));
     let first = first.join(", ");
     if rest.is_empty() { first } else { format!("{first} and {} more", rest.len()) }
@@ -79,8 +78,8 @@ fn listed(items: &[impl Borrow<str>]) -> String {
 fn examine_lag(stats: &Stats, findings: &mut Findings) {
     if stats.is_overloaded {
         let text = format!(
-            "this node is short of CPU time: its timers are {} ms late, so it notices deaths later; \
-             raise its CPU limit, or its `gossip_interval`",
+            "this node is short of CPU time: its timers are {} ms late, which delays failure \
+             detection; raise its CPU limit",
             stats.lag.as_millis()
         );
         findings.add(Level::Warning, "cpu", text);
@@ -99,8 +98,8 @@ fn examine_signatures(stats: &Stats, findings: &mut Findings) {
         findings.add(Level::Fault, "signatures", text);
     }
     if stats.protocol.unsigned_states > 0 {
-        let text = "a peer did not sign its state, and was not admitted; this node's log names \
-                    it, and its transport must forward notary()";
+        let text = "a peer (named in this node's log) was rejected because it did not sign its \
+                    state; its transport must forward notary()";
         findings.add(Level::Warning, "signatures", text);
     }
 }
@@ -109,8 +108,8 @@ fn examine_transfers(stats: &Stats, findings: &mut Findings) {
     let stalled = stats.transfers.iter().filter(|transfer| transfer.is_stalled);
     for transfer in stalled.clone().take(MAX_LISTED).cloned().map(Transfer::from) {
         let text = format!(
-            "the state of {} has stopped arriving ({transfer}); check the links to other nodes for \
-             loss, and their MTU",
+            "the state transfer for node {:?} has stalled ({transfer}); check the network for \
+             packet loss and MTU problems",
             transfer.owner
         );
         findings.add(Level::Warning, "transfers", text);
@@ -122,17 +121,17 @@ fn examine_transfers(stats: &Stats, findings: &mut Findings) {
 
 /// Names the live members whose gossip interval differs from this node's.
 fn examine_intervals(own_ms: u64, nodes: &Nodes, findings: &mut Findings) {
-    let mut by_interval: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
+    let mut by_interval: BTreeMap<u64, Vec<String>> = BTreeMap::new();
     for node in nodes.nodes.iter().filter(|node| node.status == Status::Alive) {
         if let Some(other_ms) = node.gossip_interval_ms.filter(|other_ms| *other_ms != own_ms) {
-            by_interval.entry(other_ms).or_default().push(&node.node_id);
+            by_interval.entry(other_ms).or_default().push(format!("{:?}", node.node_id));
         }
     }
     for (other_ms, names) in by_interval.into_iter().take(MAX_LISTED) {
         let [own, other] =
             [own_ms, other_ms].map(|ms| humantime::format_duration(Duration::from_millis(ms)));
         let text = format!(
-            "`gossip_interval` is {own} here, but {other} on {}; set the same on all nodes",
+            "`gossip_interval` is {own} here, but {other} on {}; use the same value on all nodes",
             listed(&names)
         );
         findings.add(Level::Warning, "intervals", text);
@@ -152,8 +151,8 @@ fn examine_dead(nodes: &Nodes, problems: &[ProblemKind], findings: &mut Findings
         let since = brief(node.since.elapsed().unwrap_or_default());
         let reason = node.reason.as_deref().unwrap_or("no heartbeat");
         let text = format!(
-            "{id} has been dead for {since} ({reason}); restart it, or remove it with `chitchat \
-             forget {id}`"
+            "node {id:?} has been dead for {since} ({reason}); restart it, or remove it with \
+             `chitchat forget {id}`"
         );
         findings.add(Level::Warning, "members", text);
     }
@@ -185,7 +184,7 @@ fn examine_clock(nodes: &Nodes, findings: &mut Findings) {
         return findings.add(Level::Good, "clock", "no other node is ahead");
     }
     let text = format!(
-        "it is {} behind the clock of {}; synchronize both with NTP",
+        "this host's clock is {} behind that of node {:?}; synchronize both with NTP",
         brief(ahead),
         node.node_id
     );

@@ -72,7 +72,7 @@ async fn examine_limits(own_id: &str, peers: &[(String, SocketAddr)], findings: 
             .find(|it| it.kind == ProblemKind::Limits && it.node_id.as_deref() == Some(own_id));
         if let Some(problem) = about_this {
             let text = format!(
-                "{node_id} no longer takes this node's keys ({}); use the same limits on all nodes",
+                "node {node_id:?} rejects this node's keys ({}); use the same limits on all nodes",
                 problem.details.unwrap_or_default()
             );
             findings.add(Level::Fault, "limits", text);
@@ -121,11 +121,11 @@ async fn compare(own: View, peers: &[(String, SocketAddr)]) -> Option<Vec<String
         let differing = own.iter().filter(|(member, alive)| theirs.get(*member) != Some(*alive));
         // If the other node does not know a dead member, that is no difference.
         let differing = differing.filter(|(member, alive)| **alive || theirs.contains_key(*member));
-        let members: Vec<&str> = differing.map(|(member, _)| &**member).collect();
+        let members: Vec<_> = differing.map(|(member, _)| format!("{member:?}")).collect();
         if !members.is_empty() {
             differences.push(format!(
-                "{node_id} and this node disagree on whether {} is alive; check that all of them \
-                 can reach each other's ports",
+                "node {node_id:?} and this node disagree on the status of {}; check that these \
+                 nodes can reach each other's gossip ports",
                 members.join(", ")
             ));
         }

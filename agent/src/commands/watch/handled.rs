@@ -188,7 +188,7 @@ impl Handled {
     fn not_written(&self, error: &io::Error) -> Failure {
         let path = self.file.as_ref().map(|(path, _)| path.clone()).unwrap_or_default();
         Failure::failed(format!(
-            "cannot write {path:?}: {error}; mend that, and start `watch` again"
+            "cannot write {path:?}: {error}; restart `watch` once the file is writable"
         ))
     }
 
@@ -228,9 +228,7 @@ fn open_locked(path: &Path) -> io::Result<File> {
 
 fn lock(file: &File) -> io::Result<()> {
     flock(file, FlockOperation::NonBlockingLockExclusive).map_err(|error| match error {
-        Errno::WOULDBLOCK => {
-            io::Error::new(ErrorKind::WouldBlock, "another `watch` uses it, and each needs its own")
-        }
+        Errno::WOULDBLOCK => io::Error::new(ErrorKind::WouldBlock, "another `watch` is using it"),
         other => other.into(),
     })
 }

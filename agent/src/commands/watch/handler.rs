@@ -85,14 +85,14 @@ impl<'a> Handler<'a> {
                 Ok(true)
             }
             Err(error) if self.has_run || error.kind() == ErrorKind::ExecutableFileBusy => {
-                let text = format!("cannot run {program}: {error}; trying again");
+                let text = format!("cannot run {program:?}: {error}; trying again");
                 if self.start_error.as_ref() != Some(&text) {
                     output::notice(self.start_error.insert(text));
                 }
                 Ok(false)
             }
             Err(error) => {
-                let text = format!("cannot run {program}: {error}; check --exec");
+                let text = format!("cannot run {program:?}: {error}; check --exec");
                 Err(Failure::of_named_file(&error, text))
             }
         }
@@ -121,8 +121,8 @@ impl<'a> Handler<'a> {
                 Ok(status) if terminal.is_some_and(|tty| tty.pass_on_interrupt(status)) => {
                     pending().await
                 }
-                Ok(status) => output::notice(&format!("{program} failed: {status}")),
-                Err(error) => output::notice(&format!("{program}: {error}")),
+                Ok(status) => output::notice(&format!("{program:?} failed: {status}")),
+                Err(error) => output::notice(&format!("cannot wait for {program:?}: {error}")),
             }
             wait_for_group(child, *group).await;
         };
@@ -138,7 +138,9 @@ impl<'a> Handler<'a> {
         };
         if has_timed_out {
             let limit = humantime::format_duration(self.timeout);
-            output::notice(&format!("killed {program} after {limit}"));
+            output::notice(&format!(
+                "killed {program:?} after {limit}; raise --exec-timeout if it needs longer"
+            ));
             self.stop().await;
         }
         self.run = None;
@@ -150,7 +152,7 @@ impl<'a> Handler<'a> {
         if let Some(name) = input_name.take() {
             let program = self.program;
             output::notice(&format!(
-                "{program} has not finished {name}; send that again if it is needed"
+                "{program:?} did not finish handling {name}; resend it if needed"
             ));
         }
         for signal in [Signal::TERM, Signal::KILL] {

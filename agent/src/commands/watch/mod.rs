@@ -100,7 +100,7 @@ fn report_misplaced_flags(exec: &[String]) {
         let flag = format!("--{name}");
         if arguments.iter().any(|argument| argument.split('=').next() == Some(&flag)) {
             output::notice(&format!(
-                "{flag} is passed to {program}; if it is meant for `watch`, put it before --exec"
+                "{flag} is passed to {program:?}; if it is meant for `watch`, put it before --exec"
             ));
         }
     }
@@ -169,7 +169,7 @@ async fn explain_wait(client: &Client) -> Infallible {
         if let Some(problem) = problems.first()
             && explained.replace(problem.kind) != Some(problem.kind)
         {
-            output::notice(&format!("waiting, unless you add --no-wait: {problem}"));
+            output::notice(&format!("waiting to catch up (skip with --no-wait): {problem}"));
         }
     }
 }

@@ -87,12 +87,15 @@ async fn handle(
         let Some(broadcast) = backlog.borrow_mut().pop() else { continue };
         if broadcast.missed > 0 {
             let missed = broadcast.missed;
-            output::notice(&format!("missed {missed} broadcasts; handle them faster"));
+            output::notice(&format!("missed {missed} broadcasts; use a faster handler"));
         }
         let line = serde_json::to_string(&broadcast).map_err(Failure::failed)?;
         match &mut handler {
             Some(handler) => {
-                handler.name_input(format!("broadcast {} of {}", broadcast.id, broadcast.node_id));
+                handler.name_input(format!(
+                    "broadcast {} from node {:?}",
+                    broadcast.id, broadcast.node_id
+                ));
                 handler.finish(&(line + "\n")).await;
             }
             None => print(line).await?,
