@@ -1,4 +1,6 @@
-//! A join goes on without waiting for a timer, in whatever order the replies arrive (rule P4).
+//! A join does not wait for the next gossip round (rules P4 and D13).
+
+use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -38,5 +40,22 @@ fn a_join_continues_when_replies_overtake_each_other() {
         }
         let nodes = net.node(NEW).snapshot().live_nodes();
         assert_eq!(nodes.filter(|node| node.get("key").is_some()).count(), NEW, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_long_gossip_interval_does_not_prolong_the_wait_for_a_crashed_member() {
+    for (seconds, silent_rounds) in [(5, 24), (60, 24), (60, 300)] {
+        let mut net = Net::new(1, 4);
+        net.interval = Duration::from_secs(seconds);
+        (0..3).for_each(|host| net.start(host, range(1, 2)));
+        net.run_for(net.interval * 20);
+        net.stop(2);
+        net.run_for(net.interval * silent_rounds);
+
+        net.start(3, range(1, 2));
+        net.run_for(Duration::from_millis(1_200));
+        assert!(net.node(3).is_synced(), "{silent_rounds} rounds of {seconds} s");
+        assert_eq!(net.node(3).snapshot().dead_nodes().count(), 1);
     }
 }

@@ -96,6 +96,8 @@ pub(super) struct Net {
     pub(super) loss: f64,
     /// The bits of hashes that count, for nodes started from now on.
     pub(super) hash_mask: u64,
+    /// The gossip interval of nodes started from now on.
+    pub(super) interval: Duration,
     /// The transport verifies who sends a message.
     pub(super) verified: bool,
     rng: StdRng,
@@ -119,6 +121,7 @@ impl Net {
             sent: Vec::new(),
             loss: 0.0,
             hash_mask: u64::MAX,
+            interval: INTERVAL,
             verified: false,
             rng: StdRng::seed_from_u64(seed),
             sequence: 0,
@@ -142,7 +145,7 @@ impl Net {
         let machine = &mut self.hosts[host];
         machine.runs += 1;
         let mut config = Config::new("versions", machine.node_id.as_str());
-        config.gossip_interval = INTERVAL;
+        config.gossip_interval = self.interval;
         config.generation_id = Some(machine.runs);
         config.advertise_addrs = vec![machine.addr];
         config.wire_versions = versions;
