@@ -135,13 +135,17 @@ impl Addresses {
         let seen_here = self.network.find(seen.ip());
         // Behind a proxy on this host, a reply comes from loopback and shows no route.
         let local = route.or(seen_here);
-        // A peer on another host that sees loopback sees its own proxy.
-        let sees_proxy = seen.ip().is_loopback() && !from.ip().is_loopback();
+        let own_port = self.wildcard(seen.is_ipv4()).map(SocketAddr::port);
+        let port = own_port.filter(|_| reply.has_temporary_port).unwrap_or(seen.port());
+        // A peer sees its own proxy if it reports the address at which this node reaches that peer,
+        // or if it reports loopback from another host.
+        let sees_proxy = (seen.ip(), port) == (from.ip(), from.port())
+            || seen.ip().is_loopback() && !from.ip().is_loopback();
         let peer_overrules = seen_here.is_none() && !sees_proxy && !seen.ip().is_unspecified();
         let ip = if peer_overrules { seen.ip() } else { local?.ip };
         let mut addr = SocketAddr::new(ip, self.wildcard(ip.is_ipv4())?.port());
-        if peer_overrules && !reply.has_temporary_port {
-            addr.set_port(seen.port());
+        if peer_overrules {
+            addr.set_port(port);
         }
         let is_masqueraded = peer_overrules && route.is_some() && is_private(from.ip());
         let vote = Vote { voter: peer.into(), addr, local, is_masqueraded, at: inputs.now };

@@ -126,6 +126,14 @@ fn peers_overrule_the_route_only_with_an_address_that_the_host_lacks() {
 }
 
 #[test]
+fn the_address_of_a_proxy_in_front_of_the_peer_is_not_advertised() {
+    assert_eq!(Stage::new().reply(PUBLIC_SEED, PUBLIC_SEED), [addr("192.0.2.1:7280")]);
+    assert_eq!(Stage::without_routes().reply(PUBLIC_SEED, PUBLIC_SEED), []);
+    // Two nodes behind the same NAT differ in their ports.
+    assert_eq!(Stage::new().reply(PUBLIC_SEED, "192.0.2.9:7281"), [addr("192.0.2.9:7281")]);
+}
+
+#[test]
 fn a_proxy_that_connects_over_another_family_does_not_hide_the_route() {
     assert_eq!(Stage::new().reply(PUBLIC_SEED, "[::1]:7280"), [addr("192.0.2.1:7280")]);
 }

@@ -60,16 +60,17 @@ impl View<'_> {
 
     /// The path of a member's last message, if it is of use: because the member has no addresses,
     /// or because the message is recent and came from another address than those. Then the member
-    /// has moved, or is behind a gateway.
+    /// has moved, or is behind a gateway. If its address leads back here, it has come through a proxy
+    /// in front of this node, and only its connection reaches it.
     fn useful_path(self, member: &Member) -> Option<Path> {
         let path = if member.contact.addrs().is_empty() {
             member.contact.path
         } else {
             let since = self.now - PATH_LIFETIME.of(self.config.gossip_interval);
-            member
-                .contact
-                .path_since(since)
-                .filter(|path| !member.contact.addrs().contains(&path.remote))
+            member.contact.path_since(since).filter(|path| {
+                !member.contact.addrs().contains(&path.remote)
+                    || self.own.addresses.is_own(&path.remote)
+            })
         };
         path.filter(|path| self.own.addresses.can_reach(&path.remote))
     }

@@ -6,6 +6,7 @@ mod digests;
 mod join;
 mod negotiation;
 mod net;
+mod proxies;
 mod pushes;
 mod rejections;
 mod rounds;
