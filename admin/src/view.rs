@@ -1,9 +1,9 @@
 //! A node, and the part of its state that clients may see.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(crate) use chitchat::__internal::Span as Brief;
 use chitchat::{ChitchatHandle, NodeHealth, NodeState, NodeStatus};
 use serde::Serialize;
 use tokio::sync::{Notify, watch};
@@ -132,20 +132,6 @@ pub(crate) fn reason(state: &NodeState, health: Option<NodeHealth>) -> Option<St
                 .to_owned(),
         ),
         _ => None,
-    }
-}
-
-/// Formats a duration in a suitable unit.
-pub(crate) struct Brief(pub(crate) Duration);
-
-impl fmt::Display for Brief {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0.as_secs() {
-            ..120 => write!(f, "{:.1} s", self.0.as_secs_f64()),
-            seconds @ 120..7_200 => write!(f, "{} min", seconds / 60),
-            seconds @ 7_200..172_800 => write!(f, "{} h", seconds / 3_600),
-            seconds => write!(f, "{} days", seconds / 86_400),
-        }
     }
 }
 

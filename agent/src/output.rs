@@ -4,6 +4,7 @@ use std::fmt::{Display, Write as _};
 use std::io::{ErrorKind, Write as _};
 use std::time::Duration;
 
+use chitchat::__internal::Span;
 use serde::Serialize;
 
 use crate::exit::Failure;
@@ -99,13 +100,7 @@ pub(crate) fn printable(text: &str) -> String {
 
 /// Formats a duration in a suitable unit: `3.1 s`, `12 min`, `5 h`, `40 days`.
 pub(crate) fn brief(duration: Duration) -> String {
-    let seconds = duration.as_secs();
-    match seconds {
-        0..60 => format!("{:.1} s", duration.as_secs_f64()),
-        60..7_200 => format!("{} min", seconds / 60),
-        7_200..172_800 => format!("{} h", seconds / 3_600),
-        _ => format!("{} days", seconds / 86_400),
-    }
+    Span(duration).to_string()
 }
 
 /// Formats a number of bytes as on the live page: `950 B`, `1.2 kB`, `3.4 MB`.

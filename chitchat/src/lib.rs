@@ -252,7 +252,7 @@ pub mod auto {
 #[doc(hidden)]
 pub mod __internal {
     pub use crate::background::{lookup_host, restart_on_panic, run_blocking, warn_if_hung};
-    pub use crate::logging::fallback_hint;
+    pub use crate::logging::{Span, fallback_hint};
     pub use crate::seeds::{LookupTrouble, lookup_troubles, mark_remembered_seeds};
 }
 

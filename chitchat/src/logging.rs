@@ -452,7 +452,8 @@ impl fmt::Display for Moment {
 }
 
 /// Displays a duration in the largest unit of which there are at least two.
-struct Span(Duration);
+#[derive(Debug)]
+pub struct Span(pub Duration);
 
 impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
