@@ -36,7 +36,7 @@ impl From<TransferStatus> for Transfer {
     }
 }
 
-/// Such as `1.2 MB of 4.5 MB from b, no progress for 12.0 s`.
+/// Such as `1.2 MB of 4.5 MB from b, no progress for 12 s`.
 impl fmt::Display for Transfer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [received, total] =

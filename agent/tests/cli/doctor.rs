@@ -204,8 +204,8 @@ async fn the_doctor_finds_clocks_and_views_that_differ() {
     // The doctor skips a view that takes too long to arrive.
     let with_views = move || until_found("fault views", || findings(&["--socket", &socket]));
     let findings = tokio::task::spawn_blocking(with_views).await.expect("it ends");
-    assert_found(&findings, &["fault clock", " b", "NTP"]);
-    assert_found(&findings, &["fault views", "a, b"]);
+    assert_found(&findings, &["fault clock", "node \"b\"", "NTP"]);
+    assert_found(&findings, &["fault views", r#""a", "b""#]);
 }
 
 #[test]

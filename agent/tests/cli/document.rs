@@ -37,7 +37,7 @@ fn pattern(line: &str) -> String {
 
 /// Without reports of closed ports, the document's killed node is noticed by its silence.
 fn on_this_host(line: &str) -> String {
-    let closed = "its port is closed: the process has ended";
+    let closed = "its port is closed";
     if line.contains(closed) && !host::reports_closed_ports() {
         line.replace(closed, "no heartbeat within the 3.1 s tolerated")
     } else {

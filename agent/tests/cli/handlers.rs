@@ -64,7 +64,7 @@ fn a_signal_that_ends_a_run_names_its_broadcast() {
     let broadcast = watcher.json_line();
     let id = broadcast["id"].as_str().expect("an id");
     watcher.signal("TERM");
-    watcher.log_line(&format!("sh has not finished broadcast {id} of a"));
+    watcher.log_line(&format!("\"sh\" did not finish handling broadcast {id} from node \"a\""));
     watcher.wait();
 }
 
@@ -79,7 +79,7 @@ fn flags_after_the_command_are_passed_to_it_with_a_notice() {
     watcher.signal("TERM");
     for flag in ["--remember", "--exec-timeout"] {
         let notice = watcher.log_line("put it before --exec");
-        assert!(notice.contains(&format!("{flag} is passed to echo")), "{notice}");
+        assert!(notice.contains(&format!("{flag} is passed to \"echo\"")), "{notice}");
     }
 }
 
@@ -109,7 +109,7 @@ fn a_command_that_cannot_start_for_a_while_loses_nothing() {
     assert_eq!(watcher.json_line()["text"], "first");
     set_mode(0o644).expect("changed");
     send(&agent, "second");
-    watcher.log_line("cannot run ./handler");
+    watcher.log_line("cannot run \"./handler\"");
     set_mode(0o755).expect("changed");
     assert_eq!(watcher.json_line()["text"], "second");
 }

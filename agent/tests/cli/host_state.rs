@@ -84,7 +84,7 @@ fn a_watch_without_descriptors_does_not_blame_its_command_line() {
         let mut watch = Command::new("sh");
         watch.args(["-c", &script, "sh", env!("CARGO_BIN_EXE_chitchat"), "watch", "--topic=t"]);
         watch.arg("--socket").arg(agent.socket()).args(["--exec", "sh", "-c", "kill $PPID"]);
-        Some(run(&mut watch)).filter(|ended| ended.err.contains("cannot run sh"))
+        Some(run(&mut watch)).filter(|ended| ended.err.contains("cannot run \"sh\""))
     });
     cannot_start.expect("a limit that suffices only for `watch` itself").failure(1);
 }

@@ -165,7 +165,7 @@ fn a_second_watch_is_refused_and_leaves_the_file_to_the_first() {
     first.line();
     let mut second = chitchat(["watch", "--topic", "t", "--socket", "missing"]);
     let error = run(second.args(REMEMBER).current_dir(&folder)).failure(1);
-    assert!(error.contains("another `watch` uses it"), "{error}");
+    assert!(error.contains("another `watch` is using it"), "{error}");
     send(&agent, "v2");
     first.line();
     drop(first);

@@ -62,7 +62,7 @@ fn each_run_can_read_the_terminal_and_ctrl_c_still_ends_the_watch() {
     send(&agent, "three");
     session.expect_line("asks");
     session.press("\x03");
-    session.expect_line("has not finished broadcast");
+    session.expect_line("did not finish handling broadcast");
     assert_eq!(session.screen.wait(), Some(130));
 }
 
@@ -76,7 +76,7 @@ fn ctrl_c_ends_the_watch_although_the_command_traps_it() {
     send(&agent, "two");
     session.expect_line("asks");
     session.press("\x03");
-    session.expect_line("has not finished broadcast");
+    session.expect_line("did not finish handling broadcast");
     assert_eq!(session.screen.wait(), Some(130));
 }
 
