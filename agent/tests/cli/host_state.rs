@@ -60,9 +60,11 @@ fn credentials_may_still_be_written_or_become_valid() {
 
     for file in [&written.ca, &written.cert, &written.key] {
         let whole = fs::read(file).expect("a file");
-        for (content, code) in [("", 1), ("\n", 1), ("another file", 2)] {
+        for (content, code, text) in
+            [("", 1, "is empty"), ("\n", 1, "is empty"), ("another file", 2, "instead of")]
+        {
             fs::write(file, content).expect("written");
-            assert_fails(&mut agent(&files), code, "instead of");
+            assert_fails(&mut agent(&files), code, text);
         }
         fs::write(file, whole).expect("written");
     }

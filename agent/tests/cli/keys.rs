@@ -73,6 +73,6 @@ fn the_value_of_a_dead_node_comes_with_a_note() {
     drop(dying);
     agent.until_alive(1);
     let ended = agent.run(&["get", "b", "role"]);
-    assert!(ended.err.contains("b is dead"), "{ended:?}");
+    assert!(ended.err.contains("node \"b\" is dead"), "{ended:?}");
     assert_eq!(ended.success(), "web\n");
 }

@@ -33,7 +33,9 @@ pub enum BroadcastError {
         limit: usize,
     },
     /// The time to live is zero, or longer than the limit.
-    #[error("the time to live of {ttl:?} is out of range; use one above zero and up to {limit:?}")]
+    #[error(
+        "the time to live is {ttl:?} and the limit is {limit:?}; use a nonzero duration within it"
+    )]
     TtlOutOfRange {
         /// The time to live.
         ttl: Duration,
