@@ -199,7 +199,7 @@ fn announce(
     }
     let name = Style::Bold.paint(&output::printable(started.node_id));
     let cluster = output::printable(started.cluster_id);
-    output::line(&format!("{name} of cluster {cluster} is running"))?;
+    output::line(&format!("Node \"{name}\" is running in cluster \"{cluster}\""))?;
     let listen: Vec<String> = started.listen.iter().map(ToString::to_string).collect();
     output::line(&format!("  listens   {} ({})", listen.join(", "), started.transport))?;
     output::line(&format!("  commands  --socket {}", started.socket.display()))?;

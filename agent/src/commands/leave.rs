@@ -25,7 +25,8 @@ pub(crate) async fn leave(args: &LeaveArgs) -> Result<(), Failure> {
         output::json(&left)
     } else if left.confirmed == 0 && left.needed > 0 {
         output::line(
-            "The node has left, but no peer confirmed it. Others may mark it dead, and lack its last writes.",
+            "The node has left, but no peer confirmed it. Others may mark it dead, and miss its \
+             last writes.",
         )
     } else if left.confirmed < left.needed {
         output::line(&format!(
@@ -34,8 +35,8 @@ pub(crate) async fn leave(args: &LeaveArgs) -> Result<(), Failure> {
             left.confirmed, left.needed
         ))
     } else if left.needed == 0 {
-        output::line("The node has left. No node that stays was within reach.")
+        output::line("The node has left. No remaining member was reachable.")
     } else {
-        output::line("The node has left, and its peers know.")
+        output::line("The node has left, and its peers have confirmed it.")
     }
 }
