@@ -1,5 +1,6 @@
-use std::net::{TcpListener, TcpStream, UdpSocket};
+use std::net::{Ipv6Addr, TcpListener, TcpStream, UdpSocket};
 
+use chitchat_test_support::ports::reserved_addr;
 use chitchat_tls::ClusterCa;
 use chitchat_transport::TransportSender as _;
 
@@ -14,7 +15,7 @@ fn bind_udp(addr: SocketAddr) -> io::Result<BoundSocket> {
 }
 
 fn taken_port() -> (BoundSocket, Listener) {
-    bind_both(any_port(), &OpenSockets::default(), bind_udp).unwrap()
+    bind_both(reserved_addr(), &OpenSockets::default(), bind_udp).unwrap()
 }
 
 fn open(listen: Vec<SocketAddr>) -> Result<(ConnectionSender, Inbox), OpenError> {
@@ -38,7 +39,7 @@ async fn a_taken_port_is_named_with_its_protocol_and_nothing_stays_bound() {
     for protocol in ["UDP", "TCP"] {
         let (udp, tcp) = taken_port();
         let taken = udp.local;
-        let free = taken_port().0.local;
+        let free = reserved_addr();
         let other_program =
             ((protocol == "UDP").then_some(udp), (protocol == "TCP").then_some(tcp));
         let error = open(vec![free, taken]).unwrap_err().to_string();
@@ -53,8 +54,9 @@ async fn a_taken_port_is_named_with_its_protocol_and_nothing_stays_bound() {
 
 #[tokio::test]
 async fn each_address_is_bound_over_both_protocols_until_the_close() {
-    let ipv6 = UdpSocket::bind("[::1]:0").ok().map(|_| "[::1]:0".parse().unwrap());
-    let (sender, _inbox) = open([any_port()].into_iter().chain(ipv6).collect()).unwrap();
+    let ipv6 = SocketAddr::from((Ipv6Addr::LOCALHOST, reserved_addr().port()));
+    let ipv6 = UdpSocket::bind("[::1]:0").is_ok().then_some(ipv6);
+    let (sender, _inbox) = open([reserved_addr()].into_iter().chain(ipv6).collect()).unwrap();
     let are_free = |addr| [UdpSocket::bind(addr).is_ok(), TcpListener::bind(addr).is_ok()];
     for addr in sender.local_addrs() {
         assert_eq!(are_free(addr), [false; 2]);

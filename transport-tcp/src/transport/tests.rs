@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use chitchat_test_support::clock::pace;
+use chitchat_test_support::ports::reserved_addr;
 use chitchat_test_support::wait::{holds_within, until};
 use chitchat_transport::connections::CloseCode;
 use chitchat_transport::{
@@ -255,7 +256,8 @@ async fn two_that_dial_each_other_at_once_end_up_with_one_connection_and_lose_no
 #[tokio::test(start_paused = true)]
 async fn a_peer_that_was_restarted_is_found_again_and_what_waited_for_it_arrives() {
     tokio::spawn(pace());
-    let (mut a, mut b) = (End::open("a").await, End::open("b").await);
+    let mut a = End::open("a").await;
+    let mut b = End::open_with(ConnectionConfig::default(), "b", reserved_addr()).await;
     let (addr, to_b) = (b.addr(), b.to("b"));
     a.send(&to_b, b"before");
     b.message().await;
