@@ -93,10 +93,9 @@ impl<W: Wire> Registry<W> {
         }
         // Keep at most two: the one in use, and one that drains.
         let too_many = (earlier.len() + 1).saturating_sub(2);
-        let mut draining: Vec<u64> = earlier;
-        draining.push(token);
-        draining.retain(|token| self.links.get(token).is_some_and(Entry::is_draining));
-        surplus.extend(draining.into_iter().take(too_many).map(Surplus::Close));
+        let is_draining = |token: &u64| self.links.get(token).is_some_and(Entry::is_draining);
+        let draining = earlier.into_iter().chain([token]).filter(is_draining);
+        surplus.extend(draining.take(too_many).map(Surplus::Close));
         surplus
     }
 
