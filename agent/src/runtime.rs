@@ -26,12 +26,25 @@ pub(crate) fn block_on(command: impl Future<Output = Result<(), Failure>>) -> Re
 pub(crate) fn block_on_with_node_thread(
     command: impl AsyncFnOnce(&Handle) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let runtime = build()?;
-    let handle = runtime.handle().clone();
-    let (_running, ended) = oneshot::channel::<()>();
-    let serve = move || runtime.block_on(ended);
-    thread::Builder::new().name("node".into()).spawn(serve).map_err(no_threads)?;
-    block_on(command(&handle))
+    let thread = RuntimeThread::start("node")?;
+    block_on(command(&thread.handle))
+}
+
+/// A runtime on its own thread, which stops when this is dropped.
+pub(crate) struct RuntimeThread {
+    pub(crate) handle: Handle,
+    _running: oneshot::Sender<()>,
+}
+
+impl RuntimeThread {
+    pub(crate) fn start(name: &str) -> Result<RuntimeThread, Failure> {
+        let runtime = build()?;
+        let handle = runtime.handle().clone();
+        let (running, stopped) = oneshot::channel();
+        let serve = move || runtime.block_on(stopped);
+        thread::Builder::new().name(name.into()).spawn(serve).map_err(no_threads)?;
+        Ok(RuntimeThread { handle, _running: running })
+    }
 }
 
 /// Returns when one of the tasks has panicked. Cancel-safe.

@@ -15,8 +15,8 @@ use super::story::Story;
 use crate::exit::Failure;
 use crate::output::Style;
 
-/// Timeout per step, long enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Timeout per step, long enough for a busy machine, and for several retries of QUIC.
+const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) struct Check<'a> {
@@ -28,6 +28,7 @@ impl Check<'_> {
     pub(super) async fn run(&mut self) -> Result<(), Failure> {
         self.write(0, "backup").await?;
         self.until_arrived("backup", 0..MEMBERS).await?;
+        self.block_and_unblock_udp().await?;
         self.split_and_heal().await?;
         self.broadcast(1, "hello").await?;
         self.until_arrived("hello", 0..MEMBERS).await?;
@@ -58,6 +59,25 @@ impl Check<'_> {
         self.story.say(Style::Plain, &format!("{} broadcasts {text:?}", NAMES[node]))?;
         let request = Request::Broadcast { text: text.to_owned() };
         self.cluster.responsive(node)?.call(request).await.map_err(Failure::failed)
+    }
+
+    async fn block_and_unblock_udp(&mut self) -> Result<(), Failure> {
+        let failures_before = self.until_links_use("quic").await?.failures();
+        self.story.say(Style::Plain, "UDP is blocked")?;
+        self.cluster.links.set_udp_blocked(true);
+        self.write(1, "upload").await?;
+        self.until_arrived("upload", 0..MEMBERS).await?;
+        self.until_links_use("tcp-tls").await?;
+        self.story.say(Style::Good, "all links have switched to TCP")?;
+        self.story.say(Style::Plain, "UDP is unblocked")?;
+        self.cluster.links.set_udp_blocked(false);
+        if self.until_links_use("quic").await?.failures() > failures_before {
+            return Err(Failure::failed(
+                "a node was marked dead while the links switched protocols; \
+                 if this machine is overloaded, try again when it is idle",
+            ));
+        }
+        self.story.say(Style::Good, "all links are back on QUIC, and no node was marked dead")
     }
 
     async fn split_and_heal(&mut self) -> Result<(), Failure> {
@@ -111,9 +131,10 @@ impl Check<'_> {
     }
 
     async fn start_stranger(&mut self) -> Result<(), Failure> {
-        self.story.say(Style::Plain, "a stranger starts, with a certificate from another CA")?;
+        self.story
+            .say(Style::Plain, "an untrusted node starts, with a certificate from another CA")?;
         self.cluster.act(STRANGER, Action::BringBack).await?;
-        self.until("all members to reject the stranger", |overview| {
+        self.until("all members to reject the untrusted node", |overview| {
             let is_rejected = overview.stranger.as_ref().is_some_and(|stranger| {
                 stranger.rejected_by.len() == MEMBERS && stranger.known_members == 0
             });
@@ -121,7 +142,8 @@ impl Check<'_> {
         })
         .await?;
         self.cluster.act(STRANGER, Action::Kill).await?;
-        self.story.say(Style::Good, "all members reject the stranger, and it knows none of them")
+        self.story
+            .say(Style::Good, "all members reject the untrusted node, and it knows none of them")
     }
 
     /// Waits until these nodes have a key or broadcast with this value, and no others.
@@ -138,6 +160,16 @@ impl Check<'_> {
         let overview = self.until(&format!("{value:?} to be {place}"), has_arrived).await?;
         let longest = overview.nodes.iter().filter_map(delay).fold(0.0, f64::max);
         self.story.say(Style::Good, &format!("{value:?} is {place} after {longest:.1} ms"))
+    }
+
+    /// Waits until every node is connected to all others over this transport.
+    async fn until_links_use(&mut self, transport: &str) -> Result<Overview, Failure> {
+        let uses_it = |node: &Node| {
+            let members = node.view.members.values();
+            members.filter(|it| it.transport.as_deref() == Some(transport)).count() == MEMBERS - 1
+        };
+        let all_use_it = |overview: &Overview| overview.nodes.iter().all(uses_it);
+        self.until(&format!("all links to use {transport}"), all_use_it).await
     }
 
     async fn until_others_see(&mut self, name: &str, status: Status) -> Result<(), Failure> {
@@ -161,7 +193,7 @@ impl Check<'_> {
         what: &str,
         holds: impl Fn(&Overview) -> bool,
     ) -> Result<Overview, Failure> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         while Instant::now() < end {
             let overview = self.cluster.overview();
             if holds(&overview) {
@@ -169,7 +201,7 @@ impl Check<'_> {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        let seconds = PATIENCE.as_secs();
+        let seconds = TIMEOUT.as_secs();
         Err(Failure::failed(format!("timed out after {seconds} s: waited for {what}")))
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use chitchat::ChitchatHandle;
 use serde::Deserialize;
@@ -13,7 +14,7 @@ use super::overview::{FirstArrivals, Node, Overview, Stranger};
 use super::process::{Condition, Process};
 use super::remote::Remote;
 use super::reporter;
-use super::settings::{MEMBERS, NAMES, NodeSettings, OBSERVER, STRANGER, write_credentials};
+use super::settings::{EMBEDDED, MEMBERS, NAMES, NodeSettings, STRANGER, write_credentials};
 use crate::exit::Failure;
 use crate::platform;
 
@@ -33,38 +34,42 @@ pub(super) enum Action {
     BringBack,
 }
 
-/// The processes, the observer in this process, and the links between them.
+/// The processes, the embedded node in this process, and the links between them.
 pub(super) struct Cluster {
     /// The last process of each node, also if it has ended.
     processes: BTreeMap<usize, Process>,
     pub(super) links: Links,
-    pub(super) observer: ChitchatHandle,
-    observer_remote: Remote,
+    pub(super) embedded: ChitchatHandle,
+    embedded_remote: Remote,
     first_arrivals: FirstArrivals,
+    gossip_interval: Duration,
     /// Last, so that it is removed when the processes have ended.
     folder: TempDir,
 }
 
 impl Cluster {
-    /// Creates certificates and links, and starts the observer.
-    pub(super) async fn prepare() -> Result<Cluster, Failure> {
+    /// Creates certificates and links, and starts the embedded node.
+    pub(super) async fn prepare(gossip_interval: Duration) -> Result<Cluster, Failure> {
         let folder = platform::demo_folder().map_err(|error| {
-            Failure::failed(format!("cannot create a temporary folder: {error}"))
+            Failure::failed(format!("cannot create a temporary directory: {error}"))
         })?;
         write_credentials(folder.path()).map_err(Failure::failed)?;
-        let links = Links::new(NAMES.len()).map_err(Failure::failed)?;
-        let observer = NodeSettings::new(OBSERVER, links.addrs(), folder.path()).spawn().await?;
-        links.lead_to(OBSERVER, observer.local_addrs());
-        let (observer_remote, requests) = Remote::new();
-        let remote = observer_remote.clone();
+        let links = Links::new(folder.path())?;
+        let embedded = NodeSettings::new(EMBEDDED, links.addrs(), gossip_interval, folder.path())
+            .spawn()
+            .await?;
+        links.lead_to(EMBEDDED, embedded.local_addrs());
+        let (embedded_remote, requests) = Remote::new();
+        let remote = embedded_remote.clone();
         let receive = move |report| remote.receive(report);
-        tokio::spawn(reporter::run(observer.clone(), requests, receive));
+        tokio::spawn(reporter::run(embedded.clone(), requests, receive));
         Ok(Cluster {
             processes: BTreeMap::new(),
             links,
-            observer,
-            observer_remote,
+            embedded,
+            embedded_remote,
             first_arrivals: FirstArrivals::default(),
+            gossip_interval,
             folder,
         })
     }
@@ -74,21 +79,21 @@ impl Cluster {
     }
 
     pub(super) fn settings(&self, node: usize) -> NodeSettings {
-        NodeSettings::new(node, self.links.addrs(), self.folder())
+        NodeSettings::new(node, self.links.addrs(), self.gossip_interval, self.folder())
     }
 
     pub(super) fn condition(&mut self, node: usize) -> Condition {
         match self.processes.get_mut(&node).map(Process::condition) {
             Some(Condition::Running) if self.links.is_cut_off(node) => Condition::CutOff,
             Some(condition) => condition,
-            None if node == OBSERVER => Condition::Running,
+            None if node == EMBEDDED => Condition::Running,
             None => Condition::Killed,
         }
     }
 
     fn remote(&self, node: usize) -> Option<&Remote> {
         match node {
-            OBSERVER => Some(&self.observer_remote),
+            EMBEDDED => Some(&self.embedded_remote),
             _ => self.processes.get(&node).map(|process| &process.remote),
         }
     }
@@ -122,7 +127,7 @@ impl Cluster {
         let stranger = self.processes.get(&STRANGER).filter(|_| has_stranger);
         let stranger = stranger
             .map(|process| Stranger::new(&process.remote.view(), process.started_at_ms, &nodes));
-        Overview::new(nodes, stranger, self.links.is_split())
+        Overview::new(nodes, stranger, &self.links)
     }
 
     pub(super) async fn act(&mut self, node: usize, action: Action) -> Result<(), Failure> {

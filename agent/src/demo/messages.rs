@@ -54,6 +54,8 @@ pub(super) struct View {
     pub(super) broadcasts: Vec<Entry>,
     /// When the node last rejected a peer's certificate.
     pub(super) rejected_at_ms: Option<f64>,
+    /// How often the node has marked a member dead.
+    pub(super) failures: u64,
 }
 
 /// What a node knows about a member.
@@ -62,6 +64,8 @@ pub(super) struct Member {
     pub(super) status: Status,
     /// Those that it advertises.
     pub(super) addrs: Vec<SocketAddr>,
+    /// `quic` or `tcp-tls`, if the node has a connection to it.
+    pub(super) transport: Option<String>,
     pub(super) port_closed: bool,
     pub(super) bytes_received: u64,
     /// Equal on all nodes that have the same keys of this member.

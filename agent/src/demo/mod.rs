@@ -5,7 +5,7 @@
 //! ```text
 //! page ── routes ── cluster ── remote ── requests, on standard input ──► reporter ── node
 //!                      │              ◄── views, on standard output ───               │
-//!                    links ◄─────────────────────── QUIC ─────────────────────────────┘
+//!                    links ◄──────────────────── QUIC or TCP ─────────────────────────┘
 //! ```
 
 mod check;
@@ -37,14 +37,17 @@ use crate::output::{self, Style};
 use crate::platform;
 use check::Check;
 use cluster::{Action, Cluster};
-use settings::{NAMES, OBSERVER};
+use settings::{EMBEDDED, NAMES};
 use story::Story;
 use token::{new_token, one_time_redirect, require_token};
 
+/// With every link cut, the relays hold more sockets than the 256 that macOS allows by default.
+const OPEN_FILES: u64 = 1_024;
+
 /// Start a six-node cluster with a web page to write keys, partition the network and kill nodes.
 ///
-/// The nodes are separate processes that use QUIC with temporary certificates. They are reachable
-/// only from this machine, and everything is cleaned up on exit.
+/// The nodes are separate processes with temporary certificates. They use QUIC, and fall back to TCP
+/// if you block UDP. They are reachable only from this machine, and everything is cleaned up on exit.
 #[derive(Args)]
 pub(crate) struct DemoArgs {
     /// Run the same actions without the page, check the results, and exit.
@@ -53,6 +56,9 @@ pub(crate) struct DemoArgs {
     /// Do not open a browser.
     #[arg(long)]
     no_browser: bool,
+    /// Short, so that dead nodes are detected quickly. Tests raise it to tolerate a busy machine.
+    #[arg(long, hide = true, default_value = "200ms")]
+    gossip_interval: humantime::Duration,
 }
 
 pub(crate) async fn run(args: &DemoArgs) -> Result<(), Failure> {
@@ -66,23 +72,17 @@ pub(crate) async fn run(args: &DemoArgs) -> Result<(), Failure> {
 
 async fn show(args: &DemoArgs) -> Result<(), Failure> {
     let story = Story::begin();
-    let mut cluster = Cluster::prepare().await?;
+    platform::raise_open_file_limit(OPEN_FILES);
+    let mut cluster = Cluster::prepare(args.gossip_interval.into()).await?;
     let folder = cluster.folder().display();
     story.say(Style::Plain, &format!("certificates and configurations are in {folder}"))?;
-    for node in 0..OBSERVER {
+    for node in 0..EMBEDDED {
         cluster.act(node, Action::BringBack).await?;
     }
-    story.say(
-        Style::Plain,
-        &format!(
-            "{} to {} are running, and a sixth node observes them",
-            NAMES[0],
-            NAMES[OBSERVER - 1]
-        ),
-    )?;
-    let has_ipv6 = cluster.observer.local_addrs().iter().any(SocketAddr::is_ipv6);
+    story.say(Style::Plain, &format!("{} to {} are running", NAMES[0], NAMES[EMBEDDED]))?;
+    let has_ipv6 = cluster.embedded.local_addrs().iter().any(SocketAddr::is_ipv6);
     let families = if has_ipv6 { "IPv4 and IPv6" } else { "IPv4 only: this host has no IPv6" };
-    story.say(Style::Plain, &format!("they use QUIC with mutual TLS, over {families}"))?;
+    story.say(Style::Plain, &format!("they use QUIC or TCP with mutual TLS, over {families}"))?;
     let mut check = Check { cluster: &mut cluster, story };
     check.until_converged().await?;
     story.say(Style::Good, "all of them see each other")?;
@@ -93,11 +93,11 @@ async fn show(args: &DemoArgs) -> Result<(), Failure> {
 }
 
 async fn serve_page(cluster: Cluster, story: Story, args: &DemoArgs) -> Result<(), Failure> {
-    let observer = cluster.observer.clone();
+    let embedded = cluster.embedded.clone();
     let socket = platform::admin_socket(&cluster.settings(0));
     let token = new_token()?;
     let redirect_path = format!("/demo/open/{}", new_token()?);
-    let api = router_with(observer.clone(), Access::full())
+    let api = router_with(embedded.clone(), Access::full())
         .merge(require_token(routes::router(cluster, story), &token));
     let app = page::router()
         .merge(one_time_redirect(&redirect_path, format!("/#token={token}")))
@@ -123,6 +123,6 @@ async fn serve_page(cluster: Cluster, story: Story, args: &DemoArgs) -> Result<(
     }
     tokio::select! {
         () = serve(listener, app, pending()) => Ok(()),
-        followed = story.follow(&observer) => followed,
+        followed = story.follow(&embedded) => followed,
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use serde::Serialize;
 
+use super::links::Links;
 use super::messages::View;
 use super::process::Condition;
 
@@ -14,6 +15,7 @@ pub(super) struct Overview {
     /// `None` unless it runs.
     pub(super) stranger: Option<Stranger>,
     is_split: bool,
+    is_udp_blocked: bool,
     /// 1 if the responsive nodes agree on who is alive, and on the keys of those members.
     pub(super) distinct_views: usize,
 }
@@ -24,7 +26,7 @@ pub(super) struct Node {
     pub(super) condition: Condition,
     /// The last one that it has reported.
     pub(super) view: View,
-    /// For each member, whether datagrams pass between the two.
+    /// For each member, whether any traffic passes between the two.
     pub(super) links: Vec<bool>,
 }
 
@@ -72,9 +74,20 @@ impl FirstArrivals {
 }
 
 impl Overview {
-    pub(super) fn new(mut nodes: Vec<Node>, stranger: Option<Stranger>, is_split: bool) -> Self {
+    pub(super) fn new(mut nodes: Vec<Node>, stranger: Option<Stranger>, links: &Links) -> Self {
         add_delays(&mut nodes);
-        Overview { distinct_views: count_distinct_views(&nodes), nodes, stranger, is_split }
+        Overview {
+            distinct_views: count_distinct_views(&nodes),
+            nodes,
+            stranger,
+            is_split: links.is_split(),
+            is_udp_blocked: links.is_udp_blocked(),
+        }
+    }
+
+    /// How often any node has marked another one dead.
+    pub(super) fn failures(&self) -> u64 {
+        self.nodes.iter().map(|node| node.view.failures).sum()
     }
 }
 

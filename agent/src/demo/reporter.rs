@@ -4,7 +4,9 @@ use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
 
-use chitchat::{Broadcast, ChitchatHandle, ChitchatId, NodeState, NodeStatus};
+use chitchat::{
+    Broadcast, ChitchatHandle, ChitchatId, Event, EventStream, NodeState, NodeStatus, Stats,
+};
 use chitchat_admin::api::Status;
 use tokio::sync::mpsc::UnboundedReceiver;
 
@@ -29,6 +31,8 @@ pub(super) async fn run(
     report: impl Fn(Report),
 ) {
     let mut changes = node.watcher();
+    // Unlike snapshots, events include a death that lasts only a moment.
+    let (_, mut events) = node.events();
     let mut broadcasts = node.broadcasts(TOPIC).ok();
     let mut reporter = Reporter::new(node);
     loop {
@@ -41,10 +45,17 @@ pub(super) async fn run(
             Some(broadcast) = async { broadcasts.as_mut()?.next().await } => {
                 reporter.record(&broadcast);
             }
+            Some(()) = next_failure(&mut events) => reporter.failures += 1,
             Ok(_) = changes.changed() => {}
             () = tokio::time::sleep(REPORT_INTERVAL) => {}
         }
     }
+}
+
+/// Waits until the node marks a member dead. `None` if the node has stopped.
+async fn next_failure(events: &mut EventStream) -> Option<()> {
+    while !matches!(events.next().await?, Ok(Event::Failed { .. })) {}
+    Some(())
 }
 
 struct Reporter {
@@ -56,6 +67,7 @@ struct Reporter {
     /// When the node sent the broadcasts that it has not read back yet.
     broadcasts_sent_at: HashMap<String, f64>,
     broadcasts: Vec<Entry>,
+    failures: u64,
     rejections: u64,
     rejected_at_ms: Option<f64>,
 }
@@ -68,6 +80,7 @@ impl Reporter {
             keys_seen_at: HashMap::new(),
             broadcasts_sent_at: HashMap::new(),
             broadcasts: Vec::new(),
+            failures: 0,
             rejections: 0,
             rejected_at_ms: None,
         }
@@ -121,15 +134,20 @@ impl Reporter {
 
     fn view(&mut self) -> View {
         let snapshot = self.node.snapshot();
+        let stats = self.node.stats();
         let now = now_ms();
         let seen_before = std::mem::take(&mut self.keys_seen_at);
-        let mut view = View { broadcasts: self.broadcasts.clone(), ..View::default() };
+        let mut view = View {
+            broadcasts: self.broadcasts.clone(),
+            failures: self.failures,
+            ..View::default()
+        };
         for state in snapshot.nodes() {
             let keys = self.keys(state, |id| seen_before.get(id).copied().unwrap_or(now));
             self.keys_seen_at.extend(keys.iter().map(|key| (key.id.clone(), key.seen_at_ms)));
-            view.members.insert(state.id().node_id.to_string(), self.member(state, keys));
+            view.members.insert(state.id().node_id.to_string(), self.member(state, keys, &stats));
         }
-        let rejections = self.node.stats().transport.identities_rejected.values().sum();
+        let rejections = stats.transport.identities_rejected.values().sum();
         if rejections > self.rejections {
             self.rejections = rejections;
             self.rejected_at_ms = Some(now);
@@ -159,8 +177,9 @@ impl Reporter {
         entries.collect()
     }
 
-    fn member(&self, state: &NodeState, mut keys: Vec<Entry>) -> Member {
+    fn member(&self, state: &NodeState, mut keys: Vec<Entry>, stats: &Stats) -> Member {
         let health = self.node.node_health(&*state.id().node_id).ok().flatten();
+        let transport = stats.transport.peer_transports.get(&*state.id().node_id);
         let mut checksum = DefaultHasher::new();
         for key in &keys {
             key.id.hash(&mut checksum);
@@ -174,6 +193,7 @@ impl Reporter {
                 _ => Status::Dead,
             },
             addrs: state.advertise_addrs().to_vec(),
+            transport: transport.map(ToString::to_string),
             port_closed: health.is_some_and(|health| health.port_closed),
             bytes_received: health.map_or(0, |health| health.bytes_received),
             checksum: format!("{:x}", checksum.finish()),

@@ -19,7 +19,7 @@ use super::cluster::{Action, Cluster};
 use super::messages::Request;
 use super::overview::Overview;
 use super::process::Condition;
-use super::settings::{MEMBERS, NAMES, OBSERVER, STRANGER};
+use super::settings::{EMBEDDED, MEMBERS, NAMES, STRANGER};
 use super::story::Story;
 use crate::exit::Failure;
 use crate::output::Style;
@@ -49,6 +49,8 @@ enum Command {
     Broadcast { node: String, text: String },
     Split,
     Heal,
+    BlockUdp,
+    UnblockUdp,
     StartStranger,
     StopStranger,
 }
@@ -121,7 +123,7 @@ fn actions(cluster: &mut Cluster) -> api::Actions {
         };
         possible.iter().map(|action| action.describe()).collect()
     };
-    (0..OBSERVER).map(|node| (NAMES[node].to_owned(), of(node))).collect()
+    (0..EMBEDDED).map(|node| (NAMES[node].to_owned(), of(node))).collect()
 }
 
 async fn list(State(demo): State<Demo>) -> Json<api::Actions> {
@@ -132,7 +134,7 @@ async fn press(
     State(demo): State<Demo>,
     Path((name, action)): Path<(String, Action)>,
 ) -> Result<Json<api::Actions>, ErrorResponse> {
-    let node = find(&name, &NAMES[..OBSERVER])?;
+    let node = find(&name, &NAMES[..EMBEDDED])?;
     let done = match action {
         Action::Kill => "you killed it",
         Action::Pause => "you paused it",
@@ -176,13 +178,21 @@ async fn command(
             demo.cluster.lock().await.links.set_split(false);
             demo.say("you healed the network");
         }
+        Command::BlockUdp => {
+            demo.cluster.lock().await.links.set_udp_blocked(true);
+            demo.say("you blocked UDP");
+        }
+        Command::UnblockUdp => {
+            demo.cluster.lock().await.links.set_udp_blocked(false);
+            demo.say("you unblocked UDP");
+        }
         Command::StartStranger => {
             demo.cluster.lock().await.act(STRANGER, Action::BringBack).await?;
-            demo.say("you started a stranger");
+            demo.say("you started an untrusted node");
         }
         Command::StopStranger => {
             demo.cluster.lock().await.act(STRANGER, Action::Kill).await?;
-            demo.say("you stopped the stranger");
+            demo.say("you stopped the untrusted node");
         }
     }
     Ok(StatusCode::NO_CONTENT)

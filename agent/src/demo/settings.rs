@@ -2,29 +2,28 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
-use chitchat::quic::QuicTransport;
-use chitchat::tls::{ClusterCa, TlsConfig};
+use chitchat::auto::AutoTransport;
+use chitchat::tls::{ClusterCa, Credentials, TlsConfig, TlsError};
 use chitchat::{ChitchatConfig, ChitchatHandle};
 use serde::{Deserialize, Serialize};
 
 use crate::exit::Failure;
 
 pub(crate) const CLUSTER: &str = "demo";
-/// Short, so that dead nodes are detected quickly.
-pub(crate) const GOSSIP_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Throughout the demo, a node is its index in this list.
 pub(super) const NAMES: [&str; 7] =
-    ["node-1", "node-2", "node-3", "node-4", "node-5", "observer", "stranger"];
+    ["node-1", "node-2", "node-3", "node-4", "node-5", "node-6", "untrusted"];
 const ROLES: [&str; NAMES.len()] =
-    ["frontend", "frontend", "indexer", "indexer", "storage", "serves this page", "stranger"];
+    ["frontend", "frontend", "indexer", "indexer", "storage", "serves this page", "untrusted"];
 /// The node in the demo's own process, which cannot be killed.
-pub(super) const OBSERVER: usize = 5;
+pub(super) const EMBEDDED: usize = 5;
 /// The node with a certificate from another CA.
 pub(super) const STRANGER: usize = 6;
-/// The number of nodes without the stranger.
+/// The number of nodes without the untrusted node.
 pub(super) const MEMBERS: usize = 6;
 
 /// All that a node needs to start.
@@ -35,18 +34,25 @@ pub(crate) struct NodeSettings {
     pub(crate) listen: Vec<SocketAddr>,
     pub(crate) advertise: Vec<SocketAddr>,
     pub(crate) seeds: Vec<SocketAddr>,
+    pub(crate) gossip_interval: Duration,
     pub(crate) demo_folder: PathBuf,
 }
 
 impl NodeSettings {
     /// `addrs` has the advertised addresses of each node.
-    pub(super) fn new(node: usize, addrs: &[Vec<SocketAddr>], demo_folder: &Path) -> NodeSettings {
+    pub(super) fn new(
+        node: usize,
+        addrs: &[Vec<SocketAddr>],
+        gossip_interval: Duration,
+        demo_folder: &Path,
+    ) -> NodeSettings {
         NodeSettings {
             name: NAMES[node].to_owned(),
             role: ROLES[node].to_owned(),
             listen: addrs[node].iter().map(|addr| SocketAddr::new(addr.ip(), 0)).collect(),
             advertise: addrs[node].clone(),
             seeds: addrs[..MEMBERS].concat(),
+            gossip_interval,
             demo_folder: demo_folder.to_owned(),
         }
     }
@@ -65,12 +71,23 @@ impl NodeSettings {
             .listen(&self.listen)
             .advertise(&self.advertise)
             .seeds(&self.seeds)
-            .gossip_interval(GOSSIP_INTERVAL)
+            .gossip_interval(self.gossip_interval)
             .initial_key_values([("role", self.role.as_str())])
             .build()
             .map_err(Failure::failed)?;
-        chitchat::spawn(config, QuicTransport::new(tls)).await.map_err(Failure::failed)
+        chitchat::spawn(config, AutoTransport::new(tls)).await.map_err(Failure::failed)
     }
+}
+
+/// A node's certificate, for its relay. It trusts both CAs, so that rejections are up to the nodes.
+pub(super) fn relay_credentials(
+    demo_folder: &Path,
+    name: &str,
+) -> Result<Arc<Credentials>, TlsError> {
+    let both_cas = demo_folder.join(NAMES[STRANGER]).join("ca.pem");
+    let folder = demo_folder.join(name);
+    let tls = TlsConfig::from_pem_files(both_cas, folder.join("cert.pem"), folder.join("key.pem"))?;
+    Ok(tls.bind(CLUSTER, name)?.current())
 }
 
 /// Writes a certificate into the folder of each node.
@@ -82,7 +99,7 @@ pub(super) fn write_credentials(demo_folder: &Path) -> Result<(), Box<dyn std::e
     let other_ca = ClusterCa::generate(CLUSTER)?;
     let name = NAMES[STRANGER];
     let files = other_ca.issue(name)?.write_pem_files(demo_folder.join(name))?;
-    // The stranger trusts the members. Otherwise it would end each handshake before they can.
+    // The untrusted node trusts the members. Otherwise it would abort each handshake first.
     std::fs::write(files.ca, [other_ca.certificate_pem(), ca.certificate_pem()].concat())?;
     Ok(())
 }

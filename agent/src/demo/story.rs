@@ -23,15 +23,15 @@ impl Story {
         output::line(&format!("{time}  {}", style.paint(text)))
     }
 
-    /// Prints the observer's events until it closes.
-    pub(super) async fn follow(&self, observer: &ChitchatHandle) -> Result<(), Failure> {
-        let (_, mut events) = observer.events();
+    /// Prints the embedded node's events until it closes.
+    pub(super) async fn follow(&self, embedded: &ChitchatHandle) -> Result<(), Failure> {
+        let (_, mut events) = embedded.events();
         while let Some(event) = events.next().await {
             // Missed events are shown on the page.
             let Ok(event) = event else { continue };
             let (style, text) = match &event {
                 Event::Failed { id } => {
-                    let reason = match observer.node_health(&*id.node_id).ok().flatten() {
+                    let reason = match embedded.node_health(&*id.node_id).ok().flatten() {
                         Some(health) if health.port_closed => "its port is closed".to_owned(),
                         health => {
                             let silence = health.map_or(Duration::ZERO, |health| health.silence);

@@ -8,6 +8,6 @@
 mod system;
 
 pub(crate) use system::{
-    Command, admin_socket, demo_folder, demo_node_command, demo_node_log, resume_when_orphaned,
-    set_suspended, stop_signal, with_effective_variables,
+    Command, admin_socket, demo_folder, demo_node_command, demo_node_log, raise_open_file_limit,
+    resume_when_orphaned, set_suspended, stop_signal, with_effective_variables,
 };

@@ -6,13 +6,13 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process, setrlimit};
 use tempfile::TempDir;
 use tokio::process;
 use tokio::signal::unix::{SignalKind, signal};
 
 pub(crate) use crate::config::with_effective_variables;
-use crate::demo::settings::{CLUSTER, GOSSIP_INTERVAL, NodeSettings};
+use crate::demo::settings::{CLUSTER, NodeSettings};
 use crate::exit::Failure;
 use crate::runtime::block_on;
 use crate::{agent, cert, commands, doctor};
@@ -21,7 +21,7 @@ const SOCKET_FILE: &str = "admin.sock";
 /// In bytes, on macOS and the BSDs. Linux allows four more.
 const MAX_SOCKET_PATH_LEN: usize = 103;
 /// An agent first creates its socket under a name with its process id.
-const LONGEST_SOCKET_PATH: &str = "chitchat-demo-123456/stranger/admin.4194304.new";
+const LONGEST_SOCKET_PATH: &str = "chitchat-demo-123456/untrusted/admin.4194304.new";
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
@@ -74,6 +74,15 @@ pub(crate) fn stop_signal() -> io::Result<impl Future<Output = ()>> {
     })
 }
 
+/// Raises the soft limit to `wanted`, as far as the hard limit allows.
+pub(crate) fn raise_open_file_limit(wanted: u64) {
+    let mut limit = getrlimit(Resource::Nofile);
+    let allowed = limit.maximum.map_or(wanted, |maximum| maximum.min(wanted));
+    limit.current = limit.current.map(|current| current.max(allowed));
+    // The old limit is usually enough.
+    let _ = setrlimit(Resource::Nofile, limit);
+}
+
 /// A private folder in `TMPDIR`, or in `/tmp` if the paths of sockets would be too long there.
 pub(crate) fn demo_folder() -> io::Result<TempDir> {
     let preferred = std::path::absolute(std::env::temp_dir()).ok();
@@ -113,10 +122,11 @@ fn write_config(path: &Path, node: &NodeSettings) -> io::Result<()> {
     let listen = texts(&node.listen);
     let advertise = texts(&node.advertise);
     let seeds = texts(&node.seeds);
-    let interval = humantime::format_duration(GOSSIP_INTERVAL);
+    let interval = humantime::format_duration(node.gossip_interval);
     let config = format!(
         r#"cluster = "{CLUSTER}"
 node = "{name}"
+transport = "auto"
 listen = {listen:?}
 # A link that the demo can cut.
 advertise = {advertise:?}

@@ -95,6 +95,9 @@ pub(crate) fn stop_signal() -> io::Result<impl Future<Output = ()>> {
     })
 }
 
+/// Windows has no such limit for sockets.
+pub(crate) fn raise_open_file_limit(_wanted: u64) {}
+
 /// A folder among the user's temporary files.
 pub(crate) fn demo_folder() -> io::Result<TempDir> {
     TempDir::with_prefix("chitchat-demo-")

@@ -7,7 +7,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::process::{Running, chitchat, run};
+use crate::process::{Running, chitchat};
+
+/// For tests in which no node may be marked dead: a stall of five seconds does no harm.
+pub(crate) const TOLERATE_STALLS: &str = "--gossip-interval=1s";
 
 /// A running demo. Killed on drop.
 pub(crate) struct Demo {
@@ -22,7 +25,7 @@ impl Demo {
         Demo::start_with(&mut chitchat(["demo", "--no-browser"]))
     }
 
-    fn start_with(command: &mut Command) -> Demo {
+    pub(crate) fn start_with(command: &mut Command) -> Demo {
         let mut process = Running::start(command);
         let folder = printed_folder(&process.line());
         loop {
@@ -84,7 +87,14 @@ fn until(holds: impl Fn() -> bool) {
 
 #[test]
 fn the_check_performs_each_action_and_cleans_up() {
-    let told = run(&mut chitchat(["demo", "--check"])).success();
+    let mut check = Running::start(&mut chitchat(["demo", "--check", TOLERATE_STALLS]));
+    // Line by line, so that the deadline applies to each step.
+    let mut told = String::new();
+    while !told.contains("all members reject the untrusted node") {
+        told.push_str(&check.line());
+        told.push('\n');
+    }
+    assert_eq!(check.wait(), Some(0));
     for node in ["node-2", "node-3", "node-4"] {
         assert!(told.contains(&format!("all others mark {node} dead")), "{told}");
         assert!(told.contains(&format!("{node} is back, and all others mark it alive")), "{told}");
@@ -92,12 +102,14 @@ fn the_check_performs_each_action_and_cleans_up() {
     for result in [
         r#""backup" is on all nodes after "#,
         r#""merge" is only on node-1, node-2, node-3 after "#,
-        r#""reindex" is only on node-4, node-5, observer after "#,
+        r#""reindex" is only on node-4, node-5, node-6 after "#,
+        r#""upload" is on all nodes after "#,
+        "all links have switched to TCP",
+        "all links are back on QUIC, and no node was marked dead",
         "all views agree again",
         r#""hello" is on all nodes after "#,
         "all others know that node-5 has left",
         "1 MB is on all nodes",
-        "all members reject the stranger",
     ] {
         assert!(told.contains(result), "{result} is missing:\n{told}");
     }
@@ -141,14 +153,14 @@ fn routes_check_their_input_and_need_the_token() {
     let mut demo = Demo::start();
     let write = |node, key: &str| json!({ "type": "write", "node": node, "key": key, "value": "é\n".repeat(40_000) });
     for (body, status) in [
-        (write("stranger", "key"), 404),
+        (write("untrusted", "key"), 404),
         (write("node-1", &"k".repeat(2_000)), 400),
         (json!({ "type": "broadcast", "node": "node-1", "text": "t".repeat(40_000) }), 400),
         (json!({ "type": "dance" }), 422),
     ] {
         assert!(demo.call("POST /demo/commands", &body, status)["error"].is_string());
     }
-    demo.call("POST /demo/actions/observer/kill", &Value::Null, 404);
+    demo.call("POST /demo/actions/node-6/kill", &Value::Null, 404);
     assert_eq!(demo.call("GET /demo/actions", &Value::Null, 200)["node-5"][0]["action"], "kill");
     let large = write("node-1", "large");
     demo.call("POST /demo/commands", &large, 204);
@@ -173,6 +185,8 @@ fn routes_check_their_input_and_need_the_token() {
 fn commands_reach_the_nodes_however_long_the_temporary_path_is() {
     use std::os::unix::fs::PermissionsExt as _;
 
+    use crate::process::run;
+
     let folder = tempfile::tempdir().expect("a folder");
     let long = folder.path().join("long".repeat(30));
     std::fs::create_dir(&long).expect("a folder");
@@ -181,7 +195,7 @@ fn commands_reach_the_nodes_however_long_the_temporary_path_is() {
     let line = demo.process.line();
     let (_, socket) = line.trim().split_once("--socket ").expect("it names a socket");
 
-    assert!(run(&mut chitchat(["members", "--socket", socket])).success().contains("observer"));
+    assert!(run(&mut chitchat(["members", "--socket", socket])).success().contains("node-6"));
     run(&mut chitchat(["set", "shard", "7", "--socket", socket])).success();
     until(|| {
         let key = &demo.node(3)["view"]["members"]["node-1"]["keys"][0];

@@ -4,6 +4,7 @@
 
 mod commands;
 mod demo;
+mod fallback;
 mod page;
 mod pictures;
 mod truth;

@@ -27,27 +27,25 @@ async fn writes_spread_differ_across_a_split_and_agree_after_it() {
     visit.until_shown_by(left, "node-4", "dead").await;
     visit.until_count(".link.down", 9).await;
     visit.write("node-2", "west").await;
-    visit.write("observer", "east").await;
+    visit.write("node-6", "east").await;
     visit.click("#broadcast button").await;
     visit.until_shown_by(left, "node-2", "task=west").await;
-    visit.until_shown_by(right, "observer", "task=east").await;
+    visit.until_shown_by(right, "node-6", "task=east").await;
     visit.until_shown_by(right, "broadcast", "flush your caches").await;
     visit.until_verdict("6 nodes have 2 different views").await;
     assert_eq!(visit.layout().await, layout);
 
     visit.click("#split").await;
     visit.until_shown_by(&ALL, "node-2", "task=west").await;
-    visit.until_shown_by(&ALL, "observer", "task=east").await;
+    visit.until_shown_by(&ALL, "node-6", "task=east").await;
     visit.until_shown_by(&ALL, "broadcast", "flush your caches").await;
     visit.until_all_agree().await;
 
     visit.click("#stranger").await;
-    visit
-        .until_text("#caption", "6 of the nodes turned it away, and it has learned about none")
-        .await;
+    visit.until_text("#caption", "6 of the nodes rejected it, and it has learned about none").await;
     assert_eq!(visit.layout().await, layout);
     visit.click("#stranger").await;
-    visit.until_count("#disc-stranger.absent", 1).await;
+    visit.until_count("#disc-untrusted.absent", 1).await;
 
     // With animations, the gossip itself shows.
     visit.show("light", 1_280, 810).await;
@@ -90,7 +88,7 @@ async fn on_a_phone_each_fault_looks_different_and_nothing_moves() {
     for node in &ALL[..5] {
         visit.press("Kill", node).await;
     }
-    visit.until_verdict("Only the observer is running").await;
+    visit.until_verdict("Only node-6 is running").await;
     drop(visit.demo);
     visit.browser.until_verdict("No connection to the demo").await;
     visit.browser.end(&["409 (Conflict)", "net::ERR_"]).await;
@@ -111,14 +109,16 @@ async fn the_keyboard_is_enough_and_typed_text_stays_text() {
     assert_eq!(visit.layout().await, layout);
 
     visit.type_keys(TAB).await;
-    for [label, undo] in [["Split", "Heal"], ["Start", "Stop"], ["Kill", "Restart"]] {
+    for [label, undo] in
+        [["Split", "Heal"], ["Block", "Unblock"], ["Start", "Stop"], ["Kill", "Restart"]]
+    {
         visit.type_keys(&[TAB, ENTER].concat()).await;
         visit.until_text("button:focus", undo).await;
         visit.type_keys(ENTER).await;
         visit.until_text("button:focus", label).await;
     }
 
-    // Without the token, a visitor gets the operator's page, which changes nothing.
+    // Without the token, a visitor gets the live page, which changes nothing.
     visit.open(&visit.demo.url).await;
     visit.until_text("#verdict", "All 6 nodes are alive").await;
     visit.until_count("form, .actions button", 0).await;

@@ -29,6 +29,12 @@ async fn pictures_of_the_demo() {
     visit.send_to_browser("Emulation.setScrollbarsHidden", json!({ "hidden": true })).await;
     take(&visit, "start").await;
 
+    visit.click("#udp").await;
+    visit.until_count(".link.tcp", 15).await;
+    take(&visit, "tcp").await;
+    visit.click("#udp").await;
+    visit.until_count(".link.tcp", 0).await;
+
     visit.click("#disc-node-4").await;
     visit.click("#broadcast button").await;
     visit.until_shown_by(&ALL, "broadcast", "flush").await;

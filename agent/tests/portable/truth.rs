@@ -29,15 +29,15 @@ async fn all_fits_a_small_laptop(visit: &Visit) {
     visit.show("light", 1_366, 700).await;
     visit.reduce_motion().await;
     visit.click("#stranger").await;
-    visit.until_count("#disc-stranger.stranger", 1).await;
-    for selector in ["#disc-stranger", "footer", "#observer .broadcast"] {
+    visit.until_count("#disc-untrusted.stranger", 1).await;
+    for selector in ["#disc-untrusted", "footer", "#node-6 .broadcast"] {
         let element = format!("document.querySelector('{selector}')");
         let bottom = format!("return {element}.getBoundingClientRect().bottom + scrollY");
         let bottom: f64 = visit.run(&bottom).await;
         assert!(bottom <= 700.0, "{selector} ends at {bottom}");
     }
     visit.click("#stranger").await;
-    visit.until_count("#disc-stranger.absent", 1).await;
+    visit.until_count("#disc-untrusted.absent", 1).await;
 }
 
 async fn a_restart_keeps_the_delay(visit: &Visit) {

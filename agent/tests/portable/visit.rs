@@ -6,8 +6,9 @@ use serde_json::json;
 
 use crate::chromium::Browser;
 use crate::demo::Demo;
+use crate::process::chitchat;
 
-pub(crate) const ALL: [&str; 6] = ["node-1", "node-2", "node-3", "node-4", "node-5", "observer"];
+pub(crate) const ALL: [&str; 6] = ["node-1", "node-2", "node-3", "node-4", "node-5", "node-6"];
 
 pub(crate) struct Visit {
     pub(crate) browser: Browser,
@@ -25,8 +26,12 @@ impl Deref for Visit {
 impl Visit {
     /// `None` if there is no browser.
     pub(crate) async fn start() -> Option<Visit> {
+        Visit::start_with(&[]).await
+    }
+
+    pub(crate) async fn start_with(flags: &[&str]) -> Option<Visit> {
         let browser = Browser::start().await?;
-        let demo = Demo::start();
+        let demo = Demo::start_with(chitchat(["demo", "--no-browser"]).args(flags));
         browser.show("light", 1_280, 810).await;
         let visit = Visit { browser, demo };
         visit.reduce_motion().await;

@@ -74,9 +74,9 @@ export class Card {
     this.element.id = name;
     const heading = add(this.element, 'div', 'heading');
     this.verb = add(add(heading, 'h3', '', name), 'span');
-    const isObserver = name === 'observer';
-    if (isObserver) add(heading, 'span', 'note', 'runs in the demo’s own process');
-    this.buttons = (isObserver ? [] : BUTTONS).map(kind => {
+    const isEmbedded = name === 'node-6';
+    if (isEmbedded) add(heading, 'span', 'note', 'runs in the demo’s own process');
+    this.buttons = (isEmbedded ? [] : BUTTONS).map(kind => {
       const button = add(heading, 'button');
       button.dataset.action = kind.action;
       button.onclick = () => {

@@ -2,7 +2,7 @@
 
 /** @import { ClusterNode, Entry, Overview, Stranger } from './overview.js' */
 import { byId, draw, setAttribute, show } from './dom.js';
-import { copyOf, isResponsive } from './overview.js';
+import { copyOf, isLinkUp, usesTcp } from './overview.js';
 import { arrivalText } from './words.js';
 
 /** @typedef {{ x: number, y: number }} Point */
@@ -153,10 +153,11 @@ class Link {
    */
   update(nodes, latest) {
     const ends = [nodes[this.first], nodes[this.second]];
-    const isUp = ends[0].links[this.second] && ends.every(isResponsive);
+    const isUp = isLinkUp(nodes, this.first, this.second);
     const hasOwner = ends.some(node => node.name === latest?.owner);
     const hasArrived = ends.every(node => copyOf(node, latest));
     this.line.classList.toggle('down', !isUp);
+    this.line.classList.toggle('tcp', isUp && usesTcp(ends[0], ends[1]));
     this.isReached = isUp && hasOwner && hasArrived;
     if (this.isReached && latest && latest.id !== this.lastWrite) this.showFlight(ends, latest);
     this.showReached();
@@ -220,7 +221,7 @@ export class Graph {
     this.links = names.flatMap((_, second) =>
       Array.from({ length: second }, (_, first) => new Link(first, second)),
     );
-    this.stranger = new Disc('stranger', STRANGER_PLACE);
+    this.stranger = new Disc('untrusted', STRANGER_PLACE);
     this.rejections = names.map((name, position) => ({
       name,
       line: drawLine(STRANGER_PLACE, PLACES[position], 'link rejected'),

@@ -5,7 +5,7 @@ import { Card } from './cards.js';
 import { byId, show } from './dom.js';
 import { Graph } from './graph.js';
 import { latestWrite } from './overview.js';
-import { caption, familiesText, verdict } from './words.js';
+import { caption, familiesText, protocolsText, verdict } from './words.js';
 
 /** The nodes measure all delays themselves, so this does not affect them. */
 const POLL_INTERVAL_MS = 120;
@@ -17,6 +17,7 @@ const TASKS = ['backup', 'merge', 'reindex', 'compact', 'upload', 'verify'];
 const token = new URLSearchParams(location.hash.slice(1)).get('token');
 const chosenNode = byId('node', HTMLSelectElement);
 const splitButton = byId('split', HTMLButtonElement);
+const udpButton = byId('udp', HTMLButtonElement);
 const strangerButton = byId('stranger', HTMLButtonElement);
 const verdictLine = byId('verdict', HTMLElement);
 const captionLine = byId('caption', HTMLElement);
@@ -98,6 +99,10 @@ splitButton.onclick = () => {
   act('network', 'commands', { type: splitButton.matches('.undo') ? 'heal' : 'split' });
 };
 
+udpButton.onclick = () => {
+  act('udp', 'commands', { type: udpButton.matches('.undo') ? 'unblock_udp' : 'block_udp' });
+};
+
 strangerButton.onclick = () => {
   const type = strangerButton.matches('.undo') ? 'stop_stranger' : 'start_stranger';
   act('stranger', 'commands', { type });
@@ -119,7 +124,7 @@ function createPicture(names) {
  * @param {typeof lastAction} action
  */
 function paint(overview, action) {
-  const { nodes, stranger, is_split } = overview;
+  const { nodes, stranger, is_split, is_udp_blocked } = overview;
   const latest = latestWrite(overview);
   picture ??= createPicture(nodes.map(node => node.name));
   picture.graph.update(overview, latest);
@@ -127,7 +132,9 @@ function paint(overview, action) {
     card.update(nodes[position], latest, chosenNode.value);
   }
   show(splitButton, is_split ? 'Heal the network' : 'Split the network', is_split ? 'undo' : '');
-  show(strangerButton, stranger ? 'Stop the stranger' : 'Start a stranger', stranger ? 'undo' : '');
+  show(udpButton, is_udp_blocked ? 'Unblock UDP' : 'Block UDP', is_udp_blocked ? 'undo' : '');
+  show(strangerButton, `${stranger ? 'Stop' : 'Start'} untrusted node`, stranger ? 'undo' : '');
+  show(byId('protocols', HTMLElement), protocolsText(overview), '');
   show(byId('families', HTMLElement), familiesText(overview), '');
   const { text, tone } = verdict(overview);
   show(verdictLine, text, tone);

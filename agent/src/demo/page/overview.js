@@ -5,6 +5,7 @@
  * @property {ClusterNode[]} nodes
  * @property {Stranger | null} stranger
  * @property {boolean} is_split
+ * @property {boolean} is_udp_blocked
  * @property {number} distinct_views
  */
 
@@ -24,6 +25,7 @@
  * @typedef {object} Member
  * @property {'alive' | 'dead' | 'left'} status
  * @property {string[]} addrs
+ * @property {'quic' | 'tcp-tls' | null} transport
  * @property {boolean} port_closed
  * @property {number} bytes_received
  * @property {Entry[]} keys
@@ -44,6 +46,39 @@
 /** @param {ClusterNode} node */
 export function isResponsive(node) {
   return node.condition === 'running' || node.condition === 'cut_off';
+}
+
+/**
+ * Whether two nodes, given by their positions, are running and can reach each other.
+ * @param {ClusterNode[]} nodes
+ * @param {number} first
+ * @param {number} second
+ */
+export function isLinkUp(nodes, first, second) {
+  return nodes[first].links[second] && isResponsive(nodes[first]) && isResponsive(nodes[second]);
+}
+
+/**
+ * Whether either node reports a TCP connection to the other.
+ * @param {ClusterNode} node
+ * @param {ClusterNode} peer
+ */
+export function usesTcp(node, peer) {
+  const ends = [node.view.members[peer.name], peer.view.members[node.name]];
+  return ends.some(member => member?.transport === 'tcp-tls');
+}
+
+/**
+ * Counts the links that are up, and those of them that use TCP.
+ * @param {Overview} overview
+ */
+export function countLinks({ nodes }) {
+  const links = nodes.flatMap((node, first) =>
+    nodes
+      .filter((_, second) => first < second && isLinkUp(nodes, first, second))
+      .map(peer => usesTcp(node, peer)),
+  );
+  return { total: links.length, onTcp: links.filter(Boolean).length };
 }
 
 /** @param {ClusterNode} node */

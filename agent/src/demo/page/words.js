@@ -1,7 +1,7 @@
 // Says what the nodes report.
 
 /** @import { ClusterNode, Condition, Entry, Overview, Stranger } from './overview.js' */
-import { addressesOf, copyOf, isResponsive, latestWrite } from './overview.js';
+import { addressesOf, copyOf, countLinks, isResponsive, latestWrite } from './overview.js';
 
 /** In characters, so that the caption fits its box. */
 const MAX_QUOTE_LENGTH = 30;
@@ -11,11 +11,11 @@ const LARGE_VALUE = { bytes: 10_000, characters: 4 };
 /** @type {Record<Condition, string>} */
 const CONDITIONS = {
   running: 'is running again',
-  killed: 'was killed without a word to its peers',
-  paused: 'is paused, so its own view stands still',
-  cut_off: 'runs on, but reaches nobody',
-  leaving: 'is telling its peers that it leaves',
-  left: 'has left on purpose',
+  killed: 'was killed without notifying its peers',
+  paused: 'is paused, so its own view is frozen',
+  cut_off: 'is running, but cannot reach its peers',
+  leaving: 'is notifying its peers that it is leaving',
+  left: 'has left the cluster',
 };
 
 /** @param {number} milliseconds */
@@ -42,6 +42,13 @@ export function entryText(entry) {
 }
 
 /** @param {Overview} overview */
+export function protocolsText(overview) {
+  const { total, onTcp } = countLinks(overview);
+  if (onTcp === 0) return 'QUIC with mutual TLS';
+  return `${onTcp === total ? 'TCP' : 'QUIC and TCP'} with mutual TLS`;
+}
+
+/** @param {Overview} overview */
 export function familiesText({ nodes }) {
   const hasIpv6 = nodes.flatMap(addressesOf).some(address => address.startsWith('['));
   return hasIpv6 ? 'over IPv4 and IPv6' : 'over IPv4 only: this host has no IPv6';
@@ -59,7 +66,7 @@ export function arrivalText(entry) {
  * @param {Overview} overview
  */
 function disagreement(overview) {
-  const { nodes, distinct_views, is_split } = overview;
+  const { nodes, distinct_views } = overview;
   const responsive = nodes.filter(isResponsive);
   if (distinct_views > 1)
     return `${responsive.length} nodes have ${distinct_views} different views`;
@@ -67,7 +74,7 @@ function disagreement(overview) {
   const isSeparated = responsive.some(node =>
     nodes.some((peer, position) => peer !== node && isResponsive(peer) && !node.links[position]),
   );
-  if (isSeparated) return `No node has noticed the ${is_split ? 'split' : 'cut'} yet`;
+  if (isSeparated) return 'No node has detected the partition yet';
   // Broadcasts are no part of a view.
   const latest = latestWrite(overview);
   const reached = responsive.filter(node => copyOf(node, latest)).length;
@@ -81,7 +88,7 @@ export function verdict(overview) {
   const warning = disagreement(overview);
   if (warning) return { text: warning, tone: 'warning' };
   const count = overview.nodes.filter(isResponsive).length;
-  if (count === 1) return { text: 'Only the observer is running', tone: 'good' };
+  if (count === 1) return { text: 'Only node-6 is running', tone: 'good' };
   const subject = count === overview.nodes.length ? `All ${count}` : `The ${count} running`;
   return { text: `${subject} nodes agree`, tone: 'good' };
 }
@@ -89,16 +96,28 @@ export function verdict(overview) {
 /**
  * What has come of the visitor's last action.
  * @param {Overview} overview
- * @param {string} subject `write`, `network`, `stranger`, or the name of a node
+ * @param {string} subject `write`, `network`, `udp`, `stranger`, or the name of a node
  */
 export function caption(overview, subject) {
   const node = overview.nodes.find(({ name }) => name === subject);
   if (node) return aboutNode(node, overview.nodes);
   if (subject === 'stranger' && overview.stranger) return aboutStranger(overview.stranger);
   if (subject === 'network') return aboutNetwork(overview);
+  if (subject === 'udp') return aboutUdp(overview);
   const write = latestWrite(overview);
   if (write) return aboutWrite(write, overview);
   return 'Each card is one node’s own view: who is alive, and what each member has written.';
+}
+
+/** @param {Overview} overview */
+function aboutUdp(overview) {
+  const { total, onTcp } = countLinks(overview);
+  const state = `UDP is ${overview.is_udp_blocked ? 'blocked' : 'open again'}`;
+  if (total === 0) return `${state}, but no two nodes are connected.`;
+  if (overview.is_udp_blocked)
+    return `${state}. Links on TCP: ${onTcp} of ${total}. Write a key to see that it still spreads.`;
+  const outlook = onTcp > 0 ? ' The nodes retry QUIC at least every 30\u00a0s.' : '';
+  return `${state}. Links back on QUIC: ${total - onTcp} of ${total}.${outlook}`;
 }
 
 /** @param {Overview} overview */
@@ -151,6 +170,6 @@ function aboutNode({ name, condition }, nodes) {
 
 /** @param {Stranger} stranger */
 function aboutStranger({ rejected_by, known_members }) {
-  const outcome = `${rejected_by.length} of the nodes turned it away, and it has learned about ${known_members || 'none'} of them`;
-  return `The stranger’s certificate is from another CA. So far, ${outcome}.`;
+  const outcome = `${rejected_by.length} of the nodes rejected it, and it has learned about ${known_members || 'none'} of them`;
+  return `The untrusted node’s certificate is from another CA. So far, ${outcome}.`;
 }
