@@ -1,6 +1,7 @@
 //! Tests the page with a thousand nodes, and takes screenshots.
 
-use axum::Router;
+use axum::routing::get;
+use axum::{Json, Router};
 use serde_json::{Value, json};
 
 use crate::browser::chromium::Browser;
@@ -119,7 +120,8 @@ async fn pictures_of_a_cluster_with_trouble() {
         ("page-phone-light", "light", 390, 844),
         ("page-phone-dark", "dark", 390, 844),
     ] {
-        let stage = Stage::open(Router::new()).await;
+        let stats = json!({ "transport": { "peer_transports": { "storage-2": "tcp-tls" } } });
+        let stage = Stage::open(Router::new().route("/v1/stats", get(Json(stats)))).await;
         let (nodes, timeline) = trouble();
         stage.begin(&nodes, timeline);
         let rejected = json!({ "certificates: revoked": 12, "malformed messages": 3 });
@@ -138,6 +140,7 @@ async fn pictures_of_a_cluster_with_trouble() {
         browser.send_to_browser("Emulation.setScrollbarsHidden", json!({ "hidden": true })).await;
         browser.open(&format!("http://{}/", stage.addr)).await;
         browser.until("document.querySelector('#rejected dd')").await;
+        browser.until("document.querySelector('.tcp:not([hidden])')").await;
         // Wait for animations of the rows.
         browser.until("document.getAnimations().every(it => it.playState === 'finished')").await;
         let path = format!("{folder}/{name}.png");
