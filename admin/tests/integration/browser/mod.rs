@@ -7,6 +7,7 @@
 
 mod chromium;
 mod cluster;
+mod errors;
 mod large;
 mod process;
 mod stage;
