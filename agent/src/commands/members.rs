@@ -153,7 +153,10 @@ fn list(mut response: Nodes, families: Option<String>) -> Vec<String> {
     }
     let counts: Vec<String> =
         counts.iter().map(|((_, status), count)| format!("{count} {status}")).collect();
-    let title = format!("{} as {} sees it: ", response.cluster_id, response.self_node_id);
+    let title = format!(
+        r#"Cluster "{}", seen from node "{}": "#,
+        response.cluster_id, response.self_node_id
+    );
     let counts = if counts.is_empty() { "no matching nodes".to_owned() } else { counts.join(", ") };
     let families = families.map(|text| format!("; {text}")).unwrap_or_default();
     let title = format!("{}{counts}{families}", output::printable(&title));
@@ -165,13 +168,17 @@ fn list(mut response: Nodes, families: Option<String>) -> Vec<String> {
         let (style, status) = status(node);
         let silence = node.health.map(|health| seconds(health.silence_ms)).unwrap_or_default();
         let phi = node.health.map(|health| format!("{:.1}", health.phi)).unwrap_or_default();
+        let route = match node.transport.as_deref() {
+            Some("tcp-tls") => (Style::Warning, format!("{} (TCP)", addrs(node))),
+            _ => (Style::Plain, addrs(node)),
+        };
         table.row([
             (Style::Bold, node.node_id.clone()),
             (style, status.to_owned()),
             (Style::Plain, since(node)),
             (Style::Plain, silence),
             (Style::Plain, phi),
-            (Style::Plain, addrs(node)),
+            route,
             (Style::Plain, keys(node)),
         ]);
     }

@@ -34,6 +34,12 @@ fn a_peer_on_tcp_is_shown_with_the_port_to_check_and_the_node_is_ready() {
         shown.lines().any(|line| line.split_whitespace().eq(["transport", "tcp-tls"])),
         "{shown}"
     );
+    let list = auto.run(&["members"]).success();
+    assert!(
+        list.lines().any(|line| line.starts_with("tcp-tls") && line.contains("(TCP)")),
+        "{list}"
+    );
+    assert_eq!(list.matches("(TCP)").count(), 1, "{list}");
     let found = auto.run(&["doctor"]).out;
     assert!(
         found.lines().any(|line| line.starts_with("warning") && line.contains(&advice)),
