@@ -148,16 +148,17 @@ class Link {
   }
 
   /**
-   * @param {ClusterNode[]} nodes
+   * @param {Overview} overview
    * @param {Entry | undefined} latest
    */
-  update(nodes, latest) {
+  update({ nodes, is_udp_blocked }, latest) {
     const ends = [nodes[this.first], nodes[this.second]];
-    const isUp = isLinkUp(nodes, this.first, this.second);
+    const isTcp = usesTcp(ends[0], ends[1]);
+    const isUp = isLinkUp(nodes, this.first, this.second) && (isTcp || !is_udp_blocked);
     const hasOwner = ends.some(node => node.name === latest?.owner);
     const hasArrived = ends.every(node => copyOf(node, latest));
     this.line.classList.toggle('down', !isUp);
-    this.line.classList.toggle('tcp', isUp && usesTcp(ends[0], ends[1]));
+    this.line.classList.toggle('tcp', isUp && isTcp);
     this.isReached = isUp && hasOwner && hasArrived;
     if (this.isReached && latest && latest.id !== this.lastWrite) this.showFlight(ends, latest);
     this.showReached();
@@ -232,13 +233,14 @@ export class Graph {
    * @param {Overview} overview
    * @param {Entry | undefined} latest
    */
-  update({ nodes, stranger, is_split }, latest) {
+  update(overview, latest) {
+    const { nodes, stranger, is_split } = overview;
     byId('graph', SVGElement).classList.toggle('split', is_split);
     for (const [position, disc] of this.discs.entries()) {
       disc.update(nodes[position], latest);
     }
     for (const link of this.links) {
-      link.update(nodes, latest);
+      link.update(overview, latest);
     }
     this.updateStranger(stranger);
   }

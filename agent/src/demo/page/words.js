@@ -44,6 +44,7 @@ export function entryText(entry) {
 /** @param {Overview} overview */
 export function protocolsText(overview) {
   const { total, onTcp } = countLinks(overview);
+  if (overview.is_udp_blocked) return 'TCP with mutual TLS';
   if (onTcp === 0) return 'QUIC with mutual TLS';
   return `${onTcp === total ? 'TCP' : 'QUIC and TCP'} with mutual TLS`;
 }
