@@ -245,7 +245,7 @@ impl Checkup {
         // With a single peer, no other node has confirmed a refusal, which may be a firewall's.
         let have_ended = lost.len() > 1 && snapshot.nodes().filter(is_lost).all(is_closed);
         let remedy = if have_ended {
-            "they refuse connections, so restart them or check this host's firewall".to_owned()
+            "they refuse connections, so restart them or check this node's own network".to_owned()
         } else {
             format!(
                 "check this node's own network first, then that its peers are running, and that {}",

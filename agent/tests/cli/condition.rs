@@ -90,7 +90,7 @@ fn the_doctor_of_a_node_without_peers_suspects_its_network_and_not_the_peers() {
     drop(peers);
     agent.until_alive(1);
     let found = doctor(&agent);
-    assert_found(&found, &["fault peers", "lost all its peers", "firewall"]);
+    assert_found(&found, &["fault peers", "own network"]);
     assert!(!found.contains("forget"), "{found}");
     assert!(agent.run(&["set", "k", "v"]).err.contains("not replicated yet"));
 }

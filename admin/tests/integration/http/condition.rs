@@ -160,7 +160,7 @@ async fn a_node_whose_peers_all_have_closed_ports_first_advises_starting_them() 
     let condition = expect(&app, true, Some(ProblemKind::Isolated)).await;
     assert_eq!(
         condition.problems[0].remedy,
-        "they refuse connections, so restart them or check this host's firewall"
+        "they refuse connections, so restart them or check this node's own network"
     );
 }
 
