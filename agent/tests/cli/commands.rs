@@ -142,8 +142,9 @@ fn a_command_runs_although_changes_never_pause() {
     let _ = stream.read(&mut [0; 1_000]).expect("a request");
     writeln!(stream, "HTTP/1.1 200 OK\r\n\r\n{}", json!({"type": "snapshot_end"})).expect("taken");
     let change = json!({"type": "key_deleted", "node_id": "a", "key": "k"});
+    let end = json!({"type": "batch_end"});
     std::thread::spawn(move || {
-        while writeln!(stream, "{change}").is_ok() {
+        while writeln!(stream, "{change}\n{end}").is_ok() {
             std::thread::sleep(std::time::Duration::from_millis(5));
         }
     });

@@ -50,7 +50,7 @@ fn commands_use_an_answer_however_late_it_comes_and_doctor_reports_the_wait() {
     let about_seeds = findings.iter().filter(|finding| finding["subject"] == "seeds");
     let levels: Vec<&Value> = about_seeds.map(|finding| &finding["level"]).collect();
     assert_eq!(levels, ["warning"], "{doctor:?}");
-    assert!(doctor.out.contains(&format!("resolving {name:?} timed out")), "{doctor:?}");
+    assert!(doctor.out.contains(&format!(r#"resolving \"{name}\" timed out"#)), "{doctor:?}");
     assert!(join.success().contains("seed replied"));
     assert!(members.success().contains("seed"));
     agent.process.log_line("seed lookup is slow");

@@ -107,6 +107,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn continuous_changes_from_an_older_agent_need_no_markers() {
+        let mut lines = ["node", SNAPSHOT_END].into_iter();
+        let next_line = async || {
+            sleep(Duration::from_millis(30)).await;
+            Ok(lines.next().unwrap_or("change").to_owned())
+        };
+        let mut input = String::new();
+        Batches::new(next_line, false).collect(&mut input, Duration::ZERO).await.unwrap();
+        assert_eq!(input.lines().count(), 5);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn an_empty_batch_does_not_run_the_command() {
         let lines = [(0, BATCH_END), (500, "change"), (0, BATCH_END), (500, "later")];
         assert_eq!(collected(lines, 0).await, 1);
