@@ -5,23 +5,21 @@ use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use chitchat_compat::transport::{Bridge, ChannelTransport};
 use chitchat_compat::{Chitchat, ChitchatHandle, spawn_chitchat};
 use chitchat_original as original;
+use chitchat_test_support::ports::reserved_addr;
+use chitchat_test_support::wait::soon;
 use chitchat_transport::conformance::host::{has_many_loopback_addresses, is_local};
 
 use crate::common::{config_of, eventually, start, until, value};
 
 const NEW_PORT: u16 = 7282;
 
-/// A node of 0.13 must know its port before it starts. This socket holds one until then.
+/// A node of 0.13 must know its port before it starts.
 ///
 /// A Mac has only 127.0.0.1. Most tests of bridges are skipped there, because bridges share
 /// their new port, and so need an address each.
-pub(crate) fn reserve(host: u8) -> UdpSocket {
+pub(crate) fn free_addr(host: u8) -> SocketAddr {
     let own = Ipv4Addr::new(127, 0, 13, host);
-    UdpSocket::bind((if is_local(own) { own } else { Ipv4Addr::LOCALHOST }, 0)).unwrap()
-}
-
-fn free_addr(host: u8) -> SocketAddr {
-    reserve(host).local_addr().unwrap()
+    (if is_local(own) { own } else { Ipv4Addr::LOCALHOST }, reserved_addr().port()).into()
 }
 
 async fn bridged(addr: SocketAddr, seed: SocketAddr, network: &ChannelTransport) -> ChitchatHandle {
@@ -129,16 +127,18 @@ async fn listeners_of_the_old_cluster_hear_each_newer_version_in_the_order_of_wr
             }
         })
         .await;
-        eventually("the listener is called", async || !heard.is_empty()).await;
-        assert_eq!(heard.recv().await.unwrap(), "k9=v");
-        assert_eq!(heard.recv().await.unwrap(), format!("k2={round}"));
+        assert_eq!(soon("the listener is called", heard.recv()).await.unwrap(), "k9=v");
+        assert_eq!(
+            soon("the listener is called", heard.recv()).await.unwrap(),
+            format!("k2={round}")
+        );
     }
 }
 
 #[tokio::test]
 async fn if_the_old_port_is_taken_nothing_stays_open() {
-    let taken = reserve(105);
-    let addr = taken.local_addr().unwrap();
+    let addr = free_addr(105);
+    let taken = UdpSocket::bind(addr).unwrap();
     let bridge = Bridge::new(ChannelTransport::default(), NEW_PORT);
     let config = || config_of!(chitchat_compat, "node", 1, addr, [addr]);
     let error = spawn_chitchat(config(), Vec::new(), &bridge).await.err().unwrap();

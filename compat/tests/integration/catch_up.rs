@@ -9,15 +9,11 @@ use chitchat_compat::{ChitchatHandle, ChitchatId, DeletionStatus, NodeState, Ver
 use chitchat_original as original;
 use chitchat_transport::conformance::host::has_many_loopback_addresses;
 
-use crate::bridge::reserve;
+use crate::bridge::free_addr;
 use crate::common::{INTERVAL, config_of, eventually, start, until};
 
 /// Keys with a time to live expire within the test.
 const SHORT_GRACE_PERIOD: Duration = Duration::from_secs(1);
-
-fn free_addr(host: u8) -> SocketAddr {
-    reserve(host).local_addr().unwrap()
-}
 
 async fn old_node(host: u8, seeds: &[SocketAddr], grace: Duration) -> original::ChitchatHandle {
     let addr = free_addr(host);

@@ -1,7 +1,7 @@
 //! Moves a running cluster from 0.13 over the bridge to QUIC, on real sockets.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 
 use chitchat_compat::native::{quic::QuicTransport, tls::TlsConfig};
 use chitchat_compat::transport::Bridge;
@@ -9,7 +9,7 @@ use chitchat_compat::{ChitchatHandle, spawn_chitchat};
 use chitchat_original as original;
 use chitchat_transport::conformance::host::has_many_loopback_addresses;
 
-use crate::bridge::reserve;
+use crate::bridge::free_addr;
 use crate::common::{config_of, eventually, until};
 
 const HOSTS: usize = 5;
@@ -61,8 +61,6 @@ impl Process {
 struct Cluster {
     /// Each host's address in the old cluster and in the new one.
     addrs: Vec<[SocketAddr; 2]>,
-    /// Sockets that hold the ports which no node uses at the moment.
-    held: BTreeMap<SocketAddr, UdpSocket>,
     running: BTreeMap<usize, Process>,
     /// What every view should show.
     expected: View,
@@ -75,15 +73,8 @@ fn name(host: usize) -> String {
 
 impl Cluster {
     fn new() -> Cluster {
-        let mut held = BTreeMap::new();
-        let mut hold = |host: u8| {
-            let socket = reserve(host);
-            let addr = socket.local_addr().unwrap();
-            held.insert(addr, socket);
-            addr
-        };
-        let addrs = (1..).take(HOSTS).map(|host| [hold(host), hold(host)]).collect();
-        Cluster { addrs, held, running: BTreeMap::new(), expected: View::new(), starts: 0 }
+        let addrs = (1..).take(HOSTS).map(|host| [free_addr(host), free_addr(host)]).collect();
+        Cluster { addrs, running: BTreeMap::new(), expected: View::new(), starts: 0 }
     }
 
     async fn start(&mut self, host: usize, release: Release) {
@@ -97,20 +88,17 @@ impl Cluster {
         let quic = QuicTransport::new(TlsConfig::from_secret(SECRET).unwrap());
         let process = match release {
             Release::Original => {
-                self.held.remove(&old);
                 let config = config_of!(original, name(host), run, old, old_seeds);
                 let node =
                     original::spawn_chitchat(config, keys, &original::transport::UdpTransport);
                 Process::Original(node.await.unwrap())
             }
             Release::Bridge => {
-                self.held.retain(|addr, _| ![old, new].contains(addr));
                 let config = config_of!(chitchat_compat, name(host), run, old, old_seeds);
                 let bridge = Bridge::new(quic, new.port()).with_seed_nodes(new_seeds);
                 Process::Compat(spawn_chitchat(config, keys, &bridge).await.unwrap())
             }
             Release::Quic => {
-                self.held.remove(&new);
                 let config = config_of!(chitchat_compat, name(host), run, new, new_seeds);
                 Process::Compat(spawn_chitchat(config, keys, &quic).await.unwrap())
             }
@@ -122,9 +110,6 @@ impl Cluster {
         match self.running.remove(&host).unwrap() {
             Process::Original(node) => node.shutdown().await.unwrap(),
             Process::Compat(node) => node.shutdown().await.unwrap(),
-        }
-        for addr in self.addrs[host] {
-            self.held.entry(addr).or_insert_with(|| UdpSocket::bind(addr).unwrap());
         }
     }
 

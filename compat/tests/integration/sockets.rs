@@ -17,7 +17,7 @@ use chitchat_transport::conformance::host::has_many_loopback_addresses;
 use rand::distr::Uniform;
 use tokio::time::{Instant, sleep};
 
-use crate::bridge::reserve;
+use crate::bridge::free_addr;
 use crate::common::{INTERVAL, addr, config, config_of, pair, start, until, value};
 
 #[derive(Clone, Copy, Debug)]
@@ -124,7 +124,7 @@ async fn the_new_cluster_of_a_bridge_can_run_on_a_socket() {
     }
     let transport = wrap(Arc::new(ChannelTransport::default()), Defect::SendFails);
     let bridge = Bridge::new(transport, 7282);
-    let addrs = [121, 122].map(|host| reserve(host).local_addr().unwrap());
+    let addrs = [121, 122].map(free_addr);
     let a = start(config_of!(chitchat_compat, "a", 1, addrs[0], addrs[..1]), &bridge).await;
     let _b = start(config_of!(chitchat_compat, "b", 1, addrs[1], addrs[..1]), &bridge).await;
     until(&a, "both are in the new cluster", |view| {

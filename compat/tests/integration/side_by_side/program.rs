@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use tokio::time::sleep;
 
 use super::api;
-use crate::bridge::reserve;
+use crate::bridge::free_addr;
 use crate::common::{GRACE_PERIOD, INTERVAL, addr, config_of, eventually};
 use api::transport::{
     ChannelTransport, RecvOutcome, SendOutcome, Socket, Transport, UdpSocket, UdpTransport,
@@ -270,7 +270,7 @@ impl Socket for EncryptingSocket {
 
 /// A node on a real socket, which has the key `from`.
 async fn start_udp(name: &str, seeds: &[SocketAddr], transport: &dyn Transport) -> ChitchatHandle {
-    let addr = reserve(120).local_addr().unwrap();
+    let addr = free_addr(120);
     let keys = vec![("from".to_owned(), name.to_owned())];
     spawn_chitchat(config_of!(api, name, 1, addr, seeds), keys, transport).await.unwrap()
 }
