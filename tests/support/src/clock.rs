@@ -1,8 +1,8 @@
 //! Virtual time for tests with real sockets.
 //!
 //! Tokio's paused clock is not enough for them: it jumps to the next timer while a packet is still
-//! in the kernel. This clock advances by one tick each time the runtime polls its sockets. A process
-//! that gets no CPU time therefore reaches no timeout.
+//! in the kernel. The clocks here advance in small steps, between which the runtime polls its
+//! sockets. A process that gets no CPU time therefore reaches no timeout.
 
 use std::time::{Duration, Instant};
 
@@ -17,6 +17,7 @@ const MAX_SPEED: u32 = 5;
 
 /// Runs a test on one thread, in virtual time. Its nodes need `tokio_clock()`.
 ///
+/// Unlike with [`pace`], time also passes while tasks are busy, so a flood cannot stop it.
 /// Certificates, the kernel and other processes still follow real time.
 pub fn in_virtual_time<T>(test: impl Future<Output = T>) -> T {
     let runtime = Builder::new_current_thread().enable_all().start_paused(true).build();
@@ -32,23 +33,19 @@ pub fn in_virtual_time<T>(test: impl Future<Output = T>) -> T {
     runtime.block_on(test)
 }
 
-const STEP: Duration = Duration::from_millis(1);
 /// Real time is awaited once per this many steps, because each wait is slow on a busy machine.
 const STEPS_PER_WAIT: u32 = 10;
 
 /// Moves a paused clock in small steps, and no faster than real time. Spawn it first in a test.
 ///
-/// On its own, a paused clock jumps to the next timeout while a packet is still in a socket. With
-/// this, the runtime polls its sockets after each millisecond. The clock stands still while the
-/// process computes or waits for a core, so a busy machine cannot cause a timeout. All peers must
-/// run on the test's runtime.
+/// The clock stands still while any task is busy. All peers must run on the test's runtime.
 pub async fn pace() {
     loop {
         let begun = Instant::now();
         for _ in 0..STEPS_PER_WAIT {
-            tokio::time::sleep(STEP).await;
+            tokio::time::sleep(TICK).await;
         }
         // The kernel's timers, such as that for delayed acknowledgements, run in real time.
-        std::thread::sleep((STEP * STEPS_PER_WAIT).saturating_sub(begun.elapsed()));
+        std::thread::sleep((TICK * STEPS_PER_WAIT).saturating_sub(begun.elapsed()));
     }
 }

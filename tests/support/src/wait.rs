@@ -74,9 +74,18 @@ pub fn block_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
 /// Runs a blocking call on another thread, with the deadline of [`block_until`].
 #[track_caller]
 pub fn finishes<T: Send + 'static>(what: &str, call: impl FnOnce() -> T + Send + 'static) -> T {
+    finishes_within(BLOCKING_LIMIT, what, call)
+}
+
+#[track_caller]
+pub(crate) fn finishes_within<T: Send + 'static>(
+    limit: Duration,
+    what: &str,
+    call: impl FnOnce() -> T + Send + 'static,
+) -> T {
     let (sender, result) = mpsc::channel();
     let thread = std::thread::spawn(move || drop(sender.send(call())));
-    match result.recv_timeout(BLOCKING_LIMIT) {
+    match result.recv_timeout(limit) {
         Ok(value) => value,
         Err(RecvTimeoutError::Timeout) => panic!("timed out waiting for: {what}"),
         Err(RecvTimeoutError::Disconnected) => resume_unwind(thread.join().expect_err("a panic")),

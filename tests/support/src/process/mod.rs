@@ -10,10 +10,14 @@ use std::process::{
     Child, ChildStderr, ChildStdin, ChildStdout, Command, ExitStatus, Output, Stdio,
 };
 use std::sync::RwLock;
+use std::time::Duration;
 
 use self::platform::Watchdog;
 pub use self::running::Running;
-use crate::wait::{block_for, finishes};
+use crate::wait::{block_for, finishes_within};
+
+/// A command can be a compiler, or a whole test with deadlines of its own.
+const COMMAND_LIMIT: Duration = Duration::from_secs(600);
 
 /// Locked for reading while a process starts.
 pub(crate) static SPAWNING: RwLock<()> = RwLock::new(());
@@ -103,7 +107,8 @@ impl Drop for Process {
 pub fn output(command: &mut Command) -> io::Result<Output> {
     let (mut process, out, err) = Process::try_start(command)?;
     drop(process.take_input());
-    let (stdout, stderr) = finishes(&format!("the output of {}", process.name), || {
+    let what = format!("the output of {}", process.name);
+    let (stdout, stderr) = finishes_within(COMMAND_LIMIT, &what, || {
         let stderr = std::thread::spawn(|| read_all(err));
         (read_all(out), stderr.join().expect("no panic"))
     });
