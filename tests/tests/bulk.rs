@@ -12,6 +12,7 @@ use chitchat::tls::ClusterCa;
 use chitchat::transport::{
     Destination, Inbound, OpenOptions, SendError, Transport, TransportReceiver, TransportSender,
 };
+use chitchat_test_support::clock::in_virtual_time;
 use chitchat_tests::net::{LinkProfile, Quic, TcpRelay, TlsTcp, UdpRelay, Wire};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -43,7 +44,6 @@ fn link() -> LinkProfile {
     LinkProfile { rate: Some(RATE), delay: ONE_WAY, buffer: BUFFER, ..LinkProfile::default() }
 }
 
-/// In virtual time, which quinn follows and the kernel's TCP does not.
 #[tokio::test(start_paused = true)]
 async fn a_small_message_overtakes_the_bulk_before_it_over_quic() {
     let relay = async |target| UdpRelay::new(target, link(), 1).await.map(|r| (r.addr(), r));
@@ -51,10 +51,12 @@ async fn a_small_message_overtakes_the_bulk_before_it_over_quic() {
 }
 
 /// Without a limit on the kernel's send buffer, megabytes would be ahead of the message.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_small_message_overtakes_the_bulk_before_it_over_tcp() {
-    let relay = async |target| TcpRelay::new(target, link()).await.map(|r| (r.addr(), r));
-    a_small_message_overtakes_the_bulk_before_it(TlsTcp, relay, OVERTAKEN + MORE_UNSENT).await;
+#[test]
+fn a_small_message_overtakes_the_bulk_before_it_over_tcp() {
+    in_virtual_time(async {
+        let relay = async |target| TcpRelay::new(target, link()).await.map(|r| (r.addr(), r));
+        a_small_message_overtakes_the_bulk_before_it(TlsTcp, relay, OVERTAKEN + MORE_UNSENT).await;
+    });
 }
 
 fn small(number: u64) -> Bytes {
@@ -131,7 +133,7 @@ async fn a_small_message_overtakes_the_bulk_before_it<W: Wire, R>(
     timeout(GUARD, all).await.expect("the bulk does not arrive");
     bulk.await.unwrap();
     gossip.abort();
-    // Includes messages before the transfer, and those delayed by the machine.
+    // Includes messages before the transfer.
     overtaken.sort_unstable();
     delays.sort_unstable();
     let at = |share: usize| overtaken.len() * share / 100;

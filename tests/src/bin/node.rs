@@ -1,8 +1,8 @@
 //! A node in its own process, for tests that kill processes and disconnect networks.
 //! Unlike the agent, it prints its events from the start, and its log is only the library's.
 //!
-//! `chitchat-test-node NODE_ID --transport quic|tcp-tls|tcp|udp [--pem FOLDER] --listen ADDR…
-//! [--advertise ADDR…] [--seed ADDR…] [--interval MILLISECONDS]`, where the folder
+//! `chitchat-test-node NODE_ID --transport auto|quic|tcp-tls|tcp|udp [--pem FOLDER] --listen ADDR…
+//! [--advertise ADDR…] [--seed ADDR…] [--interval MILLISECONDS] [--phi NUMBER]`, where the folder
 //! contains `ca.pem`, `cert.pem` and `key.pem` if the transport needs them. Prints
 //!
 //! - `addr ADDR` for each listen address, and `id NODE_ID GENERATION`,
@@ -20,11 +20,12 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use chitchat::auto::AutoTransport;
 use chitchat::quic::QuicTransport;
 use chitchat::tcp::{PlainTcpTransport, TlsTcpTransport};
 use chitchat::tls::TlsConfig;
 use chitchat::udp::PlainUdpTransport;
-use chitchat::{ChitchatConfig, ChitchatHandle, Event, NodeState};
+use chitchat::{ChitchatConfig, ChitchatHandle, Event, FailureDetectorConfig, NodeState};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 type Failure = Box<dyn std::error::Error>;
@@ -37,6 +38,7 @@ struct Options {
     advertise: Vec<String>,
     seeds: Vec<String>,
     interval: Duration,
+    phi: f64,
 }
 
 impl Options {
@@ -50,6 +52,7 @@ impl Options {
             advertise: Vec::new(),
             seeds: Vec::new(),
             interval: Duration::from_millis(200),
+            phi: FailureDetectorConfig::default().phi_threshold,
         };
         while let Some(flag) = args.next() {
             let value = args.next().ok_or_else(|| format!("{flag} needs a value"))?;
@@ -60,6 +63,7 @@ impl Options {
                 "--advertise" => options.advertise.push(value),
                 "--seed" => options.seeds.push(value),
                 "--interval" => options.interval = Duration::from_millis(value.parse()?),
+                "--phi" => options.phi = value.parse()?,
                 _ => return Err(format!("{flag} is not known").into()),
             }
         }
@@ -134,8 +138,10 @@ async fn main() -> Result<(), Failure> {
         .advertise(options.advertise)
         .seeds(options.seeds)
         .gossip_interval(options.interval)
+        .phi_threshold(options.phi)
         .build()?;
     let node = match &*options.transport {
+        "auto" => chitchat::spawn(config, AutoTransport::new(identity()?)).await?,
         "quic" => chitchat::spawn(config, QuicTransport::new(identity()?)).await?,
         "tcp-tls" => chitchat::spawn(config, TlsTcpTransport::new(identity()?)).await?,
         "tcp" => chitchat::spawn(config, PlainTcpTransport::new()).await?,

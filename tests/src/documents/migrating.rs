@@ -22,6 +22,7 @@ use chitchat::{
     EventStream, FailureDetectorConfig, KeyEvent, NodeHealth, NodeState, NodeStatus,
     PrefixSubscription, SeedStats, VersionedValue, Watcher, spawn,
 };
+use chitchat_test_support::wait::soon;
 
 const GUIDE: &str = include_str!("../../../docs/migrating.md");
 const COMPAT_README: &str = include_str!("../../../compat/README.md");
@@ -85,7 +86,7 @@ async fn what_was_discovered_can_be_passed_on() {
     let (one, two) = two_nodes(&MemoryNetwork::new(1)).await;
     let mut seeds = one.watch(|snapshot| snapshot.seeds().len());
     one.set_seeds(two.local_addrs()).expect("they are valid");
-    assert_eq!(seeds.changed().await, Ok(1));
+    assert_eq!(soon("new seeds", seeds.changed()).await, Ok(1));
     assert_eq!(one.contact(one.local_addrs()[0]).await.expect("it is here"), "one");
 }
 
@@ -132,18 +133,19 @@ async fn what_was_written_and_followed_can_be_written_and_followed() {
     assert_eq!(one.get("lease").as_deref(), Some("mine"));
     let mut seen = BTreeSet::new();
     while seen.len() < 2 {
-        let Some(KeyEvent::Set { owner, key, value, .. }) = colours.next().await else {
+        let Some(KeyEvent::Set { owner, key, value, .. }) = soon("an event", colours.next()).await
+        else {
             panic!("two keys were set");
         };
         assert_eq!(owner, one.id());
         seen.insert((key.to_string(), value.to_string()));
     }
     one.delete("colour/1").expect("a deletion");
-    let Some(KeyEvent::Deleted { key, .. }) = colours.next().await else {
+    let Some(KeyEvent::Deleted { key, .. }) = soon("an event", colours.next()).await else {
         panic!("a key was deleted");
     };
     assert_eq!(&*key, "colour/1");
-    assert!(events.next().await.is_some());
+    assert!(soon("an event", events.next()).await.is_some());
 
     let mut watcher = two.live_nodes_watcher();
     let changed = watcher.changed();
@@ -173,7 +175,9 @@ async fn what_the_channels_did_to_messages_the_network_in_memory_does() {
     network.partition(&from, &to);
     network.heal();
     sender.send(&Destination::node("two", to), b"hello"[..].into()).expect("it is taken");
-    let Some(Inbound::Message(message)) = receiver.recv().await else { panic!("no message") };
+    let Some(Inbound::Message(message)) = soon("a message", receiver.recv()).await else {
+        panic!("no message")
+    };
     let InboundMessage { bytes, from: way_back, peer, .. } = message;
     assert_eq!((&bytes[..], way_back.remote(), peer), (&b"hello"[..], from[0], None));
     let (sent, received): (TransportStats, TransportStats) = (sender.stats(), other.stats());

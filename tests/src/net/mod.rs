@@ -1,5 +1,6 @@
 //! Helpers for tests with real sockets: links with limited bandwidth, and hostile peers.
 
+mod auto;
 mod liar;
 mod quic;
 mod relay;
@@ -7,6 +8,7 @@ mod rogue;
 mod tcp;
 mod tcp_relay;
 
+pub use auto::Auto;
 pub use liar::Liar;
 pub use quic::{Quic, QuicSession};
 pub use relay::{LinkProfile, UdpRelay};

@@ -83,6 +83,12 @@ impl TcpRelay {
         self.accepted.load(Ordering::Relaxed)
     }
 
+    /// The number of its running tasks, each of which shares the counter of connections.
+    #[must_use]
+    pub fn tasks(&self) -> usize {
+        Arc::strong_count(&self.accepted) - 1
+    }
+
     /// Stops transmission on open connections, or resumes it.
     pub fn set_stalled(&self, stalled: bool) {
         self.condition.send_replace(if stalled { Condition::Stalled } else { Condition::Working });

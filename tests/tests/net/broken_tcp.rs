@@ -13,8 +13,10 @@ use chitchat::transport::{
     Destination, Inbound, Inbox, OpenOptions, ReplyPath, Transport, TransportReceiver,
     TransportSender,
 };
+use chitchat_test_support::clock::{in_virtual_time, pace};
+use chitchat_test_support::wait::{finishes, until};
 use chitchat_tests::net::{LinkProfile, TcpRelay, TlsTcp, Wire};
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle};
 use tokio::time::{Instant, sleep, timeout};
 
 /// Timeout for tests that hang.
@@ -53,8 +55,7 @@ impl End {
     }
 }
 
-/// Two nodes and a link. The relay has its own runtime, so that the tasks of the nodes can be
-/// counted.
+/// Two nodes and a link.
 struct Link {
     relay: TcpRelay,
     a: End,
@@ -64,16 +65,14 @@ struct Link {
 }
 
 impl Link {
-    async fn new(elsewhere: &Runtime) -> Link {
+    async fn new() -> Link {
         let ca = ClusterCa::generate("chaos").unwrap();
         // If a connection ends with a reply unsent, b dials a's port at the IP address of the relay.
         // That would bypass the relay, so a listens on another loopback address where there is one.
         let hidden = if cfg!(target_os = "linux") { "127.0.0.2:0" } else { "127.0.0.1:0" };
         let a = End::open(&ca, "a", hidden).await;
         let b = End::open(&ca, "b", "127.0.0.1:0").await;
-        let target = b.addr();
-        let relay = elsewhere.spawn(TcpRelay::new(target, LinkProfile::default()));
-        let relay = relay.await.unwrap().unwrap();
+        let relay = TcpRelay::new(b.addr(), LinkProfile::default()).await.unwrap();
         let to_b = Destination::node("b", [relay.addr()]);
         let mut link = Link { relay, a, b, to_b, rounds: 0 };
         link.heals().await;
@@ -99,39 +98,26 @@ impl Link {
     }
 }
 
-/// Creates two runtimes with this thread name.
-fn runtimes(threads: &str) -> (Runtime, Runtime) {
-    let runtime = || {
-        let mut builder = Builder::new_multi_thread();
-        builder.worker_threads(1).thread_name(threads).enable_all().build().unwrap()
-    };
-    (runtime(), runtime())
+/// The number of tasks on this runtime.
+fn tasks() -> usize {
+    Handle::current().metrics().num_alive_tasks()
 }
 
-/// Total CPU time of the threads with this name and of the current one. Other tests run in the same
-/// process.
-fn cpu(threads: &str) -> Duration {
-    let all = std::fs::read_dir("/proc/self/task").unwrap();
-    let files = all.map(|thread| thread.unwrap().path().join("stat"));
-    // A thread of another test may have ended.
-    let stats = files.filter_map(|file| std::fs::read_to_string(file).ok());
-    let own = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
-    let named = stats.filter(|stat| stat.contains(&format!("({threads})")));
-    let ticks = named.chain([own]).map(|stat| {
-        // After the name, which may contain anything: utime and stime in hundredths of a second.
-        let fields: Vec<&str> = stat.rsplit_once(')').unwrap().1.split_whitespace().collect();
-        fields[11..13].iter().map(|field| field.parse::<u64>().unwrap()).sum::<u64>()
-    });
+/// The CPU time of this thread. Other tests run in the same process.
+fn cpu() -> Duration {
+    let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
+    // After the name, which may contain anything: utime and stime in hundredths of a second.
+    let fields = stat.rsplit_once(')').unwrap().1.split_whitespace();
+    let ticks = fields.skip(11).take(2).map(|field| field.parse::<u64>().unwrap());
     Duration::from_millis(ticks.sum::<u64>() * 10)
 }
 
 #[test]
 fn connections_that_are_stalled_reset_or_half_closed_heal_and_leave_no_tasks() {
-    let (elsewhere, here) = runtimes("chaos");
-    let at_first = here.metrics().num_alive_tasks();
-    here.block_on(async {
-        let mut link = Link::new(&elsewhere).await;
-        let with_one_connection = here.metrics().num_alive_tasks();
+    in_virtual_time(async {
+        let at_first = tasks();
+        let mut link = Link::new().await;
+        let with_one_connection = tasks() - link.relay.tasks();
         for _ in 0..30 {
             link.relay.half_close();
             link.heals().await;
@@ -175,7 +161,7 @@ fn connections_that_are_stalled_reset_or_half_closed_heal_and_leave_no_tasks() {
                 let connections = |end: &End| end.sender.stats().connections;
                 if connections(&link.a) == 1
                     && connections(&link.b) == 1
-                    && here.metrics().num_alive_tasks() <= with_one_connection
+                    && tasks() - link.relay.tasks() <= with_one_connection
                 {
                     return;
                 }
@@ -183,7 +169,7 @@ fn connections_that_are_stalled_reset_or_half_closed_heal_and_leave_no_tasks() {
             }
         };
         if timeout(GUARD, settled).await.is_err() {
-            let tasks = here.metrics().num_alive_tasks();
+            let tasks = tasks() - link.relay.tasks();
             panic!("{tasks} tasks, {with_one_connection} at first: {:?}", link.a.sender.stats());
         }
         println!(
@@ -193,14 +179,8 @@ fn connections_that_are_stalled_reset_or_half_closed_heal_and_leave_no_tasks() {
         );
         link.a.sender.close().await;
         link.b.sender.close().await;
-    });
-    here.block_on(async {
-        let ended = async {
-            while here.metrics().num_alive_tasks() > at_first {
-                sleep(Duration::from_millis(10)).await;
-            }
-        };
-        timeout(GUARD, ended).await.expect("tasks of a closed transport go on");
+        drop(link);
+        until("the tasks of closed transports stop", || tasks() <= at_first).await;
     });
 }
 
@@ -208,37 +188,40 @@ fn connections_that_are_stalled_reset_or_half_closed_heal_and_leave_no_tasks() {
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 #[test]
 fn broken_connections_cost_little_cpu_time() {
-    const THREADS: &str = "trouble";
-    let (elsewhere, here) = runtimes(THREADS);
-    here.block_on(async {
-        let mut link = Link::new(&elsewhere).await;
-        let mut used = Vec::new();
-        for trouble in ["idle", "stalled", "resetting", "gone"] {
-            match trouble {
-                "idle" => {}
-                "stalled" => link.relay.set_stalled(true),
-                "resetting" => {
-                    link.relay.set_stalled(false);
-                    link.relay.set_resetting(true);
-                }
-                _ => {
-                    link.relay.set_target("127.0.0.1:1".parse().unwrap());
-                    link.relay.set_resetting(false);
-                }
+    // This clock advances only while all tasks are idle, so a busy loop stops it.
+    let runtime = Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
+    finishes("all tasks are idle", move || runtime.block_on(measure_cpu_per_virtual_second()));
+}
+
+async fn measure_cpu_per_virtual_second() {
+    tokio::spawn(pace());
+    let mut link = Link::new().await;
+    let mut used = Vec::new();
+    for trouble in ["idle", "stalled", "resetting", "gone"] {
+        match trouble {
+            "idle" => {}
+            "stalled" => link.relay.set_stalled(true),
+            "resetting" => {
+                link.relay.set_stalled(false);
+                link.relay.set_resetting(true);
             }
-            let (before, begin) = (cpu(THREADS), Instant::now());
-            while begin.elapsed() < Duration::from_secs(4) {
-                if trouble != "idle" {
-                    let _ = link.a.sender.send(&link.to_b, Bytes::from_static(b"anybody?"));
-                }
-                sleep(Duration::from_millis(100)).await;
+            _ => {
+                link.relay.set_target("127.0.0.1:1".parse().unwrap());
+                link.relay.set_resetting(false);
             }
-            let share = (cpu(THREADS) - before).as_secs_f64() / begin.elapsed().as_secs_f64();
-            used.push((trouble, share));
         }
-        println!("share of one CPU: {used:.3?}");
-        assert!(used.iter().all(|(_, share)| *share < 0.3), "{used:.3?}");
-        link.relay.set_target(link.b.addr());
-        link.heals().await;
-    });
+        let (before, begin) = (cpu(), Instant::now());
+        while begin.elapsed() < Duration::from_secs(4) {
+            if trouble != "idle" {
+                let _ = link.a.sender.send(&link.to_b, Bytes::from_static(b"anybody?"));
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+        let share = (cpu() - before).as_secs_f64() / begin.elapsed().as_secs_f64();
+        used.push((trouble, share));
+    }
+    println!("share of one CPU: {used:.3?}");
+    assert!(used.iter().all(|(_, share)| *share < 0.3), "{used:.3?}");
+    link.relay.set_target(link.b.addr());
+    link.heals().await;
 }

@@ -1,13 +1,19 @@
-//! Runs the test for the rotation of certificates with QUIC, and with TCP and mutual TLS.
+//! Runs the long tests for the rotation and expiry of certificates with each secure transport.
+
+mod over_auto {
+    use chitchat_tests::net::{Auto, Quic};
+
+    crate::secure_suite!(@long Auto(Quic));
+}
 
 mod over_quic {
     use chitchat_tests::net::Quic;
 
-    crate::secure_suite!(@tests Quic; rotation: certificates_and_then_the_ca_are_rotated_under_load);
+    crate::secure_suite!(@long Quic);
 }
 
 mod over_tcp {
     use chitchat_tests::net::TlsTcp;
 
-    crate::secure_suite!(@tests TlsTcp; rotation: certificates_and_then_the_ca_are_rotated_under_load);
+    crate::secure_suite!(@long TlsTcp);
 }

@@ -6,6 +6,7 @@ use chitchat::tls::ClusterCa;
 use chitchat::transport::Transport;
 use chitchat::udp::PlainUdpTransport;
 use chitchat::{ChitchatConfig, ChitchatHandle};
+use chitchat_test_support::clock::in_virtual_time;
 use tokio::time::timeout;
 
 use crate::secure::stage::{GUARD, identity, until};
@@ -40,6 +41,7 @@ async fn newcomers_have_everything<T: Transport>(transport: impl Fn(&str) -> T) 
             .listen(["127.0.0.1:0"])
             .seeds(seed.map(|seed| seed.local_addrs()[0]))
             .initial_key_values(keys)
+            .tokio_clock()
             .build()
             .unwrap();
         chitchat::spawn(config, transport(&name)).await.unwrap()
@@ -58,18 +60,18 @@ async fn newcomers_have_everything<T: Transport>(transport: impl Fn(&str) -> T) 
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_has_joined_over_udp_has_every_node_and_key() {
-    newcomers_have_everything(|_| PlainUdpTransport::new()).await;
+#[test]
+fn a_node_that_has_joined_over_udp_has_every_node_and_key() {
+    in_virtual_time(newcomers_have_everything(|_| PlainUdpTransport::new()));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_has_joined_over_tcp_has_every_node_and_key() {
-    newcomers_have_everything(|_| PlainTcpTransport::new()).await;
+#[test]
+fn a_node_that_has_joined_over_tcp_has_every_node_and_key() {
+    in_virtual_time(newcomers_have_everything(|_| PlainTcpTransport::new()));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_has_joined_over_quic_has_every_node_and_key() {
+#[test]
+fn a_node_that_has_joined_over_quic_has_every_node_and_key() {
     let ca = ClusterCa::generate(CLUSTER).unwrap();
-    newcomers_have_everything(|name| QuicTransport::new(identity(&ca, name))).await;
+    in_virtual_time(newcomers_have_everything(|name| QuicTransport::new(identity(&ca, name))));
 }

@@ -12,6 +12,7 @@ mod fallback;
 mod interfaces;
 mod joining;
 mod long_link;
+mod lossy_links;
 mod memory;
 mod mixed_limits;
 mod namespaces;
@@ -23,6 +24,7 @@ mod processes;
 mod quic_node;
 mod routers;
 mod secure;
+mod secure_auto;
 mod secure_quic;
 mod secure_tcp;
 

@@ -7,6 +7,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chitchat_test_support::cores::reserve_cpu;
+use chitchat_test_support::process::output;
 use chitchat_tests::net::{Quic, Session, TlsTcp, Wire};
 use peak_alloc::PeakAlloc;
 
@@ -21,10 +23,10 @@ const BOUND: usize = 64 << 20;
 
 #[test]
 fn floods_and_endless_messages_take_bounded_memory() {
-    let output = Command::new(env::current_exe().expect("this program"))
-        .args(["--exact", "memory::in_a_process_of_its_own", "--ignored", "--nocapture"])
-        .output()
-        .expect("it runs");
+    let _cpu = reserve_cpu(100);
+    let mut test = Command::new(env::current_exe().expect("this program"));
+    test.args(["--exact", "memory::in_a_process_of_its_own", "--ignored", "--nocapture"]);
+    let output = output(&mut test).expect("it runs");
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && text.contains("1 passed"), "{text}");
 }
@@ -39,7 +41,7 @@ async fn in_a_process_of_its_own() {
 }
 
 async fn take_bounded_memory<W: Wire>(wire: W) {
-    let mut stage = Stage::new(wire).await;
+    let mut stage = Stage::in_real_time(wire).await;
     let before = HEAP.current_usage();
     HEAP.reset_peak_usage();
     for round in 0..3 {

@@ -6,6 +6,7 @@ use chitchat::tcp::{ConnectionConfig, PlainTcpTransport};
 use chitchat::transport::Transport;
 use chitchat::udp::{PlainUdpConfig, PlainUdpTransport};
 use chitchat::{ChitchatConfig, ChitchatHandle, Error, WriteError};
+use chitchat_test_support::detector::TOLERANT_PHI;
 use chitchat_test_support::wait::until;
 
 const KEYS: usize = 300;
@@ -19,6 +20,7 @@ async fn start(
         .listen(["127.0.0.1:0"])
         .seeds(seed.map(|seed| seed.local_addrs()[0]))
         .gossip_interval(Duration::from_millis(50))
+        .phi_threshold(TOLERANT_PHI)
         .build()
         .unwrap();
     chitchat::spawn(config, transport).await.unwrap()

@@ -3,13 +3,10 @@
 //!
 //! Skipped where network namespaces are not permitted.
 
-use std::net::{Ipv4Addr, SocketAddr};
-use std::time::Duration;
-
-use chitchat_tests::net::{LinkProfile, UdpRelay};
+use std::net::SocketAddr;
 
 use crate::netns::Network;
-use crate::node_process::{Here, Process, Starter, until};
+use crate::node_process::{Process, Starter, until};
 
 macro_rules! over_each_transport {
     ($($test:ident)+) => {
@@ -308,30 +305,6 @@ fn five_processes_on_bad_links_of_the_kernel_mark_nobody_dead() {
     }
     let args = [&V4[..], &["--seed", "10.77.0.1:7280"]].concat();
     let nodes = [0, 1, 2, 3, 4].map(|at| starter.start(&hosts[at], NAMES[at], &args));
-    expect_no_false_death(&nodes);
-}
-
-#[test]
-fn five_processes_behind_bad_relays_mark_nobody_dead() {
-    ["quic", "udp"].into_iter().for_each(five_processes_behind_bad_relays);
-}
-
-/// The same without the kernel's traffic control: all nodes are behind relays.
-fn five_processes_behind_bad_relays(transport: &'static str) {
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let starter = Starter::new(transport);
-    let bad = LinkProfile { delay: Duration::from_millis(50), loss: 0.2, ..LinkProfile::default() };
-    let nobody = SocketAddr::from((Ipv4Addr::LOCALHOST, 9));
-    let relays = [0, 1, 2, 3, 4]
-        .map(|seed| runtime.block_on(UdpRelay::new(nobody, bad, seed)).expect("a relay starts"));
-    let seed = relays[0].addr().to_string();
-    let nodes = [0, 1, 2, 3, 4].map(|at| {
-        let advertise = relays[at].addr().to_string();
-        let args = ["--listen", "127.0.0.1:0", "--advertise", &advertise, "--seed", &seed];
-        let node = starter.start(&Here, NAMES[at], &args);
-        relays[at].set_target(node.addr());
-        node
-    });
     expect_no_false_death(&nodes);
 }
 

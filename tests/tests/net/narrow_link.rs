@@ -1,5 +1,6 @@
 //! A large state crosses a link whose rate the kernel limits, and crosses it about once.
 
+use chitchat_test_support::detector::TOLERANT_PHI;
 use rand::distr::{Alphanumeric, SampleString};
 use rand::{SeedableRng, rngs::StdRng};
 
@@ -12,7 +13,7 @@ const ARGS: [&str; 6] =
 
 fn a_state_crosses_a_narrow_link_once(transport: &'static str, value_bytes: usize) {
     let Some(mut network) = Network::new() else { return };
-    let starter = Starter::new(transport);
+    let starter = Starter::with_phi(transport, TOLERANT_PHI);
     let [a, b, c] = [("a", "10.77.0.1"), ("b", "10.77.0.2"), ("c", "10.77.0.3")]
         .map(|(name, addr)| starter.start(&network.host(name, &[addr]), name, &ARGS));
     let all = [&a, &b, &c];

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use chitchat::quic::{QuicConfig, QuicTransport};
 use chitchat::tls::ClusterCa;
 use chitchat::{ChitchatConfig, ChitchatHandle};
+use chitchat_test_support::clock::in_virtual_time;
 use chitchat_transport::conformance::host;
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Connecting, Endpoint};
@@ -24,7 +25,7 @@ async fn start(
 ) -> ChitchatHandle {
     let config = ChitchatConfig::builder(CLUSTER, name).listen(["127.0.0.1:0"]).seeds(seeds);
     let transport = QuicTransport::with_config(identity(ca, name), quic).unwrap();
-    chitchat::spawn(config.build().unwrap(), transport).await.unwrap()
+    chitchat::spawn(config.tokio_clock().build().unwrap(), transport).await.unwrap()
 }
 
 /// Forwards a client's datagrams from its own address, but only Retry packets back. So the client
@@ -67,24 +68,26 @@ async fn stall(ca: &ClusterCa, count: u8, listener: SocketAddr) -> Vec<Connectin
     stalled
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_node_connects_at_once_although_stalled_handshakes_take_every_place() {
-    if !host::has_many_loopback_addresses() {
-        return;
-    }
-    let ca = ClusterCa::generate(CLUSTER).unwrap();
-    let mut narrow = QuicConfig::default();
-    narrow.max_unproven_handshakes = 1;
-    narrow.connections.max_handshakes = 8;
-    narrow.connections.max_handshakes_per_network = 1;
-    let seed = start(&ca, "seed", narrow, &[]).await;
-    let addr = seed.local_addrs()[0];
-    let _stalled = stall(&ca, 12, addr).await;
-    until("all places are taken", || {
-        seed.stats().transport.failures.contains_key("too many handshakes")
-    })
-    .await;
-    let newcomer = start(&ca, "newcomer", QuicConfig::default(), &[addr]).await;
-    timeout(GUARD, newcomer.joined()).await.expect("it does not get in").unwrap();
-    assert_eq!(newcomer.stats().reports.unreachable, 0, "it had to dial again");
+#[test]
+fn a_new_node_connects_at_once_although_stalled_handshakes_take_every_place() {
+    in_virtual_time(async {
+        if !host::has_many_loopback_addresses() {
+            return;
+        }
+        let ca = ClusterCa::generate(CLUSTER).unwrap();
+        let mut narrow = QuicConfig::default();
+        narrow.max_unproven_handshakes = 1;
+        narrow.connections.max_handshakes = 8;
+        narrow.connections.max_handshakes_per_network = 1;
+        let seed = start(&ca, "seed", narrow, &[]).await;
+        let addr = seed.local_addrs()[0];
+        let _stalled = stall(&ca, 12, addr).await;
+        until("all places are taken", || {
+            seed.stats().transport.failures.contains_key("too many handshakes")
+        })
+        .await;
+        let newcomer = start(&ca, "newcomer", QuicConfig::default(), &[addr]).await;
+        timeout(GUARD, newcomer.joined()).await.expect("it does not get in").unwrap();
+        assert_eq!(newcomer.stats().reports.unreachable, 0, "it had to dial again");
+    });
 }

@@ -2,9 +2,11 @@
 //! suspended, restarted, and leave.
 
 use std::net::{Ipv6Addr, UdpSocket};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use chitchat_test_support::cores::reserve_cpu;
+use chitchat_test_support::detector::detecting_phi;
+use chitchat_test_support::ports::reserved_addr;
 use chitchat_transport::conformance::host;
 
 use crate::node_process::{Here, Process, Starter, until};
@@ -43,6 +45,7 @@ macro_rules! over_each_transport {
 }
 
 over_each_transport! {
+    over_auto: "auto";
     over_quic: "quic";
     over_tcp_with_tls: "tcp-tls";
     over_tcp: "tcp";
@@ -50,10 +53,11 @@ over_each_transport! {
 }
 
 /// Both loopback addresses, or only 127.0.0.1 on machines without IPv6.
-fn listen() -> Vec<&'static str> {
-    let mut listen = vec!["--listen", "127.0.0.1:0"];
+fn listen() -> Vec<String> {
+    let ipv4 = reserved_addr();
+    let mut listen = vec![ipv4.to_string()];
     if UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).is_ok() {
-        listen.extend(["--listen", "[::1]:0"]);
+        listen.push(format!("[::1]:{}", ipv4.port()));
     }
     listen
 }
@@ -69,9 +73,14 @@ fn start(starter: &Starter, names: &[&str], interval: &str) -> Vec<Process> {
 
 fn start_one(starter: &Starter, name: &str, seed: Option<&Process>, interval: &str) -> Process {
     let seed = seed.map(|seed| seed.addr().to_string());
-    let mut args = listen();
-    args.extend(["--interval", interval]);
-    args.extend(seed.iter().flat_map(|seed| ["--seed", &**seed]));
+    start_with_seed(starter, name, seed.as_deref(), interval)
+}
+
+fn start_with_seed(starter: &Starter, name: &str, seed: Option<&str>, interval: &str) -> Process {
+    let listen = listen();
+    let mut args = vec!["--interval", interval];
+    args.extend(listen.iter().flat_map(|addr| ["--listen", addr]));
+    args.extend(seed.into_iter().flat_map(|seed| ["--seed", seed]));
     starter.start(&Here, name, &args)
 }
 
@@ -81,7 +90,7 @@ fn expect_live(nodes: &[&Process], live: &str) {
 }
 
 fn processes_find_each_other_and_detect_a_kill_a_return_and_a_leave(transport: &'static str) {
-    let starter = Starter::new(transport);
+    let starter = Starter::with_phi(transport, detecting_phi(Duration::from_millis(100)));
     let [a, b, c]: [Process; 3] =
         start(&starter, &["a", "b", "c"], "100").try_into().ok().expect("three");
     expect_live(&[&a, &b, &c], "a b c");
@@ -97,12 +106,12 @@ fn processes_find_each_other_and_detect_a_kill_a_return_and_a_leave(transport: &
     c.leave();
     expect_live(&[&a, &b], "a b");
     for node in [&a, &b] {
+        until("the event", &[node], || !node.all("left c ").is_empty());
         assert_eq!(node.all("left c ").len(), 1, "{}", node.transcript());
     }
 }
 
-/// Suspends a process for ten seconds. That is 20 rounds at the default interval. With a shorter
-/// one, nodes on a busy machine could correctly be marked dead.
+/// Suspends a process for ten seconds, far longer than the default settings tolerate silence.
 fn a_stopped_process_recovers_and_marks_nobody_dead(transport: &'static str) {
     let starter = Starter::new(transport);
     let nodes = start(&starter, &["a", "b", "c"], "500");
@@ -124,7 +133,7 @@ fn a_stopped_process_recovers_and_marks_nobody_dead(transport: &'static str) {
 }
 
 fn a_killed_peer_is_one_warning_with_the_true_cause(transport: &'static str) {
-    let starter = Starter::new(transport);
+    let starter = Starter::with_phi(transport, detecting_phi(Duration::from_millis(500)));
     let [a, b, c]: [Process; 3] =
         start(&starter, &["a", "b", "c"], "500").try_into().ok().expect("three");
     expect_live(&[&a, &b, &c], "a b c");
@@ -134,12 +143,7 @@ fn a_killed_peer_is_one_warning_with_the_true_cause(transport: &'static str) {
     rounds_pass(&a, 10);
     let mut closed = 0;
     for node in [&a, &b] {
-        let mut warnings = node.warnings();
-        // By now, a node of another test may have got one of the ports.
-        warnings.retain(|warning| {
-            !warning.contains("another node is there")
-                && !warning.contains("peer authentication failed")
-        });
+        let warnings = node.warnings();
         assert_eq!(warnings.len(), 1, "{}", node.transcript());
         // Only Linux tells a UDP socket of a closed port.
         let causes = ["marked dead: its port is closed", "marked dead: no heartbeat for"];
@@ -179,6 +183,11 @@ fn a_stranger_with_another_ca_causes_no_warning(transport: &'static str) {
 }
 
 #[test]
+fn a_stranger_with_another_ca_causes_no_warning_over_auto() {
+    a_stranger_with_another_ca_causes_no_warning("auto");
+}
+
+#[test]
 fn a_stranger_with_another_ca_causes_no_warning_over_quic() {
     a_stranger_with_another_ca_causes_no_warning("quic");
 }
@@ -191,9 +200,8 @@ fn a_stranger_with_another_ca_causes_no_warning_over_tcp_with_tls() {
 fn a_seed_that_is_not_there_is_one_warning(transport: &'static str) {
     // Nothing listens there: systems never choose so low a port for port 0.
     let seed = "127.0.0.1:1";
-    let mut args = listen();
-    args.extend(["--interval", "100", "--seed", seed]);
-    let alone = Starter::new(transport).start(&Here, "alone", &args);
+    let alone = start_with_seed(&Starter::new(transport), "alone", Some(seed), "100");
+    until("it warns", &[&alone], || !alone.warnings().is_empty());
     rounds_pass(&alone, 30);
     let warnings = alone.warnings();
     assert_eq!(warnings.len(), 1, "{}", alone.transcript());
@@ -209,14 +217,17 @@ fn a_seed_that_is_not_there_is_one_warning_over_udp() {
 }
 
 #[test]
+fn a_seed_that_is_not_there_is_one_warning_over_auto() {
+    a_seed_that_is_not_there_is_one_warning("auto");
+}
+
+#[test]
 fn a_seed_that_is_not_there_is_one_warning_over_tcp() {
     a_seed_that_is_not_there_is_one_warning("tcp");
 }
 
 fn fifty_processes_are_one_cluster(transport: &'static str) {
-    // Three such clusters at once leave the other tests without CPU time for seconds.
-    static TURN: Mutex<()> = Mutex::new(());
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let _cpu = reserve_cpu(150);
     let starter = Starter::new(transport);
     let names: Vec<String> = (10..60).map(|number| format!("n{number}")).collect();
     let names: Vec<&str> = names.iter().map(|name| &**name).collect();

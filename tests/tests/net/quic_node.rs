@@ -10,6 +10,7 @@ use chitchat::tls::{ClusterCa, IssueOptions, TlsConfig};
 use chitchat::transport::{CredentialsReport, Report};
 use chitchat::udp::PlainUdpTransport;
 use chitchat::{ChitchatConfig, ChitchatHandle, Error, OperatorNotice, SpawnError, WriteError};
+use chitchat_test_support::detector::TOLERANT_PHI;
 use chitchat_test_support::wait::until;
 use tokio::time::timeout;
 
@@ -21,6 +22,7 @@ fn config(node_id: &str, listen: &[&str], seeds: &[String]) -> ChitchatConfig {
         .listen(listen)
         .seeds(seeds)
         .gossip_interval(Duration::from_millis(100))
+        .phi_threshold(TOLERANT_PHI)
         .build()
         .unwrap()
 }

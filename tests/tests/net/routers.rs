@@ -2,6 +2,8 @@
 //!
 //! Skipped where network namespaces or nftables are not permitted.
 
+use chitchat_test_support::detector::TOLERANT_PHI;
+
 use crate::namespaces::{V4, V6, expect_agreement, over_each_transport};
 use crate::netns::{Host, Network};
 use crate::node_process::{Process, Starter, until};
@@ -102,7 +104,7 @@ fn a_router_that_rejects_ipv6_is_silence(transport: &'static str) {
 fn a_crash_behind_a_published_port_is_noticed_without_a_timeout(transport: &'static str) {
     const PUBLISHED: &str = "10.77.0.254:17280";
     let Some(mut network) = Network::new() else { return };
-    let starter = Starter::new(transport);
+    let starter = Starter::with_phi(transport, TOLERANT_PHI);
     let (router, hosts) = routed(&mut network, &IPV4);
     let publish = "meta l4proto { tcp, udp } th dport 17280 dnat ip to 10.77.0.2:7280";
     if !router.firewall("type nat hook prerouting priority -100", publish) {

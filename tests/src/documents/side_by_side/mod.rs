@@ -1,11 +1,10 @@
 //! Runs the recipe of docs/certificates.md that takes an application from plain to secure gossip.
 
-use std::time::Duration;
-
 use chitchat::ChitchatConfig;
 use chitchat::quic::QuicTransport;
 use chitchat::tls::{TlsConfig, generate_secret};
 use chitchat::udp::PlainUdpTransport;
+use chitchat_test_support::wait::until;
 
 include!("recipe.rs");
 
@@ -65,9 +64,10 @@ async fn every_process_reads_all_others_at_each_step_from_plain_to_secure() {
             let step = format!("{id} has release {release}");
             processes.values().for_each(|process| process.gossip.set("step", &step).unwrap());
             let expected = processes.keys().map(|id| ((*id).into(), Some(step.clone()))).collect();
-            while processes.values().any(|process| process.gossip.values("step") != expected) {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
+            until(&step, || {
+                processes.values().all(|process| process.gossip.values("step") == expected)
+            })
+            .await;
         }
     }
 }

@@ -31,6 +31,7 @@ impl Place for Here {
 /// Starts the nodes of a cluster, each with its own PEM files.
 pub(crate) struct Starter {
     transport: &'static str,
+    phi: Option<f64>,
     ca: ClusterCa,
     folder: TempDir,
 }
@@ -61,11 +62,17 @@ fn gather(stream: impl Read + Send + 'static) -> Lines {
 }
 
 impl Starter {
-    /// All nodes use this transport.
+    /// All nodes use this transport, and the default failure detector.
     pub(crate) fn new(transport: &'static str) -> Self {
         crate::provide_descriptors();
         let ca = ClusterCa::generate("processes").expect("a CA can be made");
-        Self { transport, ca, folder: TempDir::new().expect("a temporary folder can be made") }
+        let folder = TempDir::new().expect("a temporary folder can be made");
+        Self { transport, phi: None, ca, folder }
+    }
+
+    /// For tests that are not about the detection of silent nodes.
+    pub(crate) fn with_phi(transport: &'static str, phi: f64) -> Self {
+        Self { phi: Some(phi), ..Self::new(transport) }
     }
 
     fn pem_files(&self, node_id: &str) -> PathBuf {
@@ -80,6 +87,7 @@ impl Starter {
         command
             .args([node_id, "--transport", self.transport, "--pem"])
             .arg(self.pem_files(node_id))
+            .args(self.phi.iter().flat_map(|phi| ["--phi".to_owned(), phi.to_string()]))
             .args(args)
             .stdin(Stdio::piped());
         let (mut child, out, err) = Child::start(&mut command);

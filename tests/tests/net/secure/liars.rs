@@ -4,14 +4,14 @@
 use std::net::SocketAddr;
 
 use chitchat::tls::{ClusterCa, TlsConfig};
-use chitchat::{ChitchatConfig, ChitchatHandle, Event, Limits, NodeStatus};
+use chitchat::{ChitchatHandle, Event, Limits, NodeStatus};
 use chitchat_protocol::message::SelfReport;
 use chitchat_protocol::{DeltaOp, Incarnation, Lease, LogDelta};
 use chitchat_tests::net::{Liar, Wire};
 use tokio::time::timeout;
 
 use super::stage::{
-    CLUSTER, GUARD, INTERVAL, Stage, identity, material, revocation_list, start, until,
+    CLUSTER, GUARD, INTERVAL, Stage, config, identity, material, revocation_list, start, until,
 };
 
 type LiarOver<W> = Liar<<W as Wire>::Transport>;
@@ -22,12 +22,7 @@ async fn liar<W: Wire>(wire: &W, ca: &ClusterCa, name: &str) -> LiarOver<W> {
 
 /// Starts bob at an address that nobody can guess. So others know him only through mallory.
 async fn hidden_bob<W: Wire>(wire: &W, ca: &ClusterCa) -> ChitchatHandle {
-    let config = ChitchatConfig::builder(CLUSTER, "bob")
-        .listen(["127.0.0.1:0"])
-        .advertise(["127.0.0.1:9"])
-        .gossip_interval(INTERVAL)
-        .build()
-        .unwrap();
+    let config = config("bob").advertise(["127.0.0.1:9"]).build().unwrap();
     chitchat::spawn(config, wire.transport(identity(ca, "bob"))).await.unwrap()
 }
 
@@ -197,12 +192,7 @@ pub(crate) async fn invented_nodes_are_not_listed_and_keep_no_new_node_out<W: Wi
     let ca = ClusterCa::generate(CLUSTER).unwrap();
     let mut limits = Limits::default();
     limits.max_nodes = 16;
-    let config = ChitchatConfig::builder(CLUSTER, "alice")
-        .listen(["127.0.0.1:0"])
-        .gossip_interval(INTERVAL)
-        .limits(limits)
-        .build()
-        .unwrap();
+    let config = config("alice").limits(limits).build().unwrap();
     let alice = chitchat::spawn(config, wire.transport(identity(&ca, "alice"))).await.unwrap();
     let mut mallory = liar(&wire, &ca, "mallory").await;
     let invent = |mallory: &LiarOver<W>, number: u64| {

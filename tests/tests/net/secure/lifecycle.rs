@@ -2,7 +2,7 @@
 //! running.
 
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use chitchat::NodeStatus;
@@ -10,8 +10,10 @@ use chitchat::tls::{ClusterCa, TlsConfig};
 use chitchat::transport::{
     Destination, Inbound, OpenOptions, Report, Transport, TransportReceiver, TransportSender,
 };
+use chitchat_test_support::detector::MAX_STALL;
+use chitchat_test_support::ports::reserved_addr;
 use chitchat_tests::net::Wire;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::stage::{CLUSTER, GUARD, Stage, identity, material, start, until};
 
@@ -25,17 +27,14 @@ struct End<W: Wire> {
 
 async fn open<W: Wire>(wire: &W, node_id: &str, identity: TlsConfig, listen: SocketAddr) -> End<W> {
     let options = OpenOptions::new(CLUSTER, node_id, vec![listen]);
-    let mut attempts = 0;
+    // The port of a killed node becomes free a moment later.
+    let begin = Instant::now();
     loop {
         match wire.transport(identity.clone()).open(options.clone()).await {
             Ok((sender, receiver)) => return End { sender, receiver },
-            // The port of a killed node becomes free a moment later.
-            Err(error) if attempts > 200 => panic!("{error}"),
-            Err(_) => {
-                attempts += 1;
-                sleep(Duration::from_millis(10)).await;
-            }
+            Err(error) => assert!(begin.elapsed() < GUARD, "{error}"),
         }
+        sleep(Duration::from_millis(10)).await;
     }
 }
 
@@ -70,7 +69,7 @@ pub(crate) async fn a_peer_that_restarts_on_its_port_is_reached_again<W: Wire>(w
     let ca = ClusterCa::generate(CLUSTER).unwrap();
     let alice = open(&wire, "alice", identity(&ca, "alice"), any()).await;
     let credentials = identity(&ca, "bob");
-    let mut bob = open(&wire, "bob", credentials.clone(), any()).await;
+    let mut bob = open(&wire, "bob", credentials.clone(), reserved_addr()).await;
     let addr = bob.addr();
     let to = Destination::node("bob", [addr]);
     alice.reaches(&to, &mut bob, "before").await;
@@ -87,7 +86,7 @@ pub(crate) async fn a_listener_that_moves_is_reached_at_its_new_address<W: Wire>
     let ca = ClusterCa::generate(CLUSTER).unwrap();
     let alice = open(&wire, "alice", identity(&ca, "alice"), any()).await;
     let credentials = identity(&ca, "bob");
-    let mut bob = open(&wire, "bob", credentials.clone(), any()).await;
+    let mut bob = open(&wire, "bob", credentials.clone(), reserved_addr()).await;
     let before = bob.addr();
     alice.reaches(&Destination::node("bob", [before]), &mut bob, "before").await;
     bob.sender.close().await;
@@ -106,15 +105,7 @@ pub(crate) async fn simultaneous_open_loses_nothing<W: Wire>(wire: W) {
         let mut bob = open(&wire, "bob", identity(&ca, "bob"), any()).await;
         let to_bob = Destination::node("bob", [bob.addr()]);
         let to_alice = Destination::node("alice", [alice.addr()]);
-        let begun = std::time::Instant::now();
         for number in 0..MESSAGES {
-            // By design, a new message replaces those that have waited a second for a connection.
-            // Handshakes can take that long on a busy machine.
-            if number > 0 && begun.elapsed() > Duration::from_millis(500) {
-                let are_connected =
-                    || [&alice, &bob].iter().all(|end| end.sender.stats().connections > 0);
-                until("both are connected", are_connected).await;
-            }
             alice.sender.send(&to_bob, Bytes::from(vec![number; 100])).unwrap();
             bob.sender.send(&to_alice, Bytes::from(vec![number; 100])).unwrap();
             // Spread over the duration of the handshakes and the closing of one connection.
@@ -226,16 +217,12 @@ pub(crate) async fn a_connection_ends_when_the_certificate_of_its_peer_expires<W
         let state = stage.alice.snapshot();
         state.node("carol").is_some_and(|state| state.status() == NodeStatus::Alive)
     };
-    // A slow machine needs a longer validity to join.
-    let mut validity = Duration::from_secs(6);
-    let carol = loop {
-        let brief = super::stage::brief_identity(&stage.ca, "carol", validity);
-        let carol = start(&stage.wire, "carol", brief, &seeds).await;
-        if timeout(validity, until("carol is live", live)).await.is_ok() {
-            break carol;
-        }
-        validity *= 2;
-    };
+    let brief = super::stage::brief_identity(&stage.ca, "carol", MAX_STALL);
+    let expired_at = SystemTime::now() + MAX_STALL + Duration::from_secs(1);
+    let carol = start(&stage.wire, "carol", brief, &seeds).await;
+    until("carol is live", live).await;
+    // Certificates follow real time. Virtual time stands still, so the connection stays open.
+    std::thread::sleep(expired_at.duration_since(SystemTime::now()).unwrap_or_default());
     stage.rejected("expired").await;
     until("carol is dead", || !live()).await;
     drop(carol);

@@ -1,5 +1,6 @@
 //! Tests for all secure transports. They are generic over [`Wire`](chitchat_tests::net::Wire), and
-//! run for each implementation.
+//! run for each implementation. They run in virtual time with the default failure detector, so a
+//! timeout or a false positive is always a bug.
 
 pub(crate) mod broadcasts;
 pub(crate) mod liars;
@@ -11,7 +12,11 @@ pub(crate) mod strangers;
 /// Defines one test per check for a transport.
 #[macro_export]
 macro_rules! secure_suite {
-    ($wire:expr) => {
+    (@long $wire:expr) => {
+        $crate::secure_suite!(@tests $wire; rotation: certificates_and_then_the_ca_are_rotated_under_load);
+        $crate::secure_suite!(@tests $wire; lifecycle: a_connection_ends_when_the_certificate_of_its_peer_expires);
+    };
+    (@strangers $wire:expr) => {
         $crate::secure_suite!(@tests $wire; strangers:
             a_stranger_without_a_certificate_is_rejected
             a_certificate_of_an_unknown_ca_is_rejected
@@ -27,6 +32,9 @@ macro_rules! secure_suite {
             an_endless_message_is_cut_off
             a_silent_peer_gets_no_digest_and_delays_nobody
         );
+    };
+    ($wire:expr) => {
+        $crate::secure_suite!(@strangers $wire);
         $crate::secure_suite!(@tests $wire; broadcasts: nothing_is_relayed_for_a_revoked_member);
         $crate::secure_suite!(@tests $wire; liars:
             no_reader_sees_a_key_of_another_changed_hidden_ended_or_deleted
@@ -41,15 +49,15 @@ macro_rules! secure_suite {
             the_dialler_learns_why_it_was_rejected
             a_revoked_member_is_cut_off_by_a_reload
             of_two_revocation_lists_the_newer_counts_in_any_order
-            a_connection_ends_when_the_certificate_of_its_peer_expires
             all_know_when_a_certificate_expires_and_which_cas_its_node_trusts
         );
     };
     (@tests $wire:expr; $module:ident: $($check:ident)+) => {
         $(
-            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn $check() {
-                $crate::secure::$module::$check($wire).await;
+            #[test]
+            fn $check() {
+                let check = $crate::secure::$module::$check($wire);
+                chitchat_test_support::clock::in_virtual_time(check);
             }
         )+
     };

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use chitchat::tls::{ClusterCa, TlsConfig};
 use chitchat::transport::{Destination, OpenOptions, Transport, TransportSender};
 use chitchat::{ChitchatConfig, ChitchatHandle, Event};
+use chitchat_test_support::cores::reserve_cpu;
 use chitchat_tests::net::Wire;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -15,7 +16,7 @@ use tokio::time::sleep;
 use super::stage::{CLUSTER, material, until};
 
 const NODES: usize = 5;
-/// A writer waits for its readers after this many writes, so that a busy machine gets less load.
+/// A writer waits for its readers after this many writes, which bounds the size of the state.
 const BURST: u64 = 50;
 
 struct Member {
@@ -47,6 +48,7 @@ async fn has_write(reader: &ChitchatHandle, writer: &ChitchatHandle, number: u64
 }
 
 pub(crate) async fn certificates_and_then_the_ca_are_rotated_under_load<W: Wire>(wire: W) {
+    let _cpu = reserve_cpu(100);
     let old = ClusterCa::generate(CLUSTER).unwrap();
     let new = ClusterCa::generate(CLUSTER).unwrap();
     let mut members = Vec::new();
@@ -54,9 +56,8 @@ pub(crate) async fn certificates_and_then_the_ca_are_rotated_under_load<W: Wire>
     for index in 0..NODES {
         let credentials =
             TlsConfig::builder().der(material(&old, &name(index), &[])).build().unwrap();
-        // Default intervals, so that nodes are not marked dead while they wait for CPU time.
         let config = ChitchatConfig::builder(CLUSTER, name(index)).listen(["127.0.0.1:0"]);
-        let config = config.seeds(&seeds).build().unwrap();
+        let config = config.seeds(&seeds).tokio_clock().build().unwrap();
         let node = chitchat::spawn(config, wire.transport(credentials.clone())).await.unwrap();
         if index == 0 {
             seeds = node.local_addrs().to_vec();

@@ -9,8 +9,12 @@ use chitchat::tls::{
     ClusterCa, IssueOptions, NodeCertificate, RevocationListOptions, TlsConfig, TlsMaterial,
 };
 use chitchat::transport::Report;
-use chitchat::{ChitchatConfig, ChitchatHandle, NoticeStream, OperatorNotice};
+use chitchat::{
+    ChitchatConfig, ChitchatConfigBuilder, ChitchatHandle, Event, EventStream,
+    FailureDetectorConfig, NoticeStream, OperatorNotice,
+};
 use chitchat_protocol::{Config, LinkLimits, Node, Timestamp};
+use chitchat_test_support::detector::TOLERANT_PHI;
 pub(crate) use chitchat_test_support::wait::until;
 use chitchat_tests::net::{Credentials, Session, Wire};
 use rustls::pki_types::CertificateRevocationListDer;
@@ -28,33 +32,24 @@ pub(crate) struct Stage<W: Wire> {
     pub(crate) alice: ChitchatHandle,
     pub(crate) bob: ChitchatHandle,
     pub(crate) notices: NoticeStream,
+    events: [EventStream; 2],
     rounds: u32,
 }
 
-/// Starts a node on a free port of 127.0.0.1.
+/// A node on a free port of 127.0.0.1.
+pub(crate) fn config(node_id: &str) -> ChitchatConfigBuilder {
+    crate::provide_descriptors();
+    let config = ChitchatConfig::builder(CLUSTER, node_id).listen(["127.0.0.1:0"]);
+    config.gossip_interval(INTERVAL).tokio_clock()
+}
+
 pub(crate) async fn start<W: Wire>(
     wire: &W,
     node_id: &str,
     identity: TlsConfig,
     seeds: &[SocketAddr],
 ) -> ChitchatHandle {
-    start_at(wire, node_id, identity, "127.0.0.1:0", seeds).await
-}
-
-pub(crate) async fn start_at<W: Wire>(
-    wire: &W,
-    node_id: &str,
-    identity: TlsConfig,
-    listen: &str,
-    seeds: &[SocketAddr],
-) -> ChitchatHandle {
-    crate::provide_descriptors();
-    let config = ChitchatConfig::builder(CLUSTER, node_id)
-        .listen([listen])
-        .seeds(seeds)
-        .gossip_interval(INTERVAL)
-        .build()
-        .unwrap();
+    let config = config(node_id).seeds(seeds).build().unwrap();
     chitchat::spawn(config, wire.transport(identity)).await.unwrap()
 }
 
@@ -100,14 +95,27 @@ pub(crate) fn identity(ca: &ClusterCa, node_id: &str) -> TlsConfig {
 
 impl<W: Wire> Stage<W> {
     pub(crate) async fn new(wire: W) -> Self {
+        Self::with_phi(wire, FailureDetectorConfig::default().phi_threshold).await
+    }
+
+    pub(crate) async fn in_real_time(wire: W) -> Self {
+        Self::with_phi(wire, TOLERANT_PHI).await
+    }
+
+    async fn with_phi(wire: W, phi: f64) -> Self {
         let ca = ClusterCa::generate(CLUSTER).unwrap();
-        let alice = start(&wire, "alice", identity(&ca, "alice"), &[]).await;
+        let start = async |node_id: &str, seeds: &[SocketAddr]| {
+            let config = config(node_id).seeds(seeds).phi_threshold(phi).build().unwrap();
+            chitchat::spawn(config, wire.transport(identity(&ca, node_id))).await.unwrap()
+        };
+        let alice = start("alice", &[]).await;
         let notices = alice.notices();
         let seeds = alice.local_addrs().to_vec();
-        let bob = start(&wire, "bob", identity(&ca, "bob"), &seeds).await;
+        let bob = start("bob", &seeds).await;
         alice.set("secret", "of alice").unwrap();
         bob.set("secret", "of bob").unwrap();
-        let mut stage = Self { wire, ca, alice, bob, notices, rounds: 0 };
+        let events = [&alice, &bob].map(|node| node.events().1);
+        let mut stage = Self { wire, ca, alice, bob, notices, events, rounds: 0 };
         stage.still_gossips().await;
         stage
     }
@@ -135,6 +143,11 @@ impl<W: Wire> Stage<W> {
             let known: Vec<_> = state.nodes().map(|node| node.id().node_id.to_string()).collect();
             assert_eq!(known, ["alice", "bob"]);
             assert_eq!(state.live_nodes().count(), 2);
+        }
+        for events in &mut self.events {
+            while let Some(event) = events.try_next() {
+                assert!(!matches!(event, Ok(Event::Failed { .. }) | Err(_)), "{event:?}");
+            }
         }
     }
 
@@ -223,4 +236,16 @@ pub(crate) fn first_message(node_id: &str, cluster_id: &str) -> Bytes {
     node.set_seed_addrs(vec!["192.0.2.1:7".parse().unwrap()]);
     node.handle_timeout(Timestamp::ZERO);
     Bytes::from(node.poll_transmit().expect("a request to the seed").bytes)
+}
+
+#[test]
+#[should_panic(expected = "Failed")]
+fn the_stage_reports_a_node_that_was_dead_in_between() {
+    chitchat_test_support::clock::in_virtual_time(async {
+        let mut stage = Stage::new(chitchat_tests::net::Quic).await;
+        stage.bob.shutdown().await.unwrap();
+        until("bob is dead", || stage.alice.snapshot().live_nodes().count() == 1).await;
+        stage.bob = start(&stage.wire, "bob", identity(&stage.ca, "bob"), &[stage.addr()]).await;
+        stage.still_gossips().await;
+    });
 }

@@ -1,0 +1,56 @@
+//! Loss and delay cause no false positives. The links are relays, and time is virtual.
+
+use std::time::Duration;
+
+use chitchat::tls::ClusterCa;
+use chitchat::transport::Transport;
+use chitchat::udp::PlainUdpTransport;
+use chitchat::{ChitchatHandle, Event};
+use chitchat_test_support::clock::in_virtual_time;
+use chitchat_test_support::ports::reserved_addr;
+use chitchat_tests::net::{LinkProfile, Quic, UdpRelay, Wire};
+use tokio::time::sleep;
+
+use crate::secure::stage::{CLUSTER, config, identity, until};
+
+const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
+const INTERVAL: Duration = Duration::from_millis(200);
+
+async fn nobody_is_marked_dead<T: Transport>(transport: impl Fn(&str) -> T) {
+    let link = LinkProfile { delay: Duration::from_millis(50), loss: 0.2, ..Default::default() };
+    let (mut relays, mut nodes) = (Vec::new(), Vec::new());
+    for (seed, name) in (0..).zip(NAMES) {
+        let addr = reserved_addr();
+        let relay = UdpRelay::new(addr, link, seed).await.unwrap();
+        let config = config(name).listen([addr]).advertise([relay.addr()]).random_seed(seed);
+        relays.push(relay);
+        let config = config.seeds([relays[0].addr()]).gossip_interval(INTERVAL).build().unwrap();
+        nodes.push(chitchat::spawn(config, transport(name)).await.unwrap());
+    }
+    let sees_all = |node: &ChitchatHandle| node.snapshot().live_nodes().count() == NAMES.len();
+    until("all see all", || nodes.iter().all(sees_all)).await;
+    for node in &nodes {
+        node.set("key", "value").unwrap();
+    }
+    let has_all = |node: &ChitchatHandle| node.snapshot().nodes().all(|it| it.get("key").is_some());
+    until("all have all keys", || nodes.iter().all(has_all)).await;
+
+    let streams: Vec<_> = nodes.iter().map(|node| node.events().1).collect();
+    sleep(INTERVAL * 30).await;
+    for (name, mut events) in NAMES.iter().zip(streams) {
+        while let Some(event) = events.try_next() {
+            assert!(!matches!(event, Ok(Event::Failed { .. }) | Err(_)), "{name}: {event:?}");
+        }
+    }
+}
+
+#[test]
+fn five_nodes_mark_nobody_dead_over_quic() {
+    let ca = ClusterCa::generate(CLUSTER).unwrap();
+    in_virtual_time(nobody_is_marked_dead(|name| Quic.transport(identity(&ca, name))));
+}
+
+#[test]
+fn five_nodes_mark_nobody_dead_over_udp() {
+    in_virtual_time(nobody_is_marked_dead(|_| PlainUdpTransport::new()));
+}
