@@ -7,14 +7,18 @@ use chitchat::{
     ChitchatConfig, ChitchatConfigBuilder, ChitchatHandle, Error, Event, KeyEvent, NodeStatus,
     SpawnError, WriteError,
 };
+use chitchat_test_support::detector::detecting_phi;
+use chitchat_test_support::ports::reserved_addr;
 
 use crate::common::{live, run_in_a_process, soon, until, value};
 
 fn on(listen: &[&str], name: &str) -> ChitchatConfigBuilder {
-    ChitchatConfig::builder("udp-test", name).listen(listen).gossip_interval(FAST)
+    ChitchatConfig::builder("udp-test", name)
+        .listen(listen)
+        .gossip_interval(FAST)
+        .phi_threshold(detecting_phi(FAST))
 }
 
-/// The shortest interval for a machine that runs many tests.
 const FAST: Duration = Duration::from_millis(100);
 
 async fn start(builder: ChitchatConfigBuilder) -> ChitchatHandle {
@@ -181,7 +185,7 @@ async fn an_initial_value_beyond_what_a_datagram_holds_fails_the_spawn() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "run by the next one, in a process of its own"]
 async fn spawns_twice_on_one_port() {
-    let node = start(on(&["127.0.0.1:0"], "n")).await;
+    let node = start(on(&[&reserved_addr().to_string()], "n")).await;
     let addr = node.local_addrs()[0];
     let config = on(&[&addr.to_string()], "m").build().unwrap();
     let error = chitchat::spawn(config.clone(), PlainUdpTransport::new()).await.unwrap_err();

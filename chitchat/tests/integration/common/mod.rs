@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat::{ChitchatConfig, ChitchatConfigBuilder, ChitchatHandle, ClusterStateSnapshot};
+use chitchat_test_support::process::output;
 use chitchat_test_support::wait::holds_within;
 
 /// Only for tests that hang. Says nothing about how long anything takes.
@@ -61,13 +62,13 @@ pub(crate) fn live(snapshot: &ClusterStateSnapshot) -> usize {
 /// Runs one ignored test in its own process. `module` is the `module_path!()` of that test.
 pub(crate) fn run_in_a_process(module: &str, test: &str, variables: &[(&str, &str)]) -> Output {
     let (_program, module) = module.split_once("::").expect("a test is in a module");
-    let output = Command::new(env::current_exe().expect("this program"))
+    let mut command = Command::new(env::current_exe().expect("this program"));
+    command
         .args(["--exact", &format!("{module}::{test}"), "--ignored"])
         .env_remove("CHITCHAT_TEST_SEED")
         .env_remove("CHITCHAT_TEST_SEEDS")
-        .envs(variables.iter().copied())
-        .output()
-        .expect("it runs");
+        .envs(variables.iter().copied());
+    let output = output(&mut command).expect("it runs");
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(text.contains("running 1 test"), "there is no test {module}::{test}: {text}");
     output
