@@ -86,7 +86,7 @@ async fn only_values_of_selected_keys_are_shown() {
     // Otherwise, a filter would reveal hidden values.
     let app = router_with(a, some);
     let (status, error) = error(&app, "GET", "/v1/nodes?where=token=secret").await;
-    assert!(status == StatusCode::FORBIDDEN && error.contains("not shown"), "{error}");
+    assert!(status == StatusCode::FORBIDDEN && error.contains("hidden"), "{error}");
 }
 
 /// A client that does not read keeps one of the parts in memory.
