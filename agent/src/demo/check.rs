@@ -1,5 +1,6 @@
 //! `chitchat demo --check`: performs each action of the page, and checks what the nodes report.
 
+use std::collections::HashSet;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
@@ -16,7 +17,7 @@ use crate::exit::Failure;
 use crate::output::Style;
 
 /// Timeout per step, long enough for a busy machine, and for several retries of QUIC.
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(100);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) struct Check<'a> {
@@ -162,13 +163,20 @@ impl Check<'_> {
         self.story.say(Style::Good, &format!("{value:?} is {place} after {longest:.1} ms"))
     }
 
-    /// Waits until every node is connected to all others over this transport.
+    /// Waits until both ends of every link have reported this transport. They need not do so at the
+    /// same time, because on a busy machine any stall can move a link to TCP again.
     async fn until_links_use(&mut self, transport: &str) -> Result<Overview, Failure> {
-        let uses_it = |node: &Node| {
-            let members = node.view.members.values();
-            members.filter(|it| it.transport.as_deref() == Some(transport)).count() == MEMBERS - 1
+        let mut reported = HashSet::new();
+        let all_use_it = |overview: &Overview| {
+            for node in &overview.nodes {
+                for (peer, member) in &node.view.members {
+                    if member.transport.as_deref() == Some(transport) {
+                        reported.insert((node.name, peer.clone()));
+                    }
+                }
+            }
+            reported.len() == MEMBERS * (MEMBERS - 1)
         };
-        let all_use_it = |overview: &Overview| overview.nodes.iter().all(uses_it);
         self.until(&format!("all links to use {transport}"), all_use_it).await
     }
 
@@ -191,7 +199,7 @@ impl Check<'_> {
     async fn until(
         &mut self,
         what: &str,
-        holds: impl Fn(&Overview) -> bool,
+        mut holds: impl FnMut(&Overview) -> bool,
     ) -> Result<Overview, Failure> {
         let end = Instant::now() + TIMEOUT;
         while Instant::now() < end {
