@@ -17,8 +17,8 @@ fn start(transport: &str, secret: &str, args: &[&str]) -> Agent {
 #[test]
 fn a_peer_on_tcp_is_shown_with_the_port_to_check_and_the_node_is_ready() {
     let secret = run(&mut chitchat(["secret"])).success();
-    let mut auto = start("auto", &secret, &[]);
-    let tcp = start("tcp-tls", &secret, &["--seeds", auto.addr()]);
+    let tcp = start("tcp-tls", &secret, &[]);
+    let mut auto = start("auto", &secret, &["--seeds", tcp.addr()]);
     let _quic = start("quic", &secret, &["--seeds", auto.addr()]);
     let advice = format!("UDP port {}", tcp.addr().rsplit(':').next().expect("a port"));
     assert!(auto.process.log_line("using TCP").contains(&advice));

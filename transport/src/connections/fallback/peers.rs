@@ -141,7 +141,9 @@ impl Peers {
     /// True if the caller should now warn that this peer is on the fallback.
     pub(super) fn take_warning(&mut self, node_id: &str, now: Instant) -> bool {
         let Some(peer) = self.by_node.get(node_id) else { return false };
-        let has_lasted = peer.retries > 1 && now >= peer.switched_at + WARN_AFTER;
+        // A second retry shows that the first has not helped. The peer's retries are not visible.
+        let delay = if peer.retries > 1 { WARN_AFTER } else { LONGEST_RETRY + WARN_AFTER };
+        let has_lasted = now >= peer.switched_at + delay;
         let is_due = has_lasted && self.warned_at.is_none_or(|at| now >= at + WARNING_INTERVAL);
         if is_due {
             self.warned_at = Some(now);

@@ -336,3 +336,13 @@ async fn the_warning_requires_a_retry_that_does_not_help() {
         assert_eq!(*lock(&stage.hub.protocol.has_warned), warns, "{then:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_end_that_has_accepted_warns_only_when_its_peer_must_have_retried() {
+    let stage = Stage::new([Silent, Open]);
+    stage.accept(Fallback, ROUND_TRIP);
+    sleep(SECOND * 30).await;
+    assert!(!*lock(&stage.hub.protocol.has_warned));
+    sleep(SECOND * 10).await;
+    assert!(*lock(&stage.hub.protocol.has_warned));
+}
