@@ -22,8 +22,8 @@ const RECENT: Duration = Duration::from_secs(30);
 pub(super) const LONGEST_HEAD_START: Duration = Duration::from_secs(2);
 /// The delay before the first retry. Each further one doubles it.
 const FIRST_RETRY: Duration = Duration::from_secs(2);
-/// A retry waits at least this many times as long as the fallback's handshake took. A slow
-/// handshake suggests an overloaded peer, which has no time for a second one.
+/// The first retry for a new peer waits this many times as long as the fallback's handshake took. A
+/// slow one suggests a seed that is overloaded by joining nodes, and has no time for a second one.
 const HANDSHAKES_PER_RETRY: u32 = 15;
 /// Bounds how long a peer stays on the fallback after the network is repaired.
 const LONGEST_RETRY: Duration = Duration::from_secs(30);
@@ -45,7 +45,7 @@ pub(crate) struct Peers {
 struct PeerState {
     carrier: Carrier,
     switched_at: Instant,
-    /// The duration of its latest handshake over the fallback, without any wait for its restart.
+    /// The duration of its first handshake, if that used the fallback, from the first response.
     handshake: Duration,
     received_at: Instant,
     connected_at: Instant,
@@ -62,11 +62,11 @@ impl Default for Peers {
 }
 
 impl Peers {
-    fn entry(&mut self, node_id: &Arc<str>, now: Instant) -> &mut PeerState {
+    fn entry(&mut self, node_id: &Arc<str>, handshake: Duration, now: Instant) -> &mut PeerState {
         self.by_node.entry(Arc::clone(node_id)).or_insert(PeerState {
             carrier: Carrier::Preferred,
             switched_at: now,
-            handshake: Duration::ZERO,
+            handshake,
             received_at: now,
             connected_at: now,
             retries: 0,
@@ -77,7 +77,7 @@ impl Peers {
     /// Records that `link` is in use for its peer.
     pub(super) fn record<W: Wire>(&mut self, link: &Link<W>, now: Instant) {
         let carrier = link.wire.__carrier();
-        let peer = self.entry(link.node_id(), now);
+        let peer = self.entry(link.node_id(), Duration::ZERO, now);
         if peer.carrier != carrier {
             peer.carrier = carrier;
             peer.switched_at = now;
@@ -116,7 +116,7 @@ impl Peers {
     }
 
     pub(super) fn fallback_took(&mut self, node_id: &Arc<str>, handshake: Duration) {
-        self.entry(node_id, Instant::now()).handshake = handshake;
+        self.entry(node_id, handshake, Instant::now());
     }
 
     pub(super) fn preferred_failed(&mut self) {
@@ -129,7 +129,8 @@ impl Peers {
         peer.retry_at.get_or_insert_with(|| {
             // Four doublings reach the longest delay.
             let backoff = FIRST_RETRY * (1 << peer.retries.min(4));
-            let delay = backoff.max(peer.handshake * HANDSHAKES_PER_RETRY).min(LONGEST_RETRY);
+            let if_overloaded = std::mem::take(&mut peer.handshake) * HANDSHAKES_PER_RETRY;
+            let delay = backoff.max(if_overloaded).min(LONGEST_RETRY);
             // Peers that fell back together must not retry together.
             now + delay.mul_f64(rand::rng().random_range(0.5..1.0))
         });

@@ -346,3 +346,16 @@ async fn the_end_that_has_accepted_warns_only_when_its_peer_must_have_retried() 
     sleep(SECOND * 10).await;
     assert!(*lock(&stage.hub.protocol.has_warned));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_handshake_delays_the_retry_only_for_a_new_peer() {
+    for (before, on_fallback) in [(Open, 0), (Silent, 1)] {
+        let mut stage = Stage::new([before, Slow]);
+        stage.ask(SECOND).await;
+        stage.set([Silent, Slow]);
+        stage.ask(SECOND * 2).await;
+        stage.set([Open, Slow]);
+        stage.ask(SECOND * 3).await;
+        assert_eq!(stage.hub.stats().peers_on_fallback, on_fallback, "{before:?}");
+    }
+}
