@@ -83,7 +83,7 @@ fn trouble() -> (Vec<Value>, Value) {
     };
     let mut nodes: Vec<Value> = names.iter().enumerate().map(member).collect();
     let silent = "no heartbeat within the 3.1 s tolerated";
-    let crashed = "its port is closed: the process has ended";
+    let crashed = "its port is closed";
     for (n, ago, reason) in [(3, 252, silent), (7, 17, crashed)] {
         nodes[n]["status"] = json!("dead");
         nodes[n]["since"] = json!(at(ago));
