@@ -8,6 +8,7 @@ use std::any::Any;
 use std::net::SocketAddr;
 use std::os::unix::net::UnixDatagram;
 
+use chitchat_test_support::wait::soon;
 use chitchat_transport::conformance::ConformanceFactory;
 use chitchat_transport::{
     AddressFamily, Destination, Inbound, OpenOptions, Transport, TransportReceiver, TransportSender,
@@ -106,7 +107,9 @@ async fn a_peer_that_does_not_read_delays_nobody_else() {
     }
     let to = Destination::addr(live.local_addrs()[0]);
     sender.send(&to, long.clone().into()).expect("there is room for others");
-    let Some(Inbound::Message(message)) = received.recv().await else { panic!("no message") };
+    let Some(Inbound::Message(message)) = soon("a message", received.recv()).await else {
+        panic!("no message")
+    };
     assert_eq!(message.bytes, long);
     assert_eq!(message.peer, None, "nothing was proved");
 }

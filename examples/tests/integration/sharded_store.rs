@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use axum::http::{Method, StatusCode};
 use chitchat::tls::{ClusterCa, IssueOptions, TlsConfig, generate_secret};
+use chitchat_test_support::wait::soon;
 use store::{Node, Store};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -44,7 +45,7 @@ impl Cluster {
         let log = move |line| log.lock().unwrap().push(line);
         self.nodes.push(Node::start(name, seeds, tls.clone(), log).await.unwrap());
         for node in &self.nodes {
-            node.wait_for_endpoints(self.nodes.len()).await.unwrap();
+            soon("all endpoints", node.wait_for_endpoints(self.nodes.len())).await.unwrap();
         }
     }
 
@@ -102,7 +103,9 @@ async fn a_node_at_the_endpoint_of_another_gets_no_request_and_the_next_one_is_t
     let mut seen = cluster.nodes[0]
         .gossip
         .watch(|snapshot| snapshot.node("c").and_then(|c| c.get("endpoint")).map(str::to_owned));
-    seen.wait_for(|endpoint| endpoint.as_ref() == Some(&taken)).await.unwrap();
+    soon("the new endpoint", seen.wait_for(|endpoint| endpoint.as_ref() == Some(&taken)))
+        .await
+        .unwrap();
     cluster.write_and_read(0, 0, &key, "value").await;
     assert_eq!(cluster.lines("issued to another node (chitchat://store/b)").len(), 2);
     assert_eq!(cluster.lines(" from "), [""; 0]);
@@ -152,7 +155,9 @@ impl Load {
 async fn wait_for_whole_round(loads: &mut [Load]) {
     for load in loads {
         let due = *load.rounds.borrow() + 2;
-        load.rounds.wait_for(|rounds| *rounds >= due).await.expect("no request fails");
+        soon("a round of requests", load.rounds.wait_for(|rounds| *rounds >= due))
+            .await
+            .expect("no request fails");
     }
 }
 
@@ -183,9 +188,13 @@ async fn no_request_fails_while_each_node_leaves_and_returns_and_the_secret_is_r
                     && it.issuer.as_deref() == identity.issuer()
             })
         };
-        while !cluster.nodes.iter().all(|it| it.gossip.snapshot().nodes().all(|it| is_done(it))) {
-            wait_for_whole_round(&mut loads).await;
-        }
+        soon("all have the new certificates", async {
+            while !cluster.nodes.iter().all(|it| it.gossip.snapshot().nodes().all(|it| is_done(it)))
+            {
+                wait_for_whole_round(&mut loads).await;
+            }
+        })
+        .await;
     }
     for load in loads {
         load.stop().await;

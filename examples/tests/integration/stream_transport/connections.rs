@@ -10,6 +10,7 @@ use chitchat::transport::{
     Destination, Inbound, InboundMessage, Inbox, OpenOptions, Report, Transport, TransportReceiver,
     TransportSender,
 };
+use chitchat_test_support::clock::in_virtual_time;
 
 use super::inspect::{Inspected, Tally};
 use super::{ANY_PORT, WebSocketTransport, serve, soon, transport_of};
@@ -55,40 +56,44 @@ impl Peer {
     }
 }
 
-#[tokio::test]
-async fn a_message_has_its_verified_sender_and_keeps_the_connection_without_a_reply() {
-    let ca = ClusterCa::generate("c").unwrap();
-    let (alice, mut bob) = (Peer::of(&ca, "alice").await, Peer::of(&ca, "bob").await);
-    alice.greet("bob", &bob);
-    let first = bob.message().await;
-    assert_eq!(first.peer.as_deref(), Some("alice"));
-    assert_eq!([first.from.remote()], alice.sender.local_addrs()[..]);
-    // Longer than the hub waits for an answer.
-    tokio::time::sleep(Duration::from_secs(6)).await;
-    alice.greet("bob", &bob);
-    assert_eq!(bob.message().await.from, first.from, "{:?}", alice.sender.stats());
+#[test]
+fn a_message_has_its_verified_sender_and_keeps_the_connection_without_a_reply() {
+    in_virtual_time(async {
+        let ca = ClusterCa::generate("c").unwrap();
+        let (alice, mut bob) = (Peer::of(&ca, "alice").await, Peer::of(&ca, "bob").await);
+        alice.greet("bob", &bob);
+        let first = bob.message().await;
+        assert_eq!(first.peer.as_deref(), Some("alice"));
+        assert_eq!([first.from.remote()], alice.sender.local_addrs()[..]);
+        // Longer than the hub waits for an answer.
+        tokio::time::sleep(Duration::from_secs(6)).await;
+        alice.greet("bob", &bob);
+        assert_eq!(bob.message().await.from, first.from, "{:?}", alice.sender.stats());
+    });
 }
 
-#[tokio::test]
-async fn a_spare_connection_ends_without_a_failure() {
-    let ca = ClusterCa::generate("c").unwrap();
-    let (mut alice, mut bob) = (Peer::of(&ca, "alice").await, Peer::of(&ca, "bob").await);
-    alice.greet("bob", &bob);
-    bob.message().await;
-    // A peer that has not answered yet gets no second connection.
-    bob.greet("alice", &alice);
-    alice.message().await;
-    let seed = Destination::addr(bob.sender.local_addrs()[0]).with_fresh_dial(true);
-    alice.sender.send(&seed, Bytes::new()).unwrap();
-    bob.message().await;
-    let has_ended = async {
-        while bob.sender.stats().connections > 1 {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    soon("its end", has_ended).await;
-    let stats = bob.sender.stats();
-    assert!(stats.connections_opened == 2 && stats.failures.is_empty(), "{stats:?}");
+#[test]
+fn a_spare_connection_ends_without_a_failure() {
+    in_virtual_time(async {
+        let ca = ClusterCa::generate("c").unwrap();
+        let (mut alice, mut bob) = (Peer::of(&ca, "alice").await, Peer::of(&ca, "bob").await);
+        alice.greet("bob", &bob);
+        bob.message().await;
+        // A peer that has not answered yet gets no second connection.
+        bob.greet("alice", &alice);
+        alice.message().await;
+        let seed = Destination::addr(bob.sender.local_addrs()[0]).with_fresh_dial(true);
+        alice.sender.send(&seed, Bytes::new()).unwrap();
+        bob.message().await;
+        let has_ended = async {
+            while bob.sender.stats().connections > 1 {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        soon("its end", has_ended).await;
+        let stats = bob.sender.stats();
+        assert!(stats.connections_opened == 2 && stats.failures.is_empty(), "{stats:?}");
+    });
 }
 
 #[tokio::test]

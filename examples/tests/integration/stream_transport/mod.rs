@@ -10,12 +10,12 @@ mod proxy;
 mod websocket;
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use axum::Router;
 use axum::routing::get;
 use axum::serve::ListenerExt;
 use chitchat::tls::ClusterCa;
+use chitchat_test_support::wait::soon;
 use tokio::net::TcpListener;
 
 use websocket::WebSocketTransport;
@@ -37,9 +37,4 @@ fn serve(transport: &WebSocketTransport, addr: impl std::net::ToSocketAddrs) -> 
 
 fn transport_of(ca: &ClusterCa, node_id: &str) -> WebSocketTransport {
     WebSocketTransport::new(ca.issue(node_id).unwrap().tls_config().unwrap())
-}
-
-/// Ends only what would hang.
-async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(90), future).await.expect(what)
 }
