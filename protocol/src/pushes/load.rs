@@ -7,13 +7,13 @@ use crate::id::NodeId;
 use crate::pushes::Wait;
 use crate::time::Timestamp;
 use crate::tuning::{
-    BUSY_CHANGES, BUSY_DELAYS, BUSY_STARTS, CHANGES_PER_DELAY, DELAY_PER_LAG, FEW_CHANGES,
-    LIMIT_RECOVERY, LIST_DELAYS, LIST_DELAYS_PER_CHANGE, LOAD_MEMORY, LONGEST_PAUSE_DELAYS,
-    QUEUED_PEERS, QUIET_SHARE,
+    BUSY_CHANGES, BUSY_DELAYS, BUSY_HOLD, BUSY_STARTS, CHANGES_PER_DELAY, DELAY_PER_LAG,
+    FEW_CHANGES, LIMIT_RECOVERY, LIST_DELAYS, LIST_DELAYS_PER_CHANGE, LOAD_MEMORY,
+    LONGEST_PAUSE_DELAYS, QUEUED_PEERS, QUIET_SHARE,
 };
 
-/// One delta counts as at most this many changes. Otherwise a single batch of writes would make the
-/// whole cluster look busy.
+/// One delta counts as at most this many changes or entries. Otherwise a single fast writer would
+/// make the whole cluster look busy.
 const MAX_CHANGES_PER_DELTA: u64 = 3;
 
 /// What passes on the changes of other nodes.
@@ -47,13 +47,17 @@ pub(crate) struct Condition {
 /// Counts up to `counted_at`, with an exponential decay.
 #[derive(Clone, Debug)]
 pub(super) struct Load {
+    /// Never more than the writes, so that exchanges do not outlast the load that has caused them.
     changes: f64,
+    /// The entries of those changes. They set only the time between exchanges.
+    entries: f64,
     /// The first states of new members.
     starts: f64,
     /// The most changes that are pushed: [`BUSY_CHANGES`], or fewer on a slow host.
     limit: f64,
-    /// `changes` has exceeded the limit, and has not fallen to its [`QUIET_SHARE`] since.
-    is_busy: bool,
+    /// When `changes` last exceeded the limit. Cleared after [`BUSY_HOLD`], or as soon as the count
+    /// falls to the limit's [`QUIET_SHARE`].
+    exceeded_at: Option<Timestamp>,
     /// The peers whose replies have waited in a queue, since the last reply that has not.
     queued: Vec<NodeId>,
     counted_at: Timestamp,
@@ -63,9 +67,10 @@ impl Load {
     pub(super) fn new(now: Timestamp) -> Load {
         Load {
             changes: 0.0,
+            entries: 0.0,
             starts: 0.0,
             limit: BUSY_CHANGES,
-            is_busy: false,
+            exceeded_at: None,
             queued: Vec::new(),
             counted_at: now,
         }
@@ -75,16 +80,31 @@ impl Load {
         let age = now.since(self.counted_at);
         let left = (-age.div_duration_f64(config.push_delay * LOAD_MEMORY)).exp();
         self.changes *= left;
+        self.entries *= left;
         self.starts *= left;
         self.limit = (self.limit + age.div_duration_f64(LIMIT_RECOVERY)).min(BUSY_CHANGES);
-        self.is_busy &= self.changes > self.limit * QUIET_SHARE;
+        let is_quiet = self.changes <= self.limit * QUIET_SHARE;
+        self.exceeded_at.take_if(|at| is_quiet || now.since(*at) > BUSY_HOLD);
         self.counted_at = now;
     }
 
-    /// Records a write or a delta that stands for this many changes.
-    pub(super) fn record_changes(&mut self, changes: u64) {
-        self.changes += changes.min(MAX_CHANGES_PER_DELTA) as f64;
-        self.is_busy |= self.changes > self.limit;
+    fn is_busy(&self) -> bool {
+        self.exceeded_at.is_some()
+    }
+
+    pub(super) fn record_change(&mut self) {
+        self.record_delta(1, 1);
+    }
+
+    /// Records a delta that spans this many versions. Its entries may be a single batch, so only
+    /// overwritten versions show that it stands for several writes.
+    pub(super) fn record_delta(&mut self, versions: u64, entries: u64) {
+        let count = |number: u64| number.clamp(1, MAX_CHANGES_PER_DELTA) as f64;
+        self.changes += count(versions / entries.max(1));
+        self.entries += count(entries);
+        if self.changes > self.limit {
+            self.exceeded_at = Some(self.counted_at);
+        }
     }
 
     pub(super) fn record_start(&mut self) {
@@ -94,14 +114,14 @@ impl Load {
     /// Lowers the limit if this host does not keep up: its timers are late, and messages wait for it.
     /// Late timers alone may be a coarse clock, and waiting messages alone a full link.
     pub(super) fn record_reply(&mut self, peer: &str, was_queued: bool, lag: Duration) {
-        if !was_queued || lag.is_zero() || self.is_busy || self.changes <= FEW_CHANGES {
+        if !was_queued || lag.is_zero() || self.is_busy() || self.changes <= FEW_CHANGES {
             self.queued.clear();
         } else if self.queued.iter().all(|known| **known != *peer) {
             self.queued.push(peer.into());
         }
         if self.queued.len() >= QUEUED_PEERS {
             self.limit = (self.changes / 2.0).max(FEW_CHANGES);
-            self.is_busy = true;
+            self.exceeded_at = Some(self.counted_at);
             tracing::debug!(limit = self.limit, ?lag, "this host does not keep up with the pushes");
         }
     }
@@ -114,10 +134,10 @@ impl Load {
     }
 
     pub(super) fn decide(&self, config: &Config, condition: Condition) -> Decision {
-        let own_wait = if condition.is_overloaded || self.is_busy && self.limit < BUSY_CHANGES {
+        let own_wait = if condition.is_overloaded || self.is_busy() && self.limit < BUSY_CHANGES {
             Some(Wait::SlowHost)
         } else {
-            self.is_busy.then_some(Wait::BusyCluster)
+            self.is_busy().then_some(Wait::BusyCluster)
         };
         // The nodes' trees differ, or a hub's budget may not suffice for all its spokes.
         let tree_has_gaps =
@@ -125,7 +145,7 @@ impl Load {
 
         let min_delay = config.push_delay;
         let bounded = |delay: Duration| config.max_push_delay.map_or(delay, |max| max.min(delay));
-        let delays = BUSY_DELAYS + (self.changes + self.starts) / CHANGES_PER_DELAY;
+        let delays = BUSY_DELAYS + (self.entries + self.starts) / CHANGES_PER_DELAY;
         let delay = bounded(min_delay.mul_f64(delays) + condition.lag * DELAY_PER_LAG);
         // Only a low `max_push_delay` gives so short a delay. An exchange costs more than a push,
         // so it must not be nearly as frequent.
@@ -158,10 +178,10 @@ mod tests {
     fn switches(load: &mut Load, per_second: u32) -> usize {
         let mut switches = 0;
         for _ in 0..per_second * 5 {
-            let was_busy = load.is_busy;
+            let was_busy = load.is_busy();
             load.advance(&config(), load.counted_at + Duration::from_secs(1) / per_second);
-            load.record_changes(1);
-            switches += usize::from(load.is_busy != was_busy);
+            load.record_change();
+            switches += usize::from(load.is_busy() != was_busy);
         }
         switches
     }
@@ -171,9 +191,9 @@ mod tests {
         let mut config = config();
         let fastest = Mode::Push(config.push_delay * *LIST_DELAYS.start());
         let mut load = Load::new(Timestamp::ZERO);
-        load.record_changes(10_000);
+        load.record_delta(10_000, 10_000);
         assert_eq!(mode(&load, &config, PUNCTUAL), fastest, "one batch");
-        (0..100).for_each(|_| load.record_changes(1));
+        (0..100).for_each(|_| load.record_change());
         assert!(matches!(mode(&load, &config, PUNCTUAL), Mode::Exchange(_)));
         let late = Duration::from_millis(45);
         assert_eq!(mode(&load, &config, late), Mode::Rounds);
@@ -217,8 +237,8 @@ mod tests {
             peers.into_iter().for_each(|peer| load.record_reply(peer, true, lag));
             load
         };
-        assert!(!after_replies(["a", "b", "c"], PUNCTUAL).is_busy, "a full link");
-        assert!(!after_replies(["a", "a", "a"], late).is_busy, "a peer that has paused");
+        assert!(!after_replies(["a", "b", "c"], PUNCTUAL).is_busy(), "a full link");
+        assert!(!after_replies(["a", "a", "a"], late).is_busy(), "a peer that has paused");
         let mut load = after_replies(["a", "b", "c"], late);
         assert_eq!(load.decide(&config(), Condition::default()).own_wait, Some(Wait::SlowHost));
         let next_try = (0..20).position(|_| switches(&mut load, 40) > 0);
