@@ -62,6 +62,9 @@ impl Pace {
     pub(crate) fn record_train(&mut self, train: &Arrivals, window: usize, settings: &Settings) {
         if train.progressed {
             self.adapt(train, window, settings);
+        } else if !train.is_complete() {
+            // Nothing has arrived, so the link may have slowed down since the window was measured.
+            self.window = (self.window / 2).clamp(LEAST_WINDOW, FIRST_WINDOW);
         }
         if !train.is_complete() && settings.link.retransmits() {
             // The train may still be in a queue, so the next request must add little to it.
