@@ -36,6 +36,8 @@ pub(crate) struct Pace {
     lead_time: Duration,
     /// The window grows fast up to this size, and carefully beyond it, like TCP's `ssthresh`.
     safe_window: usize,
+    /// The window was measured during an earlier transfer.
+    is_inherited: bool,
     /// How long the last train took.
     pub(crate) took: Duration,
     pub(crate) used_at: Timestamp,
@@ -48,6 +50,7 @@ impl Pace {
             window: if round_trip.is_some() { FIRST_WINDOW } else { LEAST_WINDOW },
             lead_time: round_trip.unwrap_or_default(),
             safe_window: usize::MAX,
+            is_inherited: false,
             took: Duration::ZERO,
             used_at: now,
         }
@@ -62,9 +65,10 @@ impl Pace {
     pub(crate) fn record_train(&mut self, train: &Arrivals, window: usize, settings: &Settings) {
         if train.progressed {
             self.adapt(train, window, settings);
-        } else if !train.is_complete() {
-            // Nothing has arrived, so the link may have slowed down since the window was measured.
-            self.window = (self.window / 2).clamp(LEAST_WINDOW, FIRST_WINDOW);
+            self.is_inherited = train.is_exhaustive();
+        } else if self.is_inherited && !train.is_complete() {
+            // The link may have slowed down since. Within a transfer, a lost request is more likely.
+            self.window = self.window.min(FIRST_WINDOW);
         }
         if !train.is_complete() && settings.link.retransmits() {
             // The train may still be in a queue, so the next request must add little to it.
