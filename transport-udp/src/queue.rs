@@ -3,13 +3,19 @@
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use chitchat_transport::{Destination, SendError};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 /// Bytes charged for each datagram on top of its length, so that empty ones fill the queue too.
 const ENTRY_OVERHEAD: usize = 64;
+
+/// How long a datagram may wait for a saturated link. Heartbeats queue behind it, so this is well
+/// below the timeout of the failure detector, yet as long as the longest train of a transfer.
+const MAX_WAIT: Duration = Duration::from_secs(1);
 
 /// A queued datagram.
 #[derive(Debug, Clone)]
@@ -22,6 +28,7 @@ pub(crate) struct Outgoing {
     pub(crate) destination: Destination,
     /// How often sending it has failed.
     pub(crate) attempts: u8,
+    pub(crate) queued_at: Instant,
 }
 
 impl Outgoing {
@@ -81,6 +88,15 @@ impl SendQueue {
         state.waiting.push_front(outgoing);
     }
 
+    /// Drops the datagrams that have waited for too long, and returns their number.
+    pub(crate) fn drop_stale(&self, now: Instant) -> usize {
+        let State { waiting, bytes, .. } = &mut *self.lock();
+        let count =
+            waiting.iter().take_while(|outgoing| outgoing.queued_at + MAX_WAIT < now).count();
+        *bytes -= waiting.drain(..count).map(|outgoing| outgoing.cost()).sum::<usize>();
+        count
+    }
+
     pub(crate) fn close(&self) {
         self.lock().closed = true;
     }
@@ -113,7 +129,14 @@ mod tests {
     fn outgoing(len: usize) -> Outgoing {
         let to = "127.0.0.1:9".parse().unwrap();
         let bytes = Bytes::from(vec![0; len]);
-        Outgoing { bytes, to, destination: Destination::addr(to), source: None, attempts: 0 }
+        Outgoing {
+            bytes,
+            to,
+            destination: Destination::addr(to),
+            source: None,
+            attempts: 0,
+            queued_at: Instant::now(),
+        }
     }
 
     #[test]

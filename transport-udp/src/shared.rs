@@ -115,7 +115,14 @@ impl Shared {
         bytes: Bytes,
     ) -> Result<(), SendError> {
         let queue = self.queues.get(path.socket).ok_or(SendError::NoUsableAddress)?;
-        queue.push(Outgoing { bytes, to: path.addr, source: path.source, destination, attempts: 0 })
+        queue.push(Outgoing {
+            bytes,
+            to: path.addr,
+            source: path.source,
+            destination,
+            attempts: 0,
+            queued_at: Instant::now(),
+        })
     }
 
     /// Sends a datagram to another address of its destination after this one was rejected. False if

@@ -271,6 +271,9 @@ impl<O: OpenSocket> Endpoint<O> {
                 }
                 Err(error) => {
                     let failure = classify_send(&error);
+                    if matches!(failure.class, Class::WouldBlock | Class::Local) {
+                        self.shared.counters.dropped_sending.add(queue.drop_stale(now) as u64);
+                    }
                     match failure.class {
                         Class::WouldBlock => {
                             queue.put_back(outgoing);

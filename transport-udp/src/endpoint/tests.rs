@@ -264,6 +264,21 @@ async fn closing_works_while_the_socket_cannot_be_opened() {
     timeout(GUARD, gone).await.unwrap();
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_saturated_link_builds_no_lasting_backlog() {
+    let ((sender, _receiver), faults) = faulty();
+    let peer = sound().await;
+    let addr = peer.0.local_addrs()[0];
+    *faults.to.lock().unwrap() = Some((addr, Errno::NOBUFS.raw_os_error()));
+    for _ in 0..100 {
+        sender.send(&Destination::addr(addr), Bytes::from_static(b"part")).unwrap();
+    }
+    tokio::time::sleep(Duration::from_millis(900)).await;
+    assert!(sender.stats().dropped_sending < 5);
+    tokio::time::sleep(Duration::from_millis(600)).await;
+    assert!(sender.stats().dropped_sending >= 99);
+}
+
 #[tokio::test]
 async fn what_is_queued_is_sent_before_closing() {
     let ((sender, _receiver), faults) = faulty();
