@@ -1,4 +1,6 @@
-//! Cubic congestion control that ignores losses in a connection's first window.
+//! Cubic congestion control, with two adjustments for short transfers.
+//!
+//! # Losses in the first window
 //!
 //! quinn drops a packet that arrives before the keys to decrypt it, so reordering during the
 //! handshake looks like loss. Cubic would then leave slow start in its first window, and a transfer
@@ -8,6 +10,12 @@
 //! the loss of packets for which the peer may have had no keys yet, but not of packets sent after
 //! the earliest acknowledged one. We ignore any loss in the first window, except persistent
 //! congestion.
+//!
+//! # Growth after the last flight
+//!
+//! quinn grows the window only while more data is waiting. A write that recurs would therefore never
+//! fit into one flight, and always cost an extra round trip. Like Linux's TCP, we let slow start
+//! continue until the window is twice the largest flight.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -28,13 +36,15 @@ impl ControllerFactory for Congestion {
             first_window_left: cubic.initial_window(),
             first_window_until: now,
             acknowledgements: 0,
+            in_flight: 0,
+            largest_flight: 0,
             cubic,
         })
     }
 }
 
-/// Passes everything on to Cubic, except losses in the initial window. Every connection may send
-/// that window regardless of congestion.
+/// Wraps Cubic. It can ignore losses in the initial window, because every connection may send that
+/// window regardless of congestion.
 struct LenientCubic {
     cubic: Box<dyn Controller>,
     /// Bytes of the initial window that are not sent yet.
@@ -42,6 +52,17 @@ struct LenientCubic {
     /// When the latest packet of the initial window was sent.
     first_window_until: Instant,
     acknowledgements: u64,
+    /// The unacknowledged bytes, and their maximum since the last congestion event.
+    in_flight: u64,
+    largest_flight: u64,
+}
+
+impl LenientCubic {
+    /// Whether slow start continues although no more data is waiting.
+    fn may_grow(&self) -> bool {
+        let threshold = self.metrics().ssthresh.unwrap_or(u64::MAX);
+        self.window() < threshold.min(self.largest_flight.saturating_mul(2))
+    }
 }
 
 /// A number that changes whenever the peer acknowledges a packet for the first time.
@@ -59,21 +80,26 @@ impl Controller for LenientCubic {
             (self.first_window_left, self.first_window_until) =
                 (self.first_window_left.saturating_sub(bytes), now);
         }
+        self.in_flight = self.in_flight.saturating_add(bytes);
+        self.largest_flight = self.largest_flight.max(self.in_flight);
         self.cubic.on_sent(now, bytes, packet);
     }
 
     fn on_congestion_event(&mut self, now: Instant, sent: Instant, is_persistent: bool, lost: u64) {
         if is_persistent || sent > self.first_window_until {
+            self.largest_flight = 0;
             self.cubic.on_congestion_event(now, sent, is_persistent, lost);
         }
     }
 
     fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, idle: bool, rtt: &RttEstimator) {
+        let idle = idle && !self.may_grow();
         self.cubic.on_ack(now, sent, bytes, idle, rtt);
     }
 
     fn on_end_acks(&mut self, now: Instant, in_flight: u64, idle: bool, largest: Option<u64>) {
         self.acknowledgements += 1;
+        self.in_flight = in_flight;
         self.cubic.on_end_acks(now, in_flight, idle, largest);
     }
 
