@@ -221,7 +221,7 @@ impl Driver {
         tracing::trace!(remote = %path.remote, len = message.bytes.len(), "received");
         let mut core = self.shared.core()?;
         let now = self.shared.clock.now();
-        core.node.handle_message(&origin, &message.bytes, now);
+        core.node.__handle_message(&origin, &message.bytes, message.__is_multiplexed, now);
         Ok(())
     }
 

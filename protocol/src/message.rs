@@ -13,10 +13,11 @@
 //! | push | "this has just changed" | like a follow-up, but it echoes no token |
 //! | list | "these logs have just changed" | a push without deltas |
 //! | hand-back | "I reach nobody in my branch; serve it yourself" | a push with an empty list, and an offer of another node's log |
+//! | stream offer | "parts follow, as if you had pulled this" | a push with `part.more`, an echo of 0, and an offer |
 //! | pull | "send me these long logs" | a request with the annex *pull*; `part.last` unless credit follows |
 //! | pull to a fetcher | "if you lack these logs, fetch them for me" | a pull with `part.more` |
 //! | credit | "so many parts have arrived; go on" | a pull whose `part.index` is that number |
-//! | receipt | "I need nothing more from this reply" | a credit with `part.last` that names no log |
+//! | receipt | "I need nothing more from this reply" | a credit with `part.last` that names no log; `part.more` allows a stream offer |
 //! | part | the entries of a pulled log | a reply that echoes a pull; in a stream, `wants` is above 0 |
 //! | busy | "I have more, but not now" | a part with the annex *busy* |
 //! | ready | "pull again now" | a part other than the first, without deltas and annex |

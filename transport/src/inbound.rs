@@ -53,13 +53,16 @@ pub struct InboundMessage {
     pub from: ReplyPath,
     /// The sender's node id, if the transport has verified it (mutual TLS).
     pub peer: Option<Arc<str>>,
+    /// Whether small messages overtake bulk data on this path. Not part of the API.
+    #[doc(hidden)]
+    pub __is_multiplexed: bool,
 }
 
 impl InboundMessage {
     /// Creates a message from an unverified sender.
     #[must_use]
     pub fn new(bytes: Bytes, from: ReplyPath) -> Self {
-        Self { bytes, from, peer: None }
+        Self { bytes, from, peer: None, __is_multiplexed: false }
     }
 
     /// Marks the sender as authenticated, with the node id `peer`.

@@ -16,6 +16,8 @@ pub(crate) enum GossipKind<'m> {
     FollowUp,
     /// A push, or a list.
     Push,
+    /// A push with this offer. A stream follows, as if the recipient had pulled it (rule T8).
+    StreamOffer(&'m LogDelta<'m>),
     /// A push with which a relay returns this offer, because it reaches nobody in its branch (rule N2).
     HandBack(&'m LogDelta<'m>),
     /// A pull, a credit or a receipt. `held` has one element for each log that the digest lists.
@@ -56,8 +58,9 @@ pub(crate) enum PullStep {
     /// Acknowledges the first `parts` of a stream, at least one. If it `closes`, no credit follows.
     Credit { parts: u32, closes: bool },
     /// Acknowledges the first `parts`, and requests no more. After a complete reply, this lets
-    /// the source measure its uplink (rule T5). A stream that is still running ends.
-    Receipt { parts: u32 },
+    /// the source measure its uplink (rule T5). A stream that is still running ends. If it
+    /// `allows_push`, the source may open the next stream itself (rule T8).
+    Receipt { parts: u32, allows_push: bool },
 }
 
 /// What a source says with each message of its reply.
@@ -96,16 +99,17 @@ impl<'m> GossipKind<'m> {
         match annex {
             _ if gossip.is_reply => GossipKind::Reply(window),
             _ if gossip.wants == 0 && echo.is_token => GossipKind::FollowUp,
-            _ if gossip.wants == 0 => {
-                gossip.handed_back(header).map_or(GossipKind::Push, GossipKind::HandBack)
-            }
+            _ if gossip.wants == 0 => match gossip.streamed_offer(header) {
+                Some(offer) => GossipKind::StreamOffer(offer),
+                None => gossip.handed_back(header).map_or(GossipKind::Push, GossipKind::HandBack),
+            },
             Some(Annex::Pull(held)) if gossip.have.is_some() => {
                 let step = match gossip.part {
                     Part { index: 0, last, more } => {
                         PullStep::Open { offers_credit: !last, asks_to_fetch: more }
                     }
-                    Part { index, last: true, .. } if held.is_empty() => {
-                        PullStep::Receipt { parts: index }
+                    Part { index, last: true, more } if held.is_empty() => {
+                        PullStep::Receipt { parts: index, allows_push: more }
                     }
                     Part { index, last, .. } => PullStep::Credit { parts: index, closes: last },
                 };
@@ -214,6 +218,23 @@ impl<'a> Gossip<'a> {
         Gossip { have: list, give, ..Gossip::default() }
     }
 
+    /// An offer that a stream follows. Its parts echo the nonce of this message.
+    pub(crate) fn stream_offer(offer: LogDelta<'a>) -> Self {
+        Gossip { part: Part { more: true, ..Part::default() }, ..Gossip::push(None, vec![offer]) }
+    }
+
+    /// The offer, if a stream follows this push. A follow-up whose token has expired differs from it
+    /// only by its echo.
+    fn streamed_offer(&self, header: &Header<'_>) -> Option<&LogDelta<'a>> {
+        self.give.first().filter(|delta| self.part.more && header.echo == 0 && delta.is_offer())
+    }
+
+    /// The owner of the first delta, if this has the form of a part of a stream.
+    pub(crate) fn streamed_owner(&self) -> Option<&str> {
+        let is_part = self.is_reply && self.wants > 0 && self.have.is_none();
+        self.give.first().filter(|_| is_part).map(|delta| &*delta.node_id)
+    }
+
     /// A hand-back, for a message whose header has this nonce.
     pub(crate) fn hand_back(offer: LogDelta<'a>, nonce: u64) -> Self {
         Gossip::push(Some(Digest::of_logs(nonce, Vec::new(), Vec::new())), vec![offer])
@@ -230,7 +251,8 @@ impl<'a> Gossip<'a> {
     pub(crate) fn pull(step: PullStep, have: Digest<'a>, window: Window) -> Self {
         let (index, more) = match step {
             PullStep::Open { asks_to_fetch, .. } => (0, asks_to_fetch),
-            PullStep::Credit { parts, .. } | PullStep::Receipt { parts } => (parts, false),
+            PullStep::Credit { parts, .. } => (parts, false),
+            PullStep::Receipt { parts, allows_push } => (parts, allows_push),
         };
         let part = Part { index, last: !step.offers_credit(), more };
         Gossip { part, ..Gossip::request(Some(have), Vec::new(), window) }

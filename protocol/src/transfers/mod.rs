@@ -1,4 +1,4 @@
-//! Transfers: how a long log gets from a peer that has it to one that lacks it (rules T1 to T7).
+//! Transfers: how a long log gets from a peer that has it to one that lacks it (rules T1 to T8).
 //!
 //! Gossip carries short changes, and only offers long ones. The [`Reader`] pulls such a log from one
 //! [`Source`], and tells all other peers not to send it. Both take events and the time, and return
@@ -42,7 +42,7 @@ pub(crate) use pace::Pace;
 pub(crate) use plan::{LogToSend, PeerView, PendingLog, Planned};
 pub use reader::TransferStatus;
 pub(crate) use reader::{Arrival, Collected, Incoming, Pull, PulledPart, Reader, Transfer};
-pub(crate) use source::{Cursor, Logs, Outgoing, Request, Source};
+pub(crate) use source::{Cursor, Logs, Outgoing, PushedStream, Request, Source};
 pub(crate) use train::{Train, TrainBudget};
 
 /// What the size and the timing of replies depend on.

@@ -101,3 +101,24 @@ async fn reordering_is_not_taken_for_loss() {
         check(50, 150, jitter_ms, 5, seed).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_recurring_large_write_waits_for_neither_a_pull_nor_an_acknowledgement() {
+    let ca = ClusterCa::generate("far").unwrap();
+    let owner = node(&ca, "owner", &[]).await;
+    let relay = UdpRelay::new(owner.local_addrs()[0], link(100, 100, 0), 1).await.unwrap();
+    let reader = node(&ca, "reader", &[relay.addr().to_string()]).await;
+    let mut latencies = Vec::new();
+    for count in 1..=4 {
+        sleep(3_000 * MS).await;
+        let begin = Instant::now();
+        owner.set(count.to_string(), text_of(100_000, count as u64)).unwrap();
+        while reader.snapshot().node("owner").is_none_or(|state| state.num_key_values() < count) {
+            assert!(begin.elapsed() < 10_000 * MS, "{:?}", reader.stats());
+            sleep(MS).await;
+        }
+        latencies.push(begin.elapsed());
+    }
+    // Either wait would add a round trip to the 50 ms that the data takes.
+    assert!(latencies[2..].iter().all(|latency| *latency < 150 * MS), "{latencies:?}");
+}

@@ -54,6 +54,10 @@ impl Wire for AutoWire {
         }
     }
 
+    fn __is_multiplexed(&self) -> bool {
+        self.inner().__is_multiplexed()
+    }
+
     fn __is_acknowledged(&self) -> bool {
         self.inner().__is_acknowledged()
     }

@@ -60,6 +60,10 @@ impl Wire for QuicWire {
             && self.connection.datagram_send_buffer_space() >= self.empty_buffer_space
     }
 
+    fn __is_multiplexed(&self) -> bool {
+        true
+    }
+
     fn __is_acknowledged(&self) -> bool {
         acknowledgements(&self.connection) != self.acknowledged_before.load(Ordering::Relaxed)
     }

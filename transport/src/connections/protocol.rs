@@ -148,6 +148,12 @@ pub trait Wire: Debug + Send + Sync + 'static {
         true
     }
 
+    /// Whether small messages overtake bulk data that has left the queue. Not part of the API.
+    #[doc(hidden)]
+    fn __is_multiplexed(&self) -> bool {
+        false
+    }
+
     /// Starts closing the connection, and sends the peer the code and the reason. Called once.
     fn close(&self, code: CloseCode, reason: &str);
 }

@@ -212,6 +212,14 @@ fn distant_source<'m>(
     (distance >= LEAST_DISTANCE).then_some((source, distance))
 }
 
+/// Whether this node pulls what a source offers from that source, rather than from a nearer peer.
+pub(super) fn pulls_directly(members: &Members, source: &str) -> bool {
+    members.distance_to(source).is_some_and(|far| {
+        let mut live = members.iter().filter(|(_, member)| member.is_live());
+        far < LEAST_DISTANCE || !live.any(|(peer, _)| is_near(members, peer, far))
+    })
+}
+
 /// Whether a peer is in this node's site, compared with a source at the distance `far`.
 fn is_near(members: &Members, peer: &str, far: Duration) -> bool {
     members.distance_to(peer).is_some_and(|distance| distance * NEAR_RATIO <= far)

@@ -1,3 +1,5 @@
+mod uplink;
+
 use super::*;
 use crate::id::Incarnation;
 use crate::limits::Limits;
@@ -100,6 +102,7 @@ impl Fixture {
             logs: if is_receipt { Vec::new() } else { self.cursor_at(1) },
             wants_more: false,
             is_proven: true,
+            is_multiplexed: true,
             round_trip: Duration::from_millis(1),
         }
     }
@@ -141,6 +144,10 @@ fn describe(outgoing: Outgoing) -> impl Iterator<Item = String> {
     })
 }
 
+fn receipt(parts: u32) -> PullStep {
+    PullStep::Receipt { parts, allows_push: true }
+}
+
 fn credit(parts: u32) -> PullStep {
     PullStep::Credit { parts, closes: false }
 }
@@ -172,7 +179,7 @@ fn an_unproved_address_gets_no_entries_and_disturbs_no_stream() {
         |step| fixture.handle(Request { is_proven: false, ..fixture.request("a", step) });
     assert_eq!(unproved(PULL), ["a busy"]);
     assert!(unproved(credit(4)).is_empty());
-    assert!(unproved(PullStep::Receipt { parts: 4 }).is_empty());
+    assert!(unproved(receipt(4)).is_empty());
     assert_eq!(fixture.send("a", credit(1)), ["a part"]);
 }
 
@@ -189,7 +196,7 @@ fn a_complete_reply_invites_the_reader_that_has_waited_longest() {
 
 #[test]
 fn a_reader_that_closes_its_stream_frees_its_slot() {
-    for step in [PullStep::Credit { parts: 1, closes: true }, PullStep::Receipt { parts: 1 }] {
+    for step in [PullStep::Credit { parts: 1, closes: true }, receipt(1)] {
         let mut fixture = Fixture::new("owner", 100_000);
         fixture.send("a", PULL);
         fixture.send("b", PULL);
@@ -235,7 +242,7 @@ fn an_owner_serves_all_readers_after_a_prompt_receipt() {
     let mut fixture = Fixture::new("source", 6_000);
     assert_eq!(fixture.send("a", PULL), ["a part", "a last"]);
     assert_eq!(fixture.send("b", PULL), ["b busy"]);
-    assert_eq!(fixture.send("a", PullStep::Receipt { parts: 2 }), ["b ready"]);
+    assert_eq!(fixture.send("a", receipt(2)), ["b ready"]);
     assert!(fixture.source.light_len() >= 12_000);
     assert_eq!(fixture.send("b", PULL), ["b part", "b last"]);
 }
@@ -245,7 +252,7 @@ fn an_owner_leaves_its_write_to_the_first_reader_after_a_late_receipt() {
     let mut fixture = Fixture::new("source", 6_000);
     fixture.send("a", PULL);
     fixture.now = fixture.now + INTERVAL;
-    fixture.send("a", PullStep::Receipt { parts: 2 });
+    fixture.send("a", receipt(2));
     assert_eq!(fixture.send("b", PULL), ["b busy"]);
     fixture.now = Timestamp::ZERO + REFERRAL.of(INTERVAL);
     assert_eq!(fixture.send("b", PULL), ["b part", "b last"]);

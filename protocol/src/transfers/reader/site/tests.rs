@@ -171,3 +171,15 @@ fn a_slow_fetcher_is_kept_if_the_distant_source_is_slow_too() {
     }
     assert_eq!(fixture.write(&[OWNER]), first);
 }
+
+#[test]
+fn only_a_node_that_is_alone_in_its_site_allows_pushes_from_another() {
+    let [reader, neighbours @ ..] = site();
+    let mut fixture = Fixture::new(reader, FAR);
+    assert!(pulls_directly(&fixture.members, neighbours[0]));
+    assert!(!pulls_directly(&fixture.members, OWNER));
+    for neighbour in neighbours {
+        fixture.members.set_status(neighbour, crate::NodeStatus::Dead);
+    }
+    assert!(pulls_directly(&fixture.members, OWNER));
+}
