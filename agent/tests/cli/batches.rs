@@ -19,7 +19,7 @@ fn watch_slow_server(responses: &'static [&[&str]]) -> Running {
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     thread::spawn(move || {
         for lines in responses {
-            let (mut stream, _) = listener.accept().expect("a client");
+            let mut stream = chitchat_test_support::wait::accept(&listener);
             let mut request = BufReader::new(&stream).lines().map_while(Result::ok);
             request.find(String::is_empty).expect("a request");
             for line in *lines {
