@@ -18,6 +18,8 @@ pub(crate) enum Progress {
     Unanswered,
     /// Something responded at this time. The result will show whether it was the peer.
     Handshaking(Instant),
+    /// Something accepted the connection, and then closed it.
+    Dropped,
     Answered,
 }
 
@@ -27,7 +29,8 @@ impl Progress {
         use ConnectError::{Gone, Malformed, Unreachable};
         match error {
             Unreachable(Busy) => Self::Answered,
-            Unreachable(_) | Gone | Malformed => Self::Unanswered,
+            Gone => Self::Dropped,
+            Unreachable(_) | Malformed => Self::Unanswered,
             _ => Self::Answered,
         }
     }
@@ -47,7 +50,7 @@ impl Lane {
     }
 
     pub(crate) fn is_silent(&self) -> bool {
-        *self.progress.borrow() == Progress::Unanswered
+        matches!(*self.progress.borrow(), Progress::Unanswered | Progress::Dropped)
     }
 
     /// Whether the peer has answered. Waits for a running handshake to end.

@@ -191,7 +191,12 @@ impl<P: Protocol> CarrierRace<P> {
                     (&self.fallback, &self.preferred, ATTEMPT_DELAY)
                 }
             };
-            let do_both_refuse = timeout(hold, other.refused.notified()).await.is_ok();
+            let mut progress = other.progress.subscribe();
+            let do_both_refuse = tokio::select! {
+                biased;
+                refused = timeout(hold, other.refused.notified()) => refused.is_ok(),
+                _ = progress.wait_for(|progress| *progress == Progress::Dropped) => false,
+            };
             if do_both_refuse || !other.has_answered().await && self.is_in_use(lane.carrier) {
                 self.hub.dial_refused(self.addr, &self.owner);
             }

@@ -76,6 +76,14 @@ impl Peers {
 
     /// Records that `link` is in use for its peer.
     pub(super) fn record<W: Wire>(&mut self, link: &Link<W>, now: Instant) {
+        // An old connection is used again if its replacement breaks, whether or not it works.
+        if self
+            .by_node
+            .get(link.node_id())
+            .is_some_and(|peer| link.received_at() < peer.received_at)
+        {
+            return;
+        }
         let carrier = link.wire.__carrier();
         let peer = self.entry(link.node_id(), Duration::ZERO, now);
         if peer.carrier != carrier {

@@ -245,6 +245,27 @@ async fn a_refusal_counts_if_both_refuse_or_the_one_in_use_does_and_the_other_is
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_proxy_that_closes_the_connection_does_not_delay_a_refusal() {
+    let mut stage = Stage::new([Open, Open]);
+    stage.ask(SECOND).await;
+    stage.set([Closed, Proxy(ROUND_TRIP)]);
+    assert_eq!(stage.ask(SECOND / 10).await, Outcome::Refusal);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crash_is_reported_while_the_replaced_connection_is_still_open() {
+    // The result must not depend on when the janitor runs.
+    for tenths in 1..=10 {
+        let mut stage = Stage::new([Open, Open]);
+        stage.ask(SECOND * tenths / 10).await;
+        stage.accept(Fallback, ROUND_TRIP);
+        stage.set([Silent, Closed]);
+        let outcomes = [stage.ask(SECOND / 10).await, stage.ask(SECOND).await];
+        assert!(outcomes.contains(&Outcome::Refusal), "{tenths}: {outcomes:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_failed_fallback_is_repeated_without_waiting_for_the_silent_carrier() {
     for (then, outcome) in [(Closed, Outcome::Refusal), (Open, Outcome::Reply)] {
         let mut stage = Stage::new([Silent, Open]);
