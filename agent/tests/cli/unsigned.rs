@@ -95,7 +95,7 @@ async fn both_sides_report_that_signed_state_is_off() {
     assert!(found.code == Some(1) && found.out.contains("signed state is off"), "{found:?}");
     agent.log_line("peer does not sign its state");
     let found = run(chitchat(["doctor", "--socket"]).arg(socket));
-    assert!(found.out.contains("a peer did not sign its state"), "{found:?}");
+    assert!(found.out.contains("was rejected because it did not sign its state"), "{found:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

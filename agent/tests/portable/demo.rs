@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
+use chitchat_test_support::cores::reserve_cpu;
 use serde_json::{Value, json};
 
 use crate::process::{Running, chitchat};
@@ -87,6 +88,8 @@ fn until(holds: impl Fn() -> bool) {
 
 #[test]
 fn the_check_performs_each_action_and_cleans_up() {
+    // All links shake hands concurrently, and no node may be marked dead meanwhile.
+    let _cpu = reserve_cpu(200);
     let mut check = Running::start(&mut chitchat(["demo", "--check", TOLERATE_STALLS]));
     // Line by line, so that the deadline applies to each step.
     let mut told = String::new();
