@@ -70,7 +70,7 @@ impl Sim {
         let path = Path { remote: from, handle: 0 };
         let checks = || self.ca.as_ref().map_or(0, |ca| ca.checks());
         let before = checks();
-        node.handle_message(&Origin { path, peer }, bytes, clock);
+        node.__handle_message(&Origin { path, peer }, bytes, self.links.is_multiplexed, clock);
         self.charge(host, Work { messages: 1, signatures: checks() - before, handshakes: 0 });
         self.after(host);
     }

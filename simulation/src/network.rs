@@ -89,6 +89,8 @@ pub struct Links {
     pub duplication: f64,
     /// Messages arrive once and in order, over connections. Loss only delays them.
     pub is_reliable: bool,
+    /// Those connections are like QUIC's: a message that fits into a packet overtakes all others.
+    pub is_multiplexed: bool,
     /// Additional one-way delay of some pairs (from, to).
     pub distances: BTreeMap<(HostId, HostId), Duration>,
     /// Slow links that all messages from a host share.
@@ -118,6 +120,7 @@ impl Default for Links {
             loss: 0.0,
             duplication: 0.0,
             is_reliable: false,
+            is_multiplexed: false,
             distances: BTreeMap::new(),
             uplinks: BTreeMap::new(),
             downlinks: BTreeMap::new(),

@@ -17,6 +17,9 @@ use crate::{HostId, Sim, Work};
 /// Bytes that each lane of a send queue holds.
 const LANE_BYTES: usize = 3 << 20;
 
+/// QUIC sends a message of up to this many bytes ahead of its streams.
+const MAX_DATAGRAM: usize = 1_150;
+
 /// Longer messages are overtaken by shorter ones.
 const BULK_FROM: usize = 16 << 10;
 
@@ -29,8 +32,8 @@ const LONGEST_ROUND_TRIP: Duration = Duration::from_secs(3);
 /// One direction of a connection.
 #[derive(Debug)]
 pub(crate) struct Stream {
-    /// Short and long messages, each with the number of its bytes that have not left.
-    lanes: [VecDeque<(Delivery, usize)>; 2],
+    /// Datagrams, short and long messages, each with the number of its bytes that have not left.
+    lanes: [VecDeque<(Delivery, usize)>; 3],
     /// When the last packet arrives.
     arrives_at: Timestamp,
 }
@@ -56,7 +59,11 @@ impl Sim {
             let handshake = if is_new { (one_way * 4).min(LONGEST_WAIT) } else { Duration::ZERO };
             self.queue.push(now + handshake, Scheduled::Pump { from, to });
         }
-        let lane = &mut stream.lanes[usize::from(len > BULK_FROM)];
+        let lane = match len {
+            ..=MAX_DATAGRAM if self.links.is_multiplexed => &mut stream.lanes[0],
+            ..=BULK_FROM => &mut stream.lanes[1],
+            _ => &mut stream.lanes[2],
+        };
         if lane.iter().map(|(_, unsent)| unsent).sum::<usize>() < LANE_BYTES {
             lane.push_back((message, len));
         } else {

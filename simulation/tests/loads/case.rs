@@ -4,17 +4,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chitchat_protocol::LinkLimits;
-use chitchat_simulation::{Bottleneck, Sim, SimCa};
+use chitchat_simulation::{Bottleneck, Links, Sim, SimCa};
 
 const MS: Duration = Duration::from_millis(1);
 
 /// Pairs of regions, and the one-way delay between them in milliseconds.
 const REGIONS: [(usize, usize, u32); 3] = [(0, 1, 75), (0, 2, 125), (1, 2, 40)];
 
-/// All words with their defaults. Times are milliseconds, except `secs`.
+/// All words with their defaults. Times are milliseconds, except `warm` and `secs`.
 const WORDS: &[(&str, f64)] = &[
     ("nodes", 25.0),
     ("conn", 0.0), // connections with certificates, in place of datagrams
+    ("quic", 0.0), // those connections are multiplexed
+    ("warm", 3.0), // the load before the measurement, to which the nodes adapt
     ("secs", 5.0), // the length of the measurement
     ("interval", 500.0),
     // The load.
@@ -26,10 +28,12 @@ const WORDS: &[(&str, f64)] = &[
     // The network and the hosts.
     ("loss", 0.0),        // percent
     ("rtt", 0.0),         // between any two nodes
+    ("jitter", 0.0),      // reorders messages
     ("regions", 1.0),     // up to three
     ("trunk", 100_000.0), // kbit/s between two regions
     ("hubs", 0.0),        // all other nodes are behind NAT
     ("nat", 0.0),         // the number of nodes behind NAT
+    ("cut_off", 0.0),     // the number of nodes on the other side of a partition
     ("share", 0.0),       // each node has a core divided by this
     ("writer_kbit", 0.0), // the link from the first writer
     ("reader_kbit", 0.0), // the link to the last reader
@@ -44,6 +48,7 @@ const WORDS: &[(&str, f64)] = &[
 pub(crate) struct Case(BTreeMap<&'static str, f64>);
 
 impl Case {
+    /// If a word is repeated, the last one counts.
     pub(crate) fn parse(line: &str) -> Case {
         let mut words: BTreeMap<_, _> = WORDS.iter().copied().collect();
         for word in line.split_whitespace() {
@@ -92,20 +97,47 @@ impl Case {
             sim.run_for(self.time("interval") / nodes as u32);
         }
         sim.expect_within(400, "all see all", Sim::all_see_all);
-        let links = &mut sim.links;
+        self.limit_links(&mut sim.links);
+        sim.run_rounds(40);
+        self.impair(&mut sim);
+        sim
+    }
+
+    /// Replaces the conditions of a running cluster without NAT with those of this case.
+    pub(crate) fn impose(&self, sim: &mut Sim) {
+        sim.links.heal();
+        self.delay_links(&mut sim.links);
+        self.limit_links(&mut sim.links);
+        self.impair(sim);
+    }
+
+    fn delay_links(&self, links: &mut Links) {
+        let local = Links::default().delay;
+        links.jitter = self.time("jitter");
+        let one_way = self.time("rtt") / 2;
+        links.delay = local.start + one_way..local.end + one_way;
+    }
+
+    fn limit_links(&self, links: &mut Links) {
+        links.uplinks.clear();
+        links.downlinks.clear();
         links.uplinks.extend(self.link("writer_kbit").map(|link| (0, link)));
         links.downlinks.extend(self.link("reader_kbit").map(|link| (self.plain() - 1, link)));
-        for host in self.plain()..nodes {
+        for host in self.plain()..self.count("nodes") {
             links.uplinks.extend(self.link("odd_kbit").map(|link| (host, link)));
             links.downlinks.extend(self.link("odd_in_kbit").map(|link| (host, link)));
         }
-        sim.run_rounds(40);
-        for host in 0..nodes {
+    }
+
+    fn impair(&self, sim: &mut Sim) {
+        let hosts = Vec::from_iter(0..self.count("nodes"));
+        let (cut_off, others) = hosts.split_at(self.count("cut_off"));
+        sim.links.partition(cut_off, others);
+        for host in hosts {
             let share = if host < self.plain() { "share" } else { "odd_share" };
             sim.share_core(host, self.count(share) as u32);
         }
         sim.links.loss = self.number("loss") / 100.0;
-        sim
     }
 
     fn network(&self, seed: u64) -> Sim {
@@ -115,8 +147,8 @@ impl Case {
         sim.ca = self.has("conn").then(|| SimCa::new("ca"));
         let links = &mut sim.links;
         links.is_reliable = self.has("conn");
-        let one_way = self.time("rtt") / 2;
-        links.delay = links.delay.start + one_way..links.delay.end + one_way;
+        links.is_multiplexed = self.has("quic");
+        self.delay_links(links);
         let public = if self.has("hubs") { self.count("hubs") } else { nodes - self.count("nat") };
         links.connections.put_behind_nat(public..nodes);
         links.sites.extend((0..nodes).map(|host| (host, host % self.count("regions"))));

@@ -2,6 +2,7 @@
 //! (`case.rs`), with the figures that were last recorded for it.
 
 mod case;
+mod recovery;
 mod run;
 mod table;
 
@@ -18,7 +19,7 @@ const FILTER: &str = "CHITCHAT_LOADS";
 /// Measures the cases, half of them on a second thread.
 fn measure(rows: &[Row]) -> Vec<Row> {
     let every_second = |first| -> Vec<Row> {
-        rows.iter().skip(first).step_by(2).map(|row| run::measure(&row.case)).collect()
+        rows.iter().skip(first).step_by(2).map(|row| run::measure(&row.case, &run::SEEDS)).collect()
     };
     std::thread::scope(|scope| {
         let threads = [0, 1].map(|first| scope.spawn(move || every_second(first)));

@@ -13,10 +13,7 @@ use rand::{RngExt, SeedableRng};
 use crate::case::Case;
 use crate::table::Row;
 
-const SEEDS: [u64; 3] = [1, 2, 3];
-
-/// Seconds of load before the measurement, in which the nodes adapt to it.
-const WARM_UP: f64 = 3.0;
+pub(crate) const SEEDS: [u64; 3] = [1, 2, 3];
 
 #[derive(Clone, Copy)]
 enum Step {
@@ -48,15 +45,28 @@ struct Totals {
     false_deaths: usize,
 }
 
-pub(crate) fn measure(line: &str) -> Row {
-    let case = Case::parse(line);
+/// Measures the last phase of a line. `>` separates the phases, and each later one lists only how it
+/// differs from the first.
+pub(crate) fn measure(line: &str, seeds: &[u64]) -> Row {
+    let first = line.split('>').next().expect("a phase");
+    let phases = line.split('>').map(|changes| Case::parse(&format!("{first} {changes}")));
+    let phases: Vec<Case> = phases.collect();
+    let case = phases.last().expect("a phase");
     let mut totals = Totals::default();
-    for seed in SEEDS {
-        run(&case, &mut case.cluster(seed), &mut totals);
+    for seed in seeds {
+        let mut sim = phases[0].cluster(*seed);
+        for (phase, next) in phases.iter().zip(&phases[1..]) {
+            let length = phase.number("warm") + phase.number("secs") + 1.0;
+            let end = sim.now() + Duration::from_secs_f64(length);
+            play(phase, &mut sim, &mut Totals::default());
+            sim.run_for(end.since(sim.now()));
+            next.impose(&mut sim);
+        }
+        run(case, &mut sim, &mut totals);
     }
     totals.delays.sort();
     let delay = |percent: usize| totals.delays[totals.delays.len() * percent / 100].as_secs_f64();
-    let node_seconds = case.number("nodes") * case.number("secs") * SEEDS.len() as f64;
+    let node_seconds = case.number("nodes") * case.number("secs") * seeds.len() as f64;
     let once_to_other = |name| totals.written as f64 * (case.number(name) - 1.0).max(1.0);
     let figures = [
         delay(50) * 1e3,
@@ -70,32 +80,33 @@ pub(crate) fn measure(line: &str) -> Row {
     Row { case: line.to_owned(), figures }
 }
 
-/// The steps with their times in seconds.
+/// The steps with their times in seconds. The load outlasts the measurement by one second.
 fn schedule(case: &Case, seed: u64) -> Vec<(f64, Step)> {
     let mut rng = StdRng::seed_from_u64(seed);
-    let end = WARM_UP + case.number("secs");
+    let warm_up = case.number("warm");
+    let end = warm_up + case.number("secs");
     let every = |first: f64, period: f64| {
         (0..).map(move |n| first + f64::from(n) * period).take_while(move |at| *at < end + 1.0)
     };
-    let mut steps = vec![(WARM_UP, Step::Begin), (end, Step::End)];
+    let mut steps = vec![(warm_up, Step::Begin), (end, Step::End)];
     let writers = if case.has("writers") { case.count("writers") } else { case.plain() };
     let period = writers as f64 / case.number("rate");
     for host in 0..writers {
         // The first writer begins with the measurement, so that a rare batch ends within it.
         let first =
-            if host == 0 { (WARM_UP + 0.01) % period } else { rng.random_range(0.0..period) };
+            if host == 0 { (warm_up + 0.01) % period } else { rng.random_range(0.0..period) };
         steps.extend(every(first, period).map(|at| (at, Step::Batch(host))));
     }
     if case.has("rare") {
         let period = 1.0 / case.number("rare");
-        for at in every(WARM_UP, period) {
+        for at in every(warm_up, period) {
             let host = rng.random_range(writers..case.plain());
             steps.push((at + rng.random_range(0.0..period), Step::Rare(host)));
         }
     }
     if case.has("restart") {
         let hosts = (case.plain()..case.count("nodes")).cycle();
-        for (at, host) in every(WARM_UP, case.number("restart") / 1e3).zip(hosts) {
+        for (at, host) in every(warm_up, case.number("restart") / 1e3).zip(hosts) {
             steps.push((at, Step::Leave(host)));
             steps.push((at + 0.1, Step::Kill(host)));
             steps.push((at + 1.3, Step::Start(host)));
@@ -107,8 +118,19 @@ fn schedule(case: &Case, seed: u64) -> Vec<(f64, Step)> {
 
 fn run(case: &Case, sim: &mut Sim, totals: &mut Totals) {
     let zero = sim.now();
+    let writes = play(case, sim, totals);
+    sim.run_rounds(6);
+    totals.delays.extend(writes.iter().map(|write| delay(case, sim, write)));
+    totals.false_deaths += sim.false_deaths_since(zero).len();
+}
+
+/// Takes the steps of a case, and returns the measured writes.
+fn play(case: &Case, sim: &mut Sim, totals: &mut Totals) -> Vec<Write> {
+    let zero = sim.now();
+    // A value must differ from those of earlier phases, or writing it changes nothing.
+    let first_number = zero.as_micros().unsigned_abs();
     let mut writes = Vec::new();
-    for (number, (at, step)) in (1..).zip(schedule(case, sim.seed())) {
+    for (number, (at, step)) in (first_number..).zip(schedule(case, sim.seed())) {
         sim.run_for((zero + Duration::from_secs_f64(at)).since(sim.now()));
         let is_measured = sim.tap.is_some();
         match step {
@@ -133,9 +155,7 @@ fn run(case: &Case, sim: &mut Sim, totals: &mut Totals) {
             Step::End => count_traffic(sim, totals),
         }
     }
-    sim.run_rounds(6);
-    totals.delays.extend(writes.iter().map(|write| delay(case, sim, write)));
-    totals.false_deaths += sim.false_deaths_since(zero).len();
+    writes
 }
 
 fn write(sim: &mut Sim, owner: HostId, batch: &[(String, String)]) -> Write {

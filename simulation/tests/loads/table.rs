@@ -27,6 +27,10 @@ pub(crate) struct Row {
 }
 
 impl Row {
+    pub(crate) fn figure(&self, name: &str) -> f64 {
+        self.figures[COLUMNS.iter().position(|column| column.name == name).expect(name)]
+    }
+
     /// `None` for a comment or an empty line. The figures of a new case are 0.
     pub(crate) fn parse(line: &str) -> Option<Row> {
         if line.is_empty() || line.starts_with('#') {

@@ -1,0 +1,119 @@
+//! Changes the conditions under a running load. The times in which latency and traffic must recover
+//! are those that `docs/performance.md` states.
+
+use crate::run::{SEEDS, measure};
+
+/// Single keys, batches and large values, over connections and over datagrams.
+const LOADS: [&str; 6] = [
+    "conn nodes=10 rate=40",
+    "conn nodes=10 rate=40 keys=3",
+    "conn nodes=10 writers=2 rate=1 size=100000",
+    "conn quic nodes=10 writers=2 rate=1 size=100000 rtt=50",
+    "nodes=10 rate=40 keys=3",
+    "nodes=10 writers=2 rate=1 size=40000",
+];
+
+/// All nodes write for one second.
+const BURST: &str = "writers=0 rate=200 warm=0";
+
+/// Compares each load, `seconds` after the end of a disturbance, with an undisturbed run. Unless it
+/// says otherwise, the disturbance lasts for 8 s.
+fn assert_recovery(loads: &[&str], disturbance: &str, seconds: u32) {
+    let mut complaints = String::new();
+    for load in loads {
+        let undisturbed = measure(&format!("{load} warm=6 secs=6"), &SEEDS[..1]);
+        let line = format!("{load} secs=0 > warm=7 {disturbance} > warm={seconds} secs=6");
+        let recovered = measure(&line, &SEEDS[..1]);
+        let worse = recovered.worse_than(&undisturbed).join(", ");
+        if !worse.is_empty() {
+            complaints += &format!("\n{undisturbed}\n{recovered}  worse: {worse}\n");
+        }
+    }
+    assert!(complaints.is_empty(), "{complaints}");
+}
+
+#[test]
+fn writes_recover_from_a_burst() {
+    assert_recovery(&LOADS, BURST, 5);
+}
+
+#[test]
+fn writes_near_the_limit_of_pushes_recover_from_a_burst() {
+    let loads = ["conn nodes=10 rate=70", "conn nodes=10 writers=4 rate=100 keys=3"];
+    assert_recovery(&loads, BURST, 25);
+}
+
+#[test]
+fn writes_recover_from_a_slow_uplink() {
+    assert_recovery(&LOADS, "writer_kbit=256", 70);
+}
+
+#[test]
+fn writes_recover_from_a_slow_downlink() {
+    assert_recovery(&LOADS, "reader_kbit=256", 70);
+}
+
+#[test]
+fn writes_recover_from_packet_loss() {
+    assert_recovery(&LOADS, "loss=20", 5);
+}
+
+#[test]
+fn writes_recover_from_a_longer_round_trip() {
+    assert_recovery(&LOADS, "rtt=300", 15);
+}
+
+#[test]
+fn writes_recover_from_cpu_starvation() {
+    assert_recovery(&LOADS, "share=200", 90);
+}
+
+#[test]
+fn writes_recover_from_a_partition() {
+    assert_recovery(&LOADS, "cut_off=5 warm=15", 5);
+}
+
+#[test]
+fn writes_recover_from_a_rolling_restart() {
+    assert_recovery(&LOADS, "writers=1 odd=9 restart=2000 warm=0 secs=17", 15);
+}
+
+/// After some writes on a fast network, the writer's or a reader's link drops to `kbit`. Each of the
+/// next two writes must take at most the time of this many `copies`. Returns the false positives.
+fn slow_down(network: &str, size: u32, kbit: u32, copies: u32) -> f64 {
+    let fast = format!("{network} nodes=8 writers=1 rate=1 size={size} warm=0 secs=3");
+    let mut false_positives = 0.0;
+    for link in ["writer_kbit", "reader_kbit"] {
+        let row = measure(&format!("{fast} > {link}={kbit} rate=0.025 secs=78"), &SEEDS);
+        // Of six writes, that is the slowest.
+        assert!(row.figure("90th percentile") <= f64::from(copies * size * 8 / kbit), "{row}");
+        false_positives += row.figure("false deaths");
+    }
+    false_positives
+}
+
+#[test]
+fn a_link_that_slows_down_causes_no_collapse() {
+    for case @ (network, size, kbit) in [
+        ("conn quic", 100_000, 256),
+        ("conn quic rtt=50", 200_000, 1_000),
+        ("conn", 200_000, 1_000),
+        ("conn", 1_000_000, 2_000),
+        ("conn rtt=50", 200_000, 1_000),
+        ("", 40_000, 400),
+    ] {
+        assert_eq!(slow_down(network, size, kbit, 8), 0.0, "{case:?}");
+    }
+}
+
+/// Seven copies are already queued when the writer detects the change.
+#[test]
+fn pushes_into_a_very_slow_link_cause_no_false_positive() {
+    assert_eq!(slow_down("conn quic rtt=50", 100_000, 256, 10), 0.0);
+}
+
+/// Heartbeats wait behind the readers' first windows, so false positives are a documented limit here.
+#[test]
+fn writes_over_tcp_get_through_a_very_slow_link() {
+    slow_down("conn", 100_000, 256, 8);
+}
