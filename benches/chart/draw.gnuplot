@@ -13,7 +13,7 @@ set ytics nomirror ("30 ms" 30, "100 ms" 100, "300 ms" 300, "1 s" 1000, "3 s" 30
 set xlabel "value size"
 set border 3 linecolor "#666666"
 set grid ytics linetype 1 linecolor "#e5e5e5"
-set key bottom right Left reverse width -7 autotitle columnheader
+set key top left Left reverse width -7 autotitle columnheader
 
 set style data yerrorlines
 set pointsize 0.6
