@@ -22,7 +22,7 @@ pub enum Carrier {
 pub enum FallbackEvent<'a> {
     /// A retry of the preferred carrier at this address has failed.
     RetryFailed(SocketAddr, &'a ConnectError),
-    /// This peer, at this address, stays on the fallback. So many peers use it in all.
+    /// A peer stays on the fallback: its id, its address, and the total number of such peers.
     Lasts(&'a str, SocketAddr, usize),
 }
 
