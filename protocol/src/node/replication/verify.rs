@@ -79,6 +79,10 @@ impl<'a> View<'a> {
             }
             (None, None) => return Err(ProofError::NoCredential),
         };
+        let transfer = member.and_then(|member| member.incoming.transfer());
+        if transfer.is_some_and(|transfer| transfer.has_verified(&delta.head, &credential)) {
+            return Ok(None);
+        }
         let signed = delta.head.to_sign(&owner, &credential.bytes);
         if notary.verify(&credential.key, &signed, signature) {
             Ok(is_new.then_some(credential))

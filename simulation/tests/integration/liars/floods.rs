@@ -55,6 +55,15 @@ fn a_message_with_many_states_of_one_log_costs_a_few_checks() {
     assert!(checks(&sim) - before <= 10, "{} checks", checks(&sim) - before);
 }
 
+#[test]
+fn the_pieces_of_a_large_value_cost_each_reader_one_check() {
+    let mut sim = cluster(1, 4);
+    let before = checks(&sim);
+    sim.set(0, "large", &"x".repeat(100_000));
+    sim.expect_within(8, "all have the value", Sim::all_equal);
+    assert_eq!(checks(&sim) - before, 3);
+}
+
 /// Parts of a log with many versions but little content must be small too.
 #[test]
 fn no_lie_makes_a_node_keep_more_than_the_owner_has() {
