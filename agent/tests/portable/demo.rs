@@ -89,14 +89,19 @@ fn until(holds: impl Fn() -> bool) {
 #[test]
 fn the_check_performs_each_action_and_cleans_up() {
     // All links shake hands concurrently, and no node may be marked dead meanwhile.
-    let _cpu = reserve_cpu(200);
+    let cpu = reserve_cpu(200);
     let mut check = Running::start(&mut chitchat(["demo", "--check", TOLERATE_STALLS]));
     // Line by line, so that the deadline applies to each step.
     let mut told = String::new();
-    while !told.contains("all members reject the untrusted node") {
-        told.push_str(&check.line());
-        told.push('\n');
-    }
+    let mut read_until = |result: &str| {
+        while !told.contains(result) {
+            told.push_str(&check.line());
+            told.push('\n');
+        }
+    };
+    read_until("all links have switched to TCP");
+    drop(cpu);
+    read_until("all members reject the untrusted node");
     assert_eq!(check.wait(), Some(0));
     for node in ["node-2", "node-3", "node-4"] {
         assert!(told.contains(&format!("all others mark {node} dead")), "{told}");
