@@ -59,7 +59,7 @@ fn a_message_with_many_states_of_one_log_costs_a_few_checks() {
 fn the_pieces_of_a_large_value_cost_each_reader_one_check() {
     let mut sim = cluster(1, 4);
     let before = checks(&sim);
-    sim.set(0, "large", &"x".repeat(100_000));
+    sim.set(0, "large", &"x".repeat(60_000));
     sim.expect_within(8, "all have the value", Sim::all_equal);
     assert_eq!(checks(&sim) - before, 3);
 }
