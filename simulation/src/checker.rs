@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-use chitchat_protocol::{ClusterStateSnapshot, Incarnation, NodeId, NodeState, Timestamp};
+use chitchat_protocol::{
+    ClusterStateSnapshot, Incarnation, NodeId, NodeState, Timestamp, VersionedValue,
+};
 
 use crate::HostId;
 
@@ -43,19 +45,29 @@ pub struct View {
     pub keys: BTreeMap<String, Seen>,
 }
 
-impl View {
-    /// The view of a reader whose clock is behind by `lag`.
-    pub fn of(state: &NodeState, lag: Duration) -> View {
-        let seen = |entry: &chitchat_protocol::VersionedValue| Seen {
+impl Seen {
+    fn of(entry: &VersionedValue, lag: Duration) -> Seen {
+        Seen {
             version: entry.version(),
             value: entry.value().unwrap_or_default().to_owned(),
             deadline: entry.deadline().map(|deadline| deadline + lag),
-        };
+        }
+    }
+}
+
+impl View {
+    /// The view of a reader whose clock is behind by `lag`.
+    pub fn of(state: &NodeState, lag: Duration) -> View {
+        let keys = state.iter_prefix("").map(|(key, entry)| (key.to_owned(), Seen::of(entry, lag)));
+        View { keys: keys.collect(), ..View::without_keys(state) }
+    }
+
+    fn without_keys(state: &NodeState) -> View {
         View {
             incarnation: state.incarnation(),
             max_version: state.max_version(),
             watermark: state.last_gc_version(),
-            keys: state.iter_prefix("").map(|(key, entry)| (key.to_owned(), seen(entry))).collect(),
+            keys: BTreeMap::new(),
         }
     }
 }
@@ -67,8 +79,8 @@ struct Log {
     states: BTreeMap<u64, (u64, usize)>,
     /// By version.
     writes: BTreeMap<u64, Write>,
-    /// Versions of the keys in the latest state.
-    current: BTreeMap<String, u64>,
+    /// The keys of the latest state in order, with their versions.
+    current: Vec<(String, u64)>,
     /// Versions of the writes with a time to live.
     expiring: Vec<u64>,
 }
@@ -158,7 +170,9 @@ impl Checker {
                 continue;
             }
             if node_id == own {
-                self.own(node_id, View::of(state, lag))?;
+                let keys = state.iter_prefix("");
+                let keys = keys.map(|(key, entry)| (key, entry.version(), || Seen::of(entry, lag)));
+                self.record_own(node_id, &View::without_keys(state), keys)?;
             } else {
                 self.shown(at, observer, node_id, View::of(state, lag))?;
             }
@@ -173,6 +187,18 @@ impl Checker {
 
     /// The owner's own state defines what is correct.
     pub fn own(&mut self, node_id: &NodeId, view: View) -> Result<(), String> {
+        let keys = view.keys.iter().map(|(key, seen)| (&**key, seen.version, || seen.clone()));
+        self.record_own(node_id, &view, keys)
+    }
+
+    /// Takes the keys in order, with their versions. This runs after every write, so it copies only
+    /// the new values.
+    fn record_own<'a>(
+        &mut self,
+        node_id: &NodeId,
+        view: &View,
+        keys: impl Iterator<Item = (&'a str, u64, impl FnOnce() -> Seen)>,
+    ) -> Result<(), String> {
         let log = self.logs.entry((node_id.clone(), view.incarnation)).or_default();
         let version = view.max_version;
         let (before, gc_before) =
@@ -188,31 +214,30 @@ impl Checker {
             // Only expired keys can be missing now.
             return Ok(());
         }
-        log.states.insert(version, (g, view.keys.len()));
-        let mut ended: Vec<u64> = Vec::new();
-        log.current.retain(|key, write| {
-            let stays = view.keys.get(key).is_some_and(|seen| seen.version == *write);
-            if !stays {
-                ended.push(*write);
+        let mut previous = std::mem::take(&mut log.current).into_iter().peekable();
+        let mut ended = Vec::new();
+        for (key, written, seen) in keys {
+            while let Some(gone) = previous.next_if(|(old, at)| (&**old, *at) < (key, written)) {
+                ended.push(gone);
             }
-            stays
-        });
-        for write in ended {
-            log.writes.entry(write).and_modify(|write| write.ended = Some(version));
-        }
-        for (key, seen) in view.keys {
-            if log.current.contains_key(&key) {
+            if let Some(kept) = previous.next_if(|(old, at)| *at == written && old == key) {
+                log.current.push(kept);
                 continue;
             }
-            if seen.version <= before || seen.version > version {
-                return Err(format!("{node_id}: {key} was written at version {}", seen.version));
+            if written <= before || written > version {
+                return Err(format!("{node_id}: {key} was written at version {written}"));
             }
-            log.current.insert(key.clone(), seen.version);
+            log.current.push((key.to_owned(), written));
+            let seen = seen();
             if seen.deadline.is_some() {
-                log.expiring.push(seen.version);
+                log.expiring.push(written);
             }
-            log.writes.insert(seen.version, Write { key, seen, ended: None });
+            log.writes.insert(written, Write { key: key.to_owned(), seen, ended: None });
         }
+        for (_, write) in ended.into_iter().chain(previous) {
+            log.writes.entry(write).and_modify(|write| write.ended = Some(version));
+        }
+        log.states.insert(version, (g, log.current.len()));
         Ok(())
     }
 
