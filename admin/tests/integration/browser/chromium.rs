@@ -18,6 +18,9 @@ use super::webdriver::Session;
 const REQUIRED: &str = "CHITCHAT_REQUIRE_BROWSER";
 /// A browser is busy about half of the time.
 const CPU_PERCENT: usize = 50;
+/// Between the polls of a condition. Each takes about 15 ms of CPU time, so long waits poll less often.
+const MIN_PAUSE: Duration = Duration::from_millis(20);
+const MAX_PAUSE: Duration = Duration::from_millis(200);
 
 pub(crate) struct Browser {
     session: Session,
@@ -106,6 +109,8 @@ impl Browser {
             "--disable-background-networking".to_owned(),
             "--disable-component-update".to_owned(),
             "--disable-sync".to_owned(),
+            // Chromium loads these hidden pages even without a window.
+            "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup".to_owned(),
             format!("--user-data-dir={}", server.profile.path().display()),
         ];
         if is_root() {
@@ -136,7 +141,7 @@ impl Browser {
                 let page: String = self.run("return document.body.innerText").await;
                 panic!("never came true: {expression}\n{page}");
             }
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            tokio::time::sleep((begin.elapsed() / 2).clamp(MIN_PAUSE, MAX_PAUSE)).await;
         }
     }
 
@@ -162,8 +167,6 @@ impl Browser {
             .await;
         assert!(outside.is_empty(), "loaded from elsewhere: {outside:?}");
         let mut problems = self.log().await;
-        // The browser's own start page complains if the machine's network is slow or absent.
-        problems.retain(|line| !line.contains("\"chrome://"));
         problems.retain(|line| !expected.iter().any(|it| line.contains(it)));
         assert!(problems.is_empty(), "{problems:#?}");
         self.session.end().await;

@@ -45,9 +45,12 @@ async fn send(port: u16, method: Method, path: &str, body: &Value) -> Result<Val
 impl Session {
     /// Starts a browser with these flags.
     pub(crate) async fn start(port: u16, flags: &[String]) -> Self {
+        // Opens a blank page, because the default one doubles the CPU time of a start.
+        let prefs =
+            json!({ "session.restore_on_startup": 4, "session.startup_urls": ["about:blank"] });
         let wanted = json!({
             "browserName": "chrome",
-            "goog:chromeOptions": { "args": flags },
+            "goog:chromeOptions": { "args": flags, "prefs": prefs },
             "goog:loggingPrefs": { "browser": "ALL" },
         });
         let wanted = json!({ "capabilities": { "alwaysMatch": wanted } });
