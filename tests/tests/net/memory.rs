@@ -23,7 +23,7 @@ const BOUND: usize = 64 << 20;
 
 #[test]
 fn floods_and_endless_messages_take_bounded_memory() {
-    let _cpu = reserve_cpu(100);
+    let _cpu = reserve_cpu(50);
     let mut test = Command::new(env::current_exe().expect("this program"));
     test.args(["--exact", "memory::in_a_process_of_its_own", "--ignored", "--nocapture"]);
     let output = output(&mut test).expect("it runs");

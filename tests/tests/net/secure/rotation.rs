@@ -48,7 +48,7 @@ async fn has_write(reader: &ChitchatHandle, writer: &ChitchatHandle, number: u64
 }
 
 pub(crate) async fn certificates_and_then_the_ca_are_rotated_under_load<W: Wire>(wire: W) {
-    let _cpu = reserve_cpu(100);
+    let _cpu = reserve_cpu(50);
     let old = ClusterCa::generate(CLUSTER).unwrap();
     let new = ClusterCa::generate(CLUSTER).unwrap();
     let mut members = Vec::new();
