@@ -76,7 +76,10 @@ async fn each_fault_of_a_node_is_detected(visit: &Visit) {
         ["Leave", "left", "Rejoin"],
     ] {
         visit.press(action, "node-1").await;
-        visit.until_shown_by(&ALL[1..], "node-1", note).await;
+        // Its own card may or may not show a leave before the process exits.
+        for peer in &ALL[1..] {
+            visit.until_text(&format!("#{peer} .node-1"), note).await;
+        }
         visit.press(undo, "node-1").await;
         visit.until_all_agree().await;
     }
