@@ -89,7 +89,7 @@ fn until(holds: impl Fn() -> bool) {
 #[test]
 fn the_check_performs_each_action_and_cleans_up() {
     // All links shake hands concurrently, and no node may be marked dead meanwhile.
-    let cpu = reserve_cpu(200);
+    let cpu = reserve_cpu(100);
     let mut check = Running::start(&mut chitchat(["demo", "--check", TOLERATE_STALLS]));
     // Line by line, so that the deadline applies to each step.
     let mut told = String::new();
