@@ -8,7 +8,6 @@ use bytes::Bytes;
 use chitchat::tls::{ClusterCa, TlsConfig};
 use chitchat::transport::{Destination, OpenOptions, Transport, TransportSender};
 use chitchat::{ChitchatConfig, ChitchatHandle, Event};
-use chitchat_test_support::cores::reserve_cpu;
 use chitchat_tests::net::Wire;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -48,7 +47,6 @@ async fn has_write(reader: &ChitchatHandle, writer: &ChitchatHandle, number: u64
 }
 
 pub(crate) async fn certificates_and_then_the_ca_are_rotated_under_load<W: Wire>(wire: W) {
-    let _cpu = reserve_cpu(50);
     let old = ClusterCa::generate(CLUSTER).unwrap();
     let new = ClusterCa::generate(CLUSTER).unwrap();
     let mut members = Vec::new();
