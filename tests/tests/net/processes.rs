@@ -174,10 +174,13 @@ fn a_stranger_with_another_ca_causes_no_warning(transport: &'static str) {
         failures.unwrap_or_default()
     };
     until("it is rejected twice", &[&healthy, &stranger], || dials(&healthy) >= 2);
+    let is_rejection = |line: &&String| line.contains("unauthenticated client rejected");
+    let told = || healthy.log().iter().filter(is_rejection).count();
+    // The logs follow the counter, and arrive through other pipes.
+    until("both log it", &[&healthy, &stranger], || told() > 0 && !stranger.warnings().is_empty());
+    rounds_pass(&healthy, 10);
     assert_eq!(healthy.warnings(), [""; 0], "{}", healthy.transcript());
-    let lines = healthy.log();
-    let told = lines.iter().filter(|line| line.contains("unauthenticated client rejected")).count();
-    assert_eq!(told, 1, "{}", healthy.transcript());
+    assert_eq!(told(), 1, "{}", healthy.transcript());
     // Only the node with the possible misconfiguration logs a warning.
     let warnings = stranger.warnings();
     assert_eq!(warnings.len(), 1, "{}", stranger.transcript());
