@@ -10,7 +10,9 @@
 //!
 //! A program's `send` may be slower than the node. Heartbeats must then wait neither in the socket
 //! nor in the queue. So the task takes what has arrived before each send, and drops stale messages.
+//! Peers take turns, or those at the end of each burst would get nothing.
 
+use std::collections::{HashSet, VecDeque};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,8 +33,8 @@ use crate::ChitchatEnvelope;
 
 /// What a socket may add to the longest message: enough for a nonce, a tag and a signature.
 const SOCKET_OVERHEAD: usize = 256;
-/// Length of the send queue. It holds the bursts of a large transfer, which the node paces.
-/// Messages beyond it are dropped, and later rounds repair the loss.
+/// Length of the send queue, and of the backlog. They hold the bursts of a large transfer, which the
+/// node paces. Further messages are dropped, and later rounds repair the loss.
 const QUEUED_MESSAGES: usize = 1_024;
 /// The most messages that are received before a send, so that a flood cannot silence the node.
 const RECEIVED_PER_SEND: usize = 64;
@@ -50,6 +52,32 @@ struct Queued {
     to: SocketAddr,
     message: Bytes,
     queued_at: Instant,
+}
+
+/// The messages that the task has taken from the queue. Those for one peer keep their order.
+#[derive(Default)]
+struct Backlog {
+    messages: VecDeque<Queued>,
+    /// The peers that have had their turn.
+    served: HashSet<SocketAddr>,
+}
+
+impl Backlog {
+    /// Returns the number of dropped messages.
+    fn drop_stale(&mut self, max_wait: Duration) -> usize {
+        let stale = self.messages.partition_point(|queued| queued.queued_at.elapsed() > max_wait);
+        self.messages.drain(..stale).count()
+    }
+
+    fn pop(&mut self) -> Option<Queued> {
+        let index = self.messages.iter().position(|queued| !self.served.contains(&queued.to));
+        if index.is_none() || self.served.len() >= QUEUED_MESSAGES {
+            self.served.clear();
+        }
+        let next = self.messages.remove(index.unwrap_or(0))?;
+        self.served.insert(next.to);
+        Some(next)
+    }
 }
 
 impl native::Transport for Adapter {
@@ -169,13 +197,22 @@ impl SocketTask {
         mut queue: mpsc::Receiver<Queued>,
         closing: &Notify,
     ) -> anyhow::Result<()> {
+        let mut backlog = Backlog::default();
         loop {
+            let room = QUEUED_MESSAGES - backlog.messages.len();
+            backlog.messages.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(room));
+            self.sink.counters.dropped_sending.add(backlog.drop_stale(self.max_wait) as u64);
+            if let Some(next) = backlog.pop() {
+                self.receive_what_has_arrived().await?;
+                self.send(next).await;
+                tokio::task::coop::consume_budget().await;
+                continue;
+            }
             tokio::select! {
                 () = closing.notified() => queue.close(),
                 next = queue.recv() => {
                     let Some(next) = next else { return Ok(()) };
-                    self.receive_what_has_arrived().await?;
-                    self.send(next).await;
+                    backlog.messages.push_back(next);
                 }
                 received = self.socket.recv() => self.deliver(received?),
             }
@@ -198,11 +235,7 @@ impl SocketTask {
         self.sink.deliver(InboundMessage::new(envelope.message.into_bytes(), path));
     }
 
-    async fn send(&mut self, Queued { to, message, queued_at }: Queued) {
-        if queued_at.elapsed() > self.max_wait {
-            self.sink.counters.dropped_sending.add(1);
-            return;
-        }
+    async fn send(&mut self, Queued { to, message, .. }: Queued) {
         let len = message.len();
         let Err(error) = self.socket.send(to, ChitchatEnvelope::new(message)).await else {
             return self.sink.counters.sent(len);
@@ -219,5 +252,24 @@ impl Drop for SocketTask {
     /// Stops the node, even if the socket has panicked.
     fn drop(&mut self) {
         self.sink.close();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn peers_take_turns_and_each_keeps_its_order() {
+        let mut backlog = Backlog::default();
+        for (port, text) in [(1, "a1"), (1, "a2"), (1, "a3"), (2, "b1"), (2, "b2"), (3, "c1")] {
+            backlog.messages.push_back(Queued {
+                to: (Ipv4Addr::LOCALHOST, port).into(),
+                message: text.into(),
+                queued_at: Instant::now(),
+            });
+        }
+        let sent: Vec<Bytes> = std::iter::from_fn(|| Some(backlog.pop()?.message)).collect();
+        assert_eq!(sent, ["a1", "b1", "c1", "a2", "b2", "a3"]);
     }
 }
