@@ -131,7 +131,7 @@ fn containers_do_not_outvote_a_host(bridge: &str, seeds: &[&str], containers_fir
             let parts =
                 ["advertises", "172.17.0.1:7280", "10.77.0.1:7280", "the host reaches b from"];
             let explains = |line: &String| parts.iter().all(|part| line.contains(part));
-            until("it explains its address", &[&a], || a.log().iter().any(explains));
+            assert!(a.log().iter().any(explains), "{}", a.transcript());
         }
     }
 }
