@@ -140,7 +140,9 @@ async fn a_key_with_a_time_to_live_outlasts_a_restart_of_its_owner_under_the_old
         network.add_link(addr(host), addr(3)).await;
     }
     let d = start(4, 1, &network).await;
-    sleep(GRACE_PERIOD / 2).await;
+    // If `c` has marked the old run dead, its last heartbeats can revive it. 0.13 then has a single
+    // sample, and needs about 40 s: the phi threshold times the initial interval.
+    sleep(GRACE_PERIOD * 3 / 4).await;
 
     for node in [&a, &b, &c, &d] {
         let view = node.chitchat().lock_owned().await;
