@@ -3,11 +3,12 @@
 
 #![allow(clippy::print_stdout, reason = "the figures are of interest")]
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use bytes::Bytes;
 use chitchat::tls::ClusterCa;
+use chitchat::transport::conformance::host;
 use chitchat::transport::connections::ConnectionSender;
 use chitchat::transport::{
     Destination, Inbound, Inbox, OpenOptions, ReplyPath, Transport, TransportReceiver,
@@ -21,6 +22,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// Timeout for tests that hang.
 const GUARD: Duration = Duration::from_secs(60);
+/// A closed port.
+const NOBODY: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
 
 struct End {
     sender: ConnectionSender,
@@ -68,11 +71,17 @@ impl Link {
     async fn new() -> Link {
         let ca = ClusterCa::generate("chaos").unwrap();
         // If a connection ends with a reply unsent, b dials a's port at the IP address of the relay.
-        // That would bypass the relay, so a listens on another loopback address where there is one.
-        let hidden = if cfg!(target_os = "linux") { "127.0.0.2:0" } else { "127.0.0.1:0" };
-        let a = End::open(&ca, "a", hidden).await;
-        let b = End::open(&ca, "b", "127.0.0.1:0").await;
-        let relay = TcpRelay::new(b.addr(), LinkProfile::default()).await.unwrap();
+        // That would bypass the relay, so the nodes listen on different loopback addresses.
+        let (listen_a, listen_b) = if host::is_local([127, 0, 0, 2].into()) {
+            ("127.0.0.2:0", "127.0.0.1:0")
+        } else {
+            ("127.0.0.1:0", "[::1]:0")
+        };
+        let a = End::open(&ca, "a", listen_a).await;
+        let b = End::open(&ca, "b", listen_b).await;
+        // A relay listens on the IP address of its first target, and a needs IPv4.
+        let relay = TcpRelay::new(NOBODY, LinkProfile::default()).await.unwrap();
+        relay.set_target(b.addr());
         let to_b = Destination::node("b", [relay.addr()]);
         let mut link = Link { relay, a, b, to_b, rounds: 0 };
         link.heals().await;
@@ -134,7 +143,7 @@ fn connections_that_are_stalled_reset_or_half_closed_heal_and_leave_no_tasks() {
             link.heals().await;
         }
         let gone = link.relay.addr();
-        link.relay.set_target("127.0.0.1:1".parse().unwrap());
+        link.relay.set_target(NOBODY);
         link.relay.half_close();
         for _ in 0..20 {
             let _ = link.a.sender.send(&link.to_b, Bytes::from_static(b"nobody is there"));
@@ -206,7 +215,7 @@ async fn measure_cpu_per_virtual_second() {
                 link.relay.set_resetting(true);
             }
             _ => {
-                link.relay.set_target("127.0.0.1:1".parse().unwrap());
+                link.relay.set_target(NOBODY);
                 link.relay.set_resetting(false);
             }
         }
