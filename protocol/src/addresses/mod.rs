@@ -141,7 +141,11 @@ impl Addresses {
         // or if it reports loopback from another host.
         let sees_proxy = (seen.ip(), port) == (from.ip(), from.port())
             || seen.ip().is_loopback() && !from.ip().is_loopback();
-        let peer_overrules = seen_here.is_none() && !sees_proxy && !seen.ip().is_unspecified();
+        // Behind NAT64, a peer sees the translator's address, which belongs to the other family.
+        // The reply has confirmed the family that was dialled, so the vote must go to that one.
+        let sees_translator = route.is_some() && seen.is_ipv4() != from.is_ipv4();
+        let peer_overrules =
+            seen_here.is_none() && !sees_proxy && !sees_translator && !seen.ip().is_unspecified();
         let ip = if peer_overrules { seen.ip() } else { local?.ip };
         let mut addr = SocketAddr::new(ip, self.wildcard(ip.is_ipv4())?.port());
         if peer_overrules {

@@ -139,6 +139,38 @@ fn a_proxy_that_connects_over_another_family_does_not_hide_the_route() {
 }
 
 #[test]
+fn a_translator_between_the_families_does_not_hide_the_route() {
+    #[derive(Debug)]
+    struct SingleRoute(HostAddr);
+
+    impl Routes for SingleRoute {
+        fn source_for(&self, _: SocketAddr) -> Option<HostAddr> {
+            Some(self.0)
+        }
+    }
+
+    let both = ["0.0.0.0:7280", "[::]:7280"];
+    for (bound, source, seed, seen) in [
+        (&both[..], "2001:db8::1", "[64:ff9b::c000:209]:7280", "203.0.113.5:40000"),
+        (&both[1..], "2001:db8::1", "[64:ff9b::c000:209]:7280", "203.0.113.5:40000"),
+        (&both[..], "192.0.2.1", PUBLIC_SEED, "[64:ff9b::c000:201]:40000"),
+    ] {
+        let source = host_addr(source, 1);
+        let mut config = Config::new("cluster", "node");
+        config.bound_addrs = bound.iter().copied().map(addr).collect();
+        let mut stage = Stage {
+            addresses: Addresses::new(&config),
+            seeds: vec![addr(seed)],
+            ..Stage::without_routes()
+        };
+        stage.addresses.set_routes(Arc::new(SingleRoute(source)));
+        stage.addresses.set_host_addrs(&[source], &stage.seeds);
+
+        assert_eq!(stage.reply(seed, seen), [SocketAddr::new(source.ip, 7280)], "{bound:?}");
+    }
+}
+
+#[test]
 fn without_routes_peers_decide_but_no_other_host_makes_a_node_advertise_loopback() {
     let mut stage = Stage::without_routes();
     assert_eq!(stage.reply(PUBLIC_SEED, "127.0.0.6:7280"), []);
