@@ -1,4 +1,4 @@
-//! LZ4 compression of bodies. For the comparison with zstd, see "Why LZ4" in `docs/wire-format.md`.
+//! LZ4 compression of bodies. For the comparison with zstd, see `docs/wire-format.md`.
 
 #![deny(clippy::arithmetic_side_effects)]
 
@@ -34,22 +34,63 @@ fn seems_compressible(body: &[u8]) -> bool {
     block::compress(sample).len() < SAMPLE_LEN - SAMPLE_LEN / 8
 }
 
-/// Compresses the body of the message `plain`. `None` if the result is no shorter, or if it would
-/// expand by more than [`MAX_RATIO`], which recipients reject.
+/// Compresses the body of the message `plain`, or returns `None` if that does not make it smaller.
 pub(super) fn compress_message(envelope: Envelope, plain: &[u8]) -> Option<Vec<u8>> {
     let body = plain.get(ENVELOPE_LEN..)?;
     if body.len() < MIN_BODY_LEN || !seems_compressible(body) {
         return None;
     }
+
     let room = block::get_maximum_output_size(body.len());
     let mut out = Vec::with_capacity(ENVELOPE_LEN.saturating_add(room).saturating_add(MAX_VARINT));
     Envelope { flags: envelope.flags | COMPRESSED, ..envelope }.write(&mut out);
     Encoder::new(&mut out).put(&u64::try_from(body.len()).ok()?);
+
     let start = out.len();
     out.resize(start.checked_add(room)?, 0);
     let written = block::compress_into(body, out.get_mut(start..)?).ok()?;
     out.truncate(start.checked_add(written)?);
-    (out.len() < plain.len() && body.len() <= max_plain_len(out.len())).then_some(out)
+
+    // Recipients reject a message that expands too much. An LZ4 block cannot be padded, so leave
+    // enough of the body uncompressed instead.
+    if body.len() > max_plain_len(out.len()) {
+        let (prefix, rest) = body.split_at_checked(body.len().div_ceil(MAX_RATIO))?;
+        out.truncate(start);
+        write_with_prefix(&mut out, prefix, &block::compress(rest))?;
+    }
+
+    (out.len() < plain.len()).then_some(out)
+}
+
+/// Writes an LZ4 block that expands to `prefix`, followed by the content of `block`.
+///
+/// Every block starts with a run of literals, which this extends at its front. Matches stay valid,
+/// because their offsets are relative.
+fn write_with_prefix(out: &mut Vec<u8>, prefix: &[u8], block: &[u8]) -> Option<()> {
+    // The high half of the token counts the literals. If it is saturated, the following bytes are
+    // added to it, up to and including the first one that is not 255.
+    const SATURATED: usize = 15;
+
+    let (&token, mut rest) = block.split_first()?;
+    let mut literals = usize::from(token >> 4);
+    let mut continues = literals == SATURATED;
+    while continues {
+        let byte = *rest.split_off_first()?;
+        literals = literals.checked_add(byte.into())?;
+        continues = byte == u8::MAX;
+    }
+
+    let literals = literals.checked_add(prefix.len())?;
+    let in_token = u8::try_from(literals.min(SATURATED)).ok()?;
+    out.push((in_token << 4) | (token & 0x0f));
+    if let Some(excess) = literals.checked_sub(SATURATED) {
+        out.extend(std::iter::repeat_n(u8::MAX, excess / 255));
+        out.push(u8::try_from(excess % 255).ok()?);
+    }
+
+    out.extend_from_slice(prefix);
+    out.extend_from_slice(rest);
+    Some(())
 }
 
 /// Decompresses a body. The length is checked before anything is allocated, and the decompressor
@@ -76,4 +117,32 @@ pub(super) fn decompress_body(
 
 fn max_plain_len(message_len: usize) -> usize {
     message_len.saturating_mul(MAX_RATIO)
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{RngExt, SeedableRng};
+
+    use super::*;
+
+    #[test]
+    fn a_prefix_extends_a_run_of_literals_of_any_length() {
+        let mut rng = StdRng::seed_from_u64(1);
+        let noise: Vec<u8> = (0..600).map(|_| rng.random()).collect();
+
+        for literals in 0..noise.len() {
+            let content = [&noise[..literals], &[0; 100]].concat();
+            let compressed = block::compress(&content);
+
+            for prefix_len in [0, 1, 14, 15, 16, 255, 270, 600] {
+                let prefix = &noise[..prefix_len];
+                let mut extended = Vec::new();
+                write_with_prefix(&mut extended, prefix, &compressed).unwrap();
+
+                let expected = [prefix, &content].concat();
+                assert_eq!(block::decompress(&extended, expected.len()).unwrap(), expected);
+            }
+        }
+    }
 }

@@ -5,6 +5,7 @@ mod binding;
 mod busy;
 mod capacity;
 mod checker;
+mod compression;
 mod convergence;
 mod dead;
 mod deletion;
