@@ -11,6 +11,7 @@ use chitchat_protocol::{
 };
 
 use crate::events::Delivery;
+use crate::fingerprint::Fingerprint;
 use crate::{SimNotary, Work};
 
 /// Index of a host in its [`Sim`](crate::Sim).
@@ -54,6 +55,7 @@ pub struct Host {
     pub(crate) notary: Option<Arc<SimNotary>>,
     snapshot: Option<ClusterStateSnapshot>,
     first: Option<ClusterStateSnapshot>,
+    fingerprint: Fingerprint,
     /// How often a node has been started on this host.
     pub(crate) runs: usize,
     /// Messages of the node to addresses without a node, or of an address family that this host
@@ -95,6 +97,7 @@ impl Host {
             notary: None,
             snapshot: None,
             first: None,
+            fingerprint: Fingerprint::from_env(),
             runs: 0,
             wasted: 0,
             wake_ups: 0,
@@ -133,20 +136,26 @@ impl Host {
             answer_claims(node, &**notary, now);
         }
         while let Some(transmit) = node.poll_transmit() {
+            self.fingerprint.add_message(&transmit);
             outputs.messages.push(transmit);
         }
         if let Some(after) = node.publish() {
             if let Some(before) = &self.snapshot {
                 let holds =
                     |event: &Event| matches!(event, Event::Joined { .. } | Event::KeySet { .. });
-                let kept = diff(before, after).into_iter();
-                let kept = kept.filter(|event| !self.frugal || !holds(event));
+                let events = diff(before, after);
+                self.fingerprint.add(&events);
+                let kept = events.into_iter().filter(|event| !self.frugal || !holds(event));
                 self.events.extend(kept.map(|event| (now, event)));
             }
             outputs.published_before = self.snapshot.replace(after.clone());
         }
         while let Some(notice) = node.poll_notice() {
+            self.fingerprint.add(&notice);
             self.notices.push((now, notice));
+        }
+        if self.fingerprint.is_enabled() {
+            self.fingerprint.add(&(now, node.poll_timeout(), node.counters()));
         }
         outputs
     }
