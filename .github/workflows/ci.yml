@@ -16,6 +16,26 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
+  # The Linux job has these checks too, but this one reports within minutes.
+  lint:
+    name: Formatting, Clippy and rustdoc
+    if: github.event_name != 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Install the Rust version of the Linux job
+        run: |
+          rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt --no-self-update
+          rustup default 1.95.0
+      - run: cargo fmt --all --check
+      - uses: Swatinem/rust-cache@v2
+        with:
+          save-if: ${{ github.ref == 'refs/heads/main' }}
+      - run: .ci/run clippy docs
+
   linux:
     name: ${{ github.event_name == 'schedule' && 'New seeds, dependencies and advisories' || 'All checks on Linux' }}
     runs-on: ubuntu-24.04
@@ -36,7 +56,14 @@ jobs:
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup component add clippy rustfmt
           apt-get update -qq
-          apt-get install -y -qq python3-pip
+          apt-get install -y -qq python3-pip zstd
+      - uses: Swatinem/rust-cache@v2
+        with:
+          # The scripts pin the tools and the releases that this directory holds.
+          cache-directories: ~/.cache/chitchat-ci
+          key: ${{ hashFiles('.ci/lib.sh', '.ci/parts/*') }}
+          # The scheduled run builds other versions of the dependencies.
+          save-if: ${{ github.event_name == 'push' }}
       - run: .ci/run
         if: github.event_name != 'schedule'
       - run: .ci/run daily
@@ -61,6 +88,9 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup update stable --no-self-update && rustup default stable
+      - uses: Swatinem/rust-cache@v2
+        with:
+          save-if: ${{ github.ref == 'refs/heads/main' }}
       - run: cargo run --locked --bin chitchat -- demo --check
       - run: cargo test --locked --workspace --no-fail-fast
         if: ${{ !cancelled() }}
