@@ -37,6 +37,7 @@ const WORDS: &[(&str, f64)] = &[
     ("share", 0.0),       // each node has a core divided by this
     ("writer_kbit", 0.0), // the link from the first writer
     ("reader_kbit", 0.0), // the link to the last reader
+    ("queue", 300.0),     // the time that a packet can wait for a limited link
     // Odd members are the last nodes, and count neither as writers nor as readers.
     ("odd", 0.0),
     ("odd_kbit", 0.0),    // the link from each
@@ -75,7 +76,7 @@ impl Case {
     }
 
     fn link(&self, name: &str) -> Option<Bottleneck> {
-        self.has(name).then(|| Bottleneck::new(self.count(name) as u64, 300 * MS))
+        self.has(name).then(|| Bottleneck::new(self.count(name) as u64, self.time("queue")))
     }
 
     /// The number of members that are not odd.

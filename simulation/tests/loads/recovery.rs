@@ -106,7 +106,7 @@ fn a_link_that_slows_down_causes_no_collapse() {
     }
 }
 
-/// Seven copies are already queued when the writer detects the change.
+/// The pushed windows are already queued when the writer detects the change.
 #[test]
 fn pushes_into_a_very_slow_link_cause_no_false_positive() {
     assert_eq!(slow_down("conn quic rtt=50", 100_000, 256, 10), 0.0);
@@ -116,4 +116,12 @@ fn pushes_into_a_very_slow_link_cause_no_false_positive() {
 #[test]
 fn writes_over_tcp_get_through_a_very_slow_link() {
     slow_down("conn", 100_000, 256, 8);
+}
+
+/// The queue holds 1,000 packets, as is usual for an interface. Heartbeats cannot overtake them.
+#[test]
+fn pushes_into_a_deep_queue_cause_no_false_positive() {
+    for size in [30_000, 100_000, 200_000] {
+        assert_eq!(slow_down("conn quic rtt=50 queue=12000", size, 1_000, 10), 0.0, "{size}");
+    }
 }
