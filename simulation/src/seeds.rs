@@ -84,6 +84,15 @@ pub fn for_seeds(count: u64, property: impl Fn(u64) + Sync) {
     );
 }
 
+/// Returns a builder for a thread with the current thread's name, which identifies the test.
+pub fn worker_thread() -> std::thread::Builder {
+    let builder = std::thread::Builder::new();
+    match std::thread::current().name() {
+        Some(name) => builder.name(name.to_owned()),
+        None => builder,
+    }
+}
+
 /// The failed seeds and their messages.
 fn failures_of(seeds: &[u64], property: impl Fn(u64) + Sync) -> Vec<(u64, String)> {
     let next = AtomicU64::new(0);
@@ -101,7 +110,7 @@ fn failures_of(seeds: &[u64], property: impl Fn(u64) + Sync) -> Vec<(u64, String
     let threads = std::thread::available_parallelism().map_or(2, usize::from);
     std::thread::scope(|scope| {
         for _ in 0..threads {
-            scope.spawn(work);
+            worker_thread().spawn_scoped(scope, work).expect("a thread");
         }
     });
     let mut failures = failures.into_inner().unwrap_or_else(|poison| poison.into_inner());
@@ -128,6 +137,12 @@ mod tests {
         let command = command(3);
         assert!(command.contains("CHITCHAT_SIM_SEED=3 cargo test"), "{command}");
         assert!(command.ends_with("a_failure_says_its_seed_and_the_command_that_replays_it"));
+    }
+
+    #[test]
+    fn workers_have_the_name_of_their_test() {
+        let test = std::thread::current();
+        for_seeds(1, |_| assert_eq!(std::thread::current().name(), test.name()));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use chitchat_protocol::message::Content;
 use chitchat_protocol::{Event, NodeStatus, Notice};
-use chitchat_simulation::{HostId, Sim, Tail};
+use chitchat_simulation::{HostId, Sim, Tail, worker_thread};
 
 const HALF_AN_HOUR: Duration = Duration::from_secs(1_800);
 
@@ -287,7 +287,7 @@ fn a_node_that_hears_nobody_for_long_goes_on_running() {
     // Rule D7: after the delay, all others are dead, and the node continues. A busy loop on its own
     // timers could not be interrupted, so it runs in a thread.
     let (sender, receiver) = mpsc::channel();
-    std::thread::spawn(move || {
+    let simulate = move || {
         let mut sim = Sim::cluster(9, 5);
         sim.run_rounds(40);
         sim.links.partition(&[0], &[1, 2, 3, 4]);
@@ -296,9 +296,12 @@ fn a_node_that_hears_nobody_for_long_goes_on_running() {
         sim.links.heal();
         sim.run_rounds(15);
         sender.send((alone, sim.all_see_all())).ok();
-    });
+    };
+    let worker = worker_thread().spawn(simulate).expect("a thread");
+
     let outcome = receiver.recv_timeout(Duration::from_secs(30));
     assert_eq!(outcome, Ok((1, true)), "a timeout: the node never returned from a call");
+    worker.join().expect("no panic");
 }
 
 fn cluster_of_which_twelve_of_twenty_crashed() -> Sim {

@@ -8,6 +8,8 @@ mod table;
 
 use std::path::Path;
 
+use chitchat_simulation::worker_thread;
+
 use table::Row;
 
 /// If this is set, the test rewrites the table.
@@ -22,7 +24,9 @@ fn measure(rows: &[Row]) -> Vec<Row> {
         rows.iter().skip(first).step_by(2).map(|row| run::measure(&row.case, &run::SEEDS)).collect()
     };
     std::thread::scope(|scope| {
-        let threads = [0, 1].map(|first| scope.spawn(move || every_second(first)));
+        let threads = [0, 1].map(|first| {
+            worker_thread().spawn_scoped(scope, move || every_second(first)).expect("a thread")
+        });
         threads.into_iter().flat_map(|thread| thread.join().expect("the cases run")).collect()
     })
 }
