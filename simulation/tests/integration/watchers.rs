@@ -2,7 +2,7 @@
 //! snapshots.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, UNIX_EPOCH};
 
 use chitchat_protocol::{CertificateInfo, Event, LinkLimits, Timestamp};
 use chitchat_simulation::{HostId, Replayed, Sim, for_seeds, text_of};
@@ -51,7 +51,8 @@ fn every_kind_of_change_reaches_every_watcher() {
     assert!(reached(&sim, &others, begin, deleted("key")) <= soon);
 
     let begin = sim.now();
-    let certificate = CertificateInfo::new(SystemTime::now(), BTreeMap::new(), None);
+    let expires_at = UNIX_EPOCH + Duration::from_millis(sim.wall_clock());
+    let certificate = CertificateInfo::new(expires_at, BTreeMap::new(), None);
     sim.with(4, |node, now| node.set_certificate(certificate, now));
     sim.run_rounds(8);
     let renewed = |event: &Event| matches!(event, Event::CertificateChanged { id } if &*id.node_id == "node-4");
