@@ -1,4 +1,7 @@
-//! Runs a property with many seeds.
+//! Chooses the seeds and sizes of simulations.
+//!
+//! The default run is quick: it uses few seeds and small clusters. `CHITCHAT_ALL_SEEDS=1` selects
+//! the full run.
 
 use std::any::Any;
 use std::ops::Range;
@@ -13,7 +16,7 @@ const REPLAY: &str = "CHITCHAT_SIM_SEED";
 const COUNT: &str = "CHITCHAT_SIM_SEEDS";
 /// The first seed, together with the variable above.
 const FIRST: &str = "CHITCHAT_SIM_FIRST";
-/// If this is 1, as in `.ci/run`, sweeps run in full.
+/// If this is 1, as in `.ci/run`, tests run with all their seeds and at their full size.
 const ALL: &str = "CHITCHAT_ALL_SEEDS";
 /// If this is 1, as in `.ci/run daily`, sweeps run today's seeds instead of the fixed ones.
 const DAILY: &str = "CHITCHAT_DAILY_SEEDS";
@@ -35,6 +38,23 @@ pub fn chosen_nodes() -> Option<usize> {
     number_of(NODES).map(|nodes| usize::try_from(nodes).expect("a number of nodes"))
 }
 
+/// Returns whether this is the full run.
+pub fn is_full_run() -> bool {
+    number_of(ALL) == Some(1)
+}
+
+/// Returns `full` in the full run, and `quick` otherwise.
+pub fn quick_or_full<T>(quick: T, full: T) -> T {
+    if is_full_run() { full } else { quick }
+}
+
+/// Returns `count` seeds in the full run, and a tenth of them, rounded up, otherwise.
+///
+/// Unlike with [`for_seeds`], no environment variable replaces them with other seeds.
+pub fn fixed_seeds(count: u64) -> Range<u64> {
+    0..quick_or_full(count.div_ceil(10), count)
+}
+
 /// Seeds that change every day, but are the same on all machines.
 fn seeds_of_today(count: u64) -> Range<u64> {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -44,20 +64,28 @@ fn seeds_of_today(count: u64) -> Range<u64> {
 
 /// The command that repeats a seed of the current test.
 fn command(seed: u64) -> String {
+    let size = quick_or_full(String::new(), format!("{ALL}=1 "));
     let nodes = chosen_nodes().map(|nodes| format!("{NODES}={nodes} ")).unwrap_or_default();
     let thread = std::thread::current();
     let name = thread.name().unwrap_or_default();
-    format!("{nodes}{REPLAY}={seed} cargo test -p chitchat-simulation {name}")
+    format!("{size}{nodes}{REPLAY}={seed} cargo test -p chitchat-simulation {name}")
 }
 
 /// Runs a property for seeds from 0 to `count`, on all cores. Without `CHITCHAT_ALL_SEEDS=1`, runs
-/// a quarter of them. Panics with the failed seeds.
+/// a tenth of them. Panics with the failed seeds.
 ///
 /// `CHITCHAT_SIM_SEED=n` runs one seed. `CHITCHAT_SIM_SEEDS=n` changes the number of seeds, and
 /// `CHITCHAT_SIM_FIRST=n` the first one. `CHITCHAT_DAILY_SEEDS=1` runs `count` seeds that change
 /// every day.
-#[allow(clippy::print_stdout)]
 pub fn for_seeds(count: u64, property: impl Fn(u64) + Sync) {
+    for_seeds_at_least(1, count, property);
+}
+
+/// Like [`for_seeds`], but the quick run includes the first `minimum` seeds.
+///
+/// Use it if the seed also selects a case, such as a kind of network or an attack.
+#[allow(clippy::print_stdout)]
+pub fn for_seeds_at_least(minimum: u64, count: u64, property: impl Fn(u64) + Sync) {
     if let Some(seed) = replayed_seed() {
         property(seed);
         return;
@@ -68,8 +96,7 @@ pub fn for_seeds(count: u64, property: impl Fn(u64) + Sync) {
             first..first + count
         }
         None if number_of(DAILY) == Some(1) => seeds_of_today(count),
-        None if number_of(ALL) == Some(1) => 0..count,
-        None => 0..count.div_ceil(4),
+        None => 0..fixed_seeds(count).end.max(minimum),
     };
     println!("seeds {seeds:?}");
     let seeds: Vec<u64> = seeds.collect();

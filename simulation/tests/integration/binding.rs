@@ -8,7 +8,7 @@ use chitchat_protocol::message::{Content, Gossip, Message, Rejection};
 use chitchat_protocol::{
     ClusterStateSnapshot, Counters, Incarnation, LogDelta, NodeHealth, NodeId, Notice, Origin, Path,
 };
-use chitchat_simulation::{Captured, Puppet, Replayed, Sim};
+use chitchat_simulation::{Captured, Puppet, Replayed, Sim, fixed_seeds};
 
 fn cluster(seed: u64, count: usize) -> Sim {
     let mut sim = Sim::new(seed);
@@ -72,7 +72,7 @@ fn look(sim: &Sim) -> Before {
 
 /// Checks that mallory's message in the name of node-2 is counted, reported and ignored.
 fn is_rejected(content: impl Fn(Vec<LogDelta<'static>>) -> Content<'static>, answers: bool) {
-    for seed in 0..5 {
+    for seed in fixed_seeds(5) {
         let mut sim = cluster(seed, 4);
         let mut mallory = mallory(&mut sim);
         let echo =
@@ -167,7 +167,7 @@ fn a_member_that_is_too_large_in_each_of_its_runs_leaves_room_for_other_notices(
 #[test]
 fn only_whom_we_asked_may_answer_whatever_its_certificate() {
     // Mallory uses its own name, and knows the nonce of a request to node-2.
-    for seed in 0..5 {
+    for seed in fixed_seeds(5) {
         let mut sim = cluster(seed, 4);
         let mut mallory = mallory(&mut sim);
         let bodies = [
@@ -198,7 +198,7 @@ fn only_whom_we_asked_may_answer_whatever_its_certificate() {
 #[test]
 fn what_a_verified_peer_relays_of_others_is_taken_as_hearsay() {
     // Two nodes that cannot reach each other receive each other's state through the rest.
-    for seed in 0..5 {
+    for seed in fixed_seeds(5) {
         let mut sim = cluster(seed, 4);
         sim.links.partition(&[0], &[3]);
         sim.set(3, "key", "value");

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use chitchat_protocol::{LinkLimits, NodeStatus};
-use chitchat_simulation::{Captured, HostId, Sim, chosen_nodes};
+use chitchat_simulation::{Captured, HostId, Sim, chosen_nodes, fixed_seeds};
 
 /// A stream transport with this capacity.
 fn link(capacity: usize) -> LinkLimits {
@@ -105,7 +105,7 @@ fn with_few_partners_nobody_dies_falsely_after_partitions_and_restarts() {
 
 #[test]
 fn nodes_that_start_together_open_few_connections_beyond_their_sets() {
-    for seed in 0..3 {
+    for seed in fixed_seeds(3) {
         let mut sim = Sim::new(seed);
         (sim.checker, sim.tap) = (None, Some(Vec::new()));
         // Within five rounds, in each of which many slots change hands.
@@ -136,7 +136,7 @@ fn below_the_capacity_everybody_is_asked() {
 
 #[test]
 fn halves_with_little_room_merge_when_their_partition_heals() {
-    for seed in 0..5 {
+    for seed in fixed_seeds(5) {
         let mut sim = cluster(seed, 40, 8);
         sim.expect_within(12, "all see all", Sim::all_see_all);
         let (one, other): (Vec<HostId>, Vec<HostId>) = (0..40).partition(|host| host % 2 == 0);
@@ -154,7 +154,7 @@ fn halves_with_little_room_merge_when_their_partition_heals() {
 
 #[test]
 fn with_little_room_the_dead_and_the_left_make_place_at_once_and_nobody_dies_falsely() {
-    for seed in 0..5 {
+    for seed in fixed_seeds(5) {
         let mut sim = cluster(seed, 60, 12);
         sim.expect_within(12, "all see all", Sim::all_see_all);
         sim.run_rounds(40);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::{LinkLimits, NodeStatus, Target};
-use chitchat_simulation::{HostId, Sim};
+use chitchat_simulation::{HostId, Sim, fixed_seeds};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -82,7 +82,8 @@ const PARTITIONS: [(Duration, Duration); 3] = [
 fn check_merges(seeds: u64, half: usize, awake: Duration) {
     for (apart, limit) in PARTITIONS {
         let skipped = apart.saturating_sub(awake);
-        let mut times: Vec<_> = (0..seeds).map(|seed| merge(seed, half, apart, skipped)).collect();
+        let mut times: Vec<_> =
+            fixed_seeds(seeds).map(|seed| merge(seed, half, apart, skipped)).collect();
         times.sort();
         let (median, longest) = (times[times.len() / 2], times[times.len() - 1]);
         println!("halves of {half}, {apart:?} apart: median {median:?}, at most {longest:?}");
@@ -110,7 +111,7 @@ fn halves_merge_after_all_rounds_of_a_long_partition() {
 
 #[test]
 fn a_seed_that_restarts_is_dialled_at_once_however_long_it_was_dead() {
-    for seed in 0..10 {
+    for seed in fixed_seeds(10) {
         let mut sim = Sim::cluster(seed, 8);
         sim.expect_within(60, "all see all", Sim::all_see_all);
         [0, 4, 5, 6, 7].into_iter().for_each(|host| sim.kill(host));

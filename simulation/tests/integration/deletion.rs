@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::{Config, DeltaEntry, DeltaOp, Event, Head, LinkLimits, LogDelta};
-use chitchat_simulation::{Puppet, Sim, text_of};
+use chitchat_simulation::{Puppet, Sim, fixed_seeds, text_of};
 
 const GRACE: Duration = Duration::from_secs(8);
 
@@ -86,7 +86,7 @@ fn a_log_of_many_keys_reaches_a_node_that_was_cut_off_for_long() {
 fn a_key_deleted_while_a_replica_was_cut_off_is_gone_soon_after() {
     // The partition outlasts the deletion and its grace period. Two exchanges after reconnecting
     // must be sufficient.
-    for seed in 0..10 {
+    for seed in fixed_seeds(10) {
         let mut sim = Sim::cluster_with(seed, 3, LinkLimits::new(1_400, 1_400), short_grace);
         for number in 0..30 {
             sim.set(0, &format!("key-{number}"), &text_of(300, number));
@@ -233,7 +233,7 @@ fn a_replica_catches_up_whatever_the_delete_rate() {
 #[test]
 fn replicas_of_a_dead_owner_agree_on_what_was_deleted() {
     // The owner dies with a higher watermark than some replicas.
-    for seed in 0..20 {
+    for seed in fixed_seeds(20) {
         let mut sim = Sim::cluster_with(seed, 5, LinkLimits::new(1_400, 1_400), short_grace);
         for number in 0..20 {
             sim.set(0, &format!("key-{number}"), &text_of(400, number));

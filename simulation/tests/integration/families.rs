@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use chitchat_protocol::{Event, HostAddr, LinkLimits, NodeState, NodeStatus};
-use chitchat_simulation::{HostId, Sim, for_seeds};
+use chitchat_simulation::{HostId, Sim, fixed_seeds, for_seeds, quick_or_full};
 
 /// Has both families in clusters of three.
 const A: HostId = 0;
@@ -66,7 +66,7 @@ fn failed(sim: &Sim, by: HostId, node_id: &str) -> usize {
 #[test]
 fn nodes_of_one_family_each_converge_through_one_of_both_and_waste_no_round() {
     for configured in [true, false] {
-        for seed in 0..20 {
+        for seed in fixed_seeds(20) {
             let mut sim = cluster(seed, &[Stack::Dual, Stack::V4, Stack::V6], configured);
             sim.expect_within(8, "all see all", Sim::all_see_all);
             for host in [A, B, C] {
@@ -98,7 +98,7 @@ fn nodes_of_one_family_each_converge_through_one_of_both_and_waste_no_round() {
 fn a_node_that_loses_a_family_goes_on_in_the_other_and_is_the_same_when_it_is_back() {
     // The generation must not change.
     for configured in [true, false] {
-        for seed in 0..20 {
+        for seed in fixed_seeds(20) {
             let mut sim = cluster(seed, &[Stack::Dual, Stack::V4, Stack::V6], configured);
             sim.expect_within(8, "all see all", Sim::all_see_all);
             let before = sim.host(A).running().incarnation();
@@ -132,7 +132,7 @@ fn a_node_that_loses_a_family_goes_on_in_the_other_and_is_the_same_when_it_is_ba
 
 #[test]
 fn in_a_mixed_cluster_no_message_goes_where_it_cannot_arrive() {
-    for seed in 0..5 {
+    for seed in 0..quick_or_full(2, 5) {
         let mut stacks = vec![Stack::Dual; 4];
         stacks.extend([Stack::V4; 6]);
         stacks.extend([Stack::V6; 6]);
@@ -168,7 +168,7 @@ fn a_single_member_out_of_reach_does_not_make_all_others_ask_more_peers() {
 #[test]
 fn a_peer_whose_addresses_are_of_no_use_is_reached_the_way_that_it_came() {
     // It advertises only IPv4, but connects over IPv6, such as through a translator.
-    for seed in 0..10 {
+    for seed in fixed_seeds(10) {
         let mut sim = cluster(seed, &[Stack::V6], true);
         let mut config = Sim::config("translated");
         config.bound_addrs = wildcards(Stack::Dual);

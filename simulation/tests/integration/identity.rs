@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use chitchat_protocol::message::SelfReport;
 use chitchat_protocol::{Event, Incarnation, LinkLimits, NodeStatus, Notice, Timestamp};
-use chitchat_simulation::{Claim, Puppet, Sim};
+use chitchat_simulation::{Claim, Puppet, Sim, fixed_seeds};
 
 #[test]
 fn a_higher_generation_takes_the_place_of_the_former_at_once() {
@@ -66,7 +66,7 @@ fn fifteen_hundred_restarts_leave_one_state_and_kill_nobody() {
 fn the_state_of_a_restarted_node_is_its_own_alone() {
     // The new process has the same generation but fewer keys. Peers must neither restore old keys
     // nor delete new ones.
-    for seed in 0..10 {
+    for seed in fixed_seeds(10) {
         let mut sim = Sim::cluster_with(seed, 5, LinkLimits::default(), |config| {
             config.reject_future_generations = false;
             config.generation_id = Some(7);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chitchat_protocol::message::Content;
 use chitchat_protocol::{DeltaOp, Event, Head, Lease, NodeStatus, WriteError};
-use chitchat_simulation::{HostId, Puppet, Sim, SimCa};
+use chitchat_simulation::{HostId, Puppet, Sim, SimCa, fixed_seeds};
 
 const LEASE: Duration = Duration::from_secs(10);
 
@@ -34,7 +34,7 @@ fn has(sim: &Sim, host: HostId) -> bool {
 #[test]
 fn a_lease_ends_in_time_everywhere_although_its_owner_crashed() {
     // Each of six hops may only add its transit time.
-    for seed in 0..5 {
+    for seed in fixed_seeds(5) {
         let mut sim = line(seed, 7);
         let begin = sim.now();
         lease(&mut sim, "me", LEASE);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::{Event, Limits, NodeStatus, WriteError};
-use chitchat_simulation::{HostId, Sim};
+use chitchat_simulation::{HostId, Sim, fixed_seeds};
 
 fn leave(sim: &mut Sim, host: HostId) {
     sim.with(host, |node, now| node.leave(now));
@@ -11,7 +11,7 @@ fn leave(sim: &mut Sim, host: HostId) {
 
 #[test]
 fn a_leave_is_known_everywhere_within_two_rounds() {
-    for seed in 0..10 {
+    for seed in fixed_seeds(10) {
         let mut sim = Sim::cluster(seed, 10);
         sim.run_rounds(10);
         leave(&mut sim, 9);

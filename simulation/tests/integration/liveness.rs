@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use chitchat_protocol::message::Content;
 use chitchat_protocol::{Event, NodeStatus, Notice};
-use chitchat_simulation::{HostId, Sim, Tail, worker_thread};
+use chitchat_simulation::{HostId, Sim, Tail, fixed_seeds, worker_thread};
 
 const HALF_AN_HOUR: Duration = Duration::from_secs(1_800);
 
@@ -40,7 +40,7 @@ fn nobody_lists_it_live_for_two_minutes(sim: &mut Sim) {
 }
 
 fn the_partition_heals(dead_for: Duration) {
-    for seed in 0..5 {
+    for seed in fixed_seeds(5) {
         let mut sim = peers_with_three_heartbeats(seed, dead_for);
         let begin = sim.now();
         sim.links.heal();
@@ -59,7 +59,7 @@ fn the_partition_heals(dead_for: Duration) {
 
 /// The new node connects to the three peers in intervals of 2.5 s.
 fn a_joiner_meets_rising_heartbeats(dead_for: Duration) {
-    for seed in 0..5 {
+    for seed in fixed_seeds(5) {
         let mut sim = peers_with_three_heartbeats(seed, dead_for);
         let joiner = sim.add_host(Sim::config("joiner"), &[1, 2, 3]);
         sim.links.heal();

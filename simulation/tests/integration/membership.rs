@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chitchat_protocol::{Config, ConfigError, Event, LinkLimits, NodeStatus, Timestamp};
-use chitchat_simulation::Sim;
+use chitchat_simulation::{Sim, fixed_seeds};
 
 /// The shortest valid grace period is eight times the detection time.
 fn short_grace(config: &mut Config) {
@@ -62,7 +62,7 @@ fn all_are_seeds(seed: u64, count: usize) -> Sim {
 /// Most of the seeds that reply first have just started too.
 #[test]
 fn nodes_added_together_have_the_keys_of_the_cluster_when_they_have_joined() {
-    for seed in 0..5 {
+    for seed in fixed_seeds(5) {
         let mut sim = all_are_seeds(seed, 13);
         for host in 0..3 {
             sim.start(host);
@@ -89,7 +89,7 @@ fn nodes_added_together_have_the_keys_of_the_cluster_when_they_have_joined() {
 #[test]
 fn the_first_nodes_of_a_cluster_have_soon_joined_although_all_are_seeds() {
     for (seeds, rounds) in [(3, 9), (4, 13)] {
-        for seed in 0..20 {
+        for seed in fixed_seeds(20) {
             let mut sim = all_are_seeds(seed, seeds);
             (0..3).for_each(|host| sim.start(host));
             sim.expect_within(rounds, "all have joined", |sim| {
@@ -247,7 +247,7 @@ fn a_grace_period_shorter_than_detection_allows_is_rejected() {
 #[test]
 fn the_key_of_a_crashed_owner_that_one_node_has_reaches_all() {
     // Also for new nodes that receive the owner before its key.
-    for seed in 0..10 {
+    for seed in fixed_seeds(10) {
         let mut sim = Sim::cluster(seed, 6);
         sim.run_rounds(10);
         sim.links.partition(&[5], &[0, 1, 2, 3]);
@@ -281,7 +281,7 @@ fn a_node_is_shown_with_all_its_initial_key_values_or_not_at_all() {
     let count = 60;
     let keys: Vec<(String, String)> =
         (0..count).map(|index| (format!("key-{index}"), "v".repeat(100))).collect();
-    for seed in 0..10 {
+    for seed in fixed_seeds(10) {
         let mut sim = Sim::cluster_with(seed, 5, LinkLimits::new(1_200, 1_200), |config| {
             config.initial_key_values = keys.clone();
             // Small windows, so that the transfer needs several exchanges.

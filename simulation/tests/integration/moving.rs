@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use chitchat_protocol::message::{Content, Gossip};
 use chitchat_protocol::{Config, Event, LinkLimits};
-use chitchat_simulation::{HostId, Puppet, Sim};
+use chitchat_simulation::{HostId, Puppet, Sim, fixed_seeds};
 
 /// Listens on the unspecified address, and advertises nothing.
 fn unadvertised(node_id: &str) -> Config {
@@ -49,7 +49,7 @@ fn a_node_that_moves_keeps_its_identity_and_is_found_at_its_new_address() {
     for count in [2, 3, 5, 12, 40] {
         // First a majority of the last 16 reports, then normal gossip.
         let limit = if count == 40 { 20 } else { 16 };
-        for seed in 0..if count == 40 { 3 } else { 20 } {
+        for seed in fixed_seeds(if count == 40 { 3 } else { 20 }) {
             let mut sim = cluster(seed, count);
             let mover = count - 1;
             let before = sim.host(mover).running().incarnation();
@@ -73,7 +73,7 @@ fn a_node_that_moves_keeps_its_identity_and_is_found_at_its_new_address() {
 #[test]
 fn a_moved_node_is_asked_at_its_new_address_before_it_advertises_it() {
     // It cannot adapt, because its advertised address is configured, and now wrong.
-    for seed in 0..10 {
+    for seed in fixed_seeds(10) {
         let mut sim = Sim::cluster(seed, 5);
         sim.run_rounds(10);
         sim.set_addrs(4, vec![elsewhere(1)]);
@@ -92,7 +92,7 @@ fn a_moved_node_is_asked_at_its_new_address_before_it_advertises_it() {
 #[test]
 fn reports_of_the_dead_do_not_hold_a_node_at_its_old_address() {
     // Most peers die together with the old network.
-    for seed in 0..20 {
+    for seed in fixed_seeds(20) {
         let mut sim = cluster(seed, 12);
         sim.run_rounds(20);
         let before = sim.host(11).running().incarnation();
@@ -113,7 +113,7 @@ fn reports_of_the_dead_do_not_hold_a_node_at_its_old_address() {
 #[test]
 fn reports_that_have_grown_old_do_not_outvote_young_ones() {
     // Half of the peers are alive but can no longer reach the node, so their reports become old.
-    for seed in 0..10 {
+    for seed in fixed_seeds(10) {
         let mut sim = cluster(seed, 9);
         sim.run_rounds(20);
         sim.set_addrs(8, vec![elsewhere(1)]);
@@ -128,7 +128,7 @@ fn reports_that_have_grown_old_do_not_outvote_young_ones() {
 #[test]
 fn a_peer_that_lies_about_our_address_moves_nobody() {
     // It joins and responds like a node, but from a different address each time.
-    for seed in 0..5 {
+    for seed in fixed_seeds(5) {
         let mut sim = cluster(seed, 4);
         sim.checker = None;
         let mut liar = Puppet::new("liar", 1);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::{Event, NodeStatus};
-use chitchat_simulation::{HostId, Sim};
+use chitchat_simulation::{HostId, Sim, fixed_seeds};
 
 const NODES: usize = 10;
 const VICTIM: HostId = 9;
@@ -56,7 +56,7 @@ fn noticed_after(seed: u64, away: Option<(HostId, Outage, Duration)>) -> Vec<f64
 #[test]
 fn a_member_that_keeps_stalling_does_not_delay_the_notice_of_another_death() {
     let usual = mean(None);
-    for seed in 0..SEEDS {
+    for seed in fixed_seeds(SEEDS) {
         let mut sim = Sim::cluster(seed, NODES);
         for _ in 0..20 {
             sim.stop_for(OBSERVER, Duration::from_secs(4));

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use chitchat_protocol::Event;
 use chitchat_protocol::message::{Content, Gossip};
-use chitchat_simulation::{Captured, HostId, Sim, for_seeds, text_of};
+use chitchat_simulation::{
+    Captured, HostId, Sim, for_seeds, for_seeds_at_least, quick_or_full, text_of,
+};
 
 use crate::topologies::{network, start};
 
@@ -145,7 +147,7 @@ fn without_relay(seed: u64) -> Sim {
 
 #[test]
 fn a_branch_whose_relay_is_paused_or_has_crashed_gets_the_write_after_one_list() {
-    for seed in 0..8 {
+    for seed in 0..quick_or_full(4, 8) {
         let taken = delay(&mut without_relay(seed), 0);
         assert!(taken < AFTER_A_LIST, "seed {seed}: {taken:?}");
     }
@@ -155,7 +157,7 @@ fn a_branch_whose_relay_is_paused_or_has_crashed_gets_the_write_after_one_list()
 /// seed 64.
 #[test]
 fn a_relay_that_is_chosen_again_costs_one_more_list() {
-    for_seeds(8, |seed| {
+    for_seeds_at_least(2, 8, |seed| {
         let taken = delay(&mut without_relay(64 + seed), 0);
         assert!(taken < 2 * AFTER_A_LIST, "{taken:?}");
     });

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use chitchat_protocol::message::{Content, Gossip};
 use chitchat_protocol::{Event, LinkLimits, NodeStatus, Timestamp};
-use chitchat_simulation::{Bottleneck, Captured, HostId, Sim, for_seeds, text_of};
+use chitchat_simulation::{
+    Bottleneck, Captured, HostId, Sim, for_seeds, for_seeds_at_least, text_of,
+};
 
 use crate::topologies::{expect_no_false_death, network, start};
 
@@ -341,7 +343,7 @@ fn gateways_that_refuse_strangers_get_no_node_behind_them_marked_dead() {
 
 #[test]
 fn forged_refusals_mark_nobody_dead_and_cost_little() {
-    for_seeds(8, |seed| {
+    for_seeds_at_least(2, 8, |seed| {
         let count = 2 + seed as usize % 4 * 2;
         let mut sim = settled(seed, count, seed % 2 == 1);
         sim.links.loss = 0.01;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::Timestamp;
-use chitchat_simulation::{HostId, Rejection, Sim, for_seeds};
+use chitchat_simulation::{HostId, Rejection, Sim, for_seeds_at_least};
 
 use crate::topologies::{expect_no_false_death, network, start};
 
@@ -37,7 +37,7 @@ fn finds_a_port_closed(sim: &Sim) -> bool {
 
 #[test]
 fn a_router_that_rejects_for_ten_intervals_marks_nobody_dead() {
-    for_seeds(20, |seed| {
+    for_seeds_at_least(4, 20, |seed| {
         let mut sim = behind_rejecting_router(seed, Rejection::FromRouter);
         sim.run_rounds(10);
         sim.links.heal();
@@ -48,7 +48,7 @@ fn a_router_that_rejects_for_ten_intervals_marks_nobody_dead() {
 
 #[test]
 fn after_a_long_rejection_all_return_and_the_next_crash_is_noticed_without_a_timeout() {
-    for_seeds(20, |seed| {
+    for_seeds_at_least(4, 20, |seed| {
         let mut sim = behind_rejecting_router(seed, Rejection::FromRouter);
         sim.run_rounds(LONG_OUTAGE_ROUNDS);
         assert!(sim.false_deaths() > 0 && !finds_a_port_closed(&sim));
@@ -69,7 +69,7 @@ fn after_a_long_rejection_all_return_and_the_next_crash_is_noticed_without_a_tim
 /// The limit that the threat model names.
 #[test]
 fn a_router_that_answers_as_the_host_causes_deaths_but_none_after_its_repair() {
-    for_seeds(20, |seed| {
+    for_seeds_at_least(4, 20, |seed| {
         let mut sim = behind_rejecting_router(seed, Rejection::AsHost);
         let began_at = sim.now();
         sim.run_rounds(LONG_OUTAGE_ROUNDS);

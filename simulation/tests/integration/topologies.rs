@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::{ChitchatId, Event, LinkLimits, Timestamp};
-use chitchat_simulation::{HostId, Sim, SimCa, for_seeds};
+use chitchat_simulation::{HostId, Sim, SimCa, for_seeds, for_seeds_at_least};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -111,7 +111,7 @@ fn random_topology(count: usize, shape: u64, rng: &mut StdRng) -> Vec<Vec<HostId
 
 #[test]
 fn no_running_node_is_marked_dead_in_any_connected_topology() {
-    for_seeds(16, expect_no_false_death_in_random_topology);
+    for_seeds_at_least(4, 16, expect_no_false_death_in_random_topology);
 }
 
 /// With this seed, most of the peers that the smaller site's gateway asks are those of its own site.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::{Event, NodeStatus};
-use chitchat_simulation::{HostId, Sim, for_seeds};
+use chitchat_simulation::{HostId, Sim, for_seeds, for_seeds_at_least};
 
 use crate::topologies::{expect_no_false_death, network, start};
 
@@ -18,7 +18,7 @@ pub(crate) fn settled(seed: u64, count: usize) -> Sim {
 
 #[test]
 fn the_only_survivor_notices_crashed_processes_after_the_plain_timeout() {
-    for_seeds(6, |seed| {
+    for_seeds_at_least(2, 6, |seed| {
         // With more peers, it takes a round or two to meet all closed ports.
         for (count, rounds) in [(3, 8), (4, 8), (6, 10)] {
             let mut sim = settled(seed, count);
@@ -41,7 +41,7 @@ fn time_to_notice(seed: u64, pause: Duration) -> Duration {
 
 #[test]
 fn one_own_pause_delays_a_verdict_by_its_length() {
-    for_seeds(10, |seed| {
+    for_seeds_at_least(2, 10, |seed| {
         let usual = time_to_notice(seed, Duration::ZERO);
         for pause in [100, 300, 700, 1_500].map(Duration::from_millis) {
             let taken = time_to_notice(seed, pause);

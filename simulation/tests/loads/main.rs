@@ -8,7 +8,7 @@ mod table;
 
 use std::path::Path;
 
-use chitchat_simulation::worker_thread;
+use chitchat_simulation::{is_full_run, worker_thread};
 
 use table::Row;
 
@@ -17,6 +17,36 @@ const WRITE: &str = "CHITCHAT_WRITE_LOADS";
 
 /// If this is set, only the cases that contain one of its texts run. Commas separate these.
 const FILTER: &str = "CHITCHAT_LOADS";
+
+/// The cases of the quick run: a cheap one for each kind of transport and network.
+const QUICK_CASES: [&str; 6] = [
+    "conn nodes=5 rate=25 size=3000",
+    "conn nodes=12 rate=2 hubs=1",
+    "conn quic nodes=12 rate=2 rtt=50 size=30000 warm=12",
+    "conn nodes=18 rate=2 regions=3 size=8000",
+    "nodes=8 writers=1 rate=1 writer_kbit=256 size=6000 secs=10",
+    "conn rate=2 share=100",
+];
+
+/// Returns the rows to measure. Unless there is a filter, rewriting the table measures all of them.
+fn choose(table: &str) -> Vec<Row> {
+    let mut rows: Vec<Row> = table.lines().filter_map(Row::parse).collect();
+    if let Ok(filter) = std::env::var(FILTER) {
+        rows.retain(|row| filter.split(',').any(|text| row.case.contains(text)));
+        assert!(!rows.is_empty(), "no case contains {filter:?}");
+        return rows;
+    }
+
+    let is_quick = |row: &Row| QUICK_CASES.contains(&row.case.as_str());
+    let quick_rows = rows.iter().filter(|row| is_quick(row)).count();
+    assert_eq!(quick_rows, QUICK_CASES.len(), "the table lacks a case of the quick run");
+
+    let measures_all = is_full_run() || std::env::var_os(WRITE).is_some();
+    if !measures_all {
+        rows.retain(is_quick);
+    }
+    rows
+}
 
 /// Measures the cases, half of them on a second thread.
 fn measure(rows: &[Row]) -> Vec<Row> {
@@ -35,10 +65,7 @@ fn measure(rows: &[Row]) -> Vec<Row> {
 fn no_load_is_clearly_worse_than_recorded() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/loads/table.txt");
     let table = std::fs::read_to_string(&path).expect("the table");
-    let filter = std::env::var(FILTER).unwrap_or_default();
-    let mut chosen: Vec<Row> = table.lines().filter_map(Row::parse).collect();
-    chosen.retain(|row| filter.split(',').any(|text| row.case.contains(text)));
-    assert!(!chosen.is_empty(), "no case contains {filter:?}");
+    let chosen = choose(&table);
     let measured = measure(&chosen);
     let measured = |recorded: &Row| measured.iter().find(|row| row.case == recorded.case);
 

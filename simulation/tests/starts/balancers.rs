@@ -1,12 +1,12 @@
 //! A load balancer may send a node back to itself (rule P14).
 
-use chitchat_simulation::{Balancing, Bottleneck, Sim, for_seeds, text_of};
+use chitchat_simulation::{Balancing, Bottleneck, Sim, for_seeds, for_seeds_at_least, text_of};
 
 use crate::stage::{BALANCER, MS, SECOND, Stage, first};
 
 #[test]
 fn nodes_that_start_in_the_order_of_their_balancer_form_one_cluster() {
-    for_seeds(8, |seed| {
+    for_seeds_at_least(2, 8, |seed| {
         for (count, gap) in [(2, MS), (3, 10 * MS), (6, 100 * MS), (3, 2 * SECOND)] {
             let mut stage = Stage::new(seed);
             stage.balance(Balancing::RoundRobin, &Vec::from_iter(0..count));
@@ -19,7 +19,7 @@ fn nodes_that_start_in_the_order_of_their_balancer_form_one_cluster() {
 
 #[test]
 fn new_nodes_that_reach_themselves_and_each_other_wait_for_the_state_of_the_cluster() {
-    for_seeds(8, |seed| {
+    for_seeds_at_least(2, 8, |seed| {
         let mut stage = Stage::new(seed);
         stage.balance(Balancing::Random, &[0, 1, 2, 3, 4]);
         stage.settle(3, &first(1));
@@ -35,7 +35,7 @@ fn new_nodes_that_reach_themselves_and_each_other_wait_for_the_state_of_the_clus
 
 #[test]
 fn nodes_that_have_each_bootstrapped_a_cluster_do_not_retry_in_lockstep() {
-    for_seeds(8, |seed| {
+    for_seeds_at_least(2, 8, |seed| {
         let mut stage = Stage::new(seed);
         for host in 0..2 {
             stage.balance(Balancing::RoundRobin, &[host]);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::{NodeStatus, Timestamp};
-use chitchat_simulation::{Bottleneck, HostId, Sim, for_seeds};
+use chitchat_simulation::{Bottleneck, HostId, Sim, for_seeds, for_seeds_at_least};
 
 use crate::stage::{MS, SECOND, Stage, first};
 
@@ -29,7 +29,7 @@ fn expect_correct_join(stage: &mut Stage, limit: Duration) -> HostId {
 
 #[test]
 fn a_node_that_joins_as_a_partition_heals_lists_all_members_as_alive() {
-    for_seeds(8, |seed| {
+    for_seeds_at_least(2, 8, |seed| {
         for one_way in [0, 75] {
             let mut stage = settled(seed, 6);
             let links = &mut stage.sim.links;
@@ -94,7 +94,7 @@ fn a_new_node_finds_a_running_member_among_many_dead_ones_without_asking_them_al
 
 #[test]
 fn a_node_that_has_never_met_anybody_does_not_vouch_for_restarted_seeds() {
-    for_seeds(8, |seed| {
+    for_seeds_at_least(2, 8, |seed| {
         let mut stage = Stage::new(seed);
         stage.settle(3, &first(2));
         stage.sim.links.partition(&[3], &[0, 1, 2]);

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use chitchat_protocol::{LinkLimits, NodeId};
-use chitchat_simulation::{Puppet, Sim, SimCa};
+use chitchat_simulation::{Puppet, Sim, SimCa, fixed_seeds};
 
 use super::{SEEDS, cluster};
 
@@ -38,7 +38,7 @@ fn run_and_reply(sim: &mut Sim, mallory: &mut Puppet) -> usize {
 /// nodes are said to be there.
 #[test]
 fn an_address_that_is_said_to_be_that_of_many_nodes_gets_what_one_node_gets() {
-    for seed in 0..SEEDS {
+    for seed in fixed_seeds(SEEDS) {
         let mut sim = cluster(seed, 10);
         let addr = victim().to_string();
         let mut mallory = Puppet::member(&mut sim, "mallory", &[]);
@@ -72,7 +72,7 @@ fn an_address_that_is_said_to_be_that_of_many_nodes_gets_what_one_node_gets() {
 /// Nodes that listen on all interfaces learn their addresses from peers.
 #[test]
 fn one_peer_that_sees_everybody_at_the_address_of_a_victim_sends_nobody_there() {
-    for seed in 0..SEEDS {
+    for seed in fixed_seeds(SEEDS) {
         let mut sim = Sim::new(seed);
         sim.ca = Some(SimCa::new("ca"));
         for index in 0..8 {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chitchat_protocol::{Incarnation, LogDelta, NodeId, Notary as _};
-use chitchat_simulation::{Puppet, Sim, SimCa};
+use chitchat_simulation::{Puppet, Sim, SimCa, fixed_seeds};
 
 use super::{
     SEEDS, cluster, expect_the_truth, in_all_networks, mallory, overheard, reload, true_part,
@@ -13,7 +13,7 @@ use super::{
 /// A message may contain several parts of a log. Their head is verified once.
 #[test]
 fn a_true_head_proves_no_other_incarnation() {
-    for seed in 0..SEEDS {
+    for seed in fixed_seeds(SEEDS) {
         let mut sim = cluster(seed, 4);
         let mut mallory = mallory(&mut sim);
         let it = overheard(&mut sim);
@@ -31,7 +31,7 @@ fn a_true_head_proves_no_other_incarnation() {
 /// A node that has a log without its credential could verify nothing that the owner writes later.
 #[test]
 fn nobody_can_withhold_the_credential_of_a_log() {
-    for seed in 0..SEEDS {
+    for seed in fixed_seeds(SEEDS) {
         let mut sim = cluster(seed, 4);
         let mut mallory = mallory(&mut sim);
         let it = true_part(&mut sim, &mut mallory);
@@ -57,7 +57,7 @@ fn nobody_can_withhold_the_credential_of_a_log() {
 /// that incarnation must not stand in the way of the real node.
 #[test]
 fn a_node_whose_certificate_was_stolen_returns_with_a_new_one() {
-    for seed in 0..SEEDS {
+    for seed in fixed_seeds(SEEDS) {
         for is_removed in [false, true] {
             let mut sim = cluster(seed, 4);
             sim.checker = None;
@@ -97,7 +97,7 @@ in_all_networks!(
 
 #[test]
 fn a_cluster_without_its_seed_forms_again_after_all_got_another_ca_at_once() {
-    for seed in 0..SEEDS {
+    for seed in fixed_seeds(SEEDS) {
         let mut sim = cluster(seed, 5);
         sim.kill(0);
         let ca = SimCa::new("another");

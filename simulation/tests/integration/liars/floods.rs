@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::{DeltaEntry, DeltaOp, Head, LogDelta, Origin, Path};
-use chitchat_simulation::{Puppet, Sim, Traffic, text_of};
+use chitchat_simulation::{Puppet, Sim, Traffic, fixed_seeds, text_of};
 
 use super::{SEEDS, cluster, logs_in, mallory, overheard};
 
@@ -15,7 +15,7 @@ fn checks(sim: &Sim) -> u64 {
 /// To verify a signature takes 50 µs, and a message has room for hundreds.
 #[test]
 fn a_message_with_many_wrong_signatures_costs_a_few_checks() {
-    for seed in 0..SEEDS {
+    for seed in fixed_seeds(SEEDS) {
         let mut sim = cluster(seed, 4);
         let mut mallory = mallory(&mut sim);
         let it = overheard(&mut sim);

@@ -1,7 +1,7 @@
 //! A member that makes honest nodes look like liars.
 
 use chitchat_protocol::{LogDelta, Notice};
-use chitchat_simulation::{Puppet, Sim};
+use chitchat_simulation::{Puppet, Sim, fixed_seeds};
 
 use super::{SEEDS, cluster, in_all_networks, mallory, notices};
 
@@ -47,7 +47,7 @@ fn part(
 /// verified, and the others cannot verify it.
 #[test]
 fn two_credentials_of_one_version_accuse_nobody_who_passes_them_on() {
-    for seed in 0..SEEDS {
+    for seed in fixed_seeds(SEEDS) {
         let mut sim = cluster(seed, 4);
         let mut mallory = mallory(&mut sim);
         let addr = mallory.addr.to_string();
@@ -76,7 +76,7 @@ fn two_credentials_of_one_version_accuse_nobody_who_passes_them_on() {
 /// another one with the same version. Host 0 must not pass on the state with the wrong credential.
 #[test]
 fn a_credential_that_is_replaced_during_a_fetch_accuses_nobody_who_passes_it_on() {
-    for (seed, is_early) in (0..SEEDS).flat_map(|seed| [(seed, false), (seed, true)]) {
+    for (seed, is_early) in fixed_seeds(SEEDS).flat_map(|seed| [(seed, false), (seed, true)]) {
         let mut sim = cluster(seed, 4);
         let mut mallory = mallory(&mut sim);
         let addr = mallory.addr.to_string();
@@ -124,7 +124,7 @@ fn a_credential_that_is_replaced_during_a_fetch_accuses_nobody_who_passes_it_on(
 /// states.
 #[test]
 fn a_credential_that_a_push_makes_obsolete_during_a_fetch_accuses_nobody_who_passes_it_on() {
-    for seed in 0..SEEDS {
+    for seed in fixed_seeds(SEEDS) {
         let mut sim = cluster(seed, 4);
         let mut mallory = mallory(&mut sim);
         let addr = mallory.addr.to_string();

@@ -5,6 +5,7 @@ use std::time::Duration;
 use chitchat_protocol::digest::Scope;
 use chitchat_protocol::message::{Content, Gossip, SelfReport};
 use chitchat_protocol::{DeltaOp, Event, Head, Incarnation, Lease, NodeId, NodeStatus, Notary};
+use chitchat_simulation::fixed_seeds;
 
 use super::*;
 
@@ -19,7 +20,7 @@ fn nobody_can_change_hide_or_delete_a_key_of_another() {
         ("a hidden entry", |it| it.entries.clear()),
         ("another key", |it| it.entries[0].key = "lie".into()),
     ];
-    for seed in 0..SEEDS {
+    for seed in fixed_seeds(SEEDS) {
         for (what, change) in changes {
             let mut sim = cluster(seed, 4);
             let mut mallory = mallory(&mut sim);
@@ -40,7 +41,9 @@ fn nobody_can_change_hide_or_delete_a_key_of_another() {
 
 #[test]
 fn nobody_can_end_a_key_of_another_that_has_no_time_to_live() {
-    for (seed, ca) in (0..SEEDS).flat_map(|seed| [(seed, None), (seed, Some(SimCa::new("ca")))]) {
+    for (seed, ca) in
+        fixed_seeds(SEEDS).flat_map(|seed| [(seed, None), (seed, Some(SimCa::new("ca")))])
+    {
         let is_certified = ca.is_some();
         let mut sim = cluster_with(seed, 4, ca);
         let mut mallory = mallory(&mut sim);
@@ -79,7 +82,7 @@ fn nobody_can_end_a_key_of_another_that_has_no_time_to_live() {
 
 #[test]
 fn nobody_can_write_under_the_name_of_another() {
-    for seed in 0..SEEDS {
+    for seed in fixed_seeds(SEEDS) {
         let mut sim = cluster(seed, 4);
         let mut mallory = mallory(&mut sim);
         let mut it = overheard(&mut sim);
@@ -112,7 +115,7 @@ fn nobody_can_write_under_the_name_of_another() {
 /// A credential is public, but the key that it names is not.
 #[test]
 fn nobody_can_sign_with_the_credential_of_another() {
-    for seed in 0..SEEDS {
+    for seed in fixed_seeds(SEEDS) {
         for is_later in [false, true] {
             let mut sim = cluster(seed, 4);
             let mut mallory = mallory(&mut sim);
@@ -136,7 +139,7 @@ fn nobody_can_sign_with_the_credential_of_another() {
 
 #[test]
 fn nobody_can_make_another_node_announce_itself_again() {
-    for seed in 0..SEEDS {
+    for seed in fixed_seeds(SEEDS) {
         let mut sim = cluster(seed, 4);
         let mut mallory = mallory(&mut sim);
         let own = sim.host(0).running().incarnation();
@@ -176,7 +179,7 @@ fn nobody_can_make_another_node_announce_itself_again() {
 fn a_node_that_is_shown_a_later_run_of_itself_takes_a_still_later_one() {
     // Its clock was set back, so others would ignore it. They send it the signed proof of the later
     // incarnation.
-    for seed in 0..SEEDS {
+    for seed in fixed_seeds(SEEDS) {
         let mut sim = cluster(seed, 4);
         let before = sim.host(3).running().incarnation();
         sim.kill(3);
@@ -189,7 +192,7 @@ fn a_node_that_is_shown_a_later_run_of_itself_takes_a_still_later_one() {
 
 #[test]
 fn invented_nodes_are_listed_nowhere_and_keep_nobody_out() {
-    for seed in 0..SEEDS {
+    for seed in fixed_seeds(SEEDS) {
         let mut sim = cluster(seed, 3);
         let mut mallory = mallory(&mut sim);
         let limit = sim.host(0).running().config().limits.max_nodes;
@@ -231,7 +234,7 @@ fn a_flood_of_strange_credentials_is_looked_at_only_so_often() {
 
 #[test]
 fn true_but_old_news_change_nothing() {
-    for seed in 0..SEEDS {
+    for seed in fixed_seeds(SEEDS) {
         let mut sim = cluster(seed, 4);
         let mut mallory = mallory(&mut sim);
         let old = overheard(&mut sim);
@@ -248,7 +251,7 @@ fn true_but_old_news_change_nothing() {
 
 #[test]
 fn half_a_state_from_a_liar_does_not_keep_the_whole_from_others() {
-    for seed in 0..SEEDS {
+    for seed in fixed_seeds(SEEDS) {
         let mut sim = cluster(seed, 4);
         let mut mallory = mallory(&mut sim);
         for _ in 0..50 {
@@ -272,7 +275,7 @@ fn half_a_state_from_a_liar_does_not_keep_the_whole_from_others() {
 
 #[test]
 fn a_node_with_two_histories_is_reported_and_all_end_with_one() {
-    for seed in 0..SEEDS {
+    for seed in fixed_seeds(SEEDS) {
         let mut sim = cluster(seed, 3);
         let mallory = mallory(&mut sim);
         let mut liar = mallory.clone();
@@ -353,7 +356,7 @@ fn without_credentials_from_the_start_nobody_is_heard() {
 /// been forgotten, nobody has a newer copy.
 #[test]
 fn a_forgotten_node_does_not_come_back_as_it_was_before_it_left() {
-    for seed in 0..SEEDS {
+    for seed in fixed_seeds(SEEDS) {
         let mut sim = cluster(seed, 4);
         let mut mallory = mallory(&mut sim);
         let mut old = true_part(&mut sim, &mut mallory);
@@ -415,7 +418,7 @@ fn a_forgotten_node_that_is_restored_from_an_image_learns_that_it_was_further() 
 /// Another peer can only invent an entry that exceeds the limits.
 #[test]
 fn two_members_cannot_freeze_the_log_of_a_third() {
-    for seed in 0..SEEDS {
+    for seed in fixed_seeds(SEEDS) {
         let mut sim = cluster(seed, 4);
         let first = mallory(&mut sim);
         let mut second = Puppet { addr: ([172, 16, 0, 2], 7280).into(), ..first.clone() };
@@ -436,7 +439,7 @@ fn two_members_cannot_freeze_the_log_of_a_third() {
 /// Its peers prove to it that it was further, even if a liar has brought back a part of its log.
 #[test]
 fn a_removed_node_with_a_lower_generation_returns_whatever_a_liar_has_said() {
-    for seed in 0..SEEDS {
+    for seed in fixed_seeds(SEEDS) {
         let mut sim = cluster(seed, 4);
         let mut mallory = mallory(&mut sim);
         let others = [0, 1, 3];
@@ -553,7 +556,7 @@ fn a_forgotten_node_of_which_only_a_part_arrives_is_soon_gone_again() {
 
 #[test]
 fn a_node_that_restarts_is_not_sent_its_former_log() {
-    for seed in 0..SEEDS {
+    for seed in fixed_seeds(SEEDS) {
         let mut sim = cluster(seed, 4);
         sim.kill(3);
         sim.run_for(Duration::from_millis(10));
@@ -566,7 +569,7 @@ fn a_node_that_restarts_is_not_sent_its_former_log() {
 /// A node that returns after its removal proves itself with its present certificate.
 #[test]
 fn a_certificate_that_a_member_used_before_its_removal_does_not_matter() {
-    for seed in 0..SEEDS {
+    for seed in fixed_seeds(SEEDS) {
         let mut sim = cluster(seed, 4);
         let others = [0, 1, 3];
         isolate(&mut sim, 2);
