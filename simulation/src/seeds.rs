@@ -48,6 +48,23 @@ pub fn quick_or_full<T>(quick: T, full: T) -> T {
     if is_full_run() { full } else { quick }
 }
 
+/// Returns whether this is the quick run, and if so, reports the calling test as skipped.
+///
+/// Use it only for an expensive variant of a test that the quick run includes.
+#[allow(clippy::print_stdout)]
+pub fn skips_in_quick_run() -> bool {
+    if is_full_run() {
+        return false;
+    }
+    println!("skipped: this variant only runs with {ALL}=1");
+    true
+}
+
+/// Returns all cases in the full run, and the first `count` otherwise.
+pub fn first_cases<T>(count: usize, cases: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
+    cases.into_iter().take(quick_or_full(count, usize::MAX))
+}
+
 /// Returns `count` seeds in the full run, and a tenth of them, rounded up, otherwise.
 ///
 /// Unlike with [`for_seeds`], no environment variable replaces them with other seeds.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::{Config, LinkLimits};
-use chitchat_simulation::Sim;
+use chitchat_simulation::{Sim, first_cases, quick_or_full};
 
 /// Bytes per node and second, and the mean time until all have a write.
 fn costs(count: usize, period: Duration, change: impl Fn(&mut Config)) -> (u64, Duration) {
@@ -33,7 +33,7 @@ fn costs(count: usize, period: Duration, change: impl Fn(&mut Config)) -> (u64, 
 
 #[test]
 fn under_any_load_pushes_are_faster_than_rounds_and_cost_little_more() {
-    for (count, period_ms) in [(30, 2_000), (30, 500), (20, 100)] {
+    for (count, period_ms) in first_cases(1, [(30, 2_000), (30, 500), (20, 100)]) {
         let period = Duration::from_millis(period_ms);
         let rounds = costs(count, period, |config| config.push_fanout = 0);
         let paced = costs(count, period, |_| {});
@@ -44,6 +44,6 @@ fn under_any_load_pushes_are_faster_than_rounds_and_cost_little_more() {
 #[test]
 fn with_a_bounded_delay_a_busy_cluster_is_as_fast_as_a_quiet_one() {
     let bound = |config: &mut Config| config.max_push_delay = Some(config.push_delay);
-    let (_, delay) = costs(30, Duration::from_millis(500), bound);
+    let (_, delay) = costs(quick_or_full(20, 30), Duration::from_millis(500), bound);
     assert!(delay < Duration::from_millis(120), "{delay:?}");
 }

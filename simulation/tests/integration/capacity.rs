@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use chitchat_protocol::{LinkLimits, NodeStatus};
-use chitchat_simulation::{Captured, HostId, Sim, chosen_nodes, fixed_seeds};
+use chitchat_simulation::{Captured, HostId, Sim, chosen_nodes, fixed_seeds, quick_or_full};
 
 /// A stream transport with this capacity.
 fn link(capacity: usize) -> LinkLimits {
@@ -26,9 +26,10 @@ fn requests(tap: &[Captured]) -> BTreeMap<SocketAddr, BTreeSet<SocketAddr>> {
 }
 
 #[test]
-fn three_hundred_nodes_with_room_for_thirty_two_peers_each_are_one_cluster() {
+fn many_nodes_with_room_for_thirty_two_peers_each_are_one_cluster() {
+    let count = quick_or_full(60, 300);
     // Rule P8: 16 peers at a time, of which one changes every minute.
-    let mut sim = Sim::cluster_with(1, 300, link(32), |config| {
+    let mut sim = Sim::cluster_with(1, count, link(32), |config| {
         // With 60 rounds per minute and one request per round, a node contacts nearly all of its
         // 16 peers.
         config.gossip_interval = Duration::from_secs(1);
@@ -36,7 +37,7 @@ fn three_hundred_nodes_with_room_for_thirty_two_peers_each_are_one_cluster() {
     sim.expect_within(12, "all see all", Sim::all_see_all);
     sim.set(7, "key", "value");
     let taken = sim.expect_within(10, "a write reaches all", |sim| {
-        sim.all_have(0..300, "node-7", "key", Some("value"))
+        sim.all_have(0..count, "node-7", "key", Some("value"))
     });
     assert!(taken <= sim.host(0).interval() * 5, "{taken:?}");
     sim.run_rounds(4);
@@ -53,7 +54,7 @@ fn three_hundred_nodes_with_room_for_thirty_two_peers_each_are_one_cluster() {
         }
     }
     let counts: Vec<usize> = peers.values().map(BTreeSet::len).collect();
-    assert_eq!(counts.len(), 300);
+    assert_eq!(counts.len(), count);
     assert!(counts.iter().all(|count| *count >= 12), "{counts:?}");
     // A peer that has dialled may be asked too, because that needs no further connection (rule D9).
     for (node, asked) in &peers {
@@ -66,7 +67,7 @@ fn three_hundred_nodes_with_room_for_thirty_two_peers_each_are_one_cluster() {
 #[test]
 fn with_few_partners_nobody_dies_falsely_after_partitions_and_restarts() {
     // Set CHITCHAT_SIM_NODES=300 for a larger cluster.
-    let count = chosen_nodes().unwrap_or(100);
+    let count = chosen_nodes().unwrap_or(quick_or_full(30, 100));
     let mut sim = cluster(4, count, 16);
     sim.expect_within(12, "all see all", Sim::all_see_all);
     let begin = sim.now();
@@ -187,7 +188,7 @@ fn with_little_room_the_dead_and_the_left_make_place_at_once_and_nobody_dies_fal
 #[test]
 fn the_same_seed_draws_the_same_peers() {
     let run = |seed| {
-        let mut sim = cluster(seed, 40, 8);
+        let mut sim = cluster(seed, quick_or_full(16, 40), 8);
         sim.run_rounds(10);
         sim.tap = Some(Vec::new());
         sim.run_rounds(60);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::{LinkLimits, NodeStatus};
-use chitchat_simulation::Sim;
+use chitchat_simulation::{Sim, quick_or_full};
 
 #[test]
 fn three_nodes_find_each_other_and_agree() {
@@ -44,11 +44,12 @@ fn a_hundred_nodes_see_each_other_soon_after_a_common_start() {
 
 #[test]
 fn small_messages_carry_a_large_cluster() {
+    let count = quick_or_full(150, 500);
     let link = LinkLimits::new(1_200, 1_200);
-    let mut sim = Sim::cluster_with(4, 500, link, |config| {
+    let mut sim = Sim::cluster_with(4, count, link, |config| {
         config.gossip_interval = Duration::from_secs(1);
     });
     sim.expect_within(10, "all see all", Sim::all_see_all);
-    assert_eq!(sim.running().count(), 500);
+    assert_eq!(sim.running().count(), count);
     assert!(sim.traffic.longest <= 1_200, "{}", sim.traffic.longest);
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::{Config, DeltaEntry, DeltaOp, Event, Head, LinkLimits, LogDelta};
-use chitchat_simulation::{Puppet, Sim, fixed_seeds, text_of};
+use chitchat_simulation::{Puppet, Sim, fixed_seeds, quick_or_full, text_of};
 
 const GRACE: Duration = Duration::from_secs(8);
 
@@ -70,8 +70,9 @@ fn a_log_of_many_keys_reaches_a_node_that_was_cut_off_for_long() {
         // Fetches without progress are given up after four intervals.
         config.gossip_interval = Duration::from_millis(100);
     });
-    let keys: Vec<(String, String)> =
-        (0..150_000).map(|number| (format!("{number}"), String::new())).collect();
+    let keys: Vec<(String, String)> = (0..quick_or_full(40_000, 150_000))
+        .map(|number| (format!("{number}"), String::new()))
+        .collect();
     sim.with(0, |node, now| node.set_many(&keys, now)).expect("within the limits");
     sim.set(0, "k", "deleted soon");
     sim.expect_within(60, "all have it", Sim::all_equal);
@@ -136,7 +137,8 @@ fn the_unchanged_keys_of_a_replica_that_was_cut_off_never_disappear() {
 
 #[test]
 fn a_tombstone_lives_for_the_grace_period_whatever_the_number_of_versions() {
-    // A grace period of 60 s, and a million writes in one second.
+    // A grace period of 60 s, and up to a million writes in one second.
+    let writes = quick_or_full(100_000, 1_000_000);
     let mut sim = Sim::cluster_with(2, 2, LinkLimits::default(), |config| {
         config.marked_for_deletion_grace_period = Duration::from_secs(60);
     });
@@ -147,7 +149,7 @@ fn a_tombstone_lives_for_the_grace_period_whatever_the_number_of_versions() {
     let begin = sim.now();
     for batch in 0..10 {
         sim.with(0, |node, now| {
-            for number in 0..100_000 {
+            for number in 0..writes / 10 {
                 node.set("busy", &format!("{batch}-{number}"), now).expect("a valid write");
             }
         });
@@ -159,7 +161,7 @@ fn a_tombstone_lives_for_the_grace_period_whatever_the_number_of_versions() {
     // The watermark moves at most every quarter of the grace period.
     sim.run_for(Duration::from_secs(17));
     assert!(collected(&sim, 0) >= deleted, "the tombstone is gone soon after");
-    assert!(sim.host(0).snapshot().self_state().expect("own").max_version() > 1_000_000);
+    assert!(sim.host(0).snapshot().self_state().expect("own").max_version() > writes);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use chitchat_protocol::message::SelfReport;
 use chitchat_protocol::{Event, Incarnation, LinkLimits, NodeStatus, Notice, Timestamp};
-use chitchat_simulation::{Claim, Puppet, Sim, fixed_seeds};
+use chitchat_simulation::{Claim, Puppet, Sim, fixed_seeds, quick_or_full};
 
 #[test]
 fn a_higher_generation_takes_the_place_of_the_former_at_once() {
@@ -41,14 +41,14 @@ fn a_higher_generation_takes_the_place_of_the_former_at_once() {
 }
 
 #[test]
-fn fifteen_hundred_restarts_leave_one_state_and_kill_nobody() {
+fn many_restarts_leave_one_state_and_kill_nobody() {
     // Messages must not grow with the number of restarts.
     let mut sim = Sim::cluster_with(2, 4, LinkLimits::new(1_400, 1_400), |config| {
         config.gossip_interval = Duration::from_millis(100);
     });
     sim.run_rounds(10);
     let normal = sim.traffic.longest;
-    for restart in 0..1_500 {
+    for restart in 0..quick_or_full(150, 1_500) {
         sim.kill(3);
         sim.run_for(Duration::from_millis(40));
         sim.start(3);

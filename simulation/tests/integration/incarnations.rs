@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chitchat_protocol::{Event, Incarnation, LinkLimits, NodeStatus};
-use chitchat_simulation::{HostId, Links, Sim, fixed_seeds, for_seeds, text_of};
+use chitchat_simulation::{HostId, Links, Sim, for_seeds, quick_or_full, text_of};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -268,7 +268,7 @@ fn a_node_whose_clock_was_wrong_at_the_start_finds_the_others_when_it_is_right()
 /// Its log does not fit into one message, so nodes have only a part of it for a while.
 #[test]
 fn the_former_run_of_a_node_does_not_return_while_the_state_of_the_new_one_arrives() {
-    for seed in fixed_seeds(100) {
+    for seed in 0..quick_or_full(4, 100) {
         let mut sim = Sim::cluster(seed, 20);
         let write = |sim: &mut Sim| {
             (0..40).for_each(|key| sim.set(19, &format!("key-{key}"), &text_of(100, key)));

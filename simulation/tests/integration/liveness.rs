@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use chitchat_protocol::message::Content;
 use chitchat_protocol::{Event, NodeStatus, Notice};
-use chitchat_simulation::{HostId, Sim, Tail, fixed_seeds, worker_thread};
+use chitchat_simulation::{
+    HostId, Sim, Tail, first_cases, fixed_seeds, quick_or_full, worker_thread,
+};
 
 const HALF_AN_HOUR: Duration = Duration::from_secs(1_800);
 
@@ -131,7 +133,7 @@ fn a_stale_heartbeat_after_an_own_pause_is_no_sign_of_life() {
     assert!((1..4).all(|host| sim.host(host).live() == 3), "{}", sim.describe());
 }
 
-fn up_for_a_day(generation: Option<u64>) -> Sim {
+fn up_for_long(generation: Option<u64>) -> Sim {
     let mut sim = Sim::cluster_with(1, 4, Default::default(), |config| {
         // A long interval, to simulate a day in few rounds.
         config.gossip_interval = Duration::from_secs(5);
@@ -139,7 +141,7 @@ fn up_for_a_day(generation: Option<u64>) -> Sim {
         config.reject_future_generations = false;
         config.generation_id = generation;
     });
-    sim.run_for(Duration::from_secs(24 * 3600));
+    sim.run_for(Duration::from_secs(quick_or_full(1, 24) * 3600));
     assert!(sim.all_see_all());
     sim.kill(3);
     sim.run_for(Duration::from_secs(5));
@@ -147,9 +149,9 @@ fn up_for_a_day(generation: Option<u64>) -> Sim {
 }
 
 #[test]
-fn a_node_up_for_a_day_is_live_again_soon_after_a_restart() {
+fn a_node_up_for_long_is_live_again_soon_after_a_restart() {
     // With a new generation.
-    let mut sim = up_for_a_day(None);
+    let mut sim = up_for_long(None);
     sim.start(3);
     let of_restart = sim.host(3).running().incarnation();
     sim.expect_within(5, "the restarted node is live on all", |sim| {
@@ -162,9 +164,9 @@ fn a_node_up_for_a_day_is_live_again_soon_after_a_restart() {
 }
 
 #[test]
-fn a_node_up_for_a_day_is_live_again_soon_after_a_restart_with_the_same_generation() {
+fn a_node_up_for_long_is_live_again_soon_after_a_restart_with_the_same_generation() {
     // With the same configured generation.
-    let mut sim = up_for_a_day(Some(7));
+    let mut sim = up_for_long(Some(7));
     sim.start(3);
     sim.set(3, "after", "restart");
     sim.expect_within(5, "the restarted node is live on all, with its new state", |sim| {
@@ -175,7 +177,7 @@ fn a_node_up_for_a_day_is_live_again_soon_after_a_restart_with_the_same_generati
 #[test]
 fn a_restart_with_a_lower_generation_is_live_soon() {
     // The clock was set back.
-    let mut sim = up_for_a_day(Some(7));
+    let mut sim = up_for_long(Some(7));
     sim.start_as(3, 3);
     sim.set(3, "after", "restart");
     sim.expect_within(5, "the restarted node is live on all, with its new state", |sim| {
@@ -335,7 +337,8 @@ fn a_mass_crash_is_reported_to_the_operator() {
 #[test]
 #[allow(clippy::print_stdout)]
 fn steady_loss_of_a_third_of_all_messages_seldom_looks_like_a_death() {
-    let (nodes, rounds) = (20, 400);
+    let nodes = 20;
+    let rounds: u32 = quick_or_full(150, 400);
     let mut sim = Sim::cluster(11, nodes);
     sim.run_rounds(20);
     sim.links.loss = 0.3;
@@ -361,7 +364,7 @@ fn a_death_is_noticed_in_time_although_messages_take_long() {
         (10..50, Some(Tail::LogNormal(2.0)), 16),
     ];
     for (seed, (delay, tail, rounds)) in (0..).zip(links) {
-        let mut sim = Sim::cluster(seed, 20);
+        let mut sim = Sim::cluster(seed, quick_or_full(10, 20));
         sim.links.delay = Duration::from_millis(delay.start)..Duration::from_millis(delay.end);
         sim.links.tail = tail;
         sim.run_rounds(120);
@@ -379,7 +382,7 @@ fn a_death_is_noticed_in_time_although_messages_take_long() {
 /// are.
 #[test]
 fn the_death_of_a_node_with_a_shorter_interval_is_noticed_in_time() {
-    for (seed, millis) in [(1, 250), (2, 250), (3, 333)] {
+    for (seed, millis) in first_cases(1, [(1, 250), (2, 250), (3, 333)]) {
         let mut sim = Sim::cluster_with(seed, 30, Default::default(), |config| {
             if *config.node_id == *"node-2" {
                 config.gossip_interval = Duration::from_millis(millis);

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chitchat_protocol::{Config, ConfigError, Event, LinkLimits, NodeStatus, Timestamp};
-use chitchat_simulation::{Sim, fixed_seeds};
+use chitchat_simulation::{Sim, fixed_seeds, quick_or_full};
 
 /// The shortest valid grace period is eight times the detection time.
 fn short_grace(config: &mut Config) {
@@ -24,15 +24,16 @@ fn is_about(event: &Event, node_id: &str) -> bool {
 }
 
 #[test]
-fn a_hundred_and_fifty_nodes_see_each_other_and_agree() {
-    let mut sim = Sim::cluster(1, 150);
-    assert_eq!(sim.running().count(), 150);
+fn many_nodes_see_each_other_and_agree() {
+    let count = quick_or_full(60, 150);
+    let mut sim = Sim::cluster(1, count);
+    assert_eq!(sim.running().count(), count);
     sim.expect_within(6, "all see all", Sim::all_see_all);
-    for host in 0..150 {
+    for host in 0..count {
         sim.set(host, "number", &host.to_string());
     }
     sim.expect_within(8, "all have all keys", Sim::all_equal);
-    assert!(sim.running().all(|(_, host)| host.snapshot().len() == 150 && host.live() == 150));
+    assert!(sim.running().all(|(_, host)| host.snapshot().len() == count && host.live() == count));
 }
 
 /// The rest of what one seed has may arrive when another one was the last to reply.

@@ -74,7 +74,7 @@ fn a_member_that_keeps_stalling_does_not_delay_the_notice_of_another_death() {
 }
 
 fn mean(away: Option<(HostId, Outage, Duration)>) -> f64 {
-    let taken: Vec<f64> = (0..SEEDS).flat_map(|seed| noticed_after(seed, away)).collect();
+    let taken: Vec<f64> = fixed_seeds(SEEDS).flat_map(|seed| noticed_after(seed, away)).collect();
     taken.iter().sum::<f64>() / taken.len() as f64
 }
 

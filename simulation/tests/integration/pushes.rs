@@ -102,7 +102,7 @@ fn each_node_gets_one_push(count: usize, has_connections: bool) {
 
 #[test]
 fn with_equal_views_each_node_gets_a_write_once_in_few_hops() {
-    for count in [2, 3, 8, 9, 17, 60] {
+    for count in [2, 3, 8, 9, 17, quick_or_full(30, 60)] {
         each_node_gets_one_push(count, false);
         each_node_gets_one_push(count, true);
     }

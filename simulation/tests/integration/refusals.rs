@@ -6,7 +6,8 @@ use std::time::Duration;
 use chitchat_protocol::message::{Content, Gossip};
 use chitchat_protocol::{Event, LinkLimits, NodeStatus, Timestamp};
 use chitchat_simulation::{
-    Bottleneck, Captured, HostId, Sim, for_seeds, for_seeds_at_least, text_of,
+    Bottleneck, Captured, HostId, Sim, first_cases, for_seeds, for_seeds_at_least, quick_or_full,
+    text_of,
 };
 
 use crate::topologies::{expect_no_false_death, network, start};
@@ -57,7 +58,7 @@ fn median_of_seeds(time: impl Fn(u64) -> Duration) -> Duration {
 
 #[test]
 fn a_crashed_process_is_noticed_by_all_within_two_intervals() {
-    for (count, crashes) in [(2, 1), (6, 5), (20, 9), (100, 9)] {
+    for (count, crashes) in first_cases(2, [(2, 1), (6, 5), (20, 9), (100, 9)]) {
         for is_reliable in [false, true] {
             let median = median_of_seeds(|seed| {
                 let mut sim = settled(seed, count, is_reliable);
@@ -85,7 +86,7 @@ fn a_crash_among_a_thousand_nodes_is_noticed_within_three_intervals() {
 
 #[test]
 fn processes_that_crash_together_get_no_extra_time() {
-    for (count, crashed, rounds) in [(4, 2, 4), (6, 2, 5), (60, 20, 8)] {
+    for (count, crashed, rounds) in first_cases(2, [(4, 2, 4), (6, 2, 5), (60, 20, 8)]) {
         for is_reliable in [false, true] {
             let mut sim = settled(1, count, is_reliable);
             (count - crashed..count).for_each(|host| sim.kill_process(host));
@@ -336,7 +337,7 @@ fn gateways_that_refuse_strangers_get_no_node_behind_them_marked_dead() {
         sim.links.connections.nat_refuses = true;
         sim.links.connections.put_behind_nat(count - behind_nat..count);
         start(&mut sim, count, |_| vec![0, 1]);
-        sim.run_rounds(240);
+        sim.run_rounds(quick_or_full(40, 240));
         expect_no_false_death(&sim, case);
     }
 }
@@ -407,8 +408,9 @@ fn a_member_with_two_addresses_is_dead_only_if_both_refuse() {
 
 #[test]
 fn the_deadlines_of_a_silent_third_are_judged_in_few_passes() {
-    let mut sim = settled(1, 150, false);
-    (100..150).for_each(|host| sim.kill(host));
+    let count = quick_or_full(75, 150);
+    let mut sim = settled(1, count, false);
+    (count * 2 / 3..count).for_each(|host| sim.kill(host));
     let mut most = 0;
     while !sim.all_see_all() {
         let before = sim.host(0).wake_ups;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use chitchat_protocol::{LinkLimits, Target, Timestamp};
-use chitchat_simulation::{Bottleneck, HostId, Sim, text_of};
+use chitchat_simulation::{Bottleneck, HostId, Sim, quick_or_full, text_of};
 
 use crate::topologies::{crash, network, start};
 
@@ -13,6 +13,7 @@ const MS: Duration = Duration::from_millis(1);
 
 /// The means of some figures. Every second network has connections.
 fn means<const N: usize>(seeds: u32, figures: impl Fn(Sim) -> [f64; N]) -> [f64; N] {
+    let seeds = quick_or_full(seeds.min(2), seeds);
     let runs: Vec<_> =
         (0..seeds).map(|seed| figures(network(seed.into(), seed % 2 == 1))).collect();
     std::array::from_fn(|index| runs.iter().map(|run| run[index]).sum::<f64>() / f64::from(seeds))

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use chitchat_protocol::{
     Config, Event, LinkLimits, Node, Origin, Timestamp, Transmit, diff, diff_members,
 };
-use chitchat_simulation::{Sim, text_of};
+use chitchat_simulation::{Sim, quick_or_full, text_of};
 
 const STREAM: LinkLimits = LinkLimits::new(64 << 10, 1_100_000);
 
@@ -137,15 +137,17 @@ fn peers_that_fetch_at_the_same_time_take_turns() {
 
 #[test]
 fn a_large_state_is_shown_at_once_when_it_is_complete() {
+    let count: usize = quick_or_full(4_000, 20_000);
     let mut sim = Sim::cluster_with(5, 2, LinkLimits::new(1_400, 65_507), |_| {});
     sim.checker = None;
-    let entries: Vec<_> = (0..20_000).map(|key| (format!("{key}"), text_of(500, key))).collect();
+    let entries: Vec<_> =
+        (0..count as u64).map(|key| (format!("{key}"), text_of(500, key))).collect();
     sim.with(0, |node, now| node.set_many(&entries, now)).expect("a valid write");
     let joiner = sim.add_host(Sim::config("joiner"), &[0]);
     sim.start(joiner);
     sim.expect_within(20, "all of it", |sim| sim.host(joiner).state_of("node-0").is_some());
     let state = sim.host(joiner).state_of("node-0").expect("shown");
-    assert_eq!(state.num_key_values(), 20_000);
+    assert_eq!(state.num_key_values(), count);
     let joined = |event: &Event| matches!(event, Event::Joined { state } if &*state.id().node_id == "node-0");
     assert_eq!(sim.host(joiner).times_of(joined).len(), 1);
 }

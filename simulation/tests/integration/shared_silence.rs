@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::{Config, LinkLimits, NodeStatus};
-use chitchat_simulation::{HostId, Sim, for_seeds};
+use chitchat_simulation::{HostId, Sim, first_cases, for_seeds, quick_or_full};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
@@ -16,7 +16,8 @@ const INTERVAL: Duration = Duration::from_millis(500);
 fn a_cut_of_up_to_ten_intervals_between_two_large_parts_marks_nobody_dead() {
     for_seeds(48, |seed| {
         let mut rng = StdRng::seed_from_u64(seed);
-        let count: usize = rng.random_range(4..=if seed % 8 == 0 { 60 } else { 16 });
+        let count: usize =
+            rng.random_range(4..=if seed % 8 == 0 { quick_or_full(24, 60) } else { 16 });
         let least = count.div_ceil(4).max(2);
         let mut sim = network(seed, rng.random());
         let one_way = Duration::from_millis(rng.random_range(1..80));
@@ -55,8 +56,8 @@ fn time_to_notice(crashed: usize, grace: Option<Duration>) -> Duration {
 fn the_extra_time_grows_with_the_share_of_silent_members_up_to_the_setting() {
     let lone = time_to_notice(1, Some(Duration::ZERO));
     assert!(lone < INTERVAL * 9, "{lone:?}");
-    let cases = [(1, None, 0), (4, None, 5), (10, None, 14), (20, None, 14), (20, Some(30), 30)];
-    for (crashed, grace, extra) in cases {
+    let cases = [(4, None, 5), (20, None, 14), (1, None, 0), (10, None, 14), (20, Some(30), 30)];
+    for (crashed, grace, extra) in first_cases(2, cases) {
         let taken = time_to_notice(crashed, grace.map(|intervals| INTERVAL * intervals));
         let miss = taken.abs_diff(lone + INTERVAL * extra);
         assert!(miss < INTERVAL * 2, "{crashed}: {taken:?}, and {lone:?} for one");

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::Counters;
-use chitchat_simulation::{Bottleneck, HostId, Sim, text_of};
+use chitchat_simulation::{Bottleneck, HostId, Sim, first_cases, text_of};
 
 use crate::topologies::{expect_no_false_death, network, start};
 
@@ -69,7 +69,7 @@ fn a_fast_writer_counts_its_waits_and_holds_up_nobody_else() {
 
 #[test]
 fn long_pushes_do_not_get_a_writer_on_a_slow_link_marked_dead() {
-    for len in [4_200, 8_000, 12_000, 16_000] {
+    for len in first_cases(2, [4_200, 16_000, 8_000, 12_000]) {
         let mut sim = settled(network(1, true), 8);
         sim.links.uplinks.insert(3, Bottleneck::new(256, 300 * MS));
         // For longer than a path counts as congested.

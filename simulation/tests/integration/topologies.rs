@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use chitchat_protocol::{ChitchatId, Event, LinkLimits, Timestamp};
-use chitchat_simulation::{HostId, Sim, SimCa, for_seeds, for_seeds_at_least};
+use chitchat_simulation::{
+    HostId, Sim, SimCa, first_cases, for_seeds, for_seeds_at_least, quick_or_full,
+    skips_in_quick_run,
+};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -50,7 +53,7 @@ pub(crate) fn crash(sim: &mut Sim, host: HostId, within_rounds: u32) -> Duration
 #[test]
 fn nodes_behind_nat_stay_alive_and_hear_of_writes_through_their_hubs() {
     for case @ (hubs, count, is_reliable) in
-        [(2, 24, true), (1, 24, false), (3, 60, false), (1, 257, true)]
+        first_cases(2, [(2, 24, true), (1, 24, false), (3, 60, false), (1, 257, true)])
     {
         let mut sim = network(1, is_reliable);
         sim.links.connections.put_behind_nat(hubs..count);
@@ -115,8 +118,12 @@ fn no_running_node_is_marked_dead_in_any_connected_topology() {
 }
 
 /// With this seed, most of the peers that the smaller site's gateway asks are those of its own site.
+/// That takes the 200 nodes of the full run.
 #[test]
 fn a_gateway_keeps_asking_the_other_site_although_its_own_site_answers() {
+    if skips_in_quick_run() {
+        return;
+    }
     expect_no_false_death_in_random_topology(20_814_000_001);
 }
 
@@ -124,6 +131,7 @@ fn expect_no_false_death_in_random_topology(seed: u64) {
     let mut rng = StdRng::seed_from_u64(seed);
     let count =
         if seed % 16 == 1 { 200 } else { 10.0_f64.powf(rng.random_range(1.0..2.0)) as usize };
+    let count = quick_or_full(count.min(20), count);
     let dials = random_topology(count, seed % 4, &mut rng);
     let mut sim = network(seed, rng.random());
     // One link of each host with an earlier one is configured as a seed.
@@ -194,20 +202,22 @@ fn the_interval_can_be_changed_node_by_node_by_a_factor_of_ten() {
 
 /// Bytes per node and second, connections per node, and the seconds until a crash is noticed.
 fn idle_costs(is_reliable: bool, one_way: Duration) -> (u64, f64, f64) {
+    let count = quick_or_full(20, 50);
     let mut sim = network(1, is_reliable);
     sim.links.delay = one_way..one_way * 11 / 10;
-    start(&mut sim, 50, |_| vec![0]);
+    start(&mut sim, count, |_| vec![0]);
     sim.run_rounds(140);
     sim.traffic = Default::default();
     sim.run_rounds(120);
-    let bytes = sim.traffic.bytes / 50 / 60;
-    let connections: usize = (0..50).map(|host| sim.links.connections.count(host, sim.now())).sum();
+    let bytes = sim.traffic.bytes / count as u64 / 60;
+    let connections: usize =
+        (0..count).map(|host| sim.links.connections.count(host, sim.now())).sum();
     let mut noticed = Duration::ZERO;
-    for host in 44..50 {
+    for host in count - 6..count {
         noticed += crash(&mut sim, host, 16);
         sim.run_rounds(20);
     }
-    (bytes, connections as f64 / 50.0, noticed.as_secs_f64() / 6.0)
+    (bytes, connections as f64 / count as f64, noticed.as_secs_f64() / 6.0)
 }
 
 #[test]

@@ -3,24 +3,25 @@
 use std::time::Duration;
 
 use chitchat_protocol::{Limits, LinkLimits, WriteError};
-use chitchat_simulation::{HostId, Sim, SimCa, text_of};
+use chitchat_simulation::{HostId, Sim, SimCa, quick_or_full, text_of};
 
 const STREAM: LinkLimits = LinkLimits::new(65_507, 16 << 20);
 
 #[test]
-fn a_quiet_node_does_not_wait_behind_a_backlog_of_ten_megabytes() {
-    // A disconnected replica misses 10 MB from one node, and one key from another.
+fn a_quiet_node_does_not_wait_behind_a_backlog_of_megabytes() {
+    // A disconnected replica misses up to 10 MB from one node, and one key from another.
+    let last = quick_or_full(4_000, 20_000) - 1;
     for link in [LinkLimits::default(), LinkLimits::new(1_400, 1_400)] {
         let mut sim = Sim::cluster_with(1, 4, link, |_| {});
         sim.checker = None;
         sim.run_rounds(10);
         sim.links.partition(&[3], &[0, 1, 2]);
-        for number in 0..20_000 {
+        for number in 0..=last {
             sim.with(0, |node, now| node.set(&format!("{number}"), &text_of(500, number), now))
                 .expect("a valid write");
         }
         sim.run_for(Duration::from_secs(20));
-        assert!(sim.all_have([1, 2], "node-0", "19999", Some(&text_of(500, 19_999))));
+        assert!(sim.all_have([1, 2], "node-0", &last.to_string(), Some(&text_of(500, last))));
         sim.set(2, "quiet", "word");
         sim.run_rounds(4);
         sim.links.heal();
@@ -29,18 +30,18 @@ fn a_quiet_node_does_not_wait_behind_a_backlog_of_ten_megabytes() {
         });
         assert!(taken <= sim.host(0).interval() * 3);
         sim.expect_within(60, "the backlog", |sim| {
-            sim.all_have([3], "node-0", "19999", Some(&text_of(500, 19_999)))
+            sim.all_have([3], "node-0", &last.to_string(), Some(&text_of(500, last)))
         });
     }
 }
 
 #[test]
 fn a_joiner_takes_a_large_state_at_network_speed_and_not_at_a_few_messages_a_round() {
-    // Rule P4: 10 MB in messages of 1,400 bytes, over a link with 1 ms delay.
+    // Rule P4: up to 10 MB in messages of 1,400 bytes, over a link with 1 ms delay.
     let link = LinkLimits::new(1_400, 1_400);
     let mut sim = Sim::cluster_with(2, 3, link, |_| {});
     sim.checker = None;
-    for number in 0..20_000 {
+    for number in 0..quick_or_full(4_000, 20_000) {
         sim.with(0, |node, now| node.set(&format!("{number}"), &text_of(500, number), now))
             .expect("a valid write");
     }

@@ -1,17 +1,25 @@
 //! Changes the conditions under a running load. The times in which latency and traffic must recover
 //! are those that `docs/performance.md` states.
 
+use chitchat_simulation::quick_or_full;
+
 use crate::run::{SEEDS, measure};
 
+const KEYS: &str = "conn nodes=10 rate=40";
+const BATCHES: &str = "conn nodes=10 rate=40 keys=3";
+const LARGE_VALUES: &str = "conn nodes=10 writers=2 rate=1 size=100000";
+const DISTANT_LARGE_VALUES: &str = "conn quic nodes=10 writers=2 rate=1 size=100000 rtt=50";
+const DATAGRAM_BATCHES: &str = "nodes=10 rate=40 keys=3";
+const DATAGRAM_LARGE_VALUES: &str = "nodes=10 writers=2 rate=1 size=40000";
+
 /// Single keys, batches and large values, over connections and over datagrams.
-const LOADS: [&str; 6] = [
-    "conn nodes=10 rate=40",
-    "conn nodes=10 rate=40 keys=3",
-    "conn nodes=10 writers=2 rate=1 size=100000",
-    "conn quic nodes=10 writers=2 rate=1 size=100000 rtt=50",
-    "nodes=10 rate=40 keys=3",
-    "nodes=10 writers=2 rate=1 size=40000",
-];
+const LOADS: [&str; 6] =
+    [KEYS, BATCHES, LARGE_VALUES, DISTANT_LARGE_VALUES, DATAGRAM_BATCHES, DATAGRAM_LARGE_VALUES];
+
+/// Returns all loads in the full run, and only the given ones otherwise.
+fn loads<'a>(quick: &'a [&'a str]) -> &'a [&'a str] {
+    quick_or_full(quick, &LOADS)
+}
 
 /// All nodes write for one second.
 const BURST: &str = "writers=0 rate=200 warm=0";
@@ -34,7 +42,7 @@ fn assert_recovery(loads: &[&str], disturbance: &str, seconds: u32) {
 
 #[test]
 fn writes_recover_from_a_burst() {
-    assert_recovery(&LOADS, BURST, 5);
+    assert_recovery(loads(&[BATCHES]), BURST, 5);
 }
 
 #[test]
@@ -45,47 +53,48 @@ fn writes_near_the_limit_of_pushes_recover_from_a_burst() {
 
 #[test]
 fn writes_recover_from_a_slow_uplink() {
-    assert_recovery(&LOADS, "writer_kbit=256", 70);
+    assert_recovery(loads(&[BATCHES, LARGE_VALUES, DISTANT_LARGE_VALUES]), "writer_kbit=256", 70);
 }
 
 #[test]
 fn writes_recover_from_a_slow_downlink() {
-    assert_recovery(&LOADS, "reader_kbit=256", 70);
+    assert_recovery(loads(&[DATAGRAM_LARGE_VALUES]), "reader_kbit=256", 70);
 }
 
 #[test]
 fn writes_recover_from_packet_loss() {
-    assert_recovery(&LOADS, "loss=20", 5);
+    assert_recovery(loads(&[DATAGRAM_BATCHES]), "loss=20", 5);
 }
 
 #[test]
 fn writes_recover_from_a_longer_round_trip() {
-    assert_recovery(&LOADS, "rtt=300", 15);
+    assert_recovery(loads(&[DISTANT_LARGE_VALUES]), "rtt=300", 15);
 }
 
 #[test]
 fn writes_recover_from_cpu_starvation() {
-    assert_recovery(&LOADS, "share=200", 90);
+    assert_recovery(loads(&[KEYS]), "share=200", 90);
 }
 
 #[test]
 fn writes_recover_from_a_partition() {
-    assert_recovery(&LOADS, "cut_off=5 warm=15", 5);
+    assert_recovery(loads(&[DATAGRAM_LARGE_VALUES]), "cut_off=5 warm=15", 5);
 }
 
 #[test]
 fn writes_recover_from_a_rolling_restart() {
-    assert_recovery(&LOADS, "writers=1 odd=9 restart=2000 warm=0 secs=17", 15);
+    assert_recovery(loads(&[KEYS]), "writers=1 odd=9 restart=2000 warm=0 secs=17", 15);
 }
 
 /// After some writes on a fast network, the writer's or a reader's link drops to `kbit`. Each of the
 /// next two writes must take at most the time of this many `copies`. Returns the false positives.
 fn slow_down(network: &str, size: u32, kbit: u32, copies: u32) -> f64 {
     let fast = format!("{network} nodes=8 writers=1 rate=1 size={size} warm=0 secs=3");
+    let seeds = quick_or_full(&SEEDS[..1], &SEEDS[..]);
     let mut false_positives = 0.0;
     for link in ["writer_kbit", "reader_kbit"] {
-        let row = measure(&format!("{fast} > {link}={kbit} rate=0.025 secs=78"), &SEEDS);
-        // Of six writes, that is the slowest.
+        let row = measure(&format!("{fast} > {link}={kbit} rate=0.025 secs=78"), seeds);
+        // Of at most six writes, that is the slowest.
         assert!(row.figure("90th percentile") <= f64::from(copies * size * 8 / kbit), "{row}");
         false_positives += row.figure("false deaths");
     }

@@ -582,16 +582,17 @@ fn early_parts_with_unknown_versions_do_not_keep_a_large_state_from_a_new_node()
 }
 
 in_all_networks!(
+    the_room_for_early_parts_is_free_again_after_a_mismatch,
+    a_liar_that_sends_a_log_slowly_gives_way_to_others,
+    a_long_credential_does_not_fill_the_memory;
+    expensive:
     a_large_state_arrives_whatever_a_liar_sends_meanwhile,
     false_parts_for_every_place_do_not_keep_a_large_state_from_a_new_node,
     parts_of_a_log_that_arrive_in_order_need_no_room,
     a_member_that_always_has_more_to_send_holds_up_nobody_for_long,
     no_member_can_use_up_the_room_for_early_parts_of_others,
-    the_room_for_early_parts_is_free_again_after_a_mismatch,
     the_newest_head_from_a_liar_does_not_keep_a_busy_log_from_a_new_node,
     old_credentials_of_a_node_do_not_keep_its_log_from_a_new_node,
-    a_liar_that_sends_a_log_slowly_gives_way_to_others,
-    a_long_credential_does_not_fill_the_memory,
     a_member_that_ends_and_begins_trains_again_and_again_holds_up_nobody_for_long,
     an_old_state_above_the_limits_does_not_keep_the_latest_from_a_new_node,
     early_parts_with_unknown_versions_do_not_keep_a_large_state_from_a_new_node,

@@ -624,7 +624,6 @@ in_all_networks!(
     nobody_can_sign_with_the_credential_of_another,
     nobody_can_make_another_node_announce_itself_again,
     a_node_that_is_shown_a_later_run_of_itself_takes_a_still_later_one,
-    invented_nodes_are_listed_nowhere_and_keep_nobody_out,
     a_flood_of_strange_credentials_is_looked_at_only_so_often,
     true_but_old_news_change_nothing,
     half_a_state_from_a_liar_does_not_keep_the_whole_from_others,
@@ -640,6 +639,8 @@ in_all_networks!(
     a_member_of_which_only_a_part_ever_arrives_is_soon_gone,
     a_forgotten_node_of_which_only_a_part_arrives_is_soon_gone_again,
     a_node_that_restarts_is_not_sent_its_former_log,
-    a_certificate_that_a_member_used_before_its_removal_does_not_matter,
+    a_certificate_that_a_member_used_before_its_removal_does_not_matter;
+    expensive:
+    invented_nodes_are_listed_nowhere_and_keep_nobody_out,
     a_large_log_that_a_new_node_refuses_does_not_keep_it_from_joining,
 );
