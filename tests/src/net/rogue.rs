@@ -11,6 +11,7 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{DigitallySignedStruct, DistinguishedName, SignatureScheme};
 
 /// A certificate chain and its key.
@@ -166,6 +167,13 @@ impl ClientCertVerifier for VerifiesNobody {
     }
 }
 
+/// Presents the credentials without checking that the key belongs to the certificate.
+fn resolver(credentials: Credentials) -> Result<Arc<SingleCertAndKey>, String> {
+    let keys = rustls::crypto::aws_lc_rs::default_provider().key_provider;
+    let key = keys.load_private_key(credentials.key).map_err(|error| error.to_string())?;
+    Ok(Arc::new(CertifiedKey::new(credentials.chain, key).into()))
+}
+
 /// The TLS configuration for dialling.
 pub(super) fn client_config(
     credentials: Option<Credentials>,
@@ -179,9 +187,7 @@ pub(super) fn client_config(
         .with_custom_certificate_verifier(Arc::new(VerifiesNobody(provider)));
     let mut config = match credentials {
         None => builder.with_no_client_auth(),
-        Some(credentials) => builder
-            .with_client_auth_cert(credentials.chain, credentials.key)
-            .map_err(|error| error.to_string())?,
+        Some(credentials) => builder.with_client_cert_resolver(resolver(credentials)?),
     };
     config.alpn_protocols = vec![alpn.to_vec()];
     Ok(config)
@@ -197,8 +203,7 @@ pub(super) fn server_config(
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(|error| error.to_string())?
         .with_client_cert_verifier(Arc::new(VerifiesNobody(provider)))
-        .with_single_cert(credentials.chain, credentials.key)
-        .map_err(|error| error.to_string())?;
+        .with_cert_resolver(resolver(credentials)?);
     config.alpn_protocols = vec![alpn.to_vec()];
     Ok(config)
 }
