@@ -1,4 +1,8 @@
-//! Handshakes of new clients.
+//! Runs the handshakes of incoming connections.
+//!
+//! A *client* is a remote endpoint that has dialled this node. It passes two limits before its
+//! handshake starts: it needs a [`Place`], which bounds the number of unauthenticated clients, and
+//! then a [`Permit`], which bounds the CPU time spent on them.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,15 +16,16 @@ use crate::connections::hub::Hub;
 use crate::connections::limiter::{LONGEST_WAIT, Permit, Priority};
 use crate::connections::protocol::{ConnectError, Established, Protocol};
 
-/// How long a client may take for its handshake: two round trips of 2 s, the longest supported, and
-/// a second to spare. Without a limit, a client that stalls would keep its socket and its place
-/// until another client evicts it.
+/// The timeout for a client's handshake.
+///
+/// It allows for two round trips of 2 s, the maximum supported, plus a second. Without it, a
+/// stalled client would keep its socket and its place until another client evicts it.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// New clients are rejected when the open connections reach this multiple of `max_connections`. The
 /// janitor tolerates busy connections up to twice that setting, so a lower factor would reject
 /// clients before it makes room. A higher one would only let a flood take more memory.
 const HARD_LIMIT_FACTOR: usize = 3;
-/// The name under which clients that were turned away are counted.
+/// The failure counter for clients that are rejected because of overload.
 const TOO_BUSY: &str = "too busy for a handshake";
 
 impl<P: Protocol> Hub<P> {
@@ -29,7 +34,7 @@ impl<P: Protocol> Hub<P> {
     /// Call it before [`judge`](Self::judge). `is_behind` is whether the transport's own input
     /// [lags](crate::Lag). The IP addresses of authenticated peers are exempt.
     ///
-    /// Optional, for transports in which a client that waits causes work.
+    /// Calling this is optional. It helps transports in which even a waiting client costs CPU time.
     #[must_use]
     pub fn turns_away(&self, addr: SocketAddr, is_behind: bool) -> bool {
         let is_overloaded =
@@ -50,6 +55,7 @@ impl<P: Protocol> Hub<P> {
             self.sink.failure("too many connections");
             return Verdict::Ignore;
         }
+
         let verdict = self.admission.judge(addr, proven);
         if matches!(verdict, Verdict::Ignore) {
             self.sink.failure("too many handshakes");
@@ -77,15 +83,17 @@ impl<P: Protocol> Hub<P> {
             let Some(permit) = hub.acquire_permit(addr, &mut place).await else {
                 return hub.sink.failure(TOO_BUSY);
             };
+
             place.begin();
             let begun = Instant::now();
             let deadline = begun + HANDSHAKE_TIMEOUT;
-            let ended = tokio::select! {
-                ended = timeout_at(deadline, handshake) => ended,
+            let outcome = tokio::select! {
+                outcome = timeout_at(deadline, handshake) => outcome,
                 () = place.lost() => return hub.sink.failure("too many handshakes"),
             };
             drop(permit);
-            match ended {
+
+            match outcome {
                 Ok(Ok(established)) => {
                     if hub.add_link(established, None, begun.elapsed()).is_some() {
                         return;
@@ -94,19 +102,22 @@ impl<P: Protocol> Hub<P> {
                 Ok(Err(error)) => hub.note_failed_handshake(addr, error),
                 Err(_) => hub.sink.counters.failure("handshake timed out"),
             }
+
             // A client that fails, or connects too often, has cost as much as one that stalls. So it
             // keeps its place for the same time, unless another client needs it.
             let _ = timeout_at(deadline, place.lost()).await;
         });
     }
 
-    /// `None` if the client is turned away.
+    /// Waits for the client's turn. Returns `None` if the node is too busy, or the client is
+    /// evicted.
     async fn acquire_permit(&self, addr: SocketAddr, place: &mut Place) -> Option<Permit> {
         let priority =
             if self.admission.is_known(addr) { Priority::Known } else { Priority::Unknown };
         if priority == Priority::Unknown && self.sink.gauge.is_overloaded() {
             return None;
         }
+
         let mut permit = self.limiter.request(priority, |timer| self.spawn(timer.run()));
         tokio::select! {
             biased;
@@ -116,6 +127,7 @@ impl<P: Protocol> Hub<P> {
         Some(permit)
     }
 
+    /// Counts a failed handshake, and reports it if either side rejected the other.
     fn note_failed_handshake(&self, addr: SocketAddr, error: ConnectError) {
         tracing::debug!(%addr, ?error, "{}: handshake failed", P::NAME);
         match error {

@@ -1,4 +1,8 @@
-//! Limits the handshakes of new clients, about which nothing is known yet.
+//! Limits the number of concurrent handshakes with unauthenticated clients.
+//!
+//! Each handshake occupies a [`Place`]. A client is *proven* once it has shown that it receives
+//! packets at its source address, and *known* if an authenticated node last connected from its IP
+//! address.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -64,6 +68,7 @@ pub(crate) struct Admission {
 struct Places {
     /// In the order in which they were taken.
     taken: BTreeMap<u64, Occupant>,
+    /// The key of the next place in `taken`.
     next: u64,
     /// The address from which each node with a certificate has connected last.
     known: LruCache<Arc<str>, IpAddr>,
@@ -74,14 +79,21 @@ struct Places {
 enum Client {
     /// A node with a certificate. It has one quota, however often it changes its address.
     Known(Arc<str>),
-    /// What one owner usually has: an IPv4 address, or an IPv6 /64.
+    /// An IPv4 address or an IPv6 /64, which is what a single party usually controls.
     Network(IpAddr),
 }
 
+impl Client {
+    fn is_known(&self) -> bool {
+        matches!(self, Client::Known(_))
+    }
+}
+
+/// The client that holds a place.
 #[derive(Debug)]
 struct Occupant {
     client: Client,
-    /// When it arrived, or when its handshake began.
+    /// When the handshake began, or until then, when the client arrived.
     since: Instant,
     has_begun: bool,
     /// Dropping this tells the [`Place`] that it was evicted.
@@ -97,6 +109,7 @@ pub struct Place {
 }
 
 impl Places {
+    /// Returns whose quota a handshake from `ip` counts against.
     fn client(&self, ip: IpAddr) -> Client {
         let nodes_at_ip = self.known.iter().filter(|(_, known)| **known == ip);
         // If several nodes share the address, take the smallest id. The order of the cache would
@@ -121,49 +134,53 @@ impl Admission {
         Self { limits, places: Arc::new(Mutex::new(places)) }
     }
 
-    /// A node with a certificate has connected from this address.
+    /// Records that an authenticated node has connected from `addr`.
     pub(crate) fn remember(&self, node_id: &Arc<str>, addr: SocketAddr) {
         lock(&self.places).known.put(Arc::clone(node_id), addr.ip().to_canonical());
     }
 
-    /// Whether a node with a certificate has last connected from this address.
+    /// Returns whether an authenticated node last connected from the IP address of `addr`.
     pub(crate) fn is_known(&self, addr: SocketAddr) -> bool {
-        matches!(lock(&self.places).client(addr.ip().to_canonical()), Client::Known(_))
+        lock(&self.places).client(addr.ip().to_canonical()).is_known()
     }
 
-    /// Decides about a new client. `proven` says whether it has proved its address.
+    /// Decides whether a new client gets a place, and evicts another client if necessary.
     pub(crate) fn judge(&self, addr: SocketAddr, proven: bool) -> Verdict {
         let ip = addr.ip().to_canonical();
         let now = Instant::now();
         let mut places = lock(&self.places);
+
         // Check this first. Counting per network scans all places, which a flood of forged
         // addresses would make expensive.
         if !proven && places.taken.len() >= self.limits.unproven {
             return Verdict::Retry;
         }
+
         let client = places.client(ip);
-        let is_known = |client: &Client| matches!(client, Client::Known(_));
         let same_client = places.taken.values().filter(|taken| taken.client == client);
         let client_is_full = same_client.count() >= self.limits.per_network;
         // A forged source address must not evict the handshakes of its real owner.
         if !proven && client_is_full {
             return Verdict::Retry;
         }
+
         if client_is_full || places.taken.len() >= self.limits.total {
             let is_evictable = |taken: &Occupant| {
                 let is_old = now - taken.since >= EVICTABLE_AFTER;
                 if client_is_full {
                     is_old && taken.client == client
                 } else {
-                    is_old || is_known(&client) && !is_known(&taken.client)
+                    is_old || (client.is_known() && !taken.client.is_known())
                 }
             };
+
             // Evict the oldest that qualifies, and if possible one that has cost nothing yet.
             let evictable = places.taken.iter().filter(|(_, taken)| is_evictable(taken));
-            let found = evictable.min_by_key(|(_, taken)| taken.has_begun);
-            let Some(number) = found.map(|(number, _)| *number) else { return Verdict::Ignore };
+            let victim = evictable.min_by_key(|(_, taken)| taken.has_begun);
+            let Some((&number, _)) = victim else { return Verdict::Ignore };
             places.taken.remove(&number);
         }
+
         let number = places.next;
         places.next += 1;
         let (evict_on_drop, evicted) = oneshot::channel();
@@ -171,12 +188,14 @@ impl Admission {
             Occupant { client, since: now, has_begun: false, _evict_on_drop: evict_on_drop };
         places.taken.insert(number, occupant);
         drop(places);
+
         Verdict::Accept(Place { number, evicted, places: Arc::clone(&self.places) })
     }
 }
 
 impl Place {
-    /// The handshake begins, so the time for which the client has waited does not count against it.
+    /// Marks the start of the handshake, so that time spent waiting does not count towards
+    /// eviction.
     pub(crate) fn begin(&self) {
         if let Some(taken) = lock(&self.places).taken.get_mut(&self.number) {
             taken.since = Instant::now();
@@ -184,7 +203,7 @@ impl Place {
         }
     }
 
-    /// Returns when another client has taken the place. The caller must then abandon its handshake.
+    /// Waits until another client takes the place. The caller must then abandon its handshake.
     pub(crate) async fn lost(&mut self) {
         // Nothing is sent. This returns when the other end is dropped.
         let _ = (&mut self.evicted).await;

@@ -22,7 +22,8 @@ const CONNECTION_BURST: u32 = 32;
 /// How many connections a peer may open per second after a burst. A closed connection still takes
 /// memory for up to a second, so this bounds how many of them one peer can pile up.
 const CONNECTIONS_PER_SECOND: u32 = 16;
-/// Well above the default `max_connections`. A peer that is evicted starts with full buckets.
+/// The maximum number of tracked peers, well above the default `max_connections`. An evicted peer
+/// starts again with full buckets.
 const MAX_PEERS: NonZeroUsize = NonZeroUsize::new(1_024).expect("it is not zero");
 
 /// The token buckets that all connections of one node id share.
@@ -48,6 +49,7 @@ impl Default for RateLimits {
 }
 
 impl RateLimits {
+    /// Returns the buckets of a node, which start out full.
     pub(crate) fn of(&self, node_id: &Arc<str>) -> PeerBuckets {
         let mut peers = lock(&self.0);
         let full = || PeerBuckets {
@@ -75,7 +77,7 @@ impl SharedBucket {
         Self(Arc::new(Mutex::new(TokenBucket::new(burst, per_second, Instant::now()))))
     }
 
-    /// Whether it is full, and no connection holds it.
+    /// Returns whether the bucket is full, and no connection holds it.
     fn is_unused(&self, now: Instant) -> bool {
         Arc::strong_count(&self.0) == 1 && lock(&self.0).is_full(now)
     }
@@ -86,7 +88,7 @@ impl SharedBucket {
     }
 }
 
-/// A token bucket: `burst` at once, and then `per_second`.
+/// A rate limiter that allows `burst` events immediately, and then `per_second`.
 #[derive(Debug)]
 struct TokenBucket {
     tokens: f64,

@@ -12,21 +12,24 @@ use crate::UnreachableReason::Busy;
 use crate::connections::part::Carrier;
 use crate::connections::protocol::ConnectError;
 
-/// How far a dial has come.
+/// What a dial has received from the remote end so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Progress {
+    /// Nothing suggests that a node is there.
     Unanswered,
     /// Something responded at this time. The result will show whether it was the peer.
     Handshaking(Instant),
     /// Something accepted the connection, and then closed it.
     Dropped,
+    /// The peer completed the handshake, rejected it, or reported that it is busy.
     Answered,
 }
 
 impl Progress {
-    /// What remains of a dial that has failed.
+    /// Returns the final state of a dial that failed with `error`.
     pub(crate) fn after(error: &ConnectError) -> Self {
         use ConnectError::{Gone, Malformed, Unreachable};
+
         match error {
             Unreachable(Busy) => Self::Answered,
             Gone => Self::Dropped,
@@ -36,10 +39,11 @@ impl Progress {
     }
 }
 
-/// What the dials of one address over one carrier have encountered.
+/// The shared state of the dials to one address over one [`Carrier`], such as QUIC or TCP.
 #[derive(Debug)]
 pub(crate) struct Lane {
     pub(crate) carrier: Carrier,
+    /// Notified when the port is reported as closed.
     pub(crate) refused: Notify,
     pub(crate) progress: watch::Sender<Progress>,
 }
@@ -49,11 +53,12 @@ impl Lane {
         Self { carrier, refused: Notify::new(), progress: watch::Sender::new(Progress::Unanswered) }
     }
 
+    /// Returns whether the peer has not answered, and no handshake is in progress.
     pub(crate) fn is_silent(&self) -> bool {
         matches!(*self.progress.borrow(), Progress::Unanswered | Progress::Dropped)
     }
 
-    /// Whether the peer has answered. Waits for a running handshake to end.
+    /// Waits for any running handshake to finish, and returns whether the peer has answered.
     pub(crate) async fn has_answered(&self) -> bool {
         let mut progress = self.progress.subscribe();
         let ended = progress.wait_for(|progress| !matches!(progress, Progress::Handshaking(_)));

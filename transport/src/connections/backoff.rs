@@ -13,23 +13,33 @@ use tokio::time::Instant;
 /// interval, so that a single failure costs no round. Without it, a closed port would be dialled
 /// again for every message.
 const FIRST_DELAY: Duration = Duration::from_millis(100);
-/// Short, so that a node that starts is found within this time plus one gossip interval. Much
-/// shorter, and each message for a dead peer would cause a dial.
+/// The maximum delay for an unreachable address.
+///
+/// A node that starts is found within this time plus one gossip interval. With a much shorter
+/// delay, each message for a dead peer would cause a dial.
 pub(crate) const LONGEST_DELAY: Duration = Duration::from_secs(1);
-/// Longer, because a rejection lasts until someone changes a certificate or a setting, and each
-/// attempt costs both ends a handshake. It is also how long the repair may go unnoticed, and the
-/// longest backoff for which queued messages are kept.
+/// The maximum delay after one side has rejected the other.
+///
+/// A rejection lasts until someone changes a certificate or a setting, and each attempt costs both
+/// ends a handshake. This is also how long a fix may go undetected, and the maximum backoff for
+/// which queued messages are kept.
 pub(crate) const LONGEST_DELAY_IF_REJECTED: Duration = Duration::from_secs(5);
-/// For a peer that has turned this node away. It is no longer than the ordinary delay, because up to
-/// 0.1.7, a node that shuts down does so too, and it must be found quickly after its restart.
+/// The first delay after a peer has reported that it is busy.
+///
+/// It does not exceed the ordinary maximum, because up to 0.1.7, a node that shuts down gives the
+/// same response, and it must be found quickly after its restart.
 const FIRST_DELAY_IF_BUSY: Duration = LONGEST_DELAY;
-/// Turning a client away costs about a twentieth of letting it join. With much less, a crowd would
-/// take all the time of a busy seed. With much more, the seed would be idle while the last ones wait.
+/// The maximum delay for a busy peer.
+///
+/// Rejecting a client costs about a twentieth of letting it join. With a much shorter delay, a busy
+/// seed would spend all its time on rejections. With a much longer one, it would be idle while the
+/// last clients wait.
 const LONGEST_DELAY_IF_BUSY: Duration = Duration::from_secs(8);
-/// For an address that another node has taken over. The missing node seldom returns there, and if
-/// it does, it dials us.
+/// The first delay for an address that another node has taken over. The missing node seldom returns
+/// there, and if it does, it dials us.
 const FIRST_DELAY_IF_TAKEN: Duration = Duration::from_secs(1);
-/// Long, because each attempt costs an uninvolved node a handshake.
+/// The maximum delay for such an address. It is long, because each attempt costs an uninvolved node
+/// a handshake.
 const LONGEST_DELAY_IF_TAKEN: Duration = Duration::from_secs(120);
 /// Bounds the table, with room for one address of each peer that can be dialled at a time
 /// (`MAX_WAITING`). An address that is evicted is only dialled again sooner.
@@ -37,10 +47,10 @@ const MAX_ADDRS: NonZeroUsize = NonZeroUsize::new(4_096).expect("it is not zero"
 
 #[derive(Debug, Clone, Copy)]
 struct Backoff {
-    /// Failures since the peer last said that it is busy.
+    /// The number of failures since the last "busy" response.
     in_a_row: u32,
-    /// How often it has said so. Other failures do not reset this: a busy peer may be too slow even
-    /// for that answer.
+    /// The number of "busy" responses. Other failures do not reset it, because a busy peer may be
+    /// too slow even to send that response.
     times_busy: u32,
     not_before: Instant,
     cause: Cause,
@@ -96,12 +106,12 @@ impl Backoffs {
         self.back_off((addr, absent.cloned()), cause, now);
     }
 
-    /// The peer at `addr` has turned this node away.
+    /// Records that the peer at `addr` is too busy for a handshake.
     pub(crate) fn busy(&mut self, addr: SocketAddr, now: Instant) {
         self.back_off((addr, None), Cause::Busy, now);
     }
 
-    /// Another node of the cluster has answered where `absent` was expected.
+    /// Records that another node of the cluster has answered where `absent` was expected.
     pub(crate) fn taken(&mut self, addr: SocketAddr, absent: Option<&Arc<str>>, now: Instant) {
         self.back_off((addr, absent.cloned()), Cause::Taken, now);
     }
@@ -115,20 +125,27 @@ impl Backoffs {
     }
 
     fn back_off(&mut self, target: Target, cause: Cause, now: Instant) {
-        let (first, longest) = match cause {
+        let (first_delay, max_delay) = match cause {
             Cause::Unreachable => (FIRST_DELAY, LONGEST_DELAY),
             Cause::Rejected => (FIRST_DELAY, LONGEST_DELAY_IF_REJECTED),
             Cause::Taken => (FIRST_DELAY_IF_TAKEN, LONGEST_DELAY_IF_TAKEN),
             Cause::Busy => (FIRST_DELAY_IF_BUSY, LONGEST_DELAY_IF_BUSY),
         };
-        let before = self.failing.peek(&target);
-        let (in_a_row, times_busy) = before.map_or((0, 0), |last| (last.in_a_row, last.times_busy));
-        let (doublings, in_a_row, times_busy) = match cause {
-            Cause::Busy => (times_busy, 0, times_busy.saturating_add(1)),
-            _ => (in_a_row, in_a_row.saturating_add(1), times_busy),
-        };
-        // Ten doublings reach every longest delay, and the cap keeps the shift from overflowing.
-        let wait = first.saturating_mul(1 << doublings.min(10)).min(longest);
+
+        let previous = self.failing.peek(&target);
+        let mut in_a_row = previous.map_or(0, |backoff| backoff.in_a_row);
+        let mut times_busy = previous.map_or(0, |backoff| backoff.times_busy);
+        let doublings = if cause == Cause::Busy { times_busy } else { in_a_row };
+
+        if cause == Cause::Busy {
+            in_a_row = 0;
+            times_busy = times_busy.saturating_add(1);
+        } else {
+            in_a_row = in_a_row.saturating_add(1);
+        }
+
+        // Ten doublings reach every maximum delay, and the cap keeps the shift from overflowing.
+        let wait = first_delay.saturating_mul(1 << doublings.min(10)).min(max_delay);
         // One half is fixed and the other random, so that nodes do not dial at the same time.
         let wait = wait / 2 + wait.mul_f64(rand::rng().random_range(0.0..0.5));
         self.failing.put(target, Backoff { in_a_row, times_busy, not_before: now + wait, cause });
@@ -136,10 +153,8 @@ impl Backoffs {
 
     /// Drops the backoffs that ended long ago. Nothing dials those addresses any more.
     pub(crate) fn forget_unused(&mut self, now: Instant) {
-        while self
-            .failing
-            .peek_lru()
-            .is_some_and(|(_, failing)| failing.not_before + LONGEST_DELAY_IF_TAKEN <= now)
+        while let Some((_, oldest)) = self.failing.peek_lru()
+            && oldest.not_before + LONGEST_DELAY_IF_TAKEN <= now
         {
             self.failing.pop_lru();
         }
@@ -151,7 +166,8 @@ impl Backoffs {
         self.failing.pop(&(addr, Some(Arc::clone(node))));
     }
 
-    /// The earliest time to dial `addr`, or to dial `node` there if given. `None` means now.
+    /// Returns the earliest time to dial `addr`, or to dial `node` there if given. `None` means
+    /// now.
     #[must_use]
     pub fn not_before(
         &self,
@@ -159,19 +175,22 @@ impl Backoffs {
         node: Option<&Arc<str>>,
         now: Instant,
     ) -> Option<Instant> {
-        let at = |node: Option<&Arc<str>>| {
+        let backoff_end = |node: Option<&Arc<str>>| {
             self.failing.peek(&(addr, node.cloned())).map(|failing| failing.not_before)
         };
-        at(None).max(node.and_then(|node| at(Some(node)))).filter(|at| *at > now)
+
+        let for_addr = backoff_end(None);
+        let for_node = node.and_then(|node| backoff_end(Some(node)));
+        for_addr.max(for_node).filter(|at| *at > now)
     }
 
-    /// Whether the last dial of this address was turned away.
+    /// Returns whether the last dial of this address got a "busy" response.
     #[must_use]
     pub fn was_busy(&self, addr: SocketAddr) -> bool {
         self.failing.peek(&(addr, None)).is_some_and(|failing| failing.cause == Cause::Busy)
     }
 
-    /// How often this address has turned this node away since its last success.
+    /// Returns the number of "busy" responses from this address since the last successful dial.
     pub(crate) fn times_busy(&self, addr: SocketAddr) -> u32 {
         self.failing.peek(&(addr, None)).map_or(0, |failing| failing.times_busy)
     }

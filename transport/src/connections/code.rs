@@ -57,19 +57,19 @@ const ALL: [CloseCode; 13] = [
 ];
 
 impl CloseCode {
-    /// The number on the wire.
+    /// Returns the number on the wire.
     #[must_use]
     pub fn number(self) -> u8 {
         self as u8
     }
 
-    /// The code with this number, if it exists.
+    /// Returns the code with this number, if it exists.
     #[must_use]
     pub fn from_number(number: u64) -> Option<CloseCode> {
         ALL.into_iter().find(|known| u64::from(known.number()) == number)
     }
 
-    /// The code for a rejected identity.
+    /// Returns the code for a rejected identity.
     #[cfg(feature = "tls")]
     #[must_use]
     pub fn of(error: &chitchat_tls::IdentityError) -> CloseCode {
@@ -101,7 +101,7 @@ impl CloseCode {
         self.to_string().into()
     }
 
-    /// Whether the peer rejects this node, and will do so again until something changes.
+    /// Returns whether the peer rejects this node, and will do so again until something changes.
     #[must_use]
     pub fn is_rejection(self) -> bool {
         matches!(

@@ -107,6 +107,7 @@ impl ConnectionConfig {
     pub fn validate(&self) -> Result<(), SettingError> {
         const QUEUE: std::ops::RangeInclusive<usize> = 64 << 10..=1 << 30;
         let idle = setting_millis(self.idle_timeout);
+
         check_settings([
             ("max_message_len", self.max_message_len, 1_024..=MESSAGE_LIMIT),
             ("preferred_message_len", self.preferred_message_len, 1_024..=self.max_message_len),

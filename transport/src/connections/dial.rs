@@ -1,4 +1,7 @@
-//! Connects to peers.
+//! Opens outgoing connections.
+//!
+//! [`connect`] races the addresses of a peer against each other. The dial of one address over one
+//! protocol is an [`attempt`]. If an address fails, it is backed off and reported to the node.
 
 mod attempts;
 #[cfg(test)]
@@ -14,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::connections::code::CloseCode;
 use crate::connections::fallback;
-use crate::connections::hub::Hub;
+use crate::connections::hub::{Direction, Hub};
 use crate::connections::link::{Link, PlannedClose};
 use crate::connections::protocol::{ConnectError, Established, Protocol};
 use crate::connections::race::race;
@@ -34,6 +37,7 @@ const EXPLORE_FOR: Duration = Duration::from_secs(10);
 /// failed.
 pub(crate) async fn reach<P: Protocol>(hub: Arc<Hub<P>>, peer: Peer) {
     let Some(addrs) = hub.addrs_to_dial(&peer).await else { return };
+
     let begun = Instant::now();
     let Some(established) = connect(&hub, addrs, peer.node_id()).await else {
         return hub.give_up(&peer);
@@ -41,12 +45,13 @@ pub(crate) async fn reach<P: Protocol>(hub: Arc<Hub<P>>, peer: Peer) {
     hub.add_link(established, Some(&peer), begun.elapsed());
 }
 
-/// Dials an address again, to see whether another node answers this time.
+/// Dials an address again, in case a load balancer picks another node this time.
 pub(crate) async fn explore<P: Protocol>(hub: Arc<Hub<P>>, addr: SocketAddr) {
     let peer = Peer::Addr(addr);
     if hub.addrs_to_dial(&peer).await.is_none() {
         return;
     }
+
     let begun = Instant::now();
     let dial = P::dial_afresh(Arc::clone(&hub), addr);
     let established = match fallback::dial(Arc::clone(&hub), addr, Owner::Seed, None, dial).await {
@@ -56,6 +61,7 @@ pub(crate) async fn explore<P: Protocol>(hub: Arc<Hub<P>>, addr: SocketAddr) {
             return hub.give_up(&peer);
         }
     };
+
     let redirected = hub.connections().redirect(&peer, established.node.node_id());
     if let Some(dropped) = redirected {
         // The new connection is dropped, so that it does not replace one that works.
@@ -75,7 +81,7 @@ pub async fn connect<P: Protocol>(
     connect_avoiding(hub, addrs, expected, None).await
 }
 
-/// Like [`connect`], but does not dial the path of a `silent` connection again.
+/// Like [`connect`], but skips the address and protocol of `silent`, an unresponsive connection.
 pub(crate) async fn connect_avoiding<P: Protocol>(
     hub: &Arc<Hub<P>>,
     addrs: Vec<SocketAddr>,
@@ -84,25 +90,26 @@ pub(crate) async fn connect_avoiding<P: Protocol>(
 ) -> Option<Established<P>> {
     let addrs = hub.connections().order.sort(addrs, expected);
     let had_choice = addrs.len() > 1;
-    let of_node =
+    let node_dial =
         expected.cloned().map(|node_id| Arc::new(NodeDial { node_id, hurry: Notify::new() }));
-    let hurry = of_node.as_ref().map(|dial| &dial.hurry);
-    let established = race(
-        addrs,
-        hurry,
-        |addr| {
-            let silent = silent.filter(|link| link.remote() == addr).cloned();
-            if let Some(hurry) = hurry.filter(|_| silent.is_some()) {
-                // This address has already had its head start over the next one.
-                hurry.notify_one();
-            }
-            let owner = of_node.clone().map_or(Owner::Seed, Owner::Node);
-            let dial = P::dial(Arc::clone(hub), addr, expected.cloned());
-            fallback::dial(Arc::clone(hub), addr, owner, silent, dial)
-        },
-        |addr, error| record_failure(hub, addr, expected, error),
-    )
-    .await?;
+    let hurry = node_dial.as_ref().map(|dial| &dial.hurry);
+
+    let dial_at = |addr| {
+        let silent = silent.filter(|link| link.remote() == addr).cloned();
+        if silent.is_some()
+            && let Some(hurry) = hurry
+        {
+            // This address has already had its head start over the next one.
+            hurry.notify_one();
+        }
+
+        let owner = node_dial.clone().map_or(Owner::Seed, Owner::Node);
+        let dial = P::dial(Arc::clone(hub), addr, expected.cloned());
+        fallback::dial(Arc::clone(hub), addr, owner, silent, dial)
+    };
+    let on_failure = |addr, error| record_failure(hub, addr, expected, error);
+    let established = race(addrs, hurry, dial_at, on_failure).await?;
+
     if let Some(addr) = established.dialled {
         hub.connections().order.reached(addr, expected, had_choice);
     }
@@ -119,6 +126,7 @@ pub(crate) async fn attempt<P: Protocol>(
     let failures = hub.connections().backoffs.in_a_row(addr);
     let prospect = if failures == 0 { Prospect::Unknown } else { Prospect::FailedBefore };
     let mut attempt = hub.attempts.begin(addr, prospect, owner);
+
     let panicked = || ConnectError::Unreachable(UnreachableReason::Other("panicked".into()));
     tokio::select! {
         biased;
@@ -127,6 +135,7 @@ pub(crate) async fn attempt<P: Protocol>(
     }
 }
 
+/// Backs off from `addr` after a failed dial, counts the failure, and reports it to the node.
 fn record_failure<P: Protocol>(
     hub: &Hub<P>,
     addr: SocketAddr,
@@ -134,10 +143,11 @@ fn record_failure<P: Protocol>(
     error: ConnectError,
 ) {
     tracing::debug!(%addr, ?expected, ?error, "{}: not reached", P::NAME);
+
     let sink = &hub.sink;
-    let back_off = |rejected| {
-        hub.connections().backoffs.failed(addr, None, rejected, Instant::now());
-    };
+    let back_off = || hub.connections().backoffs.failed(addr, None, false, Instant::now());
+    let back_off_as_rejected =
+        || hub.connections().backoffs.failed(addr, None, true, Instant::now());
     let unreachable = |reason| {
         sink.counters.failure("unreachable");
         sink.unreachable(addr, expected.cloned(), reason);
@@ -147,6 +157,7 @@ fn record_failure<P: Protocol>(
         sink.counters.identity_rejected("wrong_node");
         sink.tell(Report::another_node(addr, expected.cloned(), presented, detail));
     };
+
     match error {
         ConnectError::Unreachable(UnreachableReason::Busy) => {
             hub.connections().backoffs.busy(addr, Instant::now());
@@ -154,25 +165,27 @@ fn record_failure<P: Protocol>(
             sink.unreachable(addr, expected.cloned(), UnreachableReason::Busy);
         }
         ConnectError::Unreachable(reason) => {
-            back_off(false);
+            back_off();
             unreachable(reason);
         }
         ConnectError::Gone => {
-            back_off(false);
+            back_off();
             unreachable(UnreachableReason::ConnectionLost);
         }
         ConnectError::Malformed => {
-            back_off(true);
+            back_off_as_rejected();
             unreachable(UnreachableReason::Other("what answers is not a node".into()));
         }
-        ConnectError::RejectedByPeer(reason) => hub.rejected(addr, true, expected, reason),
+        ConnectError::RejectedByPeer(reason) => {
+            hub.rejected(addr, Direction::Outgoing, expected, reason)
+        }
         #[cfg(feature = "tls")]
         ConnectError::Identity(error @ chitchat_tls::IdentityError::WrongNode { .. }) => {
             another_node(error.presented().map(Arc::from), &error);
         }
         #[cfg(feature = "tls")]
         ConnectError::Identity(error) => {
-            back_off(true);
+            back_off_as_rejected();
             let report = super::trust::count_rejected(sink, addr, expected.cloned(), &error);
             sink.tell_of_dial(addr, report);
         }

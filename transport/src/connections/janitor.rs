@@ -1,4 +1,6 @@
-//! Closes connections that are broken, idle, redundant or too many, and forgets departed peers.
+//! The periodic task that closes broken, idle, redundant and excess connections.
+//!
+//! It also frees the state of departed peers, and logs a summary of recent failures.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,11 +29,15 @@ pub(crate) async fn run<P: Protocol>(hub: Arc<Hub<P>>) {
         hub.pulse.next(MAX_CHECK_INTERVAL).await;
         let now = Instant::now();
         let links = hub.connections().open();
-        // Replies may be waiting unread, so their timeouts restart.
+
+        // If this check is very late, replies may be waiting unread, so restart their timeouts.
         if Lag::since(due).is_overload(now) {
-            links.iter().for_each(|(link, _)| link.restart_waits(now));
+            for (link, _) in &links {
+                link.restart_waits(now);
+            }
         }
         due = now + MAX_CHECK_INTERVAL;
+
         P::look_after(&hub, &links, now);
         for (link, _) in &links {
             if link.is_lost(now) {
@@ -44,8 +50,10 @@ pub(crate) async fn run<P: Protocol>(hub: Arc<Hub<P>>) {
             }
         }
         evict(&links, hub.config.max_connections, now);
+
         fallback::look_after(&hub, now);
         hub.forget_unused(now);
+
         if let Some(failures) = hub.sink.summary() {
             tracing::warn!(
                 listening = ?hub.locals,
@@ -56,30 +64,33 @@ pub(crate) async fn run<P: Protocol>(hub: Arc<Hub<P>>) {
     }
 }
 
-/// Closes a draining connection when everything is sent and it has been quiet for a while, or when
-/// its deadline has passed.
+/// Carries out a planned close once the connection is quiet, or its deadline has passed.
 fn close_if_due<W: Wire>(link: &Link<W>, now: Instant) {
     let Some(planned_close) = link.planned_close() else { return };
     let is_quiet = link.idle_time(now) >= QUIET_AFTER + link.round_trip.get() && link.is_flushed();
-    if now >= planned_close.deadline || planned_close.by_us && is_quiet {
+    if now >= planned_close.deadline || (planned_close.by_us && is_quiet) {
         link.close(planned_close.code, "");
     }
 }
 
-/// Closes the least recently used connections above `limit`. A busy connection is closed only above
-/// twice the limit. Draining connections do not count, because they end soon anyway.
+/// Closes the least recently used connections above `limit`.
+///
+/// A busy connection is closed only above twice the limit. Connections with a planned close do not
+/// count, because they close soon anyway.
 fn evict<W: Wire>(links: &Links<W>, limit: usize, now: Instant) {
     let links: Vec<_> = links.iter().filter(|(link, _)| !link.is_ending()).collect();
     let surplus = links.len().saturating_sub(limit);
     if surplus == 0 {
         return;
     }
+
     let mut by_idle_time: Vec<_> =
         links.iter().map(|(link, _)| (link.idle_time(now), link)).collect();
     by_idle_time.sort_by_key(|(idle_time, _)| std::cmp::Reverse(*idle_time));
+
     for (index, (idle_time, link)) in by_idle_time.into_iter().take(surplus).enumerate() {
-        let too_many = links.len() - index > limit * 2;
-        if too_many || idle_time >= QUIET_AFTER && link.is_flushed() {
+        let is_far_above_limit = links.len() - index > limit * 2;
+        if is_far_above_limit || (idle_time >= QUIET_AFTER && link.is_flushed()) {
             link.close(CloseCode::Idle, "");
         }
     }

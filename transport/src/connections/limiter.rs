@@ -1,13 +1,13 @@
 //! Lets a node begin only as many handshakes as it has the CPU time to finish.
 //!
-//! A node that begins every handshake at once finishes none before its client gives up, and has no
-//! time left for its members. So each admitted client waits for a [`Permit`]:
+//! An overloaded node that runs all handshakes concurrently finishes none before the clients time
+//! out, and has no time left for its members. So each admitted client waits for a [`Permit`]:
 //!
 //! ```text
 //! admitted ──► below the limit? ── yes ──► handshake
 //!                   │ no                      ▲
 //!                   └──► waits in line ───────┘   known addresses first, then the newest
-//!                             └──► turned away, before its own patience ends
+//!                             └──► rejected as busy, before its dial times out
 //! ```
 //!
 //! The limit follows a timer, which ticks only during handshakes. A late tick lowers it to two, and
@@ -25,13 +25,18 @@ use crate::Lag;
 use crate::connections::lock;
 use crate::lag::timers::{LATE, TICK};
 
-/// With a single handshake, a slow node would be idle while it waits for the client.
+/// The limit under overload. With a single handshake, a slow node would be idle while it waits for
+/// the client.
 const MIN_LIMIT: usize = 2;
-/// After this time, a handshake no longer counts: it waits for its client, not for the CPU. It is
-/// shorter than [`LONGEST_WAIT`], so that a member outlasts strangers who stall.
+/// How long a handshake counts towards the limit.
+///
+/// After this time, it is waiting for its client rather than the CPU. This is shorter than
+/// [`LONGEST_WAIT`], so that stalling clients cannot lock out a member.
 const PERMIT_LIFETIME: Duration = Duration::from_secs(1);
-/// A client is turned away after this time in line. It waits 3 s for a first answer, and must learn
-/// before then that this node is busy, or it would dial again at once.
+/// How long a client may wait in line before it is rejected.
+///
+/// Its dial times out after 3 s. It must be told before then that this node is busy, or it would
+/// dial again immediately.
 pub(crate) const LONGEST_WAIT: Duration = Duration::from_millis(1_500);
 
 /// The handshakes that run, and the clients that wait for theirs.
@@ -41,12 +46,15 @@ pub(crate) struct HandshakeLimiter {
     state: Mutex<State>,
 }
 
+/// A client is in at most one of `running` and `line`.
 #[derive(Debug)]
 struct State {
+    /// The current limit. Lowering it does not revoke any permits.
     limit: usize,
     /// When each permit was granted.
     running: BTreeMap<Rank, Instant>,
     line: BTreeMap<Rank, Waiter>,
+    /// The number of clients so far.
     arrivals: u64,
     timer_lag: Lag,
     /// `None` while no [`Timer`] runs.
@@ -56,6 +64,7 @@ struct State {
 #[derive(Debug)]
 struct Waiter {
     lag: Lag,
+    /// Dropping this wakes [`Permit::granted`].
     _grant_on_drop: oneshot::Sender<()>,
 }
 
@@ -66,7 +75,9 @@ pub(crate) enum Priority {
     Known,
 }
 
-/// The highest is served first. Among equals that is the newest, whose patience lasts longest.
+/// A client's position in line. The highest rank is served first.
+///
+/// Within a priority, that is the newest client, which has the most time left before it times out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     priority: Priority,
@@ -91,11 +102,13 @@ impl State {
         self.tick_due.is_some_and(|due| now > due + LATE)
     }
 
+    /// Moves clients from `line` to `running` until the limit is reached.
     fn grant_permits(&mut self, now: Instant) {
         // A tick that is overdue counts already, because it may be queued behind many clients.
         if self.is_late(now) {
             self.limit = MIN_LIMIT;
         }
+
         while self.running.len() < self.limit
             && let Some((rank, _waiter)) = self.line.pop_last()
         {
@@ -126,10 +139,12 @@ impl HandshakeLimiter {
         let (grant_on_drop, granted) = oneshot::channel();
         let mut state = lock(&self.state);
         let now = Instant::now();
+
         state.arrivals += 1;
         let rank = Rank { priority, arrival: state.arrivals };
         state.line.insert(rank, Waiter { lag: Lag::since(now), _grant_on_drop: grant_on_drop });
         state.grant_permits(now);
+
         if state.tick_due.is_none() {
             state.tick_due = Some(now + TICK);
             drop(state);
@@ -138,8 +153,10 @@ impl HandshakeLimiter {
         Permit { limiter: Arc::clone(self), rank, granted }
     }
 
-    /// Whether further clients have little chance: the timer or the line lags, and enough clients
-    /// wait to use the next permits.
+    /// Returns whether further clients have little chance of getting a permit.
+    ///
+    /// That is the case if the timer or the line lags, and enough clients are waiting to use the
+    /// next permits.
     pub(crate) fn is_overloaded(&self) -> bool {
         let state = lock(&self.state);
         let now = Instant::now();
@@ -149,13 +166,15 @@ impl HandshakeLimiter {
         lags && state.line.len() >= MIN_LIMIT
     }
 
-    /// Returns when the next tick is due; `None` if no client has a permit or waits for one.
+    /// Adapts the limit, and returns when the next tick is due, or `None` if there are no clients.
     fn tick(&self) -> Option<Instant> {
         let mut state = lock(&self.state);
         let now = Instant::now();
+
         state.limit = state.limit.saturating_mul(2).min(self.max_limit);
         state.running.retain(|_, granted_at| now - *granted_at < PERMIT_LIFETIME);
         state.grant_permits(now);
+
         let has_clients = !state.running.is_empty();
         let is_behind = has_clients && state.is_late(now);
         state.timer_lag.record(is_behind);
@@ -175,7 +194,7 @@ impl Timer {
 }
 
 impl Permit {
-    /// Returns when the handshake may begin.
+    /// Waits until the handshake may begin.
     pub(crate) async fn granted(&mut self) {
         // Nothing is sent. This returns when the other end is dropped.
         let _ = (&mut self.granted).await;

@@ -1,4 +1,7 @@
 //! The state of one connection, independent of its protocol.
+//!
+//! The connection's task records what it sends and receives in a [`Link`]. The hub's periodic
+//! checks use those timestamps to find connections that are broken or idle.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -80,6 +83,7 @@ pub struct Link<W> {
     pub unanswered: Since,
     /// When the peer stopped reading, in protocols that can tell.
     pub stuck: Since,
+    /// The peer's share of the receive queue.
     pub(crate) inbox: Option<InboxShare>,
     pub(crate) round_trip: RoundTrip,
     pub(crate) failover: Failover,
@@ -141,24 +145,24 @@ impl<W: Wire> Link<W> {
         }
     }
 
-    /// The id of the node at the other end.
+    /// Returns the id of the node at the other end.
     #[must_use]
     pub fn node_id(&self) -> &Arc<str> {
         self.node.node_id()
     }
 
-    /// The peer's current address.
+    /// Returns the peer's current address.
     #[must_use]
     pub fn remote(&self) -> SocketAddr {
         self.wire.remote()
     }
 
-    /// When the last message arrived, or else when the handshake ended.
+    /// Returns when the last message arrived, or else when the handshake finished.
     pub(crate) fn received_at(&self) -> Instant {
         *lock(&self.received_at)
     }
 
-    /// The reply path for messages that arrive on it.
+    /// Returns the reply path for messages that arrive on this connection.
     pub(crate) fn reply_path(&self) -> ReplyPath {
         ReplyPath::new(self.remote(), self.token)
     }
@@ -180,6 +184,7 @@ impl<W: Wire> Link<W> {
     pub(crate) fn note_received(&self) {
         self.confirm();
         *lock(&self.received_at) = Instant::now();
+
         if self.wire.__is_acknowledged() {
             self.unanswered.end();
             self.failover.note_answered();
@@ -188,23 +193,24 @@ impl<W: Wire> Link<W> {
 
     /// Records that the peer has accepted this node.
     pub fn confirm(&self) {
-        if !self.confirmed.swap(true, Ordering::Relaxed) {
+        let was_confirmed = self.confirmed.swap(true, Ordering::Relaxed);
+        if !was_confirmed {
             self.round_trip.took(self.established.elapsed());
         }
     }
 
-    /// Whether the peer has accepted this node: the end of the handshake alone does not say so.
+    /// Returns whether the peer has accepted this node, which a finished handshake does not imply.
     #[must_use]
     pub fn is_confirmed(&self) -> bool {
         self.confirmed.load(Ordering::Relaxed)
     }
 
-    /// How long ago it was established.
+    /// Returns the time since the connection was established.
     pub(crate) fn age(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.established)
     }
 
-    /// Time since the last message in either direction.
+    /// Returns the time since the last message in either direction.
     pub(crate) fn idle_time(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.received_at().max(*lock(&self.sent_at)))
     }
@@ -221,9 +227,10 @@ impl<W: Wire> Link<W> {
         let exceeds =
             |since: &Since, limit| since.elapsed(now).is_some_and(|elapsed| elapsed >= limit);
         let timeout = ANSWER_TIMEOUT + self.round_trip.get();
+
         // While messages still arrive, this node's uplink may only be congested.
-        exceeds(&self.unanswered, timeout) && now >= self.received_at() + timeout
-            || exceeds(&self.stuck, STUCK_TIMEOUT)
+        let is_silent = exceeds(&self.unanswered, timeout) && now >= self.received_at() + timeout;
+        is_silent || exceeds(&self.stuck, STUCK_TIMEOUT)
     }
 
     /// Restarts the timeouts of [`is_lost`](Self::is_lost).
@@ -234,18 +241,20 @@ impl<W: Wire> Link<W> {
 
     /// Starts closing the connection, and sends the peer the code and the reason.
     pub fn close(&self, code: CloseCode, reason: &str) {
-        if !self.closing.swap(true, Ordering::Relaxed) {
+        let was_closing = self.closing.swap(true, Ordering::Relaxed);
+        if !was_closing {
             self.wire.close(code, reason);
         }
     }
 
-    /// Whether this node has closed it. Its task may still be sending the reason.
+    /// Returns whether this node has closed the connection. Its task may still be sending the
+    /// reason.
     #[must_use]
     pub fn is_closing(&self) -> bool {
         self.closing.load(Ordering::Relaxed)
     }
 
-    /// When and how the connection will be closed, if that is planned.
+    /// Returns when and how the connection will be closed, if that is planned.
     pub(crate) fn planned_close(&self) -> Option<PlannedClose> {
         *lock(&self.planned_close)
     }
@@ -256,12 +265,12 @@ impl<W: Wire> Link<W> {
         self.planned_close().is_some()
     }
 
-    /// Schedules its close, unless one is scheduled already.
+    /// Schedules the connection to close, unless that is already planned.
     pub(crate) fn plan_close(&self, planned_close: PlannedClose) {
         lock(&self.planned_close).get_or_insert(planned_close);
     }
 
-    /// Cancels its scheduled close, because it is in use again.
+    /// Cancels the planned close, because the connection is in use again.
     pub(crate) fn cancel_close(&self) {
         *lock(&self.planned_close) = None;
     }
@@ -282,7 +291,7 @@ impl Since {
         lock(&self.0).take().is_some()
     }
 
-    /// If the condition holds, counts from now on.
+    /// Moves the start to `now`, if the condition holds.
     pub fn restart(&self, now: Instant) {
         if let Some(since) = &mut *lock(&self.0) {
             *since = now;
@@ -295,7 +304,7 @@ impl Since {
         lock(&self.0).is_some()
     }
 
-    /// When it began.
+    /// Returns when the condition began, or `None` if it does not hold.
     pub(crate) fn start(&self) -> Option<Instant> {
         *lock(&self.0)
     }

@@ -1,4 +1,4 @@
-//! The order in which the addresses of a peer are dialled: what has worked comes first.
+//! Orders the addresses of a peer for dialling, starting with those that have worked before.
 
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
@@ -14,6 +14,7 @@ const MAX_NODES: NonZeroUsize = NonZeroUsize::new(1_024).expect("it is not zero"
 /// Where the latest dials have succeeded.
 #[derive(Debug)]
 pub(crate) struct DialOrder {
+    /// The address of the latest successful dial, which determines the preferred family.
     latest: Option<SocketAddr>,
     /// The address at which each node was last reached. Only for nodes with several addresses.
     by_node: LruCache<Arc<str>, SocketAddr>,
@@ -29,27 +30,37 @@ impl Default for DialOrder {
 }
 
 impl DialOrder {
-    /// Puts the address at which `node` was last reached first. The others alternate between the
+    /// Returns `addrs` in the order in which to dial them.
+    ///
+    /// The address at which `node` was last reached comes first. The others alternate between the
     /// families (RFC 8305, section 4), beginning with the one that last worked, or with IPv6.
     pub(crate) fn sort(&self, addrs: Vec<SocketAddr>, node: Option<&Arc<str>>) -> Vec<SocketAddr> {
-        let (count, ipv4_first) = (addrs.len(), self.latest.is_some_and(|addr| addr.is_ipv4()));
+        let count = addrs.len();
+        let ipv4_first = self.latest.is_some_and(|addr| addr.is_ipv4());
         let (first, second): (Vec<_>, Vec<_>) =
             addrs.into_iter().partition(|addr| addr.is_ipv4() == ipv4_first);
         let turns = (0..count).flat_map(|turn| [first.get(turn), second.get(turn)]);
         let mut order: Vec<SocketAddr> = turns.flatten().copied().collect();
-        let known = node.and_then(|node| self.by_node.peek(node));
-        order.sort_by_key(|addr| Some(addr) != known);
+
+        // The sort is stable, so this only moves one address to the front.
+        let last_reached = node.and_then(|node| self.by_node.peek(node));
+        order.sort_by_key(|addr| Some(addr) != last_reached);
         order
     }
 
-    /// Records a successful dial to `addr`. `node` is the expected node, if there was one.
+    /// Records a successful dial to `addr`.
+    ///
+    /// `node` is the expected node, if any, and `had_choice` is whether it had several addresses.
     pub(crate) fn reached(&mut self, addr: SocketAddr, node: Option<&Arc<str>>, had_choice: bool) {
         // Except for the first seed, a dial without a node id does not change the preferred family.
         // It may only be testing a family that few peers have.
         if node.is_some() || self.latest.is_none() {
             self.latest = Some(addr);
         }
-        if let Some(node) = node.filter(|node| had_choice || self.by_node.contains(*node)) {
+
+        if let Some(node) = node
+            && (had_choice || self.by_node.contains(node))
+        {
             self.by_node.put(Arc::clone(node), addr);
         }
     }

@@ -1,4 +1,7 @@
 //! Lets the code of one protocol run on a [`Hub`](super::Hub) that it shares with another.
+//!
+//! The `auto` transport has two *parts*, QUIC and TCP. Each is written against [`Includes`], so
+//! that the same code works alone and in that combination.
 
 use std::net::SocketAddr;
 use std::ops::Deref;
@@ -31,10 +34,10 @@ pub trait Includes<Part: Protocol>: Protocol {
     /// The role of `Part`.
     const CARRIER: Carrier;
 
-    /// The state of `Part`.
+    /// Returns the state of `Part`.
     fn part(&self) -> &Part;
 
-    /// `None` if the connection belongs to the other protocol.
+    /// Returns the connection as one of `Part`, or `None` if it belongs to the other protocol.
     fn part_link(link: &Link<Self::Wire>) -> Option<PartLink<'_, Self::Wire, Part::Wire>>;
 
     /// Converts a new connection of `Part`.
@@ -66,7 +69,7 @@ pub struct PartLink<'a, W, PartWire> {
 }
 
 impl<'a, W, PartWire> PartLink<'a, W, PartWire> {
-    /// `wire` must belong to `link`.
+    /// Pairs `link` with `wire`, which must belong to it.
     pub fn new(link: &'a Link<W>, wire: &'a PartWire) -> Self {
         Self { link, wire }
     }

@@ -1,4 +1,4 @@
-//! What a transport has to implement for its connections.
+//! The traits that a connection-based transport implements, and the types that they return.
 
 use std::fmt::Debug;
 use std::net::SocketAddr;
@@ -112,7 +112,7 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     /// Aborts the protocol's own tasks, if it has any. Peers that are not notified yet will not be.
     fn abort(&self) {}
 
-    /// This node's certificates; `None`, the default, without TLS.
+    /// Returns this node's certificates; `None`, the default, without TLS.
     #[cfg(feature = "tls")]
     fn tls(&self) -> Option<&chitchat_tls::NodeTls> {
         None
@@ -124,7 +124,7 @@ pub type Links<W> = [(Arc<Link<W>>, bool)];
 
 /// The state of a connection that all tasks can see, and how to close it.
 pub trait Wire: Debug + Send + Sync + 'static {
-    /// The peer's current address.
+    /// Returns the peer's current address.
     fn remote(&self) -> SocketAddr;
 
     /// Returns whether all messages taken from the queue have been sent.
@@ -135,20 +135,23 @@ pub trait Wire: Debug + Send + Sync + 'static {
         true
     }
 
-    /// Which protocol of its hub it uses. Not part of the API.
+    /// Returns which protocol of its hub it uses. Not part of the API.
     #[doc(hidden)]
     fn __carrier(&self) -> Carrier {
         Carrier::Preferred
     }
 
-    /// Whether the peer has acknowledged anything since [`Link::unanswered`] began. On a byte
-    /// stream, which stalls without acknowledgements, any message implies it. Not part of the API.
+    /// Returns whether the peer has acknowledged anything since [`Link::unanswered`] began.
+    ///
+    /// On a byte stream, which stalls without acknowledgements, any message implies it. Not part of
+    /// the API.
     #[doc(hidden)]
     fn __is_acknowledged(&self) -> bool {
         true
     }
 
-    /// Whether small messages overtake bulk data that has left the queue. Not part of the API.
+    /// Returns whether small messages overtake bulk data that has left the queue. Not part of the
+    /// API.
     #[doc(hidden)]
     fn __is_multiplexed(&self) -> bool {
         false

@@ -1,6 +1,7 @@
-//! Runs periodic checks when the process is awake anyway, because it is sending a message. Waking
-//! an idle process costs more CPU time than the checks do. A send that triggers the checks is a
-//! *beat*, which has nothing to do with heartbeats.
+//! Runs periodic checks while the process is awake anyway to send a message.
+//!
+//! Waking an idle process costs more CPU time than the checks do. A send that triggers the checks
+//! is a *beat*, which is unrelated to heartbeats.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use crate::connections::lock;
 /// less than the default gossip interval of 500 ms, so that each round causes one.
 const MIN_BEAT_INTERVAL: Duration = Duration::from_millis(400);
 
+/// Wakes periodic tasks when a message is sent.
 #[derive(Debug)]
 pub(crate) struct Pulse {
     beaten_at: Mutex<Instant>,
@@ -35,7 +37,7 @@ impl Pulse {
         }
     }
 
-    /// Waits for the next beat, but no longer than this.
+    /// Waits for the next beat, or until `within` has elapsed.
     pub(crate) async fn next(&self, within: Duration) {
         let _ = timeout(within, self.beats.notified()).await;
     }

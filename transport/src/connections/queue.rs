@@ -4,10 +4,11 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use crate::SendError;
-use crate::connections::lock;
 use bytes::Bytes;
 use tokio::sync::Notify;
+
+use crate::SendError;
+use crate::connections::lock;
 
 /// Bytes charged for each message on top of its length, so that empty ones fill the queue too.
 const ENTRY_OVERHEAD: usize = 64;
@@ -24,18 +25,19 @@ pub struct TotalBytes {
 }
 
 impl TotalBytes {
-    /// Sets the limit.
+    /// Creates an empty total with a limit in bytes.
     #[must_use]
     pub fn new(limit: usize) -> Arc<Self> {
         Arc::new(Self { bytes: AtomicUsize::new(0), limit })
     }
 
-    /// The current total.
+    /// Returns the current total.
     #[must_use]
     pub fn get(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
     }
 
+    /// Adds `cost` to the total if it fits, and returns whether it did.
     fn reserve(&self, cost: usize) -> bool {
         let before = self.bytes.fetch_add(cost, Ordering::Relaxed);
         if before.saturating_add(cost) > self.limit {
@@ -50,9 +52,11 @@ impl TotalBytes {
     }
 }
 
+/// A FIFO queue for one size class.
 #[derive(Debug, Default)]
 struct Lane {
     waiting: VecDeque<Bytes>,
+    /// The sum of the [`cost`] of all waiting messages.
     bytes: usize,
 }
 
@@ -60,6 +64,7 @@ impl Lane {
     fn pop(&mut self) -> Option<Bytes> {
         let message = self.waiting.pop_front()?;
         self.bytes -= cost(&message);
+        debug_assert_eq!(self.waiting.is_empty(), self.bytes == 0);
         Some(message)
     }
 }
@@ -83,6 +88,7 @@ pub struct SendQueue {
     pub filled: Notify,
 }
 
+/// Returns how many bytes a message counts towards the limits.
 fn cost(message: &Bytes) -> usize {
     message.len() + ENTRY_OVERHEAD
 }
@@ -101,17 +107,20 @@ impl SendQueue {
         if lanes.closed {
             return Err((SendError::Closed, message));
         }
-        let bulk = message.len() > BULK_FROM;
-        let limit = if bulk { self.limit / 4 * 3 } else { self.limit / 4 };
-        let lane = if bulk { &mut lanes.bulk } else { &mut lanes.small };
+
+        let is_bulk = message.len() > BULK_FROM;
+        let limit = if is_bulk { self.limit / 4 * 3 } else { self.limit / 4 };
+        let lane = if is_bulk { &mut lanes.bulk } else { &mut lanes.small };
         // An empty lane takes a message of any length. Only the total limit can reject it.
         let has_room = lane.waiting.is_empty() || lane.bytes + cost <= limit;
         if !has_room || !self.total.reserve(cost) {
             return Err((SendError::QueueFull, message));
         }
+
         lane.bytes += cost;
         lane.waiting.push_back(message);
         drop(lanes);
+
         self.filled.notify_one();
         Ok(())
     }
@@ -140,14 +149,14 @@ impl SendQueue {
         Some(message)
     }
 
-    /// Whether the queue is empty.
+    /// Returns whether the queue is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         let lanes = lock(&self.lanes);
         lanes.small.waiting.is_empty() && lanes.bulk.waiting.is_empty()
     }
 
-    /// Whether its connection has ended.
+    /// Returns whether the queue has been closed, which happens when its connection closes.
     pub(crate) fn is_closed(&self) -> bool {
         lock(&self.lanes).closed
     }

@@ -13,8 +13,10 @@ use tokio::time::sleep;
 /// start needless handshakes, and a much longer one would let a broken address hold up the dial.
 pub(crate) const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
-/// Tries addresses in this order until one succeeds, and drops the other attempts. Calls `failed`
-/// for each address that fails. A notification on `hurry` starts the next attempt at once.
+/// Tries the addresses in order until one succeeds, and cancels the other attempts.
+///
+/// Calls `failed` for each address that fails. A notification on `hurry` starts the next attempt
+/// immediately.
 pub(crate) async fn race<T, E, F>(
     addrs: Vec<SocketAddr>,
     hurry: Option<&Notify>,
@@ -28,11 +30,13 @@ where
 {
     let mut left = VecDeque::from(addrs);
     let mut attempts = JoinSet::new();
+
     loop {
         if let Some(addr) = left.pop_front() {
             let attempt = attempt(addr);
             attempts.spawn(async move { (addr, attempt.await) });
         }
+
         let hurried = async {
             match hurry {
                 Some(hurry) => hurry.notified().await,
@@ -44,6 +48,7 @@ where
             () = sleep(ATTEMPT_DELAY), if !left.is_empty() => continue,
             () = hurried, if !left.is_empty() => continue,
         };
+
         match ended {
             Ok((_, Ok(reached))) => return Some(reached),
             Ok((addr, Err(error))) => failed(addr, error),

@@ -1,6 +1,8 @@
 //! Records all connections, and decides which one to send on for each peer.
 //!
-//! It closes nothing itself: the caller has to act on the [`Surplus`] that it returns.
+//! Connections are identified by their *token*. A connection is *draining* if it is still open, but
+//! no longer chosen for new messages. The registry closes nothing itself: the caller has to act on
+//! the [`Surplus`] that it returns.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -9,10 +11,13 @@ use std::sync::Arc;
 use crate::connections::link::Link;
 use crate::connections::protocol::Wire;
 
-/// Maximum connections whose peer has our own node id. A node that dials itself holds both ends of
-/// a connection, and processes with the same id may dial too. Any more are an attack with a stolen
-/// key.
+/// The maximum number of connections whose peer has our own node id.
+///
+/// A node that dials itself holds both ends of a connection, and processes with the same id may
+/// dial too. Any more are an attack with a stolen key.
 const MAX_UNDER_OWN_ID: usize = 8;
+/// The maximum number of connections to any other node: one in use, and one that is draining.
+const MAX_PER_PEER: usize = 2;
 
 /// What to do with a surplus connection after a new one was established. The number is its token.
 #[derive(Debug, PartialEq, Eq)]
@@ -29,7 +34,7 @@ enum State {
     Active,
     /// Another connection is used instead. If that ends first, this one is used again.
     Superseded,
-    /// It will end, whether or not there is another one.
+    /// It will be closed, even if there is no replacement.
     Retired,
 }
 
@@ -45,7 +50,10 @@ impl<W> Entry<W> {
     }
 }
 
-/// One connection is used for each node id, verified or only claimed. A second one may be draining.
+/// All connections, indexed by token, node id and dialled address.
+///
+/// Each other node, verified or not, has at most one active connection. Every token in `by_node`
+/// and `by_addr` is a key of `links`.
 #[derive(Debug)]
 pub(crate) struct Registry<W> {
     own_id: Arc<str>,
@@ -61,12 +69,16 @@ impl<W: Wire> Registry<W> {
         Self { own_id, links: HashMap::new(), by_node: HashMap::new(), by_addr: HashMap::new() }
     }
 
-    /// Adds a new connection, and resolves a conflict with an existing one to the same node. If the
-    /// same side dialled both, the newer one wins, because that side had a reason to dial again.
-    /// Otherwise, the one dialled by the smaller node id wins. Both ends agree without negotiation.
+    /// Adds a new connection, and resolves a conflict with an existing one to the same node.
+    ///
+    /// If the same side dialled both, the newer one wins, because that side had a reason to dial
+    /// again. Otherwise, the one dialled by the smaller node id wins. Both ends agree without
+    /// negotiation.
     pub(crate) fn admit(&mut self, link: Arc<Link<W>>) -> Vec<Surplus> {
-        let (token, node_id) = (link.token, Arc::clone(link.node_id()));
+        let token = link.token;
+        let node_id = Arc::clone(link.node_id());
         let by_us = link.dialled.is_some();
+
         if let Some(addr) = link.dialled {
             self.by_addr.insert(addr, token);
         }
@@ -74,32 +86,35 @@ impl<W: Wire> Registry<W> {
         let tokens = self.by_node.entry(Arc::clone(&node_id)).or_default();
         let earlier = tokens.clone();
         tokens.push(token);
+
         if node_id == self.own_id {
             // Both ends of a connection to this node itself, or a peer with the same id.
             let too_many = (earlier.len() + 1).saturating_sub(MAX_UNDER_OWN_ID);
             return earlier.into_iter().take(too_many).map(Surplus::Close).collect();
         }
+
         let mut surplus = Vec::new();
         let ours_wins = self.own_id < node_id;
         for old in &earlier {
             let Some(entry) = self.links.get(old).filter(|entry| !entry.is_draining()) else {
                 continue;
             };
+
             let same_direction = entry.link.dialled.is_some() == by_us;
             let new_wins = same_direction || by_us == ours_wins;
             let loser = if new_wins { *old } else { token };
             self.supersede(loser);
             surplus.push(Surplus::Drain(loser));
         }
-        // Keep at most two: the one in use, and one that drains.
-        let too_many = (earlier.len() + 1).saturating_sub(2);
+
+        let too_many = (earlier.len() + 1).saturating_sub(MAX_PER_PEER);
         let is_draining = |token: &u64| self.links.get(token).is_some_and(Entry::is_draining);
         let draining = earlier.into_iter().chain([token]).filter(is_draining);
         surplus.extend(draining.take(too_many).map(Surplus::Close));
         surplus
     }
 
-    /// Whether a connection leads to this node itself.
+    /// Returns whether a connection leads to this node itself.
     pub(crate) fn is_own(&self, link: &Link<W>) -> bool {
         *link.node_id() == self.own_id
     }
@@ -118,8 +133,10 @@ impl<W: Wire> Registry<W> {
         }
     }
 
-    /// Removes a connection that has ended. If it was in use and had superseded another one, that
-    /// one is still good: it becomes active again, and is returned.
+    /// Removes a closed connection.
+    ///
+    /// If it was in use and had superseded another one, that one becomes active again, and is
+    /// returned.
     pub(crate) fn remove(&mut self, token: u64) -> Option<Arc<Link<W>>> {
         let entry = self.links.remove(&token)?;
         let node_id = entry.link.node_id();
@@ -130,31 +147,33 @@ impl<W: Wire> Registry<W> {
             }
         }
         self.by_addr.retain(|_, known| *known != token);
+
         if entry.is_draining() || self.of_node(node_id).is_some() {
             return None;
         }
+
         let next = self.newest(node_id, State::Superseded)?;
         let next = self.links.get_mut(&next)?;
         next.state = State::Active;
         Some(Arc::clone(&next.link))
     }
 
-    /// The connection with this token, even if it is draining.
+    /// Returns the connection with this token, even if it is draining.
     pub(crate) fn get(&self, token: u64) -> Option<&Arc<Link<W>>> {
         self.links.get(&token).map(|entry| &entry.link)
     }
 
-    /// The connection in use for a node.
+    /// Returns the connection in use for a node.
     pub(crate) fn of_node(&self, node_id: &str) -> Option<&Arc<Link<W>>> {
         self.get(self.newest(node_id, State::Active)?)
     }
 
-    /// The connection in use for the node at an address that we dialled.
+    /// Returns the connection in use for the node at an address that we dialled.
     pub(crate) fn of_addr(&self, addr: SocketAddr) -> Option<&Arc<Link<W>>> {
         self.of_token(*self.by_addr.get(&addr)?)
     }
 
-    /// This connection, or the one that has replaced it.
+    /// Returns this connection, or the one that has replaced it.
     pub(crate) fn of_token(&self, token: u64) -> Option<&Arc<Link<W>>> {
         let entry = self.links.get(&token)?;
         if !entry.is_draining() || *entry.link.node_id() == self.own_id {
@@ -163,13 +182,13 @@ impl<W: Wire> Registry<W> {
         self.of_node(entry.link.node_id())
     }
 
-    /// The token of a node's newest connection in this state.
+    /// Returns the token of a node's newest connection in this state.
     fn newest(&self, node_id: &str, state: State) -> Option<u64> {
         let mut tokens = self.by_node.get(node_id)?.iter().copied();
         tokens.rfind(|token| self.links.get(token).is_some_and(|entry| entry.state == state))
     }
 
-    /// All connections, and whether each is draining.
+    /// Returns all connections, and whether each is draining.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Arc<Link<W>>, bool)> {
         self.links.values().map(|entry| (&entry.link, entry.is_draining()))
     }

@@ -1,11 +1,12 @@
-//! A generous estimate of a connection's round trip. Timeouts for its peer are extended by it.
+//! A conservative estimate of a connection's round-trip time, which is added to its timeouts.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The longest round trip that is supported, in milliseconds. The timeouts of handshakes are sized
-/// for it. Without this cap, one sample taken during a pause of the peer would extend the
-/// connection's timeouts for as long as it lasts.
+/// The maximum supported round-trip time, in milliseconds.
+///
+/// Handshake timeouts are sized for it. Without this cap, one sample taken while the peer is paused
+/// would extend the connection's timeouts permanently.
 const MAX_MILLIS: u64 = 2_000;
 
 /// The longer of two samples: the duration of the dial, and the wait for the peer's first message.

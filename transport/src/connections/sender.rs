@@ -1,4 +1,4 @@
-//! The sending half.
+//! Implements [`TransportSender`] on top of a [`Hub`], including the graceful shutdown.
 
 use std::fmt::Debug;
 use std::net::SocketAddr;
@@ -20,9 +20,9 @@ use crate::{Destination, OpenError, SendError, TransportSender, TransportStats};
 /// How long to send queued messages when the transport closes. A working connection needs far less,
 /// but a message for an unreachable peer holds up the shutdown for all of this time.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long to wait for peers to receive a goodbye, which takes one round trip. It covers ordinary
-/// links but not the slowest, because one unreachable peer holds up the shutdown for all of this
-/// time.
+/// How long to wait for peers to receive the close code, which takes one round trip. It covers
+/// ordinary links but not the slowest, because one unreachable peer holds up the shutdown for all
+/// of this time.
 const GOODBYE_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long to wait for the runtime to close the sockets. Their tasks are already aborted, so this
 /// only keeps `close` from hanging. It is generous, because the ports may still be bound if it
@@ -37,11 +37,11 @@ pub struct ConnectionSender {
 }
 
 impl ConnectionSender {
-    /// Starts the tasks that look after the connections and the certificates.
+    /// Starts the tasks that maintain the connections and the certificates.
     ///
     /// # Errors
     ///
-    /// If the certificates cannot sign.
+    /// Returns an error if the node's credentials cannot be used for signing.
     pub fn start<P: Protocol>(hub: Arc<Hub<P>>) -> Result<Self, OpenError> {
         #[cfg_attr(not(feature = "tls"), allow(unused_mut))]
         let mut notary = None;
@@ -51,6 +51,7 @@ impl ConnectionSender {
             notary = Some(tls_notary);
             crate::connections::trust::start(&hub, tls);
         }
+
         hub.spawn_essential(janitor::run(Arc::clone(&hub)));
         Ok(Self { hub, notary })
     }
@@ -131,7 +132,8 @@ impl<P: Protocol> AnyHub for Hub<P> {
 
     fn close(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         Box::pin(async {
-            if self.flush(FLUSH_TIMEOUT).await {
+            let needs_closing = self.flush(FLUSH_TIMEOUT).await;
+            if needs_closing {
                 self.end(CloseCode::ShuttingDown);
                 let closed = self.protocol.close(CloseCode::ShuttingDown);
                 let notified = async {
@@ -142,9 +144,11 @@ impl<P: Protocol> AnyHub for Hub<P> {
                 };
                 // Give up on peers that are unreachable.
                 let _ = timeout(GOODBYE_TIMEOUT, notified).await;
+
                 self.end_tasks();
                 self.protocol.abort();
             }
+
             // Returns immediately if the sockets are already closed.
             let _ = timeout(RELEASE_TIMEOUT, self.sockets.all_closed()).await;
         })

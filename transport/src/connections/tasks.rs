@@ -1,7 +1,7 @@
-//! Tasks that end with their transport.
+//! Background tasks that are aborted when their transport closes.
 //!
-//! Each panic is logged. One that concerns a single peer ends only that dial or connection, so that
-//! no peer can stop the node. If a task ends that all peers need, the transport closes.
+//! Every panic is logged. A panic in a dial or a connection affects only that peer, so that no peer
+//! can stop the node. If an essential task exits, the hub closes the transport.
 
 use std::pin::Pin;
 use std::sync::Mutex;
@@ -13,20 +13,20 @@ use tracing::Instrument as _;
 use crate::connections::lock;
 use crate::unwind::catch_panic;
 
-/// Boxed, because each distinct task type makes rustc compile much of the runtime's code again.
+/// A boxed task. Each distinct task type would make rustc compile much of the runtime again.
 pub(crate) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Runs tasks in the runtime and the log span in which the transport was opened.
 #[derive(Debug)]
 pub(crate) struct Tasks {
-    /// `None` after the transport has ended.
+    /// `None` after the transport has closed.
     running: Mutex<Option<JoinSet<Option<()>>>>,
     runtime: Handle,
     span: tracing::Span,
 }
 
 impl Tasks {
-    /// Call this within a runtime.
+    /// Captures the current runtime and span. Panics outside a runtime.
     pub(crate) fn new() -> Self {
         Self {
             running: Mutex::new(Some(JoinSet::new())),
@@ -44,7 +44,7 @@ impl Tasks {
         }
     }
 
-    /// Ends all tasks. No more can be started.
+    /// Aborts all tasks, and prevents new ones from starting.
     pub(crate) fn end(&self) {
         if let Some(mut tasks) = lock(&self.running).take() {
             tasks.abort_all();
@@ -52,7 +52,7 @@ impl Tasks {
     }
 }
 
-/// Runs a future to its end. `None` if it has panicked.
+/// Runs a future to completion. If it panics, logs the panic and returns `None`.
 pub(crate) async fn log_panic<F: Future + Unpin>(future: F) -> Option<F::Output> {
     let log = |panic: &String| tracing::error!(panic, "a task of the transport panicked");
     catch_panic(future).await.inspect_err(log).ok()

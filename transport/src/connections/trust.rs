@@ -1,5 +1,9 @@
-//! Verifies the peers of open connections again when the trusted CAs or revocation lists change,
-//! and replaces connections after this node's certificate has changed.
+//! Applies changes of credentials to open connections.
+//!
+//! Peers are verified again when the trusted CAs or revocation lists change, or their certificates
+//! expire. Connections are replaced after this node's certificate has changed. An *epoch* is a
+//! version number: one covers the credentials as a whole, and the *leaf epoch* only this node's
+//! certificate.
 
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
@@ -54,7 +58,7 @@ impl Proof {
     ///
     /// # Errors
     ///
-    /// If the peer is rejected.
+    /// Returns the reason why the peer is rejected.
     pub fn of(
         credentials: &Credentials,
         chain: Vec<CertificateDer<'static>>,
@@ -67,7 +71,7 @@ impl Proof {
         Ok(Self { identity, role, chain, verified_epoch, leaf_epoch })
     }
 
-    /// The version of this node's certificate that the peer has seen.
+    /// Returns the version of this node's certificate that the peer has seen.
     #[must_use]
     pub fn leaf_epoch(&self) -> u64 {
         self.leaf_epoch
@@ -75,7 +79,7 @@ impl Proof {
 }
 
 impl<W> Link<W> {
-    /// The peer's proof; `None` if peers are not verified.
+    /// Returns the peer's proof; `None` if peers are not verified.
     #[must_use]
     pub fn proof(&self) -> Option<&Proof> {
         match &self.node {
@@ -95,7 +99,7 @@ impl RejectionSlot {
         *lock(&self.0) = Some(error.clone());
     }
 
-    /// The reason, if the peer was rejected.
+    /// Takes the reason, if the peer was rejected.
     #[must_use]
     pub fn take(&self) -> Option<IdentityError> {
         lock(&self.0).take()
@@ -112,7 +116,7 @@ pub(crate) fn report_rejected(
     sink.tell(count_rejected(sink, addr, expected, error));
 }
 
-/// Counts such a rejection, and returns its report.
+/// Counts a rejected identity, and returns the report for the caller to deliver.
 pub(crate) fn count_rejected(
     sink: &EventSink,
     addr: SocketAddr,
@@ -130,7 +134,8 @@ pub(crate) fn count_rejected(
 
 /// Starts to watch the certificates, and to close connections that they no longer allow.
 pub(crate) fn start<P: Protocol>(hub: &Arc<Hub<P>>, tls: &NodeTls) {
-    let (watched_tls, report_hub) = (tls.clone(), Arc::clone(hub));
+    let watched_tls = tls.clone();
+    let report_hub = Arc::clone(hub);
     hub.spawn_essential(async move {
         let report = |event| {
             let Some(report) = credentials_report(event) else { return };
@@ -144,6 +149,7 @@ pub(crate) fn start<P: Protocol>(hub: &Arc<Hub<P>>, tls: &NodeTls) {
         };
         watched_tls.run(report).await;
     });
+
     hub.spawn_essential(enforce(Arc::clone(hub), tls.clone()));
 }
 
@@ -151,24 +157,30 @@ pub(crate) fn start<P: Protocol>(hub: &Arc<Hub<P>>, tls: &NodeTls) {
 async fn enforce<P: Protocol>(hub: Arc<Hub<P>>, tls: NodeTls) {
     let mut epochs = tls.subscribe();
     let mut replacements = Replacements::default();
+
     loop {
         tokio::select! {
             () = hub.pulse.next(CHECK_INTERVAL) => {}
-            // Disconnect revoked peers at once.
+            // Disconnect revoked peers immediately.
             Ok(()) = epochs.changed() => {}
         }
-        let (now, credentials) = (Instant::now(), tls.current());
+
+        let now = Instant::now();
+        let credentials = tls.current();
         let links = hub.connections().open();
         verify_again(&links, &credentials, |link, error| {
             report_rejected(&hub.sink, link.remote(), Some(Arc::clone(link.node_id())), error);
         });
+
         for link in replacements.due(&links, &credentials, now) {
             hub.connections().retire(&link, now);
         }
     }
 }
 
-/// Verifies a peer again if the credentials have changed, or its certificate has expired. Each
+/// Closes the connections whose peer no longer passes verification, and calls `rejected` for each.
+///
+/// A peer is verified again if the credentials have changed, or its certificate has expired. Each
 /// connection records its own epoch, because it may have been verified before a reload, and added
 /// after it.
 fn verify_again<W: Wire>(
@@ -178,27 +190,31 @@ fn verify_again<W: Wire>(
 ) {
     let now = SystemTime::now();
     let epoch = credentials.epoch();
+
     for (link, _) in links {
         let Some(proof) = link.proof() else { continue };
         let previous_epoch = proof.verified_epoch.swap(epoch, Ordering::Relaxed);
-        if previous_epoch == epoch && proof.identity.not_after >= now {
+        let is_still_valid = previous_epoch == epoch && proof.identity.not_after >= now;
+        if is_still_valid {
             continue;
         }
+
         let node_id = Some(&**link.node_id());
-        let Err(error) = credentials.authorize(&proof.chain, proof.role, now, node_id) else {
-            continue;
-        };
-        link.close(CloseCode::of(&error), &error.to_string());
-        rejected(link, &error);
+        if let Err(error) = credentials.authorize(&proof.chain, proof.role, now, node_id) {
+            link.close(CloseCode::of(&error), &error.to_string());
+            rejected(link, &error);
+        }
     }
 }
 
-/// Schedules the replacement of connections whose peer has seen an old certificate of this node.
-/// Peers should see the new one before the old one expires.
+/// When to replace each connection, by token, whose peer has seen an old certificate of this node.
+///
+/// Peers should see the new certificate before the old one expires.
 #[derive(Debug, Default)]
 struct Replacements(HashMap<u64, Instant>);
 
 impl Replacements {
+    /// Schedules newly outdated connections, and returns those that are due for replacement.
     fn due<W: Wire>(
         &mut self,
         links: &Links<W>,
@@ -207,6 +223,7 @@ impl Replacements {
     ) -> Vec<Arc<Link<W>>> {
         let epoch = credentials.leaf_epoch();
         let outdated = |link: &Link<W>| link.proof().is_some_and(|proof| proof.leaf_epoch != epoch);
+
         let mut due = Vec::new();
         for (link, is_draining) in links.iter().filter(|(link, _)| outdated(link)) {
             let soon = || now + REPLACE_WITHIN.mul_f64(rand::rng().random_range(0.0..1.0));
@@ -215,6 +232,7 @@ impl Replacements {
                 due.push(Arc::clone(link));
             }
         }
+
         if !self.0.is_empty() {
             let known: HashSet<u64> = links.iter().map(|(link, _)| link.token).collect();
             self.0.retain(|token, _| known.contains(token));

@@ -1,14 +1,14 @@
-//! Messages for peers to which there is no connection yet.
+//! Holds the messages for peers that are still being dialled.
 
 use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::SendError;
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use crate::SendError;
 use crate::connections::queue::{BULK_FROM, SendQueue, TotalBytes};
 
 /// Maximum number of peers that are being dialled. Each costs a task and a queue, so they need a
@@ -16,12 +16,13 @@ use crate::connections::queue::{BULK_FROM, SendQueue, TotalBytes};
 /// `max_connections`.
 const MAX_WAITING: usize = 4_096;
 
-/// A short message that has waited this long is dropped when another one follows it. Gossip repeats
-/// its requests, and a slow peer would otherwise get them all at once, with heartbeats that look
-/// younger than they are. Messages that were sent together stay together.
+/// The age at which a small message is dropped, if another message follows it.
+///
+/// Gossip repeats its requests, and a slow peer would otherwise get them all in one burst, with
+/// heartbeats that look more recent than they are. Messages that were sent together stay together.
 const STALE_AFTER: Duration = Duration::from_secs(1);
-/// The same for a bare address, which gets only requests that replace each other. It is below the
-/// default gossip interval, so that a seed gets one.
+/// The same for a [`Peer::Addr`], which gets only requests that replace each other. It is below the
+/// default gossip interval, so that a seed gets a single request.
 const STALE_AFTER_AT_ADDR: Duration = Duration::from_millis(400);
 
 /// The recipient of a message.
@@ -35,7 +36,7 @@ pub enum Peer {
 }
 
 impl Peer {
-    /// The node that must be there, if known.
+    /// Returns the node that must be there, if known.
     #[must_use]
     pub fn node_id(&self) -> Option<&Arc<str>> {
         match self {
@@ -51,25 +52,33 @@ struct Waiting {
     /// Its latest addresses.
     addrs: Vec<SocketAddr>,
     queue: SendQueue,
-    /// When each short message in the queue was added.
+    /// When each small message in `queue` was added, oldest first. Bulk messages have no entry.
     queued_at: VecDeque<Instant>,
 }
 
 impl Waiting {
     fn push(&mut self, message: Bytes) -> Result<(), SendError> {
-        let is_short = message.len() <= BULK_FROM;
+        let is_small = message.len() <= BULK_FROM;
         self.queue.push(message).map_err(|(error, _)| error)?;
-        self.queued_at.extend(is_short.then(Instant::now));
+        if is_small {
+            self.queued_at.push_back(Instant::now());
+        }
         Ok(())
     }
 
-    /// Returns the number of messages that were dropped.
+    /// Drops the small messages that have waited too long, and returns their number.
     fn drop_stale(&mut self, peer: &Peer) -> u64 {
-        let stale_after = peer.node_id().map_or(STALE_AFTER_AT_ADDR, |_| STALE_AFTER);
+        let stale_after = match peer {
+            Peer::Node(_) => STALE_AFTER,
+            Peer::Addr(_) => STALE_AFTER_AT_ADDR,
+        };
+
         let mut dropped = 0;
         while self.queued_at.front().is_some_and(|at| at.elapsed() >= stale_after) {
             self.queued_at.pop_front();
-            dropped += u64::from(self.queue.pop_small().is_some());
+            if self.queue.pop_small().is_some() {
+                dropped += 1;
+            }
         }
         dropped
     }
@@ -90,7 +99,7 @@ impl WaitingRoom {
         Self { peers: HashMap::new(), queue_bytes, total, stale: 0 }
     }
 
-    /// Stores a message until the peer is reached. True if the caller has to dial the peer.
+    /// Stores a message until the peer is reached. Returns whether the caller must start a dial.
     pub(crate) fn push(
         &mut self,
         peer: &Peer,
@@ -104,11 +113,14 @@ impl WaitingRoom {
                 waiting.addrs = addrs;
             }
             self.stale += waiting.drop_stale(peer);
-            return waiting.push(message).map(|()| false);
+            waiting.push(message)?;
+            return Ok(false);
         }
+
         if self.peers.len() >= MAX_WAITING {
             return Err(SendError::QueueFull);
         }
+
         let queue = SendQueue::new(self.queue_bytes, Arc::clone(&self.total));
         let mut waiting = Waiting { addrs, queue, queued_at: VecDeque::new() };
         waiting.push(message)?;
@@ -116,8 +128,10 @@ impl WaitingRoom {
         Ok(true)
     }
 
-    /// The addresses to dial. If no messages wait, forgets the peer and returns `None`, so that the
-    /// next message starts a new dial.
+    /// Returns the addresses to dial.
+    ///
+    /// If no messages are waiting, removes the peer and returns `None`, so that the next message
+    /// starts a new dial.
     pub(crate) fn addrs(&mut self, peer: &Peer) -> Option<Vec<SocketAddr>> {
         let waiting = self.peers.get(peer)?;
         if waiting.queue.is_empty() {
@@ -127,7 +141,7 @@ impl WaitingRoom {
         Some(waiting.addrs.clone())
     }
 
-    /// Takes the messages for a peer, which is still being dialled.
+    /// Takes the messages for a peer, but keeps its entry, because its dial is still running.
     pub(crate) fn take_messages(&mut self, peer: &Peer) -> Vec<Bytes> {
         let Some(waiting) = self.peers.get_mut(peer) else { return Vec::new() };
         waiting.queued_at.clear();
@@ -140,11 +154,12 @@ impl WaitingRoom {
         self.peers.remove(peer).map_or_else(Vec::new, |waiting| waiting.queue.close())
     }
 
-    /// Whether no messages wait. A peer may still be dialled.
+    /// Returns whether no messages are waiting. Dials may still be running.
     pub(crate) fn is_empty(&self) -> bool {
         self.peers.values().all(|waiting| waiting.queue.is_empty())
     }
 
+    /// Removes all peers, and returns the number of dropped messages.
     pub(crate) fn clear(&mut self) -> usize {
         self.peers.drain().map(|(_, waiting)| waiting.queue.close().len()).sum()
     }

@@ -1,5 +1,8 @@
-//! Which carrier each peer uses. This outlasts connections, because it matters most for the dial
-//! that follows the end of one.
+//! Tracks which *carrier* each peer uses: the preferred protocol, or its fallback.
+//!
+//! This state outlives connections, because it matters most for the dial after one has closed. It
+//! determines the *head start*, during which only the preferred carrier is dialled, and schedules
+//! the *retries* of that carrier for peers on the fallback.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,9 +16,10 @@ use crate::connections::part::Carrier;
 use crate::connections::protocol::Wire;
 use crate::connections::race::ATTEMPT_DELAY;
 
-/// How long a message shows that its carrier works, and how long a peer without a connection is
-/// remembered. For this long, the node may be the first to accuse the peer after a refusal (rule
-/// R2), so it must not be shorter.
+/// How long a message shows that its carrier works, and how long a disconnected peer is kept.
+///
+/// It must cover the period in which this node may be the first to report the peer as crashed after
+/// finding its port closed (rule R2).
 const RECENT: Duration = Duration::from_secs(30);
 /// The head start if the preferred carrier evidently reaches the peer. It outlasts the time that a
 /// busy peer lets a client wait.
@@ -27,16 +31,20 @@ const FIRST_RETRY: Duration = Duration::from_secs(2);
 const HANDSHAKES_PER_RETRY: u32 = 15;
 /// Bounds how long a peer stays on the fallback after the network is repaired.
 const LONGEST_RETRY: Duration = Duration::from_secs(30);
-/// A shorter fallback is not worth a warning, and neither is one that the first retry ends.
+/// The minimum time on the fallback before a warning. There is none if the first retry succeeds.
 const WARN_AFTER: Duration = Duration::from_secs(5);
+/// The minimum time between two warnings, across all peers.
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
+/// The carriers of all recently connected peers.
 #[derive(Debug)]
 pub(crate) struct Peers {
     by_node: HashMap<Arc<str>, PeerState>,
-    /// Follows the latest dial over the preferred carrier: it is longer where handshakes are slow,
-    /// and zero after a failed retry. Even then the preferred carrier usually wins where it works,
-    /// because its handshake takes one round trip instead of three.
+    /// The current head start, which follows the latest dial over the preferred carrier.
+    ///
+    /// It is longer where handshakes are slow, and zero after a failed retry. Even then the
+    /// preferred carrier usually wins where it works, because its handshake takes one round trip
+    /// instead of three.
     head_start: Duration,
     warned_at: Option<Instant>,
 }
@@ -45,9 +53,11 @@ pub(crate) struct Peers {
 struct PeerState {
     carrier: Carrier,
     switched_at: Instant,
-    /// The duration of its first handshake, if that used the fallback, from the first response.
+    /// How long the peer's first handshake took after the first response, if it used the fallback.
     handshake: Duration,
+    /// When the latest message arrived over `carrier`.
     received_at: Instant,
+    /// When the peer was last seen to have a connection.
     connected_at: Instant,
     /// Retries since the preferred carrier last kept working. A handshake alone does not reset
     /// this, because some middleboxes block a flow only after it.
@@ -76,14 +86,14 @@ impl Peers {
 
     /// Records that `link` is in use for its peer.
     pub(super) fn record<W: Wire>(&mut self, link: &Link<W>, now: Instant) {
-        // An old connection is used again if its replacement breaks, whether or not it works.
-        if self
-            .by_node
-            .get(link.node_id())
-            .is_some_and(|peer| link.received_at() < peer.received_at)
+        // Ignore an old connection that is only in use again because its replacement broke. It may
+        // not work either.
+        if let Some(peer) = self.by_node.get(link.node_id())
+            && link.received_at() < peer.received_at
         {
             return;
         }
+
         let carrier = link.wire.__carrier();
         let peer = self.entry(link.node_id(), Duration::ZERO, now);
         if peer.carrier != carrier {
@@ -93,6 +103,7 @@ impl Peers {
         }
         peer.received_at = link.received_at();
         peer.connected_at = now;
+
         if carrier == Carrier::Preferred && peer.received_at >= peer.switched_at + RECENT {
             peer.retries = 0;
         }
@@ -102,8 +113,9 @@ impl Peers {
         self.by_node.retain(|_, peer| now < peer.connected_at + RECENT);
     }
 
-    /// Whether a node can be expected to answer over `carrier`. If it has sent nothing recently,
-    /// that holds for any carrier that a peer uses.
+    /// Returns whether a node can be expected to answer over `carrier`.
+    ///
+    /// If the node has sent nothing recently, any carrier that some peer uses qualifies.
     pub(super) fn is_in_use(&self, node_id: &str, carrier: Carrier, now: Instant) -> bool {
         match self.by_node.get(node_id).filter(|peer| now < peer.received_at + RECENT) {
             Some(peer) => peer.carrier == carrier,
@@ -111,7 +123,7 @@ impl Peers {
         }
     }
 
-    /// How long the preferred carrier is dialled alone.
+    /// Returns how long the preferred carrier is dialled alone.
     pub(super) fn head_start(&self, node_id: Option<&Arc<str>>) -> Duration {
         match node_id.and_then(|node_id| self.by_node.get(node_id)) {
             Some(peer) if peer.carrier == Carrier::Fallback => Duration::ZERO,
@@ -119,22 +131,27 @@ impl Peers {
         }
     }
 
+    /// Adapts the head start to a successful handshake over the preferred carrier.
     pub(super) fn preferred_took(&mut self, handshake: Duration) {
         self.head_start = (ATTEMPT_DELAY + handshake).min(LONGEST_HEAD_START);
     }
 
+    /// Records the duration of a handshake over the fallback, if the peer is new.
     pub(super) fn fallback_took(&mut self, node_id: &Arc<str>, handshake: Duration) {
         self.entry(node_id, handshake, Instant::now());
     }
 
+    /// Removes the head start after a failed retry.
     pub(super) fn preferred_failed(&mut self) {
         self.head_start = Duration::ZERO;
     }
 
-    /// True if a retry of the preferred carrier is now due for this peer.
+    /// Returns whether a retry is due for this peer, and if so, counts it as started.
+    ///
+    /// Schedules the next retry if none is pending.
     pub(super) fn take_retry(&mut self, node_id: &str, now: Instant) -> bool {
         let Some(peer) = self.by_node.get_mut(node_id) else { return false };
-        peer.retry_at.get_or_insert_with(|| {
+        let retry_at = *peer.retry_at.get_or_insert_with(|| {
             // Four doublings reach the longest delay.
             let backoff = FIRST_RETRY * (1 << peer.retries.min(4));
             let if_overloaded = std::mem::take(&mut peer.handshake) * HANDSHAKES_PER_RETRY;
@@ -142,17 +159,23 @@ impl Peers {
             // Peers that fell back together must not retry together.
             now + delay.mul_f64(rand::rng().random_range(0.5..1.0))
         });
-        let is_due = peer.retry_at.take_if(|at| *at <= now).is_some();
-        peer.retries = peer.retries.saturating_add(is_due.into());
-        is_due
+        if now < retry_at {
+            return false;
+        }
+
+        peer.retry_at = None;
+        peer.retries = peer.retries.saturating_add(1);
+        true
     }
 
-    /// True if the caller should now warn that this peer is on the fallback.
+    /// Returns whether to warn that this peer is on the fallback, and if so, records the warning.
     pub(super) fn take_warning(&mut self, node_id: &str, now: Instant) -> bool {
         let Some(peer) = self.by_node.get(node_id) else { return false };
+
         // A second retry shows that the first has not helped. The peer's retries are not visible.
         let delay = if peer.retries > 1 { WARN_AFTER } else { LONGEST_RETRY + WARN_AFTER };
         let has_lasted = now >= peer.switched_at + delay;
+
         let is_due = has_lasted && self.warned_at.is_none_or(|at| now >= at + WARNING_INTERVAL);
         if is_due {
             self.warned_at = Some(now);
