@@ -1,4 +1,4 @@
-//! The normal form of addresses.
+//! The canonical form and the family of socket addresses.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr, SocketAddrV6};

@@ -87,13 +87,16 @@ impl OpenOptions {
             );
             return Err(OpenError::Config(error.into()));
         }
+
         let mut hasher = DefaultHasher::new();
         self.node_id.hash(&mut hasher);
         let hash = hasher.finish();
+
         let [a, b, c, high, low, ..] = hash.to_be_bytes();
         let port = u16::from_be_bytes([high, low]).max(1);
         let v4 = SocketAddr::from(([240, a, b, c], port));
         let v6 = SocketAddr::from((Ipv6Addr::from(0x100 << 112 | u128::from(hash)), port));
+
         let has_family =
             |addr: &SocketAddr| self.listen.iter().any(|listen| listen.is_ipv4() == addr.is_ipv4());
         Ok([v4, v6].into_iter().filter(has_family).collect())

@@ -137,7 +137,7 @@ impl TransportCounters {
     }
 }
 
-/// Nothing that happens under these locks can panic half-way.
+/// Locks a mutex and ignores poisoning, because nothing under these locks can panic halfway.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

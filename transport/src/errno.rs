@@ -48,6 +48,7 @@ pub fn classify(error: &io::Error) -> Failure {
     if let Some(failure) = error.raw_os_error().and_then(by_number) {
         return failure;
     }
+
     let (name, class) = match error.kind() {
         io::ErrorKind::WouldBlock => ("EAGAIN", Class::WouldBlock),
         io::ErrorKind::Interrupted => ("EINTR", Class::Interrupted),

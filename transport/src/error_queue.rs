@@ -1,13 +1,15 @@
 //! ICMP errors of a socket, for the built-in transports. Not a stable interface.
 //!
-//! Linux has an error queue that tells which address an ICMP error concerns. Without it, an
-//! unconnected socket never learns that nobody listens at its peer. With it, each error also fails
-//! the socket's next call, whichever peer that is about. On other systems, the queue is always empty.
+//! On Linux, a socket's error queue identifies the address that each ICMP error concerns. Without
+//! it, an unconnected socket cannot detect that a peer's port is closed. With it, each error also
+//! fails the socket's next call, whichever peer that call is for. On other systems, the queue is
+//! always empty.
 //!
-//! The queue also tells who has sent an error. **Only a host can say that its port is closed.** A router
-//! that rejects packets sends the same "port unreachable", but knows nothing of the process. So this
-//! module reports its message as a firewall's "prohibited". A gateway that publishes a port translates
-//! the addresses of ICMP errors too, so the host behind it is still recognised.
+//! The queue also identifies the sender of an error. **Only a host can report that its own port is
+//! closed.** A router that rejects packets sends the same "port unreachable", regardless of whether
+//! the process is running, so this module converts that to a firewall's "prohibited". A gateway
+//! that publishes a port translates the addresses of ICMP errors too, so the host behind it is
+//! still recognised.
 
 use std::io;
 use std::net::SocketAddr;
@@ -25,7 +27,7 @@ pub struct LateError {
 }
 
 impl LateError {
-    /// Whether the host at `addr` says that nobody listens at the port.
+    /// Returns whether the host at `addr` reports that the port is closed.
     #[must_use]
     pub fn is_refusal(&self) -> bool {
         self.error.kind() == io::ErrorKind::ConnectionRefused

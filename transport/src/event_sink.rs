@@ -129,11 +129,17 @@ impl EventSink {
         self.hint(Inbound::ConnectionLost { node_id });
     }
 
-    /// Delivers a refusal or a lost connection. Strangers can cause these at any rate, so together
-    /// they get only one peer's share of the inbox, under a name that no node has.
+    /// Delivers an event about a closed port or a lost connection.
+    ///
+    /// Unauthenticated senders can cause these at any rate, so together they get only one peer's
+    /// share of the inbox, under a name that no node has.
     fn hint(&self, hint: Inbound) {
         let share = self.share_of_inbox(&Arc::from(""));
-        if share.is_none_or(|share| share.push(hint).is_err()) {
+        let queued = match share {
+            Some(share) => share.push(hint),
+            None => Err(InboxFull),
+        };
+        if queued.is_err() {
             self.counters.reports_suppressed.add(1);
         }
     }
@@ -166,24 +172,28 @@ impl EventSink {
     ) -> Result<(), SendError> {
         let reply_addr = to.reply_path().map(|path| path.remote());
         let mut outcome = Err(SendError::NoUsableAddress);
+
         for addr in reply_addr.into_iter().chain(to.addrs().iter().copied()) {
             let Err(error) = attempt(addr) else {
                 self.counters.sent(len);
                 return Ok(());
             };
+
             let Failure { name, class } = classify_send(&error);
             outcome = match class {
                 Class::WouldBlock => Err(SendError::QueueFull),
-                // macOS says this instead if the queue of an interface or a Unix socket is full.
+                // macOS returns this instead if the queue of an interface or a Unix socket is full.
                 Class::Local if name == "ENOBUFS" => Err(SendError::QueueFull),
                 _ => Ok(()),
             };
+
             match class {
                 Class::WouldBlock => {}
                 Class::Peer(reason) => self.unreachable(addr, to.node_id().cloned(), reason),
                 _ => self.os_failure(&Failure { name, class }),
             }
         }
+
         match &outcome {
             Ok(()) => self.counters.dropped_sending.add(1),
             Err(error) => self.counters.rejected(error),
@@ -262,7 +272,7 @@ impl EventSink {
     }
 }
 
-/// Nothing that happens under these locks can panic half-way.
+/// Locks a mutex and ignores poisoning, because nothing under these locks can panic halfway.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Minimum time between two summaries. A lasting fault recurs with every send, so a much shorter
-/// interval would flood the log. A much longer one would delay the first mention of a new fault.
+/// The minimum time between two summaries. A persistent error recurs with every send, so a much
+/// shorter interval would flood the log. A much longer one would delay the report of a new error.
 const INTERVAL: Duration = Duration::from_secs(60);
 
 /// Collects failures by name, and summarises them for the log at most once a minute.
@@ -35,11 +35,12 @@ impl FailureLog {
     /// The first failure is reported immediately.
     #[must_use]
     pub fn due(&mut self, now: Instant) -> Option<String> {
-        if self.since_last.is_empty()
-            || self.last.is_some_and(|last| now.saturating_duration_since(last) < INTERVAL)
-        {
+        let is_too_soon =
+            self.last.is_some_and(|last| now.saturating_duration_since(last) < INTERVAL);
+        if self.since_last.is_empty() || is_too_soon {
             return None;
         }
+
         self.last = Some(now);
         let mut summary = String::new();
         for (name, count) in std::mem::take(&mut self.since_last) {

@@ -1,4 +1,7 @@
 //! The bounded queue from a transport to its node.
+//!
+//! The entries live in a [`FairQueue`]. A channel holds one empty item for each of them, which
+//! limits their number, wakes the receiver, and signals when all senders are gone.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -56,6 +59,7 @@ type Peer = Option<Arc<str>>;
 #[derive(Debug, Default)]
 struct FairQueue {
     queues: BTreeMap<Peer, PeerQueue>,
+    /// The sum of `bytes` over all queues.
     bytes: usize,
     /// The peer whose entry the node is handling, and since when.
     serving: Option<(Peer, Instant)>,
@@ -63,18 +67,19 @@ struct FairQueue {
     /// peers. A new or idle peer starts from here, so that it cannot save up time and then starve
     /// others.
     min_time_spent: Duration,
-    /// Until when the node counts as overloaded, because of a peer's lag. A peer that floods the queue
-    /// cannot cause this, because the others go first.
+    /// Until when the node counts as overloaded, because a peer had to wait too long for its turn.
+    /// A peer that floods the queue cannot cause this, because the others go first.
     overloaded_until: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
 struct PeerQueue {
     entries: VecDeque<Inbound>,
+    /// The sum of the [`cost`] of all entries.
     bytes: usize,
     /// How long the node has been busy with this peer's entries.
     time_spent: Duration,
-    /// For how long its first entry has been first.
+    /// How long the first entry has been at the front.
     lag: Lag,
 }
 
@@ -152,6 +157,7 @@ impl InboxSender {
 }
 
 impl FairQueue {
+    /// Appends an entry to its peer's queue, unless that would exceed a limit.
     fn add(
         &mut self,
         inbound: Inbound,
@@ -160,6 +166,7 @@ impl FairQueue {
     ) -> Result<(), InboxFull> {
         let cost = cost(&inbound);
         let queue = self.queues.entry(peer.cloned()).or_default();
+
         // A single entry always fits, however small the queue and its shares are.
         let is_share_full = peer.is_some()
             && !queue.entries.is_empty()
@@ -169,6 +176,7 @@ impl FairQueue {
         if is_share_full || is_full {
             return Err(InboxFull);
         }
+
         if queue.entries.is_empty() {
             queue.time_spent = queue.time_spent.max(self.min_time_spent);
             queue.lag = Lag::since(Instant::now());
@@ -188,19 +196,26 @@ impl FairQueue {
         }
     }
 
+    /// Removes the next entry of the peer on which the node has spent the least time.
     fn next(&mut self) -> Option<Inbound> {
         let waiting = self.queues.iter_mut().filter(|(_, queue)| !queue.entries.is_empty());
         let (peer, queue) = waiting.min_by_key(|(_, queue)| queue.time_spent)?;
         let inbound = queue.entries.pop_front()?;
-        let (cost, now) = (cost(&inbound), Instant::now());
+
+        let now = Instant::now();
         if queue.lag.is_overload(now) {
             self.overloaded_until = Some(now + OVERLOAD);
         }
         queue.lag = Lag::since(now);
+
+        let cost = cost(&inbound);
         queue.bytes -= cost;
         self.bytes -= cost;
-        let (peer, min_time_spent) = (peer.clone(), queue.time_spent);
+        debug_assert_eq!(queue.entries.is_empty(), queue.bytes == 0);
+
         // Forget idle peers at or below the minimum. They would restart from it anyway.
+        let peer = peer.clone();
+        let min_time_spent = queue.time_spent;
         self.queues.retain(|other, queue| {
             !queue.entries.is_empty() || queue.time_spent > min_time_spent || *other == peer
         });
@@ -223,7 +238,7 @@ impl InboxGauge {
         lock(&self.fair_queue).bytes
     }
 
-    /// Whether the node does not keep up with the peers that it has.
+    /// Returns whether the node is failing to keep up with its current peers.
     #[cfg(feature = "connections")]
     pub(crate) fn is_overloaded(&self) -> bool {
         let fair_queue = lock(&self.fair_queue);
@@ -266,12 +281,12 @@ fn lock(fair_queue: &Mutex<FairQueue>) -> MutexGuard<'_, FairQueue> {
     fair_queue.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Returns how many bytes an entry counts towards the limits.
 fn cost(inbound: &Inbound) -> usize {
-    ENTRY_OVERHEAD
-        + match inbound {
-            Inbound::Message(message) => message.bytes.len(),
-            _ => 0,
-        }
+    match inbound {
+        Inbound::Message(message) => ENTRY_OVERHEAD + message.bytes.len(),
+        _ => ENTRY_OVERHEAD,
+    }
 }
 
 #[cfg(test)]

@@ -1,18 +1,18 @@
-//! The one measure of a transport's own slowness: for how long it has been behind with its work.
+//! Detects overload by measuring how long a transport has been behind with its work.
 //!
 //! A burst fills any queue, and a pause delays any timer. Only a backlog that *lasts* shows that the
 //! node lacks CPU time (the "standing queue" of CoDel, RFC 8289). Work can pile up in several places,
 //! and each keeps a [`Lag`]:
 //!
 //! ```text
-//! socket ──► line for handshakes ──► inbox ──► node        and the runtime's timers
+//! socket ──► handshake queue ──► inbox ──► node        and the runtime's timers
 //! ```
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A longer lag is overload. One stop by a CPU quota is shorter.
+/// The lag that counts as overload. A single pause from CPU throttling is shorter.
 pub(crate) const OVERLOAD: Duration = Duration::from_millis(500);
 
 /// Tracks how long a queue or a timer has had a backlog.
@@ -23,14 +23,18 @@ pub struct Lag {
 }
 
 impl Lag {
-    /// The lag of work that has been waiting since then.
+    /// Creates the lag of work that has been waiting since `start`.
     pub(crate) fn since(start: Instant) -> Self {
         Self { behind_since: Some(start) }
     }
 
     /// Records whether work is waiting now. The lag grows until there is none.
     pub fn record(&mut self, is_behind: bool) {
-        self.behind_since = is_behind.then(|| self.behind_since.unwrap_or_else(Instant::now));
+        if is_behind {
+            self.behind_since.get_or_insert_with(Instant::now);
+        } else {
+            self.behind_since = None;
+        }
     }
 
     /// Returns whether the backlog has lasted 500 ms, after which new clients should be refused.
@@ -45,10 +49,11 @@ impl Lag {
 pub(crate) mod timers {
     use super::{Duration, Instant};
 
-    /// Shorter than the time for which a CPU quota stops a process, so that each stop delays a tick.
+    /// The sampling interval. It is shorter than a pause from CPU throttling, so that each pause
+    /// delays a tick.
     pub(crate) const TICK: Duration = Duration::from_millis(10);
-    /// With a later tick, the timer is behind. A scheduler on a machine with idle time stays well
-    /// below this, and a quota of half a core reaches it.
+    /// The delay above which a tick counts as late. A machine with idle time stays well below this,
+    /// and a quota of half a core reaches it.
     pub(crate) const LATE: Duration = Duration::from_millis(40);
 
     /// Waits for a tick that is not late. Until then, input may be waiting unread.

@@ -13,15 +13,30 @@ use crate::inbox::InboxSender;
 
 /// Minimum time between two reports of one kind about one address. A failed address is dialled
 /// again within seconds, so a much shorter interval would report every dial. A much longer one
-/// would hide whether the fault persists.
+/// would hide whether the problem persists.
 const INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum number of remembered addresses for each kind, and so of its reports per interval. Peers
 /// may invent any number of addresses, so the table needs a bound. With a much smaller one, an
 /// outage of many peers would be reported for only a few of them.
 const REMEMBERED: usize = 1_024;
+
+/// The kinds of reports. Each has its own rate limit.
+#[derive(Clone, Copy)]
+enum Kind {
+    Unreachable,
+    RejectedByPeer,
+    /// This node rejected the identity of a member, or of a peer that it dialled.
+    RejectedPeer,
+    /// This node rejected the identity of a client.
+    RejectedClient,
+    RejectedByClient,
+    /// Separate from `Unreachable`, because a seed that has just started is often busy, and was
+    /// unreachable a moment ago.
+    Busy,
+}
+
+/// The number of variants of [`Kind`].
 const KINDS: usize = 6;
-/// The kind of a rejected identity, if the peer is a member or was dialled.
-const REJECTED_PEER: usize = 2;
 
 /// Delivers reports to the node, with a rate limit for each kind.
 ///
@@ -34,18 +49,26 @@ pub struct Reports {
     told: Mutex<[HashMap<SocketAddr, Instant>; KINDS]>,
 }
 
-/// The index of a report's kind, and the address that it is about. `None` if it has no rate limit.
-fn subject(report: &Report) -> Option<(usize, SocketAddr)> {
+/// Returns a report's kind and the address that it is about, or `None` if it has no rate limit.
+fn subject(report: &Report) -> Option<(Kind, SocketAddr)> {
     // Ignore the port of a client, because it changes with each connection.
     let client = |addr: &SocketAddr| SocketAddr::new(addr.ip(), 0);
+
     match report {
-        // A seed that has just started is often busy, and was unreachable a moment ago.
-        Report::Unreachable { addr, reason: UnreachableReason::Busy, .. } => Some((5, *addr)),
-        Report::Unreachable { addr, .. } => Some((0, *addr)),
-        Report::RejectedByPeer { addr, .. } => Some((1, *addr)),
-        Report::IdentityRejected { addr, expected: Some(_), .. } => Some((REJECTED_PEER, *addr)),
-        Report::IdentityRejected { addr, expected: None, .. } => Some((3, client(addr))),
-        Report::RejectedByUnauthenticatedClient { addr, .. } => Some((4, client(addr))),
+        Report::Unreachable { addr, reason: UnreachableReason::Busy, .. } => {
+            Some((Kind::Busy, *addr))
+        }
+        Report::Unreachable { addr, .. } => Some((Kind::Unreachable, *addr)),
+        Report::RejectedByPeer { addr, .. } => Some((Kind::RejectedByPeer, *addr)),
+        Report::IdentityRejected { addr, expected: Some(_), .. } => {
+            Some((Kind::RejectedPeer, *addr))
+        }
+        Report::IdentityRejected { addr, expected: None, .. } => {
+            Some((Kind::RejectedClient, client(addr)))
+        }
+        Report::RejectedByUnauthenticatedClient { addr, .. } => {
+            Some((Kind::RejectedByClient, client(addr)))
+        }
         // Rare, because files seldom change.
         Report::Credentials(_) => None,
     }
@@ -69,40 +92,52 @@ impl Reports {
         inbox: &InboxSender,
         counters: &TransportCounters,
     ) -> bool {
-        self.tell_about(Some((REJECTED_PEER, addr)), report, inbox, counters)
+        self.tell_about(Some((Kind::RejectedPeer, addr)), report, inbox, counters)
     }
 
     fn tell_about(
         &self,
-        subject: Option<(usize, SocketAddr)>,
+        subject: Option<(Kind, SocketAddr)>,
         report: Report,
         inbox: &InboxSender,
         counters: &TransportCounters,
     ) -> bool {
         let now = Instant::now();
         let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut recent =
-            subject.and_then(|(kind, addr)| told.get_mut(kind).map(|recent| (recent, addr)));
-        let is_new = recent.as_mut().is_none_or(|(recent, addr)| is_new(recent, *addr, now));
-        if !is_new || inbox.push(Inbound::Report(report)).is_err() {
+
+        if let Some((kind, addr)) = subject {
+            let recent = &mut told[kind as usize];
+            prune(recent, now);
+            if !may_report(recent, addr, now) {
+                counters.reports_suppressed.add(1);
+                return false;
+            }
+        }
+
+        if inbox.push(Inbound::Report(report)).is_err() {
             counters.reports_suppressed.add(1);
             return false;
         }
-        if let Some((recent, addr)) = recent {
-            recent.insert(addr, now);
+
+        if let Some((kind, addr)) = subject {
+            told[kind as usize].insert(addr, now);
         }
         true
     }
 }
 
-fn is_new(recent: &mut HashMap<SocketAddr, Instant>, addr: SocketAddr, now: Instant) -> bool {
-    let is_recent = |at: &Instant| now.saturating_duration_since(*at) < INTERVAL;
-    // Prune before the table would grow, so that it only ever holds one interval's addresses.
+/// Removes expired entries before the table would grow, so that it only ever holds one interval's
+/// addresses.
+fn prune(recent: &mut HashMap<SocketAddr, Instant>, now: Instant) {
     if recent.len() >= REMEMBERED.min(recent.capacity()) {
-        recent.retain(|_, at| is_recent(at));
+        recent.retain(|_, at| now.saturating_duration_since(*at) < INTERVAL);
     }
+}
+
+/// Returns whether the rate limits allow a report about `addr`.
+fn may_report(recent: &HashMap<SocketAddr, Instant>, addr: SocketAddr, now: Instant) -> bool {
     match recent.get(&addr) {
-        Some(at) => !is_recent(at),
+        Some(at) => now.saturating_duration_since(*at) >= INTERVAL,
         None => recent.len() < REMEMBERED,
     }
 }

@@ -1,4 +1,6 @@
-//! A path that loses long packets, and what to do about it.
+//! Describes a network path that drops large packets, for the log and the statistics.
+//!
+//! Transports detect such paths with probes. Each result is called a *finding*.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -8,9 +10,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-/// Minimum time before a finding is replaced and logged again. Probes can find the same fault every
-/// few seconds, which would flood the log. It must be well below `VALID_FOR`, or a lasting fault
-/// would expire between two findings.
+/// The minimum time before a finding is replaced and logged again.
+///
+/// Probes can find the same problem every few seconds, which would flood the log. This must be well
+/// below `VALID_FOR`, or a persistent problem would expire between two findings.
 const REPEAT_AFTER: Duration = Duration::from_secs(60);
 /// A finding that is not repeated within this time counts as repaired. UDP pauses for up to a
 /// minute between two examinations, so this spans several of them. Much longer, and the statistics
@@ -69,6 +72,7 @@ impl fmt::Display for SmallMtu {
 pub(crate) struct LatestSmallMtu(Mutex<Option<(SmallMtu, Instant)>>);
 
 impl LatestSmallMtu {
+    /// Stores a finding unless the previous one is recent, and returns whether it did.
     pub(crate) fn record(&self, found: SmallMtu) -> bool {
         let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let is_due = latest.is_none_or(|(_, at)| at.elapsed() >= REPEAT_AFTER);
@@ -78,6 +82,7 @@ impl LatestSmallMtu {
         is_due
     }
 
+    /// Returns the latest finding, unless it has expired.
     pub(crate) fn get(&self) -> Option<SmallMtu> {
         let (found, at) = (*self.0.lock().unwrap_or_else(PoisonError::into_inner))?;
         (at.elapsed() < VALID_FOR).then_some(found)

@@ -6,11 +6,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::task::Poll;
 
-/// Runs a future to its end.
+/// Runs a future to completion.
 ///
 /// # Errors
 ///
-/// The message of its panic.
+/// Returns the panic message if the future panics.
 pub async fn catch_panic<F: Future + Unpin>(mut future: F) -> Result<F::Output, String> {
     poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| Pin::new(&mut future).poll(cx))) {
         Ok(poll) => poll.map(Ok),
@@ -19,7 +19,7 @@ pub async fn catch_panic<F: Future + Unpin>(mut future: F) -> Result<F::Output, 
     .await
 }
 
-/// The text in the payload of a panic.
+/// Returns the text in the payload of a panic.
 #[must_use]
 pub fn panic_message(payload: &(dyn Any + Send)) -> &str {
     if let Some(message) = payload.downcast_ref::<&str>() {

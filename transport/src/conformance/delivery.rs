@@ -20,7 +20,9 @@ pub async fn delivers_both_ways<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
     let mut stage = Stage::new(factory);
-    let (mut one, mut other) = (stage.open("node-1").await?, stage.open("node-2").await?);
+    let mut one = stage.open("node-1").await?;
+    let mut other = stage.open("node-2").await?;
+
     stage.exchange(&mut one, &mut other).await?;
     for sender in [&one.sender, &other.sender] {
         stage.until_counted(|| check_counters(&sender.stats())).await?;
@@ -36,6 +38,7 @@ fn check_counters(stats: &TransportStats) -> Result<(), ConformanceFailure> {
             stats.messages_sent, stats.bytes_sent
         )));
     }
+
     if stats.messages_received == 0 || stats.bytes_received < 100 {
         return Err(ConformanceFailure::new(format_args!(
             "received messages are not counted: stats() shows {} messages and {} bytes, \
@@ -52,7 +55,9 @@ pub async fn answers_by_the_reply_path<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
     let mut stage = Stage::new(factory);
-    let (mut initiator, mut responder) = (stage.open("node-1").await?, stage.open("node-2").await?);
+    let mut initiator = stage.open("node-1").await?;
+    let mut responder = stage.open("node-2").await?;
+
     // Address the request like one to a seed: without a node id.
     let seed = Destination::addr(responder.addr()?);
     let request = stage.deliver(&initiator, &seed, &mut responder, pattern(64, 1)).await?;
@@ -64,6 +69,7 @@ pub async fn answers_by_the_reply_path<F: ConformanceFactory>(
             canonical(request.from.remote())
         )));
     }
+
     let reply_to = Destination::reply(request.from);
     stage.deliver(&responder, &reply_to, &mut initiator, pattern(64, 2)).await?;
     Ok(Outcome::Passed)
@@ -74,13 +80,16 @@ pub async fn hands_out_what_is_ready_without_waiting<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
     let mut stage = Stage::new(factory);
-    let (from, mut to) = (stage.open("node-1").await?, stage.open("node-2").await?);
+    let from = stage.open("node-1").await?;
+    let mut to = stage.open("node-2").await?;
+
     if let Some(Inbound::Message(_)) = to.receiver.try_recv() {
         return Err(ConformanceFailure::new(
             "try_recv returned a message before any was sent, expected none: return only messages \
              that peers have sent",
         ));
     }
+
     let message = pattern(32, 1);
     stage.note(&message);
     while Instant::now() < stage.deadline {
@@ -97,6 +106,7 @@ pub async fn hands_out_what_is_ready_without_waiting<F: ConformanceFactory>(
             }
         }
     }
+
     Err(ConformanceFailure::new(
         "try_recv returned no message within the factory's patience(), expected the one that was \
          sent repeatedly: read from the same queue as recv",
@@ -108,10 +118,13 @@ pub async fn loses_nothing_when_recv_is_cancelled<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
     let mut stage = Stage::new(factory);
-    let (from, mut to) = (stage.open("node-1").await?, stage.open("node-2").await?);
+    let from = stage.open("node-1").await?;
+    let mut to = stage.open("node-2").await?;
+
     for salt in 0..20 {
         let message = pattern(48, salt);
         stage.note(&message);
+
         let mut resend = Instant::now();
         loop {
             if Instant::now() >= stage.deadline {
@@ -125,6 +138,7 @@ pub async fn loses_nothing_when_recv_is_cancelled<F: ConformanceFactory>(
                 stage.send_off_thread(&from, &to.destination(), &message).await?;
                 resend = Instant::now() + RESEND_AFTER;
             }
+
             let polled = {
                 let mut recv = pin!(to.receiver.recv());
                 poll_fn(|context| Poll::Ready(recv.as_mut().poll(context))).await
@@ -153,6 +167,7 @@ pub async fn works_on_ipv4_and_ipv6<F: ConformanceFactory>(
 ) -> Result<Outcome, ConformanceFailure> {
     let mut stage = Stage::new(factory);
     let (v4, v6) = stage.listen_addrs();
+
     for addr in [v4, v6].into_iter().flatten() {
         let mut one = stage.open_at("node-1", addr).await?;
         let mut other = stage.open_at("node-2", addr).await?;
@@ -160,6 +175,7 @@ pub async fn works_on_ipv4_and_ipv6<F: ConformanceFactory>(
         one.sender.close().await;
         other.sender.close().await;
     }
+
     match (v4, v6) {
         (Some(_), Some(_)) => Ok(Outcome::Passed),
         (Some(_), None) => Ok(Outcome::Skipped("no IPv6 on this host; IPv4 works")),

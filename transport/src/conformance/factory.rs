@@ -1,4 +1,4 @@
-//! What the suite needs to know about a transport.
+//! The trait through which the conformance suite creates transports and learns their capabilities.
 
 use std::any::Any;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -109,8 +109,9 @@ pub fn inject_datagram(to: SocketAddr, bytes: &[u8]) -> bool {
     UdpSocket::bind(from).and_then(|socket| socket.send_to(bytes, to)).is_ok()
 }
 
-/// A loopback address that is unique to this process, if the host has more than one. Otherwise
-/// another run of these tests could take a port that was just closed.
+/// Returns a loopback address that is unique to this process, if the host has more than one.
+///
+/// With a shared address, another run of these tests could take a port that was just closed.
 fn own_loopback() -> Ipv4Addr {
     let [_, high, middle, low] = std::process::id().to_be_bytes();
     let own = Ipv4Addr::new(127, high.wrapping_add(1), middle, low.clamp(1, 254));

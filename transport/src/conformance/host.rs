@@ -1,14 +1,14 @@
-//! What this host offers to the tests of this workspace. Not a stable interface.
+//! Detects the host's networking features, for the tests of this workspace. Not a stable interface.
 //!
-//! Each function tries the host with plain sockets, so a fault of a transport cannot excuse its
-//! test. If the answer is no, all but [`is_local`] print that something is skipped.
+//! Each function probes the host with plain sockets, so that a bug in a transport cannot cause its
+//! test to be skipped. If a feature is missing, all but [`is_local`] print a `skipped:` line.
 
 use std::io::{self, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-/// Whether UDP and QUIC can notice a closed port: on Linux, unless a firewall drops ICMP.
+/// Returns whether UDP and QUIC can detect a closed port: on Linux, unless a firewall drops ICMP.
 #[must_use]
 pub fn reports_closed_ports() -> bool {
     static IS_REPORTED: LazyLock<bool> = LazyLock::new(|| {
@@ -16,20 +16,20 @@ pub fn reports_closed_ports() -> bool {
             && ask_closed_port()
                 .is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
     });
-    say_unless(*IS_REPORTED, "this host does not report closed UDP ports")
+    report_if_missing(*IS_REPORTED, "this host does not report closed UDP ports")
 }
 
-/// Whether all of 127.0.0.0/8 is local. A Mac has only 127.0.0.1.
+/// Returns whether all of 127.0.0.0/8 is local. A Mac has only 127.0.0.1.
 #[must_use]
 pub fn has_many_loopback_addresses() -> bool {
-    say_unless(
+    report_if_missing(
         is_local(Ipv4Addr::new(127, 1, 0, 1)),
         "this host has only one address in 127.0.0.0/8",
     )
 }
 
-/// Whether a socket can send from this address. Wine binds any address in 127.0.0.0/8, but then
-/// sends from 127.0.0.1.
+/// Returns whether a socket can send from this address. Wine binds any address in 127.0.0.0/8, but
+/// then sends from 127.0.0.1.
 #[must_use]
 pub fn is_local(ip: Ipv4Addr) -> bool {
     send_to_self(ip).is_ok_and(|source| source.ip() == ip)
@@ -41,10 +41,12 @@ fn send_to_self(ip: Ipv4Addr) -> io::Result<SocketAddr> {
     next_sender(&socket)
 }
 
+/// Sends a datagram to a closed port, and waits for the resulting error.
 fn ask_closed_port() -> io::Result<SocketAddr> {
     // A connected socket keeps its port, but that port is closed to all other senders.
     let closed = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
     closed.connect(closed.local_addr()?)?;
+
     let client = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
     client.connect(closed.local_addr()?)?;
     client.send(b"?")?;
@@ -62,10 +64,11 @@ fn next_sender(socket: &UdpSocket) -> io::Result<SocketAddr> {
     }
 }
 
-fn say_unless(is_offered: bool, reason: &str) -> bool {
-    if !is_offered {
+/// Returns `is_available`, after printing the reason for skipping a test if it is false.
+fn report_if_missing(is_available: bool, reason: &str) -> bool {
+    if !is_available {
         // The test harness would hide the output of `eprintln`.
         let _ = writeln!(io::stderr(), "skipped: {reason}");
     }
-    is_offered
+    is_available
 }

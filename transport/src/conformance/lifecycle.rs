@@ -1,4 +1,4 @@
-//! Checks opening and closing.
+//! Checks that a transport opens and closes correctly, and releases its ports.
 
 use std::time::Duration;
 
@@ -16,14 +16,17 @@ pub async fn ends_when_closed<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
     let mut stage = Stage::new(factory);
-    let (mut one, mut other) = (stage.open("node-1").await?, stage.open("node-2").await?);
+    let mut one = stage.open("node-1").await?;
+    let mut other = stage.open("node-2").await?;
     stage.exchange(&mut one, &mut other).await?;
+
     if timeout(factory.patience(), one.sender.close()).await.is_err() {
         return Err(ConformanceFailure::new(
             "close did not return within the factory's patience(): limit the time that it spends \
              on sending queued messages",
         ));
     }
+
     let rejected = one.sender.send(&other.destination(), pattern(1, 0));
     if rejected != Err(SendError::Closed) {
         return Err(ConformanceFailure::new(format_args!(
@@ -32,6 +35,7 @@ pub async fn ends_when_closed<F: ConformanceFactory>(
         )));
     }
     expect_end::<F>(factory, &mut one.receiver).await?;
+
     if timeout(factory.patience(), one.sender.close()).await.is_err() {
         return Err(ConformanceFailure::new(
             "a second close did not return within the factory's patience(), expected it to return \
@@ -60,13 +64,16 @@ pub async fn releases_its_port_when_closed<F: ConformanceFactory>(
     let mut attempts = 0;
     loop {
         let mut stage = Stage::new(factory);
-        let (mut one, mut other) = (stage.open("node-1").await?, stage.open("node-2").await?);
+        let mut one = stage.open("node-1").await?;
+        let mut other = stage.open("node-2").await?;
         if !one.owns_port {
             return Ok(BINDS_NO_PORT);
         }
+
         stage.exchange(&mut one, &mut other).await?;
         let addr = one.addr()?;
         one.sender.close().await;
+
         attempts += 1;
         match stage.open_at("node-1", addr).await {
             Ok(mut again) => {
@@ -84,15 +91,18 @@ pub async fn releases_its_port_when_dropped<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
     let mut stage = Stage::new(factory);
-    let (mut one, mut other) = (stage.open("node-1").await?, stage.open("node-2").await?);
+    let mut one = stage.open("node-1").await?;
+    let mut other = stage.open("node-2").await?;
     if !one.owns_port {
         return Ok(BINDS_NO_PORT);
     }
+
     stage.exchange(&mut one, &mut other).await?;
     let addr = one.addr()?;
     drop(one);
+
     loop {
-        // Retry: the task that owns the socket must run before it notices the drop.
+        // Retry, because the task that owns the socket must run before it detects the drop.
         match stage.open_at("node-1", addr).await {
             Ok(mut again) => {
                 stage.exchange(&mut again, &mut other).await?;
@@ -112,13 +122,17 @@ pub async fn opens_all_addresses_or_none<F: ConformanceFactory>(
     let mut attempts = 0;
     loop {
         let mut stage = Stage::new(factory);
-        let (mut one, free) = (stage.open("node-1").await?, stage.open("node-2").await?);
+        let mut one = stage.open("node-1").await?;
+        let free = stage.open("node-2").await?;
         if !one.owns_port {
             return Ok(BINDS_NO_PORT);
         }
-        let (taken, addr) = (one.addr()?, free.addr()?);
+
+        let taken = one.addr()?;
+        let addr = free.addr()?;
         free.sender.close().await;
         drop(free);
+
         let options = OpenOptions::new("conformance", "node-2", vec![addr, taken]);
         if factory.transport("node-2").open(options).await.is_ok() {
             return Err(ConformanceFailure::new(format_args!(
@@ -126,6 +140,7 @@ pub async fn opens_all_addresses_or_none<F: ConformanceFactory>(
                  OpenError::Bind: fail if any address cannot be bound"
             )));
         }
+
         attempts += 1;
         match stage.open_at("node-2", addr).await {
             Ok(mut other) => {
@@ -144,6 +159,7 @@ pub async fn opens_all_addresses_or_none<F: ConformanceFactory>(
     }
 }
 
+/// Drains `receiver`, and fails unless it then returns `None`.
 async fn expect_end<F: ConformanceFactory>(
     factory: &F,
     receiver: &mut impl TransportReceiver,

@@ -1,4 +1,4 @@
-//! Checks message lengths and queues.
+//! Checks that a transport respects its limits on message sizes and queues.
 
 use std::time::Duration;
 
@@ -17,8 +17,10 @@ pub async fn keeps_message_boundaries<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
     let mut stage = Stage::new(factory);
-    let (from, mut to) = (stage.open("node-1").await?, stage.open("node-2").await?);
-    let (preferred, max) = lens(&from)?;
+    let from = stage.open("node-1").await?;
+    let mut to = stage.open("node-2").await?;
+
+    let MessageLens { preferred, max } = message_lens(&from)?;
     let lens = [0, 1, 2, 3, 64, 255, 256, 1_000, 4_096, preferred - 1, preferred, max];
     let mut missing: Vec<Bytes> = Vec::new();
     for len in lens.into_iter().filter(|len| *len <= max) {
@@ -28,6 +30,7 @@ pub async fn keeps_message_boundaries<F: ConformanceFactory>(
             missing.push(message);
         }
     }
+
     while !missing.is_empty() && Instant::now() < stage.deadline {
         for message in &missing {
             stage.send_off_thread(&from, &to.destination(), message).await?;
@@ -39,6 +42,7 @@ pub async fn keeps_message_boundaries<F: ConformanceFactory>(
             }
         }
     }
+
     match missing[..] {
         [] => Ok(Outcome::Passed),
         [ref first, ..] => Err(ConformanceFailure::new(format_args!(
@@ -55,8 +59,10 @@ pub async fn rejects_a_message_that_is_too_large<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
     let mut stage = Stage::new(factory);
-    let (mut from, mut to) = (stage.open("node-1").await?, stage.open("node-2").await?);
-    let (_, limit) = lens(&from)?;
+    let mut from = stage.open("node-1").await?;
+    let mut to = stage.open("node-2").await?;
+
+    let limit = message_lens(&from)?.max;
     let len = limit + 1;
     let rejected = from.sender.send(&to.destination(), pattern(len, 0));
     if rejected != Err(SendError::TooLarge { len, limit }) {
@@ -65,6 +71,7 @@ pub async fn rejects_a_message_that_is_too_large<F: ConformanceFactory>(
              limit {limit}: compare with max_message_len() before any other check"
         )));
     }
+
     let check_counter = || match from.sender.stats().rejected_too_large {
         1 => Ok(()),
         counted => Err(ConformanceFailure::new(format_args!(
@@ -73,6 +80,7 @@ pub async fn rejects_a_message_that_is_too_large<F: ConformanceFactory>(
         ))),
     };
     stage.until_counted(check_counter).await?;
+
     stage.exchange(&mut from, &mut to).await?;
     Ok(Outcome::Passed)
 }
@@ -82,8 +90,10 @@ pub async fn delivers_a_message_of_maximum_length<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
     let mut stage = Stage::new(factory);
-    let (from, mut to) = (stage.open("node-1").await?, stage.open("node-2").await?);
-    let (_, max) = lens(&from)?;
+    let from = stage.open("node-1").await?;
+    let mut to = stage.open("node-2").await?;
+
+    let max = message_lens(&from)?.max;
     let destination = to.destination();
     stage.deliver(&from, &destination, &mut to, pattern(max, 0)).await?;
     Ok(Outcome::Passed)
@@ -96,8 +106,10 @@ pub async fn bounds_its_queues<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
     let mut stage = Stage::new(factory);
-    let (mut from, mut to) = (stage.open("node-1").await?, stage.open("node-2").await?);
-    let (preferred, _) = lens(&from)?;
+    let mut from = stage.open("node-1").await?;
+    let mut to = stage.open("node-2").await?;
+
+    let preferred = message_lens(&from)?.preferred;
     let bound = factory.queue_bound();
     let message = pattern(preferred, 0);
     stage.note(&message);
@@ -119,6 +131,7 @@ pub async fn bounds_its_queues<F: ConformanceFactory>(
             yield_now().await;
         }
     }
+
     let held = from.sender.stats().send_queue_bytes + to.sender.stats().receive_queue_bytes;
     // Measure what was actually queued, whatever the transport reports.
     let mut drained = 0;
@@ -135,6 +148,7 @@ pub async fn bounds_its_queues<F: ConformanceFactory>(
             held.max(drained)
         )));
     }
+
     let lost =
         || from.sender.stats().lost_to_full_queues() + to.sender.stats().lost_to_full_queues();
     let check_counters = || match lost() {
@@ -146,19 +160,29 @@ pub async fn bounds_its_queues<F: ConformanceFactory>(
         _ => Ok(()),
     };
     stage.until_counted(check_counters).await?;
+
     // The flood has used up part of the deadline, so start a new one.
     stage.deadline = Instant::now() + factory.patience();
     stage.exchange(&mut from, &mut to).await?;
     Ok(Outcome::Passed)
 }
 
-fn lens<F: ConformanceFactory>(node: &Node<F>) -> Result<(usize, usize), ConformanceFailure> {
-    let (preferred, max) = (node.sender.preferred_message_len(), node.sender.max_message_len());
+/// The message sizes that a transport declares, in bytes.
+struct MessageLens {
+    preferred: usize,
+    max: usize,
+}
+
+/// Returns a node's message sizes, after checking that they are consistent.
+fn message_lens<F: ConformanceFactory>(node: &Node<F>) -> Result<MessageLens, ConformanceFailure> {
+    let preferred = node.sender.preferred_message_len();
+    let max = node.sender.max_message_len();
     if preferred == 0 || preferred > max {
         return Err(ConformanceFailure::new(format_args!(
             "preferred_message_len() is {preferred}, expected 1 to the max_message_len() of \
              {max}: the node fills its messages up to the preferred length"
         )));
     }
-    Ok((preferred, max))
+
+    Ok(MessageLens { preferred, max })
 }

@@ -1,4 +1,4 @@
-//! Checks the reaction to dead peers and garbage.
+//! Checks how a transport handles dead peers and malformed input.
 
 use std::time::Duration;
 
@@ -15,11 +15,13 @@ pub async fn is_not_blocked_by_a_dead_peer<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
     let mut stage = Stage::new(factory);
-    let (from, mut live) = (stage.open("node-1").await?, stage.open("node-2").await?);
-    let (dead, _keep) = stage.dead_addr("node-3").await?;
+    let from = stage.open("node-1").await?;
+    let mut live = stage.open("node-2").await?;
+    let (dead, _reservation) = stage.dead_addr("node-3").await?;
     let dead = Destination::node("node-3", [dead]);
     let black_hole = factory.black_hole().map(|addr| Destination::node("node-4", [addr]));
     let live_destination = live.destination();
+
     for salt in 0..10 {
         for unresponsive in [Some(&dead), black_hole.as_ref()].into_iter().flatten() {
             for _ in 0..20 {
@@ -36,8 +38,10 @@ pub async fn survives_garbage<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
     let mut stage = Stage::new(factory);
-    let (mut one, mut other) = (stage.open("node-1").await?, stage.open("node-2").await?);
+    let mut one = stage.open("node-1").await?;
+    let mut other = stage.open("node-2").await?;
     stage.tolerates_garbage = true;
+
     let garbage: [&[u8]; 8] = [
         b"",
         b"\0",
@@ -55,6 +59,7 @@ pub async fn survives_garbage<F: ConformanceFactory>(
             }
         }
     }
+
     stage.exchange(&mut one, &mut other).await?;
     Ok(Outcome::Passed)
 }
@@ -69,16 +74,19 @@ pub async fn reports_an_unreachable_peer<F: ConformanceFactory>(
     if !factory.reports_unreachable() {
         return Ok(Outcome::Skipped("this transport does not report unreachable peers"));
     }
+
     let stage = Stage::new(factory);
     let mut from = stage.open("node-1").await?;
-    let (dead, _keep) = stage.dead_addr("node-2").await?;
+    let (dead, _reservation) = stage.dead_addr("node-2").await?;
     let destination = Destination::node("node-2", [dead]);
+
     while Instant::now() < stage.deadline {
         stage.send_off_thread(&from, &destination, &pattern(50, 1)).await?;
         let inbound = timeout(Duration::from_millis(50), from.receiver.recv()).await;
         let Ok(Some(Inbound::Report(Report::Unreachable { node_id, addr, .. }))) = inbound else {
             continue;
         };
+
         if addr != dead || node_id.as_deref().is_some_and(|id| id != "node-2") {
             return Err(ConformanceFailure::new(format_args!(
                 "Report::Unreachable names {addr} ({node_id:?}), expected {dead} (node-2): report \
@@ -87,6 +95,7 @@ pub async fn reports_an_unreachable_peer<F: ConformanceFactory>(
         }
         return Ok(Outcome::Passed);
     }
+
     Err(ConformanceFailure::new(
         "no report arrived after sends to an address where nothing listens, expected \
          Report::Unreachable: emit it when a send or dial fails, or return false from the \
@@ -102,22 +111,26 @@ pub async fn reports_every_refusal<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
     /// Enough to expose a rate limit: at one refusal in ten seconds, as for reports, the third
-    /// would arrive after the default patience has run out.
+    /// would arrive after the default timeout.
     const EXPECTED: usize = 3;
 
     if !factory.reports_refusals() {
         return Ok(Outcome::Skipped("this transport does not report refusals"));
     }
+
     let stage = Stage::new(factory);
-    let (mut from, live) = (stage.open("node-1").await?, stage.open("node-2").await?);
-    let (dead, _keep) = stage.dead_addr("node-3").await?;
+    let mut from = stage.open("node-1").await?;
+    let live = stage.open("node-2").await?;
+    let (dead, _reservation) = stage.dead_addr("node-3").await?;
     let mut destinations = vec![live.destination(), Destination::node("node-3", [dead])];
     destinations.extend(factory.black_hole().map(|addr| Destination::node("node-4", [addr])));
+
     let mut refusals = 0;
     while Instant::now() < stage.deadline {
         for destination in &destinations {
             stage.send_off_thread(&from, destination, &pattern(50, 1)).await?;
         }
+
         while let Ok(inbound) = timeout(Duration::from_millis(50), from.receiver.recv()).await {
             let Inbound::Refused { node_id, addr } = inbound.ok_or_else(ended_early)? else {
                 continue;
@@ -128,12 +141,14 @@ pub async fn reports_every_refusal<F: ConformanceFactory>(
                      report the address whose port is closed, and the node id of the destination"
                 )));
             }
+
             refusals += 1;
             if refusals == EXPECTED {
                 return Ok(Outcome::Passed);
             }
         }
     }
+
     Err(ConformanceFailure::new(format_args!(
         "only {refusals} of {EXPECTED} expected refusals arrived after repeated sends to the \
          closed port {dead}: emit Inbound::Refused for every refusal, without a rate limit, or \

@@ -22,6 +22,7 @@ pub(super) const RESEND_AFTER: Duration = Duration::from_millis(200);
 type SenderOf<F> = <<F as ConformanceFactory>::Transport as Transport>::Sender;
 type ReceiverOf<F> = <<F as ConformanceFactory>::Transport as Transport>::Receiver;
 
+/// An open instance of the transport under test.
 pub(super) struct Node<F: ConformanceFactory> {
     pub(super) id: Arc<str>,
     pub(super) sender: Arc<SenderOf<F>>,
@@ -35,6 +36,7 @@ impl<F: ConformanceFactory> Node<F> {
         Destination::node(Arc::clone(&self.id), self.sender.local_addrs())
     }
 
+    /// Returns the node's only listen address.
     pub(super) fn addr(&self) -> Result<SocketAddr, ConformanceFailure> {
         let addrs = self.sender.local_addrs();
         match addrs[..] {
@@ -52,6 +54,7 @@ impl<F: ConformanceFactory> Node<F> {
 pub(super) struct Stage<'a, F> {
     pub(super) factory: &'a F,
     sent: Vec<Bytes>,
+    /// Whether messages that were never sent may arrive, because the check injects raw bytes.
     pub(super) tolerates_garbage: bool,
     pub(super) deadline: Instant,
 }
@@ -84,6 +87,7 @@ impl<'a, F: ConformanceFactory> Stage<'a, F> {
         let id: Arc<str> = id.into();
         let transport = self.factory.transport(&id);
         let server = self.factory.start_server(&transport, addr);
+
         let options =
             OpenOptions::new("conformance", Arc::clone(&id), vec![server.unwrap_or(addr)]);
         let (sender, receiver) = transport.open(options).await.map_err(|error| {
@@ -95,14 +99,16 @@ impl<'a, F: ConformanceFactory> Stage<'a, F> {
         Ok(Node { id, sender: Arc::new(sender), receiver, owns_port: server.is_none() })
     }
 
-    /// An address where nothing listens, and the factory's guard that reserves it, if it has one.
+    /// Returns an address where nothing listens, and the factory's guard that reserves it, if it
+    /// has one.
     pub(super) async fn dead_addr(
         &self,
         id: &str,
     ) -> Result<(SocketAddr, Option<Box<dyn Any + Send>>), ConformanceFailure> {
-        if let Some((addr, keep)) = self.factory.dead_addr() {
-            return Ok((addr, Some(keep)));
+        if let Some((addr, reservation)) = self.factory.dead_addr() {
+            return Ok((addr, Some(reservation)));
         }
+
         let node = self.open(id).await?;
         let addr = node.addr()?;
         node.sender.close().await;
@@ -116,7 +122,7 @@ impl<'a, F: ConformanceFactory> Stage<'a, F> {
         }
     }
 
-    /// The next message, skipping reports; `None` if nothing arrives for `wait`.
+    /// Returns the next message, skipping reports; `None` if nothing arrives for `wait`.
     pub(super) async fn receive(
         &self,
         node: &mut Node<F>,
@@ -137,6 +143,7 @@ impl<'a, F: ConformanceFactory> Stage<'a, F> {
         }
     }
 
+    /// Fails if `message` is not one of those that were sent.
     pub(super) fn check_known(&self, message: &InboundMessage) -> Result<(), ConformanceFailure> {
         if self.tolerates_garbage || self.sent.contains(&message.bytes) {
             return Ok(());
@@ -166,6 +173,7 @@ impl<'a, F: ConformanceFactory> Stage<'a, F> {
                 }
             }
         }
+
         Err(ConformanceFailure::new(format_args!(
             "a message of {} bytes from {} to {} did not arrive within the factory's patience(), \
              despite repeated sends; expected delivery between open transports, even after \
@@ -185,8 +193,11 @@ impl<'a, F: ConformanceFactory> Stage<'a, F> {
         message: &Bytes,
     ) -> Result<(), ConformanceFailure> {
         let (done, returned) = oneshot::channel();
-        let (sender, to, message) = (Arc::clone(&from.sender), to.clone(), message.clone());
+        let sender = Arc::clone(&from.sender);
+        let to = to.clone();
+        let message = message.clone();
         let runtime = tokio::runtime::Handle::current();
+
         std::thread::spawn(move || {
             let _context = runtime.enter();
             let result = sender.send(&to, message);
@@ -196,6 +207,7 @@ impl<'a, F: ConformanceFactory> Stage<'a, F> {
             // After a timeout, the check no longer waits for the result.
             let _ = done.send(result);
         });
+
         match timeout(self.factory.patience(), returned).await {
             Ok(Ok(Ok(()) | Err(SendError::QueueFull))) => Ok(()),
             Ok(Ok(Err(error))) => Err(ConformanceFailure::new(format_args!(
@@ -219,7 +231,8 @@ impl<'a, F: ConformanceFactory> Stage<'a, F> {
         one: &mut Node<F>,
         other: &mut Node<F>,
     ) -> Result<(), ConformanceFailure> {
-        let (to_other, to_one) = (other.destination(), one.destination());
+        let to_other = other.destination();
+        let to_one = one.destination();
         self.deliver(one, &to_other, other, pattern(100, 1)).await?;
         self.deliver(other, &to_one, one, pattern(100, 2)).await?;
         Ok(())
@@ -238,14 +251,14 @@ impl<'a, F: ConformanceFactory> Stage<'a, F> {
         check()
     }
 
-    /// Where to listen for IPv4 and IPv6, if supported.
+    /// Returns where to listen for IPv4 and IPv6, if supported.
     pub(super) fn listen_addrs(&self) -> (Option<SocketAddr>, Option<SocketAddr>) {
         let of = |family| self.factory.listen_addr(family);
         (of(AddressFamily::V4), of(AddressFamily::V6))
     }
 }
 
-/// `recv` returned `None` although the transport is open.
+/// Returns the failure for a `recv` that returned `None` while the transport was open.
 pub(super) fn ended_early() -> ConformanceFailure {
     ConformanceFailure::new(
         "recv returned None while the transport was open: return None only after close or after \
@@ -253,8 +266,8 @@ pub(super) fn ended_early() -> ConformanceFailure {
     )
 }
 
-/// If a message names a verified peer, that must be its actual sender. With a notary, every message
-/// must name one.
+/// Checks that a message's verified peer is its actual sender. With a notary, every message must
+/// have one.
 fn check_peer(
     message: &InboundMessage,
     sender: &str,
@@ -274,7 +287,7 @@ fn check_peer(
     }
 }
 
-/// `len` pseudo-random bytes that depend on `salt`.
+/// Returns `len` pseudo-random bytes that depend on `salt`.
 pub(super) fn pattern(len: usize, salt: u64) -> Bytes {
     let mut state = (len as u64).wrapping_add(salt << 32) | 1;
     (0..len)

@@ -30,8 +30,10 @@ impl Connections {
         self.arrivals.retain(|(from, to), _| *from != id && *to != id);
     }
 
-    /// When a message arrives over a connection, if as a datagram it would arrive `at`. It waits
-    /// for the handshake of a new connection, and for the messages before it.
+    /// Schedules a message on a connection, and returns when it arrives.
+    ///
+    /// As a datagram, it would arrive `at`. On a connection, it also waits for the handshake, and
+    /// for the messages before it.
     pub(super) fn arrival(
         &mut self,
         from: EndpointId,
@@ -39,15 +41,17 @@ impl Connections {
         at: Instant,
         round_trip: Duration,
     ) -> Instant {
-        let first = if self.arrivals.contains_key(&(to, from)) { at } else { at + round_trip };
-        let latest = self.arrivals.entry((from, to)).or_insert(first);
+        let is_opened_by_peer = self.arrivals.contains_key(&(to, from));
+        let first_arrival = if is_opened_by_peer { at } else { at + round_trip };
+
+        let latest = self.arrivals.entry((from, to)).or_insert(first_arrival);
         *latest = at.max(*latest);
         *latest
     }
 }
 
-/// The conditions as seen through a connection, which hides loss, duplicates and reordering. Only a
-/// link that loses everything stays lossy.
+/// Returns the conditions as seen through a connection, which hides loss, duplicates and
+/// reordering. Only a link that loses everything stays lossy.
 pub(super) fn repaired(conditions: &Conditions) -> Conditions {
     Conditions {
         loss: conditions.loss.floor(),

@@ -56,6 +56,7 @@ pub(super) enum Next {
     Closed,
 }
 
+/// The state of one open transport in the simulated network.
 #[derive(Debug)]
 pub(super) struct Endpoint {
     /// Its listen addresses with their actual ports. Unspecified ones stay unspecified.
@@ -68,8 +69,10 @@ pub(super) struct Endpoint {
     pub(super) closed: bool,
     /// The receiver was dropped.
     pub(super) receiver_dropped: bool,
+    /// Wakes the receiver when an entry is queued, or the endpoint closes.
     pub(super) wake: Arc<Notify>,
     queue: BinaryHeap<Reverse<Scheduled>>,
+    /// The sum of the costs in `queue`.
     queued_bytes: usize,
     limits: InboxLimits,
 }
@@ -95,31 +98,32 @@ impl Endpoint {
         }
     }
 
-    /// Queues an entry. False if it was dropped because the queue is full.
+    /// Queues an entry that arrives `at`. Returns `false` if it was dropped.
     pub(super) fn push(&mut self, at: Instant, sequence: u64, inbound: Inbound) -> bool {
         let len = match &inbound {
             Inbound::Message(message) => message.bytes.len(),
             _ => 0,
         };
         let cost = len + ENTRY_OVERHEAD;
-        let is_message = matches!(inbound, Inbound::Message(_));
-        if self.receiver_dropped
-            || self.queue.len() >= self.limits.entries
-            || self.queued_bytes + cost > self.limits.bytes
-        {
-            if is_message {
+
+        let is_full =
+            self.queue.len() >= self.limits.entries || self.queued_bytes + cost > self.limits.bytes;
+        if self.receiver_dropped || is_full {
+            if matches!(inbound, Inbound::Message(_)) {
                 self.stats.dropped_receive_queue_full += 1;
             } else {
                 self.stats.reports_suppressed += 1;
             }
             return false;
         }
+
         self.queued_bytes += cost;
         self.queue.push(Reverse(Scheduled { at, sequence, cost, inbound }));
         self.wake.notify_one();
         true
     }
 
+    /// Removes the earliest entry, if it has arrived by `now`.
     pub(super) fn next(&mut self, now: Instant) -> Next {
         match self.queue.peek() {
             Some(Reverse(scheduled)) if scheduled.at <= now => {}
@@ -127,6 +131,7 @@ impl Endpoint {
             Some(Reverse(scheduled)) => return Next::Later(scheduled.at),
             None => return Next::Empty,
         }
+
         let Some(Reverse(scheduled)) = self.queue.pop() else { return Next::Empty };
         self.queued_bytes -= scheduled.cost;
         if let Inbound::Message(message) = &scheduled.inbound {

@@ -139,7 +139,7 @@ impl MemoryNetwork {
         self.lock().stats.clone()
     }
 
-    /// If a test panics with the lock held, do not hide that behind a second panic.
+    /// Locks the state. Ignores poisoning, so that a second panic does not hide a test's own.
     fn lock(&self) -> MutexGuard<'_, NetworkState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

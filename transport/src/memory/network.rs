@@ -1,4 +1,7 @@
-//! The state of the network: its listeners, and the delivery of messages.
+//! The state of the simulated network: its listeners, and the delivery of messages.
+//!
+//! A message's fate is decided when it is sent: it is either dropped, or put into the receiver's
+//! queue with its arrival time. Seeded tests depend on the order in which random numbers are drawn.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
@@ -19,7 +22,8 @@ use crate::error::{OpenError, SendError};
 use crate::inbound::{Inbound, InboundMessage, Report, UnreachableReason};
 use crate::inbox::InboxLimits;
 
-/// Below the range that operating systems use, so that a mix-up with a real socket is noticed.
+/// The first port assigned for port 0. It is below the ephemeral range of operating systems, so
+/// that a mix-up with a real socket stands out.
 const FIRST_FRESH_PORT: u16 = 20_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,7 +35,7 @@ pub(super) struct NetworkState {
     pub(super) stats: NetworkStats,
     /// Pairs of addresses between which messages are dropped, in this direction.
     pub(super) blocked: HashSet<(SocketAddr, SocketAddr)>,
-    /// Addresses whose hosts answer that nobody listens, until somebody does.
+    /// Addresses whose hosts report a closed port, until a transport binds them.
     pub(super) refusing: HashSet<SocketAddr>,
     /// Pairs of addresses with their own conditions, in this direction.
     pub(super) links: HashMap<(SocketAddr, SocketAddr), Conditions>,
@@ -68,6 +72,7 @@ impl NetworkState {
         }
     }
 
+    /// Creates an endpoint that listens on all of `listen`, or fails without binding any.
     pub(super) fn bind(
         &mut self,
         listen: &[SocketAddr],
@@ -78,9 +83,12 @@ impl NetworkState {
         if listen.is_empty() {
             return Err(OpenError::NoListenAddress);
         }
+
         let host = self.next_host;
         self.next_host = self.next_host.wrapping_add(1).max(1);
-        let (mut bound, mut network) = (Vec::new(), Vec::new());
+
+        let mut bound = Vec::new();
+        let mut network = Vec::new();
         for addr in listen.iter().copied().map(canonical) {
             let ip = if addr.ip().is_unspecified() {
                 host_ips
@@ -97,6 +105,7 @@ impl NetworkState {
             } else {
                 addr.port()
             };
+
             let network_addr = SocketAddr::new(ip, port);
             if self.listeners.contains_key(&network_addr) || network.contains(&network_addr) {
                 return Err(bind_error(io::ErrorKind::AddrInUse));
@@ -104,6 +113,7 @@ impl NetworkState {
             bound.push(SocketAddr::new(addr.ip(), port));
             network.push(network_addr);
         }
+
         let id = EndpointId(self.next_endpoint);
         self.next_endpoint += 1;
         for (index, addr) in network.iter().enumerate() {
@@ -133,7 +143,7 @@ impl NetworkState {
         self.endpoints.get_mut(&id).map_or(Next::Closed, |endpoint| endpoint.next(now))
     }
 
-    /// The sender is gone, so nobody listens there any more.
+    /// Releases an endpoint's addresses, because its sender was closed or dropped.
     pub(super) fn close(&mut self, id: EndpointId) {
         let Some(endpoint) = self.endpoints.get_mut(&id) else { return };
         endpoint.closed = true;
@@ -143,7 +153,7 @@ impl NetworkState {
         self.remove_if_unused(id);
     }
 
-    /// The receiver is gone.
+    /// Records that an endpoint's receiver was dropped.
     pub(super) fn stop_reading(&mut self, id: EndpointId) {
         let Some(endpoint) = self.endpoints.get_mut(&id) else { return };
         endpoint.receiver_dropped = true;
@@ -151,10 +161,9 @@ impl NetworkState {
     }
 
     fn remove_if_unused(&mut self, id: EndpointId) {
-        if self
-            .endpoints
-            .get(&id)
-            .is_some_and(|endpoint| endpoint.closed && endpoint.receiver_dropped)
+        if let Some(endpoint) = self.endpoints.get(&id)
+            && endpoint.closed
+            && endpoint.receiver_dropped
         {
             self.endpoints.remove(&id);
             self.busy_until.remove(&id);
@@ -170,17 +179,21 @@ impl NetworkState {
         let Some(sender) = self.endpoints.get_mut(&id).filter(|endpoint| !endpoint.closed) else {
             return Err(SendError::Closed);
         };
-        let (len, limit) = (message.len(), sender.max_message_len);
+
+        let len = message.len();
+        let limit = sender.max_message_len;
         if len > limit {
             sender.stats.rejected_too_large += 1;
             return Err(SendError::TooLarge { len, limit });
         }
+
         let Some((source, target)) = self.route(id, to) else {
             if let Some(sender) = self.endpoints.get_mut(&id) {
                 sender.stats.rejected_no_usable_address += 1;
             }
             return Err(SendError::NoUsableAddress);
         };
+
         if let Some(sender) = self.endpoints.get_mut(&id) {
             sender.stats.messages_sent += 1;
             sender.stats.bytes_sent += len as u64;
@@ -188,12 +201,15 @@ impl NetworkState {
         self.stats.messages_sent += 1;
         self.stats.bytes_sent += len as u64;
         self.stats.longest_message = self.stats.longest_message.max(len);
+
         self.carry(id, to, source, target, message);
         Ok(())
     }
 
-    /// Picks the source and target address with perfect knowledge: the first target to which the
-    /// network would deliver now, otherwise the first of a supported family.
+    /// Returns the source and target address for a message.
+    ///
+    /// Without a reply path, this picks the first target to which the network would deliver now,
+    /// and otherwise the first of a supported family.
     fn route(&self, id: EndpointId, to: &Destination) -> Option<(SocketAddr, SocketAddr)> {
         let own = &self.endpoints.get(&id)?.network;
         if let Some(path) = to.reply_path() {
@@ -204,6 +220,7 @@ impl NetworkState {
                 return Some((*source, path.remote()));
             }
         }
+
         let usable = || {
             to.addrs().iter().filter_map(|target| {
                 let source = own.iter().find(|own| own.is_ipv4() == target.is_ipv4())?;
@@ -215,6 +232,7 @@ impl NetworkState {
             .or_else(|| usable().next())
     }
 
+    /// Applies the link's conditions to a message, and schedules the copies that survive.
     fn carry(
         &mut self,
         id: EndpointId,
@@ -223,10 +241,11 @@ impl NetworkState {
         target: SocketAddr,
         message: Bytes,
     ) {
-        let link = self.links.get(&(source, target));
-        let link = link.unwrap_or(&self.conditions);
-        let (is_connected, loss) = (self.connections.are_used_by(id), link.loss);
+        let link = self.links.get(&(source, target)).unwrap_or(&self.conditions);
+        let is_connected = self.connections.are_used_by(id);
+        let packet_loss = link.loss;
         let conditions = if is_connected { repaired(link) } else { link.clone() };
+
         if conditions.mtu.is_some_and(|mtu| message.len() > mtu) {
             self.stats.dropped_mtu += 1;
             return;
@@ -240,6 +259,7 @@ impl NetworkState {
             self.stats.dropped_loss += 1;
             return;
         }
+
         let Some(&(receiver, socket)) = self.listeners.get(&target) else {
             self.stats.dropped_nobody_listens += 1;
             self.report_unreachable(id, to, target, &conditions);
@@ -252,22 +272,27 @@ impl NetworkState {
             }
             return;
         };
+
         let Some(passed_at) = self.pass_link(receiver, message.len(), &conditions) else {
             self.stats.dropped_rate += 1;
             return;
         };
+
         let mut copies = 1;
         if self.chance(conditions.duplication) {
             self.stats.duplicated += 1;
             copies = 2;
         }
+
         for _ in 0..copies {
             let mut at = passed_at + self.delay(&conditions);
             if is_connected {
                 let round_trip = self.latency(&conditions) * 2;
-                let repair = if self.chance(loss) { round_trip } else { Duration::ZERO };
-                at = self.connections.arrival(id, receiver, at + repair, round_trip);
+                let retransmission =
+                    if self.chance(packet_loss) { round_trip } else { Duration::ZERO };
+                at = self.connections.arrival(id, receiver, at + retransmission, round_trip);
             }
+
             let from = ReplyPath::new(source, socket as u64);
             let inbound = Inbound::Message(InboundMessage::new(message.clone(), from));
             if self.deliver(receiver, at, inbound) {
@@ -278,8 +303,8 @@ impl NetworkState {
         }
     }
 
-    /// When a message has passed the rate-limited link to its receiver; `None` if the link's queue
-    /// is full.
+    /// Queues a message on the rate-limited link to its receiver, and returns when it leaves that
+    /// link. Returns `None` if the link's queue is full.
     fn pass_link(
         &mut self,
         to: EndpointId,
@@ -292,6 +317,7 @@ impl NetworkState {
         if busy_until.saturating_duration_since(now) > conditions.max_queue_delay {
             return None;
         }
+
         let nanos = (len as u64).saturating_mul(1_000_000_000).checked_div(rate)?;
         *busy_until = now.max(*busy_until) + Duration::from_nanos(nanos);
         Some(*busy_until)
@@ -307,18 +333,21 @@ impl NetworkState {
         if !conditions.report_unreachable {
             return;
         }
+
         let node_id = to.node_id().cloned();
         let reason = UnreachableReason::Rejected;
         let at = Instant::now() + self.latency(conditions);
         self.deliver(id, at, Inbound::Report(Report::Unreachable { node_id, addr, reason }));
     }
 
+    /// Schedules an entry for an endpoint, and returns whether there was room.
     fn deliver(&mut self, to: EndpointId, at: Instant, inbound: Inbound) -> bool {
         self.next_sequence += 1;
         let sequence = self.next_sequence;
         self.endpoints.get_mut(&to).is_some_and(|receiver| receiver.push(at, sequence, inbound))
     }
 
+    /// Draws a message's latency, including any delay that reorders it.
     fn delay(&mut self, conditions: &Conditions) -> Duration {
         let mut delay = self.latency(conditions);
         if self.chance(conditions.reordering) {
@@ -329,12 +358,15 @@ impl NetworkState {
     }
 
     fn latency(&mut self, conditions: &Conditions) -> Duration {
-        let (from, to) = (*conditions.latency.start(), *conditions.latency.end());
-        if from >= to { from } else { self.rng.random_range(from..=to) }
+        let min = *conditions.latency.start();
+        let max = *conditions.latency.end();
+        if min >= max { min } else { self.rng.random_range(min..=max) }
     }
 
-    /// Uses no random number for probabilities of 0 and 1, so that an unused condition does not
-    /// change the run of a seed.
+    /// Returns `true` with the given probability.
+    ///
+    /// Draws no random number for 0 and 1, so that an unused condition does not change a seeded
+    /// run.
     fn chance(&mut self, probability: f64) -> bool {
         probability > 0.0 && (probability >= 1.0 || self.rng.random_bool(probability))
     }

@@ -96,6 +96,7 @@ impl Transport for MemoryTransport {
             let wake = state.endpoint(id).map(|endpoint| Arc::clone(&endpoint.wake));
             (id, wake.unwrap_or_default())
         };
+
         let receiver = MemoryReceiver { network: network.clone(), id, wake };
         Ok((MemorySender { network, id, preferred, max, peer_capacity }, receiver))
     }

@@ -3,14 +3,16 @@
 use crate::errno::{Class, Failure, host_unreachable};
 use crate::inbound::UnreachableReason;
 
-/// Like [`classify`](crate::errno::classify), for a raw error number. `None` if the number alone does not decide.
+/// Like [`classify`](crate::errno::classify), for a raw error number.
+///
+/// Returns `None` if the number alone does not determine the class.
 #[cfg(not(unix))]
 #[must_use]
 pub fn by_number(number: i32) -> Option<Failure> {
-    by_winsock_number(number).filter(|_| cfg!(windows))
+    if cfg!(windows) { by_winsock_number(number) } else { None }
 }
 
-/// Winsock errors that their `ErrorKind` does not identify.
+/// Classifies the Winsock errors that their `ErrorKind` does not identify.
 #[cfg(any(test, not(unix)))]
 fn by_winsock_number(number: i32) -> Option<Failure> {
     let (name, class) = match number {
@@ -32,7 +34,9 @@ fn by_winsock_number(number: i32) -> Option<Failure> {
     Some(Failure { name, class })
 }
 
-/// Like [`classify`](crate::errno::classify), for a raw error number. `None` if the number is unknown.
+/// Like [`classify`](crate::errno::classify), for a raw error number.
+///
+/// Returns `None` if the number is unknown.
 // The standard library cannot name most of these, hence rustix. A test goes through all of them.
 #[cfg(unix)]
 #[must_use]
@@ -45,6 +49,7 @@ pub fn by_number(number: i32) -> Option<Failure> {
     if !(1..4_096).contains(&number) {
         return None;
     }
+
     let (name, class) = match Errno::from_raw_os_error(number) {
         Errno::AGAIN => ("EAGAIN", Class::WouldBlock),
         Errno::INTR => ("EINTR", Class::Interrupted),

@@ -24,16 +24,16 @@ pub const READ: Interest = Interest::READABLE.add(Interest::ERROR);
 /// Room for the control messages that come before the error: destination, traffic class, time.
 type OtherControls = [u8; 192];
 
-/// Makes the system keep the errors of a bound socket.
+/// Enables the error queue of a bound socket.
 ///
 /// # Errors
 ///
-/// If the system does not allow that.
+/// Fails if the system does not support the socket option.
 pub fn enable(socket: &UdpSocket) -> io::Result<()> {
     keep_errors(socket, socket.local_addr()?, true)
 }
 
-/// `addr` is any address of the socket's family.
+/// Turns the error queue on or off. `addr` is any address of the socket's family.
 fn keep_errors(socket: &impl AsFd, addr: SocketAddr, is_on: bool) -> io::Result<()> {
     if addr.is_ipv4() {
         setsockopt(socket, sockopt::Ipv4RecvErr, &is_on)?;
@@ -47,14 +47,15 @@ fn keep_errors(socket: &impl AsFd, addr: SocketAddr, is_on: bool) -> io::Result<
 ///
 /// # Errors
 ///
-/// Those of [`TcpSocket::connect`], but "permission denied" if a router has refused the connection.
-/// Linux tells that since 5.8.
+/// Fails like [`TcpSocket::connect`], but with "permission denied" if a router has refused the
+/// connection. Detecting that requires Linux 5.8.
 pub async fn connect(socket: TcpSocket, addr: SocketAddr) -> io::Result<TcpStream> {
     // Sandboxes that only resemble Linux may lack the option.
     if keep_errors(&socket, addr, true).is_err() {
         return socket.connect(addr).await;
     }
-    // A dial that fails closes its descriptor, and the queue with it unless there is a second one.
+
+    // A failed dial closes its descriptor, so keep a duplicate from which to read the queue.
     let queue = socket.as_fd().try_clone_to_owned()?;
     match socket.connect(addr).await {
         Ok(stream) => {
@@ -70,7 +71,7 @@ pub async fn connect(socket: TcpSocket, addr: SocketAddr) -> io::Result<TcpStrea
     }
 }
 
-/// The next error in the queue.
+/// Removes the next error from the queue, without waiting.
 pub fn next(socket: &UdpSocket) -> Option<LateError> {
     // Skips entries without the necessary information, up to a limit.
     for _ in 0..16 {
@@ -88,6 +89,7 @@ pub fn next(socket: &UdpSocket) -> Option<LateError> {
     None
 }
 
+/// Reads one entry of the error queue. Returns `Ok(None)` if it lacks the address or the error.
 fn read(socket: &impl AsRawFd) -> io::Result<Option<LateError>> {
     // The datagram's content is not needed.
     let mut payload = [0; 1];
@@ -96,6 +98,7 @@ fn read(socket: &impl AsRawFd) -> io::Result<Option<LateError>> {
     let flags = MsgFlags::MSG_ERRQUEUE | MsgFlags::MSG_DONTWAIT;
     let message =
         recvmsg::<SockaddrStorage>(socket.as_raw_fd(), &mut payload, Some(&mut control), flags)?;
+
     let report = message.cmsgs().into_iter().flatten().find_map(|control| match control {
         ControlMessageOwned::Ipv4RecvErr(error, sender) => {
             Some((error, sender.map(|sender| IpAddr::V4(SockaddrIn::from(sender).ip()))))
@@ -109,18 +112,20 @@ fn read(socket: &impl AsRawFd) -> io::Result<Option<LateError>> {
         let v4 = addr.as_sockaddr_in().map(|addr| SocketAddr::from(*addr));
         v4.or_else(|| addr.as_sockaddr_in6().map(|addr| SocketAddr::from(*addr)))
     });
-    Ok(addr.zip(report).and_then(|(addr, (error, sender))| {
-        let addr = crate::canonical(addr);
-        let number = match i32::try_from(error.ee_errno).ok()? {
-            ECONNREFUSED if is_from_router(sender, addr) => EACCES,
-            number => number,
-        };
-        Some(LateError { addr, error: io::Error::from_raw_os_error(number) })
-    }))
+
+    let Some(addr) = addr.map(crate::canonical) else { return Ok(None) };
+    let Some((error, sender)) = report else { return Ok(None) };
+    let number = match i32::try_from(error.ee_errno) {
+        Ok(ECONNREFUSED) if is_from_router(sender, addr) => EACCES,
+        Ok(number) => number,
+        Err(_) => return Ok(None),
+    };
+    Ok(Some(LateError { addr, error: io::Error::from_raw_os_error(number) }))
 }
 
-/// Whether an ICMP error about `destination` names another sender. A host answers from the address
-/// that was asked, even if it has several.
+/// Returns whether an ICMP error about `destination` came from a different address.
+///
+/// A host responds from the address that the packet was sent to, even if it has several.
 fn is_from_router(sender: Option<IpAddr>, destination: SocketAddr) -> bool {
     sender.is_some_and(|sender| !sender.is_unspecified() && sender != destination.ip())
 }

@@ -1,4 +1,4 @@
-//! All that differs between operating systems: the numbers of errors, and reports by ICMP.
+//! Platform-specific code: error numbers, and access to ICMP errors.
 
 pub(crate) mod error_numbers;
 #[cfg(feature = "__error-queue")]

@@ -29,7 +29,7 @@ pub fn next(_socket: &UdpSocket) -> Option<LateError> {
     None
 }
 
-/// Connects to `addr`. This system does not tell who has refused a connection.
+/// Connects to `addr`. This system cannot distinguish a router's refusal from the host's.
 ///
 /// # Errors
 ///
