@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use chitchat_transport::{SettingError, check_settings};
 
-/// The longest payload of a UDP datagram over IPv4: 65,535 minus 20 bytes for the IP header and 8
+/// The maximum payload of a UDP datagram over IPv4: 65,535 minus 20 bytes for the IP header and 8
 /// for the UDP header. IPv6 would allow 20 bytes more, but one limit for both families is simpler.
 pub(crate) const MAX_DATAGRAM: usize = 65_507;
 

@@ -1,5 +1,7 @@
-//! The task that sends what [`PathTable`](crate::paths::PathTable) asks for during a failover:
-//! probes, and unanswered messages for the new address.
+//! The I/O for failing over from an unresponsive address of a peer to another one.
+//!
+//! [`PathTable`](crate::paths::PathTable) makes the decisions. This module sends its probes when
+//! they are due, and resends the unanswered messages once another address echoes a probe.
 
 use std::sync::Arc;
 
@@ -10,7 +12,7 @@ use crate::mtu::Probe;
 use crate::paths::Path;
 use crate::shared::{Phase, Shared};
 
-/// Runs until the transport closes.
+/// Sends probes as they become due, until the transport closes.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut phase = shared.phase.subscribe();
     loop {
@@ -20,6 +22,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             () = shared.watches_changed.notified() => continue,
             () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
         }
+
         let probes = shared.paths().take_probes(Instant::now());
         for path in probes {
             let to = Destination::reply(ReplyPath::new(path.addr, path.socket as u64));

@@ -13,8 +13,10 @@ use tokio::time::Instant;
 /// Bytes charged for each datagram on top of its length, so that empty ones fill the queue too.
 const ENTRY_OVERHEAD: usize = 64;
 
-/// How long a datagram may wait for a saturated link. Heartbeats queue behind it, so this is well
-/// below the timeout of the failure detector, yet as long as the longest train of a transfer.
+/// How long a datagram may wait for a saturated link.
+///
+/// Heartbeats queue behind it, so this is well below the timeout of the failure detector. It still
+/// covers the longest *train*, the burst of datagrams that a transfer sends for one request.
 const MAX_WAIT: Duration = Duration::from_secs(1);
 
 /// A queued datagram.
@@ -40,6 +42,7 @@ impl Outgoing {
 #[derive(Debug, Default)]
 struct State {
     waiting: VecDeque<Outgoing>,
+    /// The sum of the costs of all waiting datagrams.
     bytes: usize,
     closed: bool,
 }
@@ -62,14 +65,17 @@ impl SendQueue {
         if state.closed {
             return Err(SendError::Closed);
         }
+
         let bytes = state.bytes + outgoing.cost();
-        // One datagram always fits, even if the longest costs more than the smallest limit.
+        // One datagram always fits, even if it exceeds the limit on its own.
         if bytes > self.limit && !state.waiting.is_empty() {
             return Err(SendError::QueueFull);
         }
+
         state.bytes = bytes;
         state.waiting.push_back(outgoing);
         drop(state);
+
         self.filled.notify_one();
         Ok(())
     }
@@ -78,6 +84,7 @@ impl SendQueue {
         let mut state = self.lock();
         let outgoing = state.waiting.pop_front()?;
         state.bytes -= outgoing.cost();
+        debug_assert_eq!(state.waiting.is_empty(), state.bytes == 0);
         Some(outgoing)
     }
 
@@ -93,7 +100,9 @@ impl SendQueue {
         let State { waiting, bytes, .. } = &mut *self.lock();
         let count =
             waiting.iter().take_while(|outgoing| outgoing.queued_at + MAX_WAIT < now).count();
-        *bytes -= waiting.drain(..count).map(|outgoing| outgoing.cost()).sum::<usize>();
+        for stale in waiting.drain(..count) {
+            *bytes -= stale.cost();
+        }
         count
     }
 
@@ -116,7 +125,7 @@ impl SendQueue {
         std::mem::take(&mut state.waiting).len()
     }
 
-    /// Nothing that happens under this lock can panic half-way.
+    /// Locks the state and ignores poisoning, because nothing under this lock can panic halfway.
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use chitchat_transport::errno::{Class, Failure};
 use chitchat_transport::unwind::catch_panic;
 use chitchat_transport::{
     Destination, FailureLog, InboxGauge, SendError, TransportCounters, TransportStats,
@@ -16,7 +17,6 @@ use crate::config::PlainUdpConfig;
 use crate::mtu::MtuWatch;
 use crate::paths::{Path, PathTable};
 use crate::queue::{Outgoing, SendQueue};
-use chitchat_transport::errno::{Class, Failure};
 
 /// The state of a transport.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,6 +81,7 @@ impl Shared {
         self.paths.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Chooses a path for a message and queues it. Errors are counted.
     pub(crate) fn send(&self, to: &Destination, bytes: Bytes) -> Result<(), SendError> {
         let result = self.try_send(to, bytes);
         if let Err(error) = &result {
@@ -93,21 +94,27 @@ impl Shared {
         if *self.phase.borrow() != Phase::Open {
             return Err(SendError::Closed);
         }
-        let (len, limit) = (bytes.len(), self.config.max_message_len);
+
+        let len = bytes.len();
+        let limit = self.config.max_message_len;
         if len > limit {
             return Err(SendError::TooLarge { len, limit });
         }
+
         let now = Instant::now();
         let mut paths = self.paths();
         let path = paths.choose(to, now).ok_or(SendError::NoUsableAddress)?;
-        if paths.expect_answer(path, to, &bytes, now) {
+        let is_new_watch = paths.expect_answer(path, to, &bytes, now);
+        if is_new_watch {
             self.watches_changed.notify_one();
         }
         drop(paths);
+
         self.mtu.note_sent(path, len, now);
         self.enqueue(path, to.clone(), bytes)
     }
 
+    /// Queues a datagram on the socket of `path`.
     pub(crate) fn enqueue(
         &self,
         path: Path,
@@ -125,8 +132,7 @@ impl Shared {
         })
     }
 
-    /// Sends a datagram to another address of its destination after this one was rejected. False if
-    /// there is none.
+    /// Queues a failed datagram for another address of its destination, and returns whether it did.
     pub(crate) fn reroute(&self, mut outgoing: Outgoing) -> bool {
         let Some(path) = self.paths().choose(&outgoing.destination, Instant::now()) else {
             return false;
@@ -134,8 +140,11 @@ impl Shared {
         if path.addr == outgoing.to {
             return false;
         }
-        (outgoing.to, outgoing.source) = (path.addr, path.source);
-        self.queues.get(path.socket).is_some_and(|queue| queue.push(outgoing).is_ok())
+
+        outgoing.to = path.addr;
+        outgoing.source = path.source;
+        let Some(queue) = self.queues.get(path.socket) else { return false };
+        queue.push(outgoing).is_ok()
     }
 
     /// Counts an error. Only errors of this host or socket also go into the logged summary, because

@@ -1,4 +1,4 @@
-//! Opens UDP sockets, and defines what the task needs of them.
+//! Opens UDP sockets, behind traits that let tests replace them.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -25,24 +25,31 @@ pub(crate) struct Arrival {
 pub(crate) trait Datagrams: Send + Sync + 'static {
     /// Waits until the socket is readable (or has an error) or writable.
     fn ready(&self, read: bool, write: bool) -> impl Future<Output = io::Result<()>> + Send;
+
+    /// Sends a datagram without waiting, from the local address `source` if given.
     fn try_send_to(
         &self,
         bytes: &[u8],
         to: SocketAddr,
         source: Option<IpAddr>,
     ) -> io::Result<usize>;
+
+    /// Receives a datagram without waiting.
     fn try_recv_from(&self, buffer: &mut [u8]) -> io::Result<Arrival>;
-    /// The next ICMP error that the kernel has stored, if it does so.
+
+    /// Removes the next ICMP error from the kernel's queue, on systems that have one.
     fn try_late_error(&self) -> Option<LateError>;
 }
 
 /// Opens sockets, at the start and after errors.
 pub(crate) trait OpenSocket: Send + Sync + 'static {
     type Socket: Datagrams;
-    /// The socket, and the address that it is bound to.
+
+    /// Binds a socket, and returns it with its actual address.
     fn open(&self, addr: SocketAddr) -> io::Result<(Self::Socket, SocketAddr)>;
 }
 
+/// Opens the operating system's sockets.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RealSockets {
     pub(crate) buffer_bytes: usize,
@@ -57,6 +64,7 @@ impl OpenSocket for RealSockets {
             // IPv4 has its own socket.
             socket.set_only_v6(true)?;
         }
+
         if self.buffer_bytes > 0 {
             // Best effort: the host may not allow this size.
             for granted in [
@@ -68,17 +76,20 @@ impl OpenSocket for RealSockets {
                 }
             }
         }
+
         if addr.ip().is_unspecified()
             && let Err(error) = platform::report_destinations(&socket, addr)
         {
             tracing::debug!(%addr, %error, "cannot ask for the destinations of datagrams");
         }
+
         socket.set_nonblocking(true)?;
         socket.bind(&addr.into())?;
         let socket = UdpSocket::from_std(socket.into())?;
         if let Err(error) = error_queue::enable(&socket) {
             tracing::debug!(%addr, %error, "cannot ask for ICMP errors");
         }
+
         let local = canonical(socket.local_addr()?);
         Ok((RealSocket { socket }, local))
     }

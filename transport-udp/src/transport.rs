@@ -48,7 +48,8 @@ impl PlainUdpTransport {
         Ok(Self { config })
     }
 
-    /// Not async, so that it is compiled here, and not again in each application.
+    /// Opens the transport. This is not async, so that it is compiled here rather than in each
+    /// application.
     fn open_sockets(self, options: &OpenOptions) -> Result<(PlainUdpSender, Inbox), OpenError> {
         let opener = RealSockets { buffer_bytes: self.config.socket_buffer_bytes };
         self.open_with(opener, options)
@@ -66,20 +67,28 @@ impl PlainUdpTransport {
             let opened = opener.open(addr).map_err(|error| OpenError::Bind { addr, error })?;
             sockets.push(opened);
         }
+
         let (inbox_sender, inbox) = inbox(InboxLimits {
             entries: self.config.receive_queue_messages,
             bytes: self.config.receive_queue_bytes,
         });
         let locals = sockets.iter().map(|(_, local)| *local).collect();
         let shared = Arc::new(Shared::new(self.config, locals, inbox_sender.gauge()));
+
         let opener = Arc::new(opener);
         for (index, (socket, local)) in sockets.into_iter().enumerate() {
-            let (shared, inbox, opener) =
-                (Arc::clone(&shared), inbox_sender.clone(), Arc::clone(&opener));
-            Endpoint::spawn(index, socket, local, shared, inbox, opener);
+            Endpoint::spawn(
+                index,
+                socket,
+                local,
+                Arc::clone(&shared),
+                inbox_sender.clone(),
+                Arc::clone(&opener),
+            );
         }
         shared.spawn(mtu::run(Arc::clone(&shared)));
         shared.spawn(failover::run(Arc::clone(&shared)));
+
         tracing::debug!(node_id = %options.node_id, listening = ?shared.locals, "udp: open");
         Ok((PlainUdpSender { shared }, inbox))
     }
@@ -134,6 +143,7 @@ impl TransportSender for PlainUdpSender {
             }
             open
         });
+
         let mut running = self.shared.running.subscribe();
         // This cannot fail, because we hold the sender of the channel.
         let _ = running.wait_for(|running| *running == 0).await;

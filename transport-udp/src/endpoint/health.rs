@@ -21,10 +21,13 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(250);
 /// the datagrams of all others.
 const HARMLESS_ERRORS_PER_PAUSE: u32 = 32;
 
+/// The errors since the last success, and the resulting pause.
 #[derive(Debug, Default)]
 pub(super) struct Health {
     consecutive_errors: u32,
+    /// The number of errors with weight 0 since they last caused a pause.
     consecutive_harmless: u32,
+    /// The sum of the errors' weights.
     weight: u32,
     paused_until: Option<Instant>,
 }
@@ -34,7 +37,10 @@ impl Health {
         *self = Self::default();
     }
 
-    /// Counts an error. A weight of 0 means that the error says nothing about the socket.
+    /// Counts an error, and backs off if necessary.
+    ///
+    /// `weight` is how strongly the error suggests a broken socket. It is 0 for one that only
+    /// concerns a peer.
     pub(super) fn failed(&mut self, weight: u32, now: Instant) {
         if weight == 0 {
             self.consecutive_harmless += 1;
@@ -44,6 +50,7 @@ impl Health {
             }
             return;
         }
+
         self.weight = self.weight.saturating_add(weight);
         let wait =
             FIRST_PAUSE.saturating_mul(1 << self.consecutive_errors.min(10)).min(LONGEST_PAUSE);
@@ -63,7 +70,7 @@ impl Health {
         self.resumes_at(now).is_none()
     }
 
-    /// When the pause is over; `None` if there is none.
+    /// Returns when the current pause is over, or `None` if there is none.
     pub(super) fn resumes_at(&self, now: Instant) -> Option<Instant> {
         self.paused_until.filter(|at| now < *at)
     }

@@ -1,8 +1,9 @@
-//! Notices paths that silently drop long datagrams.
+//! Detects paths that silently drop large datagrams.
 //!
-//! On such a path, heartbeats pass, but the same long reply is lost again and again. So when long
-//! datagrams keep going to one address, a task checks with probes that they arrive. It examines one
-//! path at a time, with growing pauses in between.
+//! On such a path, heartbeats pass, but the same large reply is lost again and again. So a *streak*
+//! of large datagrams to one address makes its path a *suspect*. A task then sends padded probes,
+//! and checks which of them the peer *echoes*. It examines one path at a time, with growing pauses
+//! in between.
 
 mod probe;
 mod search;
@@ -23,15 +24,15 @@ use probe::{Kind, MIN_PROBE_LEN};
 
 /// Every path carries datagrams of this length: 576 bytes, minus the IPv4 and UDP headers.
 const SAFE_LEN: usize = 548;
-/// The longest probe. Ethernet fragments it, so it stands for all longer datagrams.
+/// The size of the largest probe. Ethernet fragments it, so it represents all larger datagrams.
 const FRAGMENTED_LEN: usize = 1_600;
-/// A path is examined when long datagrams have gone to it for this long: four rounds at the default
-/// gossip interval. Much sooner, and every short burst would cause probes. Much later, and a node
-/// would lack keys for longer before the log says why.
+/// A path is examined after a streak of this duration: four rounds at the default gossip interval.
+/// Much sooner, and every short burst would cause probes. Much later, and a node would lack keys
+/// for longer before the log says why.
 const SUSPECT_AFTER: Duration = Duration::from_secs(2);
-/// A gap of this length between two long datagrams starts a new streak. It spans many rounds,
+/// A gap of this duration between two large datagrams starts a new streak. It spans many rounds,
 /// because a lost reply is repeated only when its peer asks this node again. Without it, any two
-/// long datagrams, however far apart, would make a path suspect.
+/// large datagrams, however far apart, would make a path suspect.
 const STREAK_GAP: Duration = Duration::from_secs(10);
 /// Bounds the table, because replies may go to any number of forged addresses. With much less room,
 /// a busy node would evict each streak before it has lasted for `SUSPECT_AFTER`.
@@ -39,8 +40,9 @@ const MAX_STREAKS: usize = 256;
 /// The pause after the first examination. It doubles each time, up to [`LONGEST_PAUSE`]. It starts
 /// short, so that a new node soon gets past working paths to a narrow one.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
-/// A busy node always has suspects, so this sets the lasting cost of probes. It must be well below
-/// the five minutes for which a finding stays in the statistics, or a lasting fault would drop out.
+/// The maximum pause. A busy node always has suspects, so this determines the steady cost of
+/// probes. It must be well below the five minutes for which a finding stays in the statistics, or a
+/// persistent problem would disappear from them.
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 /// How long to wait for the first echo: the longest supported round trip of 2 s, and a margin. With
 /// less, a slow path would never be diagnosed. With more, a silent peer would hold up the
@@ -51,11 +53,12 @@ const FIRST_ECHO_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// all of it.
 const NEXT_ECHO_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// An unbroken series of long datagrams to one address.
+/// An unbroken series of large datagrams to one address.
 #[derive(Debug, Clone, Copy)]
 struct Streak {
     first: Instant,
     last: Instant,
+    /// The size of the largest datagram, in bytes.
     longest: usize,
 }
 
@@ -63,7 +66,7 @@ struct Streak {
 #[derive(Clone, Copy, Debug)]
 struct Suspect {
     path: Path,
-    /// The longest datagram to try.
+    /// The size of the largest datagram to try, in bytes.
     longest: usize,
     /// Whether to ask the peer to examine its direction too, if the MTU is too small.
     tell_peer: bool,
@@ -95,16 +98,22 @@ impl MtuWatch {
         if len <= SAFE_LEN || path.addr.ip().is_loopback() {
             return;
         }
+
         let mut streaks = self.streaks();
-        let before = streaks.pop(&path.addr).filter(|streak| now - streak.last < STREAK_GAP);
-        let (first, longest) =
-            before.map_or((now, len), |streak| (streak.first, streak.longest.max(len)));
-        if now - first >= SUSPECT_AFTER {
-            let longest = longest.min(FRAGMENTED_LEN);
+        let streak = match streaks.pop(&path.addr) {
+            Some(streak) if now - streak.last < STREAK_GAP => {
+                Streak { first: streak.first, last: now, longest: streak.longest.max(len) }
+            }
+            _ => Streak { first: now, last: now, longest: len },
+        };
+
+        if now - streak.first >= SUSPECT_AFTER {
+            let longest = streak.longest.min(FRAGMENTED_LEN);
             self.suspect.send_replace(Some(Suspect { path, longest, tell_peer: true }));
             return;
         }
-        streaks.put(path.addr, Streak { first, last: now, longest });
+
+        streaks.put(path.addr, streak);
         if streaks.len() > MAX_STREAKS {
             streaks.pop_lru();
         }
@@ -144,9 +153,11 @@ async fn examine_suspects(shared: &Shared) {
         let Some(Suspect { path, longest, tell_peer }) = *suspects.borrow_and_update() else {
             continue;
         };
+
         let probe = |lengths| echoed(shared, path, lengths);
         if let Some(found) = search::search(path.addr, longest, probe).await {
-            if shared.counters.small_mtu(found) {
+            let should_log = shared.counters.small_mtu(found);
+            if should_log {
                 tracing::warn!("udp: {found}");
             }
             if tell_peer {
@@ -154,6 +165,7 @@ async fn examine_suspects(shared: &Shared) {
                 send(shared, path, Probe { kind: Kind::Suspicion, nonce: 0 }, MIN_PROBE_LEN);
             }
         }
+
         sleep(pause).await;
         pause = (pause * 2).min(LONGEST_PAUSE);
     }
@@ -167,12 +179,15 @@ async fn echoed(shared: &Shared, path: Path, lengths: Vec<usize>) -> Vec<usize> 
     for &(nonce, len) in &pending {
         send(shared, path, Probe { kind: Kind::Request, nonce }, len);
     }
-    let (mut echoed, mut deadline) = (Vec::new(), Instant::now() + FIRST_ECHO_TIMEOUT);
+
+    let mut echoed = Vec::new();
+    let mut deadline = Instant::now() + FIRST_ECHO_TIMEOUT;
     while !pending.is_empty()
         && let Ok(Ok(echo)) = timeout_at(deadline, echoes.recv()).await
     {
         if let Some(index) = pending.iter().position(|(nonce, _)| *nonce == echo) {
-            echoed.push(pending.swap_remove(index).1);
+            let (_, len) = pending.swap_remove(index);
+            echoed.push(len);
             deadline = Instant::now() + NEXT_ECHO_TIMEOUT;
         }
     }

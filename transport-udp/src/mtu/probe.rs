@@ -1,4 +1,6 @@
 //! The probes with which two transports test their path. They are never delivered to the node.
+//!
+//! A probe consists of [`MAGIC`], its kind (1 byte), a nonce (8 bytes, little endian), and padding.
 
 use bytes::{BufMut, Bytes};
 
@@ -20,6 +22,7 @@ pub(super) enum Kind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Probe {
     pub(super) kind: Kind,
+    /// Matches an echo to its request.
     pub(super) nonce: u64,
 }
 
@@ -28,12 +31,14 @@ impl Probe {
     pub(crate) const PATH_REQUEST: Self = Self { kind: Kind::Request, nonce: 0 };
     pub(crate) const PATH_ECHO: Self = Self { kind: Kind::Echo, nonce: 0 };
 
+    /// Decodes a datagram, or returns `None` if it is not a probe.
     pub(crate) fn decode(datagram: &[u8]) -> Option<Self> {
         let (kind, rest) = datagram.strip_prefix(MAGIC)?.split_first()?;
         let kind = *[Kind::Request, Kind::Echo, Kind::Suspicion].get(usize::from(*kind))?;
         Some(Self { kind, nonce: u64::from_le_bytes(*rest.first_chunk()?) })
     }
 
+    /// Encodes the probe, padded to at least `len` bytes.
     pub(crate) fn encode(self, len: usize) -> Bytes {
         let mut datagram = MAGIC.to_vec();
         datagram.put_u8(self.kind as u8);

@@ -8,45 +8,60 @@ use super::probe::MIN_PROBE_LEN;
 
 /// Common MTUs, descending.
 const COMMON_MTUS: [usize; 8] = [1_500, 1_450, 1_400, 1_350, 1_280, 1_200, 1_000, 576];
-/// A length is blamed only if it is lost this many times in a row, while shorter ones pass. With
-/// much fewer rounds, random loss would look like a small MTU. Each further round delays the
+/// How many times in a row a size must be lost, while smaller ones pass, before the MTU is blamed.
+///
+/// With far fewer rounds, random loss would look like a small MTU. Each further round delays the
 /// diagnosis by a round trip and `NEXT_ECHO_TIMEOUT`.
 const ROUNDS: usize = 10;
 
-/// Examines whether datagrams of `longest` bytes reach `addr`. `probe` sends datagrams of the given
-/// lengths at once, and returns the lengths that were echoed.
+/// Returns a finding if a small MTU keeps datagrams of `longest` bytes from reaching `addr`.
+///
+/// `probe` sends a burst of datagrams with the given lengths, and returns the lengths of those that
+/// the peer echoed.
 pub(super) async fn search<F: Future<Output = Vec<usize>>>(
     addr: SocketAddr,
     longest: usize,
     mut probe: impl FnMut(Vec<usize>) -> F,
 ) -> Option<SmallMtu> {
-    // Send short probes first. Their echo proves that the peer understands probes, and is really at
-    // this address. If a long probe is then echoed too, the path is fine.
-    if probe(vec![MIN_PROBE_LEN; 2]).await.is_empty() || !probe(vec![longest]).await.is_empty() {
+    // Send small probes first. Their echo proves that the peer supports probes, and is really at
+    // this address.
+    let small_echoes = probe(vec![MIN_PROBE_LEN; 2]).await;
+    if small_echoes.is_empty() {
         return None;
     }
+
+    let large_echoes = probe(vec![longest]).await;
+    if !large_echoes.is_empty() {
+        return None;
+    }
+
     let common_lens = COMMON_MTUS.map(|mtu| mtu - SmallMtu::headers(addr));
     let mut lengths = vec![longest];
     lengths.extend(common_lens.into_iter().filter(|len| *len < longest));
     // Repeat the smallest length three times. Its four probes together are longer than `longest`,
     // which the check for a full queue below needs.
     lengths.extend([common_lens[COMMON_MTUS.len() - 1]; 3]);
+
     let mut echoed = Vec::new();
     for _ in 0..ROUNDS {
         let round = probe(lengths.clone()).await;
-        // A full queue also drops long datagrams first. But it would not then pass as many bytes in
-        // short probes right behind them, as a path with a small MTU does.
-        if round.contains(&longest) || round.iter().sum::<usize>() < longest {
+        // A full queue also drops large datagrams first. But it would not then pass as many bytes
+        // in small probes right behind them, as a path with a small MTU does.
+        let may_be_full_queue = round.iter().sum::<usize>() < longest;
+        if round.contains(&longest) || may_be_full_queue {
             return None;
         }
         echoed.extend(round);
     }
+
     let works = *echoed.iter().max()?;
     let lost = *lengths.iter().rfind(|len| **len > works)?;
+
     // On a very lossy path, these losses prove nothing. So four in five of the probes that fit must
     // have been echoed.
     let expected = ROUNDS * lengths.iter().filter(|len| **len <= works).count();
-    (echoed.len() * 5 >= expected * 4).then(|| SmallMtu::of_datagrams(addr, lost, Some(works)))
+    let is_conclusive = echoed.len() * 5 >= expected * 4;
+    is_conclusive.then(|| SmallMtu::of_datagrams(addr, lost, Some(works)))
 }
 
 #[cfg(test)]

@@ -19,20 +19,26 @@ const MAX_LOCAL_ADDRS: usize = 256;
 pub(crate) struct Arrivals(VecDeque<(u64, IpAddr)>);
 
 impl Arrivals {
+    /// Returns the token for a datagram that arrived on `socket`, at the local address `at`.
     pub(crate) fn token(&mut self, socket: usize, at: Option<IpAddr>) -> u64 {
-        at.map_or(0, |ip| self.number(ip)) << SOCKET_BITS | socket as u64
+        let number = at.map_or(0, |ip| self.number(ip));
+        (number << SOCKET_BITS) | socket as u64
     }
 
-    /// The socket and the local address of a token.
+    /// Returns the socket and the local address of a token.
     pub(super) fn resolve(&self, token: u64) -> (usize, Option<IpAddr>) {
         let known = self.0.iter().find(|(number, _)| *number == token >> SOCKET_BITS);
-        ((token % (1 << SOCKET_BITS)) as usize, known.map(|(_, ip)| *ip))
+        let socket = (token % (1 << SOCKET_BITS)) as usize;
+        (socket, known.map(|(_, ip)| *ip))
     }
 
+    /// Returns the number of a local address, and assigns one if it is new. Numbers are never
+    /// reused.
     fn number(&mut self, ip: IpAddr) -> u64 {
         if let Some((number, _)) = self.0.iter().find(|(_, known)| *known == ip) {
             return *number;
         }
+
         let number = self.0.back().map_or(1, |(last, _)| last + 1);
         if self.0.len() == MAX_LOCAL_ADDRS {
             self.0.pop_front();

@@ -4,8 +4,9 @@
 //! message ── step ──► probe its address ── step ──► probe the others ── echo ──► send it again
 //! ```
 //!
-//! A step is a short wait. Any datagram from the first address cancels the failover. That address
-//! is probed first, so if the path is only slow, its echo also arrives first.
+//! A *step* is a short timeout, and an *echo* is the peer's response to a probe. Any datagram from
+//! the first address cancels the failover. That address is probed first, so if the path is only
+//! slow, its echo also arrives first.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -29,7 +30,7 @@ const LONGEST_ROUND_TRIP: Duration = Duration::from_secs(2);
 /// the request before it. Many more would cost memory for old messages that later rounds make up
 /// for anyway.
 const MAX_RESENT: usize = 4;
-/// Longer messages are not kept for resending. This is well above the default
+/// Larger messages are not kept for resending. This is well above the default
 /// `preferred_message_len` of 1,400 bytes, so it excludes only single large entries, which could
 /// take 64 KiB each.
 const MAX_RESENT_LEN: usize = 4_096;
@@ -43,9 +44,12 @@ const MAX_WATCHES: usize = 256;
 pub(super) struct Watch {
     path: Path,
     to: Destination,
+    /// The messages to resend, oldest first. There are at most [`MAX_RESENT`].
     unanswered: VecDeque<Bytes>,
+    /// When the first message was sent.
     since: Instant,
     stage: Stage,
+    /// When the current stage times out.
     due: Instant,
 }
 
@@ -60,8 +64,9 @@ enum Stage {
 }
 
 impl PathTable {
-    /// Starts or extends the wait for an answer to a message that is being sent. Returns true if
-    /// that has changed [`next_due`](Self::next_due).
+    /// Starts or extends the wait for an answer to a message that is being sent.
+    ///
+    /// Returns whether that may have changed [`next_due`](Self::next_due).
     pub(crate) fn expect_answer(
         &mut self,
         path: Path,
@@ -74,18 +79,25 @@ impl PathTable {
         if is_reply || self.alternatives(to, path.addr, now).next().is_none() {
             return false;
         }
+
         let is_new = !self.watches.contains_key(&path.addr);
         if is_new && self.watches.len() >= MAX_WATCHES {
             return false;
         }
+
         if let Some(state) = self.addrs.get_mut(&path.addr) {
             state.unanswered = state.unanswered.saturating_add(1);
         }
         let due = now + self.step(path.addr);
-        let watch = self.watches.entry(path.addr).or_insert_with(|| {
-            let (to, unanswered) = (to.clone(), VecDeque::new());
-            Watch { path, to, unanswered, since: now, stage: Stage::Sent, due }
+        let watch = self.watches.entry(path.addr).or_insert_with(|| Watch {
+            path,
+            to: to.clone(),
+            unanswered: VecDeque::new(),
+            since: now,
+            stage: Stage::Sent,
+            due,
         });
+
         // Keep only messages for the watch's node. The address may have passed to another one.
         if message.len() <= MAX_RESENT_LEN && watch.to.node_id() == to.node_id() {
             if watch.unanswered.len() == MAX_RESENT {
@@ -96,29 +108,32 @@ impl PathTable {
         is_new
     }
 
-    /// When to call [`take_probes`](Self::take_probes).
+    /// Returns when to call [`take_probes`](Self::take_probes).
     pub(crate) fn next_due(&self) -> Option<Instant> {
         self.watches.values().map(|watch| watch.due).min()
     }
 
-    /// The paths on which to send a probe now.
+    /// Advances the watches that are due, and returns the paths to probe.
     pub(crate) fn take_probes(&mut self, now: Instant) -> Vec<Path> {
         let mut probes = Vec::new();
         for (addr, mut watch) in std::mem::take(&mut self.watches) {
             match watch.stage {
                 _ if watch.due > now => {}
                 Stage::Sent if self.is_suspicious(&watch) => {
-                    (watch.stage, watch.due) = (Stage::Probed, now + self.step(addr));
+                    watch.stage = Stage::Probed;
+                    watch.due = now + self.step(addr);
                     self.note_probed(addr, &watch.to, now);
                     probes.push(watch.path);
                 }
                 Stage::Probed => {
-                    (watch.stage, watch.due) = (Stage::Searching, now + LONGEST_ROUND_TRIP);
+                    watch.stage = Stage::Searching;
+                    watch.due = now + LONGEST_ROUND_TRIP;
                     for path in self.alternatives(&watch.to, addr, now).collect::<Vec<_>>() {
                         self.note_probed(path.addr, &watch.to, now);
                         probes.push(path);
                     }
                 }
+                // Either the silence is normal, or no address has answered. Drop the watch.
                 Stage::Sent | Stage::Searching => continue,
             }
             self.watches.insert(addr, watch);
@@ -133,12 +148,14 @@ impl PathTable {
         let Some(probed) = state.probed.take() else { return Vec::new() };
         state.round_trip = now.saturating_duration_since(probed).min(LONGEST_ROUND_TRIP);
         self.heard(addr, now);
+
         let is_waiting =
             |watch: &&Watch| watch.stage == Stage::Searching && watch.to.addrs().contains(&addr);
         let silent = self.watches.values().find(is_waiting).map(|watch| watch.path.addr);
         let Some(watch) = silent.and_then(|silent| self.watches.remove(&silent)) else {
             return Vec::new();
         };
+
         if let Some(state) = self.addrs.get_mut(&watch.path.addr) {
             state.failed = true;
         }
@@ -146,9 +163,10 @@ impl PathTable {
         watch.unanswered.into_iter().map(|message| (watch.to.clone(), message)).collect()
     }
 
-    /// Whether the silence is worth a probe. A push gets no reply, so a single unanswered message
-    /// counts only if its address has never been heard from, or its whole family has been silent
-    /// since.
+    /// Returns whether the silence is worth a probe.
+    ///
+    /// Pushed updates get no reply, so a single unanswered message counts only if its address has
+    /// never sent anything, or its whole family has been silent since.
     fn is_suspicious(&self, watch: &Watch) -> bool {
         let addr = watch.path.addr;
         self.addrs.peek(&addr).is_none_or(|state| state.heard.is_none() || state.unanswered > 1)
@@ -159,6 +177,7 @@ impl PathTable {
         MIN_STEP + self.addrs.peek(&addr).map_or(Duration::ZERO, |state| state.round_trip * 2)
     }
 
+    /// Returns the usable paths to `to`, other than `current`.
     fn alternatives(
         &self,
         to: &Destination,

@@ -1,4 +1,7 @@
 //! Detects address families that do not work on this host.
+//!
+//! A family is *blocked* if the operating system has no routes for it, and *silent* if it accepts
+//! datagrams, but nothing comes back.
 
 use std::net::SocketAddr;
 
@@ -18,6 +21,7 @@ struct Family {
     unroutable: Vec<SocketAddr>,
     /// The family does not work. One datagram may be tried after this time.
     blocked_until: Option<Instant>,
+    /// When a datagram last arrived over this family.
     heard: Option<Instant>,
     /// A message had to be resent to another address, and nothing has arrived over this family
     /// since it was first sent.
@@ -44,18 +48,20 @@ impl Families {
         if addr.is_ipv4() { &self.v4 } else { &self.v6 }
     }
 
+    /// Returns whether the family of `addr` is not blocked, or is due for a retry.
     pub(super) fn may_try(&self, addr: SocketAddr, now: Instant) -> bool {
         addr.ip().is_loopback() || self.get(addr).blocked_until.is_none_or(|until| now >= until)
     }
 
-    /// Something has arrived from `addr`.
+    /// Records that a datagram has arrived from `addr`.
     pub(super) fn heard(&mut self, addr: SocketAddr, now: Instant) {
         self.works(addr);
         let family = self.of(addr);
-        (family.heard, family.is_silent) = (Some(now), false);
+        family.heard = Some(now);
+        family.is_silent = false;
     }
 
-    /// When something last arrived over the family of `addr`.
+    /// Returns when something last arrived over the family of `addr`.
     pub(super) fn heard_at(&self, addr: SocketAddr) -> Option<Instant> {
         self.get(addr).heard
     }
@@ -80,13 +86,16 @@ impl Families {
         }
     }
 
+    /// Unblocks the family of `addr`, after a datagram was sent or received over it.
     pub(super) fn works(&mut self, addr: SocketAddr) {
         if addr.ip().is_loopback() {
             return;
         }
+
         let family = self.of(addr);
         family.unroutable.clear();
-        if family.blocked_until.take().is_some() {
+        let was_blocked = family.blocked_until.take().is_some();
+        if was_blocked {
             tracing::info!(family = %AddressFamily::of(addr), "udp: address family works again");
         }
     }
@@ -96,11 +105,13 @@ impl Families {
         if addr.ip().is_loopback() {
             return;
         }
+
         let family = self.of(addr);
         if family.unroutable.len() < UNROUTABLE_ADDRS_TO_BLOCK && !family.unroutable.contains(&addr)
         {
             family.unroutable.push(addr);
         }
+
         if whole_family || family.unroutable.len() >= UNROUTABLE_ADDRS_TO_BLOCK {
             let was_blocked = family.blocked_until.replace(now + RETRY_UNROUTABLE_AFTER).is_some();
             if !was_blocked {

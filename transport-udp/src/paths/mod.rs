@@ -1,9 +1,11 @@
 //! Chooses an address of a destination for each datagram.
 //!
-//! UDP does not say whether a peer is reachable. So the choice depends on which addresses have sent
-//! something, how long they have been silent, and which ones have no route. The table is bounded.
-//! It holds only addresses to which this node has sent something, so that strangers cannot evict
-//! peers.
+//! UDP gives no feedback on whether a peer is reachable. So the choice depends on which addresses
+//! have sent something (were *heard* from), how long they have been silent, and which ones have no
+//! route.
+//!
+//! The table is bounded. It holds only addresses to which this node has sent something, so that
+//! unsolicited datagrams cannot evict peers.
 
 mod arrivals;
 mod failover;
@@ -55,6 +57,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// A local socket, and an address to send to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Path {
+    /// The index of the socket.
     pub(crate) socket: usize,
     pub(crate) addr: SocketAddr,
     /// The local address to send from; `None` lets the operating system choose.
@@ -70,13 +73,17 @@ pub(crate) struct Unreachable {
     pub(crate) report: bool,
 }
 
+/// What has been observed about one remote address.
 #[derive(Debug, Default)]
 struct AddrState {
+    /// The node that this address was last used for.
     node_id: Option<Arc<str>>,
+    /// When a datagram last arrived from it.
     heard: Option<Instant>,
     /// It was unreachable, and has sent nothing since.
     failed: bool,
     unroutable_until: Option<Instant>,
+    /// When it was last reported to the node as unreachable.
     reported: Option<Instant>,
     /// Messages with a [`Watch`] that were sent since it was last heard from.
     unanswered: u8,
@@ -100,22 +107,24 @@ struct PeerState {
     waiting_since: Option<Instant>,
 }
 
+/// The reachability of remote addresses, and the address in use for each peer.
 #[derive(Debug)]
 pub(crate) struct PathTable {
     locals: Vec<SocketAddr>,
     addrs: LruCache<SocketAddr, AddrState>,
     peers: LruCache<PeerKey, PeerState>,
     families: Families,
+    /// The addresses from which an answer is awaited.
     watches: BTreeMap<SocketAddr, Watch>,
     pub(crate) arrivals: Arrivals,
 }
 
 impl PathTable {
-    /// For sockets bound to `locals`.
+    /// Creates an empty table for sockets that are bound to `locals`.
     pub(crate) fn new(locals: Vec<SocketAddr>) -> Self {
         Self {
             locals,
-            // Limited on insertion, because a limit given here would be allocated at once.
+            // Limited on insertion, because a capacity given here would be allocated up front.
             addrs: LruCache::unbounded(),
             peers: LruCache::unbounded(),
             families: Families::default(),
@@ -124,7 +133,8 @@ impl PathTable {
         }
     }
 
-    /// The address for a message that is sent now; `None` if no address can be used.
+    /// Chooses the path for a message, and records the send. Returns `None` if no address is
+    /// usable.
     pub(crate) fn choose(&mut self, to: &Destination, now: Instant) -> Option<Path> {
         if let Some(path) = self.reply_path(to) {
             // A destination without addresses is a plain reply, which may go to a forged source. Do
@@ -134,32 +144,43 @@ impl PathTable {
             }
             return Some(path);
         }
-        let mut usable: Vec<SocketAddr> = to
-            .addrs()
-            .iter()
-            .copied()
-            .filter(|addr| self.local_for(*addr).is_some() && self.family_may_try(*addr, now))
-            .collect();
-        // Use addresses that recently had no route only if there are no others.
-        if usable.iter().any(|addr| !self.is_unroutable(*addr, now)) {
-            usable.retain(|addr| !self.is_unroutable(*addr, now));
-        }
-        // Avoid a silent family: what broke the path to one peer has probably broken others too.
-        if usable.iter().any(|addr| !self.families.is_silent(*addr) && !self.has_failed(*addr)) {
-            usable.retain(|addr| !self.families.is_silent(*addr));
-        }
+
+        let usable = self.usable_addrs(to, now);
         let addr = match usable[..] {
             [] => return None,
             // There is nothing to choose or to remember.
             [only] if to.addrs().len() == 1 => only,
             _ => self.choose_among(&usable, to, now)?,
         };
+
         self.families.tried(addr, now);
         self.note_sent(addr, to);
         Some(Path { socket: self.local_for(addr)?, addr, source: None })
     }
 
-    /// A message has arrived from `addr`. True if an answer was awaited from there.
+    /// Returns the addresses of `to` that are worth trying, in their original order.
+    fn usable_addrs(&self, to: &Destination, now: Instant) -> Vec<SocketAddr> {
+        let mut usable: Vec<SocketAddr> = to
+            .addrs()
+            .iter()
+            .copied()
+            .filter(|addr| self.local_for(*addr).is_some() && self.family_may_try(*addr, now))
+            .collect();
+
+        // Use addresses that recently had no route only if there are no others.
+        if usable.iter().any(|addr| !self.is_unroutable(*addr, now)) {
+            usable.retain(|addr| !self.is_unroutable(*addr, now));
+        }
+
+        // Avoid a silent family: what broke the path to one peer has probably broken others too.
+        if usable.iter().any(|addr| !self.families.is_silent(*addr) && !self.has_failed(*addr)) {
+            usable.retain(|addr| !self.families.is_silent(*addr));
+        }
+
+        usable
+    }
+
+    /// Records that a message has arrived from `addr`, and returns whether one was awaited.
     pub(crate) fn heard(&mut self, addr: SocketAddr, now: Instant) -> bool {
         self.families.heard(addr, now);
         if let Some(state) = self.addrs.get_mut(&addr) {
@@ -172,7 +193,7 @@ impl PathTable {
         self.watches.remove(&addr).is_some()
     }
 
-    /// The operating system has accepted a datagram for `addr`.
+    /// Records that the operating system has accepted a datagram for `addr`.
     pub(crate) fn sent(&mut self, addr: SocketAddr) {
         self.families.works(addr);
     }
@@ -192,13 +213,14 @@ impl PathTable {
         self.failed(addr, now)
     }
 
-    /// `addr` was unreachable.
+    /// Records that `addr` is unreachable, and decides whether to report that.
     pub(crate) fn failed(&mut self, addr: SocketAddr, now: Instant) -> Unreachable {
         let Some(state) = self.addrs.get_mut(&addr) else {
             // Either the address was evicted, or the error is forged: this node never sent there.
             return Unreachable { node_id: None, report: false };
         };
         state.failed = true;
+
         let report = state
             .reported
             .is_none_or(|reported| now.saturating_duration_since(reported) >= REPORT_INTERVAL);
@@ -208,13 +230,16 @@ impl PathTable {
         Unreachable { node_id: state.node_id.clone(), report }
     }
 
+    /// Returns the path on which the request arrived, if `to` is a reply that should take it.
     fn reply_path(&self, to: &Destination) -> Option<Path> {
         let path = to.reply_path()?;
         let (socket, source) = self.arrivals.resolve(path.token());
         let local = self.locals.get(socket)?;
         let addr = path.remote();
-        let gone = self.has_failed(addr) && !to.addrs().is_empty();
-        (local.is_ipv4() == addr.is_ipv4() && !gone).then_some(Path { socket, addr, source })
+
+        let prefers_advertised = self.has_failed(addr) && !to.addrs().is_empty();
+        let is_same_family = local.is_ipv4() == addr.is_ipv4();
+        (is_same_family && !prefers_advertised).then_some(Path { socket, addr, source })
     }
 
     /// Picks a socket of the same family as `addr`. Prefers one that is bound to a wildcard, or to
@@ -226,6 +251,7 @@ impl PathTable {
         let of_family = || {
             self.locals.iter().enumerate().filter(|(_, local)| local.is_ipv4() == addr.is_ipv4())
         };
+
         let best = of_family().find(|(_, local)| suits(local)).or_else(|| of_family().next());
         best.map(|(index, _)| index)
     }
@@ -239,6 +265,7 @@ impl PathTable {
         state.and_then(|state| state.unroutable_until).is_some_and(|until| now < until)
     }
 
+    /// Chooses among a peer's addresses. Keeps the current one unless there is a reason to switch.
     fn choose_among(
         &mut self,
         usable: &[SocketAddr],
@@ -257,28 +284,32 @@ impl PathTable {
                 waiting_since: None,
             },
         };
+
         let heard = self.heard_at(peer.current);
-        if peer.waiting_since.is_some_and(|since| heard.is_some_and(|heard| heard >= since)) {
+        let has_answered = peer.waiting_since.is_some_and(|since| heard >= Some(since));
+        if has_answered {
             peer.unanswered = 0;
             peer.waiting_since = None;
         }
+
         let is_silent = peer.unanswered >= SILENT_AFTER_SENDS
             && peer
                 .waiting_since
                 .is_some_and(|since| now.saturating_duration_since(since) >= SILENT_AFTER);
         let heard_from_another =
             heard.is_none() && usable.iter().any(|addr| self.heard_lately(*addr, now));
-        if is_silent
+        let should_switch = is_silent
             || heard_from_another
             || self.has_failed(peer.current)
-            || !usable.contains(&peer.current)
+            || !usable.contains(&peer.current);
+        if should_switch
+            && let Some(next) = self.next_choice(usable, &peer, to, now)
+            && next != peer.current
         {
-            let next = self.next_choice(usable, &peer, to, now);
-            if let Some(next) = next.filter(|next| *next != peer.current) {
-                tracing::debug!(from = %peer.current, to = %next, "udp: another path to a peer");
-                peer = PeerState { current: next, unanswered: 0, waiting_since: None };
-            }
+            tracing::debug!(from = %peer.current, to = %next, "udp: another path to a peer");
+            peer = PeerState { current: next, unanswered: 0, waiting_since: None };
         }
+
         peer.unanswered = peer.unanswered.saturating_add(1);
         peer.waiting_since.get_or_insert(now);
         let current = peer.current;
@@ -289,22 +320,28 @@ impl PathTable {
         usable.contains(&current).then_some(current)
     }
 
-    /// The address last heard from. Otherwise the first that has not failed, if possible of the
-    /// family last heard from. Otherwise the first.
+    /// Chooses the initial address for a peer.
+    ///
+    /// Prefers the address last heard from, and then the first that has not failed, if possible of
+    /// the family last heard from. If all have failed, returns the first.
     fn first_choice(&self, usable: &[SocketAddr], now: Instant) -> Option<SocketAddr> {
         let heard = usable
             .iter()
             .filter(|addr| self.heard_lately(**addr, now) && !self.has_failed(**addr))
             .max_by_key(|addr| self.heard_at(**addr));
         let intact = || {
+            // Reversed, because `max_by_key` returns the last of equal elements.
             let intact = usable.iter().rev().filter(|addr| !self.has_failed(**addr));
             intact.max_by_key(|addr| self.families.heard_at(**addr))
         };
+
         heard.or_else(intact).or(usable.first()).copied()
     }
 
-    /// An alternative to the current address: one that has sent something while the current one was
-    /// silent, otherwise the next in order, with failed ones last.
+    /// Chooses a replacement for a peer's current address.
+    ///
+    /// Prefers one that has sent something while the current one was silent. Otherwise the
+    /// addresses take turns, with failed ones last.
     fn next_choice(
         &self,
         usable: &[SocketAddr],
@@ -323,6 +360,7 @@ impl PathTable {
         if let Some(alive) = alive {
             return Some(*alive);
         }
+
         let all = to.addrs();
         let position = all.iter().position(|addr| *addr == peer.current);
         let start = position.map_or(0, |position| position + 1);
@@ -346,6 +384,7 @@ impl PathTable {
         self.addrs.peek(&addr).is_some_and(|state| state.failed)
     }
 
+    /// Adds `addr` to the table or refreshes it, and records which node it belongs to.
     fn note_sent(&mut self, addr: SocketAddr, to: &Destination) {
         let state = self.addrs.get_or_insert_mut(addr, AddrState::default);
         if let Some(node_id) = to.node_id()
@@ -353,6 +392,7 @@ impl PathTable {
         {
             state.node_id = Some(Arc::clone(node_id));
         }
+
         if self.addrs.len() > MAX_ADDRS {
             self.addrs.pop_lru();
         }

@@ -19,6 +19,7 @@ use crate::socket::Arrival;
 #[repr(align(8))]
 struct Control([u8; 64]);
 
+/// Makes the kernel report the local address of each datagram. `addr` selects the family.
 pub(crate) fn report_destinations(socket: &socket2::Socket, addr: SocketAddr) -> nix::Result<()> {
     if addr.is_ipv4() {
         setsockopt(socket, sockopt::Ipv4PacketInfo, &true)
@@ -27,12 +28,14 @@ pub(crate) fn report_destinations(socket: &socket2::Socket, addr: SocketAddr) ->
     }
 }
 
+/// Receives a datagram with its local address, without waiting.
 pub(crate) fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<Arrival> {
     socket.try_io(Interest::READABLE, || {
         let mut payload = [IoSliceMut::new(buffer)];
         let mut control = Control([0; 64]);
         let message =
             recvmsg(socket.as_raw_fd(), &mut payload, Some(&mut control.0), MsgFlags::empty())?;
+
         let at = message.cmsgs().into_iter().flatten().find_map(|control| match control {
             ControlMessageOwned::Ipv4PacketInfo(info) => {
                 Some(IpAddr::from(info.ipi_spec_dst.s_addr.to_ne_bytes()))
@@ -45,18 +48,21 @@ pub(crate) fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<Arriv
     })
 }
 
+/// Sends a datagram from the local address `source`, without waiting.
 pub(crate) fn send_from(
     socket: &UdpSocket,
     bytes: &[u8],
     to: SocketAddr,
     source: IpAddr,
 ) -> io::Result<usize> {
-    let (payload, to) = ([IoSlice::new(bytes)], SockaddrStorage::from(to));
+    let payload = [IoSlice::new(bytes)];
+    let to = SockaddrStorage::from(to);
     let send_with = |control: ControlMessage<'_>| {
         socket.try_io(Interest::WRITABLE, || {
             Ok(sendmsg(socket.as_raw_fd(), &payload, &[control], MsgFlags::empty(), Some(&to))?)
         })
     };
+
     // Interface 0 leaves the choice to the routing table.
     match source {
         IpAddr::V4(ip) => send_with(ControlMessage::Ipv4PacketInfo(&in_pktinfo {

@@ -1,4 +1,4 @@
-//! All that differs between operating systems: the local address of a datagram on a wildcard.
+//! Platform-specific code: reading and setting a datagram's local address on a wildcard socket.
 
 #[cfg_attr(target_os = "linux", path = "linux.rs")]
 #[cfg_attr(not(target_os = "linux"), path = "other.rs")]

@@ -1,4 +1,5 @@
-//! The local address of a datagram is unknown, so the routing table chooses that of its reply.
+//! The implementation for systems other than Linux. The local address of a datagram is unknown
+//! there, so the routing table chooses the source address of its reply.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
