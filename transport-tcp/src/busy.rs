@@ -1,7 +1,7 @@
-//! How a node tells a client that it has no time for a handshake.
+//! The response with which an overloaded node rejects a client before the handshake.
 //!
-//! A bare close would not do: a crashed node and a proxy without a backend close connections too,
-//! and those must be dialled again soon.
+//! Simply closing the connection would be ambiguous: a crashed node and a proxy without a backend
+//! do that too, and those must be dialled again soon.
 
 use std::io::{Read as _, Write as _};
 
@@ -17,10 +17,10 @@ use crate::security::Security;
 #[cfg(feature = "tls")]
 const BUSY_ALERT: [u8; 7] = [21, 3, 3, 0, 2, 1, 90];
 
-/// A client that waits for its handshake. If this is dropped, the client is turned away.
+/// A client that is waiting for its handshake. Dropping this sends it the "busy" response.
 pub(crate) struct WaitingClient {
     stream: Option<TcpStream>,
-    /// What to tell it.
+    /// The encoded response.
     busy: BytesMut,
 }
 
@@ -35,7 +35,7 @@ impl WaitingClient {
         Self { stream: Some(stream), busy }
     }
 
-    /// The client's turn has come.
+    /// Releases the stream for the handshake, without sending the response.
     pub(crate) fn into_stream(mut self) -> TcpStream {
         self.stream.take().expect("only this method takes the stream")
     }
@@ -45,6 +45,7 @@ impl Drop for WaitingClient {
     fn drop(&mut self) {
         // Unlike those of socket2, the standard library's writes raise no SIGPIPE.
         let Some(Ok(mut socket)) = self.stream.take().map(TcpStream::into_std) else { return };
+
         // Best effort, and neither call waits. Closing with the client's greeting unread would send
         // a reset, which may discard the answer.
         let _ = socket.read(&mut [0; 4_096]);
@@ -52,8 +53,9 @@ impl Drop for WaitingClient {
     }
 }
 
-/// Sends the first TLS message, and waits for the start of the answer, which stays unread. True if
-/// the peer is busy.
+/// Sends the TLS `ClientHello`, and returns whether the peer responds that it is busy.
+///
+/// The response is only peeked at, so that the handshake can still read it.
 #[cfg(feature = "tls")]
 pub(crate) async fn is_turned_away(stream: &mut TcpStream, hello: &[u8]) -> std::io::Result<bool> {
     tokio::io::AsyncWriteExt::write_all(stream, hello).await?;

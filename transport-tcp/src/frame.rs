@@ -1,10 +1,11 @@
-//! Cuts messages into frames and reassembles them, without I/O.
+//! Splits messages into frames and reassembles them, without I/O.
 //!
 //! A frame has a kind (1 byte), the length of its content (2 bytes, big endian, at most 16 KiB),
-//! and the content. A message of up to 16 KiB is one frame. Longer ones take several; the first one
-//! starts with the length of the whole message (4 bytes). Frames of other kinds may come in
-//! between, but not another long message. So a short message waits for at most one frame of a long
-//! one.
+//! and the content. A *short* message, of up to 16 KiB, is one frame. A *long* message takes
+//! several, and the first starts with its total length (4 bytes).
+//!
+//! Frames of other kinds may come in between, but not another long message. So a short message
+//! waits for at most one frame of a long one.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use chitchat_transport::connections::{BULK_FROM, CloseCode, MESSAGE_LIMIT};
@@ -13,7 +14,7 @@ use chitchat_transport::connections::{BULK_FROM, CloseCode, MESSAGE_LIMIT};
 /// short message waits for a long one.
 pub(crate) const FRAME_LIMIT: usize = 16 << 10;
 const _: () = assert!(FRAME_LIMIT >= BULK_FROM, "a short message is sent as one frame");
-/// Kind and length.
+/// The size of a frame's header: its kind and length.
 pub(crate) const HEADER: usize = 3;
 /// Size of the field that gives a long message's total length, in its first frame.
 const TOTAL_LEN_SIZE: usize = 4;
@@ -21,6 +22,7 @@ const TOTAL_LEN_SIZE: usize = 4;
 /// sentences, and small enough that a goodbye always fits into one frame.
 pub(crate) const REASON_LIMIT: usize = 512;
 
+// The kinds of frames. `PONG` is the highest.
 const MESSAGE: u8 = 0;
 const BEGIN: u8 = 1;
 const CONTINUE: u8 = 2;
@@ -59,7 +61,7 @@ pub(crate) enum Malformed {
 /// Reassembles frames.
 #[derive(Debug, Default)]
 pub(crate) struct Decoder {
-    /// The long message that is being received, and its length.
+    /// The received part of a long message, and its total length. The part is always smaller.
     long: Option<(BytesMut, usize)>,
 }
 
@@ -73,6 +75,7 @@ impl Decoder {
                 _ => Ok(None),
             };
         };
+
         let [kind, high, low] = *header;
         let len = usize::from(u16::from_be_bytes([high, low]));
         if kind > PONG {
@@ -84,6 +87,7 @@ impl Decoder {
         if input.len() < HEADER + len {
             return Ok(None);
         }
+
         input.advance(HEADER);
         let content = input.split_to(len);
         self.decode(kind, &content).map(Some)
@@ -93,36 +97,8 @@ impl Decoder {
     fn decode(&mut self, kind: u8, mut content: &[u8]) -> Result<Received, Malformed> {
         match kind {
             MESSAGE => Ok(Received::Message(Bytes::copy_from_slice(content))),
-            BEGIN => {
-                let whole = content.try_get_u32().map_err(|_| Malformed::BadContent)?;
-                let whole = usize::try_from(whole).map_err(|_| Malformed::TooLong)?;
-                if self.long.is_some() {
-                    return Err(Malformed::OutOfOrder);
-                }
-                if whole > MESSAGE_LIMIT {
-                    return Err(Malformed::TooLong);
-                }
-                if content.is_empty() || whole <= content.len() {
-                    return Err(Malformed::BadContent);
-                }
-                // Allocate memory as bytes arrive, not as they are announced.
-                self.long = Some((BytesMut::from(content), whole));
-                Ok(Received::Part { first: true })
-            }
-            CONTINUE => {
-                let Some((part, whole)) = &mut self.long else {
-                    return Err(Malformed::OutOfOrder);
-                };
-                if content.is_empty() || part.len() + content.len() > *whole {
-                    return Err(Malformed::BadContent);
-                }
-                part.extend_from_slice(content);
-                if part.len() < *whole {
-                    return Ok(Received::Part { first: false });
-                }
-                let (whole, _) = self.long.take().unwrap_or_default();
-                Ok(Received::Message(whole.freeze()))
-            }
+            BEGIN => self.begin_long(content),
+            CONTINUE => self.continue_long(content),
             GOODBYE => {
                 let code = content.try_get_u8().map_err(|_| Malformed::BadContent)?;
                 let code = CloseCode::from_number(u64::from(code));
@@ -136,15 +112,55 @@ impl Decoder {
         }
     }
 
-    /// Length of the long message that is being received, if any.
+    /// Decodes the first frame of a long message.
+    fn begin_long(&mut self, mut content: &[u8]) -> Result<Received, Malformed> {
+        let total_len = content.try_get_u32().map_err(|_| Malformed::BadContent)?;
+        let total_len = usize::try_from(total_len).map_err(|_| Malformed::TooLong)?;
+
+        if self.long.is_some() {
+            return Err(Malformed::OutOfOrder);
+        }
+        if total_len > MESSAGE_LIMIT {
+            return Err(Malformed::TooLong);
+        }
+        if content.is_empty() || total_len <= content.len() {
+            return Err(Malformed::BadContent);
+        }
+
+        // Allocate memory as bytes arrive, not as they are announced.
+        self.long = Some((BytesMut::from(content), total_len));
+        Ok(Received::Part { first: true })
+    }
+
+    /// Decodes a later frame of a long message.
+    fn continue_long(&mut self, content: &[u8]) -> Result<Received, Malformed> {
+        let Some((part, total_len)) = &mut self.long else {
+            return Err(Malformed::OutOfOrder);
+        };
+        if content.is_empty() || part.len() + content.len() > *total_len {
+            return Err(Malformed::BadContent);
+        }
+
+        part.extend_from_slice(content);
+        if part.len() < *total_len {
+            return Ok(Received::Part { first: false });
+        }
+
+        let (message, _) = self.long.take().unwrap_or_default();
+        Ok(Received::Message(message.freeze()))
+    }
+
+    /// Returns the total length of the long message that is being received, if any.
     pub(crate) fn awaits(&self) -> Option<usize> {
-        self.long.as_ref().map(|(_, whole)| *whole)
+        self.long.as_ref().map(|(_, total_len)| *total_len)
     }
 }
 
+/// Writes one frame, whose content is the concatenation of `parts`.
 fn put(out: &mut BytesMut, kind: u8, parts: &[&[u8]]) {
     let len: usize = parts.iter().map(|part| part.len()).sum();
     debug_assert!(len <= FRAME_LIMIT);
+
     out.reserve(HEADER + len);
     out.put_u8(kind);
     // Longer content is never passed to this function.
@@ -180,18 +196,20 @@ pub(crate) fn put_goodbye(out: &mut BytesMut, code: CloseCode, reason: &str) {
 #[derive(Debug)]
 pub(crate) struct LongMessage {
     whole: Bytes,
+    /// The suffix of `whole` that has not been written yet.
     rest: Bytes,
 }
 
 impl LongMessage {
-    /// The message must be longer than a frame.
+    /// Starts sending `message`, which must be larger than a frame.
     pub(crate) fn new(message: Bytes) -> Self {
         Self { rest: message.clone(), whole: message }
     }
 
-    /// Writes the next frame. True if it was the last one.
+    /// Writes the next frame, and returns whether it was the last one.
     pub(crate) fn put_next(&mut self, out: &mut BytesMut) -> bool {
-        if self.rest.len() == self.whole.len() {
+        let is_first = self.rest.len() == self.whole.len();
+        if is_first {
             // Messages are far shorter than 4 GiB, so the length always fits.
             let len = u32::try_from(self.whole.len()).unwrap_or(u32::MAX).to_be_bytes();
             let part = self.rest.split_to((FRAME_LIMIT - TOTAL_LEN_SIZE).min(self.rest.len()));
@@ -207,7 +225,7 @@ impl LongMessage {
         self.whole.len()
     }
 
-    /// The whole message, to send it over another connection.
+    /// Returns the whole message, to send it over another connection.
     pub(crate) fn into_message(self) -> Bytes {
         self.whole
     }

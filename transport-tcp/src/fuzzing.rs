@@ -38,11 +38,11 @@ pub enum Frame {
 pub struct Frames(Decoder);
 
 impl Frames {
-    /// The next frame, if there is a whole one.
+    /// Removes the next frame from `input`, if it is complete.
     ///
     /// # Errors
     ///
-    /// Why the bytes are not valid frames.
+    /// Returns the reason why the bytes are not valid frames.
     pub fn next(&mut self, input: &mut BytesMut) -> Result<Option<Frame>, String> {
         let received = self.0.next(input).map_err(|malformed| malformed.to_string())?;
         Ok(received.map(|received| match received {
@@ -56,7 +56,7 @@ impl Frames {
         }))
     }
 
-    /// Length of the long message that is being received, if any.
+    /// Returns the total length of the long message that is being received, if any.
     pub fn awaits(&self) -> Option<usize> {
         self.0.awaits()
     }
@@ -91,13 +91,13 @@ pub fn write_other(out: &mut BytesMut, frame: &Frame) {
 ///
 /// # Errors
 ///
-/// If the bytes are not a preface.
+/// Fails if the bytes are not a preface.
 pub fn read_preface(input: &mut BytesMut) -> Result<Option<(Arc<str>, u16)>, String> {
     let preface = Preface::decode(input).map_err(|error| error.to_string())?;
     Ok(preface.map(|preface| (preface.node_id, preface.listens_on)))
 }
 
-/// The preface of a node.
+/// Returns the preface of a node.
 pub fn write_preface(node_id: &str, listens_on: u16) -> BytesMut {
     Preface { node_id: node_id.into(), listens_on }.encode()
 }

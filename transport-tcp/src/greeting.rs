@@ -1,4 +1,8 @@
-//! The start of a connection: the TLS handshake, if any, and the exchange of prefaces.
+//! The *greeting* that starts a connection: the TLS handshake, if any, and the exchange of
+//! prefaces.
+//!
+//! A [`Preface`] carries the sender's node id and listening port. The dialler sends its own first.
+//! The other end responds with its preface, or with a *goodbye* frame that explains a rejection.
 
 use std::io;
 use std::net::SocketAddr;
@@ -25,11 +29,19 @@ use crate::transport::Tcp;
 /// longer, and rejected peers that never close would tie up sockets.
 const LINGER: Duration = Duration::from_secs(1);
 
+/// This node's role in a connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Side {
+    Dialler,
+    Listener,
+}
+
 /// Converts an I/O error during the dial or the greeting.
 pub(crate) fn broken(error: &io::Error) -> ConnectError {
     if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) {
         return ConnectError::Gone;
     }
+
     ConnectError::Unreachable(match classify(error).class {
         Class::Peer(reason) => reason,
         Class::Route | Class::Family => UnreachableReason::NetworkUnreachable,
@@ -46,19 +58,18 @@ pub(crate) async fn greet(
     expected: Option<&Arc<str>>,
 ) -> Result<Established<Tcp>, ConnectError> {
     let mut secured = security.dial(stream, expected).await?;
+
     // A peer that rejects us may already have closed the connection, but its explanation can still
     // be read.
     let sent = write(&mut secured.stream, &own.encode()).await;
     let mut input = BytesMut::new();
-    let peer_preface = match read_preface(&mut secured.stream, &mut input, true).await {
-        Ok(peer_preface) => peer_preface,
-        Err(failed) => {
-            return Err(match sent {
-                Err(error) if matches!(failed, ConnectError::Gone) => broken(&error),
-                _ => failed,
-            });
-        }
+    let received = read_preface(&mut secured.stream, &mut input, Side::Dialler).await;
+    let peer_preface = match (received, sent) {
+        (Ok(peer_preface), _) => peer_preface,
+        (Err(ConnectError::Gone), Err(write_error)) => return Err(broken(&write_error)),
+        (Err(read_error), _) => return Err(read_error),
     };
+
     let (mut stream, node) = secured.verify_claim(peer_preface.node_id)?;
     if let Some(expected) = expected
         && expected != node.node_id()
@@ -66,6 +77,7 @@ pub(crate) async fn greet(
         send_goodbye(&mut stream, CloseCode::WrongNode, "").await;
         return Err(ConnectError::AnotherNode(Arc::clone(node.node_id())));
     }
+
     Ok(Established { node, dialled: Some(addr), wire: TcpWire::new(addr), stream: (stream, input) })
 }
 
@@ -78,9 +90,11 @@ pub(crate) async fn greet_client(
 ) -> Result<Established<Tcp>, ConnectError> {
     let mut secured = security.accept(stream).await?;
     let mut input = BytesMut::new();
-    let peer_preface = read_preface(&mut secured.stream, &mut input, false).await?;
+    let peer_preface = read_preface(&mut secured.stream, &mut input, Side::Listener).await?;
     let (mut stream, node) = secured.verify_claim(peer_preface.node_id)?;
+
     write(&mut stream, &own.encode()).await.map_err(|error| broken(&error))?;
+
     let mut remote = addr;
     if peer_preface.listens_on != 0 {
         // Record the peer's listening port. The connection comes from an ephemeral one.
@@ -98,12 +112,13 @@ async fn write(stream: &mut Stream, bytes: &[u8]) -> io::Result<()> {
 async fn read_preface(
     stream: &mut Stream,
     input: &mut BytesMut,
-    dialled_by_us: bool,
+    side: Side,
 ) -> Result<Preface, ConnectError> {
     read_some(stream, input).await?;
     if input.first() == Some(&GOODBYE) {
-        return Err(read_goodbye(stream, input, dialled_by_us).await);
+        return Err(read_goodbye(stream, input, side).await);
     }
+
     loop {
         match Preface::decode(input) {
             Ok(Some(preface)) => return Ok(preface),
@@ -113,11 +128,8 @@ async fn read_preface(
     }
 }
 
-async fn read_goodbye(
-    stream: &mut Stream,
-    input: &mut BytesMut,
-    dialled_by_us: bool,
-) -> ConnectError {
+/// Reads the goodbye frame that the peer sent instead of a preface, and converts it to an error.
+async fn read_goodbye(stream: &mut Stream, input: &mut BytesMut, side: Side) -> ConnectError {
     let mut decoder = Decoder::default();
     loop {
         match decoder.next(input) {
@@ -125,7 +137,7 @@ async fn read_goodbye(
                 return ConnectError::Unreachable(UnreachableReason::Busy);
             }
             Ok(Some(Received::Goodbye { code, reason })) => {
-                return match End::closed_by_peer(code, &reason, dialled_by_us) {
+                return match End::closed_by_peer(code, &reason, side == Side::Dialler) {
                     End::RejectedByPeer(reason) => ConnectError::RejectedByPeer(reason),
                     _ => ConnectError::Gone,
                 };
@@ -133,12 +145,14 @@ async fn read_goodbye(
             Ok(Some(_)) | Err(_) => return ConnectError::Malformed,
             Ok(None) => {}
         }
+
         if let Err(failed) = read_some(stream, input).await {
             return failed;
         }
     }
 }
 
+/// Appends at least one byte to `input`.
 async fn read_some(stream: &mut Stream, input: &mut BytesMut) -> Result<(), ConnectError> {
     input.reserve(FRAME_LIMIT + HEADER);
     match stream.read_buf(input).await {

@@ -1,4 +1,4 @@
-//! All that differs between operating systems: socket options, and the limit of open files.
+//! Platform-specific code: socket options, and the limit on open files.
 
 use std::io;
 use std::time::Duration;
@@ -6,12 +6,12 @@ use std::time::Duration;
 use socket2::{SockRef, Socket, TcpKeepalive};
 use tokio::net::TcpSocket;
 
-/// How many bytes the operating system buffers before sending them. A short message waits for at
-/// most this much of a long one: 3 ms at 100 Mbit/s. This does not reduce the throughput, because
-/// bytes in flight do not count.
+/// How many unsent bytes the operating system may buffer. A small message waits for at most this
+/// much of a large one: 3 ms at 100 Mbit/s. This does not reduce the throughput, because bytes in
+/// flight do not count.
 const UNSENT_LIMIT: u32 = 32 << 10;
 
-/// How many files and sockets this process may have open, if that is limited.
+/// Returns how many files and sockets this process may have open, if that is limited.
 pub(crate) fn open_files() -> Option<u64> {
     #[cfg(unix)]
     return rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
@@ -32,6 +32,7 @@ pub(crate) fn keep_alive(interval: Duration) -> TcpKeepalive {
     probes
 }
 
+/// Sets the maximum segment size of a socket that is not connected yet.
 #[cfg(any(target_os = "android", target_os = "linux"))]
 pub(crate) fn limit_segments(socket: &TcpSocket, size: u32) -> io::Result<()> {
     SockRef::from(socket).set_tcp_mss(size)
@@ -42,6 +43,7 @@ pub(crate) fn limit_segments(_: &TcpSocket, _: u32) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
+/// Limits the unsent data in the kernel to [`UNSENT_LIMIT`].
 #[cfg(any(target_os = "android", target_os = "linux"))]
 pub(crate) fn limit_unsent(socket: &SockRef<'_>) -> io::Result<()> {
     // Sandboxes that only resemble Linux may lack the option.
@@ -53,8 +55,9 @@ pub(crate) fn limit_unsent(socket: &SockRef<'_>) -> io::Result<()> {
     limit_buffer(socket)
 }
 
-/// The fallback without `TCP_NOTSENT_LOWAT`: a small send buffer limits the bytes ahead of a short
-/// message. It also limits the throughput of long links to 128 KiB per round trip.
+/// Limits the unsent data with a small send buffer, where `TCP_NOTSENT_LOWAT` is unavailable.
+///
+/// This also limits the throughput to 128 KiB per round trip.
 fn limit_buffer(socket: &SockRef<'_>) -> io::Result<()> {
     socket.set_send_buffer_size(UNSENT_LIMIT as usize * 4)
 }

@@ -40,6 +40,7 @@ impl Preface {
         let mut out = BytesMut::with_capacity(FIXED_LEN + self.node_id.len());
         out.put_slice(&MAGIC);
         out.put_u16(self.listens_on);
+
         // Longer ids were rejected when the transport was opened.
         let id = &self.node_id.as_bytes()[..self.node_id.len().min(MAX_NODE_ID_LEN)];
         out.put_u8(u8::try_from(id.len()).unwrap_or(u8::MAX));
@@ -49,19 +50,23 @@ impl Preface {
 
     /// Removes a preface from the received bytes, if it is complete.
     pub(crate) fn decode(input: &mut BytesMut) -> Result<Option<Preface>, NoPreface> {
-        let known = input.len().min(MAGIC.len());
-        if input[..known] != MAGIC[..known] {
+        // Reject another protocol at its first wrong byte, without waiting for more.
+        let available = input.len().min(MAGIC.len());
+        if input[..available] != MAGIC[..available] {
             return Err(NoPreface);
         }
+
         let Some(fixed) = input.first_chunk::<FIXED_LEN>() else { return Ok(None) };
         let [.., high, low, len] = *fixed;
         if len == 0 {
             return Err(NoPreface);
         }
+
         let end = FIXED_LEN + usize::from(len);
         let Some(id) = input.get(FIXED_LEN..end) else { return Ok(None) };
         let node_id = std::str::from_utf8(id).map_err(|_| NoPreface)?.into();
         let listens_on = u16::from_be_bytes([high, low]);
+
         let _ = input.split_to(end);
         Ok(Some(Preface { node_id, listens_on }))
     }

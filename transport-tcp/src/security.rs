@@ -1,4 +1,7 @@
-//! Connections with and without TLS.
+//! The optional TLS handshake of a connection, and the verification of its peer.
+//!
+//! Afterwards, both ends send a *preface* with their node id. Without TLS, that id is only a claim.
+//! With TLS, it must match the certificate.
 
 use std::io;
 use std::sync::Arc;
@@ -70,7 +73,7 @@ impl Secured {
 }
 
 impl Security {
-    /// This node's credentials, if any.
+    /// Returns this node's credentials, if any.
     #[cfg(feature = "tls")]
     pub(crate) fn tls(&self) -> Option<&NodeTls> {
         match self {
@@ -79,7 +82,7 @@ impl Security {
         }
     }
 
-    /// The handshake with a peer that we have dialled. `expected` must be at the other end.
+    /// Runs the handshake of an outgoing connection. `expected` must be at the other end, if given.
     pub(crate) async fn dial(
         &self,
         stream: TcpStream,
@@ -92,61 +95,75 @@ impl Security {
                 Ok(Secured::plain(stream))
             }
             #[cfg(feature = "tls")]
-            Self::Tls(tls) => {
-                let credentials = tls.current();
-                let leaf_epoch = credentials.leaf_epoch();
-                let rejection = RejectionSlot::default();
-                let config = {
-                    let rejection = rejection.clone();
-                    credentials.client_config_reporting(ALPN, move |error| rejection.put(error))
-                };
-                let connector = TlsConnector::from(Arc::new(config));
-                let stream = NoSigpipe(stream);
-                let mut hello = Vec::new();
-                let mut connecting =
-                    connector.connect_with(credentials.server_name(), stream, |session| {
-                        // Writing to memory cannot fail.
-                        let _ = session.write_tls(&mut hello);
-                    });
-                if let Some(NoSigpipe(stream)) = connecting.get_mut().filter(|_| !hello.is_empty())
-                    && is_turned_away(stream, &hello).await.map_err(|error| broken(&error))?
-                {
-                    return Err(ConnectError::Unreachable(UnreachableReason::Busy));
-                }
-                match connecting.into_fallible().await {
-                    Ok(stream) => {
-                        let role = PeerRole::Listener;
-                        let expected = expected.map(|node_id| &**node_id);
-                        verify_peer(tls, stream.into(), role, expected, leaf_epoch).await
-                    }
-                    Err((error, stream)) => Err(handshake_failed(&error, stream, &rejection).await),
-                }
-            }
+            Self::Tls(tls) => dial_tls(tls, stream, expected).await,
         }
     }
 
-    /// The handshake with a client.
+    /// Runs the handshake of an incoming connection.
     pub(crate) async fn accept(&self, stream: TcpStream) -> Result<Secured, ConnectError> {
         match self {
             Self::None => Ok(Secured::plain(stream)),
             #[cfg(feature = "tls")]
-            Self::Tls(tls) => {
-                let credentials = tls.current();
-                let leaf_epoch = credentials.leaf_epoch();
-                let rejection = RejectionSlot::default();
-                let config = {
-                    let rejection = rejection.clone();
-                    credentials.server_config_reporting(ALPN, move |error| rejection.put(error))
-                };
-                let accepting = TlsAcceptor::from(Arc::new(config)).accept(NoSigpipe(stream));
-                match accepting.into_fallible().await {
-                    Ok(stream) => {
-                        verify_peer(tls, stream.into(), PeerRole::Dialler, None, leaf_epoch).await
-                    }
-                    Err((error, stream)) => Err(handshake_failed(&error, stream, &rejection).await),
-                }
-            }
+            Self::Tls(tls) => accept_tls(tls, stream).await,
         }
+    }
+}
+
+#[cfg(feature = "tls")]
+async fn dial_tls(
+    tls: &NodeTls,
+    stream: TcpStream,
+    expected: Option<&Arc<str>>,
+) -> Result<Secured, ConnectError> {
+    let credentials = tls.current();
+    let leaf_epoch = credentials.leaf_epoch();
+    let rejection = RejectionSlot::default();
+    let config = {
+        let rejection = rejection.clone();
+        credentials.client_config_reporting(ALPN, move |error| rejection.put(error))
+    };
+
+    // Send the `ClientHello` ourselves, to see a "busy" response before rustls discards it.
+    let connector = TlsConnector::from(Arc::new(config));
+    let stream = NoSigpipe(stream);
+    let mut hello = Vec::new();
+    let mut connecting = connector.connect_with(credentials.server_name(), stream, |session| {
+        // Writing to memory cannot fail.
+        let _ = session.write_tls(&mut hello);
+    });
+    if let Some(NoSigpipe(stream)) = connecting.get_mut()
+        && !hello.is_empty()
+    {
+        let is_busy = is_turned_away(stream, &hello).await.map_err(|error| broken(&error))?;
+        if is_busy {
+            return Err(ConnectError::Unreachable(UnreachableReason::Busy));
+        }
+    }
+
+    match connecting.into_fallible().await {
+        Ok(stream) => {
+            let role = PeerRole::Listener;
+            let expected = expected.map(|node_id| &**node_id);
+            verify_peer(tls, stream.into(), role, expected, leaf_epoch).await
+        }
+        Err((error, stream)) => Err(handshake_failed(&error, stream, &rejection).await),
+    }
+}
+
+#[cfg(feature = "tls")]
+async fn accept_tls(tls: &NodeTls, stream: TcpStream) -> Result<Secured, ConnectError> {
+    let credentials = tls.current();
+    let leaf_epoch = credentials.leaf_epoch();
+    let rejection = RejectionSlot::default();
+    let config = {
+        let rejection = rejection.clone();
+        credentials.server_config_reporting(ALPN, move |error| rejection.put(error))
+    };
+
+    let accepting = TlsAcceptor::from(Arc::new(config)).accept(NoSigpipe(stream));
+    match accepting.into_fallible().await {
+        Ok(stream) => verify_peer(tls, stream.into(), PeerRole::Dialler, None, leaf_epoch).await,
+        Err((error, stream)) => Err(handshake_failed(&error, stream, &rejection).await),
     }
 }
 
@@ -160,8 +177,10 @@ async fn verify_peer(
     expected: Option<&str>,
     leaf_epoch: u64,
 ) -> Result<Secured, ConnectError> {
-    let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+    let (_, session) = stream.get_ref();
+    let chain = session.peer_certificates().unwrap_or_default().to_vec();
     let mut stream = Stream::Tls(Box::new(stream));
+
     // The credentials may have been replaced since the handshake started.
     match Proof::of(&tls.current(), chain, role, expected, leaf_epoch) {
         Ok(proof) => Ok(Secured { stream, proof: Some(proof) }),
@@ -180,6 +199,7 @@ async fn handshake_failed(
     rejection: &RejectionSlot,
 ) -> ConnectError {
     linger(stream).await;
+
     if let Some(error) = rejection.take() {
         return ConnectError::Identity(error);
     }
@@ -198,7 +218,8 @@ fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
     error.get_ref()?.downcast_ref()
 }
 
-/// Why the other end rejected our certificate, if it sent a TLS alert (RFC 8446, section 6).
+/// Returns why the other end rejected our certificate, if it sent a TLS alert (RFC 8446, section
+/// 6).
 #[cfg(feature = "tls")]
 pub(crate) fn alert(error: &io::Error) -> Option<ConnectError> {
     match tls_error(error)? {

@@ -28,6 +28,7 @@ pub(crate) fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
     }
     socket.set_nonblocking(true)?;
     platform::allow_rebinding(&socket)?;
+
     socket.bind(&addr.into())?;
     socket.listen(BACKLOG)?;
     TcpListener::from_std(socket.into())
@@ -46,11 +47,13 @@ pub(crate) async fn connect(
         from.set_port(0);
         socket.bind(from)?;
     }
+
     if let Some(size) = segments.size_for(addr)
         && let Err(error) = platform::limit_segments(&socket, size)
     {
         tracing::debug!(%addr, %error, "tcp: cannot limit the segment size");
     }
+
     error_queue::connect(socket, addr).await
 }
 

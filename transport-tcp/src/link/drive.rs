@@ -1,4 +1,7 @@
-//! The task of a connection.
+//! The task that reads and writes a connection, and closes it gracefully.
+//!
+//! The side that closes first sends a *goodbye* frame with its reason. Both sides then keep reading
+//! briefly, because closing a socket with unread bytes sends a reset, which can discard that frame.
 
 use std::time::Duration;
 
@@ -28,6 +31,8 @@ pub(crate) async fn drive<P: Protocol>(
     let (read_half, write_half) = split(stream);
     let mut reader = Reader::new(read_half, input);
     let mut writer = Writer::new(write_half);
+
+    // `end` is `None` if this node is closing the connection.
     let end = tokio::select! {
         end = reader.run(link, hub) => Some(end),
         error = writer.run(link, hub) => {
@@ -37,8 +42,10 @@ pub(crate) async fn drive<P: Protocol>(
         }
         () = link.wire.close_now.notified() => None,
     };
+
     let mut unsent = link.queue.close();
     unsent.extend(writer.unsent());
+
     let Some(end) = end else {
         close(&mut reader, &mut writer, link, hub).await;
         return (End::Orderly, unsent);
@@ -54,6 +61,7 @@ pub(crate) async fn drive<P: Protocol>(
         };
         let _ = timeout(CLOSE_TIMEOUT, closed).await;
     }
+
     (end, unsent)
 }
 
@@ -69,11 +77,12 @@ async fn close<P: Protocol, R, W>(
 {
     let Some((code, reason)) = link.wire.closing() else { return };
     let closed = async {
-        // If this fails, the peer notices the closed connection by itself.
+        // If this fails, the peer detects the closed connection by itself.
         let _ = writer.end(Some((code, &reason))).await;
         if code == CloseCode::Unanswered {
             return;
         }
+
         if code.is_rejection() {
             // Ignore what a rejected peer still sends, but read it: to close with unread bytes
             // would send a reset, which discards our explanation.
@@ -84,5 +93,6 @@ async fn close<P: Protocol, R, W>(
             reader.drain().await;
         }
     };
+
     let _ = timeout(CLOSE_TIMEOUT, closed).await;
 }

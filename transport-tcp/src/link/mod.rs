@@ -21,9 +21,11 @@ pub(crate) use drive::drive;
 /// leaves time for the pong. Much sooner, and most pushes would cost a ping.
 const PING_AFTER: Duration = Duration::from_millis(1_500);
 
+/// No ping is needed.
 const PING_NONE: u8 = 0;
+/// The writer has to send a ping.
 const PING_DUE: u8 = 1;
-/// One ping is enough until something arrives.
+/// A ping was sent. No other follows until something arrives.
 const PING_SENT: u8 = 2;
 
 pub(crate) type TcpLink<'a, W> = PartLink<'a, W, TcpWire>;
@@ -36,14 +38,17 @@ pub struct TcpWire {
     writing: AtomicBool,
     /// `PING_NONE`, `PING_DUE` or `PING_SENT`.
     ping: AtomicU8,
+    /// The writer has to answer a ping.
     pong_due: AtomicBool,
     /// The close code and explanation, if the connection is being closed.
     closing: Mutex<Option<(CloseCode, Box<str>)>>,
+    /// Wakes the connection's task after `closing` is set.
     close_now: Notify,
 }
 
 impl TcpWire {
-    /// `remote` is where the peer can be dialled, as far as it is known.
+    /// Creates the state of a connection. `remote` is where the peer can be dialled, as far as
+    /// known.
     pub(crate) fn new(remote: SocketAddr) -> Self {
         Self {
             remote,
@@ -60,6 +65,7 @@ impl TcpWire {
         self.swap_ping(PING_DUE, PING_SENT)
     }
 
+    /// Changes the ping state to `to` if it is `from`, and returns whether it did.
     fn swap_ping(&self, from: u8, to: u8) -> bool {
         self.ping.compare_exchange(from, to, Ordering::Relaxed, Ordering::Relaxed).is_ok()
     }
@@ -88,7 +94,13 @@ impl Wire for TcpWire {
 /// Pings the peer if it has not answered for a while.
 pub(crate) fn ping_if_silent(link: &TcpLink<'_, impl Wire>, now: Instant) {
     let is_silent = link.unanswered.elapsed(now).is_some_and(|silent| silent >= PING_AFTER);
-    if (is_silent || link.is_overdue()) && link.wire.swap_ping(PING_NONE, PING_DUE) {
+    if !is_silent && !link.is_overdue() {
+        return;
+    }
+
+    let became_due = link.wire.swap_ping(PING_NONE, PING_DUE);
+    if became_due {
+        // This wakes the writer.
         link.queue.filled.notify_one();
     }
 }
@@ -103,7 +115,7 @@ fn note_heard(link: &TcpLink<'_, impl Wire>) {
 /// Classifies a connection that the peer has closed without a goodbye.
 fn ended_abruptly(link: &TcpLink<'_, impl Wire>, name: &'static str) -> End {
     // An accepted connection that never carried data is no failure: the peer has dialled two of our
-    // addresses at once, and dropped the slower one.
+    // addresses concurrently, and dropped the slower connection.
     let has_lost_race = link.dialled.is_none() && !link.is_confirmed();
     if has_lost_race { End::Orderly } else { End::Lost(name) }
 }

@@ -27,17 +27,18 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) struct Reader<R> {
     half: R,
+    /// Received bytes that have not been decoded yet.
     input: BytesMut,
     decoder: Decoder,
 }
 
 impl<R: AsyncRead + Unpin> Reader<R> {
-    /// `input` has the bytes that were read during the handshake.
+    /// Creates a reader. `input` has the bytes that were left over from the handshake.
     pub(super) fn new(half: R, input: BytesMut) -> Self {
         Self { half, input, decoder: Decoder::default() }
     }
 
-    /// Receives messages until the connection ends. Dropping the future loses nothing.
+    /// Receives messages until the connection closes. This method is cancel-safe.
     pub(super) async fn run<P: Protocol>(
         &mut self,
         link: &TcpLink<'_, P::Wire>,
@@ -47,6 +48,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
             if let Err(end) = self.handle_frames(link, hub).await {
                 return end;
             }
+
             match self.read().await {
                 Err(end) => return end,
                 Ok(Err(error)) => return ended_abruptly(link, failure_name(&error)),
@@ -64,6 +66,8 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         let _ = drain(&mut self.half).await;
     }
 
+    /// Reads more bytes. The outer error means that the peer has stalled in the middle of a
+    /// message.
     async fn read(&mut self) -> Result<io::Result<usize>, End> {
         let is_idle = self.input.is_empty() && self.decoder.awaits().is_none();
         let reading = read_some(&mut self.half, &mut self.input);
@@ -73,6 +77,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         timeout(STALL_TIMEOUT, reading).await.map_err(|_| End::Malformed("too slow"))
     }
 
+    /// Handles all complete frames in `input`. An error is the reason for closing the connection.
     async fn handle_frames<P: Protocol>(
         &mut self,
         link: &TcpLink<'_, P::Wire>,
@@ -88,12 +93,14 @@ impl<R: AsyncRead + Unpin> Reader<R> {
                 }
                 Received::Ping => {
                     link.wire.pong_due.store(true, Ordering::Relaxed);
+                    // This wakes the writer.
                     link.queue.filled.notify_one();
                 }
                 Received::Pong => {}
             }
             charge_rate_limit(&link.bucket).await;
         }
+
         if self.input.is_empty() {
             // An idle connection has no buffer.
             self.input = BytesMut::new();
@@ -128,6 +135,7 @@ fn malformed(error: Malformed) -> End {
     End::Malformed("malformed frames")
 }
 
+/// Returns the name under which a read error is counted.
 fn failure_name(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::ConnectionReset => "reset by the peer",

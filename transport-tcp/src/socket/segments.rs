@@ -1,8 +1,9 @@
 //! Chooses the maximum segment size (MSS) of outgoing connections. It applies in both directions.
 //!
-//! Tunnels often drop long packets without telling the sender, and TCP then retransmits them for
-//! ever. So our segments are as short as QUIC's packets, which costs 1 % of an Ethernet link. After
-//! a connection has stalled, new connections to that address use the size that every path carries.
+//! Tunnels often drop large packets without notifying the sender, and TCP then retransmits them
+//! forever. So our segments are as small as QUIC's packets, which costs 1 % of an Ethernet link's
+//! bandwidth. After a connection has stalled, new connections to that address use a size that works
+//! on every path.
 
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
@@ -14,11 +15,13 @@ use chitchat_transport::connections::ConnectError;
 use lru::LruCache;
 use tokio::time::Instant;
 
-/// Makes packets of 1,228 bytes over IPv4, and 1,248 over IPv6, so TCP works on every path that
-/// carries QUIC. Longer segments would stall in some tunnels, and shorter ones spend more on
-/// headers.
+/// The default size, which gives packets of 1,228 bytes over IPv4, and 1,248 over IPv6.
+///
+/// TCP then works on every path that carries QUIC. Larger segments would stall in some tunnels, and
+/// smaller ones spend more on headers.
 const USUAL_MSS: u32 = 1_188;
-/// Makes IPv4 packets of 576 bytes (RFC 9293, section 3.7.1). Costs 8 % of an Ethernet link.
+/// The size after a stall, which gives IPv4 packets of 576 bytes (RFC 9293, section 3.7.1). It
+/// costs 8 % of an Ethernet link's bandwidth.
 const SAFE_MSS: u32 = 536;
 /// How long an address keeps the safe size. Most stalls have other causes than the MTU, so the
 /// usual size is then tried again. On a path that is really narrow, each such try stalls a
@@ -44,12 +47,14 @@ impl Default for Segments {
 }
 
 impl Segments {
-    /// The maximum segment size for a new connection, in bytes. `None` if it needs no limit.
+    /// Returns the maximum segment size for a new connection in bytes, or `None` for no limit.
     pub(crate) fn size_for(&self, addr: SocketAddr) -> Option<u32> {
         let has_stalled = self.lock().get(&addr).is_some_and(|at| at.elapsed() < SAFE_MSS_DURATION);
-        (!addr.ip().is_loopback()).then_some(if has_stalled { SAFE_MSS } else { USUAL_MSS })
+        let size = if has_stalled { SAFE_MSS } else { USUAL_MSS };
+        if addr.ip().is_loopback() { None } else { Some(size) }
     }
 
+    /// Records that a connection to `addr` has stalled.
     pub(crate) fn stalled(&self, addr: SocketAddr) {
         self.lock().put(addr, Instant::now());
     }
@@ -77,6 +82,7 @@ impl Segments {
 struct Handshake<'a> {
     segments: &'a Segments,
     addr: SocketAddr,
+    /// When the handshake began. `None` once it has succeeded, or the peer has reported being busy.
     waits_since: Option<Instant>,
 }
 
