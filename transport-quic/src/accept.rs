@@ -1,4 +1,4 @@
-//! Incoming connections.
+//! Accepts incoming QUIC connections, within the hub's limits on handshakes.
 
 use std::sync::Arc;
 
@@ -6,16 +6,20 @@ use chitchat_tls::PeerRole;
 use chitchat_transport::connections::__internal::Includes;
 use chitchat_transport::connections::{ConnectError, Established, Hub, RejectionSlot, Verdict};
 use chitchat_transport::{UnreachableReason, canonical};
-use quinn::{ConnectionId, Incoming, ServerConfig};
+use quinn::{ConnectionId, Incoming, ServerConfig, Side};
 
 use crate::ending::handshake_failed;
 use crate::protocol::{Listener, Quic, verify};
 use crate::quinn_tasks::guarded;
 use crate::socket::SteadySocket;
 
-/// A client's wait for its handshake. If this is dropped before it ends, the client is refused.
+/// A guard for the time that a client waits for its handshake.
+///
+/// If it is dropped without a call to [`end`](Self::end), the client was refused, and the socket
+/// must discard its retransmissions.
 struct Wait {
     socket: Option<Arc<SteadySocket>>,
+    /// The destination connection id of the client's first packets.
     first_id: ConnectionId,
 }
 
@@ -61,8 +65,10 @@ pub(crate) async fn listen<P: Includes<Quic>>(
     }
 }
 
+/// Runs the handshake of an incoming connection, and verifies its peer.
+///
 /// If this future is dropped before it is polled, quinn sends CONNECTION_REFUSED, which tells the
-/// client that this node is busy. That packet is much shorter than the one that it answers.
+/// client that this node is busy. That packet is much smaller than the one that it answers.
 async fn accept_handshake<P: Includes<Quic>>(
     hub: Arc<Hub<P>>,
     incoming: Incoming,
@@ -70,6 +76,7 @@ async fn accept_handshake<P: Includes<Quic>>(
     config: Arc<ServerConfig>,
 ) -> Result<Established<P>, ConnectError> {
     wait.end();
+
     let quic = hub.protocol.part();
     let credentials = quic.tls.current();
     let rejection = RejectionSlot::default();
@@ -77,10 +84,12 @@ async fn accept_handshake<P: Includes<Quic>>(
     config.crypto = quic.setup.server_crypto(&credentials, &rejection).map_err(|error| {
         ConnectError::Unreachable(UnreachableReason::Other(error.to_string().into()))
     })?;
+
     let (connecting, guard) = guarded(|| incoming.accept_with(Arc::new(config)));
     let handshake = async { connecting?.await };
     let connection =
-        handshake.await.map_err(|error| handshake_failed(&error, &rejection, false))?;
+        handshake.await.map_err(|error| handshake_failed(&error, &rejection, Side::Server))?;
+
     verify(quic, connection, guard, PeerRole::Dialler, None, None, credentials.leaf_epoch())
         .map(P::include)
 }

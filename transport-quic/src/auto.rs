@@ -66,10 +66,12 @@ impl AutoTransport {
         Ok(Self { quic: QuicTransport::with_config(identity, config)? })
     }
 
-    /// Not async, so that it is compiled here, and not again in each application.
+    /// Binds the sockets and starts the hub. This is not async, so that it is compiled here rather
+    /// than in each application.
     fn open_hub(mut self, options: OpenOptions) -> Result<(ConnectionSender, Inbox), OpenError> {
         let quic = self.quic.protocol(&options)?;
         let tcp = Tcp::with_tls(quic.tls.clone());
+
         let config = &mut self.quic.config;
         Tcp::apply_limits(&options.node_id, &mut config.connections)?;
         // Forged addresses must not be able to take all the handshakes that TCP's limit leaves.
@@ -79,6 +81,7 @@ impl AutoTransport {
         let bind_udp = |addr| BoundSocket::bind(addr, config.socket_buffer_bytes);
         let pairs = options.listen.iter().map(|addr| bind_both(*addr, &quic.sockets, bind_udp));
         let (bound, listeners): (Vec<_>, Vec<_>) = pairs.collect::<Result<_, _>>()?;
+
         let (sender, hub, inbox) = self.quic.start(Auto { quic, tcp }, options.node_id, bound)?;
         for listener in listeners {
             hub.spawn_essential(listen(Arc::clone(&hub), listener));
@@ -114,12 +117,14 @@ fn bind_both(
     }
 }
 
-/// Windows denies permission for a port that is reserved.
+/// Returns whether another port might work. Windows denies permission for a reserved port.
 fn concerns_port(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::AddrInUse | ErrorKind::PermissionDenied)
 }
 
-/// Names the protocol where it matters. Other errors keep their number, which selects the advice.
+/// Converts a bind error, and names the protocol if the port is the problem.
+///
+/// Other errors keep their number, which selects the advice in the message.
 fn bind_error(addr: SocketAddr, protocol: &str, mut error: io::Error) -> OpenError {
     if concerns_port(&error) {
         error = io::Error::new(error.kind(), format!("{protocol} port unavailable: {error}"));

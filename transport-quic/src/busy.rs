@@ -1,12 +1,12 @@
-//! Turns new clients away at the socket, before quinn sees their packets.
+//! Rejects (*turns away*) new clients under overload, before quinn sees their packets.
 //!
-//! quinn derives keys for each first packet, even to refuse it. A node that is short of CPU time would
-//! fall so far behind that every refusal came after its client had given up and dialled again, and
-//! the packets of its members would wait in the same queue.
+//! quinn derives keys for each Initial packet, even to refuse it. A node that is short of CPU time
+//! would fall so far behind that every refusal came after its client had timed out and dialled
+//! again, and the packets of its members would wait in the same queue.
 //!
-//! So the answer is a Version Negotiation packet (RFC 9000, section 17.2.1), which needs no keys. It
-//! lists QUIC version 1, so a client that does not know better ignores it, and a reserved version
-//! that means "busy".
+//! So the answer is a Version Negotiation packet (RFC 9000, section 17.2.1), which needs no keys.
+//! It lists a reserved version that means "busy". It also lists QUIC version 1, so that clients
+//! without this extension ignore it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -19,17 +19,24 @@ use tokio::time::Instant;
 pub(crate) const ISSUED_ID_LEN: usize = 8;
 /// The length of the connection id that a client makes up for its first packets.
 pub(crate) const FIRST_ID_LEN: usize = 20;
+/// The bit of a packet's first byte that marks a long header (RFC 9000, section 17.2).
+const LONG_HEADER_BIT: u8 = 0x80;
+/// The bits of that byte that hold the packet type, which is 0 for an Initial packet.
+const PACKET_TYPE_MASK: u8 = 0x30;
 const VERSION_1: [u8; 4] = [0, 0, 0, 1];
 /// Version 1, and one of those that are reserved for tests of the negotiation (RFC 9000, section 15).
 const BUSY_VERSIONS: [u8; 8] = [0, 0, 0, 1, 0xba, 0x5a, 0xba, 0x5a];
-/// Shorter datagrams begin no connection (RFC 9000, section 14.1). The answer has 43 bytes.
+/// The minimum size of a datagram that starts a connection (RFC 9000, section 14.1). The answer has
+/// only 43 bytes.
 const FIRST_DATAGRAM_LEN: usize = 1_200;
 
 /// A client that is turned away gets no further answer for this long. One that does not understand
 /// the answer then has another chance.
 const TURNED_AWAY_FOR: Duration = Duration::from_secs(2);
-/// A client repeats its first packets, and they may wait in the socket. So an admission lasts as long
-/// as a dial: to turn the client away later would waste the handshake that has begun.
+/// How long an admitted client's packets keep passing, which is as long as its dial may take.
+///
+/// A client retransmits its first packets, and they may wait in the socket. Turning it away then
+/// would waste the handshake that has begun.
 const ADMITTED_FOR: Duration = Duration::from_secs(10);
 /// Bounds the decisions, which are searched for each first packet.
 const MAX_DECISIONS: usize = 256;
@@ -45,27 +52,56 @@ struct LongHeader<'a> {
 
 impl LongHeader<'_> {
     fn parse(datagram: &[u8]) -> Option<LongHeader<'_>> {
+        /// Splits off a length-prefixed connection id.
         fn id(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
             let (len, rest) = bytes.split_first()?;
             rest.split_at_checked(usize::from(*len)).filter(|(id, _)| id.len() <= FIRST_ID_LEN)
         }
-        let (&first, rest) = datagram.split_first().filter(|(first, _)| *first & 0x80 != 0)?;
+
+        let (&first, rest) = datagram.split_first()?;
+        if first & LONG_HEADER_BIT == 0 {
+            return None;
+        }
+
         let (&version, rest) = rest.split_first_chunk()?;
         let (destination, rest) = id(rest)?;
         let (source, rest) = id(rest)?;
         Some(LongHeader { first, version, destination, source, rest })
     }
+
+    /// Returns whether this is an Initial packet of a new client.
+    ///
+    /// Packets of a running handshake, and of a client that has proved its address, have a
+    /// connection id that this node has issued.
+    fn is_from_new_client(&self) -> bool {
+        let is_initial = self.version == VERSION_1 && self.first & PACKET_TYPE_MASK == 0;
+        is_initial && self.destination.len() != ISSUED_ID_LEN
+    }
+
+    /// Builds the Version Negotiation packet that answers this one with "busy".
+    fn busy_answer(&self) -> Vec<u8> {
+        // A long header with version 0, followed by the two connection ids in swapped order.
+        let mut answer = vec![0xc0, 0, 0, 0, 0];
+        for id in [self.source, self.destination] {
+            answer.extend(u8::try_from(id.len()));
+            answer.extend(id);
+        }
+        answer.extend(BUSY_VERSIONS);
+        answer
+    }
 }
 
-/// The first connection id of the dial that this datagram turns away. Only a host on the path knows it.
+/// Returns the first connection id of our dial, if this datagram is a "busy" answer to it.
+///
+/// Only a host on the path can see that id, so no other can forge the answer.
 pub(crate) fn turned_away_dial(datagram: &[u8]) -> Option<ConnectionId> {
     let header = LongHeader::parse(datagram)?;
-    (header.version == [0; 4] && header.rest == BUSY_VERSIONS)
-        .then(|| ConnectionId::new(header.source))
+    let is_busy_answer = header.version == [0; 4] && header.rest == BUSY_VERSIONS;
+    is_busy_answer.then(|| ConnectionId::new(header.source))
 }
 
-/// Whether this is a handshake packet for a connection id that this node has issued. Its sender has
-/// then received a packet from this node.
+/// Returns whether this is a handshake packet for a connection id that this node has issued. Its
+/// sender has then received a packet from this node.
 pub(crate) fn is_handshake_response(datagram: &[u8]) -> bool {
     LongHeader::parse(datagram).is_some_and(|header| header.destination.len() == ISSUED_ID_LEN)
 }
@@ -73,10 +109,11 @@ pub(crate) fn is_handshake_response(datagram: &[u8]) -> bool {
 /// What to do with a datagram.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Action {
+    /// Pass it to quinn.
     Pass,
     /// Drop it, and send this to its sender.
     TurnAway(Vec<u8>),
-    /// Its sender has just been turned away, or this node is shutting down.
+    /// Drop it, because its sender has just been turned away, or this node is shutting down.
     Drop,
 }
 
@@ -100,6 +137,7 @@ struct Decision {
 }
 
 impl InitialFilter {
+    /// Records that the socket has no more datagrams waiting.
     pub(crate) fn note_empty(&mut self) {
         self.lag.record(false);
     }
@@ -109,59 +147,54 @@ impl InitialFilter {
         self.is_closed = true;
     }
 
-    /// quinn has refused a client that was admitted here. It would take that client's remaining
-    /// packets for a new one, and begin a handshake that nobody finishes.
+    /// Records that quinn has refused a client that was admitted here.
+    ///
+    /// quinn would treat that client's remaining packets as a new connection, and begin a handshake
+    /// that never finishes.
     pub(crate) fn note_refused(&mut self, id: ConnectionId) {
         if let Some(decision) = self.decisions.iter_mut().rfind(|decision| decision.id == id) {
             decision.is_turned_away = true;
         }
     }
 
-    /// `is_too_busy` decides about a new client. It is told whether this socket is behind.
+    /// Decides what to do with a received datagram.
+    ///
+    /// `is_too_busy` is called for each new client. Its argument is whether this socket has a
+    /// lasting backlog.
     pub(crate) fn check(
         &mut self,
         datagram: &[u8],
         is_too_busy: impl FnOnce(bool) -> bool,
     ) -> Action {
         self.lag.record(true);
-        // Packets of a handshake that has begun, and of a client that has proved its address, have a
-        // connection id that this node has issued.
-        let Some(header) = LongHeader::parse(datagram).filter(|header| {
-            let is_initial = header.version == VERSION_1 && header.first & 0x30 == 0;
-            is_initial
-                && header.destination.len() != ISSUED_ID_LEN
-                && datagram.len() >= FIRST_DATAGRAM_LEN
-        }) else {
+
+        let Some(header) = LongHeader::parse(datagram) else { return Action::Pass };
+        if !header.is_from_new_client() || datagram.len() < FIRST_DATAGRAM_LEN {
             return Action::Pass;
-        };
+        }
         if self.is_closed {
             return Action::Drop;
         }
+
         let now = Instant::now();
         while self.decisions.len() >= MAX_DECISIONS
             || self.decisions.front().is_some_and(|oldest| oldest.until <= now)
         {
             self.decisions.pop_front();
         }
+
         let id = ConnectionId::new(header.destination);
         if let Some(decision) = self.decisions.iter().rfind(|decision| decision.id == id)
             && now < decision.until
         {
             return if decision.is_turned_away { Action::Drop } else { Action::Pass };
         }
+
         let is_turned_away = is_too_busy(self.lag.is_overload(now));
         let until = now + if is_turned_away { TURNED_AWAY_FOR } else { ADMITTED_FOR };
         self.decisions.push_back(Decision { until, id, is_turned_away });
-        if !is_turned_away {
-            return Action::Pass;
-        }
-        let mut answer = vec![0xc0, 0, 0, 0, 0];
-        for id in [header.source, header.destination] {
-            answer.extend(u8::try_from(id.len()));
-            answer.extend(id);
-        }
-        answer.extend(BUSY_VERSIONS);
-        Action::TurnAway(answer)
+
+        if is_turned_away { Action::TurnAway(header.busy_answer()) } else { Action::Pass }
     }
 }
 

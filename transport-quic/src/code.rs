@@ -14,5 +14,5 @@ pub(crate) fn from_varint(code: VarInt) -> Option<CloseCode> {
 
 /// The sender has abandoned this message.
 pub(crate) const STREAM_CUT: VarInt = VarInt::from_u32(1);
-/// The receiver does not want this message: it is too long, too slow, or invalid.
+/// The receiver has rejected this message, because it is too large, too slow, or invalid.
 pub(crate) const STREAM_REJECTED: VarInt = VarInt::from_u32(2);

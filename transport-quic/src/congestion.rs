@@ -51,21 +51,23 @@ struct LenientCubic {
     first_window_left: u64,
     /// When the latest packet of the initial window was sent.
     first_window_until: Instant,
+    /// The counter behind [`acknowledgements`].
     acknowledgements: u64,
-    /// The unacknowledged bytes, and their maximum since the last congestion event.
+    /// The number of unacknowledged bytes.
     in_flight: u64,
+    /// The maximum of `in_flight` since the last congestion event.
     largest_flight: u64,
 }
 
 impl LenientCubic {
-    /// Whether slow start continues although no more data is waiting.
+    /// Returns whether slow start continues although no more data is waiting.
     fn may_grow(&self) -> bool {
         let threshold = self.metrics().ssthresh.unwrap_or(u64::MAX);
         self.window() < threshold.min(self.largest_flight.saturating_mul(2))
     }
 }
 
-/// A number that changes whenever the peer acknowledges a packet for the first time.
+/// Returns a number that changes whenever the peer acknowledges a packet for the first time.
 ///
 /// quinn tells only the controller. Its statistics also count repeated ACK frames, which keep
 /// arriving while all our packets are lost.
@@ -77,9 +79,10 @@ pub(crate) fn acknowledgements(connection: &Connection) -> u64 {
 impl Controller for LenientCubic {
     fn on_sent(&mut self, now: Instant, bytes: u64, packet: u64) {
         if self.first_window_left > 0 {
-            (self.first_window_left, self.first_window_until) =
-                (self.first_window_left.saturating_sub(bytes), now);
+            self.first_window_left = self.first_window_left.saturating_sub(bytes);
+            self.first_window_until = now;
         }
+
         self.in_flight = self.in_flight.saturating_add(bytes);
         self.largest_flight = self.largest_flight.max(self.in_flight);
         self.cubic.on_sent(now, bytes, packet);

@@ -3,15 +3,17 @@
 use chitchat_tls::IdentityError;
 use chitchat_transport::UnreachableReason;
 use chitchat_transport::connections::{ConnectError, End, RejectionSlot, alert_in_words};
-use quinn::{ConnectionError, TransportErrorCode};
+use quinn::{ConnectionError, Side, TransportErrorCode};
 
 use crate::code::from_varint;
 
 /// The TLS alert for a peer without a certificate (RFC 8446, section 6).
 const CERTIFICATE_REQUIRED: u8 = 116;
 
-/// Why a connection has ended. `confirmed` is true if the peer had accepted this node, and
-/// `dialled` if this node opened the connection.
+/// Classifies the error with which a connection closed.
+///
+/// `confirmed` is true if the peer had accepted this node, and `dialled` if this node opened the
+/// connection.
 pub(crate) fn end_of(error: &ConnectionError, confirmed: bool, dialled: bool) -> End {
     match error {
         // The part of this transport that closed it has already reported the reason.
@@ -40,26 +42,30 @@ pub(crate) fn end_of(error: &ConnectionError, confirmed: bool, dialled: bool) ->
     }
 }
 
-/// Why a handshake has failed. If our verifier rejected the peer's certificate, `rejection` has the
-/// reason.
+/// Classifies the error of a handshake in which this node had the role `side`.
+///
+/// If our verifier rejected the peer's certificate, `rejection` has the reason.
 pub(crate) fn handshake_failed(
     error: &ConnectionError,
     rejection: &RejectionSlot,
-    dialled: bool,
+    side: Side,
 ) -> ConnectError {
     if let Some(error) = rejection.take() {
         return ConnectError::Identity(error);
     }
+
     let required = TransportErrorCode::crypto(CERTIFICATE_REQUIRED);
     if matches!(error, ConnectionError::TransportError(error) if error.code == required) {
         // rustls calls no verifier if there is no certificate, so `rejection` is empty.
         return ConnectError::Identity(IdentityError::NoCertificate);
     }
+
     let refused = TransportErrorCode::CONNECTION_REFUSED;
     if matches!(error, ConnectionError::ConnectionClosed(close) if close.error_code == refused) {
         return ConnectError::Unreachable(UnreachableReason::Busy);
     }
-    match end_of(error, false, dialled) {
+
+    match end_of(error, false, side.is_client()) {
         End::RejectedByPeer(reason) => ConnectError::RejectedByPeer(reason),
         End::Orderly => ConnectError::Gone,
         End::Lost("timed out") => ConnectError::Unreachable(UnreachableReason::TimedOut),

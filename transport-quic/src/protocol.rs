@@ -1,4 +1,7 @@
 //! Implements [`Protocol`] for QUIC.
+//!
+//! All connections share the listening UDP sockets, so socket errors belong to no connection in
+//! particular. The [`Observer`] routes them to the affected dials, and to the hub.
 
 mod dial;
 mod mtu;
@@ -35,7 +38,7 @@ pub(crate) use dial::{dial, dial_afresh};
 /// peers fit if the host loses its address.
 const MAX_UNROUTABLE: usize = 1_024;
 
-/// A socket that is listened on.
+/// A listening socket, and its quinn endpoint.
 #[derive(Debug, Clone)]
 pub(crate) struct Listener {
     pub(crate) local: SocketAddr,
@@ -50,7 +53,7 @@ pub(crate) struct Quic {
     pub(crate) setup: Setup,
     pub(crate) quinn_tasks: Arc<QuinnTasks>,
     pub(crate) sockets: OpenSockets,
-    /// A counter: each long message holds a clone while it is being sent.
+    /// Counts the bulk messages that are being sent: each of them holds a clone.
     pub(crate) long_messages: Arc<()>,
     /// An MTU probe is running, or has just run. There is only one at a time.
     examines_mtu: AtomicBool,
@@ -62,7 +65,7 @@ pub(crate) struct Quic {
     unroutable: Mutex<HashSet<SocketAddr>>,
 }
 
-/// A running dial. It learns of a failure here, instead of timing out.
+/// A running dial, which can be failed early instead of timing out.
 #[derive(Debug)]
 struct Dial {
     addr: SocketAddr,
@@ -108,7 +111,7 @@ impl Quic {
             .map(|listener| listener.endpoint.clone())
     }
 
-    /// Resolves when a send to `addr` fails, or the dial with this first connection id is turned away.
+    /// Registers a dial. The receiver resolves if a send to `addr` fails, or the peer is busy.
     fn dial_failure(
         &self,
         first_id: ConnectionId,
@@ -134,6 +137,7 @@ impl Quic {
             }
             _ => return,
         };
+
         for (_, dial) in lock(&self.dials).extract_if(|_, dial| dial.addr == to) {
             dial.fail(reason.clone());
         }
@@ -167,18 +171,17 @@ impl<P: Includes<Quic>> SocketObserver for Observer<P> {
         self.0.upgrade().is_some_and(|hub| hub.turns_away(client, is_behind))
     }
 
-    fn turned_away(&self, dial: ConnectionId) {
-        if let Some(dial) =
-            self.0.upgrade().and_then(|hub| lock(&hub.protocol.part().dials).remove(&dial))
-        {
+    fn turned_away(&self, first_id: ConnectionId) {
+        let Some(hub) = self.0.upgrade() else { return };
+        let dial = lock(&hub.protocol.part().dials).remove(&first_id);
+        if let Some(dial) = dial {
             dial.fail(UnreachableReason::Busy);
         }
     }
 
     fn sends_trains(&self) -> bool {
-        self.0
-            .upgrade()
-            .is_some_and(|hub| Arc::strong_count(&hub.protocol.part().long_messages) > 1)
+        let Some(hub) = self.0.upgrade() else { return false };
+        Arc::strong_count(&hub.protocol.part().long_messages) > 1
     }
 
     fn recv_failed(&self, failure: Failure) {
@@ -204,6 +207,7 @@ pub(crate) fn verify(
     let chain =
         identity.and_then(|identity| identity.downcast::<Vec<CertificateDer<'static>>>().ok());
     let chain = chain.map(|chain| *chain).unwrap_or_default();
+
     // The credentials may have been replaced since the handshake started.
     match Proof::of(&quic.tls.current(), chain, role, expected, leaf_epoch) {
         Ok(proof) => Ok(Established {
@@ -225,6 +229,7 @@ pub(crate) fn look_after<P: Includes<Quic>>(hub: &Hub<P>, links: &Links<P::Wire>
     for (link, is_draining) in links {
         let Some(link) = P::part_link(link) else { continue };
         note_answers(&link);
+
         // On an accepted connection, we must send from the address that the peer dialled. If this
         // host has lost that address, retire the connection. The next message then dials the peer
         // from an address that we still have.

@@ -1,4 +1,4 @@
-//! Owns quinn's tasks, so that they can be ended.
+//! Owns quinn's tasks, so that they can be aborted.
 //!
 //! quinn runs one task for each connection. When the connection has ended, the task goes on for a
 //! while, to tell a peer that still sends that it is closed. Until then, it holds everything that
@@ -31,11 +31,11 @@ thread_local! {
     static GUARD: Cell<Option<oneshot::Receiver<()>>> = const { Cell::new(None) };
 }
 
-/// Belongs to a connection. A second after this is dropped, quinn's task for the connection ends,
-/// and its memory is free.
+/// Keeps quinn's task for a connection alive. A second after this is dropped, the task is stopped,
+/// and its memory is freed.
 #[derive(Debug)]
 pub(crate) struct ConnectionGuard {
-    /// Nothing is sent. The other end notices when this is dropped.
+    /// Nothing is sent. Dropping this wakes the receiver.
     _dropped: oneshot::Sender<()>,
 }
 
@@ -74,9 +74,12 @@ impl Runtime for QuinnTasks {
         } else {
             Box::pin(future.with_subscriber(Dispatch::none()))
         };
+
         let mut tasks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // Remove finished tasks, so that they do not pile up.
         while tasks.try_join_next().is_some() {}
+
+        // An endpoint's task has no guard.
         let Some(guard) = GUARD.take() else {
             tasks.spawn(future);
             return;

@@ -1,4 +1,4 @@
-//! The key for stateless resets. With it, a restarted node can tell its peers at once that the
+//! The key for stateless resets. With it, a restarted node can immediately tell its peers that the
 //! connections of its previous run are gone (RFC 9000, section 10.3).
 
 use std::fmt;
@@ -23,12 +23,14 @@ pub(crate) struct ResetKey {
 }
 
 impl ResetKey {
-    /// For the socket that listens at `local`. `None` if the crypto provider has no cipher suite of
-    /// TLS 1.3, which QUIC requires.
+    /// Derives the key for the socket that listens at `local`.
+    ///
+    /// Returns `None` if the crypto provider has no TLS 1.3 cipher suite, which QUIC requires.
     pub(crate) fn new(tls: &NodeTls, local: SocketAddr) -> Option<Self> {
         let client = tls.current().client_config(b"");
         let mut suites = client.crypto_provider().cipher_suites.iter();
         let hkdf = suites.find_map(|suite| suite.tls13())?.hkdf_provider;
+
         let secret = tls.secret(format!("{LABEL} {local}").as_bytes());
         Some(Self { hkdf, key: OkmBlock::new(&secret) })
     }

@@ -7,7 +7,6 @@ use chitchat_tls::Credentials;
 use chitchat_transport::connections::RejectionSlot;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{ClientConfig, EndpointConfig, IdleTimeout, ServerConfig, TransportConfig, VarInt};
-
 use quinn_proto::RandomConnectionIdGenerator;
 
 use crate::busy::ISSUED_ID_LEN;
@@ -41,8 +40,10 @@ const DATAGRAM_RECEIVE_BUFFER: usize = 128 << 10;
 /// would take a second, which is longer than a gossip interval; with this, it takes 300 ms. A much
 /// lower value would repeat handshake packets needlessly on ordinary long links.
 const INITIAL_RTT: Duration = Duration::from_millis(100);
-/// The same towards a peer that was busy. It answers late, and has to read each repetition. With this,
-/// the first comes after 1.8 s, when the wait in its line is over.
+/// The initial round-trip time for a peer that was busy.
+///
+/// Such a peer answers late, and has to read each retransmission. With this value, the first comes
+/// after 1.8 s, which is longer than the peer lets a client wait.
 const INITIAL_RTT_IF_BUSY: Duration = Duration::from_millis(600);
 /// An overtaken packet counts as lost this many round trips after it was sent. This replaces the
 /// usual rule of three later acknowledged packets. Some paths reorder packets, and each false loss
@@ -83,7 +84,10 @@ impl Setup {
         }
     }
 
-    /// For one dial. If the peer's certificate is rejected, `rejection` has the reason.
+    /// Returns the configuration for one dial.
+    ///
+    /// If the peer's certificate is rejected, the reason is stored in `rejection`. `was_busy` is
+    /// whether the peer refused the previous dial because of overload.
     pub(crate) fn client(
         &self,
         credentials: &Credentials,
@@ -95,16 +99,14 @@ impl Setup {
             credentials.client_config_reporting(ALPN, move |error| rejection.put(error))
         };
         let crypto = QuicClientConfig::try_from(crypto).map_err(|_| NoCipherSuite)?;
+
+        let transport = if was_busy { &self.dialling_busy } else { &self.dialling };
         let mut config = ClientConfig::new(Arc::new(crypto));
-        config.transport_config(Arc::clone(if was_busy {
-            &self.dialling_busy
-        } else {
-            &self.dialling
-        }));
+        config.transport_config(Arc::clone(transport));
         Ok(config)
     }
 
-    /// The configuration of a listening endpoint. For each client, clone it and add
+    /// Returns the configuration of a listening endpoint. For each client, clone it and add
     /// [`Self::server_crypto`].
     pub(crate) fn server(&self, credentials: &Credentials) -> Result<ServerConfig, NoCipherSuite> {
         let crypto = self.server_crypto(credentials, &RejectionSlot::default())?;
@@ -117,7 +119,8 @@ impl Setup {
         Ok(config)
     }
 
-    /// For one client. If its certificate is rejected, `rejection` has the reason.
+    /// Returns the TLS configuration for one client. If its certificate is rejected, the reason is
+    /// stored in `rejection`.
     pub(crate) fn server_crypto(
         &self,
         credentials: &Credentials,
@@ -142,6 +145,7 @@ impl Setup {
 
 fn transport(config: &QuicConfig, keep_alive: Option<Duration>) -> TransportConfig {
     let idle = u32::try_from(config.connections.idle_timeout.as_millis()).unwrap_or(u32::MAX);
+
     let mut transport = TransportConfig::default();
     transport
         .max_concurrent_uni_streams(VarInt::from_u32(MAX_STREAMS))

@@ -1,5 +1,8 @@
-//! The UDP socket for a quinn endpoint. It hides operating system errors from quinn, which would
-//! give up the endpoint, or log each of them.
+//! The UDP socket for a quinn endpoint.
+//!
+//! It hides operating system errors from quinn, which would give up the endpoint, or log each of
+//! them, and reports them to a [`SocketObserver`] instead. Under overload, it also filters out new
+//! clients. A *train* is a batch of datagrams that the kernel handles as one buffer (GSO and GRO).
 
 use std::fmt;
 use std::io::{self, IoSliceMut};
@@ -43,15 +46,16 @@ pub(crate) trait SocketObserver: Send + Sync + 'static {
     fn responded(&self, from: SocketAddr);
     /// A datagram could not be sent, and is lost.
     fn send_failed(&self, to: SocketAddr, failure: Failure);
-    /// The host at this address says that nobody listens there.
+    /// The host at this address reports that the port is closed.
     fn refused(&self, addr: SocketAddr);
-    /// Whether to turn a new client away. `is_behind` is true if datagrams wait long in the socket.
+    /// Returns whether to reject a new client. `is_behind` is whether the socket has a lasting
+    /// backlog.
     fn turns_away(&self, client: SocketAddr, is_behind: bool) -> bool;
     /// The peer of the dial with this first connection id is busy.
     fn turned_away(&self, dial: ConnectionId);
     /// Receiving failed, and will continue.
     fn recv_failed(&self, failure: Failure);
-    /// Whether there is enough bulk to pass several datagrams to the kernel at once (GSO).
+    /// Returns whether there is enough bulk data to send datagrams in batches (GSO).
     fn sends_trains(&self) -> bool;
 }
 
@@ -63,13 +67,14 @@ pub(crate) struct BoundSocket {
 }
 
 impl BoundSocket {
-    /// Binds an address.
+    /// Binds `addr`, and requests buffers of `buffer_bytes`. With 0, the system's defaults apply.
     pub(crate) fn bind(addr: SocketAddr, buffer_bytes: usize) -> io::Result<Self> {
         let socket = Socket::new(Domain::for_address(addr), Type::DGRAM, Some(Protocol::UDP))?;
         if addr.is_ipv6() {
             // IPv4 has its own socket.
             socket.set_only_v6(true)?;
         }
+
         if buffer_bytes > 0 {
             // Best effort: the host may not allow this size.
             for granted in [
@@ -81,6 +86,7 @@ impl BoundSocket {
                 }
             }
         }
+
         socket.set_nonblocking(true)?;
         socket.bind(&addr.into())?;
         let socket: std::net::UdpSocket = socket.into();
@@ -99,9 +105,11 @@ pub(crate) struct SteadySocket {
     _open: OpenSocket,
 }
 
+/// The state of the receiving direction.
 #[derive(Default)]
 struct Receiving {
     filter: InitialFilter,
+    /// The remainder of a train that did not fit into quinn's buffers.
     rest: Option<Rest>,
     errors_in_a_row: u32,
     pause: Option<Pin<Box<Sleep>>>,
@@ -121,6 +129,7 @@ impl SteadySocket {
         if let Err(error) = error_queue::enable(&io) {
             tracing::debug!(addr = %bound.local, %error, "cannot ask for ICMP errors");
         }
+
         let _open = sockets.add();
         Ok(Self { io, state, observer, receiving: Mutex::default(), _open })
     }
@@ -143,10 +152,13 @@ impl SteadySocket {
         });
         let Poll::Ready(is_open) = waiting.as_mut().poll(cx) else { return };
         receiving.icmp_error = None;
+
         let errors = std::iter::from_fn(|| error_queue::next(&self.io)).take(ERRORS_AT_ONCE);
         for late in errors.filter(error_queue::LateError::is_refusal) {
             self.observer.refused(late.addr);
         }
+
+        // Poll again, to register for the next error.
         if is_open {
             cx.waker().wake_by_ref();
         }
@@ -168,6 +180,7 @@ impl SteadySocket {
                 ready!(pause.as_mut().poll(cx));
                 receiving.pause = None;
             }
+
             let received = match ready!(self.io.poll_recv_ready(cx)) {
                 Ok(()) => self.io.try_io(Interest::READABLE, || {
                     receive(&self.state, (&*self.io).into(), bufs, meta)
@@ -176,24 +189,28 @@ impl SteadySocket {
             };
             match received {
                 Ok((count, rest)) => {
-                    (receiving.errors_in_a_row, receiving.rest) = (0, rest);
+                    receiving.errors_in_a_row = 0;
+                    receiving.rest = rest;
                     break count;
                 }
-                Err(error) => self.survive(receiving, classify(&error)),
+                Err(error) => self.handle_recv_error(receiving, classify(&error)),
             }
         };
+
         for (buffer, meta) in bufs.iter().zip(&mut meta[..count]) {
             self.filter(&mut receiving.filter, buffer, meta);
         }
         Poll::Ready(count)
     }
 
-    fn survive(&self, receiving: &mut Receiving, failure: Failure) {
+    /// Reports a receive error, and pauses if there are too many in a row.
+    fn handle_recv_error(&self, receiving: &mut Receiving, failure: Failure) {
         if failure.class == Class::WouldBlock {
             receiving.filter.note_empty();
             receiving.errors_in_a_row = 0;
             return;
         }
+
         self.observer.recv_failed(failure);
         receiving.errors_in_a_row += 1;
         if receiving.errors_in_a_row >= ERRORS_IN_A_ROW {
@@ -202,7 +219,7 @@ impl SteadySocket {
         }
     }
 
-    /// Empties a buffer if it comes from a new client for which this node is too busy.
+    /// Reports responses to our dials, and empties the buffer if it is from a rejected client.
     fn filter(&self, filter: &mut InitialFilter, buffer: &[u8], meta: &mut RecvMeta) {
         // The datagrams of a buffer have one sender, so the first stands for all.
         let datagram = buffer.get(..meta.len.min(meta.stride)).unwrap_or_default();
@@ -212,6 +229,7 @@ impl SteadySocket {
         if let Some(dial) = turned_away_dial(datagram) {
             self.observer.turned_away(dial);
         }
+
         let is_too_busy = |is_behind| self.observer.turns_away(canonical(meta.addr), is_behind);
         match filter.check(datagram, is_too_busy) {
             Action::Pass => return,
@@ -227,6 +245,7 @@ impl SteadySocket {
                 });
             }
         }
+
         meta.len = 0;
     }
 
@@ -237,8 +256,9 @@ impl SteadySocket {
         self.io.try_io(Interest::WRITABLE, || self.state.try_send((&*self.io).into(), &unmarked))
     }
 
-    /// Whether the runtime believes that the socket is writable. After any ICMP error it believes
-    /// that for ever, even while the send buffer is full.
+    /// Returns whether the runtime considers the socket writable.
+    ///
+    /// After any ICMP error it always does, even while the send buffer is full.
     fn seems_writable(&self) -> bool {
         self.io.try_io(Interest::WRITABLE, || Ok(())).is_ok()
     }
@@ -268,6 +288,7 @@ impl AsyncUdpSocket for SteadySocket {
                 Err(_) => sent = self.send(transmit),
             }
         }
+
         let Err(error) = sent else { return Ok(()) };
         let failure = classify_send(&error);
         match failure.class {
@@ -296,6 +317,7 @@ impl AsyncUdpSocket for SteadySocket {
         if error_queue::EXISTS {
             self.poll_icmp_errors(&mut receiving, cx);
         }
+
         // quinn reads for only 50 µs before it lets all other tasks run, but it takes a whole batch.
         // With a single datagram per batch, a node on a busy runtime would fall behind its peers.
         let mut filled = ready!(self.poll_train(&mut receiving, cx, bufs, meta));
@@ -305,7 +327,8 @@ impl AsyncUdpSocket for SteadySocket {
             && let Poll::Ready(count) =
                 self.poll_train(&mut receiving, cx, &mut bufs[filled..], &mut meta[filled..])
         {
-            (filled, was_single) = (filled + count, count == 1);
+            filled += count;
+            was_single = count == 1;
         }
         Poll::Ready(Ok(filled))
     }
@@ -342,6 +365,7 @@ impl UdpPoller for Writable {
             self.waiting = None;
             return Poll::Ready(Ok(()));
         }
+
         let socket = Arc::clone(&self.socket);
         let waiting =
             self.waiting.get_or_insert_with(|| Box::pin(async move { socket.io.writable().await }));

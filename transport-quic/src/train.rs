@@ -1,8 +1,9 @@
 //! Receives datagrams into a buffer that all sockets of a thread share.
 //!
-//! With GRO, the kernel may deliver up to 64 datagrams at once, called a train here. quinn
-//! therefore gives each endpoint room for 32 trains, which is 3 MB, and a burst of messages touches
-//! most of it. With the shared buffer, an endpoint needs room for only one train.
+//! With generic receive offload (GRO), the kernel may deliver up to 64 datagrams in one call, which
+//! is called a *train* here. quinn therefore gives each endpoint room for 32 trains, which is 3 MB,
+//! and a burst of messages touches most of it. With the shared buffer, an endpoint needs room for
+//! only one train.
 
 use std::cell::RefCell;
 use std::io::{self, IoSliceMut};
@@ -16,23 +17,27 @@ thread_local! {
     static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
-/// How many datagrams each of quinn's [`BATCH_SIZE`] buffers needs room for, so that together they
-/// hold a train.
+/// Returns how many datagrams each of quinn's [`BATCH_SIZE`] buffers needs room for, so that
+/// together they hold a train.
 pub(crate) fn datagrams_per_buffer(state: &UdpSocketState) -> usize {
     state.gro_segments().div_ceil(BATCH_SIZE)
 }
 
 /// The end of a train, for which the buffers had no room.
-pub(crate) struct Rest(Vec<u8>, RecvMeta);
+pub(crate) struct Rest {
+    datagrams: Vec<u8>,
+    meta: RecvMeta,
+}
 
 impl Rest {
-    /// Returns the number of buffers that now contain it.
+    /// Copies the datagrams into `buffers`, and returns how many buffers it filled.
     pub(crate) fn deliver(self, buffers: &mut [IoSliceMut<'_>], metas: &mut [RecvMeta]) -> usize {
-        distribute(&self.0, self.1, buffers, metas).0
+        let (filled, _) = distribute(&self.datagrams, self.meta, buffers, metas);
+        filled
     }
 }
 
-/// Receives a train, and returns the number of buffers that contain it.
+/// Receives a train. Returns the number of filled buffers, and the part that did not fit.
 pub(crate) fn receive(
     state: &UdpSocketState,
     socket: UdpSockRef<'_>,
@@ -42,15 +47,19 @@ pub(crate) fn receive(
     BUFFER.with_borrow_mut(|train| {
         train.resize(MAX_LEN, 0);
         let mut meta = [RecvMeta::default()];
-        if state.recv(socket, &mut [IoSliceMut::new(train)], &mut meta)? == 0 {
+        let received = state.recv(socket, &mut [IoSliceMut::new(train)], &mut meta)?;
+        if received == 0 {
             return Ok((0, None));
         }
+
         let [meta] = meta;
         Ok(distribute(train.get(..meta.len).unwrap_or_default(), meta, buffers, metas))
     })
 }
 
-/// Copies whole datagrams into each buffer. Drops those that are longer than quinn has announced.
+/// Copies as many whole datagrams as fit into each buffer, and drops any that exceed a buffer.
+///
+/// Returns the number of filled buffers, and the part of the train that is left over.
 fn distribute(
     mut train: &[u8],
     meta: RecvMeta,
@@ -59,18 +68,22 @@ fn distribute(
 ) -> (usize, Option<Rest>) {
     let mut filled = 0;
     for (buffer, part) in buffers.iter_mut().zip(metas) {
+        // All datagrams of a train have `stride` bytes, except that the last may be smaller.
         let room = buffer.len() - buffer.len() % meta.stride.max(1);
         let (datagrams, rest) = train.split_at(room.min(train.len()));
         let Some(target) = buffer.get_mut(..datagrams.len()) else { break };
         if datagrams.is_empty() {
             return (filled, None);
         }
+
         target.copy_from_slice(datagrams);
         *part = RecvMeta { len: datagrams.len(), ..meta };
         train = rest;
         filled += 1;
     }
-    (filled, (!train.is_empty()).then(|| Rest(train.to_vec(), meta)))
+
+    let rest = (!train.is_empty()).then(|| Rest { datagrams: train.to_vec(), meta });
+    (filled, rest)
 }
 
 #[cfg(test)]

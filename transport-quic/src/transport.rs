@@ -69,7 +69,8 @@ impl Transport for QuicTransport {
 }
 
 impl QuicTransport {
-    /// Not async, so that it is compiled here, and not again in each application.
+    /// Binds the sockets and starts the hub. This is not async, so that it is compiled here rather
+    /// than in each application.
     fn open_hub(
         self,
         options: OpenOptions,
@@ -83,7 +84,8 @@ impl QuicTransport {
         self.start(quic, options.node_id, bound)
     }
 
-    /// Checks the options, and that the certificate belongs to their node.
+    /// Creates the protocol's state, after checking the options, and that the certificate belongs
+    /// to their node.
     pub(crate) fn protocol(&self, options: &OpenOptions) -> Result<Quic, OpenError> {
         options.check_listen()?;
         let tls =
@@ -103,15 +105,18 @@ impl QuicTransport {
         let sockets = protocol.part().sockets.clone();
         let (hub, inbox) =
             Hub::new(protocol, connections, node_id, locals, sockets, max_unproven_handshakes);
+
         let quic = hub.protocol.part();
         let server = Arc::new(quic.setup.server(&quic.tls.current()).map_err(config_error)?);
         let sender = ConnectionSender::start(Arc::clone(&hub))?;
+
         let mut listeners = Vec::new();
         for socket in bound {
             let local = socket.local;
             let bind_error = |error| OpenError::Bind { addr: local, error };
             let reset_key = ResetKey::new(&quic.tls, local);
             let reset_key = reset_key.ok_or(NoCipherSuite).map_err(config_error)?;
+
             let observer = Arc::new(Observer(Arc::downgrade(&hub)));
             let socket =
                 Arc::new(SteadySocket::new(socket, observer, &quic.sockets).map_err(bind_error)?);
@@ -123,6 +128,7 @@ impl QuicTransport {
             );
             listeners.push(Listener { local, endpoint: endpoint.map_err(bind_error)?, socket });
         }
+
         quic.set_listeners(listeners.clone());
         for listener in listeners {
             hub.spawn_essential(listen(Arc::clone(&hub), listener, Arc::clone(&server)));

@@ -15,12 +15,14 @@ use tokio::time::Instant;
 use crate::link::{QuicWire, drive};
 use crate::protocol::{self as quic, Quic};
 
+/// QUIC as the preferred protocol, with TCP as its fallback.
 #[derive(Debug)]
 pub(super) struct Auto {
     pub(super) quic: Quic,
     pub(super) tcp: Tcp,
 }
 
+/// The state of a connection over one of the two protocols.
 #[derive(Debug)]
 pub(super) enum Either<Q, T> {
     Quic(Q),

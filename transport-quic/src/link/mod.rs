@@ -1,4 +1,7 @@
 //! One QUIC connection: the state that tasks share, and the task that drives it.
+//!
+//! The hub closes a connection on which messages stay *unanswered*. Over QUIC, any new
+//! acknowledgement from the peer counts as an answer.
 
 mod drive;
 mod read;
@@ -54,7 +57,7 @@ impl Wire for QuicWire {
         canonical(self.connection.remote_address())
     }
 
-    /// Everything has been sent, and all streams have been acknowledged.
+    /// Returns whether everything has been sent, and all streams have been acknowledged.
     fn is_flushed(&self) -> bool {
         self.in_flight.load(Ordering::Relaxed) == 0
             && self.connection.datagram_send_buffer_space() >= self.empty_buffer_space
@@ -77,6 +80,7 @@ impl Wire for QuicWire {
 fn note_sent(link: &QuicLink<'_, impl Wire>) {
     // End an answered wait first. Otherwise its answer would count for this message too.
     note_answers(link);
+
     if !link.unanswered.holds() {
         let so_far = acknowledgements(&link.wire.connection);
         link.wire.acknowledged_before.store(so_far, Ordering::Relaxed);

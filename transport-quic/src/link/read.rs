@@ -1,4 +1,5 @@
-//! Reads a message from a stream: its length in four bytes, the message, and the end.
+//! Reads a message from a stream, which holds a length (4 bytes, big endian) and exactly that many
+//! bytes.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -37,7 +38,7 @@ pub(super) enum NoMessage {
 /// What the incoming streams of a connection share.
 #[derive(Debug)]
 pub(super) struct Inflow {
-    /// Limits the bytes of long messages that are received at the same time.
+    /// Limits the total size of the bulk messages (above 16 KiB) that are being received.
     room: Semaphore,
     /// Bytes received on all streams so far. Wraps around.
     arrived: AtomicUsize,
@@ -53,14 +54,19 @@ impl Inflow {
         let mut reading = pin!(reading);
         loop {
             let before = self.arrived.load(Ordering::Relaxed);
-            let read = timeout(STALL_TIMEOUT, &mut reading).await.ok();
-            if read.is_some() || self.arrived.load(Ordering::Relaxed) == before {
-                return read;
+            if let Ok(output) = timeout(STALL_TIMEOUT, &mut reading).await {
+                return Some(output);
+            }
+
+            let has_stalled = self.arrived.load(Ordering::Relaxed) == before;
+            if has_stalled {
+                return None;
             }
         }
     }
 }
 
+/// Reads the message of a stream. On an error, asks the peer to stop sending it.
 pub(super) async fn read_message(
     mut stream: RecvStream,
     inflow: Arc<Inflow>,
@@ -81,10 +87,12 @@ async fn read(stream: &mut RecvStream, inflow: &Inflow) -> Result<Bytes, NoMessa
     if len > MESSAGE_LIMIT {
         return Err(NoMessage::Malformed);
     }
-    // Short messages need no permits, so they never wait for long ones. The limit on streams bounds
+
+    // Small messages need no permits, so they never wait for bulk. The limit on streams bounds
     // their memory.
     let permits = if len > BULK_FROM { u32::try_from(len).unwrap_or(u32::MAX) } else { 0 };
     let _room = inflow.room.acquire_many(permits).await.map_err(|_| NoMessage::Cut)?;
+
     let mut message = BytesMut::with_capacity(len.min(MAX_INITIAL_CAPACITY));
     while message.len() < len {
         let chunk = stream.read_chunk(len - message.len(), true).await;
@@ -92,6 +100,8 @@ async fn read(stream: &mut RecvStream, inflow: &Inflow) -> Result<Bytes, NoMessa
         inflow.arrived.fetch_add(chunk.bytes.len(), Ordering::Relaxed);
         message.extend_from_slice(&chunk.bytes);
     }
+
+    // The stream must end here.
     match stream.read_chunk(1, true).await {
         Ok(None) => Ok(message.freeze()),
         Ok(Some(_)) => Err(NoMessage::Malformed),

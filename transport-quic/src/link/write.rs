@@ -20,19 +20,19 @@ impl Drop for CutOnDrop {
     }
 }
 
-/// Sends a message, and waits until all of it is acknowledged. False if the connection ended, or
-/// the peer did not want the message.
+/// Sends a message with a length prefix, and waits until all of it is acknowledged.
+///
+/// Returns `false` if the connection closed, or the peer rejected the message.
 pub(super) async fn send_message(connection: Connection, message: Bytes, priority: i32) -> bool {
     let Ok(len) = u32::try_from(message.len()) else { return false };
     let Ok(stream) = connection.open_uni().await else { return false };
     let mut stream = CutOnDrop { stream, complete: false };
+
     let mut chunks = [Bytes::copy_from_slice(&len.to_be_bytes()), message];
-    if stream.stream.set_priority(priority).is_err()
-        || stream.stream.write_all_chunks(&mut chunks).await.is_err()
-        || stream.stream.finish().is_err()
-    {
-        return false;
-    }
+    let Ok(()) = stream.stream.set_priority(priority) else { return false };
+    let Ok(()) = stream.stream.write_all_chunks(&mut chunks).await else { return false };
+    let Ok(()) = stream.stream.finish() else { return false };
+
     stream.complete = true;
     matches!(stream.stream.stopped().await, Ok(None))
 }

@@ -1,4 +1,4 @@
-//! Outgoing connections.
+//! Opens outgoing QUIC connections.
 
 use std::error::Error;
 use std::net::SocketAddr;
@@ -8,7 +8,7 @@ use chitchat_tls::PeerRole;
 use chitchat_transport::UnreachableReason;
 use chitchat_transport::connections::__internal::Includes;
 use chitchat_transport::connections::{ConnectError, Established, Hub, RejectionSlot};
-use quinn::Endpoint;
+use quinn::{Endpoint, Side};
 use quinn_proto::{ConnectionIdGenerator as _, RandomConnectionIdGenerator};
 
 use crate::busy::FIRST_ID_LEN;
@@ -34,9 +34,12 @@ pub(crate) async fn dial<P: Includes<Quic>>(
 ) -> Result<Established<P>, ConnectError> {
     let local = hub.local_for(addr).ok_or(NO_SOCKET)?;
     let endpoint = hub.protocol.part().endpoint(local).ok_or(NO_SOCKET)?;
-    if hub.connections().backoffs.in_a_row(addr) > 0 {
+
+    let has_failed_before = hub.connections().backoffs.in_a_row(addr) > 0;
+    if has_failed_before {
         mtu::examine(hub, local, addr);
     }
+
     connect(hub, &endpoint, addr, expected).await
 }
 
@@ -61,9 +64,12 @@ async fn connect<P: Includes<Quic>>(
     let credentials = quic.tls.current();
     let rejection = RejectionSlot::default();
     let mut config = quic.setup.client(&credentials, &rejection, was_busy).map_err(dial_error)?;
+
+    // Choose the first connection id here, so that a "busy" answer can be matched to this dial.
     let first_id = RandomConnectionIdGenerator::new(FIRST_ID_LEN).generate_cid();
     config.initial_dst_cid_provider(Arc::new(move || first_id));
     let failure = quic.dial_failure(first_id, addr);
+
     let server_name = credentials.server_name();
     let (connecting, guard) =
         guarded(|| endpoint.connect_with(config, addr, &server_name.to_str()));
@@ -72,9 +78,11 @@ async fn connect<P: Includes<Quic>>(
         connected = connecting => connected,
         Ok(reason) = failure => return Err(ConnectError::Unreachable(reason)),
     };
-    let connection = connected.map_err(|error| handshake_failed(&error, &rejection, true))?;
-    let (role, leaf_epoch) = (PeerRole::Listener, credentials.leaf_epoch());
-    verify(quic, connection, guard, role, Some(addr), expected.as_deref(), leaf_epoch)
+    let connection =
+        connected.map_err(|error| handshake_failed(&error, &rejection, Side::Client))?;
+
+    let leaf_epoch = credentials.leaf_epoch();
+    verify(quic, connection, guard, PeerRole::Listener, Some(addr), expected.as_deref(), leaf_epoch)
         .map(P::include)
 }
 
@@ -90,10 +98,12 @@ fn spare_endpoint<P: Includes<Quic>>(
     let mut local = hub.local_for(addr).ok_or(NO_SOCKET)?;
     local.set_port(0);
     let bound = BoundSocket::bind(local, 0).map_err(dial_error)?;
+
     let reset_key =
         ResetKey::new(&quic.tls, bound.local).ok_or(NoCipherSuite).map_err(dial_error)?;
     let observer = Arc::new(Observer(Arc::downgrade(hub)));
     let socket = SteadySocket::new(bound, observer, &quic.sockets).map_err(dial_error)?;
+
     let config = quic.setup.endpoint(Arc::new(reset_key));
     Endpoint::new_with_abstract_socket(config, None, Arc::new(socket), quic.quinn_tasks.clone())
         .map_err(dial_error)

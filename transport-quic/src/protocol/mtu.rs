@@ -37,7 +37,7 @@ const PROBE_GAP: Duration = Duration::from_millis(100);
 /// Allows for the longest supported round trip of 2 s, and a second to spare. With less, a slow
 /// path would never be diagnosed. With more, a dead address would hold up the probing of others.
 const SHORT_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Can be short, because a late answer is still noticed while the next short probe waits.
+/// This can be short, because a late answer is still detected while the next short probe waits.
 const LONG_PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Minimum time after probing one address before the next is probed, whatever the result. Without
 /// it, every repeated dial to an unreachable peer would send probes. Much longer, and a narrow path
@@ -49,33 +49,41 @@ const COOLDOWN_JITTER_MS: u64 = 4_000;
 
 /// Probes the path to `addr` in the background. Does nothing during another probe or its cooldown.
 pub(super) fn examine(hub: &Arc<Hub<impl Includes<Quic>>>, local: SocketAddr, addr: SocketAddr) {
-    if hub.protocol.part().examines_mtu.swap(true, Ordering::Relaxed) {
+    let was_examining = hub.protocol.part().examines_mtu.swap(true, Ordering::Relaxed);
+    if was_examining {
         return;
     }
+
     let shared = Arc::clone(hub);
     hub.spawn(async move {
-        let found = SmallMtu::of_datagrams(addr, LONG_PROBE_LEN, None);
         // After an error, the peer is unreachable for another reason, which the dial reports.
-        if is_too_narrow(local, addr).await.unwrap_or(false)
-            && shared.sink.counters.small_mtu(found)
-        {
-            tracing::warn!("quic: {found}");
+        if let Ok(true) = is_too_narrow(local, addr).await {
+            let found = SmallMtu::of_datagrams(addr, LONG_PROBE_LEN, None);
+            let should_log = shared.sink.counters.small_mtu(found);
+            if should_log {
+                tracing::warn!("quic: {found}");
+            }
         }
+
         let jitter = RandomState::new().hash_one(addr) % COOLDOWN_JITTER_MS;
         sleep(COOLDOWN + Duration::from_millis(jitter)).await;
         shared.protocol.part().examines_mtu.store(false, Ordering::Relaxed);
     });
 }
 
+/// Returns whether `addr` answers every short probe, but no long one.
 async fn is_too_narrow(local: SocketAddr, addr: SocketAddr) -> io::Result<bool> {
     // One socket, so that a load balancer sends all probes the same way.
     let socket = open(local).await?;
     for _ in 0..PROBE_PAIRS {
-        // A reset is shorter than what it answers.
-        let short = probe(&socket, addr, SHORT_PROBE_LEN, SHORT_PROBE_TIMEOUT).await;
-        if short.is_none_or(|len| len >= SHORT_PROBE_LEN)
-            || probe(&socket, addr, LONG_PROBE_LEN, LONG_PROBE_TIMEOUT).await.is_some()
-        {
+        // A reset is smaller than the packet that it answers.
+        let answer_len = probe(&socket, addr, SHORT_PROBE_LEN, SHORT_PROBE_TIMEOUT).await;
+        if answer_len.is_none_or(|len| len >= SHORT_PROBE_LEN) {
+            return Ok(false);
+        }
+
+        let answer_len = probe(&socket, addr, LONG_PROBE_LEN, LONG_PROBE_TIMEOUT).await;
+        if answer_len.is_some() {
             return Ok(false);
         }
     }
@@ -87,14 +95,16 @@ async fn probe(
     socket: &UdpSocket,
     addr: SocketAddr,
     len: usize,
-    patience: Duration,
+    max_wait: Duration,
 ) -> Option<usize> {
     sleep(PROBE_GAP).await;
+
     // EMSGSIZE, from this host or a router, counts as a lost probe. Clear the error of an earlier
     // probe, so that it does not fail this one.
     let _ = socket.take_error();
     let _ = socket.send_to(&[FILLER; LONG_PROBE_LEN][..len], addr).await;
-    timeout(patience, receive_from(socket, addr)).await.ok()?.ok()
+
+    timeout(max_wait, receive_from(socket, addr)).await.ok()?.ok()
 }
 
 async fn receive_from(socket: &UdpSocket, addr: SocketAddr) -> io::Result<usize> {
@@ -106,14 +116,16 @@ async fn receive_from(socket: &UdpSocket, addr: SocketAddr) -> io::Result<usize>
     }
 }
 
-/// The socket stays unconnected. Wine reports an ICMP error of a connected one as a failed connect,
-/// after which tokio's `recv` spins without yielding, so that no timeout can end it.
+/// Opens a socket for probes, on a free port.
+///
+/// It stays unconnected. Wine reports an ICMP error of a connected one as a failed connect, after
+/// which tokio's `recv` spins without yielding, so that no timeout can stop it.
 async fn open(mut local: SocketAddr) -> io::Result<UdpSocket> {
     local.set_port(0);
     let socket = UdpSocket::bind(local).await?;
     // Forbids fragmentation, as for the packets of connections.
     UdpSocketState::new((&socket).into())?;
-    // Lets a closed port end the probe at once. Without it, the timeout does.
+    // Lets a closed port fail the probe immediately. Without it, the probe times out.
     let _ = error_queue::enable(&socket);
     Ok(socket)
 }
