@@ -149,9 +149,10 @@ impl ChitchatConfig {
 }
 
 impl Settings {
-    /// The native configuration. It accepts what 0.13 accepts, as far as that is possible.
+    /// Returns the native configuration. It accepts what 0.13 accepts, as far as that is possible.
     pub(crate) fn native(&self) -> ChitchatConfigBuilder {
         let Addresses { listen, advertise, seeds } = &self.addresses;
+
         // 0.13 serves both families with one socket on `[::]`. The library needs a socket for each.
         let both_families = listen.ip() == Ipv6Addr::UNSPECIFIED;
         let ipv4 =
@@ -159,6 +160,7 @@ impl Settings {
         let can_be_dialled = !advertise.ip().is_unspecified() && advertise.port() != 0;
         let id = (ID_KEY.to_owned(), self.id.announcement());
         let intervals = protocol::Config::MIN_INTERVAL..=protocol::Config::MAX_INTERVAL;
+
         let builder = chitchat::ChitchatConfig::builder(&self.cluster_id, &*self.id.node_id)
             .generation_id(self.id.generation_id)
             .reject_future_generations(false)
@@ -172,6 +174,7 @@ impl Settings {
             .dead_node_grace_period(self.detector.dead_node_grace_period)
             .marked_for_deletion_grace_period(self.grace_period)
             .limits(limits());
+
         raise_short_times(builder).initial_key_values(self.key_values.iter().cloned().chain([id]))
     }
 }
@@ -235,7 +238,12 @@ fn usable_seed(seed: &str) -> Option<String> {
         }
         _ => seed.to_owned(),
     };
+
     let test_config =
         chitchat::ChitchatConfig::builder("c", "n").listen(["0.0.0.0:0"]).seeds([&seed]);
-    test_config.build().inspect_err(|error| warn!(%error, "seed skipped")).ok().map(|_| seed)
+    if let Err(error) = test_config.build() {
+        warn!(%error, "seed skipped");
+        return None;
+    }
+    Some(seed)
 }

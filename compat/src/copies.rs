@@ -50,9 +50,11 @@ impl NativeCopies {
         node: &chitchat::ChitchatHandle,
         runs: &mut EarlierRuns,
     ) -> Vec<Member> {
-        let (snapshot, health) = (node.snapshot(), node.health().unwrap_or_default());
+        let snapshot = node.snapshot();
+        let health = node.health().unwrap_or_default();
         let mut previous = std::mem::take(&mut self.0);
         let mut members = Vec::with_capacity(snapshot.len());
+
         for native in snapshot.nodes() {
             let node_id = &native.id().node_id;
             let mut state = match previous.remove(node_id) {
@@ -67,6 +69,7 @@ impl NativeCopies {
                     convert(native, &NodeState::empty(ChitchatId::of(native)))
                 }
             };
+
             let status = match native.status() {
                 NodeStatus::Alive => Status::Live,
                 NodeStatus::ScheduledForDeletion => Status::ScheduledForDeletion,
@@ -74,12 +77,16 @@ impl NativeCopies {
             };
             let health = health.get(node_id);
             state.heartbeat = Heartbeat(health.map_or(0, |health| health.heartbeat));
-            let timeout =
-                health.filter(|_| status == Status::Live).map(|health| health.tolerated_silence);
+            let timeout = match health {
+                Some(health) if status == Status::Live => Some(health.tolerated_silence),
+                _ => None,
+            };
+
             self.0.insert(node_id.clone(), (Arc::clone(native), state.clone()));
             let info = MemberInfo { status, timeout, is_native: true, has_old_versions: false };
             members.push(Member { state, info });
         }
+
         for (node_id, (last_native, last)) in previous {
             // A member that has restarted has no state until that of its new run has arrived.
             if health.contains_key(&node_id) {
@@ -105,21 +112,19 @@ fn retire(native: &chitchat::NodeState, converted: &NodeState, runs: &mut Earlie
 /// tombstone here, which is kept until the owner's watermark passes it.
 fn convert(native: &chitchat::NodeState, previous: &NodeState) -> NodeState {
     let now = Instant::now();
-    let values =
-        native.iter_prefix("").filter(|(key, _)| *key != ID_KEY).map(|(key, entry)| match previous
-            .key_values
-            .get_key_value(key)
-        {
-            Some((key, same)) if same.version == entry.version() && !same.is_deleted() => {
-                (Arc::clone(key), Arc::clone(same))
-            }
-            _ => {
-                let value = entry.value().unwrap_or_default().to_owned();
-                let status = DeletionStatus::of_value(entry.deadline().is_some());
-                (key.into(), Arc::new(VersionedValue { value, version: entry.version(), status }))
-            }
-        });
+    let values = native.iter_prefix("").filter(|(key, _)| *key != ID_KEY);
+    let values = values.map(|(key, entry)| match previous.key_values.get_key_value(key) {
+        Some((key, same)) if same.version == entry.version() && !same.is_deleted() => {
+            (Arc::clone(key), Arc::clone(same))
+        }
+        _ => {
+            let value = entry.value().unwrap_or_default().to_owned();
+            let status = DeletionStatus::of_value(entry.deadline().is_some());
+            (key.into(), Arc::new(VersionedValue { value, version: entry.version(), status }))
+        }
+    });
     let mut entries: Entries = values.collect();
+
     // A 0.13 node that copies this state panics if two entries have the same version. So a
     // tombstone takes a new version that no value uses. If there is none, as after an expiry, it
     // takes the version of the value that it replaces.
@@ -129,21 +134,24 @@ fn convert(native: &chitchat::NodeState, previous: &NodeState) -> NodeState {
     let mut free_versions = (previous.max_version..=native.max_version())
         .skip(1)
         .filter(|version| !used_versions.contains(version));
+
     for (key, entry) in previous.key_values.iter() {
         if entries.contains_key(key) {
             continue;
         }
+
         let tombstone = if entry.is_deleted() {
             Arc::clone(entry)
         } else {
-            let (version, status) =
-                (free_versions.next().unwrap_or(entry.version), DeletionStatus::Deleted(now));
+            let version = free_versions.next().unwrap_or(entry.version);
+            let status = DeletionStatus::Deleted(now);
             Arc::new(VersionedValue { value: String::new(), version, status })
         };
         if tombstone.version > native.last_gc_version() {
             entries.insert(Arc::clone(key), tombstone);
         }
     }
+
     NodeState {
         key_values: Arc::new(entries),
         max_version: native.max_version(),

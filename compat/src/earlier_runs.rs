@@ -64,9 +64,11 @@ impl EarlierRuns {
     /// Keeps the expiring keys of a state that was replaced.
     pub(crate) fn retire(&mut self, last: &NodeState) {
         let now = Instant::now();
-        let (deadline, keep_until) =
-            (now + self.interval * RELAY_WAIT_INTERVALS, now + self.max_ttl);
+        let deadline = now + self.interval * RELAY_WAIT_INTERVALS;
+        let keep_until = now + self.max_ttl;
         let Some(run) = self.get_or_add_run(&last.chitchat_id) else { return };
+
+        // Drop the relayed keys that our last copy shows to be outdated.
         let is_current = |key: &str, relayed: &VersionedValue| {
             relayed.version > last.max_version
                 || last
@@ -74,8 +76,10 @@ impl EarlierRuns {
                     .is_some_and(|own| own.version == relayed.version && own.expires())
         };
         run.retain(|key, relayed, _| is_current(key, relayed));
-        (run.seen_version, run.keep_until) = (Some(last.max_version), keep_until);
+        run.seen_version = Some(last.max_version);
+        run.keep_until = keep_until;
         run.is_earlier = true;
+
         for (key, entry) in last.key_values.iter().filter(|(_, entry)| entry.expires()) {
             if self.runs.get(&last.chitchat_id).is_some_and(|run| !run.state.contains_key(key)) {
                 self.insert(&last.chitchat_id, Arc::clone(key), Arc::clone(entry), deadline);
@@ -95,6 +99,7 @@ impl EarlierRuns {
             self.apply_relayed(&broadcast);
         }
         self.sweep();
+
         if self.runs.values().any(|run| !run.is_earlier) {
             let ids = current.iter().map(|member| &member.state.chitchat_id);
             let generations: BTreeMap<_, _> =
@@ -103,6 +108,7 @@ impl EarlierRuns {
                 run.is_earlier |= generations.get(&id.node_id) > Some(&id.generation_id);
             }
         }
+
         let shown = self.runs.values().filter(|run| run.is_earlier && !run.deadlines.is_empty());
         let info = MemberInfo {
             status: Status::Dead,
@@ -117,6 +123,7 @@ impl EarlierRuns {
         let Some((id, key, entry)) = convert(broadcast) else { return };
         let deadline = Instant::now() + broadcast.time_left.min(self.max_ttl);
         let Some(run) = self.get_or_add_run(&id) else { return };
+
         let known = run.state.get_versioned(key).map(|known| known.version);
         if known == Some(entry.version) {
             run.deadlines.insert(key.into(), deadline);
@@ -125,15 +132,21 @@ impl EarlierRuns {
         }
     }
 
-    /// `None` if the run is new and would exceed [`MAX_BYTES`].
+    /// Returns a run, adding it if necessary. Returns `None` if that would exceed [`MAX_BYTES`].
     fn get_or_add_run(&mut self, id: &ChitchatId) -> Option<&mut Run> {
-        if !self.runs.contains_key(id) && self.reserve(OVERHEAD_BYTES) {
-            let state = NodeState::empty(id.clone());
-            let (deadlines, keep_until) = (BTreeMap::new(), Instant::now());
-            self.runs.insert(
-                id.clone(),
-                Run { state, deadlines, seen_version: None, keep_until, is_earlier: false },
-            );
+        if !self.runs.contains_key(id) {
+            if !self.reserve(OVERHEAD_BYTES) {
+                return None;
+            }
+
+            let run = Run {
+                state: NodeState::empty(id.clone()),
+                deadlines: BTreeMap::new(),
+                seen_version: None,
+                keep_until: Instant::now(),
+                is_earlier: false,
+            };
+            self.runs.insert(id.clone(), run);
         }
         self.runs.get_mut(id)
     }
@@ -145,9 +158,8 @@ impl EarlierRuns {
         entry: Arc<VersionedValue>,
         deadline: Instant,
     ) {
-        if self.reserve(size(&key, &entry))
-            && let Some(run) = self.runs.get_mut(id)
-        {
+        let fits = self.reserve(size(&key, &entry));
+        if fits && let Some(run) = self.runs.get_mut(id) {
             run.state.max_version = run.state.max_version.max(entry.version);
             run.deadlines.insert(Arc::clone(&key), deadline);
             Arc::make_mut(&mut run.state.key_values).insert(key, entry);
@@ -169,10 +181,12 @@ impl EarlierRuns {
             return;
         }
         self.next_sweep = now + self.interval;
+
         self.runs.retain(|_, run| {
             run.retain(|_, _, deadline| deadline > now);
             !run.deadlines.is_empty() || run.keep_until > now
         });
+
         let entries = self.runs.values().flat_map(|run| run.state.key_values.iter());
         let bytes: usize = entries.map(|(key, entry)| size(key, entry)).sum();
         self.bytes = bytes + self.runs.len() * OVERHEAD_BYTES;

@@ -30,8 +30,8 @@ pub async fn spawn_chitchat(
     let seeds = settings.addresses.seeds.clone();
     let seed_addrs = watch::Sender::new(resolve(&seeds).await);
     let view = Arc::new(Mutex::new(Chitchat::new(&settings, predicate, seed_addrs.subscribe())));
-    let (id, dead_node_grace_period) =
-        (settings.id.clone(), settings.detector.dead_node_grace_period);
+    let id = settings.id.clone();
+    let dead_node_grace_period = settings.detector.dead_node_grace_period;
     let nodes = transport.start(Plan::new(settings)).await?;
 
     view.lock().await.writes.connect(&nodes.native);
@@ -45,6 +45,7 @@ pub async fn spawn_chitchat(
         old: nodes.old.as_ref().map(crate::bridge::OldCopies::new),
     };
     updater.update().await;
+
     let mut tasks = JoinSet::new();
     tasks.spawn(updater.run());
     tasks.spawn(async move { keep_resolving(&seeds, seed_addrs).await });
@@ -167,9 +168,11 @@ impl ChitchatHandle {
         async move {
             let outcome =
                 ended.wait_for(Option::is_some).await.ok().and_then(|outcome| outcome.clone());
-            outcome
-                .ok_or_else(|| anyhow!("the node's runtime has stopped"))?
-                .map_err(|message| anyhow!(message))
+            match outcome {
+                Some(Ok(())) => Ok(()),
+                Some(Err(message)) => Err(anyhow!(message)),
+                None => Err(anyhow!("the node's runtime has stopped")),
+            }
         }
     }
 

@@ -61,13 +61,15 @@ impl ChitchatId {
     /// not use this crate.
     pub(crate) fn of(state: &chitchat::NodeState) -> ChitchatId {
         let chitchat::ChitchatId { node_id, generation_id } = state.id();
-        state.get(ID_KEY).and_then(|text| ChitchatId::announced(node_id, text)).unwrap_or_else(
-            || {
-                let addr = state.advertise_addrs().first().copied();
-                let addr = addr.unwrap_or((Ipv4Addr::UNSPECIFIED, 0).into());
-                ChitchatId::new(Arc::clone(node_id.as_arc()), *generation_id, addr)
-            },
-        )
+        if let Some(text) = state.get(ID_KEY)
+            && let Some(announced) = ChitchatId::announced(node_id, text)
+        {
+            return announced;
+        }
+
+        let addr = state.advertise_addrs().first().copied();
+        let addr = addr.unwrap_or((Ipv4Addr::UNSPECIFIED, 0).into());
+        ChitchatId::new(Arc::clone(node_id.as_arc()), *generation_id, addr)
     }
 }
 

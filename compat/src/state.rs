@@ -181,11 +181,13 @@ impl NodeState {
         let Some(own) = snapshot.as_ref().and_then(|snapshot| snapshot.self_state()) else {
             return;
         };
+
         let entry = own.get_versioned(key);
         let native = entry.and_then(|entry| Some((entry.value()?, entry.deadline().is_some())));
         if native == self.value_and_expiry(key) {
             return;
         }
+
         match native {
             Some((value, expires)) => {
                 self.insert(key, value.to_owned(), DeletionStatus::of_value(expires));

@@ -63,6 +63,7 @@ impl ViewUpdater {
         let mut view = self.view.lock().await;
         let start = Instant::now();
         self.writer.flush(&view);
+
         let members = self.copies.read(&self.writer.node, &mut self.earlier_runs);
         let earlier_runs = self.earlier_runs.read(&members);
         #[cfg(feature = "bridge")]
@@ -74,18 +75,21 @@ impl ViewUpdater {
             }
             None => (members, earlier_runs),
         };
+
         view.show(members, earlier_runs);
         start.elapsed()
     }
 
     pub(crate) async fn run(mut self) -> Infallible {
-        let (view, writer) = (Arc::clone(&self.view), self.writer.clone());
+        let view = Arc::clone(&self.view);
+        let writer = self.writer.clone();
         let writes = Arc::clone(&view.lock().await.writes);
         let changed = Arc::new(Notify::new());
         #[cfg(feature = "bridge")]
         if let Some(old) = &self.old {
             old.notify_of_writes(Arc::clone(&changed)).await;
         }
+
         tokio::select! {
             biased;
             never = writer.run(&view, &writes.on_write, &changed) => never,
@@ -100,6 +104,7 @@ impl ViewUpdater {
         // wake the watcher.
         let mut rounds = interval(gossip_interval);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         loop {
             tokio::select! {
                 biased;
@@ -107,6 +112,7 @@ impl ViewUpdater {
                 () = changed.notified() => {}
                 Ok(_) = watcher.changed() => {}
             }
+
             watcher.current();
             let took = self.update().await;
             sleep((took * PAUSE_FACTOR).min(gossip_interval).max(MIN_PAUSE)).await;

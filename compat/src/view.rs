@@ -194,14 +194,22 @@ impl Chitchat {
     ) {
         let is_native = *chitchat_id == self.id
             || self.peers.get(chitchat_id).is_some_and(|peer| peer.is_native);
-        let Some(pulled) = self.pulled.as_mut().filter(|_| !is_native) else {
-            tracing::debug!(node = ?chitchat_id, "reset_node_state_if_update has no effect");
-            return;
+        let pulled = match &mut self.pulled {
+            Some(pulled) if !is_native => pulled,
+            _ => {
+                tracing::debug!(node = ?chitchat_id, "reset_node_state_if_update has no effect");
+                return;
+            }
         };
+
         let entries = key_values.map(|(key, entry)| (key.into(), Arc::new(entry)));
-        let (key_values, empty) =
-            (Arc::new(entries.collect()), NodeState::empty(chitchat_id.clone()));
-        pulled.push(NodeState { key_values, max_version, last_gc_version, ..empty });
+        pulled.push(NodeState {
+            key_values: Arc::new(entries.collect()),
+            max_version,
+            last_gc_version,
+            ..NodeState::empty(chitchat_id.clone())
+        });
+
         // Like a write, this makes the task update the view.
         self.writes.on_write.notify_one();
     }
@@ -213,10 +221,10 @@ impl Chitchat {
         let mut changed = Vec::new();
         let previous_peers = std::mem::take(&mut self.peers);
         let mut must_wake = false;
+
         let current_runs = members.len();
-        for (index, Member { mut state, info }) in
-            members.into_iter().chain(earlier_runs).enumerate()
-        {
+        let all_runs = members.into_iter().chain(earlier_runs);
+        for (index, Member { mut state, info }) in all_runs.enumerate() {
             let is_own = index < current_runs && state.chitchat_id.node_id == self.id.node_id;
             let id = if is_own { self.id.clone() } else { state.chitchat_id.clone() };
             // After a restart with the same id, the current run hides the earlier one. On a bridge,
@@ -224,10 +232,12 @@ impl Chitchat {
             if self.states.contains_key(&id) {
                 continue;
             }
+
             let before = previous.remove(&id).unwrap_or_else(|| NodeState::empty(id.clone()));
             let has_changed = !Arc::ptr_eq(&before.key_values, &state.key_values);
             if is_own {
-                (state.chitchat_id, state.heartbeat) = (id.clone(), before.heartbeat);
+                state.chitchat_id = id.clone();
+                state.heartbeat = before.heartbeat;
             } else {
                 // A state can change without a higher version: when a key expires, when it comes
                 // from the other cluster of a bridge, or after a restart with the same id.
@@ -239,6 +249,7 @@ impl Chitchat {
                 }
                 self.peers.insert(id.clone(), info);
             }
+
             if has_changed && !self.listeners.is_empty() {
                 let is_same_cluster = |previous: &MemberInfo| previous.is_native == info.is_native;
                 let by_version = previous_peers.get(&id).is_some_and(is_same_cluster);
@@ -246,6 +257,7 @@ impl Chitchat {
             }
             self.states.insert(id, state);
         }
+
         self.wake_watchers(must_wake);
         for (state, before, by_version) in changed {
             self.call_listeners(&state, &before, by_version);
@@ -262,12 +274,13 @@ impl Chitchat {
                 previous.readable() == entry.readable()
                     && (!by_version || previous.version == entry.version)
             });
-            if let Some(value) = entry.readable().filter(|_| !is_known) {
+            if !is_known && let Some(value) = entry.readable() {
                 self.listeners.call(&state.chitchat_id, key, value);
             }
         }
     }
 
+    /// Publishes the live nodes if they or their versions have changed, or if `must_wake` is set.
     fn wake_watchers(&mut self, must_wake: bool) {
         let live = || self.live_nodes().filter_map(|id| self.states.get_key_value(id));
         let versions: Vec<_> = live().map(|(id, state)| (id.clone(), state.max_version)).collect();

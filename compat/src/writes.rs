@@ -63,19 +63,23 @@ impl WriteQueue {
             error!(key, "write dropped: the key is reserved; choose another key");
             return;
         }
+
         let mut waiting = self.lock();
         if waiting.running_node().is_some() {
-            let (value, ttl) = (entry.readable(), entry.expires().then_some(self.ttl));
-            waiting.writes.push((key.to_owned(), value.map(str::to_owned), ttl));
+            let value = entry.readable().map(str::to_owned);
+            let ttl = entry.expires().then_some(self.ttl);
+            waiting.writes.push((key.to_owned(), value, ttl));
             waiting.keys.insert(key.to_owned());
         }
     }
 
-    /// The native node's snapshot, unless it is stale for this key because a write is still queued.
+    /// Returns the native node's snapshot, unless it is stale for this key because a write is still
+    /// queued.
     pub(crate) fn snapshot_for(&self, key: &str) -> Option<Arc<ClusterStateSnapshot>> {
         let waiting = self.lock();
         let is_current = key != ID_KEY && !waiting.keys.contains(key);
-        Some(waiting.running_node().filter(|_| is_current)?.snapshot())
+        let node = waiting.running_node()?;
+        is_current.then(|| node.snapshot())
     }
 
     /// Applies the queued writes of the selected keys as one batch. The 0.13 API cannot return an
@@ -86,12 +90,14 @@ impl WriteQueue {
         if due.is_empty() {
             return;
         }
-        let writes = waiting.writes.extract_if(.., |write| due.contains(&write.0)).collect();
+
+        let writes = waiting.writes.extract_if(.., |(key, ..)| due.contains(key)).collect();
         let rejected = apply(node, writes);
+
         // Unlock before logging, because a `tracing` subscriber may write keys too.
         drop(waiting);
         for (error, writes) in rejected {
-            let key = writes.first().map(|write| write.0.chars().take(100).collect::<String>());
+            let key = writes.first().map(|(key, ..)| key.chars().take(100).collect::<String>());
             error!(writes = writes.len(), first_key = ?key.unwrap_or_default(), %error, "writes dropped");
         }
     }
@@ -107,14 +113,17 @@ fn apply(node: &ChitchatHandle, mut writes: Vec<Write>) -> Vec<(Error, Vec<Write
     while !writes.is_empty()
         && let Err(error) = node.write_deferred(&writes)
     {
-        let causes: Vec<_> = writes.extract_if(.., |write| is_cause(&error, write)).collect();
-        rejected
-            .push((error, if causes.is_empty() { std::mem::take(&mut writes) } else { causes }));
+        let mut causes: Vec<_> = writes.extract_if(.., |write| is_cause(&error, write)).collect();
+        if causes.is_empty() {
+            // The error concerns the batch as a whole.
+            causes = std::mem::take(&mut writes);
+        }
+        rejected.push((error, causes));
     }
     rejected
 }
 
-/// Whether this write alone would have caused the error.
+/// Returns whether this write alone would have caused the error.
 fn is_cause(error: &Error, write: &Write) -> bool {
     let (key, value, _) = write;
     let value_len = value.as_ref().map_or(0, String::len);

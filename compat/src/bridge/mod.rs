@@ -147,6 +147,7 @@ async fn start_old(settings: Settings) -> anyhow::Result<original::ChitchatHandl
             ProtocolVersion::V1 => original::ProtocolVersion::V1,
         },
     };
+
     // The old node starts empty. The first update of the view copies our keys to it.
     let start = original::spawn_chitchat(config, Vec::new(), &original::transport::UdpTransport);
     let old = start.await.with_context(|| {
@@ -154,7 +155,9 @@ async fn start_old(settings: Settings) -> anyhow::Result<original::ChitchatHandl
             "cannot start the old node on {listen}; use a free port, and another for the bridge"
         )
     })?;
-    let (id, base) = (old.chitchat_id(), OLD_VERSION_BASE);
+
+    let id = old.chitchat_id();
+    let base = OLD_VERSION_BASE;
     old.with_chitchat(|node| node.reset_node_state_if_update(id, std::iter::empty(), base, base))
         .await;
     Ok(old)
@@ -176,8 +179,12 @@ pub(crate) struct OldCopies {
 
 impl OldCopies {
     pub(crate) fn new(node: &original::ChitchatHandle) -> OldCopies {
-        let (written, states, merger) = Default::default();
-        OldCopies { node: node.chitchat(), written, states, merger }
+        OldCopies {
+            node: node.chitchat(),
+            written: Arc::default(),
+            states: BTreeMap::new(),
+            merger: RunMerger::default(),
+        }
     }
 
     /// Notifies `changed` whenever a key is set in the old cluster.
@@ -195,19 +202,25 @@ impl OldCopies {
     ) -> Vec<Member> {
         let node = Arc::clone(&self.node);
         let mut node = node.lock().await;
+
         let name = Arc::clone(&node.self_chitchat_id().node_id);
         if let Some(own) = members.iter().find(|member| member.state.chitchat_id.node_id == name) {
             self.copy_own_keys(&own.state, node.self_node_state());
         }
-        pulled.iter().for_each(|state| apply_pulled(state, &mut node));
+        for state in &pulled {
+            apply_pulled(state, &mut node);
+        }
+
         self.add_old_members(&node, &mut members);
         self.merger.merge(&name, members, earlier_runs)
     }
 
+    /// Applies the changes to our own keys since the last call to the old node's state.
     fn copy_own_keys(&mut self, own: &NodeState, old: &mut original::NodeState) {
         if Arc::ptr_eq(&own.key_values, &self.written) {
             return;
         }
+
         // Set before deleting. If the changes need several datagrams, a renamed key is then never
         // missing under both names.
         let mut too_long = Vec::new();
@@ -229,29 +242,35 @@ impl OldCopies {
                 }
             }
         }
+
         let gone = self.written.keys().map(|key| &**key).filter(|key| !own.contains_key(key));
         for key in gone.chain(too_long) {
             if old.contains_key(key) {
                 old.delete(key);
             }
         }
+
         self.written = Arc::clone(&own.key_values);
     }
 
+    /// Appends the old cluster's members, converting only the states that have changed.
     fn add_old_members(&mut self, node: &original::Chitchat, members: &mut Vec<Member>) {
         let live: HashSet<_> = node.live_nodes().collect();
         let scheduled: HashSet<_> = node.scheduled_for_deletion_nodes().collect();
         let mut previous = std::mem::take(&mut self.states);
+
         for (id, old) in node.node_states() {
             if id == node.self_chitchat_id() {
                 continue;
             }
+
             let progress = old.monotonic_property();
             let mut state = match previous.remove(id) {
                 Some((converted_at, state)) if converted_at == progress => state,
                 _ => convert(old),
             };
             state.heartbeat = Heartbeat(old.heartbeat().into());
+
             let status = match (live.contains(id), scheduled.contains(id)) {
                 (true, _) => Status::Live,
                 (false, false) => Status::Dead,
@@ -271,23 +290,27 @@ impl OldCopies {
 fn apply_pulled(state: &NodeState, node: &mut original::Chitchat) {
     let ChitchatId { node_id, generation_id, gossip_advertise_addr } = state.chitchat_id.clone();
     let id = original::ChitchatId::new(node_id, generation_id, gossip_advertise_addr);
-    if node.node_state(&id).is_none_or(|old| old.monotonic_property() >= state.monotonic_property())
-    {
+    let is_newer = node
+        .node_state(&id)
+        .is_some_and(|old| old.monotonic_property() < state.monotonic_property());
+    if !is_newer {
         return;
     }
+
     let entries = state.key_values_including_deleted().map(|(key, entry)| {
         let status = match entry.status {
             DeletionStatus::Set => original::DeletionStatus::Set,
             DeletionStatus::Deleted(at) => original::DeletionStatus::Deleted(at),
             DeletionStatus::DeleteAfterTtl(at) => original::DeletionStatus::DeleteAfterTtl(at),
         };
-        let (value, version) = (entry.value.clone(), entry.version);
-        (key.to_owned(), original::VersionedValue { value, version, status })
+        let entry =
+            original::VersionedValue { value: entry.value.clone(), version: entry.version, status };
+        (key.to_owned(), entry)
     });
     node.reset_node_state_if_update(&id, entries, state.max_version, state.last_gc_version);
 }
 
-/// Whether this state belongs to the old node of a bridge, and not to a program on 0.13.
+/// Returns whether this state belongs to the old node of a bridge, and not to a program on 0.13.
 fn is_bridge(old: &original::NodeState) -> bool {
     old.last_gc_version() >= OLD_VERSION_BASE
 }
@@ -307,6 +330,7 @@ fn convert(old: &original::NodeState) -> NodeState {
         };
         (key.into(), Arc::new(entry))
     });
+
     let id = old.chitchat_id();
     let id = ChitchatId::new(Arc::clone(&id.node_id), id.generation_id, id.gossip_advertise_addr);
     NodeState {

@@ -28,21 +28,27 @@ impl RunMerger {
         mut members: Vec<Member>,
         earlier_runs: &mut Vec<Member>,
     ) -> Vec<Member> {
+        // Remember a relayed run only for as long as the old cluster has a copy of it.
         self.relayed.extend(earlier_runs.iter().map(|run| run.state.chitchat_id.clone()));
         let old_copies = members.iter().filter(|member| !member.info.is_native);
         self.relayed =
             old_copies.filter_map(|copy| self.relayed.take(&copy.state.chitchat_id)).collect();
 
+        // Group the copies by node, with the best one first.
         members.sort_by_cached_key(|Member { state: NodeState { chitchat_id: id, .. }, info }| {
             let is_own = info.is_native && *id.node_id == *own_name;
             let preference =
                 (is_own, info.status == Status::Live, id.generation_id, info.is_native);
             (Arc::clone(&id.node_id), Reverse(preference))
         });
-        let (mut current, mut others) = (Vec::<Member>::new(), Vec::new());
+
+        let mut current: Vec<Member> = Vec::new();
+        let mut others = Vec::new();
         for mut member in members {
             let id = &member.state.chitchat_id;
-            if current.last().is_none_or(|best| best.state.chitchat_id.node_id != id.node_id) {
+            let is_best =
+                current.last().is_none_or(|best| best.state.chitchat_id.node_id != id.node_id);
+            if is_best {
                 current.push(member);
             } else if member.info.is_native || !self.relayed.contains(id) {
                 member.info.status = member.info.status.min(Status::Dead);
@@ -50,6 +56,7 @@ impl RunMerger {
                 others.push(member);
             }
         }
+
         // The view shows the first copy of each run.
         others.sort_by_key(|member| !member.info.is_native);
         earlier_runs.extend(others);

@@ -60,7 +60,8 @@ struct WithFault<T>(T, Fault);
 #[async_trait]
 impl<T: Transport> Transport for WithFault<T> {
     async fn open(&self, listen_addr: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
-        let (inner, fault) = (self.0.open(listen_addr).await?, Arc::clone(&self.1));
+        let inner = self.0.open(listen_addr).await?;
+        let fault = Arc::clone(&self.1);
         Ok(Box::new(FaultySocket { inner, fault, delayed: VecDeque::new() }))
     }
 
@@ -94,6 +95,7 @@ impl Socket for FaultySocket {
         if delay == Some(Duration::ZERO) {
             return self.inner.send(to, envelope).await;
         }
+
         if let Some(due) = delay.and_then(|delay| Instant::now().checked_add(delay)) {
             let index = self.delayed.partition_point(|(other_due, ..)| *other_due <= due);
             self.delayed.insert(index, (due, to, envelope));
@@ -136,7 +138,8 @@ impl<S: TransportSender> TransportSender for Faulty<Arc<S>> {
             None => {}
             Some(Duration::ZERO) => self.inner.send(to, message)?,
             Some(delay) => {
-                let (sender, to) = (Arc::downgrade(&self.inner), to.clone());
+                let sender = Arc::downgrade(&self.inner);
+                let to = to.clone();
                 tokio::spawn(async move {
                     tokio::time::sleep(delay).await;
                     sender.upgrade().map(|sender| sender.send(&to, message))
