@@ -4,17 +4,16 @@
 //! the socket, and alternates between both:
 //!
 //! ```text
-//! node ── queue ──► task ── Socket::send
-//!      ◄── inbox ──      ◄── Socket::recv
+//! node ── backlog ──► task ── Socket::send
+//!      ◄── inbox ────      ◄── Socket::recv
 //! ```
 //!
-//! A program's `send` may be slower than the node. Heartbeats must then wait neither in the socket
-//! nor in the queue. So the task takes what has arrived before each send, and drops stale messages.
-//! Peers take turns, or those at the end of each burst would get nothing.
+//! A program's `send` may be slower than the node, but heartbeats must not pile up in either
+//! direction. So the task receives what has arrived before each send, and the [`Backlog`] drops
+//! stale messages.
 
-use std::collections::{HashSet, VecDeque};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use chitchat::bytes::Bytes;
@@ -23,19 +22,16 @@ use chitchat::transport::{
     self as native, Destination, EventSink, InboundMessage, Inbox, InboxLimits, OpenError,
     OpenOptions, ReplyPath, SendError, TransportSender, TransportStats,
 };
-use tokio::sync::{Mutex, Notify, mpsc};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 use tracing::{Instrument as _, error, warn};
 
+use super::backlog::Backlog;
 use super::{RecvOutcome, Socket};
 use crate::ChitchatEnvelope;
 
 /// What a socket may add to the longest message: enough for a nonce, a tag and a signature.
 const SOCKET_OVERHEAD: usize = 256;
-/// Length of the send queue, and of the backlog. They hold the bursts of a large transfer, which the
-/// node paces. Further messages are dropped, and later rounds repair the loss.
-const QUEUED_MESSAGES: usize = 1_024;
 /// The most messages that are received before a send, so that a flood cannot silence the node.
 const RECEIVED_PER_SEND: usize = 64;
 /// A socket that hangs in `send` delays a shutdown by no more than this.
@@ -48,35 +44,17 @@ pub(super) struct Adapter {
     pub(super) gossip_interval: Duration,
 }
 
-struct Queued {
-    to: SocketAddr,
-    message: Bytes,
-    queued_at: Instant,
+/// The state that the sender shares with the socket's task.
+struct Shared {
+    sink: EventSink,
+    backlog: Mutex<Backlog>,
+    /// Notified when a message is queued, or the sink is closed.
+    wake_task: Notify,
 }
 
-/// The messages that the task has taken from the queue. Those for one peer keep their order.
-#[derive(Default)]
-struct Backlog {
-    messages: VecDeque<Queued>,
-    /// The peers that have had their turn.
-    served: HashSet<SocketAddr>,
-}
-
-impl Backlog {
-    /// Returns the number of dropped messages.
-    fn drop_stale(&mut self, max_wait: Duration) -> usize {
-        let stale = self.messages.partition_point(|queued| queued.queued_at.elapsed() > max_wait);
-        self.messages.drain(..stale).count()
-    }
-
-    fn pop(&mut self) -> Option<Queued> {
-        let index = self.messages.iter().position(|queued| !self.served.contains(&queued.to));
-        if index.is_none() || self.served.len() >= QUEUED_MESSAGES {
-            self.served.clear();
-        }
-        let next = self.messages.remove(index.unwrap_or(0))?;
-        self.served.insert(next.to);
-        Some(next)
+impl Shared {
+    fn backlog(&self) -> MutexGuard<'_, Backlog> {
+        self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -87,26 +65,24 @@ impl native::Transport for Adapter {
     async fn open(self, _options: OpenOptions) -> Result<(Sender, Inbox), OpenError> {
         let bound = self.socket.local_addr().map_err(|error| OpenError::Config(error.into()))?;
         let (inbox_sender, inbox) = native::inbox(InboxLimits::default());
-        let (sink, closing) = (Arc::new(EventSink::new(inbox_sender)), Arc::new(Notify::new()));
-        let (queue, queued) = mpsc::channel(QUEUED_MESSAGES);
-        let socket_task = SocketTask {
-            socket: self.socket,
-            sink: Arc::clone(&sink),
-            max_wait: self.gossip_interval,
-        };
+        let shared = Arc::new(Shared {
+            sink: EventSink::new(inbox_sender),
+            backlog: Mutex::new(Backlog::new(self.gossip_interval)),
+            wake_task: Notify::new(),
+        });
+
+        let socket_task = SocketTask { socket: self.socket, shared: Arc::clone(&shared) };
         let mut task = JoinSet::new();
-        task.spawn(socket_task.run(queued, Arc::clone(&closing)).in_current_span());
-        Ok((Sender { bound, sink, queue, closing, task: Mutex::new(task) }, inbox))
+        task.spawn(socket_task.run().in_current_span());
+        Ok((Sender { bound, shared, task: task.into() }, inbox))
     }
 }
 
 pub(super) struct Sender {
     bound: SocketAddr,
-    sink: Arc<EventSink>,
-    queue: mpsc::Sender<Queued>,
-    closing: Arc<Notify>,
+    shared: Arc<Shared>,
     /// Aborts the task when the sender is dropped.
-    task: Mutex<JoinSet<()>>,
+    task: tokio::sync::Mutex<JoinSet<()>>,
 }
 
 impl Sender {
@@ -141,15 +117,17 @@ fn source_of(path: ReplyPath) -> SocketAddr {
 
 impl TransportSender for Sender {
     fn send(&self, to: &Destination, message: Bytes) -> Result<(), SendError> {
-        self.sink.may_send(message.len(), self.max_message_len())?;
+        self.shared.sink.may_send(message.len(), self.max_message_len())?;
+
         let queued = match self.addr_of(to) {
-            Some(to) => {
-                let queued = Queued { to, message, queued_at: Instant::now() };
-                self.queue.try_send(queued).map_err(|_| SendError::QueueFull)
-            }
+            Some(to) => self.shared.backlog().push(to, message),
             None => Err(SendError::NoUsableAddress),
         };
-        queued.inspect_err(|error| self.sink.counters.rejected(error))
+        match &queued {
+            Ok(()) => self.shared.wake_task.notify_one(),
+            Err(error) => self.shared.sink.counters.rejected(error),
+        }
+        queued
     }
 
     fn preferred_message_len(&self) -> usize {
@@ -166,12 +144,13 @@ impl TransportSender for Sender {
     }
 
     fn stats(&self) -> TransportStats {
-        self.sink.stats()
+        self.shared.sink.stats()
     }
 
     async fn close(&self) {
-        self.sink.close();
-        self.closing.notify_one();
+        self.shared.sink.close();
+        self.shared.wake_task.notify_one();
+
         let mut task = self.task.lock().await;
         tokio::time::timeout(CLOSE_TIMEOUT, task.join_next()).await.ok();
         task.shutdown().await;
@@ -181,42 +160,39 @@ impl TransportSender for Sender {
 /// The task that owns the socket.
 struct SocketTask {
     socket: Box<dyn Socket>,
-    sink: Arc<EventSink>,
-    max_wait: Duration,
+    shared: Arc<Shared>,
 }
 
 impl SocketTask {
-    async fn run(mut self, queue: mpsc::Receiver<Queued>, closing: Arc<Notify>) {
-        if let Err(error) = self.serve(queue, &closing).await {
+    async fn run(mut self) {
+        if let Err(error) = self.serve().await {
             error!(error = format!("{error:#}"), "the socket cannot receive; the node stops");
         }
     }
 
-    async fn serve(
-        &mut self,
-        mut queue: mpsc::Receiver<Queued>,
-        closing: &Notify,
-    ) -> anyhow::Result<()> {
-        let mut backlog = Backlog::default();
-        loop {
-            let room = QUEUED_MESSAGES - backlog.messages.len();
-            backlog.messages.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(room));
-            self.sink.counters.dropped_sending.add(backlog.drop_stale(self.max_wait) as u64);
-            if let Some(next) = backlog.pop() {
+    /// Sends and receives until the transport closes, and then flushes the backlog.
+    async fn serve(&mut self) -> anyhow::Result<()> {
+        while !self.shared.sink.is_closed() {
+            if let Some((to, message)) = self.next_message() {
                 self.receive_what_has_arrived().await?;
-                self.send(next).await;
-                tokio::task::coop::consume_budget().await;
+                self.send(to, message).await;
                 continue;
             }
+
             tokio::select! {
-                () = closing.notified() => queue.close(),
-                next = queue.recv() => {
-                    let Some(next) = next else { return Ok(()) };
-                    backlog.messages.push_back(next);
-                }
+                () = self.shared.wake_task.notified() => {}
                 received = self.socket.recv() => self.deliver(received?),
             }
         }
+
+        while let Some((to, message)) = self.next_message() {
+            self.send(to, message).await;
+        }
+        Ok(())
+    }
+
+    fn next_message(&self) -> Option<(SocketAddr, Bytes)> {
+        self.shared.backlog().pop(&self.shared.sink.counters.dropped_sending)
     }
 
     async fn receive_what_has_arrived(&mut self) -> anyhow::Result<()> {
@@ -232,17 +208,21 @@ impl SocketTask {
 
     fn deliver(&self, RecvOutcome { from_addr, envelope, .. }: RecvOutcome) {
         let path = reply_path_to(from_addr);
-        self.sink.deliver(InboundMessage::new(envelope.message.into_bytes(), path));
+        self.shared.sink.deliver(InboundMessage::new(envelope.message.into_bytes(), path));
     }
 
-    async fn send(&mut self, Queued { to, message, .. }: Queued) {
+    async fn send(&mut self, to: SocketAddr, message: Bytes) {
+        // A program's `send` may never yield.
+        tokio::task::coop::consume_budget().await;
+
         let len = message.len();
         let Err(error) = self.socket.send(to, ChitchatEnvelope::new(message)).await else {
-            return self.sink.counters.sent(len);
+            return self.shared.sink.counters.sent(len);
         };
-        self.sink.counters.dropped_sending.add(1);
-        self.sink.failure("Socket::send failed");
-        if let Some(summary) = self.sink.summary() {
+
+        self.shared.sink.counters.dropped_sending.add(1);
+        self.shared.sink.failure("Socket::send failed");
+        if let Some(summary) = self.shared.sink.summary() {
             warn!(%to, error = format!("{error:#}"), "{summary}");
         }
     }
@@ -251,25 +231,50 @@ impl SocketTask {
 impl Drop for SocketTask {
     /// Stops the node, even if the socket has panicked.
     fn drop(&mut self) {
-        self.sink.close();
+        self.shared.sink.close();
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use async_trait::async_trait;
+    use chitchat::transport::Transport as _;
 
-    #[test]
-    fn peers_take_turns_and_each_keeps_its_order() {
-        let mut backlog = Backlog::default();
-        for (port, text) in [(1, "a1"), (1, "a2"), (1, "a3"), (2, "b1"), (2, "b2"), (3, "c1")] {
-            backlog.messages.push_back(Queued {
-                to: (Ipv4Addr::LOCALHOST, port).into(),
-                message: text.into(),
-                queued_at: Instant::now(),
-            });
+    use super::*;
+    use crate::transport::SendOutcome;
+
+    /// A socket that can still send, but fails to receive, as during a program's shutdown.
+    struct SendOnly;
+
+    #[async_trait]
+    impl Socket for SendOnly {
+        fn local_addr(&self) -> anyhow::Result<SocketAddr> {
+            Ok((Ipv4Addr::LOCALHOST, 1).into())
         }
-        let sent: Vec<Bytes> = std::iter::from_fn(|| Some(backlog.pop()?.message)).collect();
-        assert_eq!(sent, ["a1", "b1", "c1", "a2", "b2", "a3"]);
+
+        async fn send(
+            &mut self,
+            _: SocketAddr,
+            _: ChitchatEnvelope,
+        ) -> anyhow::Result<SendOutcome> {
+            Ok(SendOutcome { num_bytes_sent: 0 })
+        }
+
+        async fn recv(&mut self) -> anyhow::Result<RecvOutcome> {
+            anyhow::bail!("the receiving half is gone")
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn closing_flushes_the_backlog_without_receiving() {
+        let adapter = Adapter { socket: Box::new(SendOnly), gossip_interval: CLOSE_TIMEOUT };
+        let (sender, _inbox) = adapter.open(OpenOptions::new("c", "n", Vec::new())).await.unwrap();
+        let to = Destination::addr((Ipv4Addr::LOCALHOST, 2).into());
+        for _ in 0..3 {
+            sender.send(&to, "last words".into()).unwrap();
+        }
+
+        tokio::time::timeout(CLOSE_TIMEOUT / 2, sender.close()).await.unwrap();
+        assert_eq!(sender.stats().messages_sent, 3);
     }
 }

@@ -2,6 +2,7 @@
 //! transport of the library.
 
 mod adapter;
+mod backlog;
 mod channel;
 mod faults;
 mod socket;
