@@ -3,16 +3,16 @@
 use std::future::pending;
 
 use bytes::Bytes;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::*;
 use crate::connections::{
-    ConnectError, ConnectionConfig, End, Established, OpenSockets, RemoteNode, janitor,
+    ConnectError, ConnectionConfig, End, Established, OpenSockets, RemoteNode, connect, janitor,
 };
 use crate::{Destination, Inbound, Inbox, TransportReceiver as _, UnreachableReason};
 
 use Carrier::{Fallback, Preferred};
-use Port::{Busy, Closed, Open, Proxy, Resets, Silent, Slow, Stalls};
+use Port::{Busy, Closed, Late, Open, Proxy, Resets, Silent, Slow, Stalls};
 
 const ROUND_TRIP: Duration = Duration::from_millis(10);
 const SECOND: Duration = Duration::from_secs(1);
@@ -22,6 +22,8 @@ enum Port {
     Open,
     /// It answers at once, but needs a second for the handshake.
     Slow,
+    /// Its first response takes a second, as after packet loss or a pause of the peer.
+    Late,
     /// It completes handshakes, and then carries nothing.
     Stalls,
     Silent,
@@ -83,6 +85,9 @@ async fn dial(hub: &Hub<Scripted>, carrier: Carrier) -> Dialled {
         }
         (Busy, _) => Err(ConnectError::Unreachable(UnreachableReason::Busy)),
         (port, _) => {
+            if port == Late {
+                sleep(SECOND).await;
+            }
             hub.carrier_answered(addr(), carrier);
             sleep(if port == Slow { SECOND } else { ROUND_TRIP }).await;
             let node = RemoteNode::Claimed("peer".into());
@@ -116,7 +121,7 @@ impl Protocol for Scripted {
             let Some(message) = link.queue.pop_small() else { continue };
             link.note_sent();
             match (hub.protocol.port(link.wire), link.wire) {
-                (Open | Slow | Busy, _) => hub.deliver(&link, message),
+                (Open | Slow | Late | Busy, _) => hub.deliver(&link, message),
                 (Closed, Preferred) => hub.refused(addr()),
                 (Closed | Resets | Proxy(_), _) => return (End::Lost("reset"), vec![message]),
                 (Silent | Stalls, _) => {}
@@ -242,6 +247,24 @@ async fn a_refusal_counts_if_both_refuse_or_the_one_in_use_does_and_the_other_is
         stage.set(after);
         assert_eq!(stage.ask(SECOND * 2).await, outcome, "{before:?}, then {after:?}");
     }
+}
+
+/// A peer without a fallback refuses it at every address. Until its late response arrives, that looks
+/// the same as a crash at an address where the preferred carrier is filtered.
+#[tokio::test(start_paused = true)]
+async fn a_refused_fallback_does_not_count_at_a_second_address() {
+    let mut stage = Stage::new([Open, Closed]);
+    assert_eq!(stage.ask(SECOND).await, Outcome::Reply);
+
+    stage.set([Late, Closed]);
+    let second_addr = "[2001:db8::1]:7".parse().unwrap();
+    let peer = "peer".into();
+    let dial = connect(&stage.hub, vec![second_addr], Some(&peer));
+    assert!(timeout(SECOND * 2, dial).await.unwrap().is_some());
+
+    assert!(stage.dials()[Fallback as usize] > 0);
+    let reported = stage.inbox.try_recv();
+    assert!(reported.is_none(), "{reported:?}");
 }
 
 #[tokio::test(start_paused = true)]
