@@ -126,7 +126,10 @@ pub fn alert_in_words(alert: u8) -> std::sync::Arc<str> {
         44 => "this node's certificate is revoked",
         45 => "this node's certificate has expired, or is not valid yet, by its clock",
         48 => "it does not trust the CA of this node's certificate, or has another secret",
-        51 => "a signature in this node's certificate chain does not hold",
+        51 => {
+            "it cannot verify a signature in this node's certificate chain; if the CA has a new \
+             key, trust both CAs on all nodes"
+        }
         70 | 120 => "it speaks another protocol",
         116 => "it requires a certificate",
         _ => "the TLS handshake failed",
