@@ -17,6 +17,9 @@ const ENTRY_OVERHEAD: usize = 64;
 ///
 /// Heartbeats queue behind it, so this is well below the timeout of the failure detector. It still
 /// covers the longest *train*, the burst of datagrams that a transfer sends for one request.
+///
+/// Time in the kernel's send buffer does not count. A buffer small enough to bound that would be
+/// filled by datagrams that wait for the link-layer address of a dead host, and block all peers.
 const MAX_WAIT: Duration = Duration::from_secs(1);
 
 /// A queued datagram.
