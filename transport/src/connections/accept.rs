@@ -3,6 +3,10 @@
 //! A *client* is a remote endpoint that has dialled this node. It passes two limits before its
 //! handshake starts: it needs a [`Place`], which bounds the number of unauthenticated clients, and
 //! then a [`Permit`], which bounds the CPU time spent on them.
+//!
+//! A transport's accept loop calls [`Hub::judge`] to get the place, and passes it to
+//! [`Hub::welcome`], which waits for the permit and runs the handshake. The [`Hub`] holds the
+//! transport's connections, and its *janitor* task periodically closes surplus ones.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -46,9 +50,12 @@ impl<P: Protocol> Hub<P> {
         is_too_busy
     }
 
-    /// Decides whether a new client may start its handshake.
+    /// Decides whether a new client may start its handshake, given the limits on connections and
+    /// concurrent handshakes.
     ///
-    /// `proven` is true if the client has shown that it receives packets at its address.
+    /// `proven` is true if the client has shown that it receives packets at its address, as every
+    /// accepted TCP connection has. On [`Verdict::Accept`], pass the place to
+    /// [`welcome`](Self::welcome).
     pub fn judge(&self, addr: SocketAddr, proven: bool) -> Verdict {
         // The janitor closes surplus connections, but may be too slow for a flood.
         if self.connections().len() >= self.config.max_connections * HARD_LIMIT_FACTOR {

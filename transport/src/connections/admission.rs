@@ -32,7 +32,7 @@ const MAX_KNOWN_NODES: NonZeroUsize = NonZeroUsize::new(1_024).expect("it is not
 pub enum Verdict {
     /// Start the handshake. The place is taken until this is dropped.
     Accept(Place),
-    /// Ask the client to prove its address first. This stores nothing.
+    /// Ask the client to prove its address first, as a QUIC Retry packet does. This stores nothing.
     Retry,
     /// Do not reply. A reply costs work, and may go to a forged address.
     Ignore,
@@ -100,7 +100,9 @@ struct Occupant {
     _evict_on_drop: oneshot::Sender<()>,
 }
 
-/// A handshake in progress, or one that has failed recently.
+/// A slot in the limit on concurrent handshakes, which is freed when this is dropped.
+///
+/// It is held during a handshake, and for a while after a failed one.
 #[derive(Debug)]
 pub struct Place {
     number: u64,

@@ -82,7 +82,11 @@ impl SharedBucket {
         Arc::strong_count(&self.0) == 1 && lock(&self.0).is_full(now)
     }
 
-    /// Takes a token, or returns how long to wait for one.
+    /// Takes one token, which pays for one message or frame of any size.
+    ///
+    /// # Errors
+    ///
+    /// If the bucket is empty, takes nothing, and returns how long to wait for the next token.
     pub fn take(&self, now: Instant) -> Result<(), Duration> {
         lock(&self.0).take(now)
     }

@@ -2,6 +2,11 @@
 //!
 //! [`connect`] races the addresses of a peer against each other. The dial of one address over one
 //! protocol is an [`attempt`]. If an address fails, it is backed off and reported to the node.
+//!
+//! The [`Hub`], which holds a transport's connections, spawns [`reach`] or [`explore`] when a
+//! message needs a new one. Their dials go through [`fallback::dial`], which also tries the
+//! transport's second protocol if it has one, such as TCP in `auto`. A dial's [`Owner`] determines
+//! who is notified if the port is closed.
 
 mod attempts;
 #[cfg(test)]
@@ -73,6 +78,9 @@ pub(crate) async fn explore<P: Protocol>(hub: Arc<Hub<P>>, addr: SocketAddr) {
 }
 
 /// Connects to the peer at the first of its addresses that works.
+///
+/// If `expected` is given, only the node with that id is accepted. Returns `None` if all addresses
+/// fail. Pass the connection to [`Hub::admit`] to start using it.
 pub async fn connect<P: Protocol>(
     hub: &Arc<Hub<P>>,
     addrs: Vec<SocketAddr>,
@@ -92,6 +100,7 @@ pub(crate) async fn connect_avoiding<P: Protocol>(
     let had_choice = addrs.len() > 1;
     let node_dial =
         expected.cloned().map(|node_id| Arc::new(NodeDial { node_id, hurry: Notify::new() }));
+    // Notifying `hurry` starts the dial of the next address without the usual delay.
     let hurry = node_dial.as_ref().map(|dial| &dial.hurry);
 
     let dial_at = |addr| {

@@ -1,6 +1,10 @@
 //! The periodic task that closes broken, idle, redundant and excess connections.
 //!
 //! It also frees the state of departed peers, and logs a summary of recent failures.
+//!
+//! The [`Hub`] holds a transport's connections, each as a [`Link`]. A connection that is no longer
+//! needed has a *planned close*, which waits for messages in flight. It is *flushed* once all its
+//! queued messages have been sent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +42,7 @@ pub(crate) async fn run<P: Protocol>(hub: Arc<Hub<P>>) {
         }
         due = now + MAX_CHECK_INTERVAL;
 
+        // Let the protocol record acknowledgements and send pings before the timeouts are checked.
         P::look_after(&hub, &links, now);
         for (link, _) in &links {
             if link.is_lost(now) {
@@ -51,6 +56,7 @@ pub(crate) async fn run<P: Protocol>(hub: Arc<Hub<P>>) {
         }
         evict(&links, hub.config.max_connections, now);
 
+        // In a transport with two protocols, try to move peers back to the preferred one.
         fallback::look_after(&hub, now);
         hub.forget_unused(now);
 

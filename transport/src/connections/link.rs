@@ -2,6 +2,10 @@
 //!
 //! The connection's task records what it sends and receives in a [`Link`]. The hub's periodic
 //! checks use those timestamps to find connections that are broken or idle.
+//!
+//! The *hub* manages all connections of a transport, and the task is
+//! [`Protocol::carry`](crate::connections::Protocol::carry), which documents when to record what. A
+//! *failover* dials the peer's other addresses while this connection is unresponsive.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -73,15 +77,19 @@ pub struct Link<W> {
     pub node: RemoteNode,
     /// The address that was dialled; `None` if the peer has dialled.
     pub dialled: Option<SocketAddr>,
-    /// The protocol's state.
+    /// The protocol's handle, with which any task can inspect or close the connection.
     pub wire: W,
     /// Messages that wait to be sent.
     pub queue: SendQueue,
-    /// The rate limit for incoming messages.
+    /// The rate limit for incoming messages, which the connection's task enforces by pausing reads.
     pub bucket: SharedBucket,
     /// When the oldest unanswered message was sent.
+    ///
+    /// The connection is closed after 3 s plus a round trip, unless messages still arrive.
     pub unanswered: Since,
-    /// When the peer stopped reading, in protocols that can tell.
+    /// When a write began to wait for the peer to read, in protocols that can tell.
+    ///
+    /// The connection is closed if that lasts for 10 s.
     pub stuck: Since,
     /// The peer's share of the receive queue.
     pub(crate) inbox: Option<InboxShare>,
@@ -180,7 +188,8 @@ impl<W: Wire> Link<W> {
         self.unanswered.begin(now);
     }
 
-    /// Notes that a message has arrived.
+    /// Records that a message has arrived, and ends the wait for an answer if the peer is also
+    /// receiving.
     pub(crate) fn note_received(&self) {
         self.confirm();
         *lock(&self.received_at) = Instant::now();
@@ -192,6 +201,9 @@ impl<W: Wire> Link<W> {
     }
 
     /// Records that the peer has accepted this node.
+    ///
+    /// Call this when data arrives. A finished handshake is not enough, because the peer may still
+    /// reject this node's identity. The first call also provides a sample of the round-trip time.
     pub fn confirm(&self) {
         let was_confirmed = self.confirmed.swap(true, Ordering::Relaxed);
         if !was_confirmed {
@@ -215,7 +227,10 @@ impl<W: Wire> Link<W> {
         now.saturating_duration_since(self.received_at().max(*lock(&self.sent_at)))
     }
 
-    /// Returns whether a failover is imminent, so a protocol without acknowledgements should ping.
+    /// Returns whether an answer is so late that the hub is about to try another path to the peer.
+    ///
+    /// Check this in [`Protocol::look_after`](crate::connections::Protocol::look_after). A protocol
+    /// without acknowledgements should then send a ping, whose answer prevents a needless dial.
     #[must_use]
     pub fn is_overdue(&self) -> bool {
         self.failover.is_overdue() && self.unanswered.holds()

@@ -2,6 +2,10 @@
 //!
 //! The `auto` transport has two *parts*, QUIC and TCP. Each is written against [`Includes`], so
 //! that the same code works alone and in that combination.
+//!
+//! The hub holds a transport's connections. Each is a [`Link`], whose `wire` is the protocol's own
+//! handle for it. In `auto`, that handle may belong to either part, and [`PartLink`] gives a part
+//! access to its own type.
 
 use std::net::SocketAddr;
 use std::ops::Deref;

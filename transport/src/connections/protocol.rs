@@ -1,4 +1,12 @@
 //! The traits that a connection-based transport implements, and the types that they return.
+//!
+//! A transport supplies a [`Protocol`], which opens connections and moves bytes. Its [`Hub`] does
+//! the rest: it decides when to dial, queues messages, and closes broken or idle connections. The
+//! hub keeps a [`Link`] for each connection, with its send queue, timeouts and rate limit.
+//!
+//! The hidden items serve the built-in transports. One of them, `auto`, runs two protocols on one
+//! hub. These are its *carriers*: QUIC is *preferred*, and TCP is the *fallback* for peers that
+//! QUIC cannot reach. Custom transports keep the defaults.
 
 use std::fmt::Debug;
 use std::net::SocketAddr;
@@ -15,10 +23,16 @@ use crate::connections::part::{Carrier, FallbackEvent};
 
 /// A protocol that carries messages over connections.
 ///
-/// A simple one needs only [`dial`](Self::dial) and [`carry`](Self::carry), and `tls` if it has
-/// certificates. To open it, pass it to [`Hub::new`], and the hub to
-/// [`ConnectionSender::start`](crate::connections::ConnectionSender::start). For each client, call
-/// [`Hub::judge`] and then [`Hub::welcome`].
+/// The protocol opens connections and moves bytes. A [`Hub`] decides when to dial and close them,
+/// and keeps each one's send queue and timeouts in a [`Link`].
+///
+/// A simple protocol needs only [`dial`](Self::dial) and [`carry`](Self::carry), and `tls` if it
+/// has certificates. To open it, pass it to [`Hub::new`], and the hub to
+/// [`ConnectionSender::start`](crate::connections::ConnectionSender::start).
+///
+/// The transport runs its own accept loop. For each incoming connection, call [`Hub::judge`], which
+/// checks the limits on connections and handshakes. If that accepts the client, call
+/// [`Hub::welcome`], which runs the handshake in a new task, and then starts `carry`.
 pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     /// The name in log lines.
     const NAME: &'static str;
@@ -27,13 +41,17 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     /// Whether it implements `dial_fallback`. Not part of the API.
     #[doc(hidden)]
     const HAS_FALLBACK: bool = false;
-    /// The names of the preferred carrier and the fallback in statistics. Not part of the API.
+    /// The names of the preferred and the fallback protocol in statistics. Not part of the API.
     #[doc(hidden)]
     const __CARRIER_NAMES: [&'static str; 2] = [Self::NAME; 2];
 
-    /// The state of a connection that all tasks can see.
+    /// The shared handle of a connection, with which any task can inspect or close it.
+    ///
+    /// It is stored in [`Link::wire`].
     type Wire: Wire;
-    /// The state that only the connection's task uses.
+    /// The part of a connection that needs exclusive access, such as its socket.
+    ///
+    /// It is moved into [`carry`](Self::carry).
     type Stream: Send + 'static;
 
     /// Connects to an address, at which the node `expected` must be, if given.
@@ -56,7 +74,7 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
         Self::dial(hub, addr, None)
     }
 
-    /// Like [`dial`](Self::dial), over the second protocol. Not part of the API.
+    /// Like [`dial`](Self::dial), over the fallback protocol (TCP in `auto`). Not part of the API.
     #[doc(hidden)]
     fn dial_fallback(
         hub: Arc<Hub<Self>>,
@@ -73,32 +91,57 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
 
     /// Runs a connection until it closes, and returns the reason and the unsent messages.
     ///
-    /// | when | call |
-    /// | --- | --- |
-    /// | it can send | [`link.queue.next()`](crate::connections::SendQueue::next) |
-    /// | it begins to send a message | [`Link::note_sent`] |
-    /// | it has sent a message | [`hub.sink.counters.sent(len)`](crate::TransportCounters::sent) |
-    /// | before and after a write that may wait | `begin` and `end` of [`Link::stuck`] |
-    /// | anything arrives | [`Link::confirm`], `end` of [`Link::unanswered`], and `take` of [`Link::bucket`] |
-    /// | a message is complete | [`Hub::deliver`] |
-    /// | it returns | [`link.queue.close()`](crate::connections::SendQueue::close), for the unsent messages |
+    /// The hub spawns this once for each connection. It cannot observe the socket, so it relies on
+    /// the calls below to tell a working connection from a broken one.
     ///
-    /// It must return soon after [`Wire::close`], and deliver nothing more if the code is a
+    /// # Sending
+    ///
+    /// - Get each message from [`link.queue.next()`](crate::connections::SendQueue::next).
+    /// - Call [`Link::note_sent`] before writing it. This starts the [`Link::unanswered`] timeout:
+    ///   the hub closes the connection if nothing arrives for 3 s plus a round trip. Without the
+    ///   call, the hub does not detect a silent peer.
+    /// - Around a write that may block, call `begin` and `end` on [`Link::stuck`]. The hub closes a
+    ///   connection that is blocked for 10 s. Without `begin`, a peer that sends but never reads
+    ///   ties up queue memory. Without `end`, a working connection is closed.
+    /// - After the write, call [`hub.sink.counters.sent(len)`](crate::TransportCounters::sent),
+    ///   which updates the statistics.
+    ///
+    /// # Receiving
+    ///
+    /// Pass each complete message to [`Hub::deliver`]. Not every message has a reply, so also
+    /// acknowledge messages or answer pings, or the peer's timeout will close the connection.
+    ///
+    /// Whenever anything arrives, including an acknowledgement or a part of a message:
+    ///
+    /// - Call [`Link::confirm`], which records that the peer has accepted this node. Only a
+    ///   confirmed connection resets the backoff of the address that was dialled.
+    /// - Call `end` on [`Link::unanswered`], which stops that timeout. Otherwise only complete
+    ///   messages stop it, and a connection that receives just acknowledgements is closed.
+    /// - Call `take` on [`Link::bucket`], the peer's rate limit. It takes one token, regardless of
+    ///   size. If the bucket is empty, it returns a duration: stop reading for that long, and try
+    ///   again. The hub does not enforce this limit itself.
+    ///
+    /// # Closing
+    ///
+    /// Return soon after [`Wire::close`], and deliver nothing more if the code is a
     /// [rejection](CloseCode::is_rejection).
     ///
-    /// After `note_sent`, the hub closes a connection on which nothing arrives for 3 s and a round
-    /// trip. Not every message has a reply, so the peer's task has to acknowledge messages, or
-    /// answer pings.
+    /// Get the unsent messages from [`link.queue.close()`](crate::connections::SendQueue::close).
+    /// The hub queues them for another connection, unless the peer has rejected this node.
     fn carry(
         hub: Arc<Hub<Self>>,
         link: Arc<Link<Self::Wire>>,
         stream: Self::Stream,
     ) -> impl Future<Output = (End, Vec<Bytes>)> + Send + 'static;
 
-    /// Performs periodic work, such as sending pings. The default does nothing.
+    /// Lets the protocol check that its connections still work. The default does nothing.
     ///
-    /// Called with all open connections about twice a second, before unresponsive ones are closed,
-    /// and also when one is [overdue](Link::is_overdue).
+    /// Use it to ping a peer while [`Link::unanswered`] is running, or to end that timeout if the
+    /// protocol has seen an acknowledgement. It is not needed if the peer's [`carry`](Self::carry)
+    /// acknowledges all messages.
+    ///
+    /// The hub calls it with all open connections about twice a second, just before it closes the
+    /// unresponsive ones, and also when one is [overdue](Link::is_overdue). It must not block.
     fn look_after(hub: &Hub<Self>, links: &Links<Self::Wire>, now: Instant) {
         let _ = (hub, links, now);
     }
@@ -119,10 +162,16 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     }
 }
 
-/// Connections, and whether each is draining.
+/// A list of connections, as pairs of `(link, is_draining)`.
+///
+/// A *draining* connection is about to be closed, usually because another has replaced it. It still
+/// sends what is queued, and replies to requests that arrived on it, but is not chosen for other
+/// messages.
 pub type Links<W> = [(Arc<Link<W>>, bool)];
 
-/// The state of a connection that all tasks can see, and how to close it.
+/// The shared handle of a connection, with which any task can inspect or close it.
+///
+/// Whatever needs exclusive access, such as the socket, belongs in [`Protocol::Stream`] instead.
 pub trait Wire: Debug + Send + Sync + 'static {
     /// Returns the peer's current address.
     fn remote(&self) -> SocketAddr;
@@ -135,7 +184,8 @@ pub trait Wire: Debug + Send + Sync + 'static {
         true
     }
 
-    /// Returns which protocol of its hub it uses. Not part of the API.
+    /// Returns whether the connection uses the preferred or the fallback protocol. Not part of the
+    /// API.
     #[doc(hidden)]
     fn __carrier(&self) -> Carrier {
         Carrier::Preferred
@@ -143,8 +193,10 @@ pub trait Wire: Debug + Send + Sync + 'static {
 
     /// Returns whether the peer has acknowledged anything since [`Link::unanswered`] began.
     ///
-    /// On a byte stream, which stalls without acknowledgements, any message implies it. Not part of
-    /// the API.
+    /// An incoming message only ends that timeout if this is true, because a path may work in one
+    /// direction only. The default suits TCP: a peer that receives no acknowledgements soon stops
+    /// sending, so its messages show that both directions work. QUIC checks its count of
+    /// acknowledgements instead. Not part of the API.
     #[doc(hidden)]
     fn __is_acknowledged(&self) -> bool {
         true
@@ -169,9 +221,9 @@ pub struct Established<P: Protocol> {
     pub node: RemoteNode,
     /// The address that was dialled; `None` if the peer has dialled.
     pub dialled: Option<SocketAddr>,
-    /// The state that all tasks can see.
+    /// The shared handle, which becomes [`Link::wire`].
     pub wire: P::Wire,
-    /// The state that only the connection's task uses.
+    /// The exclusive part, which is passed to [`Protocol::carry`].
     pub stream: P::Stream,
 }
 

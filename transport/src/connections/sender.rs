@@ -1,4 +1,8 @@
 //! Implements [`TransportSender`] on top of a [`Hub`], including the graceful shutdown.
+//!
+//! The hub holds the transport's connections and tasks. A shutdown sends the queued messages,
+//! notifies the peers, aborts the tasks, and waits for the sockets to close. Each wait has a
+//! timeout. Dropping the sender closes the transport without waiting.
 
 use std::fmt::Debug;
 use std::net::SocketAddr;

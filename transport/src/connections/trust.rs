@@ -4,6 +4,9 @@
 //! expire. Connections are replaced after this node's certificate has changed. An *epoch* is a
 //! version number: one covers the credentials as a whole, and the *leaf epoch* only this node's
 //! certificate.
+//!
+//! The [`Hub`] holds a transport's connections, each as a [`Link`]. To replace one, it is
+//! *retired*: it finishes sending (*drains*) and closes, and the next message dials a new one.
 
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;

@@ -1,4 +1,7 @@
 //! Holds the messages for peers that are still being dialled.
+//!
+//! A message is *bulk* if it is larger than [`BULK_FROM`], and *small* otherwise. Only small
+//! messages are dropped because of their age.
 
 use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
