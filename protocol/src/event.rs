@@ -28,7 +28,9 @@ use crate::wire::VersionRange;
 pub enum Event {
     /// A node appeared, or a new generation of it replaced the previous one.
     ///
-    /// Its [`state`](Event::Joined::state) includes all its initial key-values.
+    /// Its [`state`](Event::Joined::state) contains all of its keys that have arrived so far, which
+    /// can include keys that it set after starting. **No [`Event::KeySet`] is reported for them**,
+    /// so code that tracks keys must handle both events.
     Joined {
         /// Its state at that moment.
         state: Arc<NodeState>,
