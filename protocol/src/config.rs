@@ -375,7 +375,7 @@ impl Config {
                 needed: LinkLimits::MIN_PREFERRED,
             });
         }
-        let max_entry_len = max_entry_len(self.limits.usable(link), &self.node_id);
+        let max_entry_len = self.__max_entry_len(link);
         for (key, value) in &self.initial_key_values {
             OwnLog::check_entry(&self.limits, max_entry_len, key, value)
                 .map_err(|error| ConfigError::InitialKeyValue { key: key.clone(), error })?;
@@ -383,6 +383,13 @@ impl Config {
         OwnLog::new(self.limits, max_entry_len, [], Timestamp::ZERO)
             .check_room_for_all(&self.initial_key_values)
             .map_err(|error| ConfigError::InitialKeyValues { error })
+    }
+
+    /// Returns the maximum combined size of a key and a value that fits into one message of this
+    /// transport. Not part of the API.
+    #[doc(hidden)]
+    pub fn __max_entry_len(&self, link: LinkLimits) -> usize {
+        max_entry_len(self.limits.usable(link), &self.node_id)
     }
 }
 

@@ -39,9 +39,12 @@ pub enum WriteError {
         limit: usize,
     },
     /// The value exceeds the node's limits or the transport's maximum message size.
+    ///
+    /// See [`Limits::max_value_len`](crate::Limits::max_value_len) for how to allow larger values.
     #[error(
-        "the key and value total {len} bytes, but the limit is {limit} (from max_value_len, \
-         max_message_len and max_decompressed_len); split the value across several keys"
+        "the key and value total {len} bytes, but the limit is {limit}; split the value across \
+         several keys, or raise the lowest of max_value_len, max_decompressed_len and the \
+         transport's max_message_len (up to 4 MiB, or 65507 bytes over UDP) on all nodes"
     )]
     ValueTooLong {
         /// The combined size of the key and the value, in bytes.

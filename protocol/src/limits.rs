@@ -36,7 +36,9 @@ pub struct Limits {
     pub max_key_len: usize,
     /// Maximum size of a value, in bytes. Default: 1 MiB.
     ///
-    /// The transport and `max_decompressed_len` may allow less.
+    /// A value must also fit into one message, with its key and up to 34 KiB of headers. If you
+    /// raise this limit, keep the transport's `max_message_len` and `max_decompressed_len` 64 KiB
+    /// above it. Messages can have up to 4 MiB over QUIC and TCP, and 65,507 bytes over UDP.
     pub max_value_len: usize,
     /// Maximum number of entries per node, including tombstones. Default: 2,097,152.
     pub max_keys_per_node: usize,
