@@ -46,6 +46,8 @@ pub struct Changes {
     items: VecDeque<Item>,
     /// Only keys with this prefix are reported. With `None`, no keys are.
     prefix: Option<Arc<str>>,
+    /// Whether a key must equal the prefix, instead of only starting with it.
+    is_exact: bool,
     /// The work since the last pause, in events.
     work: usize,
 }
@@ -88,10 +90,44 @@ impl Changes {
         after: &ClusterStateSnapshot,
         prefix: &Arc<str>,
     ) -> Changes {
+        Changes::of_selected_nodes(before, after, prefix, |_| true)
+    }
+
+    /// Like [`of_keys`](Self::of_keys), but treats a node that is not alive as having no keys.
+    pub fn of_live_keys(
+        before: Option<&ClusterStateSnapshot>,
+        after: &ClusterStateSnapshot,
+        prefix: &Arc<str>,
+    ) -> Changes {
+        let is_alive = |state: &NodeState| state.status() == NodeStatus::Alive;
+        Changes::of_selected_nodes(before, after, prefix, is_alive)
+    }
+
+    /// Like [`of_live_keys`](Self::of_live_keys), but for a single key instead of a prefix.
+    pub fn of_live_key(
+        before: Option<&ClusterStateSnapshot>,
+        after: &ClusterStateSnapshot,
+        key: &Arc<str>,
+    ) -> Changes {
+        Changes { is_exact: true, ..Changes::of_live_keys(before, after, key) }
+    }
+
+    /// Returns the key events, as if both snapshots contained only the selected nodes.
+    ///
+    /// If a node has restarted, all its old keys are deleted before the new ones are set.
+    fn of_selected_nodes(
+        before: Option<&ClusterStateSnapshot>,
+        after: &ClusterStateSnapshot,
+        prefix: &Arc<str>,
+        is_selected: impl Fn(&NodeState) -> bool,
+    ) -> Changes {
         let mut changes = Changes { prefix: Some(prefix.clone()), ..Changes::default() };
         let no_nodes = Default::default();
         let before = before.map_or(&no_nodes, ClusterStateSnapshot::nodes_map);
-        for Difference { before: old, after: new, .. } in before.diff(after.nodes_map()) {
+
+        for difference in before.diff(after.nodes_map()) {
+            let old = difference.before.filter(|state| is_selected(state));
+            let new = difference.after.filter(|state| is_selected(state));
             if old.map(|state| state.incarnation()) == new.map(|state| state.incarnation()) {
                 changes.push_keys(old, new);
             } else {
@@ -206,7 +242,9 @@ impl Changes {
             }
             match keys.next.take() {
                 Some(start) => {
-                    self.work += keys.compare(&start, self.prefix.as_deref().unwrap_or(""))
+                    let prefix = self.prefix.as_deref().unwrap_or("");
+                    let max_key_len = if self.is_exact { prefix.len() } else { usize::MAX };
+                    self.work += keys.compare(&start, prefix, max_key_len);
                 }
                 None => drop(self.items.pop_front()),
             }
@@ -231,13 +269,18 @@ impl Iterator for Changes {
 
 impl KeyDiff {
     /// Compares a slice of the keys, and returns the work, in events.
-    fn compare(&mut self, start: &Key, prefix: &str) -> usize {
+    ///
+    /// The comparison stops at the first key that lacks the prefix or exceeds `max_key_len`.
+    fn compare(&mut self, start: &Key, prefix: &str, max_key_len: usize) -> usize {
         let empty = Default::default();
         let [old, new] = [&self.old, &self.new]
             .map(|state| state.as_ref().map_or(&empty, |state| state.entries_map()));
         let watermark = self.old.as_ref().and(self.new.as_ref()).map(|new| new.last_gc_version());
         let pairs = old.unshared(new, start.as_str());
-        let mut pairs = pairs.take_while(|pair| pair.key.as_bytes().starts_with(prefix.as_bytes()));
+        let mut pairs = pairs.take_while(|pair| {
+            let key = pair.key.as_bytes();
+            key.starts_with(prefix.as_bytes()) && key.len() <= max_key_len
+        });
         let (mut compared, mut run) = (0, Vec::new());
         while run.len() + compared / UNCHANGED_PER_EVENT < SLICE_ENTRIES
             && let Some(Difference { key, before, after }) = pairs.next()

@@ -12,8 +12,10 @@ use crate::log::{
     Bin, ForgetRequests, KEY_CERTIFICATE, RESERVED_PREFIX, SortedMap, VersionedValue, is_hidden,
 };
 
+mod persistent_map;
 mod serde_form;
 
+pub use persistent_map::PersistentMap;
 use serde_form::{UncheckedNode, UncheckedSnapshot, key_values, node_states};
 
 /// The status of a node.
