@@ -1,4 +1,7 @@
 //! The handle, through which an application uses its node.
+//!
+//! Writes lock the protocol's state machine in [`Shared`] and run on the caller's thread. Reads use
+//! the latest published snapshot. All network I/O is left to the node's task, the *driver*.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -15,7 +18,7 @@ use crate::readers::stream::{EventStream, NoticeStream};
 use crate::readers::subscribe::PrefixSubscription;
 use crate::readers::value_watcher::ValueWatcher;
 use crate::readers::watch::{Scope, Watcher};
-use crate::shared::{Progress, Shared};
+use crate::shared::{Progress, Shared, StopRequest};
 use crate::stats::Stats;
 
 /// A handle to a running node.
@@ -35,14 +38,17 @@ pub struct ChitchatHandle {
     inner: Arc<Inner>,
 }
 
+/// The part that only handles own, so that dropping the last handle stops the node.
 struct Inner {
     shared: Arc<Shared>,
+    /// Applies the writes that `chitchat-compat` has buffered. Each write calls it first, to keep
+    /// writes to the same key in order. It is unset in all other applications.
     deferred: OnceLock<Flush>,
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        self.shared.request_stop(false);
+        self.shared.request_stop(StopRequest::HandlesDropped);
     }
 }
 
@@ -548,11 +554,15 @@ impl ChitchatHandle {
     pub async fn leave(&self) -> Result<LeaveOutcome, Error> {
         self.flush_deferred(|_| true);
         let shared = self.shared();
-        // A restart that is not published yet may have left broadcasts to relay.
+
+        // Publish first: a peer's restart that is not published yet may have left broadcasts to
+        // relay. If there are any, the relay starts the leave after it has written them.
         shared.with_core(|core, _| ((), core.publish(shared)))?;
-        if !shared.broadcasts.losses.defer_leave() {
+        let is_deferred = shared.broadcasts.losses.defer_leave();
+        if !is_deferred {
             shared.with_node(|node, now| node.leave(now))?;
         }
+
         // There are messages to send now.
         self.shared().wake.notify_one();
         self.wait_for(|progress| progress.left).await
@@ -606,7 +616,7 @@ impl ChitchatHandle {
     ///
     /// Returns [`Error::Closed`] if the node had already stopped because of a failure.
     pub async fn shutdown(&self) -> Result<(), Error> {
-        self.shared().request_stop(true);
+        self.shared().request_stop(StopRequest::Shutdown);
         let reason = self.closed().await;
         if reason.is_orderly() { Ok(()) } else { Err(Error::Closed { reason }) }
     }
@@ -688,7 +698,7 @@ impl ChitchatHandle {
         Ok(core.node.health(self.shared().clock.now()))
     }
 
-    /// Waits until `check` returns `Some` for the driver's progress, or until the node has ended.
+    /// Waits until `check` returns `Some` for the node's progress, or until the node has stopped.
     pub(crate) async fn wait_for<T>(
         &self,
         check: impl Fn(&Progress) -> Option<T>,

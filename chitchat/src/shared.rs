@@ -1,4 +1,8 @@
-//! State shared by the handles and the driver.
+//! State shared by the application's handles and the *driver*, which is the node's task.
+//!
+//! The protocol's state machine is in the [`Core`], behind one lock. Whoever changes it also
+//! *publishes* the result under that lock: it stores a new immutable snapshot, queues the events,
+//! and wakes the readers. Logging and freeing the old snapshot happen after the lock is released.
 
 mod lock;
 
@@ -20,7 +24,7 @@ use crate::error::{CloseReason, Error};
 use crate::link::Sender;
 use crate::logging;
 use crate::readers::published::Published;
-use crate::readers::ring::RingWriter;
+use crate::readers::ring::{RingReader, RingWriter};
 use crate::readers::stream::{Events, OperatorNotice};
 use crate::readers::watch::is_about_members;
 use crate::seeds::Seeds;
@@ -32,7 +36,8 @@ use lock::CoreLock;
 /// Without a bound, a stream that nobody reads would grow for ever.
 const NOTICE_CAPACITY: usize = 1_024;
 
-/// How many slices of events are computed under the lock. Each takes up to a millisecond.
+/// How many slices of events are computed under the lock. A *slice* is the work between two pauses
+/// of [`Changes::poll`], and takes up to a millisecond.
 const EVENT_SLICES: usize = 4;
 
 /// A change that needs more slices counts as at least this many events, which is one slice. Such a
@@ -41,20 +46,27 @@ const MIN_LARGE_CHANGE_LEN: usize = 1_024;
 
 /// After this many attempts of a large write, small writes wait for it. The first attempt prepares
 /// the write, and the second catches up with the small writes that overtook it.
-const ATTEMPTS_BESIDE_WRITES: usize = 2;
+const ATTEMPTS_BEFORE_PRECEDENCE: usize = 2;
 
 /// The values of `Shared::stop`. A higher one overrides a lower one.
 const RUN: u8 = 0;
 const STOP_DROPPED: u8 = 1;
 const STOP_SHUTDOWN: u8 = 2;
 
-/// What callers can wait for.
+/// The reason why the application wants the node to stop.
+pub(crate) enum StopRequest {
+    HandlesDropped,
+    Shutdown,
+}
+
+/// The milestones that the application can wait for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
     /// This node has received the state of its cluster, or is the only one.
     pub(crate) joined: bool,
     /// Like `joined`, but no state is missing because its transfer stalled.
     pub(crate) synced: bool,
+    /// The outcome of a graceful leave, once it has finished.
     pub(crate) left: Option<LeaveOutcome>,
 }
 
@@ -67,8 +79,10 @@ pub(crate) struct Publication {
     pub(crate) before: Option<Arc<ClusterStateSnapshot>>,
 }
 
-/// The state behind the lock. No holder of the lock waits for anything, and the transport's notary
-/// is the only foreign code that runs under it.
+/// The state behind the node's lock.
+///
+/// No holder of the lock waits for anything, and the transport's notary, which signs and verifies
+/// state, is the only external code that runs under it.
 pub(crate) struct Core {
     pub(crate) node: Node,
     pub(crate) seeds: Seeds,
@@ -78,16 +92,19 @@ pub(crate) struct Core {
     notices: RingWriter<OperatorNotice>,
 }
 
+/// Everything that the handles, the driver and its helper tasks have in common.
 pub(crate) struct Shared {
     lock: CoreLock,
     pub(crate) published: Arc<Published>,
     pub(crate) clock: Clock,
     /// Wakes the driver.
     pub(crate) wake: Notify,
-    /// Wakes the resolver.
+    /// Wakes the task that resolves the seeds' names.
     pub(crate) seeds_changed: Notify,
     pub(crate) progress: watch::Sender<Progress>,
+    /// The reason why the node stopped. It is set once, and never changes afterwards.
     pub(crate) closed: watch::Sender<Option<CloseReason>>,
+    /// The counters behind [`Stats`].
     pub(crate) tallies: Tallies,
     pub(crate) broadcasts: Broadcasts,
     pub(crate) span: tracing::Span,
@@ -119,6 +136,7 @@ impl Shared {
             events: RingWriter::new(event_capacity, Arc::clone(&tallies.missed)),
             notices: RingWriter::new(NOTICE_CAPACITY, Arc::clone(&tallies.missed)),
         };
+
         Shared {
             lock: CoreLock::new(core),
             published: Arc::new(Published::new(snapshot)),
@@ -137,18 +155,20 @@ impl Shared {
         }
     }
 
-    /// The core of a running node.
+    /// Locks the core, or returns the reason why the node has stopped.
     pub(crate) fn core(&self) -> Result<MutexGuard<'_, Core>, CloseReason> {
         let core = self.lock.lock();
-        // Check under the lock. A snapshot published after the end would overwrite the end marker,
-        // and readers would wait for ever.
+
+        // Check under the lock. A snapshot published after the node has stopped would overwrite the
+        // close reason, and readers would wait forever.
         if let Some(reason) = self.closed.borrow().clone() {
             return Err(reason);
         }
+
         core.map_err(|_| CloseReason::Panicked("a call on the node panicked earlier".into()))
     }
 
-    /// The core, even if the node has ended: for counters, and for streams, which then end.
+    /// Locks the core even if the node has stopped, so that counters and streams remain available.
     pub(crate) fn core_even_if_closed(&self) -> MutexGuard<'_, Core> {
         self.lock.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -166,17 +186,26 @@ impl Shared {
         self.with_core(|core, now| (action(&mut core.node, now), core.publish_own(self)))
     }
 
-    /// Applies writes together. Many are prepared without the lock, so the node goes on gossiping.
+    /// Applies writes atomically, and returns how many keys changed.
+    ///
+    /// A small batch commits on the first attempt. A large one is prepared as a *draft* on a clone
+    /// of the log, without the lock, so that gossip continues. If other writes commit in the
+    /// meantime, the draft has to catch up with them and try again.
     pub(crate) fn write_all(&self, writes: Writes<'_>) -> Result<u64, Error> {
-        let (mut draft, mut attempts) = (Draft::new(writes), 0);
+        let mut draft = Draft::new(writes);
+        let mut attempts = 0;
+        // The exclusive right to prepare a draft.
         let mut turn = None;
+
         self.lock.admit_write();
         loop {
             let committed = self.with_core(|core, now| {
                 let committed = core.node.commit(&mut draft, now);
-                if committed == Ok(None) {
+                let needs_preparation = committed == Ok(None);
+                if needs_preparation {
                     return (committed, Publication::default());
                 }
+
                 // End the turn now: log lines are written next, and a `tracing` subscriber may
                 // write keys.
                 turn = None;
@@ -185,32 +214,37 @@ impl Shared {
             if let Some(changed) = committed?? {
                 return Ok(changed);
             }
+
             let Some(own_turn) = &mut turn else {
                 turn = Some(self.lock.take_turn());
                 // The draft's clone of the log is from before the wait. Try to commit again, which
                 // takes a new one.
                 continue;
             };
+
             draft.prepare()?;
             attempts += 1;
-            if attempts == ATTEMPTS_BESIDE_WRITES {
+            if attempts == ATTEMPTS_BEFORE_PRECEDENCE {
                 own_turn.take_precedence();
             }
         }
     }
 
-    /// Calls `action` under the lock; it has to publish its own changes. Then releases the lock,
-    /// wakes the driver if a timer is now due sooner, and logs the member events.
+    /// Calls `action` under the lock. The action must publish its own changes.
+    ///
+    /// After releasing the lock, this wakes the driver if a timer is now due sooner, and logs the
+    /// member events.
     pub(crate) fn with_core<T>(
         &self,
         action: impl FnOnce(&mut Core, Timestamp) -> (T, Publication),
     ) -> Result<T, CloseReason> {
-        let (outcome, publication, wake) = {
+        let (outcome, publication, is_due_sooner) = {
             let mut core = self.core()?;
             let (outcome, publication) = action(&mut core, self.clock.now());
             (outcome, publication, core.node.poll_timeout() < core.wakes_at)
         };
-        if wake {
+
+        if is_due_sooner {
             self.wake.notify_one();
         }
         // The application has caused these events, so they are not rate-limited.
@@ -222,6 +256,7 @@ impl Shared {
         let now = self.clock.now();
         let transport = self.transport_stats();
         let broadcasts = self.broadcasts.stats(now);
+
         let node = &self.core_even_if_closed().node;
         let [ipv4, ipv6] = node.families(now);
         Stats {
@@ -252,14 +287,17 @@ impl Shared {
         }
     }
 
-    /// Asks the driver to end, because of `shutdown` or because no handle is left.
-    pub(crate) fn request_stop(&self, shutdown: bool) {
-        let request = if shutdown { STOP_SHUTDOWN } else { STOP_DROPPED };
+    /// Asks the driver to stop.
+    pub(crate) fn request_stop(&self, request: StopRequest) {
+        let request = match request {
+            StopRequest::HandlesDropped => STOP_DROPPED,
+            StopRequest::Shutdown => STOP_SHUTDOWN,
+        };
         self.stop.fetch_max(request, Ordering::AcqRel);
         self.wake.notify_one();
     }
 
-    /// Whether, and why, the driver should end.
+    /// Returns the reason to stop, if the application has requested that.
     pub(crate) fn stop_requested(&self) -> Option<CloseReason> {
         match self.stop.load(Ordering::Acquire) {
             RUN => None,
@@ -268,7 +306,7 @@ impl Shared {
         }
     }
 
-    /// Ends the node, and notifies everything that waits for it. The first reason counts.
+    /// Marks the node as stopped, and notifies all waiters. Only the first call has an effect.
     pub(crate) fn close(&self, reason: CloseReason) {
         let first = self.closed.send_if_modified(|closed| {
             let first = closed.is_none();
@@ -280,6 +318,7 @@ impl Shared {
         if !first {
             return;
         }
+
         let mut core = self.core_even_if_closed();
         core.events.close();
         core.notices.close();
@@ -287,13 +326,13 @@ impl Shared {
         // Under the lock, so that nothing is published afterwards.
         self.published.end(reason.clone());
         drop(core);
+
         self.span.in_scope(|| logging::write_end(&reason));
     }
 }
 
 impl Core {
-    /// Whether this node has received the state of its cluster, or there is no seed except this
-    /// node.
+    /// Returns whether this node has received the state of its cluster, or is its own only seed.
     pub(crate) fn has_joined(&self) -> bool {
         self.node.has_caught_up() || self.is_only_seed()
     }
@@ -318,6 +357,7 @@ impl Core {
         after.map(|after| self.replace(shared, after)).unwrap_or_default()
     }
 
+    /// Publishes `after` as the latest snapshot, and passes the changes on to all readers.
     pub(crate) fn replace(
         &mut self,
         shared: &Shared,
@@ -327,18 +367,19 @@ impl Core {
         let member_events = diff_members(&before, &after);
         // Without readers, do not compute changes of keys, because there can be many.
         let events = self.events.has_readers().then(|| events_between(&before, &after));
+
         shared.tallies.publications.add(1);
-        shared
-            .tallies
-            .events
-            .add(events.as_ref().map_or(member_events.len(), |(len, _)| *len) as u64);
+        let event_count = events.as_ref().map_or(member_events.len(), |events| events.len);
+        shared.tallies.events.add(event_count as u64);
+
         let member_events: Vec<_> = member_events.into_iter().filter(is_about_members).collect();
         shared.broadcasts.losses.observe(&before, &after, &member_events);
         shared.published.replace(Arc::clone(&after), !member_events.is_empty());
         shared.broadcasts.inbox.observe(&before, &after);
-        if let Some((len, events)) = events {
-            self.events.push_as(len, events);
+        if let Some(events) = events {
+            self.events.push_as(events.len, events.items);
         }
+
         Publication { member_events, before: Some(before) }
     }
 
@@ -346,33 +387,42 @@ impl Core {
         self.notices.push(notices);
     }
 
-    pub(crate) fn events(&self) -> crate::readers::ring::RingReader<Events> {
+    pub(crate) fn events(&self) -> RingReader<Events> {
         self.events.subscribe()
     }
 
-    pub(crate) fn notices(&self) -> crate::readers::ring::RingReader<OperatorNotice> {
+    pub(crate) fn notices(&self) -> RingReader<OperatorNotice> {
         self.notices.subscribe()
     }
 }
 
-/// The number of events of a publication, and those events. If they take more than [`EVENT_SLICES`]
-/// to compute, returns one [`Events::Many`] and an estimate instead.
-fn events_between(
-    before: &ClusterStateSnapshot,
-    after: &ClusterStateSnapshot,
-) -> (usize, Vec<Events>) {
-    let (mut changes, mut events, mut slices) = (Changes::new(before, after), Vec::new(), 0);
+/// The events of one publication.
+struct EventBatch {
+    items: Vec<Events>,
+    /// The number of events, which is an estimate for an [`Events::Many`].
+    len: usize,
+}
+
+/// Computes the events between two snapshots.
+///
+/// If that takes more than [`EVENT_SLICES`], the work is left to the readers, in one
+/// [`Events::Many`].
+fn events_between(before: &ClusterStateSnapshot, after: &ClusterStateSnapshot) -> EventBatch {
+    let mut changes = Changes::new(before, after);
+    let mut events = Vec::new();
+    let mut slices = 0;
     while slices < EVENT_SLICES {
         match changes.poll() {
             Poll::Ready(Some(event)) => events.push(Events::One(event)),
-            Poll::Ready(None) => return (events.len(), events),
+            Poll::Ready(None) => return EventBatch { len: events.len(), items: events },
             Poll::Pending => slices += 1,
         }
     }
+
     let changes = Changes::new(before, after);
-    // Keys that expire take no versions, so the estimate misses them.
+    // Expiring keys get no new versions, so the estimate does not include them.
     let len = usize::try_from(changes.estimated_len()).unwrap_or(1).max(MIN_LARGE_CHANGE_LEN);
-    (len, vec![Events::Many(changes)])
+    EventBatch { len, items: vec![Events::Many(changes)] }
 }
 
 #[cfg(test)]

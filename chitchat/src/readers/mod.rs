@@ -1,8 +1,9 @@
-//! How the application reads: the latest snapshot, and ways to wait for the next one.
+//! The types through which an application reads the cluster's state and waits for changes.
 //!
-//! Watchers and subscriptions compare snapshots, so they never lag. `EventStream` and
-//! `NoticeStream` read from a ring each, and report what a slow reader has missed. No reader can
-//! delay the node.
+//! After each change, the node *publishes* an immutable snapshot. Watchers and subscriptions
+//! compare the latest snapshot with the last one that they saw, so they cannot overflow.
+//! `EventStream` and `NoticeStream` each read from a bounded ring buffer instead, and report how
+//! many items a slow reader has missed. No reader can delay the node.
 
 pub(crate) mod published;
 pub(crate) mod ring;

@@ -8,15 +8,17 @@ use tokio::sync::Notify;
 
 use crate::error::CloseReason;
 
-/// The latest snapshot, and how many there have been. Readers compare that number with the last one
-/// that they saw.
+/// The latest snapshot, with counters that let readers detect changes.
+///
+/// The counters only increase. A reader compares one of them with its value at the previous read.
 #[derive(Clone, Debug)]
 pub(crate) struct Newest {
     pub(crate) snapshot: Arc<ClusterStateSnapshot>,
+    /// Number of snapshots published after the initial one.
     pub(crate) changes: u64,
-    /// Number of changes to members, as opposed to keys.
+    /// Number of those snapshots that changed the membership, rather than only keys.
     pub(crate) member_changes: u64,
-    /// Why there will be no further snapshot.
+    /// The reason why the node stopped. Once this is set, no further snapshot is published.
     pub(crate) ended: Option<CloseReason>,
 }
 
@@ -58,7 +60,7 @@ impl Published {
         }
     }
 
-    /// Ends all readers once they have seen the latest snapshot.
+    /// Records that the node has stopped. Readers finish once they have seen the latest snapshot.
     pub(crate) fn end(&self, reason: CloseReason) {
         self.store(Newest { ended: Some(reason), ..Newest::clone(&self.newest()) });
         self.members_changed.notify_waiters();

@@ -35,11 +35,15 @@ impl fmt::Debug for Lagged {
     }
 }
 
-/// The items that some reader has not taken yet: at most `capacity`, unless one batch alone is
-/// larger.
+/// The buffer of batches that at least one reader has not taken yet.
+///
+/// Items are numbered consecutively from the creation of the channel. The buffer holds at most the
+/// writer's `capacity` of them, unless a single batch is larger.
 #[derive(Debug)]
 struct Ring<T> {
+    /// Oldest first, without gaps in the item numbers.
     batches: VecDeque<Batch<T>>,
+    /// The sum of the batches' `len`.
     len: usize,
     readers: usize,
     closed: bool,
@@ -52,14 +56,15 @@ struct Batch<T> {
     items: Arc<[T]>,
     /// How many items the batch counts as. One element of `items` may stand for many events.
     len: usize,
-    /// How many readers have not taken it yet. Readers take batches in order, so no later batch has
-    /// a lower number.
+    /// How many readers have not taken it yet. Readers take batches in order, so this count never
+    /// decreases from one batch to the next.
     awaited_by: usize,
 }
 
 impl<T> Ring<T> {
-    /// Removes and returns the oldest batches. Dropping many is slow, so the caller should unlock
-    /// first.
+    /// Removes and returns the oldest batches.
+    ///
+    /// Dropping many batches is slow, so the caller should release the lock first.
     fn remove(&mut self, count: usize) -> Vec<Batch<T>> {
         let removed: Vec<Batch<T>> = self.batches.drain(..count).collect();
         self.len -= removed.iter().map(|batch| batch.len).sum::<usize>();
@@ -72,17 +77,18 @@ impl<T> Ring<T> {
 struct Channel<T> {
     ring: Mutex<Ring<T>>,
     changed: Arc<Notify>,
+    /// The total number of items that readers have missed, for the node's statistics.
     missed: Arc<AtomicU64>,
 }
 
 impl<T> Channel<T> {
-    /// Nothing that happens under this lock can panic.
+    /// Locks the ring. Poisoning is ignored, because nothing under this lock can panic.
     fn ring(&self) -> MutexGuard<'_, Ring<T>> {
         self.ring.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The writer. When it is closed or dropped, readers end after they have read everything.
+/// The sending half. Once it is closed or dropped, readers finish after the buffered items.
 #[derive(Debug)]
 pub(crate) struct RingWriter<T> {
     channel: Arc<Channel<T>>,
@@ -112,23 +118,29 @@ impl<T> RingWriter<T> {
         if len == 0 {
             return;
         }
+
         let start = self.next;
         self.next += len as u64;
+
         let mut ring = self.channel.ring();
         if ring.readers == 0 {
             return;
         }
+
         ring.len += len;
         let awaited_by = ring.readers;
         ring.batches.push_back(Batch { start, items: batch.into(), len, awaited_by });
+
+        // Evict the oldest batches, but never the new one.
         while ring.len > self.capacity && ring.batches.len() > 1 {
             ring.remove(1);
         }
+
         drop(ring);
         self.channel.changed.notify_waiters();
     }
 
-    /// A reader of everything that is sent from now on.
+    /// Creates a reader that receives everything sent from now on.
     pub(crate) fn subscribe(&self) -> RingReader<T> {
         self.channel.ring().readers += 1;
         let position =
@@ -136,7 +148,7 @@ impl<T> RingWriter<T> {
         RingReader { position, waiter: Waiter::new(&self.channel.changed) }
     }
 
-    /// Ends all readers after they have read everything.
+    /// Closes the channel. Readers still receive the buffered items.
     pub(crate) fn close(&mut self) {
         self.channel.ring().closed = true;
         self.channel.changed.notify_waiters();
@@ -149,14 +161,14 @@ impl<T> Drop for RingWriter<T> {
     }
 }
 
-/// A reading end.
+/// A receiving half, with its own position in the channel.
 #[derive(Debug)]
 pub(crate) struct RingReader<T> {
     position: Position<T>,
     waiter: Waiter,
 }
 
-/// The position of a reader.
+/// A reader's position. Dropping it releases the batches that only this reader still needed.
 #[derive(Debug)]
 struct Position<T> {
     channel: Arc<Channel<T>>,
@@ -173,19 +185,20 @@ impl<T> Drop for Position<T> {
         for batch in ring.batches.iter_mut().filter(|batch| batch.start >= self.next) {
             batch.awaited_by -= 1;
         }
-        let taken = ring.batches.partition_point(|batch| batch.awaited_by == 0);
-        let taken = ring.remove(taken);
+
+        let unneeded = ring.batches.partition_point(|batch| batch.awaited_by == 0);
+        let removed = ring.remove(unneeded);
         drop(ring);
-        drop(taken);
+        drop(removed);
     }
 }
 
 impl<T: Clone> RingReader<T> {
-    /// The next item; `None` if the writer is closed and everything has been read.
+    /// Polls for the next item, and returns `None` once the channel is closed and drained.
     pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<T, Lagged>>> {
         let Self { position, waiter } = self;
         waiter.poll(cx, || {
-            // Items that were sent before the end are still available.
+            // Read the flag first, so that items sent just before closing are not missed.
             let closed = position.channel.ring().closed;
             let item = position.try_next();
             if item.is_some() || closed { Some(item) } else { None }
@@ -197,7 +210,7 @@ impl<T: Clone> RingReader<T> {
         poll_fn(|cx| self.poll_next(cx)).await
     }
 
-    /// The next item, if there is one now.
+    /// Returns the next item without waiting.
     pub(crate) fn try_next(&mut self) -> Option<Result<T, Lagged>> {
         self.position.try_next()
     }
@@ -208,6 +221,7 @@ impl<T: Clone> Position<T> {
         if let Some(item) = self.batch_item() {
             return Some(Ok(item));
         }
+
         self.batch = None;
         {
             let mut ring = self.channel.ring();
@@ -218,6 +232,7 @@ impl<T: Clone> Position<T> {
                 self.channel.missed.fetch_add(missed, Ordering::Relaxed);
                 return Some(Err(Lagged { missed }));
             }
+
             // Readers take whole batches, so the next item is the first of one.
             let next = ring.batches.partition_point(|batch| batch.start < self.next);
             let batch = ring.batches.get_mut(next)?;
@@ -226,14 +241,15 @@ impl<T: Clone> Position<T> {
             self.next = batch.start + batch.len as u64;
             if batch.awaited_by == 0 {
                 // All readers have taken this batch, so it is the oldest. Free it now, because an
-                // event can be the last owner of a long value.
+                // event can hold the last reference to a large value.
                 ring.remove(1);
             }
         }
+
         self.batch_item().map(Ok)
     }
 
-    /// The next item of the current batch.
+    /// Returns the next item of the current batch, without taking the lock.
     fn batch_item(&mut self) -> Option<T> {
         let (read, batch) = self.batch.as_mut()?;
         let item = batch.get(*read)?.clone();

@@ -1,4 +1,8 @@
-//! Streams of events and notices.
+//! Streams of events and notices, which read from the node's bounded ring buffers.
+//!
+//! The node computes the events of a small change itself. It passes a large change on unevaluated,
+//! and each stream then computes the events in *slices*: bounded amounts of work between which
+//! other tasks can run.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -22,15 +26,15 @@ use crate::readers::ring::{Lagged, RingReader};
 #[derive(Debug)]
 pub struct EventStream {
     reader: RingReader<Events>,
-    /// The rest of a large change.
+    /// The unread events of the large change that is being read, if any.
     changes: Changes,
 }
 
-/// What the node passes to event streams.
+/// An item in the ring buffer behind event streams.
 #[derive(Clone, Debug)]
 pub(crate) enum Events {
     One(Event),
-    /// Too many to compute under the lock. Each stream computes them as it is read.
+    /// Too many events to compute under the node's lock. Each stream computes them as it is read.
     Many(Changes),
 }
 
@@ -73,6 +77,7 @@ impl EventStream {
             if let Some(event) = self.changes.next() {
                 return Some(Ok(event));
             }
+
             let item = self.reader.try_next()?;
             if let Some(item) = self.unpack(item) {
                 return Some(item);
@@ -80,6 +85,7 @@ impl EventStream {
         }
     }
 
+    /// Converts an item of the ring. For a large change, stores it and returns `None`.
     fn unpack(&mut self, item: Result<Events, Lagged>) -> Option<Result<Event, Lagged>> {
         match item {
             Ok(Events::One(event)) => Some(Ok(event)),
@@ -100,6 +106,7 @@ impl Stream for EventStream {
             if let Some(event) = ready!(poll_changes(&mut self.changes, cx)) {
                 return Poll::Ready(Some(Ok(event)));
             }
+
             let Some(item) = ready!(self.reader.poll_next(cx)) else { return Poll::Ready(None) };
             if let Some(item) = self.unpack(item) {
                 return Poll::Ready(Some(item));

@@ -1,4 +1,7 @@
 //! Subscriptions to keys with a common prefix.
+//!
+//! A subscription has no queue. When it has returned all changes up to one snapshot, it compares
+//! that snapshot with the latest one.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -64,7 +67,7 @@ pub struct PrefixSubscription {
     position: Position,
 }
 
-/// The state of a subscription.
+/// How far a subscription has read.
 #[derive(Debug)]
 struct Position {
     published: Arc<Published>,
@@ -73,6 +76,15 @@ struct Position {
     seen: Option<Arc<ClusterStateSnapshot>>,
     /// The changes that lead to `seen`, and have not been read yet.
     changes: Changes,
+}
+
+/// The outcome of moving a subscription to the latest snapshot.
+#[derive(PartialEq, Eq)]
+enum Advance {
+    /// There is a new snapshot, whose changes can now be read.
+    NewSnapshot,
+    /// The node has stopped, and its last snapshot has been read.
+    NodeStopped,
 }
 
 impl PrefixSubscription {
@@ -112,7 +124,11 @@ impl PrefixSubscription {
             if let Some(event) = self.position.changes.find_map(key_event) {
                 return Some(event);
             }
-            self.position.advance(&self.prefix).filter(|has_more| *has_more)?;
+
+            match self.position.advance(&self.prefix) {
+                Some(Advance::NewSnapshot) => {}
+                Some(Advance::NodeStopped) | None => return None,
+            }
         }
     }
 
@@ -123,7 +139,9 @@ impl PrefixSubscription {
                 let Some(event) = key_event(event) else { continue };
                 return Poll::Ready(Some(event));
             }
-            if !ready!(waiter.poll(cx, || position.advance(prefix))) {
+
+            let advance = ready!(waiter.poll(cx, || position.advance(prefix)));
+            if advance == Advance::NodeStopped {
                 return Poll::Ready(None);
             }
         }
@@ -139,16 +157,16 @@ impl Stream for PrefixSubscription {
 }
 
 impl Position {
-    /// Moves on to the latest snapshot. Returns `Some(true)` if that is a new one, `Some(false)` if
-    /// the node has ended, and `None` if the caller has to wait.
-    fn advance(&mut self, prefix: &Arc<str>) -> Option<bool> {
+    /// Moves to the latest snapshot, or returns `None` if the caller has to wait for one.
+    fn advance(&mut self, prefix: &Arc<str>) -> Option<Advance> {
         let newest = self.published.newest();
         let before = self.seen.replace(Arc::clone(&newest.snapshot));
         if before.as_ref().is_some_and(|before| Arc::ptr_eq(before, &newest.snapshot)) {
-            return newest.ended.is_some().then_some(false);
+            return newest.ended.is_some().then_some(Advance::NodeStopped);
         }
+
         self.changes = Changes::of_keys(before.as_deref(), &newest.snapshot, prefix);
-        Some(true)
+        Some(Advance::NewSnapshot)
     }
 }
 

@@ -77,6 +77,7 @@ impl<T: Clone + PartialEq> ValueWatcher<T> {
                 return Poll::Ready(Ok(value));
             }
         }
+
         // Snapshots arrive faster than values are derived. Let other tasks run.
         cx.waker().wake_by_ref();
         Poll::Pending

@@ -23,7 +23,7 @@ impl Waiter {
         Waiter { notified: Box::pin(Arc::clone(&notify).notified_owned()), notify }
     }
 
-    /// Ready as soon as `check` returns `Some`. It is called now and after every notification.
+    /// Polls until `check` returns `Some`, calling it immediately and after every notification.
     pub(crate) fn poll<T>(
         &mut self,
         cx: &mut Context<'_>,
@@ -33,7 +33,9 @@ impl Waiter {
             if let Some(found) = check() {
                 return Poll::Ready(found);
             }
+
             ready!(self.notified.as_mut().poll(cx));
+            // Subscribe again before the next check, so that no change can fall between the two.
             self.notified.set(Arc::clone(&self.notify).notified_owned());
         }
     }

@@ -46,13 +46,13 @@ impl Scope {
     }
 }
 
-/// Whether an event is about members rather than keys.
+/// Returns whether an event is about members rather than keys.
 pub(crate) fn is_about_members(event: &Event) -> bool {
     !matches!(event, Event::KeySet { .. } | Event::KeyDeleted { .. })
 }
 
 impl Watcher {
-    /// A watcher that has seen the latest state.
+    /// Creates a watcher for which the latest snapshot counts as seen.
     pub(crate) fn new(published: &Arc<Published>, scope: Scope) -> Watcher {
         let waiter = Waiter::new(match scope {
             Scope::All => &published.changed,
@@ -107,6 +107,7 @@ impl Watcher {
             if self.seen == changes {
                 return newest.ended.clone().map(Err);
             }
+
             self.seen = changes;
             Some(Ok(Arc::clone(&newest.snapshot)))
         })

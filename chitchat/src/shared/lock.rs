@@ -1,4 +1,8 @@
-//! The lock on a node's core, and who waits for whom.
+//! The lock on a node's state machine (its *core*), and the scheduling of large writes.
+//!
+//! A large write is prepared as a *draft* without holding the core, so that gossip and small writes
+//! continue. Only the write that has the *turn* may prepare a draft. If small writes keep
+//! invalidating the draft, it takes *precedence*, which blocks new writes until it has committed.
 //!
 //! | who | waits for | where |
 //! | --- | --- | --- |
@@ -18,12 +22,16 @@ pub(super) struct CoreLock {
     /// A thread holds this while it waits for `core`. The driver locks `core` again right after
     /// releasing it, and would otherwise always beat a waiting thread.
     next_in_line: Mutex<()>,
+    /// Held by the large write that is being prepared.
     turn: Mutex<()>,
+    /// Write-locked by a large write that has precedence, and briefly read-locked by each new
+    /// write.
     precedence: RwLock<()>,
 }
 
-/// The right to prepare a large write. Only one has it at a time, because committing one would
-/// outdate the drafts of the others. Dropping it lets all waiting writes go on.
+/// The exclusive right to prepare a large write. Dropping it unblocks the waiting writes.
+///
+/// It is exclusive because committing one draft would invalidate all others.
 pub(super) struct Turn<'a> {
     lock: &'a CoreLock,
     precedence: Option<RwLockWriteGuard<'a, ()>>,
@@ -46,6 +54,7 @@ impl CoreLock {
         self.core.lock()
     }
 
+    /// Waits until this thread is the next to get the core.
     pub(super) fn get_in_line(&self) -> MutexGuard<'_, ()> {
         self.next_in_line.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -69,8 +78,9 @@ impl CoreLock {
 }
 
 impl Turn<'_> {
-    /// Holds back new writes until the turn ends, so that the draft can catch up with those that
-    /// have overtaken it. Call it only once.
+    /// Blocks new writes until the turn ends, so that the draft can catch up with earlier ones.
+    ///
+    /// Call this at most once per turn, or it deadlocks.
     pub(super) fn take_precedence(&mut self) {
         let precedence = self.lock.precedence.write();
         self.precedence = Some(precedence.unwrap_or_else(PoisonError::into_inner));
