@@ -1,4 +1,7 @@
-//! A broadcast between the key in which it has reached this node, and the readers.
+//! A received broadcast, in the form in which it waits in the readers' queues.
+//!
+//! A broadcast travels as the value of an expiring key. That key belongs to the sender, or to a
+//! *relay*: a node that has republished the broadcast because the sender's state was lost.
 
 use std::sync::Arc;
 
@@ -9,17 +12,23 @@ use super::order::Position;
 use super::queue::{Delivery, Queued};
 use super::record::{RELAYED_PREFIX, Record};
 
+/// A broadcast that was found in a node's keys.
 #[derive(Debug)]
 pub(super) struct Arrival {
-    /// Shared with the state that had it.
+    /// The encoded [`Record`], shared with the state in which it was found.
     pub(super) value: Arc<str>,
+    /// Its place in the order of delivery.
     pub(super) position: Position,
+    /// The node that relayed it, or `None` if it came from the sender's own state.
     pub(super) relay: Option<NodeId>,
+    /// When it expires, on this node's clock.
     pub(super) deadline: Timestamp,
 }
 
 impl Arrival {
-    /// The broadcast in a key of `owner`, if any, and its topic.
+    /// Reads the broadcast in a key of `owner`, and returns it with its topic.
+    ///
+    /// Returns `None` if the key does not expire, or does not contain a valid record.
     pub(super) fn read<'a>(
         owner: &'a NodeState,
         key: &str,
@@ -31,9 +40,13 @@ impl Arrival {
         let deadline = entry.deadline()?;
         let record = Record::read(owner_id, key, value)?;
         let relay = key.starts_with(RELAYED_PREFIX).then(|| owner_id.clone());
+
+        // The deadline minus the original time to live gives the time of sending, without any wall
+        // clock. Senders on 0.1.2 do not include the time to live, so fall back to the key's.
         let ttl = record.id().ttl().or_else(|| owner.ttl_of(entry))?;
         let sent_at = (deadline - ttl).min(now);
         let position = Position::new(record.sender, record.id(), relay.as_deref(), sent_at);
+
         let arrival = Arrival { value: Arc::clone(value), position, relay, deadline };
         Some((arrival, record.topic))
     }
@@ -53,7 +66,7 @@ impl Queued for Arc<Arrival> {
     }
 }
 
-/// What a reader gets at `now`.
+/// Converts a dequeued arrival to the public type, with its age and remaining time as of `now`.
 pub(super) fn describe(delivery: Delivery<Arc<Arrival>>, now: Timestamp) -> Option<Broadcast> {
     let Delivery { item: arrival, is_late, missed } = delivery;
     let record = Record::parse(&arrival.value)?;

@@ -1,4 +1,4 @@
-//! Why a broadcast is rejected.
+//! The error for a broadcast that is invalid or exceeds a limit.
 
 use std::fmt;
 use std::time::Duration;

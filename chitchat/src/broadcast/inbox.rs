@@ -1,15 +1,21 @@
-//! Sorts the broadcasts that reach this node into the queues of its readers.
+//! Distributes incoming broadcasts to the queues of this node's readers.
+//!
+//! Broadcasts arrive as keys. When the node publishes a snapshot in which those keys have changed,
+//! it only queues a *scan*: the pair of snapshots to compare. *Sorting* happens later, outside the
+//! node's lock. It finds the new keys, and adds each broadcast to the queues for its topic, in
+//! *slices* of bounded work.
 //!
 //! ```text
 //! publication ──► scans ──► new keys ──┬──► queue of a reader of "deploy"
 //! (under the node's lock)  (in slices) └──► queue of a reader of "invalidate"
 //! ```
 //!
-//! The node's task works off the scans, so nothing depends on how fast a reader is. A reader first
-//! finishes those that are left, so it gets whatever the current snapshot has.
+//! The node's task processes the scans, so progress does not depend on any reader. Before a read,
+//! the reader finishes the remaining scans, so that it gets everything in the current snapshot.
 //!
-//! A node that catches up receives the states of the senders one by one, in any order. An old
-//! broadcast shows that, so its readers are *held* until the other states have arrived.
+//! After an outage, a node receives the senders' states one by one, in any order. The arrival of an
+//! old broadcast indicates this situation. Its readers are then *held* (paused) until the other
+//! states have arrived, because those may contain even older broadcasts.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
@@ -35,16 +41,21 @@ use crate::readers::waiter::Waiter;
 use crate::shared::Shared;
 use crate::stats::Tally;
 
-/// Each scan keeps two snapshots in memory. Beyond this many, the last one takes in later changes.
+/// Maximum number of queued scans, each of which keeps two snapshots in memory. Further changes are
+/// merged into the last scan.
 const MAX_SCANS: usize = 8_192;
-/// A broadcast that is older than this many gossip intervals has missed its pushes and a round.
+/// The age, in gossip intervals, at which an arriving broadcast starts a hold. By then, it has
+/// missed its pushes and a gossip round.
 const INTERVALS_UNTIL_OLD: u32 = 2;
-/// Gossip intervals for which readers are held at most.
+/// Maximum duration of a hold, in gossip intervals.
 const MAX_INTERVALS_HELD: u32 = 10;
 
+/// The receiving side of broadcasts.
+///
+/// Code that needs both locks takes `sorting` before `scans`.
 #[derive(Debug)]
 pub(crate) struct Inbox {
-    /// Apart from `sorting`, because publications must not wait for a slice.
+    /// Has its own lock, so that publishing a snapshot never waits for a slice of sorting.
     scans: Mutex<Scans>,
     sorting: Mutex<Sorting>,
     /// Notified when there is a scan, and when a hold begins or ends.
@@ -52,8 +63,10 @@ pub(crate) struct Inbox {
     prefix: Arc<str>,
     clock: Clock,
     pub(crate) wall_clock: WallClock,
-    /// Witnesses every broadcast that is sorted, also of topics without a reader.
+    /// The logical clock for this node's broadcasts. Every received broadcast advances it, even if
+    /// its topic has no reader.
     pub(super) stamps: HybridClock,
+    /// The gossip interval.
     interval: Duration,
     pub(super) received: Tally,
     pub(super) missed: Tally,
@@ -62,6 +75,7 @@ pub(crate) struct Inbox {
 #[derive(Debug, Default)]
 struct Scans {
     queue: VecDeque<Scan>,
+    /// Whether the node has stopped.
     has_ended: bool,
 }
 
@@ -70,35 +84,39 @@ struct Scans {
 struct Scan {
     before: Option<Arc<ClusterStateSnapshot>>,
     after: Arc<ClusterStateSnapshot>,
+    /// The reader whose initial scan this is, or `None` for changes that go to all readers.
     first_of: Option<u64>,
 }
 
+/// The readers, and the progress of distributing broadcasts to them.
 #[derive(Debug, Default)]
 struct Sorting {
+    /// The scan in progress, and its remaining changes.
     current: Option<(Scan, Changes)>,
     readers: BTreeMap<u64, Reader>,
     next_reader: u64,
-    /// Has a random key, so no member can craft a collision.
+    /// Hashes broadcasts for deduplication. Its key is random, so no member can craft a collision.
     hasher: RandomState,
-    /// For the count of received broadcasts.
+    /// Keeps duplicates out of the count of received broadcasts.
     seen: Seen,
-    /// Set while readers are held: until when at most.
+    /// The deadline of the current hold. It is set whenever any reader is held.
     held_until: Option<Timestamp>,
 }
 
+/// The state of one broadcast stream.
 #[derive(Debug)]
 struct Reader {
     topic: Arc<str>,
     queue: Queue<Arc<Arrival>>,
     seen: Seen,
-    /// Its first scan has begun, so later ones are for it too.
+    /// Whether its initial scan has started. That scan covers all earlier ones, which it skips.
     has_begun: bool,
-    /// It wants only broadcasts that were sent since then.
+    /// If set, it skips its initial scan and all broadcasts that were sent before this time.
     since: Option<Timestamp>,
     is_held: bool,
 }
 
-/// Whether a reader that is held waits.
+/// Whether a read waits for the reader's hold to end.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Hold {
     Respect,
@@ -121,15 +139,19 @@ impl Inbox {
         }
     }
 
-    /// Called with each publication, under the node's lock.
+    /// Queues a scan if any broadcast keys may have changed.
+    ///
+    /// This is called for each published snapshot, under the node's lock.
     pub(crate) fn observe(
         &self,
         before: &Arc<ClusterStateSnapshot>,
         after: &Arc<ClusterStateSnapshot>,
     ) {
-        if matches!(Changes::of_keys(Some(before), after, &self.prefix).poll(), Poll::Ready(None)) {
+        let first_change = Changes::of_keys(Some(before), after, &self.prefix).poll();
+        if matches!(first_change, Poll::Ready(None)) {
             return;
         }
+
         let queue = &mut lock(&self.scans).queue;
         let after = Arc::clone(after);
         let is_full = queue.len() >= MAX_SCANS;
@@ -140,7 +162,7 @@ impl Inbox {
         self.changed.notify_waiters();
     }
 
-    /// Ends all readers after they have read everything.
+    /// Records that the node has stopped. Readers finish once their queues are empty.
     pub(crate) fn close(&self) {
         lock(&self.scans).has_ended = true;
         self.changed.notify_waiters();
@@ -162,6 +184,7 @@ impl Inbox {
             sorting.readers.insert(sorting.next_reader, reader);
             sorting.next_reader
         };
+
         // Snapshots are published under this lock, so none is missed.
         let _core = shared.core_even_if_closed();
         let scan = Scan { before: None, after: shared.snapshot(), first_of: Some(number) };
@@ -172,7 +195,7 @@ impl Inbox {
 
     pub(super) fn remove_reader(&self, number: u64) {
         let removed = lock(&self.sorting).readers.remove(&number);
-        // Free a long queue without the lock.
+        // The queue may be large, so free it without the lock.
         drop(removed);
     }
 
@@ -193,13 +216,14 @@ impl Inbox {
         }
     }
 
-    /// The oldest broadcast that waits for a reader.
+    /// Removes and returns the oldest broadcast in a reader's queue.
     pub(super) fn pop(&self, number: u64, hold: Hold) -> Option<Broadcast> {
         let readers = &mut lock(&self.sorting).readers;
         let reader = readers.get_mut(&number)?;
         if reader.is_held && hold == Hold::Respect {
             return None;
         }
+
         describe(reader.queue.pop()?, self.clock.now())
     }
 
@@ -211,15 +235,16 @@ impl Inbox {
         self.wall_clock.ms(self.clock)
     }
 
-    /// Works off all scans.
+    /// Processes all queued scans.
     pub(super) fn sort_all(&self) {
         while self.sort_slice() {}
     }
 
-    /// Works off a slice of the scans. False if none is left.
+    /// Processes one slice of the scans, and returns whether there may be more work.
     pub(super) fn sort_slice(&self) -> bool {
         let sorting = &mut *lock(&self.sorting);
         let now = self.clock.now();
+
         for _ in 0..ENTRIES_PER_SLICE {
             let Some((_, changes)) = &mut sorting.current else {
                 let Some(scan) = lock(&self.scans).queue.pop_front() else { return false };
@@ -227,6 +252,7 @@ impl Inbox {
                 sorting.begin(scan, changes, now);
                 continue;
             };
+
             match changes.poll() {
                 Poll::Ready(Some(Event::KeySet { id, key, .. })) => {
                     self.sort(sorting, &id.node_id, &key, now);
@@ -250,37 +276,46 @@ impl Inbox {
         if let Some(stamp) = arrival.position.id.stamp() {
             self.stamps.witness(stamp);
         }
+
         let hash = hasher.hash_one(&arrival.value);
         let deadline = arrival.deadline;
         let age = now.since(arrival.position.sent_at);
         let arrival = Arc::new(arrival);
+
         let is_first_scan = scan.first_of.is_some();
-        if !is_first_scan && seen.insert(owner, hash, deadline) {
-            self.received.add(1);
+        if !is_first_scan {
+            let is_new = seen.insert(owner, hash, deadline);
+            self.received.add(u64::from(is_new));
         }
+
         for (number, reader) in readers {
             let is_addressed = scan.first_of.map_or(reader.has_begun, |first| first == *number);
-            if !is_addressed
-                || *reader.topic != *topic
-                || !reader.seen.insert(owner, hash, deadline)
-                || reader
-                    .since
-                    .is_some_and(|since| is_first_scan || arrival.position.sent_at < since)
-            {
+            if !is_addressed || *reader.topic != *topic {
                 continue;
             }
+
+            // Record even a skipped broadcast, so that its relayed copies are skipped too.
+            let is_new = reader.seen.insert(owner, hash, deadline);
+            let predates_reader =
+                reader.since.is_some_and(|since| is_first_scan || arrival.position.sent_at < since);
+            if !is_new || predates_reader {
+                continue;
+            }
+
             let dropped = reader.queue.push(Arc::clone(&arrival));
             self.missed.add(dropped.len() as u64);
-            if !is_first_scan && !reader.is_held && age > self.interval * INTERVALS_UNTIL_OLD {
+
+            let is_catching_up = !is_first_scan && age > self.interval * INTERVALS_UNTIL_OLD;
+            if is_catching_up && !reader.is_held {
                 reader.is_held = true;
-                // So a hold at most doubles the time that a broadcast takes.
+                // Capping the hold at the broadcast's age at most doubles its latency.
                 held_until.get_or_insert(now + age.min(self.interval * MAX_INTERVALS_HELD));
                 self.changed.notify_waiters();
             }
         }
     }
 
-    /// Works off the scans for as long as it is polled.
+    /// Processes scans as they are queued, yielding after each slice.
     pub(super) async fn keep_sorting(&self) -> Infallible {
         loop {
             self.wait_for(|| (!lock(&self.scans).queue.is_empty()).then_some(())).await;
@@ -290,11 +325,12 @@ impl Inbox {
         }
     }
 
-    /// Ends each hold when the rest of the reply has had time to come, and no state is on its way.
+    /// Ends each hold once no transfer is making progress, or at its deadline.
     pub(super) async fn keep_releasing(&self, shared: &Shared) -> Infallible {
         loop {
             let until = self.wait_for(|| lock(&self.sorting).held_until).await;
             loop {
+                // Sleep first, so that the rest of the peer's reply has time to arrive.
                 sleep(self.interval / 2).await;
                 let now = self.clock.now();
                 let transfers = shared.core_even_if_closed().node.transfers(now);
@@ -302,6 +338,7 @@ impl Inbox {
                     break;
                 }
             }
+
             let sorting = &mut *lock(&self.sorting);
             sorting.held_until = None;
             sorting.readers.values_mut().for_each(|reader| reader.is_held = false);
@@ -316,6 +353,7 @@ impl Inbox {
 }
 
 impl Sorting {
+    /// Makes `scan` the current one, and prunes the records for deduplication.
     fn begin(&mut self, scan: Scan, changes: Changes, now: Timestamp) {
         self.seen.forget_expired(now);
         for (number, reader) in &mut self.readers {

@@ -1,4 +1,8 @@
-//! What a node tells its relay: lost states, expelled nodes, and that it is about to leave.
+//! The queue of work for the relay.
+//!
+//! A state is *lost* when its owner restarts or is no longer gossiped. Its unexpired broadcasts
+//! become *orphans*, which the [relay](super::relay) republishes. Losses are detected under the
+//! node's lock, and queued here so that the relay can handle them without it.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -10,9 +14,11 @@ use super::lock;
 use super::record::PREFIX;
 use crate::compat;
 
+/// The losses that the relay has not handled yet, oldest first.
 #[derive(Default)]
 pub(crate) struct Losses {
     pending: Mutex<Pending>,
+    /// Wakes the relay.
     pub(super) added: Notify,
 }
 
@@ -23,26 +29,30 @@ struct Pending {
     may_have_orphans: bool,
 }
 
+/// An event that the relay must handle.
 pub(super) enum Loss {
     /// A state that is no longer gossiped.
     State(Arc<NodeState>),
     /// A node that was removed from the cluster.
     Expelled(NodeId, Expulsion),
-    /// This node itself, which leaves as soon as it has relayed its orphans.
+    /// This node wants to leave, and must relay its orphans first.
     Leave,
 }
 
+/// The reason why a node was removed, which determines the broadcasts to withdraw.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Expulsion {
-    /// The node's own broadcasts go with it.
+    /// An operator removed it. The broadcasts that it sent are withdrawn.
     Forgotten,
-    /// The node's word for the broadcasts of others no longer counts either.
+    /// Its certificate is no longer trusted. The broadcasts that it relayed are withdrawn too.
     Revoked,
 }
 
 impl Losses {
-    /// Queues the losses among the member events of a publication. A watcher would not do: it can
-    /// skip a snapshot, and a reader may already have returned a broadcast from that snapshot.
+    /// Queues the losses among the member events of a newly published snapshot.
+    ///
+    /// A watcher cannot replace this: it may skip a snapshot from which a reader has already
+    /// returned a broadcast.
     pub(crate) fn observe(
         &self,
         before: &ClusterStateSnapshot,
@@ -58,11 +68,11 @@ impl Losses {
                 _ => None,
             };
             if let Some(state) = lost
-                && (state.iter_prefix(PREFIX).next().is_some()
-                    || compat::keys::ended_run(state, after).is_some())
+                && may_need_relay(state, after)
             {
                 self.push(Loss::State(Arc::clone(state)));
             }
+
             if let Event::Removed { id, forgotten_by: Some(_) } = event {
                 self.push(Loss::Expelled(id.node_id.clone(), Expulsion::Forgotten));
             }
@@ -79,7 +89,9 @@ impl Losses {
         }
     }
 
-    /// Leaves it to the relay to begin the leave, if it may have orphans. False if it has none.
+    /// Asks the relay to start the leave if it may have orphans, and returns whether it was asked.
+    ///
+    /// If this returns `false`, the caller must start the leave itself.
     pub(crate) fn defer_leave(&self) -> bool {
         let has_work = {
             let pending = lock(&self.pending);
@@ -96,6 +108,7 @@ impl Losses {
         self.added.notify_one();
     }
 
+    /// Takes the next loss, and records whether the relay still `has_orphans` from earlier ones.
     pub(super) fn pop(&self, has_orphans: bool) -> Option<Loss> {
         let mut pending = lock(&self.pending);
         let loss = pending.queue.pop_front();
@@ -103,8 +116,14 @@ impl Losses {
         loss
     }
 
+    /// Returns whether an expulsion is waiting to be handled.
     pub(super) fn has_expulsion(&self) -> bool {
         let is_expulsion = |loss: &Loss| matches!(loss, Loss::Expelled(..));
         lock(&self.pending).queue.iter().any(is_expulsion)
     }
+}
+
+/// Returns whether a lost state has broadcasts, or may have `chitchat-compat` keys to relay.
+fn may_need_relay(lost: &NodeState, current: &ClusterStateSnapshot) -> bool {
+    lost.iter_prefix(PREFIX).next().is_some() || compat::keys::ended_run(lost, current).is_some()
 }

@@ -1,9 +1,9 @@
-//! Reliable broadcast on top of keys with a time to live (B1 to B6).
+//! Reliable broadcast on top of keys with a time to live (docs/algorithm.md, rules B1 to B6).
 //!
-//! A sender writes each broadcast into a key of its own, and gossip carries that key like any other,
-//! also after the sender has crashed or left. But a restart erases the keys of the earlier run. So a
-//! node that loses a state with unexpired broadcasts writes them into its own keys, unless another
-//! node has done so first:
+//! A sender writes each broadcast into one of its own keys, which is gossiped like any other, even
+//! after the sender has crashed or left. However, a restart erases the keys of the previous run. A
+//! node that loses a state with unexpired broadcasts therefore *relays* them: it writes them into
+//! its own keys, unless another node has done so first.
 //!
 //! ```text
 //! a, run 1 ── sent/0 ──► b          c is cut off
@@ -11,9 +11,9 @@
 //!                        b ── relayed/0 ──► c, and all others
 //! ```
 //!
-//! Readers follow the keys of all nodes, and skip what they have returned before. The sender
-//! stamps each broadcast, so that readers agree on the [order] even of simultaneous ones. The core only
-//! keeps these keys out of the application's listings.
+//! Readers follow the keys of all nodes, and skip duplicates. The sender gives each broadcast a
+//! *stamp* from a logical clock, so that readers agree on the [order] even of concurrent ones. The
+//! protocol's only part in this is to hide these keys from the application's listings.
 
 mod arrival;
 mod election;
@@ -164,9 +164,10 @@ impl ChitchatHandle {
         if ttl.is_zero() || ttl > Broadcast::MAX_TTL {
             return Err(BroadcastError::TtlOutOfRange { ttl, limit: Broadcast::MAX_TTL }.into());
         }
+
         let shared = self.shared();
         let Broadcasts { inbox, outbox, .. } = &shared.broadcasts;
-        // The stamp must outrank every broadcast that this node has received.
+        // Process pending arrivals first, so that the new stamp is higher than all received ones.
         inbox.sort_all();
         shared.with_node(|node, now| {
             let stamp = inbox.stamps.next(inbox.wall_clock_ms());
@@ -200,12 +201,12 @@ fn check_topic(topic: &str) -> Result<(), BroadcastError> {
     if record::is_name(topic) { Ok(()) } else { Err(BroadcastError::BadTopic) }
 }
 
-/// Nothing that happens under these locks can panic.
+/// Locks a mutex of this module. Poisoning is ignored, because nothing under these locks can panic.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Serves this node's readers, and relays, for as long as it is polled.
+/// Runs the background work for broadcasts: filling the readers' queues, and relaying.
 pub(crate) async fn run(shared: Arc<Shared>) -> Infallible {
     let inbox = &shared.broadcasts.inbox;
     tokio::select! {
@@ -216,15 +217,17 @@ pub(crate) async fn run(shared: Arc<Shared>) -> Infallible {
     }
 }
 
-/// What the handles, the readers and the relay of a node share.
+/// The broadcast state that a node's handles, readers and relay share.
 pub(crate) struct Broadcasts {
     /// Sends only under the node's lock, so sequence numbers follow the order of the writes.
     outbox: Mutex<Outbox>,
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) losses: Losses,
+    /// The number of broadcasts relayed since startup.
     relayed: Tally,
-    /// How much this node relays now, and at most.
+    /// The size of the unexpired broadcasts that this node is relaying.
     relayed_size: Mutex<Size>,
+    /// The limit on `relayed_size`.
     share: Size,
 }
 
@@ -247,6 +250,7 @@ impl Broadcasts {
         let mut outbox = lock(&self.outbox);
         outbox.slots.release_expired(now);
         let sending = outbox.quota.without(outbox.slots.used());
+
         BroadcastStats {
             sent: outbox.sent,
             received: self.inbox.received.get(),
@@ -262,13 +266,16 @@ impl Broadcasts {
 
 /// This node's own broadcasts.
 struct Outbox {
+    /// The keys that hold the unexpired broadcasts.
     slots: Slots<()>,
+    /// The limit on the size of `slots`.
     quota: Size,
     /// How many this process has sent.
     sent: u64,
 }
 
 impl Outbox {
+    /// Writes a broadcast into a free key, and returns its id.
     fn send(
         &mut self,
         node: &mut Node,
@@ -283,6 +290,8 @@ impl Outbox {
         let sequence = record::sequence(stamp, ttl);
         let record = Record { sender: &sender, incarnation, sequence, topic, text };
         let value = record.to_string();
+
+        // Limits apply to the whole record, but errors report them in terms of the caller's text.
         let too_long_by = |excess: usize| {
             let len = text.len();
             let limit = len.saturating_sub(excess);
@@ -291,11 +300,13 @@ impl Outbox {
         if value.len() > self.quota.bytes {
             return Err(too_long_by(value.len() - self.quota.bytes));
         }
+
         self.slots.release_expired(now);
         if !self.slots.used().with(value.len()).fits(self.quota) {
             let Size { count, bytes } = self.quota;
             return Err(BroadcastError::TooMany { max_count: count, max_bytes: bytes }.into());
         }
+
         match self.slots.write(node, &value, ttl, (), now) {
             Ok(()) => {
                 self.sent += 1;

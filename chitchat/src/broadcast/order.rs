@@ -1,10 +1,11 @@
-//! Which of two broadcasts is the older (B5).
+//! Decides which of two broadcasts is older (docs/algorithm.md, rule B5).
 //!
-//! There are two measures, each with a weakness. All readers see the same [stamps](super::stamp), but
-//! a stamp can be far ahead of the true time, and a new process knows nothing of it. An age involves
-//! no wall clock, but lacks the time in transit, so it differs between readers.
+//! There are two measures, each with a weakness. A [stamp](super::stamp) comes from the sender's
+//! logical clock, and is the same for all readers. However, it can be far ahead of the true time,
+//! and a newly started sender has not seen it. An *age* is the elapsed part of the time to live. It
+//! needs no wall clock, but excludes the time in transit, so it differs between readers.
 //!
-//! So stamps order the broadcasts that were sent close together, and ages order the rest:
+//! Stamps therefore order the broadcasts that were sent close together, and ages order the rest:
 //!
 //! ```text
 //!       older, by age      │   by stamp   │      newer, by age
@@ -19,34 +20,38 @@ use chitchat_protocol::{NodeId, Timestamp};
 use super::record::Id;
 use super::stamp;
 
-/// Stamps order two broadcasts whose ages differ by at most this. A wrong stamp does harm for as long.
-/// It is far above any usual time in transit, beyond which readers could disagree.
+/// Two broadcasts are ordered by stamp if their ages differ by at most this.
+///
+/// This bounds how long a wrong stamp affects the order. It must be far above the usual time in
+/// transit, or readers could disagree.
 const WINDOW: Duration = Duration::from_secs(3);
 /// The resolution of a [`Timestamp`].
 const TICK: Duration = Duration::from_micros(1);
 
-/// One process of a sender.
+/// One process of a sender, from its start until it stops.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Run {
     pub(super) sender: NodeId,
+    /// A random number that distinguishes it from the sender's other runs.
     boot: u64,
 }
 
-/// What decides the order of a broadcast.
+/// The properties that determine a broadcast's place in the order.
 #[derive(Clone, Debug)]
 pub struct Position {
     pub(super) run: Run,
     pub(super) id: Id,
     /// `None` if the sender runs 0.1.3 or earlier, or if its stamp is out of range.
     pub(super) stamp: Option<u64>,
-    /// The reader's estimate. No earlier than the truth, if the nodes are honest.
+    /// The estimated time of sending, on the reader's clock. With honest nodes, it is never early.
     pub sent_at: Timestamp,
-    /// False if `sent_at` is only when it was relayed, because its sender runs 0.1.2.
+    /// Whether `sent_at` is the time of sending. For a relayed broadcast from a sender on 0.1.2,
+    /// only the time of relaying is known.
     pub(super) is_dated: bool,
 }
 
 impl Position {
-    /// The position of a broadcast that seems to have been sent at `sent_at`.
+    /// Creates the position of a broadcast whose estimated time of sending is `sent_at`.
     pub fn new(sender: &str, id: Id, relay: Option<&str>, sent_at: Timestamp) -> Position {
         Position {
             run: Run { sender: sender.into(), boot: id.boot },
@@ -61,6 +66,7 @@ impl Position {
     pub fn place_after(&mut self, other: &Position) {
         self.sent_at = self.sent_at.max(other.sent_at + TICK);
         if self.is_older_than(other) {
+            // The stamps disagree, so move it out of the window in which they decide.
             self.sent_at = other.sent_at + WINDOW + TICK;
         }
     }
@@ -73,6 +79,7 @@ impl Position {
         }
     }
 
+    /// Returns whether this broadcast precedes `other`. The relation is not transitive.
     pub(super) fn is_older_than(&self, other: &Position) -> bool {
         let is_same_run = self.run == other.run;
         match (self.stamp, other.stamp) {

@@ -1,10 +1,13 @@
-//! The broadcasts that wait for one reader, oldest first, and which of them are late (B6). The
-//! agent's `watch` keeps its backlog in the same queue.
+//! One reader's queue of broadcasts, which returns the oldest first (docs/algorithm.md, rule B6).
 //!
-//! The [order](super::order) compares some broadcasts by stamp and others by age, so no single key
-//! sorts them. The queue merges the runs of the senders instead. Each run waits in the order of
-//! sending, and its first broadcast is its *head*. Next is the head with the lowest stamp or the one
-//! with the highest age, whichever is older.
+//! A broadcast is *late* if a newer one has already been delivered. The agent's `watch` command
+//! uses the same queue for its backlog.
+//!
+//! The [order](super::order) compares some broadcasts by their logical timestamp (*stamp*) and
+//! others by age, so no single sort key exists. Instead, the queue merges *runs*, each of which is
+//! one process of a sender. Within a run, broadcasts are in the order of sending, and the first is
+//! its *head*. The next to be delivered is the head with the lowest stamp or the head with the
+//! highest age, whichever is older.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,14 +16,14 @@ use chitchat_protocol::Timestamp;
 use super::order::{Position, Run};
 use super::slots::Size;
 
-/// What waits for one reader at most: the quotas of 16 senders.
+/// The capacity of one reader's queue, which is enough for 16 senders that use their whole quota.
 const CAPACITY: Size = Size { count: 65_536, bytes: 64 << 20 };
 
 /// A broadcast in the form in which a reader keeps it.
 pub trait Queued {
-    /// Its place in the order.
+    /// Returns its place in the order.
     fn position(&self) -> &Position;
-    /// What it counts against the queue's capacity.
+    /// Returns the size that counts against the queue's capacity.
     fn bytes(&self) -> usize;
 }
 
@@ -35,19 +38,20 @@ pub struct Delivery<T> {
     pub missed: u64,
 }
 
+/// Groups the queued broadcasts by run, and sorts each run in the order of sending.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
     run: Run,
     sequence: u64,
-    /// Counts the pushes, because a forged copy can have the same sequence number.
+    /// Makes the key unique, because a forged copy can have the same sequence number.
     serial: u64,
 }
 
-/// The runs that wait, in both orders of their heads.
+/// Two indexes of the runs that have queued broadcasts, by the stamp and by the age of their heads.
 #[derive(Debug, Default)]
 struct Heads {
     by_stamp: BTreeSet<(u64, Run)>,
-    /// Undated heads come first, because their run has ended.
+    /// Heads with an unknown time of sending come first: they were relayed, so their run is over.
     by_age: BTreeSet<(Option<Timestamp>, Run)>,
 }
 
@@ -75,8 +79,11 @@ impl Heads {
 #[derive(Debug)]
 pub struct Queue<T> {
     waiting: BTreeMap<Key, T>,
+    /// Indexes exactly the first broadcast of each run in `waiting`.
     heads: Heads,
+    /// The number of calls to `push`, for [`Key::serial`].
     pushes: u64,
+    /// The total size of the broadcasts in `waiting`.
     bytes: usize,
     /// How many were dropped since the last delivery.
     missed: u64,
@@ -117,7 +124,7 @@ impl<T: Queued> Queue<T> {
         dropped
     }
 
-    /// The broadcast that [`pop`](Self::pop) would deliver.
+    /// Returns the broadcast that [`pop`](Self::pop) would deliver.
     pub fn peek(&self) -> Option<&T> {
         self.oldest().map(|(_, item)| item)
     }
@@ -130,12 +137,12 @@ impl<T: Queued> Queue<T> {
         Some(Delivery { item, is_late, missed: std::mem::take(&mut self.missed) })
     }
 
-    /// Whether a broadcast would be the newest one delivered.
+    /// Returns whether a broadcast would become the newest one delivered.
     pub fn is_newest(&self, position: &Position) -> bool {
         position.is_dated && !self.is_late(position)
     }
 
-    /// Records that the reader has had a broadcast, so that older ones are late.
+    /// Records that the reader has received a broadcast, which makes older ones late.
     pub fn record_delivered(&mut self, position: &Position) {
         if self.is_newest(position) {
             self.newest = Some(position.clone());
@@ -164,9 +171,11 @@ impl<T: Queued> Queue<T> {
         Size { count: self.waiting.len(), bytes: self.bytes }
     }
 
+    /// Returns the next broadcast to deliver, which is the older of the two indexes' first heads.
     fn oldest(&self) -> Option<(&Key, &T)> {
         let (_, run) = self.heads.by_age.first()?;
         let (key, by_age) = head_of(&self.waiting, run)?;
+
         if by_age.position().is_dated
             && let Some((_, run)) = self.heads.by_stamp.first()
             && let Some((key, by_stamp)) = head_of(&self.waiting, run)
@@ -174,6 +183,7 @@ impl<T: Queued> Queue<T> {
         {
             return Some((key, by_stamp));
         }
+
         Some((key, by_age))
     }
 
@@ -181,6 +191,7 @@ impl<T: Queued> Queue<T> {
         let key = self.oldest().map(|(key, _)| key.clone())?;
         let item = self.change_run(&key.run, |waiting| waiting.remove(&key))?;
         self.bytes -= item.bytes();
+        debug_assert_eq!(self.waiting.is_empty(), self.heads.by_age.is_empty());
         Some(item)
     }
 

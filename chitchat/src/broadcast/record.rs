@@ -1,15 +1,17 @@
-//! A broadcast as the value of a key. Nodes of other releases read it, so the format is fixed:
+//! Encodes a broadcast as the value of a key. Other releases read it, so the format is fixed:
 //!
 //! ```text
 //! 1 GENERATION BOOT SEQUENCE SENDER \n TOPIC \n TEXT
 //! ```
 //!
-//! A relay copies the value unchanged, and two broadcasts are the same if their values are equal.
-//! So a member that forges the header of a broadcast cannot make readers skip the real text.
+//! `GENERATION` and `BOOT` identify the sender's process. A *relay*, which republishes the
+//! broadcasts of a restarted node, copies the value unchanged. Two broadcasts are duplicates only
+//! if their whole values are equal, so forging a header cannot make readers skip the real text.
 //!
-//! Nodes of 0.1.2 accept no further field, so `SEQUENCE` is 10^18 + stamp × 10^7 + the time to live
-//! in milliseconds. The [stamp](super::stamp) gives the order. The time to live, with the time that
-//! is left, gives the age of any copy.
+//! Nodes of 0.1.2 accept no further field, so `SEQUENCE` packs two numbers: it is 10^18 + stamp ×
+//! 10^7 + the time to live in milliseconds. The [stamp](super::stamp) is a logical timestamp that
+//! determines the order. The original time to live, minus the time that remains, gives the age of
+//! any copy.
 
 use std::fmt;
 use std::time::Duration;
@@ -22,7 +24,8 @@ pub(super) const PREFIX: &str = "chitchat:broadcast/";
 pub(super) const SENT_PREFIX: &str = "chitchat:broadcast/sent/";
 /// The prefix of the broadcasts that a node relays.
 pub(super) const RELAYED_PREFIX: &str = "chitchat:broadcast/relayed/";
-/// The prefix of a node's claims. The value is the id of the node whose broadcasts it will relay.
+/// The prefix of a node's *claims*, each of which names a node whose broadcasts it intends to
+/// relay.
 pub(super) const CLAIM_PREFIX: &str = "chitchat:broadcast/claim/";
 
 /// Sequence numbers from here on have a time to live. Those of 0.1.2 are far lower.
@@ -30,9 +33,10 @@ const FIRST_WITH_TTL: u64 = 10_u64.pow(18);
 /// The last seven digits are the time to live in milliseconds.
 const TTL_MODULUS: u64 = 10_u64.pow(7);
 
-/// Readers skip values with another first word.
+/// The version of the format. Readers skip values with any other.
 const FORMAT: &str = "1";
 
+/// A parsed broadcast, which borrows from the key's value. `Display` encodes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Record<'a> {
     pub(crate) sender: &'a str,
@@ -45,22 +49,27 @@ pub(crate) struct Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// The broadcast in a key of `owner`. Only a relayed one may name another sender.
+    /// Parses the broadcast in a key of `owner`. Only a relayed one may name another sender.
     pub(super) fn read(owner: &str, key: &str, value: &'a str) -> Option<Record<'a>> {
         let record = Record::parse(value)?;
         let is_own = key.starts_with(SENT_PREFIX) && record.sender == owner;
         (is_own || key.starts_with(RELAYED_PREFIX)).then_some(record)
     }
 
+    /// Parses a value, without checking who published it.
     pub(super) fn parse(value: &'a str) -> Option<Record<'a>> {
         let (header, rest) = value.split_once('\n')?;
         let (topic, text) = rest.split_once('\n')?;
+
         let mut words = header.splitn(5, ' ');
-        words.next().filter(|format| *format == FORMAT)?;
+        if words.next()? != FORMAT {
+            return None;
+        }
         let generation_id = words.next()?.parse().ok()?;
         let boot = u64::from_str_radix(words.next()?, 16).ok()?;
         let sequence = words.next()?.parse().ok()?;
         let sender = words.next().filter(|sender| is_name(sender))?;
+
         let incarnation = Incarnation { generation_id, boot };
         Some(Record { sender, incarnation, sequence, topic, text })
     }
@@ -86,19 +95,19 @@ pub struct Id {
 }
 
 impl Id {
-    /// `None` if the text is no id.
+    /// Parses an id, or returns `None` if it is malformed.
     pub fn parse(text: &str) -> Option<Id> {
         let (boot, sequence) = text.split_once('-')?;
         Some(Id { boot: u64::from_str_radix(boot, 16).ok()?, sequence: sequence.parse().ok()? })
     }
 
-    /// The time to live that the sender chose, if it says so.
+    /// Returns the original time to live, which senders on 0.1.2 do not include.
     pub(super) fn ttl(self) -> Option<Duration> {
         let digits = self.sequence.checked_sub(FIRST_WITH_TTL)?;
         Some(Duration::from_millis(digits % TTL_MODULUS))
     }
 
-    /// The stamp that the sender claims. From a node of 0.1.3, it is a low count.
+    /// Returns the stamp without validating it. Senders on 0.1.3 use a small counter instead.
     pub(super) fn stamp(self) -> Option<u64> {
         let digits = self.sequence.checked_sub(FIRST_WITH_TTL)?;
         Some(digits / TTL_MODULUS)
@@ -111,13 +120,13 @@ impl fmt::Display for Id {
     }
 }
 
-/// The sequence number of a broadcast. Rounds `ttl` up, as keys do.
+/// Packs a stamp and a time to live into a sequence number, rounding `ttl` up as keys do.
 pub(super) fn sequence(stamp: u64, ttl: Duration) -> u64 {
     let ttl_ms = u64::try_from(ttl.as_nanos().div_ceil(1_000_000)).unwrap_or(0);
     FIRST_WITH_TTL + stamp * TTL_MODULUS + ttl_ms % TTL_MODULUS
 }
 
-/// Whether a text can be a node id or a topic.
+/// Returns whether a text is valid as a node id or a topic.
 pub(super) fn is_name(text: &str) -> bool {
     (1..=NodeId::MAX_LEN).contains(&text.len()) && !text.contains(char::is_control)
 }

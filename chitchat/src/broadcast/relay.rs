@@ -1,17 +1,20 @@
-//! Publishes the broadcasts of states that are no longer gossiped (B2).
+//! Republishes the broadcasts of states that are no longer gossiped (docs/algorithm.md, rule B2).
 //!
 //! A node *loses* a state when the state's owner restarts, or has been dead for too long. The
 //! unexpired broadcasts in that state, sent or relayed, become *orphans*, and its owner is their
 //! *source*.
 //!
-//! The nodes that hold orphans [elect](super::election) a relay. After its backoff, a node drops the
-//! orphans that it sees in any state, claims the rest, and then writes them into its own. If the
-//! state that had them is lost later, they become orphans again. So a broadcast that a running node
-//! has seen is always in one of its copies, or among its orphans. A node that leaves skips the
-//! election.
+//! The nodes that hold orphans [elect](super::election) one of them to relay them. After a backoff,
+//! a holder drops the orphans that it sees in any state, announces the rest with a small key (its
+//! *claim*), and then writes them into its own keys. If that state is lost in turn, they become
+//! orphans again. An unexpired broadcast that a running node has seen is therefore always in one of
+//! its replicas, or among its orphans. A node that is leaving skips the election.
 //!
-//! The *relay* is the future that does this on each node. It runs in the driver's task, but outside
-//! the node's lock, and in slices.
+//! A node is *expelled* if an operator removes it or its certificate is revoked. Its broadcasts are
+//! then withdrawn instead of relayed.
+//!
+//! The *relay* is the future that does all this on each node. It shares a task with gossip, so it
+//! works outside the node's lock, and yields after each *slice* of entries.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -32,15 +35,16 @@ use super::{Broadcast, ENTRIES_PER_SLICE, election, lock};
 use crate::compat;
 use crate::shared::Shared;
 
-/// Gossip intervals after which orphans that did not fit are tried again. Room comes only when keys
-/// expire or are deleted, so a try in every round would mostly fail.
+/// Gossip intervals between attempts to relay orphans that did not fit. Capacity is only freed when
+/// keys expire or are deleted, so retrying in every round would mostly fail.
 const INTERVALS_BEFORE_RETRY: u32 = 10;
 
-/// Relays broadcasts for as long as it is polled. Without losses, it has no timer.
+/// Runs the relay. It sets no timer until a state is lost.
 pub(super) async fn keep_relaying(shared: &Shared) -> Infallible {
     let mut relay = Relay::new(shared);
     let losses = &shared.broadcasts.losses;
     let clock = shared.clock;
+
     loop {
         while let Some(loss) = losses.pop(!relay.waiting.is_empty()) {
             match loss {
@@ -49,6 +53,7 @@ pub(super) async fn keep_relaying(shared: &Shared) -> Infallible {
                 Loss::Leave => relay.leave().await,
             }
         }
+
         relay.forget_expired(clock.now());
         if let Some((source, orphans)) = relay.take_due(clock.now()) {
             relay.advance_election(source, orphans).await;
@@ -64,10 +69,12 @@ pub(super) async fn keep_relaying(shared: &Shared) -> Infallible {
     }
 }
 
+/// The metadata of a broadcast that is waiting to be relayed.
 struct Orphan {
     sender: NodeId,
     generation_id: u64,
     sequence: u64,
+    /// When the broadcast expires.
     deadline: Timestamp,
 }
 
@@ -75,11 +82,12 @@ struct Orphan {
 struct Orphans {
     /// When this node takes its next step in the election.
     due: Timestamp,
-    /// The lost run, which decides the ranks of the holders.
+    /// The id of the lost state, which is hashed to rank the holders.
     lost: ChitchatId,
     /// When this node's first backoff ended, if it has been waiting for other nodes since.
     contending_since: Option<Timestamp>,
     has_claimed: bool,
+    /// The orphans, indexed by their encoded record.
     by_value: BTreeMap<Arc<str>, Orphan>,
 }
 
@@ -91,16 +99,19 @@ struct Origin {
 
 struct Relay<'a> {
     shared: &'a Shared,
+    /// The gossip interval.
     interval: Duration,
-    /// The longest time for which anything is relayed, whatever its owner has claimed.
+    /// The maximum time for which anything is relayed, regardless of its stated time to live.
     max_ttl: Duration,
-    /// How much this node relays at most.
+    /// The limit on the size of `slots`.
     share: Size,
+    /// The orphans that no node has relayed yet, by source.
     waiting: BTreeMap<NodeId, Orphans>,
+    /// The keys in which this node is relaying broadcasts.
     slots: Slots<Origin>,
     /// This node's claims, each with its source.
     claims: Slots<NodeId>,
-    /// Revoked and forgotten nodes, until their last broadcast must have expired.
+    /// Expelled nodes, each with the time by which all its broadcasts must have expired.
     expelled: BTreeMap<NodeId, Timestamp>,
 }
 
@@ -126,7 +137,8 @@ impl<'a> Relay<'a> {
         let source = &state.id().node_id;
         let now = self.shared.clock.now();
         let snapshot = self.shared.snapshot();
-        // If it was expelled, it has come back since.
+
+        // An earlier expulsion no longer applies, because the source has rejoined since.
         self.expelled.remove(source);
         let mut orphans = self.waiting.remove(source).unwrap_or_else(|| Orphans {
             due: now + self.step() * election::backoff_steps(&snapshot, state.id()),
@@ -135,6 +147,7 @@ impl<'a> Relay<'a> {
             has_claimed: false,
             by_value: BTreeMap::new(),
         });
+
         let values = orphans.by_value.keys();
         let mut size = values.fold(Size::default(), |size, value| size.with(value.len()));
         // Bounds the memory for one source. An honest state holds less: a full relay share, plus
@@ -148,6 +161,7 @@ impl<'a> Relay<'a> {
             if is_expelled || !size.with(value.len()).fits(limit) {
                 return;
             }
+
             size = size.with(value.len());
             let orphan = Orphan {
                 sender: record.sender.into(),
@@ -157,12 +171,15 @@ impl<'a> Relay<'a> {
             };
             orphans.by_value.insert(Arc::clone(value), orphan);
         };
+
         for (index, (key, entry)) in state.iter_prefix(PREFIX).enumerate() {
             pause_between_slices(index).await;
             if let Some(value) = entry.value_arc() {
                 keep(key, value, entry);
             }
         }
+
+        // The expiring keys of `chitchat-compat` outlive a restart by being relayed as broadcasts.
         if let Some(run) = compat::keys::ended_run(state, &snapshot) {
             for (index, (key, entry)) in state.iter_prefix("").enumerate() {
                 pause_between_slices(index).await;
@@ -171,18 +188,20 @@ impl<'a> Relay<'a> {
                 }
             }
         }
+
         if !orphans.by_value.is_empty() {
             self.waiting.insert(source.clone(), orphans);
         }
     }
 
-    /// Drops and withdraws all broadcasts that `node_id` has sent. If it is revoked, also those
-    /// that came from its state.
+    /// Withdraws all broadcasts that `node_id` has sent and, if it is revoked, those that it
+    /// relayed.
     fn expel(&mut self, node_id: NodeId, expulsion: Expulsion) {
         let is_revoked = expulsion == Expulsion::Revoked;
         let is_withdrawn = |sender: &NodeId, source: &NodeId| {
-            *sender == node_id || is_revoked && *source == node_id
+            *sender == node_id || (is_revoked && *source == node_id)
         };
+
         for (source, orphans) in &mut self.waiting {
             orphans.by_value.retain(|_, orphan| !is_withdrawn(&orphan.sender, source));
         }
@@ -191,6 +210,7 @@ impl<'a> Relay<'a> {
         if is_revoked {
             self.shared.broadcasts.inbox.withdraw(&node_id);
         }
+
         self.expelled.insert(node_id, self.shared.clock.now() + self.max_ttl);
     }
 
@@ -201,6 +221,7 @@ impl<'a> Relay<'a> {
         self.expelled.retain(|_, until| *until > now);
     }
 
+    /// Removes and returns the orphans of one source whose next election step is due.
     fn take_due(&mut self, now: Timestamp) -> Option<(NodeId, Orphans)> {
         let (source, _) = self.waiting.iter().find(|(_, orphans)| orphans.due <= now)?;
         self.waiting.remove_entry(&source.clone())
@@ -211,38 +232,42 @@ impl<'a> Relay<'a> {
         elections.chain(self.expelled.values().copied()).chain(self.slots.next_deadline()).min()
     }
 
+    /// Returns the time in which a claim reaches all nodes.
     fn step(&self) -> Duration {
         election::step(&self.shared.core_even_if_closed().node, self.shared.clock.now())
     }
 
-    /// Takes the next step for the orphans that no other state has: waits for another holder, claims
-    /// them, or publishes them.
+    /// Takes the next step in an election: defers to another holder, claims, or publishes.
     async fn advance_election(&mut self, source: NodeId, mut orphans: Orphans) {
         let snapshot = self.shared.snapshot();
         drop_published(&snapshot, &source, &mut orphans).await;
         let now = self.shared.clock.now();
         let step = self.step();
         orphans.by_value.retain(|_, orphan| orphan.deadline > now);
-        let Some(last) = orphans.by_value.values().map(|orphan| orphan.deadline).max() else {
+        let Some(last_deadline) = orphans.by_value.values().map(|orphan| orphan.deadline).max()
+        else {
             return self.withdraw_claim(&source);
         };
+
         let bytes = orphans.by_value.keys().map(|value| value.len()).sum();
         let contending_since = *orphans.contending_since.get_or_insert(now);
-        // Keep half of the time to live for the case that nothing comes.
-        let may_wait = |limit: Duration| now.since(contending_since) < limit.min(last.since(now));
+        let waited = now.since(contending_since);
+        // Wait for at most half of the time to live, in case the other holder never delivers.
+        let may_wait = |limit: Duration| waited < limit.min(last_deadline.since(now));
         let claim_timeout = election::claim_timeout(step, bytes);
         let is_claimed = || election::is_claimed(&snapshot, &source, orphans.has_claimed);
         let may_be_arriving = || {
             election::may_be_arriving(&self.shared.core_even_if_closed().node, &source, bytes, now)
         };
-        if may_wait(claim_timeout) && is_claimed()
-            || may_wait(election::transfer_time(bytes)) && may_be_arriving()
-        {
+        let defers_to_other_holder = (may_wait(claim_timeout) && is_claimed())
+            || (may_wait(election::transfer_time(bytes)) && may_be_arriving());
+
+        if defers_to_other_holder {
             self.withdraw_claim(&source);
             orphans.has_claimed = false;
             orphans.due = now + step * (1 + election::backoff_steps(&snapshot, &orphans.lost));
         } else if !orphans.has_claimed && self.has_room(&source, &orphans) {
-            // A node whose state is full goes on without a claim.
+            // Ignore a failure: a node whose state is full continues without a claim.
             write(self.shared, |node, now| {
                 self.claims.write(node, &source, claim_timeout, source.clone(), now)
             });
@@ -251,6 +276,7 @@ impl<'a> Relay<'a> {
         } else {
             self.publish(&source, &mut orphans).await;
         }
+
         if !orphans.by_value.is_empty() {
             self.waiting.insert(source, orphans);
         }
@@ -263,13 +289,20 @@ impl<'a> Relay<'a> {
             self.publish(&source, &mut orphans).await;
             self.waiting.insert(source, orphans);
         }
-        // A publication stops for an expulsion. Try again after that.
+
+        // `publish` stops early if an expulsion is pending. In that case, queue the leave again
+        // behind the expulsion.
         let losses = &self.shared.broadcasts.losses;
-        if !(losses.has_expulsion() && losses.defer_leave()) {
-            self.waiting.clear();
-            write(self.shared, |node, now| node.leave(now));
-            self.shared.wake.notify_one();
+        if losses.has_expulsion() {
+            let is_deferred = losses.defer_leave();
+            if is_deferred {
+                return;
+            }
         }
+
+        self.waiting.clear();
+        write(self.shared, |node, now| node.leave(now));
+        self.shared.wake.notify_one();
     }
 
     fn withdraw_claim(&mut self, source: &NodeId) {
@@ -277,33 +310,41 @@ impl<'a> Relay<'a> {
         write(self.shared, |node, now| delete(node, keys, now));
     }
 
-    /// Whether a value fits beside what this node has `used` for its source.
+    /// Returns whether `len` more bytes can be relayed for a source that has already `used` some.
     fn fits(&self, used: Size, len: usize) -> bool {
         // One source must leave room for the others.
         used.with(len).fits(self.share.scaled(1, 2)) && self.slots.used().with(len).fits(self.share)
     }
 
+    /// Returns whether at least one of the orphans fits.
     fn has_room(&self, source: &NodeId, orphans: &Orphans) -> bool {
         let used = self.slots.used_by(|origin| origin.source == *source);
         orphans.by_value.keys().any(|value| self.fits(used, value.len()))
     }
 
-    /// Writes orphans into this node's keys, and ends its claim. Those that do not fit keep waiting,
-    /// and a holder with a longer backoff may publish them instead.
+    /// Writes orphans into this node's keys in the order of sending, and withdraws its claim.
+    ///
+    /// Those that do not fit keep waiting, and a holder with a longer backoff may publish them
+    /// instead.
     async fn publish(&mut self, source: &NodeId, orphans: &mut Orphans) {
         let shared = self.shared;
         let now = shared.clock.now();
+
         let mut in_order: Vec<_> = orphans.by_value.iter().collect();
         in_order.sort_by_key(|(_, orphan)| (orphan.generation_id, orphan.sequence));
         let values: Vec<_> = in_order.into_iter().map(|(value, _)| Arc::clone(value)).collect();
         let mut used = self.slots.used_by(|origin| origin.source == *source);
+
+        // Restart the election for any orphans that remain.
         orphans.contending_since = None;
         orphans.has_claimed = false;
         orphans.due = now + self.interval * INTERVALS_BEFORE_RETRY;
+
         for (index, slice) in values.chunks(ENTRIES_PER_SLICE).enumerate() {
             if index > 0 {
                 yield_now().await;
             }
+            // An expulsion may withdraw some of these orphans, so let it be handled first.
             if shared.broadcasts.losses.has_expulsion() {
                 orphans.due = now;
                 break;
@@ -315,6 +356,7 @@ impl<'a> Relay<'a> {
                     if !self.fits(used, len) {
                         continue;
                     }
+
                     let origin = Origin { sender: orphan.sender.clone(), source: source.clone() };
                     match self.slots.write(node, value, orphan.deadline.since(now), origin, now) {
                         Ok(()) => {
@@ -324,21 +366,25 @@ impl<'a> Relay<'a> {
                         Err(WriteError::TooManyKeys { .. } | WriteError::StateTooLarge { .. }) => {
                             continue;
                         }
-                        // It has expired or is too long, or this node has left.
+                        // Retrying cannot help: it has expired or is too large, or this node has
+                        // left.
                         Err(_) => {}
                     }
                     orphans.by_value.remove(value);
                 }
             });
         }
+
         self.withdraw_claim(source);
         let waiting = orphans.by_value.len();
         tracing::debug!(%source, relayed = values.len() - waiting, waiting, "relayed broadcasts");
     }
 }
 
-/// Changes this node's keys; `None` if it has ended. Unlike a write of the application, this does
-/// not wait for a large batch, because the driver would wait too.
+/// Changes this node's keys, or returns `None` if it has stopped.
+///
+/// Unlike the application's writes, this does not wait for a large batch, because that would block
+/// gossip too.
 fn write<T>(shared: &Shared, action: impl FnOnce(&mut Node, Timestamp) -> T) -> Option<T> {
     shared.with_core(|core, now| (action(&mut core.node, now), core.publish_own(shared))).ok()
 }
@@ -359,12 +405,15 @@ async fn drop_published(snapshot: &ClusterStateSnapshot, source: &NodeId, orphan
         if state.status() == NodeStatus::ScheduledForDeletion {
             continue;
         }
+
         // A source that has only raised its generation still has its own broadcasts.
         let prefix = if state.id().node_id == *source { PREFIX } else { RELAYED_PREFIX };
         for (_, entry) in state.iter_prefix(prefix) {
             pause_between_slices(index).await;
             index += 1;
-            if let Some(value) = entry.value().filter(|_| entry.deadline().is_some()) {
+            if entry.deadline().is_some()
+                && let Some(value) = entry.value()
+            {
                 orphans.by_value.remove(value);
             }
         }

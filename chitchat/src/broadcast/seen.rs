@@ -1,4 +1,7 @@
-//! The broadcasts that a reader has returned, so that it skips their relayed copies.
+//! Deduplicates broadcasts.
+//!
+//! A broadcast can arrive several times: in its sender's state, and in the state of each node that
+//! relays it. This module tracks the hashes of recent broadcasts in bounded memory.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
@@ -8,10 +11,11 @@ use chitchat_protocol::{NodeId, Timestamp};
 /// How long a broadcast is remembered after its deadline. A copy expires later than its original by
 /// the time that it spent in transit, which on a node of 0.1.2 includes its pauses.
 const LINGER: Duration = Duration::from_secs(600);
-/// Bounds the memory that one member can take. It is three times what an honest state can hold, so
-/// only expired broadcasts are forgotten early.
+/// Maximum number of hashes per member, which bounds the memory that it can consume. This is three
+/// times what an honest state can hold, so only expired broadcasts are evicted early.
 const MAX_PER_OWNER: usize = 65_536;
 
+/// The set of broadcasts that have been seen.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     /// Hashes of the values.
@@ -21,11 +25,13 @@ pub(super) struct Seen {
 }
 
 impl Seen {
-    /// True if the hash is new.
+    /// Records a broadcast that expires at `deadline`, and returns whether it is new.
     pub(super) fn insert(&mut self, owner: &NodeId, hash: u64, deadline: Timestamp) -> bool {
-        if !self.hashes.insert(hash) {
+        let is_new = self.hashes.insert(hash);
+        if !is_new {
             return false;
         }
+
         let of_owner = self.by_owner.entry(owner.clone()).or_default();
         of_owner.insert((deadline, hash));
         if of_owner.len() > MAX_PER_OWNER
@@ -36,6 +42,7 @@ impl Seen {
         true
     }
 
+    /// Removes the broadcasts that expired more than [`LINGER`] ago.
     pub(super) fn forget_expired(&mut self, now: Timestamp) {
         self.by_owner.retain(|_, of_owner| {
             while let Some(&(deadline, hash)) = of_owner.first()

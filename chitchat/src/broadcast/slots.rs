@@ -1,8 +1,10 @@
-//! Numbered keys for broadcasts, and how many of them a node may use.
+//! Allocates the numbered keys (*slots*) in which a node stores broadcasts.
 //!
-//! An expired key leaves a tombstone for hours, which counts against the node's limits. So a key is
-//! used again once its broadcast has expired, and a bound on unexpired broadcasts also bounds the
-//! tombstones.
+//! An expired key leaves a tombstone for hours, which counts against the node's limits. Slots are
+//! therefore reused, so that a bound on unexpired broadcasts also bounds the tombstones.
+//!
+//! There are two bounds: the *quota* for a node's own broadcasts, and the *share* for those that it
+//! relays on behalf of restarted or dead nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,8 +17,8 @@ const SHARE_DIVISOR: usize = 8;
 const MAX_SHARE: Size = Size { count: 16_384, bytes: 16 << 20 };
 /// One relay has room for this many senders that have used up their quota.
 const QUOTAS_PER_SHARE: usize = 4;
-/// What a slot counts against `max_bytes_per_node` besides its value, rounded up: the length of its
-/// key, plus 64 bytes.
+/// An upper bound for what a slot adds to `max_bytes_per_node` apart from its value: the length of
+/// its key, plus 64 bytes.
 const SLOT_OVERHEAD: usize = 128;
 
 /// A number of broadcasts, and the bytes of their values.
@@ -27,7 +29,7 @@ pub(super) struct Size {
 }
 
 impl Size {
-    /// What a node relays at most.
+    /// Returns the limit on the unexpired broadcasts that a node relays.
     pub(super) fn relay_share(limits: &Limits) -> Size {
         // Half of the bytes are for the values, and half for the overhead of their slots.
         let bytes = limits.max_bytes_per_node / SHARE_DIVISOR / 2;
@@ -35,7 +37,7 @@ impl Size {
         Size { count: count.min(MAX_SHARE.count), bytes: bytes.min(MAX_SHARE.bytes) }
     }
 
-    /// The limit on a node's own unexpired broadcasts.
+    /// Returns the limit on a node's own unexpired broadcasts.
     pub(super) fn sender_quota(limits: &Limits) -> Size {
         Size::relay_share(limits).scaled(1, QUOTAS_PER_SHARE)
     }
@@ -45,15 +47,17 @@ impl Size {
         Size { count: scale(self.count), bytes: scale(self.bytes) }
     }
 
-    /// This size, plus one value of `len` bytes.
+    /// Returns this size plus one value of `len` bytes.
     pub(super) fn with(self, len: usize) -> Size {
         Size { count: self.count + 1, bytes: self.bytes + len }
     }
 
-    /// What is left of this limit.
+    /// Returns what remains of this limit after subtracting `used`.
     pub(super) fn without(self, used: Size) -> Size {
-        let left = usize::saturating_sub;
-        Size { count: left(self.count, used.count), bytes: left(self.bytes, used.bytes) }
+        Size {
+            count: self.count.saturating_sub(used.count),
+            bytes: self.bytes.saturating_sub(used.bytes),
+        }
     }
 
     pub(super) fn fits(self, limit: Size) -> bool {
@@ -61,14 +65,17 @@ impl Size {
     }
 }
 
-/// This node's keys that consist of `prefix` and a number, from 0 up. Each one in use has a
-/// caller-defined label.
+/// The slots with one key prefix. Each occupied slot has a caller-defined label.
+///
+/// Together, `occupied` and `free` contain each number from 0 up to some bound exactly once. If
+/// none is free, the next unused number is therefore `occupied.len()`.
 pub(super) struct Slots<Label> {
     prefix: &'static str,
-    /// By deadline and number.
+    /// The slots in use, by expiry and slot number.
     occupied: BTreeMap<(Timestamp, usize), Slot<Label>>,
-    /// Numbers that were used before.
+    /// The numbers of released slots.
     free: BTreeSet<usize>,
+    /// The total size of the values in `occupied`.
     bytes: usize,
 }
 
@@ -87,13 +94,13 @@ impl<Label> Slots<Label> {
         Size { count: self.occupied.len(), bytes: self.bytes }
     }
 
-    /// What the slots with a matching label use.
+    /// Returns the total size of the slots with a matching label.
     pub(super) fn used_by(&self, matches: impl Fn(&Label) -> bool) -> Size {
         let matching = self.occupied.values().filter(|slot| matches(&slot.label));
         matching.fold(Size::default(), |size, slot| size.with(slot.len))
     }
 
-    /// When the next slot expires.
+    /// Returns when the next slot expires.
     pub(super) fn next_deadline(&self) -> Option<Timestamp> {
         self.occupied.first_key_value().map(|((deadline, _), _)| *deadline)
     }
@@ -110,6 +117,7 @@ impl<Label> Slots<Label> {
         let number = self.free.first().copied().unwrap_or(self.occupied.len());
         let key = format!("{}{number}", self.prefix);
         node.set_with_ttl(&key, value, ttl, now)?;
+
         let deadline = node.get(&key).and_then(VersionedValue::deadline).unwrap_or(now + ttl);
         self.free.remove(&number);
         self.occupied.insert((deadline, number), Slot { len: value.len(), label });
@@ -124,7 +132,9 @@ impl<Label> Slots<Label> {
             self.free.insert(number);
             self.bytes -= slot.len;
         }
+
         if self.occupied.is_empty() {
+            debug_assert_eq!(self.bytes, 0);
             self.free.clear();
         }
     }

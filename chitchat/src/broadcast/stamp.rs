@@ -1,15 +1,20 @@
-//! The hybrid logical clock that stamps broadcasts (B4).
+//! The hybrid logical clock that orders broadcasts (docs/algorithm.md, rule B4).
 //!
-//! A stamp is the wall clock in hundredths of a second, or one more than the highest stamp that the
-//! node has sent or received, if that is higher. The wall clock orders senders that know nothing of
-//! each other, and the increment orders those that do, whatever their clocks say.
+//! A *stamp* is the wall clock in hundredths of a second, or one more than the highest stamp that
+//! the node has sent or received, if that is higher. The wall clock orders senders that have not
+//! received each other's broadcasts. The increment orders those that have, regardless of clock
+//! skew.
+//!
+//! Stamps are transmitted as some of the digits of a broadcast's 64-bit sequence number, which
+//! limits their range.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const MS_PER_TICK: u64 = 10;
-/// The lowest stamp, a day in 2001. Nodes of 0.1.3 count from 1 in the same digits.
+/// The minimum stamp, a day in 2001. Nodes of 0.1.3 send a small counter instead, which stays
+/// below.
 const FIRST: u64 = 100_000_000_000;
-/// The highest reading of a wall clock, a day in 2350.
+/// The maximum reading of a wall clock, a day in 2350.
 const LAST_READING: u64 = 1_200_000_000_000;
 /// Higher stamps are ignored, so that no member can make a sequence number overflow. The format has
 /// room for 2 × 10^11 more.
@@ -17,11 +22,12 @@ const LAST: u64 = 1_500_000_000_000;
 
 #[derive(Debug, Default)]
 pub(super) struct HybridClock {
+    /// The highest stamp sent or received so far.
     highest: AtomicU64,
 }
 
 impl HybridClock {
-    /// The stamp of this node's next broadcast.
+    /// Returns the stamp for this node's next broadcast, without advancing the clock.
     pub(super) fn next(&self, wall_clock_ms: u64) -> u64 {
         reading(wall_clock_ms).max(self.highest.load(Ordering::Relaxed) + 1)
     }
@@ -39,7 +45,7 @@ impl HybridClock {
     }
 }
 
-/// Whether a stamp counts. That is the same on all nodes, whatever their clocks say.
+/// Returns whether a stamp is valid. This must not depend on the clock, so that all nodes agree.
 pub(super) fn is_in_range(stamp: u64) -> bool {
     (FIRST..=LAST).contains(&stamp)
 }

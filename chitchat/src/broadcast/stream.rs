@@ -1,4 +1,8 @@
-//! Follows a topic.
+//! The stream of a topic's broadcasts.
+//!
+//! Its queue is in the node's [`Inbox`], which *sorts* new broadcasts into the queues in bounded
+//! slices of work. While the node catches up after an outage, the inbox may *hold* (pause) a
+//! reader, so that broadcasts are still delivered oldest first.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -85,16 +89,22 @@ impl Stream for BroadcastStream {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Broadcast>> {
         let Self { reader: Registration { inbox, number }, waiter, .. } = &mut *self;
+
+        // The closure returns `None` to wait for the inbox, and `Some(Pending)` to yield and retry.
         let next = ready!(waiter.poll(cx, || {
-            // Read this first: what was published before the end is still to be returned.
+            // Read the flag first, so that broadcasts published just before stopping are not
+            // missed.
             let has_ended = inbox.has_ended();
-            if inbox.sort_slice() {
+            let has_more_to_sort = inbox.sort_slice();
+            if has_more_to_sort {
                 return Some(Poll::Pending);
             }
+
             let hold = if has_ended { Hold::Ignore } else { Hold::Respect };
             let broadcast = inbox.pop(*number, hold);
             (broadcast.is_some() || has_ended).then_some(Poll::Ready(broadcast))
         }));
+
         if next.is_pending() {
             // Unlike waking the task, this also gives timers and sockets their turn.
             let _ = pin!(tokio::task::yield_now()).poll(cx);

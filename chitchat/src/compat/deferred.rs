@@ -32,13 +32,16 @@ impl ChitchatHandle {
         self.shared().write_all(Writes::List(writes))
     }
 
+    /// Applies the deferred writes of the selected keys, if a deferred writer is registered.
     pub(crate) fn flush_deferred(&self, selects: impl Fn(&str) -> bool) {
         if let Some(flush) = self.deferred().get() {
             flush(self, &selects);
         }
     }
 
+    /// Applies `writes` atomically, after any deferred writes of the same keys.
     pub(crate) fn write_after_deferred(&self, writes: Writes<'_>) -> Result<u64, Error> {
+        // Most applications defer nothing, so build the set only on demand.
         let keys = LazyCell::new(|| writes.keys().collect::<HashSet<_>>());
         self.flush_deferred(|key| match writes {
             Writes::Prefix(prefix, _) => key.starts_with(prefix),

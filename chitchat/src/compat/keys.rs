@@ -1,9 +1,11 @@
 //! The expiring keys of nodes that run `chitchat-compat`.
 //!
-//! In chitchat 0.13, such keys outlast a restart of their owner. So when the state of such a node
-//! is replaced, each expiring key becomes an orphaned broadcast, and `chitchat-compat` reads it
-//! back from its topic. The owner writes nothing extra, so this also works for owners on earlier
-//! releases.
+//! In chitchat 0.13, such keys outlive a restart of their owner, whereas here a restart replaces
+//! the whole state. To emulate 0.13, peers convert each expiring key of the replaced (*lost*) state
+//! into a broadcast and relay it, and `chitchat-compat` reads it back from its topic. The owner
+//! writes nothing extra, so this also works for owners on earlier releases.
+//!
+//! A *run* is one process of a node, from its start until it stops.
 
 use std::sync::Arc;
 
@@ -14,8 +16,10 @@ use crate::broadcast::record::Record;
 /// The key in which `chitchat-compat` announces the id of a run.
 pub const ID_KEY: &str = "chitchat-compat:id";
 
-/// An expiring key of an ended run. As the text of a broadcast, it is
-/// `RUN \n VERSION KEY_LEN \n KEYVALUE`, where the key is the first `KEY_LEN` bytes of `KEYVALUE`.
+/// An expiring key of a previous run.
+///
+/// As the text of a broadcast, it is `RUN \n VERSION KEY_LEN \n KEYVALUE`, where the key is the
+/// first `KEY_LEN` bytes of `KEYVALUE`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RelayedKey<'a> {
@@ -33,7 +37,7 @@ impl<'a> RelayedKey<'a> {
     /// The topic of these broadcasts.
     pub const TOPIC: &'static str = "chitchat-compat:key";
 
-    /// `None` if the text is malformed.
+    /// Parses the text of a broadcast, or returns `None` if it is malformed.
     pub fn parse(text: &'a str) -> Option<RelayedKey<'a>> {
         let (run, rest) = text.split_once('\n')?;
         let (numbers, rest) = rest.split_once('\n')?;
@@ -48,9 +52,11 @@ impl<'a> RelayedKey<'a> {
     }
 }
 
-/// Returns the announced id of a lost state, if its keys should be relayed. They are not relayed if
-/// the node is about to be removed, because in 0.13 its keys disappear with it. Nor are they if the
-/// current state has the same announced id, because that state has the keys itself.
+/// Returns the announced id of a lost state, if its keys should be relayed.
+///
+/// They are not relayed if the node is about to be removed, because in 0.13 its keys disappear with
+/// it. Nor are they if the current state has the same announced id, because that state has the keys
+/// itself.
 pub(crate) fn ended_run<'a>(
     lost: &'a NodeState,
     current: &ClusterStateSnapshot,
@@ -60,19 +66,27 @@ pub(crate) fn ended_run<'a>(
     lost.get(ID_KEY).filter(|run| !is_removed && successor != Some(run))
 }
 
-/// Encodes a key of the lost state as a broadcast. `run` is the result of `ended_run`. `None` if it
-/// does not expire.
+/// Encodes a key of the lost state as a broadcast, or returns `None` if the key does not expire.
+///
+/// `run` is the result of [`ended_run`].
 pub(crate) fn as_broadcast(
     lost: &NodeState,
     run: &str,
     key: &str,
     entry: &VersionedValue,
 ) -> Option<Arc<str>> {
-    let value = entry.value().filter(|_| entry.deadline().is_some())?;
-    let (sender, sequence) = (&*lost.id().node_id, entry.version());
-    let (topic, text) =
-        (RelayedKey::TOPIC, &RelayedKey { run, version: sequence, key, value }.text());
-    let record = Record { sender, incarnation: lost.incarnation(), sequence, topic, text };
+    let value = entry.value()?;
+    let _expires_at = entry.deadline()?;
+
+    let version = entry.version();
+    let text = RelayedKey { run, version, key, value }.text();
+    let record = Record {
+        sender: &lost.id().node_id,
+        incarnation: lost.incarnation(),
+        sequence: version,
+        topic: RelayedKey::TOPIC,
+        text: &text,
+    };
     Some(record.to_string().into())
 }
 
