@@ -183,20 +183,25 @@ impl ClusterBuilder {
         let first = self.config(0, 0, 1, Duration::ZERO).protocol;
         let interval = first.gossip_interval;
         self.deadline = self.deadline.saturating_add(first.shared_silence_grace_period());
+
+        // Stagger the starts, so that the nodes' gossip rounds are not aligned.
         let offset = |index: usize| {
             let nanos = mix(self.seed, index as u64, u64::MAX) % interval.as_nanos().max(1) as u64;
             (Duration::from_nanos(nanos), index)
         };
         let mut starts: Vec<_> = (0..nodes).map(offset).collect();
         starts.sort();
+
         for index in 0..nodes {
-            // Checked here, so that the panic points to the caller.
+            // Validate each configuration here, so that a panic points to the caller.
             self.config(index, 0, 1, Duration::ZERO);
         }
+
         async move {
             let network = MemoryNetwork::new(mix(self.seed, u64::MAX, u64::MAX));
             network.set_conditions(self.conditions.clone());
             let mut cluster = Cluster::new(self, network, interval, Box::new(application));
+
             let begin = Instant::now();
             for (offset, index) in starts {
                 sleep_until(begin + offset).await;
@@ -206,7 +211,7 @@ impl ClusterBuilder {
         }
     }
 
-    /// The configuration for one run of a node.
+    /// Returns the configuration of node `index` after `run` restarts, `elapsed` into the test.
     #[track_caller]
     pub(super) fn config(
         &self,
@@ -223,6 +228,7 @@ impl ClusterBuilder {
             .generation_id(generation)
             .random_seed(mix(self.seed, index as u64, run))
             .tokio_clock();
+
         let mut config = builder
             .build()
             .unwrap_or_else(|error| panic!("invalid configuration of {}: {error}", node_id(index)));
@@ -230,7 +236,7 @@ impl ClusterBuilder {
         config
     }
 
-    /// The wall clock of a node, this long after the start of the cluster.
+    /// Returns a node's wall clock at the time `elapsed` after the start of the cluster.
     pub(super) fn wall_clock_ms(&self, index: usize, elapsed: Duration) -> u64 {
         let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
         START_MS.saturating_add(elapsed_ms).saturating_add_signed((self.clock_skew_ms)(index))
@@ -241,7 +247,7 @@ impl ClusterBuilder {
     }
 }
 
-/// A healthy local network, whose varying latency still reorders messages.
+/// Returns the conditions of a healthy local network, whose jitter still reorders messages.
 fn default_conditions() -> Conditions {
     Conditions::default().with_latency(Duration::from_millis(1)..=Duration::from_millis(10))
 }
@@ -250,6 +256,7 @@ pub(super) fn node_id(index: usize) -> String {
     format!("node-{index}")
 }
 
+/// Returns a node's address, counting up from 10.0.0.1.
 pub(super) fn addr_of(index: usize) -> SocketAddr {
     let host = u32::try_from(index).unwrap_or(u32::MAX).saturating_add(1);
     let [_, high, middle, low] = host.to_be_bytes();

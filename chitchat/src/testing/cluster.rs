@@ -1,4 +1,4 @@
-//! The cluster, and starting and stopping its nodes.
+//! The simulated cluster, and the methods that start, pause and stop its nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -36,7 +36,7 @@ pub enum Generation {
     Exactly(u64),
 }
 
-/// A run of a node.
+/// One process of a node and its application, from a start until a crash or leave.
 pub(super) struct Run<A> {
     pub(super) node: TestNode,
     pub(super) app: A,
@@ -46,7 +46,9 @@ pub(super) struct Run<A> {
 /// A simulated host, which may run a node.
 pub(super) struct Host<A> {
     pub(super) run: Option<Run<A>>,
+    /// How often a node has been started on this host.
     runs: u64,
+    /// The generation of the latest run, from which that of a restart is derived.
     generation: u64,
     /// Why no node runs there, for panic messages.
     pub(super) absence: String,
@@ -77,6 +79,7 @@ pub struct Cluster<A = ()> {
     pub(super) blocked: BTreeSet<(usize, usize)>,
     /// Pairs of nodes with their own conditions, in this direction.
     pub(super) links: BTreeMap<(usize, usize), Conditions>,
+    /// The gossip interval of node 0.
     pub(super) interval: Duration,
     application: Box<dyn Fn(&TestNode) -> A>,
 }
@@ -103,12 +106,14 @@ impl<A> Cluster<A> {
         }
     }
 
-    /// Starts the node of a host that has none.
+    /// Starts a node and its application on an idle host. The default generation is the wall clock.
     pub(super) async fn launch(&mut self, index: usize, generation: Option<u64>) {
         let elapsed = self.history.elapsed();
         let host = &self.hosts[index];
         let next = self.setup.wall_clock_ms(index, elapsed).max(host.generation.saturating_add(1));
-        let (generation, run) = (generation.unwrap_or(next), host.runs);
+        let generation = generation.unwrap_or(next);
+        let run = host.runs;
+
         let config = self.setup.config(index, run, generation, elapsed);
         let transport = self.setup.transport_of(index, &self.network);
         let (handle, task) = match prepare(config, transport).await {
@@ -117,12 +122,15 @@ impl<A> Cluster<A> {
         };
         self.history.done(format!("{} starts, generation {generation}", node_id(index)));
         self.history.follow(index, handle.events().1);
+
         let process = Process::new();
         process.spawn(task);
+        // Flip a bit, so that the application's seed differs from the node's own.
         let seed = mix(self.setup.seed ^ 1, index as u64, run);
         let stopping = watch::Sender::new(false);
         let node = TestNode { index, run, seed, handle, process, stopping };
         let app = (self.application)(&node);
+
         let host = &mut self.hosts[index];
         host.run = Some(Run { node, app, paused: false });
         host.runs += 1;
@@ -173,6 +181,7 @@ impl<A> Cluster<A> {
             "{} is already running; let it crash or leave first",
             node_id(node)
         );
+
         let last = host.generation;
         let generation = match generation {
             Generation::Next => None,
@@ -237,18 +246,21 @@ impl<A> Cluster<A> {
         let run = self.expect_run(node);
         assert!(!run.paused, "{} is paused and cannot leave; resume it first", node_id(node));
         let run = run.node.clone();
+
         async move {
             self.history.done(format!("{} is stopping", node_id(node)));
             let app_listens = run.stopping.receiver_count() > 0;
             run.stopping.send_replace(true);
+
             let deadline = Instant::now() + STOP_GRACE;
             // The driver counts as one task, unless the application has shut the node down.
             let busy = || run.process.tasks() > usize::from(!run.handle.is_closed());
             while app_listens && busy() && Instant::now() < deadline {
                 self.step(Instant::now() + self.setup.pace).await;
             }
+
             let outcome = run.handle.leave().await.ok();
-            // Fails only if the node has already ended.
+            // This fails only if the node has already stopped.
             let _ = run.handle.shutdown().await;
             self.check();
             self.history.done(format!("{} has left", node_id(node)));
@@ -257,6 +269,7 @@ impl<A> Cluster<A> {
         }
     }
 
+    /// Drops a node's tasks, and fails the test if any has panicked. `how` is "crashed" or "left".
     fn end(&mut self, index: usize, how: &str) {
         let at = self.elapsed();
         let host = &mut self.hosts[index];
@@ -338,6 +351,7 @@ impl<A> Cluster<A> {
         self.history.all()
     }
 
+    /// Returns a node's host, and panics if there is no such node.
     #[track_caller]
     pub(super) fn host(&self, node: usize) -> &Host<A> {
         let count = self.hosts.len();
@@ -347,6 +361,7 @@ impl<A> Cluster<A> {
         })
     }
 
+    /// Returns a node's current run, and panics if it is not running.
     #[track_caller]
     pub(super) fn expect_run(&self, node: usize) -> &Run<A> {
         let host = self.host(node);
@@ -386,6 +401,7 @@ impl<A> Drop for Cluster<A> {
                 run.node.process.end();
             }
         }
+
         // Do not panic again while the thread is panicking, because that would abort the whole
         // process.
         assert!(

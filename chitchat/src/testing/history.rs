@@ -1,4 +1,4 @@
-//! The history of a cluster, with virtual times.
+//! Records a test's actions and the nodes' events in virtual time, to explain failures.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -83,7 +83,7 @@ fn write_event(f: &mut fmt::Formatter<'_>, event: &Event) -> fmt::Result {
     }
 }
 
-/// The shared history.
+/// A handle to a cluster's history. Clones append to the same list.
 #[derive(Clone)]
 pub(super) struct History {
     start: Instant,
@@ -111,11 +111,12 @@ impl History {
         entries.push_back(HistoryEntry { at: self.elapsed(), what });
     }
 
+    /// Records an action of the test.
     pub(super) fn done(&self, what: impl Into<String>) {
         self.push(Occurrence::Done(what.into()));
     }
 
-    /// Records what a node sees, until it ends.
+    /// Spawns a task that records the events of node number `by`, until that node stops.
     pub(super) fn follow(&self, by: usize, mut events: EventStream) {
         let history = self.clone();
         tokio::spawn(async move {
@@ -132,7 +133,7 @@ impl History {
         self.entries().iter().cloned().collect()
     }
 
-    /// The latest entries, oldest first.
+    /// Returns the latest entries, oldest first.
     pub(super) fn last(&self, count: usize) -> Vec<HistoryEntry> {
         let entries = self.entries();
         entries.iter().skip(entries.len().saturating_sub(count)).cloned().collect()

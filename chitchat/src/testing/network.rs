@@ -1,4 +1,7 @@
-//! The simulated network of a cluster.
+//! Injects network faults into a test cluster.
+//!
+//! The in-memory network applies them. The cluster only keeps a copy of the settings for its
+//! report.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -30,14 +33,17 @@ impl<A> Cluster<A> {
         to: &[usize],
         conditions: Option<Conditions>,
     ) {
-        let (senders, receivers) = (self.addrs(from), self.addrs(to));
+        let senders = self.addrs(from);
+        let receivers = self.addrs(to);
         self.network.set_conditions_between(&senders, &receivers, conditions.as_ref());
+
         for pair in pairs(from, to) {
             match &conditions {
                 Some(conditions) => self.links.insert(pair, conditions.clone()),
                 None => self.links.remove(&pair),
             };
         }
+
         let description =
             conditions.map_or("default".to_owned(), |conditions| format!("{conditions:?}"));
         self.history.done(format!("network conditions from {from:?} to {to:?}: {description}"));
@@ -54,8 +60,8 @@ impl<A> Cluster<A> {
     pub fn partition(&mut self, one: &[usize], other: &[usize]) {
         let both: Vec<_> = one.iter().filter(|node| other.contains(node)).collect();
         assert!(both.is_empty(), "nodes cannot be on both sides of a partition: {both:?}");
-        let (left, right) = (self.addrs(one), self.addrs(other));
-        self.network.partition(&left, &right);
+
+        self.network.partition(&self.addrs(one), &self.addrs(other));
         self.blocked.extend(pairs(one, other));
         self.blocked.extend(pairs(other, one));
         self.history.done(format!("partition between {one:?} and {other:?}"));
@@ -71,8 +77,7 @@ impl<A> Cluster<A> {
     /// Drops all messages from nodes in `from` to nodes in `to`, in this direction only.
     #[track_caller]
     pub fn block(&mut self, from: &[usize], to: &[usize]) {
-        let (senders, receivers) = (self.addrs(from), self.addrs(to));
-        self.network.block(&senders, &receivers);
+        self.network.block(&self.addrs(from), &self.addrs(to));
         self.blocked.extend(pairs(from, to));
         self.history.done(format!("messages from {from:?} to {to:?} are blocked"));
     }
@@ -90,6 +95,7 @@ impl<A> Cluster<A> {
         self.network.stats()
     }
 
+    /// Returns the addresses of these nodes, and panics if one does not exist.
     #[track_caller]
     fn addrs(&self, nodes: &[usize]) -> Vec<SocketAddr> {
         for node in nodes {

@@ -1,4 +1,4 @@
-//! What an application receives when it is started with a node.
+//! The context that an application receives when a test cluster starts it on a node.
 
 use tokio::sync::watch;
 

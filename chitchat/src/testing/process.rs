@@ -1,5 +1,7 @@
-//! A simulated process that can be paused and killed. It contains the tasks of one run of a node,
-//! and polls them only while it runs.
+//! A simulated process that can be paused and killed.
+//!
+//! It owns the tasks of one node and its application. tokio only runs a [`TaskRunner`] for each, so
+//! a simulated crash can drop the tasks synchronously, before they send anything else.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -20,6 +22,7 @@ enum Phase {
 struct TaskEntry {
     /// `None` while the task is being polled.
     task: Option<Task>,
+    /// Wakes the task's runner when the process is resumed or killed.
     waker: Option<Waker>,
 }
 
@@ -27,6 +30,7 @@ struct State {
     phase: Phase,
     /// In the order in which they were started. The node's driver is the first.
     tasks: BTreeMap<u64, TaskEntry>,
+    /// The id of the next task.
     next: u64,
     /// Messages of tasks that panicked.
     panics: Vec<String>,
@@ -43,7 +47,7 @@ impl Process {
         Process(Arc::new(Mutex::new(state)))
     }
 
-    /// No code of the application runs under this lock.
+    /// Locks the state. No application code may run under this lock.
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -60,6 +64,7 @@ impl Process {
             state.tasks.insert(id, TaskEntry { task: Some(Box::pin(task)), waker: None });
             id
         };
+
         tokio::spawn(TaskRunner { process: self.clone(), id });
     }
 
@@ -68,7 +73,7 @@ impl Process {
         self.state().phase = Phase::Paused;
     }
 
-    /// Ends a pause: polls all tasks in the order in which they were started.
+    /// Resumes the process, and wakes its tasks in the order in which they were started.
     pub(super) fn resume(&self) {
         let wakers: Vec<Waker> = {
             let mut state = self.state();
@@ -86,6 +91,7 @@ impl Process {
             state.phase = Phase::Ended;
             std::mem::take(&mut state.tasks)
         };
+
         for (_, entry) in tasks {
             drop(entry.task);
             if let Some(waker) = entry.waker {
@@ -94,12 +100,12 @@ impl Process {
         }
     }
 
-    /// Number of unfinished tasks.
+    /// Returns the number of unfinished tasks.
     pub(super) fn tasks(&self) -> usize {
         self.state().tasks.len()
     }
 
-    /// Messages of tasks that have panicked since the last call.
+    /// Returns the messages of the tasks that have panicked since the last call.
     pub(super) fn take_panics(&self) -> Vec<String> {
         std::mem::take(&mut self.state().panics)
     }
@@ -115,6 +121,7 @@ impl Future for TaskRunner {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        // Take the task out, so that it runs without the lock and can spawn others.
         let task = {
             let mut state = self.process.state();
             let phase = state.phase;
@@ -126,6 +133,7 @@ impl Future for TaskRunner {
             entry.task.take()
         };
         let Some(mut task) = task else { return Poll::Ready(()) };
+
         let polled = catch_unwind(AssertUnwindSafe(|| task.as_mut().poll(cx)));
         let mut state = self.process.state();
         if let Ok(Poll::Pending) = polled
@@ -134,6 +142,8 @@ impl Future for TaskRunner {
             entry.task = Some(task);
             return Poll::Pending;
         }
+
+        // The task has finished or panicked, or the process was killed in the meantime.
         state.tasks.remove(&self.id);
         if let Err(payload) = polled {
             state.panics.push(panic_text(&*payload).to_owned());
@@ -144,7 +154,7 @@ impl Future for TaskRunner {
     }
 }
 
-/// The message of a panic.
+/// Returns the message of a panic.
 pub(super) fn panic_text(payload: &(dyn Any + Send)) -> &str {
     let text = payload.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| payload.downcast_ref::<&str>().copied()).unwrap_or("a panic without a message")

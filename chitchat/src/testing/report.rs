@@ -37,6 +37,7 @@ impl<A> Cluster<A> {
                 node_id(*to)
             )?;
         }
+
         for (index, host) in self.hosts.iter().enumerate() {
             match &host.run {
                 None => writeln!(text, "{} is not running: it {}", node_id(index), host.absence)?,
@@ -53,6 +54,7 @@ impl<A> Cluster<A> {
                 }
             }
         }
+
         let last = self.history.last(SHOWN_ENTRIES);
         writeln!(text, "the last {} events:", last.len())?;
         last.iter().try_for_each(|entry| writeln!(text, "{entry}"))
@@ -65,7 +67,9 @@ fn write_view(text: &mut String, snapshot: &ClusterStateSnapshot) -> std::fmt::R
 }
 
 fn write_state(text: &mut String, state: &NodeState) -> std::fmt::Result {
-    let (id, status, version) = (state.id(), state.status(), state.max_version());
+    let id = state.id();
+    let status = state.status();
+    let version = state.max_version();
     let keys = state.num_key_values();
     writeln!(text, "    {id} {status:?}, version {version}, {keys} key-values")
 }

@@ -22,6 +22,8 @@ pub(super) fn require_virtual_time() {
     assert!(is_paused(), "a test cluster needs a tokio runtime with paused time; {ADVICE}");
 }
 
+/// Returns whether tokio's clock is paused.
+///
 /// Tokio has no function for this, but paused time does not advance while a task is running.
 fn is_paused() -> bool {
     let before = Instant::now();

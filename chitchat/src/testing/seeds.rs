@@ -41,6 +41,7 @@ pub fn for_each_seed(seeds: u64, test: impl AsyncFn(u64)) {
     require_no_runtime("for_each_seed");
     let plan = plan(seeds, variable(SEED_VAR).as_deref(), variable(SEED_COUNT_VAR).as_deref());
     let plan = plan.unwrap_or_else(|error| panic!("{error}"));
+
     for seed in plan {
         if let Err(payload) = run(seed, &test) {
             print_seed(seed);
@@ -108,6 +109,7 @@ fn require_no_runtime(what: &str) {
     );
 }
 
+/// Runs the test with one seed, and catches its panic.
 fn run(seed: u64, test: &impl AsyncFn(u64)) -> std::thread::Result<()> {
     // A new runtime for each seed, so that nothing remains from the run before.
     let runtime = Builder::new_current_thread().enable_all().start_paused(true).build();
@@ -115,6 +117,7 @@ fn run(seed: u64, test: &impl AsyncFn(u64)) -> std::thread::Result<()> {
     catch_unwind(AssertUnwindSafe(|| runtime.block_on(test(seed))))
 }
 
+/// Reads an environment variable.
 fn variable(name: &str) -> Option<String> {
     match env::var(name) {
         Ok(text) => Some(text),
@@ -124,16 +127,18 @@ fn variable(name: &str) -> Option<String> {
     }
 }
 
-/// The seeds to run.
+/// Returns the seeds to run. `one` and `count` are the values of the two environment variables.
 fn plan(seeds: u64, one: Option<&str>, count: Option<&str>) -> Result<Range<u64>, String> {
     let number = |name: &str, text: &str| {
         text.parse::<u64>().map_err(|_| format!("{name} is {text:?}; set it to a whole number"))
     };
+
     if let Some(text) = one {
         let seed = number(SEED_VAR, text)?;
         let end = seed.checked_add(1).ok_or(format!("{SEED_VAR} is {text}, which is too large"))?;
         return Ok(seed..end);
     }
+
     let seeds = count.map_or(Ok(seeds), |text| number(SEED_COUNT_VAR, text))?;
     if seeds == 0 {
         return Err("the number of seeds is 0; use at least 1".to_owned());

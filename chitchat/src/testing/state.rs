@@ -1,4 +1,6 @@
-//! States for unit tests of code that reads them.
+//! Builds node states and snapshots without a cluster, for unit tests of code that reads them.
+//!
+//! Those types have no public constructors, so they are built through their JSON form.
 
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -87,8 +89,8 @@ impl NodeStateBuilder {
     ) -> Self {
         for (key, value) in key_values {
             self.max_version += 1;
-            let (value, version) = (value.into(), self.max_version);
-            let entry = json!({ "value": value, "version": version, "deadline": null });
+            let value: String = value.into();
+            let entry = json!({ "value": value, "version": self.max_version, "deadline": null });
             self.key_values.insert(key.into(), entry);
         }
         self

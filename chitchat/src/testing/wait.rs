@@ -1,4 +1,4 @@
-//! Lets virtual time pass until a condition holds.
+//! Runs a test cluster in virtual time until a condition holds, checking invariants along the way.
 
 use std::fmt::Display;
 use std::panic::Location;
@@ -175,6 +175,7 @@ impl<A> Cluster<A> {
         for node in &nodes {
             self.expect_run(*node);
         }
+
         let what = format!("the nodes {nodes:?} agree");
         self.wait(Location::caller(), self.setup.deadline, what, move |cluster| {
             cluster.agreement(&nodes)
@@ -197,6 +198,7 @@ impl<A> Cluster<A> {
         for node in &live {
             self.host(*node);
         }
+
         let what = format!("{} sees {live:?} as live", node_id(node));
         self.wait(Location::caller(), self.setup.deadline, what, move |cluster| {
             let seen = cluster.live(node);
@@ -204,6 +206,7 @@ impl<A> Cluster<A> {
         })
     }
 
+    /// Runs the cluster until `condition` holds, and panics with a report after `limit`.
     async fn wait<V: Verdict>(
         &mut self,
         caller: &Location<'_>,
@@ -213,6 +216,7 @@ impl<A> Cluster<A> {
     ) -> Duration {
         let begin = Instant::now();
         self.check();
+
         loop {
             let missing = match condition(self).verdict() {
                 Ok(()) => return begin.elapsed(),
@@ -227,6 +231,7 @@ impl<A> Cluster<A> {
                     self.report()
                 );
             }
+
             self.step(begin + limit).await;
         }
     }
@@ -246,6 +251,7 @@ impl<A> Cluster<A> {
                 panic!("a task of {name} panicked: {panics:?}\n{}", self.report());
             }
         }
+
         for invariant in &self.invariants {
             if let Err(complaint) = (invariant.condition)(self) {
                 let because = if complaint.is_empty() { "" } else { ": " };
@@ -255,23 +261,28 @@ impl<A> Cluster<A> {
         }
     }
 
-    /// Running nodes that are not paused.
+    /// Returns the running nodes that are not paused.
     fn awake(&self) -> Vec<usize> {
         let awake = |index: &usize| self.hosts[*index].run.as_ref().is_some_and(|run| !run.paused);
         (0..self.hosts.len()).filter(awake).collect()
     }
 
-    /// Whether these nodes see exactly each other, with the latest state.
+    /// Checks that these nodes see exactly each other as alive, each with its latest state.
+    ///
+    /// The error describes the first disagreement.
     fn agreement(&self, nodes: &[usize]) -> Result<(), String> {
         for observer in nodes {
             if !self.is_running(*observer) {
                 return Err(format!("{} is no longer running", node_id(*observer)));
             }
+
             let snapshot = self.node(*observer).snapshot();
             for index in 0..self.hosts.len() {
                 let name = node_id(index);
                 let seen = snapshot.node(&name);
                 let is_live = seen.is_some_and(|state| state.status() == NodeStatus::Alive);
+
+                // A node outside the group must be marked dead, unless it is only paused.
                 if !nodes.contains(&index) {
                     let paused = self.hosts[index].run.as_ref().is_some_and(|run| run.paused);
                     if is_live && !paused {
@@ -279,6 +290,7 @@ impl<A> Cluster<A> {
                     }
                     continue;
                 }
+
                 let own = self.node(index).snapshot();
                 let complaint = match (seen, own.self_state()) {
                     (Some(seen), Some(own)) if seen.id() != own.id() => {
