@@ -1,4 +1,4 @@
-//! Background work that neither ends nor hangs unnoticed.
+//! Helpers for blocking and background work, which report panics and hangs instead of hiding them.
 
 mod pool;
 
@@ -20,37 +20,44 @@ const HANGS_AFTER: Duration = Duration::from_secs(30);
 /// Keeps a task that always panics from taking a whole core, and from flooding the log.
 const RESTART_DELAY: Duration = Duration::from_secs(5);
 
-/// Runs `work` on another thread, within the runtime's context. Dropping the future does not cancel
-/// it, and dropping the runtime does not wait for it.
+/// Runs `work` on another thread, within the runtime's context.
+///
+/// Dropping the future does not cancel the work, and dropping the runtime does not wait for it.
 ///
 /// # Errors
 ///
-/// If no thread becomes available, in which case `work` never runs; or if it panics.
+/// Fails if `work` panics, or if no thread becomes available, in which case it never runs.
 pub async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
     static POOL: Pool = Pool::new(std::thread::Builder::new);
+
     let runtime = Handle::current();
     let task = POOL.run(move || {
         let _context = runtime.enter();
         work()
     })?;
+
     let _clock = hold_paused_clock();
-    let ended = task.join().await?;
-    ended.map_err(|payload| {
+    let outcome = task.join().await?;
+    outcome.map_err(|payload| {
         let panic = panic_message(&*payload);
         io::Error::other(format!("a panic has left the outcome unknown: {panic}"))
     })
 }
 
-/// In a test with paused time, keeps the clock from skipping ahead until the result is dropped.
-/// tokio only waits for its own blocking tasks, so every timeout would otherwise expire at once.
+/// Keeps a paused tokio clock from advancing automatically, until the result is dropped.
+///
+/// tokio only waits for its own blocking tasks, so this starts one. Otherwise, every timeout in a
+/// test would expire immediately. Returns `None` if tokio's clock follows real time.
 fn hold_paused_clock() -> Option<mpsc::Sender<()>> {
     let before = std::time::Instant::now();
     let on_tokio_clock = Instant::now().into_std();
-    if (before..=std::time::Instant::now()).contains(&on_tokio_clock) {
+    let is_real_time = (before..=std::time::Instant::now()).contains(&on_tokio_clock);
+    if is_real_time {
         return None;
     }
+
     let (guard, dropped) = mpsc::channel();
     spawn_blocking(move || dropped.recv());
     Some(guard)
@@ -62,6 +69,7 @@ pub async fn warn_if_hung<F: Future>(work: &'static str, future: F) -> F::Output
     if let Ok(output) = timeout(HANGS_AFTER, &mut future).await {
         return output;
     }
+
     tracing::warn!(work, "background work has not ended within {HANGS_AFTER:?}: waiting");
     let output = future.await;
     tracing::info!(work, "overdue background work has ended");
@@ -79,12 +87,14 @@ pub async fn restart_on_panic<F: Future<Output = ()>>(
     }
 }
 
-/// The addresses of `host:port`. Unlike tokio's function, this does not panic without a thread,
-/// and a silent name server does not delay the end of the runtime.
+/// Resolves `host:port`.
+///
+/// Unlike tokio's function, this does not panic if no thread can be started, and an unresponsive
+/// name server does not delay the runtime's shutdown.
 ///
 /// # Errors
 ///
-/// Those of the system's resolver, and of [`run_blocking`].
+/// Returns the errors of the system's resolver and of [`run_blocking`].
 pub async fn lookup_host(name: &str) -> io::Result<std::vec::IntoIter<SocketAddr>> {
     if let Ok(addr) = name.parse() {
         return Ok(vec![addr].into_iter());

@@ -354,11 +354,13 @@ impl ChitchatConfigBuilder {
         protocol.advertise_addrs = parse_addrs("advertise", self.advertise)?;
         protocol.seeds.clone_from(&self.seeds);
         protocol.validate()?;
+
         let listen = parse_addrs("listen", self.listen)?;
         if listen.is_empty() {
             return Err(ConfigError::NoListenAddress);
         }
         self.seeds.iter().try_for_each(|seed| check_seed(seed))?;
+
         let intervals = Duration::from_secs(1)..=Duration::from_secs(86_400);
         if !intervals.contains(&self.seeds_interval) {
             return Err(ConfigError::OutOfRange {
@@ -374,6 +376,7 @@ impl ChitchatConfigBuilder {
                 expected: "1 to 1048576",
             });
         }
+
         Ok(ChitchatConfig {
             protocol,
             listen,
@@ -387,6 +390,8 @@ impl ChitchatConfigBuilder {
     }
 }
 
+/// Parses socket addresses, including those with a named zone. `option` names the setting in
+/// errors.
 fn parse_addrs(option: &'static str, texts: Vec<String>) -> Result<Vec<SocketAddr>, ConfigError> {
     let parse = |text: String| match (text.parse(), NamedZone::parse(&text)) {
         (Ok(addr), _) => Ok(addr),
@@ -396,6 +401,7 @@ fn parse_addrs(option: &'static str, texts: Vec<String>) -> Result<Vec<SocketAdd
     texts.into_iter().map(parse).collect()
 }
 
+/// Checks that a seed is a `host:port` that can be dialled, without resolving it.
 pub(crate) fn check_seed(seed: &str) -> Result<(), ConfigError> {
     let bad = |reason| Err(ConfigError::BadSeed { seed: seed.to_owned(), reason });
     if let Ok(addr) = seed.parse::<SocketAddr>() {
@@ -407,6 +413,7 @@ pub(crate) fn check_seed(seed: &str) -> Result<(), ConfigError> {
             Ok(())
         };
     }
+
     // Do not look the interface up yet: like a DNS name, it may appear later.
     if let Some(zone) = NamedZone::parse(seed) {
         return if zone.port == 0 { bad("port 0 cannot be dialled") } else { Ok(()) };
@@ -416,8 +423,11 @@ pub(crate) fn check_seed(seed: &str) -> Result<(), ConfigError> {
             "only a link-local address in brackets has a zone, such as [fe80::1%eth0]:7280",
         );
     }
-    let Some((host, port)) = seed.rsplit_once(':').filter(|_| !seed.ends_with(']')) else {
-        return Err(ConfigError::SeedWithoutPort { seed: seed.to_owned() });
+
+    let (host, port) = match seed.rsplit_once(':') {
+        // In `[::1]`, the last colon belongs to the address.
+        Some(parts) if !seed.ends_with(']') => parts,
+        _ => return Err(ConfigError::SeedWithoutPort { seed: seed.to_owned() }),
     };
     if host.contains(':') || host.contains('[') {
         return bad("write IPv6 addresses in brackets, such as [2001:db8::7]:7280");

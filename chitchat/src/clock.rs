@@ -10,9 +10,10 @@ use crate::platform::continuous_time;
 
 /// The node wakes up at least this often, even if nothing is due, because tokio's timers cannot
 /// represent "never".
-const LONGEST_WAIT: Duration = Duration::from_secs(3_600);
+const MAX_WAIT: Duration = Duration::from_secs(3_600);
 
-/// The clock of a node. Its origin is the node's start.
+/// A node's monotonic clock. Each variant holds the reading at the node's start, which is time
+/// zero.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Clock {
     /// Includes time during which the machine is suspended.
@@ -22,17 +23,17 @@ pub(crate) enum Clock {
 }
 
 impl Clock {
-    /// The clock for production.
+    /// Starts the clock for production.
     pub(crate) fn system() -> Clock {
         Clock::System(continuous_time())
     }
 
-    /// The clock for tests with paused time.
+    /// Starts the clock for tests with paused time.
     pub(crate) fn tokio() -> Clock {
         Clock::Tokio(Instant::now())
     }
 
-    /// Time since the start of the node.
+    /// Returns the time since the start of the node.
     pub(crate) fn now(&self) -> Timestamp {
         let elapsed = match self {
             Clock::System(origin) => continuous_time().saturating_sub(*origin),
@@ -41,13 +42,14 @@ impl Clock {
         Timestamp::ZERO + elapsed
     }
 
-    /// When to wake for `due`, in tokio's time.
+    /// Converts a deadline to tokio's time, capped at [`MAX_WAIT`] from now.
     pub(crate) fn instant(&self, due: Timestamp) -> Instant {
-        Instant::now() + due.since(self.now()).min(LONGEST_WAIT)
+        Instant::now() + due.since(self.now()).min(MAX_WAIT)
     }
 
-    /// Milliseconds since 1970, or 0 if the host's clock is earlier. With tokio's clock, it
-    /// includes the time that a paused runtime has skipped.
+    /// Returns the Unix time in milliseconds, or 0 if the host's clock is before 1970.
+    ///
+    /// With tokio's clock, this includes the time that a paused runtime has skipped.
     pub(crate) fn wall_clock_ms(&self) -> u64 {
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let skipped = match self {
@@ -60,18 +62,18 @@ impl Clock {
     }
 }
 
-/// Where a node reads the time of day.
+/// The source of a node's wall-clock time.
 #[derive(Debug)]
 pub(crate) enum WallClock {
     Host,
-    /// In a test cluster. It shows `start_ms` when the node starts.
+    /// The clock of a test cluster, which reads `start_ms` when the node starts.
     Simulated {
         start_ms: AtomicU64,
     },
 }
 
 impl WallClock {
-    /// Milliseconds since 1970.
+    /// Returns the Unix time in milliseconds.
     pub(crate) fn ms(&self, clock: Clock) -> u64 {
         match self {
             WallClock::Host => clock.wall_clock_ms(),
@@ -121,7 +123,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn never_is_a_time_that_timers_can_take() {
         let clock = Clock::tokio();
-        assert_eq!(clock.instant(Timestamp::MAX), Instant::now() + LONGEST_WAIT);
+        assert_eq!(clock.instant(Timestamp::MAX), Instant::now() + MAX_WAIT);
         assert_eq!(clock.instant(Timestamp::MIN), Instant::now());
     }
 }

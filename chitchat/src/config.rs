@@ -55,8 +55,7 @@ pub struct ChitchatConfig {
     pub(crate) event_capacity: usize,
     pub(crate) random_seed: Option<u64>,
     pub(crate) tokio_clock: bool,
-    /// The wall clock at the start, in milliseconds since 1970, for repeatable runs. Otherwise the
-    /// system's.
+    /// A simulated Unix time at startup in milliseconds, or `None` to use the host's wall clock.
     pub(crate) wall_clock_ms: Option<u64>,
 }
 

@@ -77,6 +77,7 @@ impl ChitchatHandle {
     pub async fn contact(&self, address: impl ToString) -> Result<NodeId, Error> {
         let address = address.to_string();
         check_address(&address)?;
+
         let reason = match warn_if_hung("looking up a contact", seeds::look_up(&address)).await {
             Ok(addrs) => match self.request_until_reply(&addrs).await? {
                 Ok(node_id) => return Ok(node_id),
@@ -87,29 +88,40 @@ impl ChitchatHandle {
         Err(Error::Unreachable { address, reason })
     }
 
-    /// The node that has replied, or why none has.
+    /// Sends requests to `addrs` until a node replies, and returns its id.
+    ///
+    /// The inner error explains why no node replied. The outer one means that this node has
+    /// stopped.
     async fn request_until_reply(
         &self,
         addrs: &BTreeSet<SocketAddr>,
     ) -> Result<Result<NodeId, String>, Error> {
-        let (shared, own_id) = (self.shared(), self.id().node_id);
-        let begin = shared.clock.now();
+        let shared = self.shared();
+        let own_id = self.id().node_id;
+        let started_at = shared.clock.now();
         let mut peer = None;
         let mut rejections = Rejections::new(self.notices(), addrs);
+
         for _ in 0..MAX_REQUESTS {
             shared.with_node(|node, now| addrs.iter().for_each(|addr| node.contact(*addr, now)))?;
             shared.wake.notify_one();
+
             for _ in 0..POLLS_PER_REQUEST {
                 sleep(REQUEST_INTERVAL / POLLS_PER_REQUEST).await;
+                rejections.read_reports();
                 if rejections.all_untrusted() && peer.is_none() {
                     return Ok(Err(rejections.reason));
                 }
+
                 let core = shared.core()?;
-                let responders = addrs.iter().map(|addr| core.node.responder_at(*addr, begin));
+                let responders = addrs.iter().map(|addr| core.node.responder_at(*addr, started_at));
                 if responders.clone().all(|responder| responder == Some(&own_id)) {
                     return Ok(Ok(own_id));
                 }
-                peer = responders.flatten().find(|node_id| **node_id != own_id).cloned().or(peer);
+                if let Some(other) = responders.flatten().find(|node_id| **node_id != own_id) {
+                    peer = Some(other.clone());
+                }
+
                 // Keep asking until the peer is a live member, because the rest of the exchange may
                 // be lost. From then on, the gossip rounds take over.
                 let state = peer.as_ref().and_then(|peer| core.node.snapshot().node(peer));
@@ -118,11 +130,12 @@ impl ChitchatHandle {
                 }
             }
         }
+
         Ok(peer.ok_or(rejections.reason))
     }
 }
 
-/// What the transport reports about the addresses that `contact` tries.
+/// Tracks the transport's reports of rejected handshakes at the addresses that `contact` tries.
 struct Rejections {
     notices: NoticeStream,
     /// The addresses that may still reply: all but those where an untrusted node has answered.
@@ -137,12 +150,18 @@ impl Rejections {
         Rejections { notices, remaining: addrs.clone(), reason }
     }
 
-    /// Reads the new reports. True if every address has an untrusted node, so waiting is useless.
-    fn all_untrusted(&mut self) -> bool {
+    /// Returns whether every address has an untrusted node, so that waiting is pointless.
+    fn all_untrusted(&self) -> bool {
+        self.remaining.is_empty()
+    }
+
+    /// Processes the reports that have arrived since the last call.
+    fn read_reports(&mut self) {
         while let Some(notice) = self.notices.try_next() {
             let Ok(OperatorNotice::Transport(report)) = notice else { continue };
             match report {
-                Report::IdentityRejected { addr, reason, .. } if self.remaining.remove(&addr) => {
+                Report::IdentityRejected { addr, reason, .. } if self.remaining.contains(&addr) => {
+                    self.remaining.remove(&addr);
                     self.reason = format!("the node there is not trusted: {reason}");
                 }
                 // Keep trying this address, because the peer may only be overloaded.
@@ -153,6 +172,5 @@ impl Rejections {
                 _ => {}
             }
         }
-        self.remaining.is_empty()
     }
 }

@@ -1,4 +1,12 @@
-//! The task that drives a node. It connects the node, the transport and the clock.
+//! The task that connects the protocol's state machine ([`Node`]) to a transport and a clock.
+//!
+//! The driver alternates between two steps. It waits for a message, a timer or a wake-up from a
+//! handle, and passes any input to the node. It then *settles*: it runs the due timers, publishes a
+//! new snapshot to readers, sends the node's messages, and logs. The node is shared with the
+//! handles behind a lock, which is never held across an `await`.
+//!
+//! A secure transport also has a *notary*. The node gives it a *claim*, which names the key that
+//! signs its state, and gets back a *credential*, which proves that claim to peers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,28 +49,31 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Driver {
     shared: Arc<Shared>,
     sender: Arc<dyn Sender>,
+    /// The pending wait for the transport's next item. It persists across iterations of the loop.
     receiving: Receiving,
-    /// The resolver, the watcher of the host's addresses, and calls of the notary. Dropping the driver
-    /// aborts them, and their panic ends it.
+    /// Helper tasks that resolve seeds, track the host's addresses and call the notary. Dropping
+    /// the driver aborts them, and a panic in one of them stops the driver.
     tasks: JoinSet<()>,
     limiter: LogLimiter,
-    /// A long reply is unfinished, so the driver must not sleep before it polls the node again.
+    /// Whether the node is still encoding a large reply, so that the driver must not sleep.
     is_replying: bool,
+    /// Accumulates send errors for a periodic summary in the log.
     send_failures: FailureLog,
+    /// Accumulates invalid messages for a periodic summary in the log.
     rejections: FailureLog,
     /// The rejection counters at the last check.
     rejected: RejectionCounts,
     #[cfg(feature = "metrics")]
     meter: crate::metrics::Meter,
-    /// When to read the wall clock again. `None` in repeatable tests, where the node counts on from
-    /// the time that it was given at the start.
+    /// When to read the wall clock again. This is `None` in deterministic tests, where the node
+    /// extrapolates from the time that it was given at startup.
     wall_clock_due: Option<Timestamp>,
 }
 
 /// The number of invalid messages of each kind.
 type RejectionCounts = [(&'static str, u64); 7];
 
-/// What the driver takes from the node under the lock, and acts on without it.
+/// The node's outputs, which are collected under the lock and processed after releasing it.
 struct Outputs {
     transmits: Vec<Transmit>,
     notices: Vec<Notice>,
@@ -76,6 +87,7 @@ struct Outputs {
 
 /// The reason why a wait ended.
 enum Woken {
+    /// The transport returned an item, or `None` because it has closed.
     Inbound(Box<dyn Receiver>, Option<Inbound>),
     TimerOrWake,
 }
@@ -95,6 +107,7 @@ impl Driver {
         if sender.uses_host_network() {
             tasks.spawn(crate::host::follow(Arc::clone(&shared)));
         }
+
         Self {
             #[cfg(feature = "metrics")]
             meter: crate::metrics::Meter::new(&shared.snapshot()),
@@ -111,11 +124,12 @@ impl Driver {
         }
     }
 
-    /// Runs until the node ends. Closes the transport before it returns.
+    /// Runs until the node stops, and closes the transport before returning.
     pub(crate) async fn run(mut self) -> CloseReason {
         let reason = match self.drive().await {
             Ok(reason) | Err(reason) => reason,
         };
+
         if timeout(CLOSE_TIMEOUT, self.sender.close()).await.is_err() {
             tracing::warn!("the transport did not close within {CLOSE_TIMEOUT:?}; dropped it");
         }
@@ -123,6 +137,7 @@ impl Driver {
         reason
     }
 
+    /// Runs the main loop. `Err` means that the node was already closed, or its lock was poisoned.
     async fn drive(&mut self) -> Result<CloseReason, CloseReason> {
         let mut woken_at = self.shared.clock.now();
         let mut worked = Duration::ZERO;
@@ -132,6 +147,7 @@ impl Driver {
             if let Some(reason) = self.shared.stop_requested() {
                 return Ok(reason);
             }
+
             // Yield from time to time. If the transport always has something ready, this loop would
             // never suspend otherwise.
             worked += self.shared.clock.now().since(woken_at);
@@ -139,6 +155,7 @@ impl Driver {
                 worked = Duration::ZERO;
                 tokio::task::yield_now().await;
             }
+
             let woken = self.wait().await?;
             woken_at = self.shared.clock.now();
             match woken {
@@ -150,12 +167,13 @@ impl Driver {
                 Woken::Inbound(receiver, Some(inbound)) => self.handle_batch(receiver, inbound)?,
                 Woken::TimerOrWake => {}
             }
+
             // With a paused clock, `worked` stays zero. tokio's budget still forces a yield.
             tokio::task::consume_budget().await;
         }
     }
 
-    /// Makes the panic of a task that of the driver.
+    /// Removes the helper tasks that have finished, and propagates their panics.
     fn reap_tasks(&mut self) {
         while let Some(ended) = self.tasks.try_join_next() {
             if let Err(Ok(panic)) = ended.map_err(JoinError::try_into_panic) {
@@ -174,6 +192,7 @@ impl Driver {
             core.wakes_at = core.node.poll_timeout();
             core.wakes_at
         };
+
         let woken = tokio::select! {
             biased;
             () = self.shared.wake.notified() => Woken::TimerOrWake,
@@ -184,8 +203,9 @@ impl Driver {
         Ok(woken)
     }
 
-    /// Handles a message and those that are waiting behind it. Releases the lock after each one, so
-    /// that writes do not have to wait for all.
+    /// Handles a message and those that are queued behind it.
+    ///
+    /// The lock is released after each one, so that writes do not have to wait for the whole batch.
     fn handle_batch(
         &mut self,
         mut receiver: Box<dyn Receiver>,
@@ -208,9 +228,11 @@ impl Driver {
                 }
                 _ => tracing::debug!("unknown item from the transport"),
             }
+
             let has_room = taken < BATCH_LEN && self.shared.clock.now().since(begin) < BATCH_TIME;
             next = if has_room { receiver.try_recv() } else { None };
         }
+
         self.receiving = receiver.recv();
         Ok(())
     }
@@ -219,35 +241,42 @@ impl Driver {
         let path = Path { remote: message.from.remote(), handle: message.from.token() };
         let origin = Origin { path, peer: message.peer.map(NodeId::new) };
         tracing::trace!(remote = %path.remote, len = message.bytes.len(), "received");
+
         let mut core = self.shared.core()?;
         let now = self.shared.clock.now();
         core.node.__handle_message(&origin, &message.bytes, message.__is_multiplexed, now);
         Ok(())
     }
 
+    /// Counts and logs a report from the transport, acts on it, and passes it on as a notice.
     fn handle_report(&mut self, report: Report) -> Result<(), CloseReason> {
         let report = crate::taken_address::reclassify(report, &self.shared, &mut self.limiter);
         self.shared.tallies.report(&report);
         tracing::debug!(?report, "report of the transport");
+
         let joined = self.shared.progress.borrow().joined;
         if let Some(line) = logging::report_line(&report, joined)
             && let Some(suppressed) = self.limiter.allow(line, self.shared.clock.now())
         {
             logging::write_report(&report, &self.sender.stats(), suppressed);
         }
+
         if let Report::Credentials(CredentialsReport::Reloaded { .. }) = &report {
             self.renew_credentials()?;
         }
+
         let mut core = self.shared.core()?;
         crate::seeds::observe_report(&mut core, &report);
         core.publish_notices(vec![OperatorNotice::Transport(report)]);
         Ok(())
     }
 
+    /// Passes the transport's reloaded certificate and notary to the node.
     fn renew_credentials(&self) -> Result<(), CloseReason> {
         let notary = self.sender.notary();
         let certificate = self.sender.certificate();
         let now = self.shared.clock.now();
+
         let mut core = self.shared.core()?;
         if let Some(notary) = notary {
             // CAs or revocation lists may have changed, or this node's own certificate.
@@ -259,8 +288,9 @@ impl Driver {
         Ok(())
     }
 
-    /// Runs the node's timers, publishes its changes, sends its messages, and writes log lines. The
-    /// transport and `tracing` subscribers are foreign code, so they run without the lock.
+    /// Runs the node's timers, publishes its changes, sends its messages, and writes log lines.
+    ///
+    /// The transport and `tracing` subscribers are external code, so they run without the lock.
     fn settle(&mut self) -> Result<(), CloseReason> {
         let now = self.shared.clock.now();
         let outputs = self.advance_node(now)?;
@@ -269,11 +299,13 @@ impl Driver {
         {
             self.issue(claim, notary);
         }
-        let Publication { member_events, before } = outputs.publication;
-        drop(before);
+
+        let Publication { member_events, before: previous_snapshot } = outputs.publication;
+        drop(previous_snapshot);
         for transmit in outputs.transmits {
             self.send(transmit);
         }
+
         logging::write_events(&member_events, outputs.deaths, |line| self.limiter.allow(line, now));
         self.log_notices(&outputs.notices, now);
         self.log_failures(outputs.rejected);
@@ -282,7 +314,7 @@ impl Driver {
         Ok(())
     }
 
-    /// The part of [`settle`](Self::settle) that holds the lock.
+    /// Performs the part of [`settle`](Self::settle) that needs the lock.
     fn advance_node(&mut self, now: Timestamp) -> Result<Outputs, CloseReason> {
         let mut core = self.shared.core()?;
         if self.wall_clock_due.is_some_and(|due| due <= now) {
@@ -292,13 +324,16 @@ impl Driver {
         if core.node.poll_timeout() <= now {
             core.node.handle_timeout(now);
         }
+
         let transmits = take_transmits(&mut core.node);
         self.is_replying = core.node.is_replying();
+
         let publication = core.publish(&self.shared);
         let notices: Vec<_> = std::iter::from_fn(|| core.node.poll_notice()).collect();
         core.publish_notices(notices.iter().cloned().map(OperatorNotice::Node).collect());
         self.shared.broadcasts.losses.observe_notices(&notices);
         self.publish_progress(&core);
+
         Ok(Outputs {
             transmits,
             notices,
@@ -323,6 +358,7 @@ impl Driver {
         for ((kind, count), (_, before)) in rejected.into_iter().zip(previous) {
             self.rejections.record_many(kind, count - before);
         }
+
         let now = Instant::now();
         if let Some(messages) = self.rejections.due(now) {
             tracing::warn!(%messages, "invalid messages rejected");
@@ -355,19 +391,22 @@ impl Driver {
         });
     }
 
+    /// Passes a message to the transport. Failures are only recorded, because gossip repairs
+    /// losses.
     fn send(&mut self, transmit: Transmit) {
         let target = transmit.target;
         // Only a request to a seed can want a fresh dial, so take the lock only for those.
-        let fresh = target.node_id.is_none()
-            && target.last_path.is_none()
-            && self.shared.core().is_ok_and(|core| core.node.wants_fresh_dial(&target));
+        let is_to_seed = target.node_id.is_none() && target.last_path.is_none();
+        let fresh =
+            is_to_seed && self.shared.core().is_ok_and(|core| core.node.wants_fresh_dial(&target));
         let destination = destination(target).with_fresh_dial(fresh);
+
         let len = transmit.bytes.len();
         tracing::trace!(?destination, len, "sending");
         if let Err(error) = self.sender.send(&destination, Bytes::from(transmit.bytes)) {
             let kind = self.shared.tallies.send_error(&error);
             tracing::debug!(?destination, len, %error, "a message could not be sent");
-            // Do not log a closed transport here: the node is about to end, and logs that.
+            // Do not log a closed transport here: the node is about to stop, and logs that.
             if error != SendError::Closed {
                 self.send_failures.record(kind);
             }
@@ -380,6 +419,7 @@ impl Driver {
         let joined = last.joined || core.has_joined();
         let left = last.left.or_else(|| core.node.leave_outcome());
         let synced = last.synced || core.node.is_synced() || core.is_only_seed();
+
         let progress = Progress { joined, synced, left };
         if progress != last {
             self.shared.progress.send_replace(progress);
@@ -387,17 +427,17 @@ impl Driver {
     }
 }
 
-/// Asks the notary on a blocking thread, because it may be slow if the key is in hardware.
+/// Requests a credential on a blocking thread, because signing may be slow with a hardware key.
 pub(crate) async fn issue_credential(
     notary: Arc<dyn Notary>,
     claim: Vec<u8>,
 ) -> Result<Vec<u8>, NotaryError> {
     let issuing = run_blocking(move || notary.issue(&claim));
-    let ended = warn_if_hung("issuing this node's credential", issuing).await;
-    ended.map_err(|error| NotaryError::Unavailable { reason: error.to_string() })?
+    let outcome = warn_if_hung("issuing this node's credential", issuing).await;
+    outcome.map_err(|error| NotaryError::Unavailable { reason: error.to_string() })?
 }
 
-/// The health of each node that was marked dead, in the order of the events.
+/// Returns the health of each node that was marked dead, in the order of the events.
 fn health_of_dead(node: &Node, events: &[Event], now: Timestamp) -> Vec<Option<NodeHealth>> {
     let health = |event: &Event| match event {
         Event::Failed { id } => Some(node.node_health(id.node_id.as_str(), now)),
@@ -406,7 +446,9 @@ fn health_of_dead(node: &Node, events: &[Event], now: Timestamp) -> Vec<Option<N
     events.iter().filter_map(health).collect()
 }
 
-/// Takes all messages that are ready, plus one or two slices of a long reply.
+/// Takes all messages that are ready, plus one or two slices of a large reply.
+///
+/// The node encodes a large reply in bounded slices, so that it never holds the lock for long.
 fn take_transmits(node: &mut Node) -> Vec<Transmit> {
     let mut transmits = Vec::new();
     for _ in 0..2 {
@@ -434,6 +476,7 @@ fn destination(target: Target) -> Destination {
             None => Destination::node("", []),
         },
     };
+
     match reply {
         Some(path) => to.with_reply(path),
         None => to,

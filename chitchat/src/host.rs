@@ -1,4 +1,7 @@
-//! What the operating system knows about this host's addresses. Nothing here sends a packet.
+//! Queries the operating system for this host's addresses. Nothing here sends a packet.
+//!
+//! IPv6 needs extra care. A *tentative* address cannot be bound until duplicate address detection
+//! has finished, and a *temporary* (privacy) address changes too often to be worth advertising.
 
 mod routes;
 
@@ -27,8 +30,9 @@ impl Ipv6Table {
         self.0.iter().any(|(other, flags)| *other == ip && flag(flags))
     }
 
-    /// The address to advertise if connections leave from `source`. If that is a temporary privacy
-    /// address, prefers a stable one of the same /64.
+    /// Returns the address to advertise if outgoing connections use `source`.
+    ///
+    /// If that is a temporary address, a stable one in the same /64 is preferred.
     fn host_addr(&self, source: Ipv6Addr) -> HostAddr {
         let subnet =
             || self.0.iter().filter(|(ip, _)| ip.to_bits() >> 64 == source.to_bits() >> 64);
@@ -40,22 +44,26 @@ impl Ipv6Table {
         } else {
             Some(source)
         };
+
         let has_temporaries = subnet().any(|(_, flags)| flags.temporary);
         HostAddr::new(stable.unwrap_or(source).into(), has_temporaries && stable.is_some())
     }
 
+    /// Returns whether duplicate address detection is still running, and has not failed.
     fn is_tentative(&self, addr: &SocketAddr) -> bool {
         let IpAddr::V6(ip) = addr.ip() else { return false };
         self.has(ip, |flags| flags.tentative) && !self.has(ip, |flags| flags.duplicate)
     }
 }
 
-/// Waits while the kernel checks that no other host has one of these addresses, as it does at boot.
-/// Until then, they cannot be bound.
+/// Waits until none of the listen addresses is tentative, or until [`TENTATIVE_TIMEOUT`].
+///
+/// Addresses are typically tentative just after boot, and cannot be bound during that time.
 pub(crate) fn wait_until_usable(listen: &[SocketAddr]) -> BoxFuture<'_, ()> {
     Box::pin(async move {
         let deadline = Instant::now() + TENTATIVE_TIMEOUT;
         let is_specific = |addr: &&SocketAddr| addr.is_ipv6() && !addr.ip().is_unspecified();
+
         for addr in listen.iter().filter(is_specific) {
             let is_tentative = || Ipv6Table(list_addresses().ipv6).is_tentative(addr);
             if is_tentative() {
@@ -79,7 +87,11 @@ impl<'a> NamedZone<'a> {
         let (host, port) = text.strip_prefix('[')?.rsplit_once("]:")?;
         let (ip, zone) = host.split_once('%')?;
         let is_valid = ip.parse::<Ipv6Addr>().ok()?.is_unicast_link_local() && !zone.is_empty();
-        Some(NamedZone { host, port: port.parse().ok()? }).filter(|_| is_valid)
+        if !is_valid {
+            return None;
+        }
+
+        Some(NamedZone { host, port: port.parse().ok()? })
     }
 
     /// Resolves the interface's name to its number. The system's resolver sends no DNS query for

@@ -1,7 +1,7 @@
 //! An open transport with its type erased.
 //!
-//! Behind these two traits, the driver is compiled once, and not again in each application for each
-//! transport that it uses.
+//! The node's task (the *driver*) uses its transport through these two traits. It is therefore
+//! compiled once, instead of again in each application for each transport that it uses.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub(crate) trait Sender: Send + Sync {
     fn stats(&self) -> TransportStats;
     fn close(&self) -> BoxFuture<'_, ()>;
 
-    /// What the node announces about its certificate, if the transport has one.
+    /// Returns the certificate details that the node announces, if the transport has a certificate.
     fn certificate(&self) -> Option<CertificateInfo> {
         let stats = self.stats();
         let expires_at = stats.credentials_expire_at?;
@@ -67,7 +67,9 @@ pub(crate) type Receiving = BoxFuture<'static, (Box<dyn Receiver>, Option<Inboun
 
 /// A dyn-compatible [`TransportReceiver`].
 pub(crate) trait Receiver: Send {
-    /// Takes ownership, so that the driver can keep the future across iterations of its loop,
+    /// Waits for the next item.
+    ///
+    /// This takes ownership, so that the driver can keep the future across iterations of its loop
     /// instead of allocating a new one for each.
     fn recv(self: Box<Self>) -> Receiving;
     fn try_recv(&mut self) -> Option<Inbound>;

@@ -1,5 +1,7 @@
-//! Rate-limits log lines. A lasting condition, called a *state* here, is logged once, and each kind
-//! of line only a few times a minute.
+//! Rate-limits log lines, so that peers cannot flood the log.
+//!
+//! Two rules apply. A lasting condition, called a *state* here, is logged once while it lasts. In
+//! addition, each *kind* of line has a *burst*: the maximum number of lines per minute.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -17,49 +19,60 @@ const MAX_STATES: usize = 1_024;
 /// Maximum number of entries in `kinds`, which has one per member for some kinds.
 const MAX_KINDS: usize = 1_024;
 
-/// Decides which lines to log: one per state while that lasts, and a few of each kind per minute.
-/// Counts the suppressed ones.
+/// Decides which lines to log, and counts the suppressed ones.
 #[derive(Debug, Default)]
 pub(crate) struct LogLimiter {
     /// The current window of each kind, and for some kinds of each member.
     kinds: BTreeMap<(&'static str, Option<NodeId>), KindWindow>,
     /// When each state was last reported.
     states: HashMap<String, Timestamp>,
-    /// When to forget members and states that no longer matter.
+    /// When to remove expired entries from both maps.
     prune_at: Timestamp,
 }
 
+/// The recent lines of one kind.
 #[derive(Debug)]
 struct KindWindow {
+    /// The start of the current window.
     since: Timestamp,
     /// For each line logged in this window, the peer that caused it.
     written: Vec<Option<NodeId>>,
+    /// The number of lines suppressed since the last logged one, including in earlier windows.
     suppressed: u64,
 }
 
 impl LogLimiter {
-    /// Whether to write this line now. `Some` has the number of lines of its kind that were
-    /// suppressed since the last one.
+    /// Decides whether to write a line now, and returns `None` if it must be suppressed.
+    ///
+    /// Otherwise, returns how many lines of its kind were suppressed since the last one.
     pub(crate) fn allow(&mut self, line: Line, now: Timestamp) -> Option<u64> {
         if now >= self.prune_at {
             self.prune(now);
         }
-        if let Some(last) = line.state.as_ref().and_then(|state| self.states.get_mut(state))
-            && now.since(std::mem::replace(last, now)) < STATE_EXPIRY
+
+        if let Some(state) = &line.state
+            && let Some(last_reported) = self.states.get_mut(state)
         {
-            return None;
+            let is_ongoing = now.since(*last_reported) < STATE_EXPIRY;
+            *last_reported = now;
+            if is_ongoing {
+                return None;
+            }
         }
+
         if self.kinds.len() >= MAX_KINDS {
             // Without certificates, a peer can invent any number of members. Forgetting them all
             // only allows each a few more lines.
             self.kinds.retain(|(_, member), _| member.is_none());
         }
+
         let fresh = KindWindow { since: now, written: Vec::new(), suppressed: 0 };
         let kind = self.kinds.entry((line.kind, line.member)).or_insert(fresh);
         if now.since(kind.since) >= WINDOW {
             kind.since = now;
             kind.written.clear();
         }
+
         let same_cause = kind.written.iter().filter(|cause| **cause == line.cause).count();
         // One peer gets at most half of the burst, so that it cannot crowd out lines about others.
         let cause_used_its_half = line.cause.is_some() && same_cause >= line.burst / 2;
@@ -67,6 +80,7 @@ impl LogLimiter {
             kind.suppressed += 1;
             return None;
         }
+
         kind.written.push(line.cause);
         let suppressed = std::mem::take(&mut kind.suppressed);
         if let Some(state) = line.state {

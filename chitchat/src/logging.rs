@@ -1,4 +1,8 @@
-//! Writes log lines: one per change of state, and rate-limited ones for everything else.
+//! Turns membership events, the node's notices and the transport's reports into log lines.
+//!
+//! Logging has two steps. A function such as [`notice_line`] first classifies the input for the
+//! rate limiter. If the limiter allows the line, the matching `write_` function logs it, with the
+//! number of similar lines that were `suppressed` before it.
 //!
 //! Operators build alerts on these messages, so `docs/compatibility.md` promises to keep their
 //! wording. The error texts and advice that they quote may change.
@@ -12,8 +16,8 @@ use chitchat_transport::{CredentialsReport, Report, TransportStats, UnreachableR
 
 use crate::error::CloseReason;
 
-/// Maximum number of similar lines per publication. Further ones are summarised, so that a node
-/// that joins a cluster of thousands does not write thousands of lines.
+/// Maximum number of similar lines per published snapshot. Further ones are summarised, so that a
+/// node that joins a cluster of thousands does not write thousands of lines.
 const MAX_LINES: usize = 16;
 /// Maximum number of similar lines per member and minute. A member can restart ten times a second.
 const MEMBER_BURST: usize = 16;
@@ -22,6 +26,7 @@ const MEMBER_BURST: usize = 16;
 /// it is written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Line {
+    /// The name of the rate limit that the line counts against. It is not logged.
     pub(crate) kind: &'static str,
     /// The member that the line is about, if each has a limit of its own.
     pub(crate) member: Option<NodeId>,
@@ -34,21 +39,24 @@ pub(crate) struct Line {
 }
 
 impl Line {
+    /// Describes a line about a one-off occurrence.
     fn event(kind: &'static str, burst: usize) -> Line {
         Line { kind, member: None, cause: None, burst, state: None }
     }
 
-    /// A line about a lasting condition. Peers can cause any number of distinct conditions, so
-    /// these lines have a burst too.
+    /// Describes a line about a lasting condition, which the `Debug` output of `state` identifies.
+    ///
+    /// Peers can cause any number of distinct conditions, so these lines have a burst too.
     pub(crate) fn state(kind: &'static str, state: impl fmt::Debug) -> Line {
         Line { kind, member: None, cause: None, burst: 8, state: Some(format!("{state:?}")) }
     }
 
+    /// Attributes the line to the peer that caused it.
     fn by(self, cause: &str) -> Line {
         Line { cause: Some(cause.into()), ..self }
     }
 
-    /// `None` if events of this type are not written.
+    /// Describes the line for a membership event, or returns `None` if such events are not logged.
     fn member(event: &Event) -> Option<Line> {
         let (kind, id) = match event {
             Event::Joined { state } => ("joined", state.id()),
@@ -66,58 +74,96 @@ impl Line {
     }
 }
 
-/// Writes events. `deaths` has the health of each node that was marked dead, in the order of the
-/// events. `allow` decides whether a line is written, as the
-/// [`LogLimiter`](crate::log_limit::LogLimiter) does.
+/// Counts the events of one snapshot, for the types that are limited to [`MAX_LINES`].
+#[derive(Default)]
+struct EventCounts {
+    joined: usize,
+    recovered: usize,
+    failed: usize,
+    left: usize,
+    forgotten: usize,
+}
+
+impl EventCounts {
+    /// Returns the counter for an event, or `None` if its type is not limited.
+    fn counter_for(&mut self, event: &Event) -> Option<&mut usize> {
+        match event {
+            Event::Joined { .. } => Some(&mut self.joined),
+            Event::Recovered { .. } => Some(&mut self.recovered),
+            Event::Failed { .. } => Some(&mut self.failed),
+            Event::Left { .. } => Some(&mut self.left),
+            Event::Removed { forgotten_by: Some(_), .. } => Some(&mut self.forgotten),
+            _ => None,
+        }
+    }
+
+    /// Summarises the events that exceeded the limit.
+    fn write_excess(&self) {
+        let excess = |count: usize| count.saturating_sub(MAX_LINES);
+        let failed = excess(self.failed);
+        if failed > 0 {
+            tracing::warn!(nodes = failed, "more nodes marked dead at the same time");
+        }
+
+        let joined = excess(self.joined);
+        let recovered = excess(self.recovered);
+        let left = excess(self.left);
+        let forgotten = excess(self.forgotten);
+        if joined + recovered + left + forgotten > 0 {
+            tracing::info!(
+                joined,
+                recovered,
+                left,
+                forgotten,
+                "more nodes changed at the same time"
+            );
+        }
+    }
+}
+
+/// Logs the membership events of one snapshot.
 ///
-/// Never call this with a lock held, because log subscribers are code of the application.
+/// `deaths` has the health of each node that was marked dead, in the order of the events. `allow`
+/// decides whether a line is written, as the [`LogLimiter`](crate::log_limit::LogLimiter) does.
+///
+/// Never call this with a lock held, because log subscribers are application code.
 pub(crate) fn write_events(
     events: &[Event],
     deaths: impl IntoIterator<Item = Option<NodeHealth>>,
     mut allow: impl FnMut(Line) -> Option<u64>,
 ) {
     let mut deaths = deaths.into_iter();
-    let (mut joined, mut recovered, mut failed, mut left, mut forgotten) = (0, 0, 0, 0, 0);
+    let mut counts = EventCounts::default();
+
     for event in events {
         let health = match event {
             Event::Failed { .. } => deaths.next().flatten(),
             _ => None,
         };
-        let count = match event {
-            Event::Joined { .. } => Some(&mut joined),
-            Event::Recovered { .. } => Some(&mut recovered),
-            Event::Failed { .. } => Some(&mut failed),
-            Event::Left { .. } => Some(&mut left),
-            Event::Removed { forgotten_by: Some(_), .. } => Some(&mut forgotten),
-            _ => None,
-        };
-        if let Some(count) = count {
+
+        if let Some(count) = counts.counter_for(event) {
             *count += 1;
             if *count > MAX_LINES {
                 continue;
             }
         }
+
         if let Some(suppressed) = Line::member(event).and_then(&mut allow) {
             write_event(event, health, suppressed);
         }
     }
-    let beyond = |count: usize| count.saturating_sub(MAX_LINES);
-    let (joined, recovered) = (beyond(joined), beyond(recovered));
-    let (left, forgotten) = (beyond(left), beyond(forgotten));
-    if beyond(failed) > 0 {
-        tracing::warn!(nodes = beyond(failed), "more nodes marked dead at the same time");
-    }
-    if joined + recovered + left + forgotten > 0 {
-        tracing::info!(joined, recovered, left, forgotten, "more nodes changed at the same time");
-    }
+
+    counts.write_excess();
 }
 
 fn write_event(event: &Event, health: Option<NodeHealth>, suppressed: u64) {
     // Omit the field if nothing was suppressed, which is the usual case.
     let suppressed = (suppressed > 0).then_some(suppressed);
+
     match event {
         Event::Joined { state } => {
-            let (id, addrs) = (state.id(), state.advertise_addrs());
+            let id = state.id();
+            let addrs = state.advertise_addrs();
             tracing::info!(
                 node = %id.node_id, generation_id = id.generation_id, ?addrs, suppressed,
                 "node joined"
@@ -159,9 +205,9 @@ fn write_event(event: &Event, health: Option<NodeHealth>, suppressed: u64) {
     }
 }
 
-/// Writes why the node has ended.
+/// Logs why the node has stopped.
 pub(crate) fn write_end(reason: &CloseReason) {
-    // A stopped runtime is no error: it happens whenever a program returns from `main`.
+    // A stopped runtime is not an error: it happens whenever a program returns from `main`.
     if reason.is_orderly() || *reason == CloseReason::RuntimeStopped {
         tracing::info!(%reason, "node stopped");
     } else {
@@ -169,6 +215,7 @@ pub(crate) fn write_end(reason: &CloseReason) {
     }
 }
 
+/// Classifies a notice for the rate limiter.
 pub(crate) fn notice_line(notice: &Notice) -> Line {
     match notice {
         Notice::GenerationBumped { .. } => Line::event("generation raised", 8),
@@ -346,8 +393,10 @@ fn rejection(reason: Rejection) -> &'static str {
     }
 }
 
-/// How to rate-limit a report; `None` if it is not logged. Unreachable seeds are logged only until
-/// the node has `joined`. Later, an unreachable peer shows in the log when it is marked dead.
+/// Classifies a transport's report for the rate limiter, or returns `None` if it is not logged.
+///
+/// Unreachable seeds are logged only until the node has `joined`. After that, an unreachable peer
+/// appears in the log when it is marked dead.
 pub(crate) fn report_line(report: &Report, joined: bool) -> Option<Line> {
     match report {
         Report::Unreachable { node_id: None, addr, reason } if !joined => {
@@ -364,7 +413,8 @@ pub(crate) fn report_line(report: &Report, joined: bool) -> Option<Line> {
             Some(Line::state("rejected by unauthenticated client", (addr.ip(), reason)))
         }
         Report::IdentityRejected { addr, expected, presented, reason } => {
-            // Use separate kinds, so that strangers cannot crowd out lines about known nodes.
+            // Use separate kinds, so that unauthenticated clients cannot crowd out lines about
+            // known nodes.
             Some(match expected {
                 // That node has advertised this address, so it counts as the cause.
                 Some(node_id) => {
@@ -378,14 +428,14 @@ pub(crate) fn report_line(report: &Report, joined: bool) -> Option<Line> {
     }
 }
 
-/// What to add to advice about firewalls if the transport is QUIC alone.
+/// Returns advice to use the `auto` transport, if the current one is QUIC without a fallback.
 pub fn fallback_hint(transport: &TransportStats) -> Option<&'static str> {
     let has_certificate = transport.credentials_expire_at.is_some();
     let is_quic = has_certificate && transport.ip_protocol.as_deref() == Some("UDP");
     is_quic.then_some("where UDP is blocked, the `auto` transport falls back to TCP")
 }
 
-/// Writes a report that has a line.
+/// Logs a report that [`report_line`] has classified.
 pub(crate) fn write_report(report: &Report, transport: &TransportStats, suppressed: u64) {
     let ip_protocol = transport.ip_protocol.as_deref();
     match report {
@@ -435,7 +485,8 @@ fn write_credentials(report: &CredentialsReport, suppressed: u64) {
     }
 }
 
-/// A thousand years. Certificates from a shared secret end in the year 9999.
+/// Times further away than this are displayed as "never". Certificates that are derived from a
+/// shared secret expire in the year 9999.
 const NEVER: Duration = Duration::from_secs(1_000 * 365 * 86_400);
 
 /// Displays a time relative to now, because the standard library cannot format dates.

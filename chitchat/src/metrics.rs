@@ -208,13 +208,16 @@ type Sample = (Metric, Cow<'static, str>, u64);
 
 /// Reports the metrics of one node.
 pub(crate) struct Meter {
+    /// The labels that every series has: `cluster_id` and `node_id`.
     labels: [Label; 2],
+    /// When the next report is due.
     due: Timestamp,
-    /// In the order of the first report, which later ones usually keep.
+    /// All series reported so far, in the order of the first report.
     series: Vec<Series>,
-    /// Where the next search in `series` starts. It usually hits at once.
-    next: usize,
-    /// The last snapshot and the statuses of its nodes. It stays the same while the cluster is idle.
+    /// Where the next search in `series` starts. Reports usually keep their order, so the first
+    /// comparison tends to match.
+    cursor: usize,
+    /// The snapshot from which `statuses` was collected, which saves that work in an idle cluster.
     snapshot: Weak<ClusterStateSnapshot>,
     statuses: Vec<NodeStatus>,
 }
@@ -237,8 +240,11 @@ impl Series {
         });
     }
 
+    /// Increments the counter by the growth of `value` since the last report.
     fn count_up_to(&mut self, value: u64) {
-        let growth = value.saturating_sub(std::mem::replace(&mut self.reported, value));
+        let growth = value.saturating_sub(self.reported);
+        self.reported = value;
+
         // Not `absolute`, which never decreases: after a restart in the same process, the counter
         // would not change until it exceeded its old value.
         metrics::with_recorder(|recorder| {
@@ -255,7 +261,7 @@ impl Meter {
             labels: [cluster_id, node_id],
             due: Timestamp::MIN,
             series: Vec::new(),
-            next: 0,
+            cursor: 0,
             snapshot: Weak::new(),
             statuses: Vec::new(),
         }
@@ -265,18 +271,22 @@ impl Meter {
         self.due <= now
     }
 
-    /// Reports all metrics. Do not hold a lock, because this calls code of the application.
-    pub(crate) fn update(&mut self, shared: &Shared, next: Timestamp) {
-        (self.due, self.next) = (next, 0);
+    /// Reports all metrics. Do not hold a lock, because the recorder is application code.
+    pub(crate) fn update(&mut self, shared: &Shared, next_due: Timestamp) {
+        self.due = next_due;
+        self.cursor = 0;
+
         // Describe them each time, because the recorder may be installed after the node has
         // started.
         ALL.iter().for_each(Metric::describe);
+
         let stats = shared.stats();
         let snapshot = shared.snapshot();
         if self.snapshot.as_ptr() != Arc::as_ptr(&snapshot) {
             self.statuses = snapshot.nodes().map(|node| node.status()).collect();
             self.snapshot = Arc::downgrade(&snapshot);
         }
+
         for (metric, label, value) in samples(&self.statuses, &stats) {
             self.report(metric, label, value);
         }
@@ -298,31 +308,36 @@ impl Meter {
         }
     }
 
+    /// Returns the series for a metric and a label value, creating it on first use.
     fn series_of(&mut self, metric: Metric, label: Cow<'static, str>) -> &mut Series {
-        let mut indexes = (self.next..self.series.len()).chain(0..self.next);
+        let mut indexes = (self.cursor..self.series.len()).chain(0..self.cursor);
         let known = indexes.find(|&index| {
             self.series[index].key.name() == metric.name && self.series[index].label == label
         });
-        let index = known.unwrap_or_else(|| {
-            let own = metric.label.map(|key| Label::new(key, label.clone()));
-            let labels: Vec<Label> = self.labels.iter().cloned().chain(own).collect();
-            self.series.push(Series {
-                label,
-                key: Key::from_parts(metric.name, labels),
-                reported: 0,
-            });
-            self.series.len() - 1
-        });
-        self.next = index + 1;
+        let index = match known {
+            Some(index) => index,
+            None => self.add_series(metric, label),
+        };
+
+        self.cursor = index + 1;
         &mut self.series[index]
+    }
+
+    /// Adds a series, and returns its index.
+    fn add_series(&mut self, metric: Metric, label: Cow<'static, str>) -> usize {
+        let own_label = metric.label.map(|key| Label::new(key, label.clone()));
+        let labels: Vec<Label> = self.labels.iter().cloned().chain(own_label).collect();
+        self.series.push(Series { label, key: Key::from_parts(metric.name, labels), reported: 0 });
+        self.series.len() - 1
     }
 }
 
-/// All metrics with whole numbers, except those whose labels come from transports.
+/// Returns the values of all integer metrics, except those whose labels come from transports.
 fn samples(statuses: &[NodeStatus], stats: &Stats) -> impl Iterator<Item = Sample> + use<> {
     let Stats { protocol, transport, send_errors, reports, seeds, broadcasts, .. } = stats;
     let nodes = |status| statuses.iter().filter(|other| **other == status).count() as u64;
     let transfers = |value: fn(&TransferStatus) -> u64| stats.transfers.iter().map(value).sum();
+
     let samples = [
         (NODES, "alive", nodes(NodeStatus::Alive)),
         (NODES, "dead", nodes(NodeStatus::Dead)),
@@ -415,6 +430,7 @@ fn samples(statuses: &[NodeStatus], stats: &Stats) -> impl Iterator<Item = Sampl
         (BROADCAST_ROOM_BYTES, "send", broadcasts.room_to_send_bytes),
         (BROADCAST_ROOM_BYTES, "relay", broadcasts.room_to_relay_bytes),
     ];
+
     let validity = [
         (CERTIFICATE_START, transport.credentials_valid_from),
         (CERTIFICATE_EXPIRY, transport.credentials_expire_at),

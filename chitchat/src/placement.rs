@@ -11,7 +11,7 @@ use std::sync::Arc;
 use chitchat_protocol::{ChitchatId, NodeId, NodeState};
 use siphasher::sip::SipHasher24;
 
-/// Binary digits of a logarithm after the point.
+/// The number of fractional bits in a fixed-point logarithm.
 const FRACTION_BITS: u32 = 24;
 
 /// An item that [`rank`] can order.
@@ -67,22 +67,28 @@ pub fn rank<C: Candidate>(
         candidate,
     });
     let mut draws: Vec<Draw<C>> = draws.filter(|draw| draw.weight > 0).collect();
+
     // With equal weights the hashes alone give the same order, because the logarithm is monotonic.
     if draws.windows(2).any(|pair| pair[0].weight != pair[1].weight) {
         for draw in &mut draws {
             draw.distance = negative_log2(draw.hash);
         }
     }
+
     // A heap instead of a sort, because most callers take only the first few.
     let mut draws = BinaryHeap::from(draws);
     std::iter::from_fn(move || Some(draws.pop()?.candidate))
 }
 
-/// `-log2(hash / 2^64)` in fixed point, from 1 to 2^30. Each squaring yields one binary digit.
+/// Computes `-log2(hash / 2^64)` in fixed point, which gives a number from 1 to 2^30.
+///
+/// This turns a uniformly distributed hash into an exponentially distributed number.
 fn negative_log2(hash: u64) -> u64 {
     let hash = hash.max(1);
     let mut log = u64::from(hash.ilog2());
-    // From 1 to 2, with 31 digits after the point.
+
+    // The mantissa is in [1, 2), with 31 fractional bits. Squaring it doubles its logarithm, so the
+    // next bit of the result is 1 if the square reaches 2, in which case the square is halved.
     let mut mantissa = (hash << hash.leading_zeros()) >> 32;
     for _ in 0..FRACTION_BITS {
         let square = mantissa * mantissa;
@@ -90,6 +96,7 @@ fn negative_log2(hash: u64) -> u64 {
         mantissa = square >> (31 + digit);
         log = (log << 1) | digit;
     }
+
     (64 << FRACTION_BITS) - log
 }
 
@@ -98,12 +105,14 @@ fn negative_log2(hash: u64) -> u64 {
 struct Draw<C> {
     hash: u64,
     weight: u64,
+    /// The [`negative_log2`] of the hash, or 0 if all candidates have the same weight.
     distance: u64,
     candidate: C,
 }
 
 impl<C: Candidate> Ord for Draw<C> {
     fn cmp(&self, other: &Self) -> Ordering {
+        // Cross-multiply to avoid division. Ties go to the higher hash, then to the smaller name.
         (other.distance * self.weight, self.hash)
             .cmp(&(self.distance * other.weight, other.hash))
             .then_with(|| other.candidate.name().cmp(self.candidate.name()))

@@ -1,9 +1,13 @@
-//! The seeds, and the task that resolves their names regularly.
+//! The *seeds*, which are the addresses through which a node joins its cluster, and the task that
+//! resolves their names periodically.
 //!
-//! The system's resolver decides when a lookup has failed. With a silent name server and a few
-//! search domains, its answer can take a minute, and asking again would take as long. So each lookup
-//! runs to its end, beside those of the other names. But glibc waits for ever for an answer over TCP,
-//! so a further lookup begins beside one that is overdue.
+//! Lookups have no timeout of their own. With an unresponsive name server and a few search domains,
+//! the system's resolver can take a minute, and a retry would take just as long. Each lookup
+//! therefore runs to completion, concurrently with those of other names. However, glibc can wait
+//! forever for an answer over TCP, so an additional lookup starts when one is overdue.
+//!
+//! A starting node waits briefly for its seeds before it considers its view complete (*synced*). It
+//! does not wait for *optional* seeds, which are unlikely to reply.
 
 #[cfg(test)]
 mod tests;
@@ -40,13 +44,13 @@ const SLOW_LOOKUP: Duration = Duration::from_secs(5);
 /// can hang for months before they are used up.
 const MAX_LOOKUPS: usize = 64;
 
-/// The seeds by `host:port`.
+/// A node's seeds, indexed by `host:port`, and the results of resolving them.
 #[derive(Debug, Default)]
 pub(crate) struct Seeds {
     by_name: BTreeMap<Arc<str>, Seed>,
-    /// The seeds that are only peers of an earlier run.
+    /// The seeds that were not configured, but stored as peers before a restart. They are optional.
     remembered: BTreeSet<String>,
-    /// The addresses that have refused, or have had no route.
+    /// The addresses that have a closed port or no route. They are optional too.
     unreachable: BTreeSet<SocketAddr>,
 }
 
@@ -58,20 +62,20 @@ struct Seed {
     is_failing: bool,
     /// Whether a slow lookup has been reported, and no quick one has followed.
     is_slow: bool,
-    /// When the lookup began that gave `addrs`. The answers of earlier ones are outdated.
+    /// The start of the lookup that returned `addrs`. Results of earlier lookups are ignored.
     asked_at: Option<Instant>,
 }
 
-/// What is wrong with a node's lookups of a name.
+/// A problem with the DNS lookups of a seed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LookupTrouble {
-    /// The last one has failed.
+    /// The last lookup failed.
     Failing,
-    /// The last one was slow, or still runs.
+    /// The last lookup was slow, or is still running.
     Slow,
 }
 
-/// The seeds whose lookups are in trouble.
+/// Returns the seeds whose lookups are failing or slow.
 #[must_use]
 pub fn lookup_troubles(node: &ChitchatHandle) -> BTreeMap<Arc<str>, LookupTrouble> {
     let core = node.shared().core_even_if_closed();
@@ -82,7 +86,9 @@ pub fn lookup_troubles(node: &ChitchatHandle) -> BTreeMap<Arc<str>, LookupTroubl
 }
 
 impl Seeds {
-    /// Seeds with IP addresses need no lookup, and names that stay keep their addresses.
+    /// Replaces the list of seeds.
+    ///
+    /// IP addresses are usable immediately, and names that remain keep their resolved addresses.
     fn replace(&mut self, names: &[String]) {
         let kept: BTreeSet<&str> = names.iter().map(String::as_str).collect();
         self.by_name.retain(|name, _| kept.contains(&**name));
@@ -92,17 +98,18 @@ impl Seeds {
         }
     }
 
-    /// Sorted, and each only once.
+    /// Returns the addresses of all seeds, sorted and without duplicates.
     pub(crate) fn addrs(&self) -> Vec<SocketAddr> {
         let addrs: BTreeSet<_> = self.by_name.values().flat_map(|seed| &seed.addrs).collect();
         addrs.into_iter().copied().collect()
     }
 
-    /// The addresses for which a start does not wait.
+    /// Returns the addresses that a starting node does not wait for.
     fn optional_addrs(&self) -> Vec<SocketAddr> {
         let configured =
             self.by_name.iter().filter(|(name, _)| !self.remembered.contains(&***name));
         let configured: BTreeSet<_> = configured.flat_map(|(_, seed)| &seed.addrs).collect();
+
         let mut addrs = self.addrs();
         addrs.retain(|addr| self.unreachable.contains(addr) || !configured.contains(addr));
         addrs
@@ -116,14 +123,16 @@ impl Seeds {
         self.by_name.values().any(|seed| seed.is_failing || seed.addrs.is_empty())
     }
 
-    /// The address family of the seeds, if all have the same and no address in `locals` has it.
+    /// Returns the seeds' address family, if they all have the same and none of `locals` has it.
     fn missing_family(&self, locals: &[SocketAddr]) -> Option<AddressFamily> {
         let mut families =
             self.by_name.values().flat_map(|seed| &seed.addrs).map(|addr| AddressFamily::of(*addr));
         let has_socket = |family| {
             locals.is_empty() || locals.iter().any(|local| AddressFamily::of(*local) == family)
         };
-        families.clone().next().filter(|_| !families.any(has_socket))
+
+        let first = families.clone().next()?;
+        if families.any(has_socket) { None } else { Some(first) }
     }
 
     fn dns_names(&self) -> Vec<Arc<str>> {
@@ -137,21 +146,24 @@ pub(crate) fn set(shared: &Shared, names: Vec<String>) -> Result<(), CloseReason
         if core.node.config().seeds == names {
             return ((), Publication::default());
         }
+
         core.seeds.replace(&names);
         core.node.set_seed_names(names);
         pass_addrs(core, shared);
+
         // A node that counted as joined only because it had no seeds now has some to wait for.
         shared.progress.send_modify(|progress| {
             progress.joined = core.has_joined();
             progress.synced &= progress.joined;
         });
         shared.seeds_changed.notify_one();
+
         let snapshot = Arc::new(core.node.snapshot().clone());
         ((), core.replace(shared, snapshot))
     })
 }
 
-/// Names the seeds that are only peers of an earlier run. A start does not wait for them.
+/// Marks the seeds that were only stored as peers before a restart, which makes them optional.
 pub fn mark_remembered_seeds(node: &ChitchatHandle, seeds: &[String]) {
     let shared = node.shared();
     let mut core = shared.core_even_if_closed();
@@ -160,16 +172,20 @@ pub fn mark_remembered_seeds(node: &ChitchatHandle, seeds: &[String]) {
     shared.wake.notify_one();
 }
 
-/// Ends the wait for a seed if a report shows that no reply will come. The seed is still asked.
+/// Makes a seed optional if the transport reports it as unreachable. It is still contacted.
 pub(crate) fn observe_report(core: &mut Core, report: &Report) {
     use UnreachableReason::{HostUnreachable, NetworkUnreachable, Prohibited, Rejected};
 
-    if let Report::Unreachable { addr, reason, .. } = report
-        && matches!(reason, Rejected | HostUnreachable | NetworkUnreachable | Prohibited)
-        && !core.node.is_synced()
-        && core.seeds.by_name.values().any(|seed| seed.addrs.contains(addr))
-        && core.seeds.unreachable.insert(*addr)
-    {
+    let Report::Unreachable { addr, reason, .. } = report else { return };
+    let is_conclusive =
+        matches!(reason, Rejected | HostUnreachable | NetworkUnreachable | Prohibited);
+    if !is_conclusive || core.node.is_synced() {
+        return;
+    }
+
+    let is_seed = core.seeds.by_name.values().any(|seed| seed.addrs.contains(addr));
+    if is_seed && !core.seeds.unreachable.contains(addr) {
+        core.seeds.unreachable.insert(*addr);
         pass_optional_addrs(core);
     }
 }
@@ -188,9 +204,12 @@ fn pass_addrs(core: &mut Core, shared: &Shared) {
     shared.wake.notify_one();
 }
 
-/// Who is alive. Unless a seed is, the names may have moved on to nodes that know nobody.
+/// Whether this node has live peers, and whether the live members include a seed.
+///
+/// Without a live seed, lookups are urgent: the names may now point to new nodes that have no
+/// peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Company {
+enum Connectivity {
     Alone,
     /// No live member, including this node, has a seed's address.
     WithoutSeed,
@@ -200,31 +219,36 @@ enum Company {
 /// Resolves names until it is dropped.
 pub(crate) struct Resolver {
     shared: Arc<Shared>,
+    /// The time between lookups while all is well.
     interval: Duration,
-    /// A change of the seeds cancels no lookup, because their threads cannot be stopped, and would
-    /// pile up.
+    /// The running lookups. Changing the seeds does not cancel them, because their threads cannot
+    /// be stopped and would pile up.
     lookups: JoinSet<()>,
     /// The latest lookup of each name, while it runs.
     pending: BTreeMap<Arc<str>, Pending>,
+    /// Enforces [`MAX_LOOKUPS`].
     threads: Arc<Semaphore>,
+    /// The missing address family that was last logged, so that the warning is not repeated.
     reported_family: Option<AddressFamily>,
 }
 
-/// A lookup that has not ended.
+/// A lookup that is still running.
 struct Pending {
     task: AbortHandle,
     started_at: Instant,
-    /// After this time, a further lookup begins. It doubles for each in a row that is overdue.
-    patience: Duration,
+    /// The time after which an additional lookup starts. It doubles with each overdue lookup in a
+    /// row.
+    overdue_after: Duration,
 }
 
 impl Resolver {
-    /// Gives the node its first seeds.
+    /// Creates the resolver, and immediately passes the seeds with IP addresses to the node.
     pub(crate) fn new(shared: Arc<Shared>, names: &[String], interval: Duration) -> Resolver {
         let mut core = shared.core_even_if_closed();
         core.seeds.replace(names);
         pass_addrs(&mut core, &shared);
         drop(core);
+
         Resolver {
             shared,
             interval,
@@ -235,25 +259,33 @@ impl Resolver {
         }
     }
 
+    /// Looks up all names in rounds, with exponential backoff while lookups are urgent.
     pub(crate) async fn run(mut self) {
         let mut members = Watcher::new(&self.shared.published, Scope::Members);
-        let mut company = Company::Alone;
+        let mut connectivity = Connectivity::Alone;
         let mut pause = FIRST_PAUSE;
+
         loop {
             let has_names = self.start_lookups();
             let started_at = Instant::now();
+
+            // Wait for the next round, and compute the pause after it. Each finished lookup or
+            // membership change can alter the urgency, and with it the deadline.
             pause = loop {
                 self.pending.retain(|_, lookup| !lookup.task.is_finished());
                 if self.pending.is_empty() {
                     self.report_missing_family();
                 }
-                let present = self.company();
-                if std::mem::replace(&mut company, present) != present {
+
+                let current = self.connectivity();
+                if current != connectivity {
+                    connectivity = current;
                     pause = FIRST_PAUSE;
                 }
-                let is_urgent = company != Company::WithSeed
+                let is_urgent = connectivity != Connectivity::WithSeed
                     || self.shared.core_even_if_closed().seeds.has_failing_name();
                 let wait = if is_urgent { pause } else { self.interval };
+
                 tokio::select! {
                     biased;
                     () = self.shared.seeds_changed.notified() => break FIRST_PAUSE,
@@ -271,42 +303,52 @@ impl Resolver {
         }
     }
 
-    /// Looks up each name whose last lookup has ended or is overdue. False if no seed is a name.
+    /// Looks up each name whose last lookup has finished or is overdue.
+    ///
+    /// Returns whether any seed is a DNS name.
     fn start_lookups(&mut self) -> bool {
         let names = self.shared.core_even_if_closed().seeds.dns_names();
         for name in &names {
-            let patience = match self.pending.get(name) {
+            let overdue_after = match self.pending.get(name) {
                 None => SLOW_LOOKUP * 2,
-                Some(last) if last.started_at.elapsed() >= last.patience => last.patience * 2,
+                Some(last) if last.started_at.elapsed() >= last.overdue_after => {
+                    last.overdue_after * 2
+                }
                 Some(_) => continue,
             };
+
             let started_at = Instant::now();
             let lookup =
                 Lookup { shared: Arc::clone(&self.shared), name: Arc::clone(name), started_at };
             let task = self.lookups.spawn(lookup.run(Arc::clone(&self.threads)).in_current_span());
-            self.pending.insert(Arc::clone(name), Pending { task, started_at, patience });
+            self.pending.insert(Arc::clone(name), Pending { task, started_at, overdue_after });
         }
+
         !names.is_empty()
     }
 
-    fn company(&self) -> Company {
+    fn connectivity(&self) -> Connectivity {
         let seeds = self.shared.core_even_if_closed().seeds.addrs();
         let is_seed = |addr: &SocketAddr| seeds.binary_search(addr).is_ok();
         let snapshot = self.shared.snapshot();
+
         // `live_nodes` includes this node.
         if snapshot.live_nodes().nth(1).is_none() {
-            Company::Alone
+            Connectivity::Alone
         } else if snapshot.live_nodes().any(|node| node.advertise_addrs().iter().any(is_seed)) {
-            Company::WithSeed
+            Connectivity::WithSeed
         } else {
-            Company::WithoutSeed
+            Connectivity::WithoutSeed
         }
     }
 
+    /// Warns if no seed can be reached, because the node has no socket of their address family.
     fn report_missing_family(&mut self) {
         let listening = &self.shared.local_addrs;
         let missing = self.shared.core_even_if_closed().seeds.missing_family(listening);
-        if let Some(family) = missing.filter(|_| missing != self.reported_family) {
+        if missing != self.reported_family
+            && let Some(family) = missing
+        {
             let any = if family == AddressFamily::V4 { "0.0.0.0" } else { "[::]" };
             tracing::warn!(
                 ?listening,
@@ -326,18 +368,20 @@ struct Lookup {
 }
 
 impl Lookup {
-    /// Records the answer.
+    /// Resolves the name, and records the result.
     async fn run(self, threads: Arc<Semaphore>) {
         let mut answer = pin!(async {
             let _thread = threads.acquire().await;
             look_up(&self.name).await
         });
         let quick_answer = timeout(SLOW_LOOKUP, &mut answer).await.ok();
-        self.record_speed(quick_answer.is_none());
+        let is_slow = quick_answer.is_none();
+        self.record_speed(is_slow);
         let answer = match quick_answer {
             Some(answer) => answer,
             None => answer.await,
         };
+
         self.shared.tallies.seed_lookups.add(1);
         match answer {
             Ok(addrs) => self.record_addrs(&addrs),
@@ -345,7 +389,7 @@ impl Lookup {
         }
     }
 
-    /// `None` if the name is no seed any more, or a later lookup has found its addresses.
+    /// Returns the seed to update, unless it was removed or a later lookup has already resolved it.
     fn seed<'a>(&self, core: &'a mut Core) -> Option<&'a mut Seed> {
         let seed = core.seeds.by_name.get_mut(&self.name)?;
         (seed.asked_at <= Some(self.started_at)).then_some(seed)
@@ -367,6 +411,7 @@ impl Lookup {
     fn record_addrs(&self, addrs: &BTreeSet<SocketAddr>) {
         let Ok(mut core) = self.shared.core() else { return };
         let Some(seed) = self.seed(&mut core) else { return };
+
         seed.asked_at = Some(self.started_at);
         let was_failing = std::mem::take(&mut seed.is_failing);
         if seed.addrs != *addrs {
@@ -374,6 +419,7 @@ impl Lookup {
             pass_addrs(&mut core, &self.shared);
         }
         drop(core);
+
         if was_failing {
             tracing::info!(seed = %self.name, ?addrs, "seed resolves again");
         }
@@ -383,31 +429,35 @@ impl Lookup {
         self.shared.tallies.seed_failures.add(1);
         let Ok(mut core) = self.shared.core() else { return };
         let Some(seed) = self.seed(&mut core) else { return };
-        if !std::mem::replace(&mut seed.is_failing, true) {
-            let seed = Arc::clone(&self.name);
-            core.publish_notices(vec![OperatorNotice::SeedUnresolved {
-                seed,
-                error: error.into(),
-            }]);
-            drop(core);
-            tracing::warn!(seed = %self.name, %error, "seed does not resolve: retrying");
+        if seed.is_failing {
+            return;
         }
+        seed.is_failing = true;
+
+        let notice =
+            OperatorNotice::SeedUnresolved { seed: Arc::clone(&self.name), error: error.into() };
+        core.publish_notices(vec![notice]);
+        drop(core);
+        tracing::warn!(seed = %self.name, %error, "seed does not resolve: retrying");
     }
 }
 
-/// All addresses of `host:port`. Waits for as long as the system's resolver does.
+/// Returns all addresses of `host:port`, waiting for as long as the system's resolver takes.
 pub(crate) async fn look_up(name: &str) -> Result<BTreeSet<SocketAddr>, String> {
-    if let (Err(_), Some(zone)) = (name.parse::<SocketAddr>(), NamedZone::parse(name)) {
+    if name.parse::<SocketAddr>().is_err()
+        && let Some(zone) = NamedZone::parse(name)
+    {
         let addr = zone.resolve().ok_or("its zone is not an interface of this host")?;
         return Ok(BTreeSet::from([addr]));
     }
+
     let addrs = lookup_host(name).await.map_err(|error| error.to_string())?;
     let addrs: BTreeSet<SocketAddr> =
         addrs.map(chitchat_transport::canonical).filter(is_dialable).collect();
     if addrs.is_empty() { Err("the name has no addresses".to_owned()) } else { Ok(addrs) }
 }
 
-/// Some resolvers return the unspecified address for blocked names.
+/// Returns whether an address is specific. Some resolvers return `0.0.0.0` for blocked names.
 fn is_dialable(addr: &SocketAddr) -> bool {
     !addr.ip().is_unspecified()
 }

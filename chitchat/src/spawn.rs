@@ -1,4 +1,5 @@
-//! Starts a node, and supervises its task.
+//! Starts a node, and supervises the task that runs its *driver*: the loop that connects the
+//! protocol's state machine to the transport.
 
 use std::sync::Arc;
 
@@ -64,18 +65,23 @@ pub(crate) async fn prepare<T: Transport>(
     if tokio::runtime::Handle::try_current().is_err() {
         return Err(SpawnError::NoRuntime);
     }
+
     let ChitchatConfig { protocol, listen, .. } = &config;
     // Use the level `error`, so that no log filter disables the span.
     let span = tracing::error_span!("chitchat", node_id = %protocol.node_id);
+
     let node_id = Arc::clone(protocol.node_id.as_arc());
     let mut options = OpenOptions::new(Arc::clone(&protocol.cluster_id), node_id, listen.clone());
     options.advertise.clone_from(&protocol.advertise_addrs);
+
     crate::host::wait_until_usable(&options.listen).instrument(span.clone()).await;
     let (sender, receiver) = transport.open(options).instrument(span.clone()).await?;
     create(config, Arc::new(sender), Box::new(receiver), span).await
 }
 
 /// Creates a node on an open transport, which is closed if this fails.
+///
+/// This returns a boxed future, so that it is compiled here instead of in every application.
 fn create(
     config: ChitchatConfig,
     sender: Arc<dyn Sender>,
@@ -88,6 +94,7 @@ fn create(
             Some(seed) => seed,
             None => getrandom::u64().map_err(|error| SpawnError::Randomness(error.into()))?,
         };
+
         let local_addrs = sender.local_addrs();
         protocol.bound_addrs.clone_from(&local_addrs);
         protocol.certificate = sender.certificate();
@@ -99,6 +106,8 @@ fn create(
         protocol.wall_clock_ms = wall_clock.ms(clock);
         let mut node = Node::new(protocol, sender.limits(), random_seed, clock.now())
             .map_err(ConfigError::Protocol)?;
+
+        // A secure transport has a notary, which certifies the key that signs this node's state.
         if let Some(notary) = sender.notary() {
             node.set_notary(Arc::clone(&notary), clock.now());
             // Get the credential now, so that peers accept the node's first message.
@@ -107,10 +116,12 @@ fn create(
                 node.set_credential(&claim, issued, clock.now());
             }
         }
+
         span.in_scope(|| {
             let generation_id = node.id().generation_id;
             tracing::info!(generation_id, listening = ?local_addrs, ?seeds, "node started");
         });
+
         let weak_sender = Arc::downgrade(&sender);
         let shared = Arc::new(Shared::new(
             node,
@@ -130,6 +141,7 @@ fn create(
             seeds_interval,
             has_wall_clock,
         );
+
         // Created here, because the task may be dropped before it starts.
         let close_on_drop = CloseOnDrop(Arc::clone(&shared));
         let task: Task = Box::pin(supervise(close_on_drop, driver).instrument(span));
@@ -137,7 +149,7 @@ fn create(
     })
 }
 
-/// Makes sure that the end of a node is announced, whatever causes it.
+/// Marks the node as stopped when its task is dropped, so that no reader waits forever.
 struct CloseOnDrop(Arc<Shared>);
 
 impl Drop for CloseOnDrop {
@@ -147,8 +159,9 @@ impl Drop for CloseOnDrop {
     }
 }
 
-/// Runs the driver and the work for broadcasts in one task. When the driver ends or either panics,
-/// closes the node with that reason.
+/// Runs the driver and the background work for broadcasts in one task.
+///
+/// When the driver stops or either of them panics, this closes the node with that reason.
 async fn supervise(close_on_drop: CloseOnDrop, driver: Driver) {
     let broadcasts = crate::broadcast::run(Arc::clone(&close_on_drop.0));
     let driver = Box::pin(async {
@@ -158,7 +171,8 @@ async fn supervise(close_on_drop: CloseOnDrop, driver: Driver) {
             reason = driver.run() => reason,
         }
     });
-    // This drops the driver, so the transport closes before the end of the node is announced.
-    let ended = catch_panic(driver).await;
-    close_on_drop.0.close(ended.unwrap_or_else(|panic| CloseReason::Panicked(panic.into())));
+
+    // This drops the driver, so the transport closes before the node is marked as stopped.
+    let outcome = catch_panic(driver).await;
+    close_on_drop.0.close(outcome.unwrap_or_else(|panic| CloseReason::Panicked(panic.into())));
 }

@@ -1,4 +1,4 @@
-//! Counters.
+//! A node's public statistics, and the atomic counters behind them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -142,7 +142,7 @@ impl Tally {
     }
 }
 
-/// The counters of this crate.
+/// The counters that this crate maintains. The protocol and the transport have their own.
 #[derive(Debug, Default)]
 pub(crate) struct Tallies {
     send_queue_full: Tally,
@@ -161,7 +161,7 @@ pub(crate) struct Tallies {
     pub(crate) seed_addresses: Tally,
     pub(crate) publications: Tally,
     pub(crate) events: Tally,
-    /// Incremented by the readers.
+    /// Events and notices that slow readers have missed. The readers increment it themselves.
     pub(crate) missed: Arc<AtomicU64>,
 }
 
@@ -179,6 +179,7 @@ impl Tallies {
         kind
     }
 
+    /// Counts a report from the transport.
     pub(crate) fn report(&self, report: &Report) {
         let tally = match report {
             Report::Unreachable { .. } => &self.report_unreachable,
@@ -193,6 +194,7 @@ impl Tallies {
         tally.add(1);
     }
 
+    /// Combines all counters. The caller fills in address families, lag and broadcasts.
     pub(crate) fn stats(
         &self,
         protocol: Counters,

@@ -1,4 +1,4 @@
-//! Whether a node that has started may act on what it sees.
+//! Lets an application wait until a newly started node has a complete view of its cluster.
 
 use crate::error::Error;
 use crate::handle::ChitchatHandle;

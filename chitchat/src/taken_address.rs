@@ -1,6 +1,6 @@
 //! Handles a different node answering at a member's address.
 //!
-//! That is routine where addresses are reused, as those of pods are. The transport reports a
+//! This is routine where addresses are reused, as with Kubernetes pods. The transport reports a
 //! rejected identity, but no certificate is at fault, so no alert about certificates should fire.
 
 use chitchat_protocol::NodeStatus;
@@ -20,6 +20,7 @@ pub(crate) fn reclassify(report: Report, shared: &Shared, limiter: &mut LogLimit
         {
             let status = shared.snapshot().node(&member).map(|state| state.status());
             let is_alive = status == Some(NodeStatus::Alive);
+
             let line = Line::state("address taken", (addr, &member, is_alive));
             let found = presented.as_deref();
             match limiter.allow(line, shared.clock.now()) {
@@ -34,6 +35,7 @@ pub(crate) fn reclassify(report: Report, shared: &Shared, limiter: &mut LogLimit
                 ),
                 None => {}
             }
+
             let reason = UnreachableReason::Other(reason);
             Report::Unreachable { node_id: Some(member), addr, reason }
         }

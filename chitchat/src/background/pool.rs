@@ -16,16 +16,19 @@ use tokio::time::timeout;
 /// How long an idle thread is kept. The last one never exits, so that credentials and keys can still
 /// be renewed while another process exhausts the limit on threads.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
-/// Further work is queued, so that a disk that hangs cannot exhaust the system's threads.
+/// Maximum number of threads. Further work is queued, so that a hung disk cannot exhaust the
+/// system's threads.
 const MAX_THREADS: usize = 512;
 /// How long work waits for a busy thread if the system refuses a new one. That thread may hang.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Job = Box<dyn FnOnce() + Send>;
 
+/// A thread pool that grows on demand.
 pub(super) struct Pool {
     state: Mutex<State>,
     job_added: Condvar,
+    /// Configures each new thread. Tests use it to make spawning fail.
     new_thread: fn() -> thread::Builder,
     keep_alive: Duration,
 }
@@ -34,7 +37,7 @@ struct State {
     /// Jobs that have not started, by ascending id.
     queue: BTreeMap<u64, Job>,
     next_id: u64,
-    /// Jobs that are queued or running.
+    /// The number of jobs that are queued or running, so at least `queue.len()`.
     unfinished: usize,
     threads: usize,
 }
@@ -43,7 +46,7 @@ struct State {
 pub(super) struct Task<T> {
     pool: &'static Pool,
     id: u64,
-    /// The system has refused a thread for it.
+    /// Whether spawning a thread failed, so that the job has to wait for a busy one.
     lacks_thread: bool,
     result: oneshot::Receiver<thread::Result<T>>,
 }
@@ -52,12 +55,17 @@ impl<T> Task<T> {
     /// Waits for the result. Fails if no thread becomes available in time; the work then never runs.
     pub(super) async fn join(mut self) -> io::Result<thread::Result<T>> {
         if self.lacks_thread {
-            match timeout(QUEUE_TIMEOUT, &mut self.result).await {
-                Ok(result) => return result.map_err(io::Error::other),
-                Err(_) if self.pool.withdraw(self.id).is_some() => return Err(no_thread()),
-                Err(_) => {}
+            if let Ok(result) = timeout(QUEUE_TIMEOUT, &mut self.result).await {
+                return result.map_err(io::Error::other);
+            }
+
+            // The timeout only applies to queueing. A job that has started may take any time.
+            let was_still_queued = self.pool.withdraw(self.id).is_some();
+            if was_still_queued {
+                return Err(no_thread());
             }
         }
+
         self.result.await.map_err(io::Error::other)
     }
 }
@@ -77,7 +85,9 @@ impl Pool {
         }
     }
 
-    /// Fails if the pool has no thread and the system refuses one. `work` then never runs.
+    /// Submits work to the pool.
+    ///
+    /// Fails if the pool has no thread and cannot spawn one, in which case `work` never runs.
     pub(super) fn run<T: Send + 'static>(
         &'static self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -85,20 +95,23 @@ impl Pool {
         let (sender, result) = oneshot::channel();
         let job = Box::new(move || {
             let outcome = catch_unwind(AssertUnwindSafe(work));
-            // Before the caller wakes up, so that its next job reuses this thread.
+            // Do this before waking the caller, so that its next job reuses this thread.
             self.state().unfinished -= 1;
-            // The caller may have gone.
+            // The caller may have dropped its task.
             let _ = sender.send(outcome);
         });
+
         let mut state = self.state();
         let lacks_thread = self.add_threads(&mut state).is_err();
         if state.threads == 0 {
             return Err(no_thread());
         }
+
         let id = state.next_id;
         state.next_id += 1;
         state.unfinished += 1;
         state.queue.insert(id, job);
+        debug_assert!(state.queue.len() <= state.unfinished);
         self.job_added.notify_one();
         Ok(Task { pool: self, id, lacks_thread, result })
     }
@@ -116,7 +129,7 @@ impl Pool {
         Ok(())
     }
 
-    /// Removes a job from the queue. `None` if it has started.
+    /// Removes a job from the queue, or returns `None` if it has already started.
     fn withdraw(&self, id: u64) -> Option<Job> {
         let mut state = self.state();
         let job = state.queue.remove(&id)?;
@@ -124,15 +137,18 @@ impl Pool {
         Some(job)
     }
 
-    /// `None` if the calling thread must exit.
+    /// Waits for a job, or returns `None` if the calling thread has been idle and must exit.
     fn next_job(&self) -> Option<Job> {
         let is_empty = |state: &mut State| state.queue.is_empty();
         let waited = self.job_added.wait_timeout_while(self.state(), self.keep_alive, is_empty);
         let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+
+        // The last thread waits indefinitely.
         if state.threads == 1 {
             state =
                 self.job_added.wait_while(state, is_empty).unwrap_or_else(PoisonError::into_inner);
         }
+
         let job = state.queue.pop_first().map(|(_, job)| job);
         if job.is_none() {
             state.threads -= 1;

@@ -1,4 +1,7 @@
 //! Tells the node which addresses and interfaces its host has, and which of them lead to a peer.
+//!
+//! A node that listens on `0.0.0.0` or `[::]` needs this to choose the addresses that it
+//! advertises.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -22,31 +25,39 @@ const DEFAULT_ROUTE_TARGETS: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(198, 51, 100, 1)),
     IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
 ];
-/// How Docker, Podman, CNI plugins, libvirt, LXC, LXD and Incus name the bridges to their guests.
+/// Name prefixes of the guest bridges of Docker, Podman, CNI plugins, libvirt, LXC, LXD and Incus.
 const LOCAL_BRIDGES: [&str; 7] = ["docker", "podman", "cni", "virbr", "lxcbr", "lxdbr", "incusbr"];
 
+/// Answers the node's route lookups by asking the operating system.
 #[derive(Debug, Default)]
 struct HostRoutes(Mutex<Tables>);
 
+/// The host's network configuration as of the last refresh.
 #[derive(Debug, Default)]
 struct Tables {
     /// Each address with the name of its interface. Those of the default routes come first.
     interfaces: Vec<(IpAddr, String)>,
     ipv6: Ipv6Table,
+    /// The source address for each peer, or `None` if there is no usable route.
     cache: HashMap<SocketAddr, Option<HostAddr>>,
 }
 
 impl Tables {
-    /// Reads the host's tables. `sources` are addresses from which the host has sent before. They
-    /// are the fallback on systems where we cannot list interfaces.
+    /// Reads the host's current configuration.
+    ///
+    /// `sources` are known source addresses of the host. They are the fallback on systems whose
+    /// interfaces cannot be listed.
     fn read(sources: Vec<IpAddr>) -> Tables {
+        // The port is arbitrary, because nothing is sent.
         let defaults = DEFAULT_ROUTE_TARGETS.map(|ip| route_source((ip, 9).into()));
         let defaults: Vec<IpAddr> = defaults.into_iter().flatten().collect();
+
         let addresses = list_addresses();
         let mut interfaces = addresses.interfaces.unwrap_or_else(|| {
             let is_present = |ip: &IpAddr| UdpSocket::bind((*ip, 0)).is_ok();
             guess_interfaces(&defaults, sources.into_iter().filter(is_present))
         });
+
         interfaces.retain(|(ip, _)| !ip.is_loopback());
         interfaces.sort_by_key(|(ip, _)| !defaults.contains(ip));
         Tables { interfaces, ipv6: Ipv6Table(addresses.ipv6), cache: HashMap::new() }
@@ -56,16 +67,19 @@ impl Tables {
         self.interfaces.iter().map(|(ip, _)| *ip).collect()
     }
 
+    /// Converts an interface's address to the protocol's type.
     fn describe(&self, ip: IpAddr, interface: &str) -> HostAddr {
         let mut addr = match ip {
             IpAddr::V6(ip) => self.ipv6.host_addr(ip),
             IpAddr::V4(_) => HostAddr::new(ip, false),
         };
+
         // Identify the interface by name, because a VPN's gets a new index each time that it comes
         // up.
         let mut hasher = DefaultHasher::new();
         interface.hash(&mut hasher);
-        (addr.interface, addr.is_local_bridge) = (hasher.finish(), is_local_bridge(interface));
+        addr.interface = hasher.finish();
+        addr.is_local_bridge = is_local_bridge(interface);
         addr
     }
 
@@ -94,17 +108,20 @@ impl Routes for HostRoutes {
     fn source_for(&self, peer: SocketAddr) -> Option<HostAddr> {
         let source = route_source(peer)?;
         let mut tables = self.tables();
-        tables.find(source).or_else(|| {
-            // The address has appeared since the last refresh.
-            *tables = Tables::read([tables.ips(), vec![source]].concat());
-            tables.find(source)
-        })
+        if let Some(addr) = tables.find(source) {
+            return Some(addr);
+        }
+
+        // The address has appeared since the last refresh.
+        *tables = Tables::read([tables.ips(), vec![source]].concat());
+        tables.find(source)
     }
 
     fn cached_source_for(&self, peer: SocketAddr) -> Option<HostAddr> {
         if let Some(cached) = self.tables().cache.get(&peer) {
             return *cached;
         }
+
         let source = self.source_for(peer);
         let cache = &mut self.tables().cache;
         if cache.len() < MAX_CACHED {
@@ -114,22 +131,26 @@ impl Routes for HostRoutes {
     }
 }
 
-/// The source address of the route to `peer`, unless it is loopback. Connecting a UDP socket only
-/// looks up the route, and sends nothing.
+/// Returns the source address of the route to `peer`, unless it is loopback.
+///
+/// Connecting a UDP socket only looks up the route, and sends nothing.
 fn route_source(peer: SocketAddr) -> Option<IpAddr> {
     let any: IpAddr = match peer {
         _ if peer.ip().is_loopback() => return None,
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
+
     let socket = UdpSocket::bind((any, 0)).ok()?;
     socket.connect(peer).ok()?;
     let source = socket.local_addr().ok()?.ip().to_canonical();
     Some(source).filter(|ip| !ip.is_loopback() && !ip.is_unspecified())
 }
 
-/// The fallback without a list of interfaces: assumes that the default routes share one interface,
-/// and that each other source address has its own.
+/// Assigns addresses to interfaces on systems where those cannot be listed.
+///
+/// This assumes that the default routes share one interface, and that each other source address has
+/// its own.
 fn guess_interfaces(
     defaults: &[IpAddr],
     sources: impl Iterator<Item = IpAddr>,
@@ -138,6 +159,7 @@ fn guess_interfaces(
     defaults.iter().map(|ip| (*ip, "default".to_owned())).chain(others).collect()
 }
 
+/// Returns whether an interface's name suggests a bridge to local containers or virtual machines.
 fn is_local_bridge(interface: &str) -> bool {
     // Docker names the bridge of a custom network after the first 12 digits of its id.
     let is_network_id =
@@ -146,8 +168,9 @@ fn is_local_bridge(interface: &str) -> bool {
         || interface.strip_prefix("br-").is_some_and(is_network_id)
 }
 
-/// Returns a task that keeps the node informed of its host's addresses, until the node ends. The
-/// first update happens before this function returns, and so before the node's first message.
+/// Returns a task that keeps the node informed of its host's addresses, until the node stops.
+///
+/// The first update happens before this function returns, and so before the node's first message.
 pub(crate) fn follow(shared: Arc<Shared>) -> impl Future<Output = ()> {
     let routes = Arc::new(HostRoutes::default());
     // Specific listen addresses leave nothing to choose.
@@ -157,12 +180,14 @@ pub(crate) fn follow(shared: Arc<Shared>) -> impl Future<Output = ()> {
     } else {
         shared.local_addrs.iter().map(|addr| HostAddr::new(addr.ip(), false)).collect()
     };
+
     if let Ok(mut core) = shared.core() {
         if has_wildcard {
             core.node.set_routes(routes.clone());
         }
         core.node.set_host_addrs(&addrs);
     }
+
     async move {
         if !has_wildcard {
             return;

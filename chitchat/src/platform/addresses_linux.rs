@@ -1,4 +1,6 @@
-//! The host's addresses on Linux. Systems without a list of their own get an empty one here.
+//! Lists the host's addresses on Linux.
+//!
+//! This is also the fallback for systems without their own implementation, where it finds none.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -19,6 +21,7 @@ pub(crate) fn list_addresses() -> Addresses {
     }
 }
 
+/// Parses a line of `if_inet6`: address, interface index, prefix length, scope, flags and name.
 fn parse_line(line: &str) -> Option<(Ipv6Addr, Ipv6Flags)> {
     let mut fields = line.split_whitespace();
     let ip = u128::from_str_radix(fields.next()?, 16).ok()?;

@@ -23,6 +23,7 @@ fn addresses_of(listed: &[Interface]) -> Addresses {
             ipv6.push((network.addr(), flags));
         }
     }
+
     // netdev reports a failure as an empty list.
     Addresses { interfaces: (!interfaces.is_empty()).then_some(interfaces), ipv6 }
 }

@@ -1,4 +1,4 @@
-//! All that differs between operating systems: the clock, and the list of the host's addresses.
+//! Platform-specific code: the monotonic clock, and the list of the host's addresses.
 
 #[cfg_attr(any(target_os = "macos", windows), path = "addresses_netdev.rs")]
 #[cfg_attr(not(any(target_os = "macos", windows)), path = "addresses_linux.rs")]
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 pub(crate) use addresses::list_addresses;
 
-/// What the operating system says about the host's addresses.
+/// The host's addresses, as reported by the operating system.
 #[derive(Debug)]
 pub(crate) struct Addresses {
     /// Each address with the name of its interface. `None` if they cannot be listed.
@@ -20,14 +20,19 @@ pub(crate) struct Addresses {
 /// The state of an IPv6 address (RFC 4862, RFC 8981).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ipv6Flags {
+    /// It is a privacy address, which is replaced regularly.
     pub(crate) temporary: bool,
+    /// Its preferred lifetime is over, so new connections should not use it.
     pub(crate) deprecated: bool,
+    /// It has not passed duplicate address detection, so it cannot be bound.
     pub(crate) tentative: bool,
+    /// Another host on the link has the same address.
     pub(crate) duplicate: bool,
 }
 
-/// Time since a fixed moment, including the time that the machine has slept. `Instant` leaves that
-/// out on these systems, so that keys would outlast their time to live.
+/// Returns the time since a fixed moment, including any time that the machine was suspended.
+///
+/// `Instant` excludes that time on these systems, so keys would outlive their time to live.
 #[cfg(any(target_os = "linux", target_os = "android", target_vendor = "apple"))]
 pub(crate) fn continuous_time() -> Duration {
     use rustix::time::{ClockId, clock_gettime};
@@ -40,7 +45,7 @@ pub(crate) fn continuous_time() -> Duration {
     Duration::try_from(clock_gettime(clock)).unwrap_or_default()
 }
 
-/// Time since a fixed moment. On Windows, it includes the time that the machine has slept.
+/// Returns the time since a fixed moment. On Windows, this includes time spent suspended.
 #[cfg(not(any(target_os = "linux", target_os = "android", target_vendor = "apple")))]
 pub(crate) fn continuous_time() -> Duration {
     use std::sync::LazyLock;
