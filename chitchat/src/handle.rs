@@ -14,6 +14,7 @@ use chitchat_protocol::{
 
 use crate::compat::deferred::Flush;
 use crate::error::{CloseReason, Error};
+use crate::readers::live_values_watcher::{LiveValuesWatcher, Selection};
 use crate::readers::stream::{EventStream, NoticeStream};
 use crate::readers::subscribe::PrefixSubscription;
 use crate::readers::value_watcher::ValueWatcher;
@@ -381,10 +382,82 @@ impl ChitchatHandle {
         Watcher::new(&self.shared().published, Scope::All)
     }
 
+    /// Returns a watcher for the decoded values of one key on all live nodes, including this one.
+    ///
+    /// `decode` runs now for each existing value, and later once per changed value, in the task
+    /// that reads the watcher. It never runs under a lock of the node. Its input comes from other
+    /// nodes, so it should return an error instead of panicking. An error hides only that value,
+    /// and is listed in [`LiveValues::errors`](crate::LiveValues::errors).
+    ///
+    /// ```
+    /// use std::net::SocketAddr;
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let network = chitchat::transport::memory::MemoryNetwork::new(1);
+    /// # let config = chitchat::ChitchatConfig::builder("c", "n").listen(["0.0.0.0:0"]).build()?;
+    /// # let node = chitchat::spawn(config, network.transport()).await?;
+    /// let mut endpoints = node.watch_key("endpoint", str::parse::<SocketAddr>);
+    /// node.set("endpoint", "192.0.2.7:8080")?;
+    ///
+    /// for endpoint in endpoints.changed().await?.iter() {
+    ///     println!("{} serves on port {}", endpoint.owner.node_id, endpoint.value.port());
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// To keep the values as text, pass `str::parse::<String>`.
+    #[must_use]
+    pub fn watch_key<T, E>(
+        &self,
+        key: impl AsRef<str>,
+        decode: impl Fn(&str) -> Result<T, E> + Send + Sync + 'static,
+    ) -> LiveValuesWatcher<T, E> {
+        let selection = Selection::Key(key.as_ref().into());
+        LiveValuesWatcher::new(self.watcher(), selection, Arc::new(decode))
+    }
+
+    /// Like [`watch_key`](Self::watch_key), but for all keys that start with `prefix`.
+    ///
+    /// An update skips the unchanged keys, so it stays cheap even if many keys match.
+    ///
+    /// ```
+    /// #[derive(serde::Deserialize)]
+    /// struct Shard {
+    ///     documents: u64,
+    /// }
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let network = chitchat::transport::memory::MemoryNetwork::new(1);
+    /// # let config = chitchat::ChitchatConfig::builder("c", "n").listen(["0.0.0.0:0"]).build()?;
+    /// # let node = chitchat::spawn(config, network.transport()).await?;
+    /// let mut shards = node.watch_prefix("shard/", |text| serde_json::from_str::<Shard>(text));
+    /// node.set_many([("shard/1", r#"{"documents": 7}"#), ("shard/2", "not JSON")])?;
+    ///
+    /// let view = shards.current();
+    /// assert_eq!(view.iter().map(|shard| shard.value.documents).sum::<u64>(), 7);
+    /// assert_eq!(view.errors().map(|error| error.key).collect::<Vec<_>>(), ["shard/2"]);
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn watch_prefix<T, E>(
+        &self,
+        prefix: impl AsRef<str>,
+        decode: impl Fn(&str) -> Result<T, E> + Send + Sync + 'static,
+    ) -> LiveValuesWatcher<T, E> {
+        let selection = Selection::Prefix(prefix.as_ref().into());
+        LiveValuesWatcher::new(self.watcher(), selection, Arc::new(decode))
+    }
+
     /// Returns a watcher for a value that is derived from the snapshot.
     ///
     /// After the state changes, `derive` runs in the task that polls the watcher. The watcher
     /// yields the result only if it differs from the previous one.
+    ///
+    /// `derive` also runs after unrelated changes, so keep it cheap. To decode values, use
+    /// [`watch_key`](Self::watch_key) or [`watch_prefix`](Self::watch_prefix).
     ///
     /// ```no_run
     /// # async fn example(node: chitchat::ChitchatHandle) {
@@ -409,7 +482,7 @@ impl ChitchatHandle {
     /// Returns a watcher for membership changes.
     ///
     /// **It does not wake up when keys change**, unlike the method of this name in chitchat 0.13.
-    /// If you select nodes by a key, such as `ready`, use [`watch`](Self::watch).
+    /// If you select nodes by a key, such as `ready`, use [`watch_key`](Self::watch_key).
     ///
     /// It wakes up when nodes join, leave, are marked dead, recover, are removed, or change their
     /// addresses or certificates.

@@ -138,7 +138,8 @@
 //! | write keys | [`set`](ChitchatHandle::set), [`set_many`](ChitchatHandle::set_many), [`set_with_ttl`](ChitchatHandle::set_with_ttl), [`delete`](ChitchatHandle::delete), [`delete_after_ttl`](ChitchatHandle::delete_after_ttl), [`replace_prefix`](ChitchatHandle::replace_prefix) |
 //! | set and delete several keys atomically | [`apply_batch`](ChitchatHandle::apply_batch) |
 //! | read the current state | [`snapshot`](ChitchatHandle::snapshot); own keys: [`get`](ChitchatHandle::get) |
-//! | react when a value changes, such as the addresses of ready nodes | [`watch`](ChitchatHandle::watch) |
+//! | follow the decoded values of the live nodes, such as their endpoints | [`watch_key`](ChitchatHandle::watch_key), [`watch_prefix`](ChitchatHandle::watch_prefix) |
+//! | react when anything else that you derive from the snapshot changes | [`watch`](ChitchatHandle::watch) |
 //! | assign keys or a leader role to nodes | [`rank`] |
 //! | react when nodes come and go | [`live_nodes_watcher`](ChitchatHandle::live_nodes_watcher) |
 //! | react to any change | [`watcher`](ChitchatHandle::watcher) |
@@ -264,6 +265,8 @@ pub use config::{ChitchatConfig, FailureDetectorConfig};
 pub use error::{CloseReason, ConfigError, Error, SpawnError};
 pub use handle::{ChitchatHandle, JoinReport, WeakChitchatHandle};
 pub use placement::{Candidate, rank};
+pub use readers::live_values::{LiveEntry, LiveValues};
+pub use readers::live_values_watcher::LiveValuesWatcher;
 pub use readers::ring::Lagged;
 pub use readers::stream::{EventStream, NoticeStream, OperatorNotice};
 pub use readers::subscribe::{KeyEvent, PrefixSubscription};

@@ -16,7 +16,8 @@ const FRACTION_BITS: u32 = 24;
 
 /// An item that [`rank`] can order.
 ///
-/// Implemented for node states, ids and names, and for a pair of any of these and a weight.
+/// Implemented for node states, ids, names and [`LiveEntry`](crate::LiveEntry), and for a pair of
+/// any of these and a weight.
 pub trait Candidate {
     /// Returns the name to hash.
     ///

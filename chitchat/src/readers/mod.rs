@@ -5,6 +5,8 @@
 //! `EventStream` and `NoticeStream` each read from a bounded ring buffer instead, and report how
 //! many items a slow reader has missed. No reader can delay the node.
 
+pub(crate) mod live_values;
+pub(crate) mod live_values_watcher;
 pub(crate) mod published;
 pub(crate) mod ring;
 pub(crate) mod stream;

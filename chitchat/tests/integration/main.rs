@@ -10,6 +10,7 @@ mod discovery;
 mod former_names;
 mod large_changes;
 mod lifecycle;
+mod live_values;
 mod log;
 mod membership;
 #[cfg(feature = "metrics")]
