@@ -21,8 +21,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     // Each node writes its own keys, and can read everyone's.
     a.set("greeting", "hello from a")?;
-    let mut watcher = b.watch(|snapshot| snapshot.node("a")?.get("greeting").map(String::from));
-    let greeting = watcher.wait_for(Option::is_some).await?;
-    println!("b received: {}", greeting.unwrap_or_default());
+    let mut watcher = b.watch_key("greeting", str::parse::<String>);
+    let greetings = watcher.wait_for(|greetings| !greetings.is_empty()).await?;
+    for greeting in greetings.iter() {
+        println!("b received: {}", greeting.value);
+    }
     Ok(())
 }

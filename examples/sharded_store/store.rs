@@ -92,10 +92,8 @@ impl Node {
     }
 
     pub(crate) async fn wait_for_endpoints(&self, count: usize) -> Result<(), Error> {
-        let mut endpoints = self.gossip.watch(|snapshot| {
-            snapshot.live_nodes().filter(|state| state.get(ENDPOINT).is_some()).count()
-        });
-        endpoints.wait_for(|endpoints| *endpoints == count).await?;
+        let mut endpoints = self.gossip.watch_key(ENDPOINT, str::parse::<SocketAddr>);
+        endpoints.wait_for(|endpoints| endpoints.len() == count).await?;
         Ok(())
     }
 
