@@ -12,6 +12,7 @@ mod args;
 mod delay_line;
 mod heap;
 mod machine;
+mod readers;
 mod report;
 mod states;
 mod steps;
@@ -56,6 +57,9 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Broadcast(args) => {
             let measure = |transport: &_| workloads::broadcast::broadcast(&args, *transport);
             print_each(args.transport.iter().map(measure), args.json)
+        }
+        Command::Readers(args) => {
+            print_each(readers::measure(&args)?.into_iter().map(Ok), args.json)
         }
         Command::Turnover(args) => print_each([states::turnover::turnover(&args)], args.json),
     }

@@ -3,6 +3,7 @@
 mod alone;
 mod broadcasts;
 mod each;
+mod readers;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
@@ -13,6 +14,7 @@ pub(crate) use each::{
     Churn, Condition, Converge, Detect, FalseDeaths, Join, Memory, MemoryOf, Peers, ScaleKeys,
     SlowLink, Steady,
 };
+pub(crate) use readers::Readers;
 
 /// Compares the costs of chitchat with those of the original, chitchat 0.13 from crates.io.
 ///
@@ -40,6 +42,8 @@ pub(crate) enum Command {
     Turnover(Turnover),
     /// Writes and broadcasts alternate: the time until all nodes have each.
     Broadcast(Broadcasts),
+    /// A node reads JSON values: the CPU time per update with `watch_prefix` and with `watch`.
+    Readers(Readers),
 }
 
 #[derive(Clone, Debug, Subcommand)]
