@@ -195,7 +195,8 @@ impl ChitchatHandle {
 
     /// Sets several keys atomically, and returns how many of them changed.
     ///
-    /// No node observes part of the update. If a key occurs twice, the last value wins.
+    /// No snapshot on any node contains part of the update, although streams report it
+    /// [key by key](PrefixSubscription#batches). If a key occurs twice, the last value wins.
     ///
     /// This is much faster than calling [`set`](Self::set) for each key. It takes a few
     /// microseconds per key on the calling thread, while gossip and other writes continue. Use
@@ -281,7 +282,8 @@ impl ChitchatHandle {
 
     /// Applies a batch of writes atomically, and returns how many keys changed.
     ///
-    /// No node observes part of the batch.
+    /// No snapshot on any node contains part of the batch, although streams report it
+    /// [key by key](PrefixSubscription#batches).
     ///
     /// ```
     /// # use std::time::Duration;
@@ -309,9 +311,9 @@ impl ChitchatHandle {
 
     /// Replaces all of this node's keys that start with `prefix`, and returns how many changed.
     ///
-    /// The update is atomic: no node observes part of it. Keys with the prefix that are missing
-    /// from `key_values` are deleted, except those that store [broadcasts](Self::broadcast).
-    /// Unchanged keys keep their version.
+    /// The update is atomic, like [`set_many`](Self::set_many). Keys with the prefix that are
+    /// missing from `key_values` are deleted, except those that store
+    /// [broadcasts](Self::broadcast). Unchanged keys keep their version.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -496,6 +498,10 @@ impl ChitchatHandle {
     /// The stream includes this node's own changes. Applying the events to the snapshot reproduces
     /// every later snapshot.
     ///
+    /// The keys that a node already has when it appears are reported only in
+    /// [`Event::Joined`](crate::Event::Joined), even if it set them after starting. A batch is
+    /// reported as one event per key.
+    ///
     /// ```
     /// use chitchat::Event;
     /// # #[tokio::main(flavor = "current_thread")]
@@ -508,6 +514,11 @@ impl ChitchatHandle {
     /// # node.shutdown().await?;
     /// while let Some(event) = events.next().await {
     ///     match event {
+    ///         Ok(Event::Joined { state }) => {
+    ///             for (key, value) in state.key_values() {
+    ///                 println!("{}: {key} = {value}", state.id());
+    ///             }
+    ///         }
     ///         Ok(Event::KeySet { id, key, value, .. }) => println!("{id}: {key} = {value}"),
     ///         Ok(event) => println!("{event:?}"),
     ///         Err(lagged) => println!("{lagged}"), // call node.events() again

@@ -35,9 +35,9 @@
 //!     let node = chitchat::spawn(config, transport()?).await?;
 //!
 //!     node.set("shard/42", "ready")?;
-//!     let mut watcher = seed.live_nodes_watcher();
-//!     let snapshot = watcher.wait_for(|snapshot| snapshot.live_nodes().count() == 2).await?;
-//!     for state in snapshot.live_nodes() {
+//!     let mut live = seed.watch(|snapshot| snapshot.live_nodes().count());
+//!     live.wait_for(|count| *count == 2).await?;
+//!     for state in seed.snapshot().live_nodes() {
 //!         println!("{} is alive, with {:?}", state.id(), state.key_values().collect::<Vec<_>>());
 //!     }
 //!

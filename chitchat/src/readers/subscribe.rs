@@ -51,8 +51,8 @@ pub enum KeyEvent {
 /// - When a node joins, there is a [`KeyEvent::Set`] for each of its keys.
 /// - When a node is removed, or replaced by its next generation, there is a [`KeyEvent::Deleted`]
 ///   for each.
-/// - A node that dies or leaves keeps its keys until it is removed. Check the
-///   [snapshot](crate::ChitchatHandle::snapshot) to see whether the owner of a key is alive.
+/// - A node that dies or leaves keeps its keys until it is removed. To follow only the keys of
+///   live nodes, use [`watch_prefix`](crate::ChitchatHandle::watch_prefix).
 ///
 /// Starting from [`with_existing`](Self::with_existing), the changes always lead to the current
 /// snapshot. A slow reader misses no key, but sees only the last of several writes to it. Changes
@@ -60,6 +60,23 @@ pub enum KeyEvent {
 ///
 /// It is also a [`Stream`], which ends when the node stops. A subscription does not keep its node
 /// running. If you do not read it, it keeps an old snapshot in memory.
+///
+/// # Batches
+///
+/// An atomic batch is reported as one change per key, so a copy that you build from the changes
+/// can hold part of it. Whenever [`try_next`](Self::try_next) returns `None`, the changes so far
+/// add up to a snapshot, and include only whole batches. Drain the subscription before you act:
+///
+/// ```no_run
+/// # async fn example(node: chitchat::ChitchatHandle) {
+/// let mut shards = node.subscribe("shard/").with_existing();
+/// while let Some(first) = shards.next().await {
+///     let mut changes = vec![first];
+///     changes.extend(std::iter::from_fn(|| shards.try_next()));
+///     println!("apply these together: {changes:?}");
+/// }
+/// # }
+/// ```
 #[derive(Debug)]
 pub struct PrefixSubscription {
     prefix: Arc<str>,
@@ -119,6 +136,8 @@ impl PrefixSubscription {
     }
 
     /// Returns the next change without waiting, or `None` if none is available.
+    ///
+    /// This never returns `None` in the middle of a [batch](Self#batches).
     pub fn try_next(&mut self) -> Option<KeyEvent> {
         loop {
             if let Some(event) = self.position.changes.find_map(key_event) {

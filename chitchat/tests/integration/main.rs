@@ -15,6 +15,7 @@ mod log;
 mod membership;
 #[cfg(feature = "metrics")]
 mod metrics;
+mod mirror;
 mod placement;
 mod streams;
 #[cfg(feature = "testing")]
