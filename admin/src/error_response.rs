@@ -4,7 +4,8 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
-use chitchat::{BroadcastError, Error, ForgetError, WriteError};
+use chitchat::__internal::explain_value_limit;
+use chitchat::{BroadcastError, ChitchatHandle, Error, ForgetError, WriteError};
 
 use crate::api;
 
@@ -22,6 +23,11 @@ impl ErrorResponse {
 
     pub(crate) fn bad_request(error: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, error)
+    }
+
+    /// Converts the error of a write. For a value that is too large, names the setting to raise.
+    pub(crate) fn of_write(node: &ChitchatHandle, error: Error) -> Self {
+        explain_value_limit(node, &error).map_or_else(|| error.into(), Self::bad_request)
     }
 
     pub(crate) fn internal(error: impl Into<String>) -> Self {

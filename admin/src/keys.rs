@@ -95,11 +95,15 @@ impl Change for Several {
 async fn write<C: Change>(checkup: &Checkup, change: C) -> Result<C::Outcome, ErrorResponse> {
     let node = checkup.node.clone();
     let leases = Arc::clone(&checkup.leases);
-    let Some(store) = checkup.store.clone() else { return Ok(change.apply(&node, &leases)?) };
+    let apply = move |change: &C| {
+        change.apply(&node, &leases).map_err(|error| ErrorResponse::of_write(&node, error))
+    };
+
+    let Some(store) = checkup.store.clone() else { return apply(&change) };
     let through_store = move || {
         let mut applied = Err(ErrorResponse::internal("the key store did not apply the change"));
         let stored = change.store(&*store, &mut || {
-            applied = change.apply(&node, &leases).map_err(Into::into);
+            applied = apply(&change);
             applied.is_ok()
         });
         stored.map_err(|error| {

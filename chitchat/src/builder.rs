@@ -26,6 +26,7 @@ pub struct ChitchatConfigBuilder {
     event_capacity: usize,
     random_seed: Option<u64>,
     tokio_clock: bool,
+    warns_of_value_limit: bool,
 }
 
 /// Converts each item to a string.
@@ -44,6 +45,7 @@ impl ChitchatConfigBuilder {
             event_capacity: 4_096,
             random_seed: None,
             tokio_clock: false,
+            warns_of_value_limit: true,
         }
     }
 
@@ -312,6 +314,15 @@ impl ChitchatConfigBuilder {
         self
     }
 
+    /// Disables the warning that `max_value_len` cannot be reached. Not part of the API.
+    ///
+    /// `chitchat-compat` raises that limit on purpose, so that only the transport's applies.
+    #[doc(hidden)]
+    pub fn __without_value_limit_warning(mut self) -> Self {
+        self.warns_of_value_limit = false;
+        self
+    }
+
     /// Sets how many [events](crate::ChitchatHandle::events) are buffered for slow readers.
     ///
     /// A reader that falls further behind receives [`Lagged`](crate::Lagged). All readers share one
@@ -385,6 +396,7 @@ impl ChitchatConfigBuilder {
             event_capacity: self.event_capacity,
             random_seed: self.random_seed,
             tokio_clock: self.tokio_clock,
+            warns_of_value_limit: self.warns_of_value_limit,
             wall_clock_ms: None,
         })
     }

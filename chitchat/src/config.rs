@@ -55,6 +55,8 @@ pub struct ChitchatConfig {
     pub(crate) event_capacity: usize,
     pub(crate) random_seed: Option<u64>,
     pub(crate) tokio_clock: bool,
+    /// Whether to log a warning at startup if `max_value_len` cannot be reached.
+    pub(crate) warns_of_value_limit: bool,
     /// A simulated Unix time at startup in milliseconds, or `None` to use the host's wall clock.
     pub(crate) wall_clock_ms: Option<u64>,
 }

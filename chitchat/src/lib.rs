@@ -242,6 +242,7 @@ mod synced;
 mod taken_address;
 #[cfg(feature = "testing")]
 pub mod testing;
+mod value_limit;
 
 /// QUIC with a fallback to TLS over TCP.
 #[cfg(feature = "auto")]
@@ -255,6 +256,7 @@ pub mod __internal {
     pub use crate::background::{lookup_host, restart_on_panic, run_blocking, warn_if_hung};
     pub use crate::logging::{Span, fallback_hint};
     pub use crate::seeds::{LookupTrouble, lookup_troubles, mark_remembered_seeds};
+    pub use crate::value_limit::{explain_value_limit, value_limit_warning};
 }
 
 #[doc(hidden)]

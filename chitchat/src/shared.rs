@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::Poll;
 
 use chitchat_protocol::{
-    Changes, ClusterStateSnapshot, Draft, Event, LeaveOutcome, Node, Timestamp, Writes,
+    Changes, ClusterStateSnapshot, Draft, Event, LeaveOutcome, LinkLimits, Node, Timestamp, Writes,
     diff_members,
 };
 use chitchat_transport::TransportStats;
@@ -269,6 +269,11 @@ impl Shared {
         }
     }
 
+    /// Returns the transport's limits, or `None` once it has closed.
+    pub(crate) fn link_limits(&self) -> Option<LinkLimits> {
+        Some(self.transport.upgrade()?.limits())
+    }
+
     fn transport_stats(&self) -> TransportStats {
         match self.transport.upgrade() {
             Some(transport) => transport.stats(),
@@ -431,7 +436,7 @@ mod tests {
     use std::sync::{Barrier, mpsc};
     use std::time::Duration;
 
-    use chitchat_protocol::{Config, LinkLimits};
+    use chitchat_protocol::Config;
     use chitchat_transport::memory::MemorySender;
 
     use super::*;

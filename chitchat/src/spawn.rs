@@ -16,6 +16,7 @@ use crate::error::{CloseReason, ConfigError, SpawnError};
 use crate::handle::ChitchatHandle;
 use crate::link::{Receiver, Sender};
 use crate::shared::Shared;
+use crate::value_limit::value_limit_warning;
 
 /// Starts a node on the given transport, and returns a handle to it.
 ///
@@ -120,6 +121,11 @@ fn create(
         span.in_scope(|| {
             let generation_id = node.id().generation_id;
             tracing::info!(generation_id, listening = ?local_addrs, ?seeds, "node started");
+            if config.warns_of_value_limit
+                && let Some(warning) = value_limit_warning(node.config(), sender.limits())
+            {
+                tracing::warn!("{warning}");
+            }
         });
 
         let weak_sender = Arc::downgrade(&sender);

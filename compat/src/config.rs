@@ -165,6 +165,7 @@ impl Settings {
             .generation_id(self.id.generation_id)
             .reject_future_generations(false)
             .detect_closed_ports(false)
+            .__without_value_limit_warning()
             .listen([*listen].into_iter().chain(ipv4))
             .advertise(can_be_dialled.then_some(advertise))
             .seeds(seeds.iter().filter_map(|seed| usable_seed(seed)))

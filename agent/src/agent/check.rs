@@ -1,5 +1,6 @@
 //! `chitchat agent --check`: shows the effective configuration and where each setting comes from.
 
+use chitchat::__internal::value_limit_warning;
 use serde::Serialize;
 
 use super::credentials;
@@ -21,6 +22,13 @@ pub(super) fn run(config: &Config, json: bool) -> Result<(), Failure> {
     if let Some(warning) = crate::state::check(config)? {
         output::notice(&format!("warning: {warning}"));
     }
+    // This is not among `config.warnings`, because a starting node logs it itself.
+    if let Some(warning) =
+        value_limit_warning(config.node.protocol(), config.transport.link_limits())
+    {
+        output::notice(&format!("warning: {warning}"));
+    }
+
     let rows = rows(config);
     if json {
         return output::json(&rows);

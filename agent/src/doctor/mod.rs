@@ -162,7 +162,9 @@ async fn examine_configuration(
         Err(error) => return findings.add(Level::Fault, "configuration", error),
     };
     findings.add(Level::Good, "configuration", "it is valid");
-    for warning in &config.warnings {
+    let link = config.transport.link_limits();
+    let value_limit = chitchat::__internal::value_limit_warning(config.node.protocol(), link);
+    for warning in config.warnings.iter().chain(&value_limit) {
         findings.add(Level::Warning, "configuration", warning);
     }
     let configured = (config.node.cluster_id(), config.node.node_id());

@@ -34,6 +34,7 @@ mod state_faults;
 mod strangers;
 mod terminal;
 mod unsigned;
+mod value_limit;
 
 /// A temporary folder with room for sockets, whose paths have at most 103 bytes. `TMPDIR` may be
 /// longer.

@@ -24,4 +24,5 @@ mod sweeps;
 mod testing;
 #[cfg(feature = "udp")]
 mod udp;
+mod value_limit;
 mod value_watcher;
