@@ -21,7 +21,9 @@ fn classify(bytes: &[u8]) -> (&'static str, usize) {
     let Content::Gossip(gossip) = &message.content else { return ("rejected", 0) };
     let kind = match (gossip.is_reply, gossip.wants) {
         (true, _) => "reply",
-        (false, 0) => "push",
+        (false, 0) if message.header.echo == 0 => "push",
+        // The third message of an exchange, which echoes the token in the reply.
+        (false, 0) => "follow-up",
         (false, _) => "request",
     };
     let entries: usize = gossip.give.iter().map(|delta| delta.entries.len()).sum();

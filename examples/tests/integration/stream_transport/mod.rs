@@ -5,6 +5,8 @@ mod conformance;
 mod connections;
 #[path = "../../../stream_transport/inspect.rs"]
 mod inspect;
+#[cfg(feature = "testing")]
+mod kinds;
 mod proxy;
 #[path = "../../../stream_transport/websocket/mod.rs"]
 mod websocket;
