@@ -99,11 +99,10 @@
 //! # Custom transports
 //!
 //! A transport carries opaque bytes between nodes. To write one, implement [`transport::Transport`]
-//! or wrap an existing transport. The `chitchat-transport` crate helps with this: its `connections`
-//! module provides dialling, queues, limits and certificate checks for connection-oriented
-//! transports, and its `conformance` module is a test suite for any transport. The
-//! `stream_transport` example gossips over WebSockets on an application's HTTP port, even behind a
-//! proxy.
+//! or wrap an existing transport. Two features help with this, each with a module of the same name
+//! in [`transport`]: `connections` provides dialling, queues and limits for connection-oriented
+//! transports, and `conformance` is a test suite for any transport. The `stream_transport` example
+//! gossips over WebSockets on an application's HTTP port, even behind a proxy.
 //!
 //! If you need to inspect or convert messages, [`Packet`](protocol::wire::Packet) decodes and
 //! encodes them losslessly, and supports serde.
@@ -183,6 +182,10 @@
 //! - `testing`: `chitchat::testing`, which runs a whole cluster in one process and in virtual time,
 //!   for testing your application. Use it only in `[dev-dependencies]`. It enables tokio's
 //!   `test-util` feature, which is why it is not part of `full`.
+//! - `connections`: `chitchat::transport::connections`, for [custom transports](#custom-transports).
+//!   Its certificate checks also need `quic` or `tcp-tls`.
+//! - `conformance`: `chitchat::transport::conformance`, the test suite for custom transports. Use it
+//!   only in `[dev-dependencies]`.
 //!
 //! # Requirements
 //!

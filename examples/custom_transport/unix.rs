@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::{fs, io, time::Duration};
 
 use bytes::Bytes;
-use chitchat_transport::errno::classify;
-use chitchat_transport::{
+use chitchat::transport::errno::classify;
+use chitchat::transport::{
     Destination, EventSink, InboundMessage, Inbox, InboxLimits, OpenError, OpenOptions, ReplyPath,
     SendError, Transport, TransportSender, TransportStats, inbox,
 };

@@ -8,11 +8,11 @@ use std::any::Any;
 use std::net::SocketAddr;
 use std::os::unix::net::UnixDatagram;
 
-use chitchat_test_support::wait::soon;
-use chitchat_transport::conformance::ConformanceFactory;
-use chitchat_transport::{
+use chitchat::transport::conformance::ConformanceFactory;
+use chitchat::transport::{
     AddressFamily, Destination, Inbound, OpenOptions, Transport, TransportReceiver, TransportSender,
 };
+use chitchat_test_support::wait::soon;
 use tempfile::TempDir;
 use unix::UnixTransport;
 
@@ -61,7 +61,7 @@ impl ConformanceFactory for OverUnixSockets {
     }
 }
 
-chitchat_transport::conformance_suite!(|| async { OverUnixSockets::new() });
+chitchat::transport::conformance_suite!(|| async { OverUnixSockets::new() });
 
 fn options(listen: &str) -> OpenOptions {
     OpenOptions::new("c", "n", vec![listen.parse().expect("an address")])

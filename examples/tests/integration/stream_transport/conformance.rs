@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Mutex;
 
 use chitchat::tls::ClusterCa;
-use chitchat_transport::conformance::ConformanceFactory;
+use chitchat::transport::conformance::ConformanceFactory;
 use futures_util::{SinkExt, StreamExt};
 use tokio_tungstenite::tungstenite::Message;
 
@@ -55,7 +55,7 @@ impl ConformanceFactory for OverWebSockets {
     }
 }
 
-chitchat_transport::conformance_suite!(|| async {
+chitchat::transport::conformance_suite!(|| async {
     OverWebSockets {
         ca: ClusterCa::generate("conformance").unwrap(),
         black_holes: Mutex::default(),
