@@ -169,7 +169,7 @@ impl Credentials {
     /// Returns the subjects of the trusted CAs, truncated and escaped, by fingerprint.
     ///
     /// A fingerprint is the first eight bytes of the certificate's SHA-256 hash, as
-    /// `openssl x509 -noout -fingerprint -sha256` prints them.
+    /// `openssl x509 -noout -fingerprint -sha256` prints them. Revoked CAs are omitted.
     #[must_use]
     pub fn trust_anchors(&self) -> &BTreeMap<String, String> {
         &self.generation.trust_anchors

@@ -84,6 +84,9 @@
 //! expired CRL is reported, but stays in use. A CRL that was not signed by its issuer fails closed:
 //! either the CRL or the chain is rejected.
 //!
+//! An intermediate CA can be revoked even if it is among the trusted CAs, provided that its issuer
+//! is among them too.
+//!
 //! # Cryptography
 //!
 //! TLS 1.3 is provided by rustls, and chains are verified by webpki. Session resumption and early

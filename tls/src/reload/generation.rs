@@ -49,7 +49,11 @@ impl Generation {
                 Arc::new(OwnCertificate::new(vec![leaf], &key, &secrets, settings)?)
             }
         };
-        let trust_anchors = loaded.cas.names.iter().chain(&secrets.names).cloned().collect();
+        let anchors = loaded.cas.anchor_infos.iter().chain(&secrets.anchor_infos);
+        let trust_anchors = anchors
+            .filter(|anchor| anchor.is_trusted())
+            .map(|anchor| (anchor.fingerprint.clone(), anchor.subject.clone()))
+            .collect();
         let trust = Arc::new(Trust { cas: loaded.cas.clone(), secrets });
         let resolver = Arc::new(SingleCertAndKey::from(own.certified.clone()));
 

@@ -14,6 +14,7 @@ use crate::provider::Secrets;
 use crate::reload::source::Parsed;
 use crate::secret::{self, SharedSecret};
 use crate::settings::Settings;
+use crate::verify::anchors::AnchorInfo;
 use crate::verify::chain::ChainVerifier;
 use crate::verify::reason::reason;
 use crate::verify::revocation::RevocationListError;
@@ -75,6 +76,8 @@ impl Loaded {
         if has_ca && cas.crl_required && cas.lists.is_empty() {
             return Err(TlsError::NoRevocationList);
         }
+        cas.revoke_anchors(&trust_anchors);
+        warnings.extend(cas.anchor_infos.iter().filter_map(AnchorInfo::warning));
         warnings.extend(settings.template.warning());
         if !secrets.is_empty() && (has_ca || cas.crl_required || !cas.lists.is_empty()) {
             warnings.insert(SECRET_BESIDE_CA.to_owned());

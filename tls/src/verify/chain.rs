@@ -14,6 +14,7 @@ use webpki::{
 
 use crate::error::TlsError;
 use crate::settings::Settings;
+use crate::verify::anchors::{self, AnchorInfo, AnchorStatus};
 use crate::verify::identity::PeerRole;
 use crate::verify::known_chains::KnownChains;
 use crate::verify::known_signatures::Algorithms;
@@ -38,9 +39,10 @@ const CLOCK_ALLOWANCE: Duration = Duration::from_secs(5 * 60);
 pub(crate) struct ChainVerifier {
     pub(crate) provider: Arc<CryptoProvider>,
     pub(crate) algorithms: Algorithms,
+    /// Includes revoked anchors, so that their nodes are reported as revoked rather than unknown.
     pub(crate) anchors: Vec<TrustAnchor<'static>>,
-    /// The fingerprint and subject of each anchor.
-    pub(crate) names: Vec<(String, String)>,
+    /// The name and status of each anchor, in the same order.
+    pub(crate) anchor_infos: Vec<AnchorInfo>,
     pub(crate) lists: RevocationLists,
     /// Whether to reject issuers without a revocation list.
     pub(crate) crl_required: bool,
@@ -51,19 +53,23 @@ pub(crate) struct ChainVerifier {
 impl ChainVerifier {
     /// Trusts these CAs, and neither has nor requires revocation lists.
     pub(crate) fn new(cas: &[CertificateDer<'_>], settings: &Settings) -> Result<Self, TlsError> {
-        let (mut anchors, mut names) = (Vec::new(), Vec::new());
+        let mut anchors = Vec::new();
+        let mut anchor_infos = Vec::new();
         for ca in cas {
             let anchor = webpki::anchor_from_trusted_cert(ca)
                 .map_err(|error| TlsError::bad_certificate("a trusted CA", reason(&error)))?;
             anchors.push(anchor.to_owned());
-            let fingerprint = fingerprint(settings.suite.common.hash_provider, ca);
-            names.push((fingerprint, subject(ca).unwrap_or_default()));
+            anchor_infos.push(AnchorInfo {
+                fingerprint: fingerprint(settings.suite.common.hash_provider, ca),
+                subject: subject(ca).unwrap_or_default(),
+                status: AnchorStatus::Trusted,
+            });
         }
         Ok(ChainVerifier {
             provider: settings.provider.clone(),
             algorithms: Algorithms::new(&settings.provider),
             anchors,
-            names,
+            anchor_infos,
             lists: RevocationLists::default(),
             crl_required: false,
             known: KnownChains::new(settings.suite.common.hash_provider),
@@ -72,6 +78,28 @@ impl ChainVerifier {
 
     pub(crate) fn add_list(&mut self, der: &[u8]) -> Result<(), RevocationListError> {
         self.lists.add(der, &self.anchors, &self.provider)
+    }
+
+    /// Applies the revocation lists to the anchors themselves.
+    ///
+    /// Call it after adding the last list, with the same `cas` as for [`new`](Self::new).
+    pub(crate) fn revoke_anchors(&mut self, cas: &[CertificateDer<'_>]) {
+        if self.lists.is_empty() {
+            return;
+        }
+
+        let statuses = anchors::statuses(cas, &self.anchors, &self.lists, &self.provider);
+        for (info, status) in self.anchor_infos.iter_mut().zip(statuses) {
+            info.status = status;
+        }
+    }
+
+    /// Looks up an anchor, and returns `None` if it is revoked.
+    ///
+    /// A renewed or cross-signed CA has several equal anchors, of which one trusted is enough.
+    fn trusted_anchor(&self, anchor: &TrustAnchor<'_>) -> Option<&AnchorInfo> {
+        let mut all = self.anchors.iter().zip(&self.anchor_infos);
+        all.find(|(other, info)| *other == anchor && info.is_trusted()).map(|(_, info)| info)
     }
 
     /// Verifies a chain, and returns when the first of its certificates expires.
@@ -143,9 +171,7 @@ impl ChainVerifier {
         ends.into_iter().find_map(|validity| {
             let end = unix_time(validity.not_after);
             let path = self.path(&end_entity, intermediates, PeerRole::Dialler, end, None).ok()?;
-            let anchor = path.anchor();
-            let (fingerprint, _) = &self.names[self.anchors.iter().position(|it| it == anchor)?];
-            Some((&**fingerprint, validity))
+            Some((&*self.trusted_anchor(path.anchor())?.fingerprint, validity))
         })
     }
 
@@ -161,6 +187,13 @@ impl ChainVerifier {
         if intermediates.len() > MAX_INTERMEDIATES {
             return Err(Error::MaximumPathDepthExceeded);
         }
+
+        // If this fails, webpki goes on to look for another path.
+        let check_revocation = |path: &VerifiedPath<'_>| {
+            let is_revoked = self.trusted_anchor(path.anchor()).is_none()
+                || (revocation.is_some() && self.lists.revokes(path, &self.provider));
+            if is_revoked { Err(Error::CertRevoked) } else { Ok(()) }
+        };
         end_entity.verify_for_usage(
             &self.algorithms.all(),
             &self.anchors,
@@ -168,10 +201,7 @@ impl ChainVerifier {
             now,
             usage(role),
             revocation,
-            Some(&|path| match revocation {
-                Some(_) if self.lists.revokes(path, &self.provider) => Err(Error::CertRevoked),
-                _ => Ok(()),
-            }),
+            Some(&check_revocation),
         )
     }
 }

@@ -1,6 +1,7 @@
 //! Decides whether a certificate chain is trusted, and explains why not.
 
 pub(crate) mod algorithm;
+pub(crate) mod anchors;
 pub(crate) mod chain;
 pub(crate) mod chain_error;
 pub(crate) mod common_keys;

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{SubjectPublicKeyInfoDer, TrustAnchor};
-use webpki::{CertRevocationList, OwnedCertRevocationList, RawPublicKeyEntity, VerifiedPath};
+use webpki::{CertRevocationList, OwnedCertRevocationList, VerifiedPath};
 use x509_parser::extensions::ParsedExtension;
 use x509_parser::num_bigint::BigUint;
 use x509_parser::prelude::FromDer as _;
@@ -13,7 +13,7 @@ use x509_parser::prelude::FromDer as _;
 use crate::error::debug_is_message;
 use crate::verify::algorithm;
 use crate::verify::reason::reason;
-use crate::verify::x509::system_time;
+use crate::verify::x509::{is_valid_signature, system_time};
 
 /// Information about a revocation list.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -108,12 +108,26 @@ impl RevocationLists {
         let issuer_keys = path.intermediate_certificates().map(|ca| ca.subject_public_key_info());
         let issuer_keys = issuer_keys.chain([webpki::spki_for_anchor(path.anchor())]);
         certificates.zip(issuer_keys).any(|(certificate, issuer_key)| {
-            self.lists.iter().any(|list| {
-                list.crl.issuer() == certificate.issuer()
-                    && matches!(list.crl.find_serial(certificate.serial()), Ok(Some(_)))
-                    && list.is_signed_by(&issuer_key, provider)
-            })
+            self.is_revoked(certificate.issuer(), certificate.serial(), &issuer_key, provider)
         })
+    }
+
+    /// Returns whether the issuer with this name and key has revoked a serial number.
+    pub(crate) fn is_revoked(
+        &self,
+        issuer_name: &[u8],
+        serial: &[u8],
+        issuer_key: &SubjectPublicKeyInfoDer<'_>,
+        provider: &CryptoProvider,
+    ) -> bool {
+        self.lists.iter().any(|list| {
+            list.contains(issuer_name, serial) && list.is_signed_by(issuer_key, provider)
+        })
+    }
+
+    /// Returns whether a list under this name has a serial number, without checking who signed it.
+    pub(crate) fn is_listed(&self, issuer_name: &[u8], serial: &[u8]) -> bool {
+        self.lists.iter().any(|list| list.contains(issuer_name, serial))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -223,6 +237,10 @@ impl List {
         Ok(list)
     }
 
+    fn contains(&self, issuer_name: &[u8], serial: &[u8]) -> bool {
+        self.crl.issuer() == issuer_name && matches!(self.crl.find_serial(serial), Ok(Some(_)))
+    }
+
     fn same_name_and_scope(&self, other: &List) -> bool {
         self.crl.issuer() == other.crl.issuer()
             && self.crl.issuing_distribution_point() == other.crl.issuing_distribution_point()
@@ -252,10 +270,7 @@ impl List {
     }
 
     fn is_signed_by(&self, key: &SubjectPublicKeyInfoDer<'_>, provider: &CryptoProvider) -> bool {
-        let Ok(key) = RawPublicKeyEntity::try_from(key) else { return false };
-        provider.signature_verification_algorithms.all.iter().any(|algorithm| {
-            key.verify_signature(*algorithm, &self.signed, &self.signature).is_ok()
-        })
+        is_valid_signature(key, &self.signed, &self.signature, provider)
     }
 }
 

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use rustls::pki_types::UnixTime;
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{SubjectPublicKeyInfoDer, UnixTime};
+use webpki::RawPublicKeyEntity;
 use x509_parser::extensions::GeneralName;
-use x509_parser::prelude::{ASN1Time, X509Name};
+use x509_parser::prelude::{ASN1Time, X509Certificate, X509Name};
 
 use crate::escape::shown_san;
 use crate::name::dns;
@@ -19,6 +21,24 @@ const MAX_SUBJECT: usize = 64;
 /// Maximum length of a distinguished name that is formatted, in bytes. Ordinary names are far
 /// shorter, and formatting a much longer one from a stranger could block a thread.
 const MAX_NAME_LEN: usize = 1024;
+
+/// Parses a certificate without verifying it.
+pub(crate) fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
+    let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
+    Some(certificate)
+}
+
+/// Returns whether `key` has signed `message`, with any algorithm that the provider supports.
+pub(crate) fn is_valid_signature(
+    key: &SubjectPublicKeyInfoDer<'_>,
+    message: &[u8],
+    signature: &[u8],
+    provider: &CryptoProvider,
+) -> bool {
+    let Ok(key) = RawPublicKeyEntity::try_from(key) else { return false };
+    let algorithms = provider.signature_verification_algorithms.all;
+    algorithms.iter().any(|algorithm| key.verify_signature(*algorithm, message, signature).is_ok())
+}
 
 /// The validity of a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,0 +1,178 @@
+//! Checks the trust anchors, which are the certificates in a node's CA file.
+//!
+//! webpki trusts every anchor unconditionally. But a CA file often contains a whole chain, and a
+//! root must still be able to revoke the intermediate CAs next to it. So this module works out
+//! which anchors issued which, and applies the revocation lists to that hierarchy.
+//!
+//! Only a revocation withdraws trust. An anchor's dates and extensions are not enforced, and it
+//! needs no list from its issuer, because running clusters may depend on such an anchor.
+
+use std::collections::BTreeSet;
+
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{CertificateDer, TrustAnchor};
+use x509_parser::prelude::X509Certificate;
+
+use crate::der;
+use crate::verify::revocation::RevocationLists;
+use crate::verify::x509::{is_valid_signature, parse};
+
+/// The effect of the revocation lists on an anchor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AnchorStatus {
+    Trusted,
+    /// A list names the anchor, but no other anchor can be verified as its issuer. Anyone could
+    /// have written that list, so the anchor stays trusted.
+    UnverifiedRevocation,
+    /// Its issuer has revoked it, or is itself revoked.
+    Revoked,
+}
+
+/// The name and status of an anchor.
+#[derive(Debug)]
+pub(crate) struct AnchorInfo {
+    pub(crate) fingerprint: String,
+    /// Truncated and escaped for logs.
+    pub(crate) subject: String,
+    pub(crate) status: AnchorStatus,
+}
+
+impl AnchorInfo {
+    pub(crate) fn is_trusted(&self) -> bool {
+        self.status != AnchorStatus::Revoked
+    }
+
+    /// Returns a warning if a revocation list affects this anchor.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let AnchorInfo { fingerprint, subject, status } = self;
+        match status {
+            AnchorStatus::Trusted => None,
+            AnchorStatus::UnverifiedRevocation => Some(format!(
+                "a revocation list names the CA certificate {subject} ({fingerprint}), but it \
+                 stays trusted, because its issuer cannot be verified; remove it from the trusted \
+                 CAs, or add its issuer"
+            )),
+            // Issuers drop expired certificates from their lists, which would restore the trust.
+            AnchorStatus::Revoked => Some(format!(
+                "the CA certificate {subject} ({fingerprint}) is ignored, because it or a CA above \
+                 it is revoked; remove it from the trusted CAs"
+            )),
+        }
+    }
+}
+
+/// Returns the status of each anchor. `certificates` and `anchors` are in the same order.
+pub(crate) fn statuses(
+    certificates: &[CertificateDer<'_>],
+    anchors: &[TrustAnchor<'_>],
+    lists: &RevocationLists,
+    provider: &CryptoProvider,
+) -> Vec<AnchorStatus> {
+    let link = |(certificate, anchor): (&CertificateDer<'_>, _)| {
+        Link::find(&parse(certificate)?, anchor, anchors, lists, provider)
+    };
+    let links = certificates.iter().zip(anchors).map(link).map(Option::unwrap_or_default);
+    let hierarchy = Hierarchy { links: links.collect() };
+    let trusted = hierarchy.trusted();
+
+    let status = |(index, link): (usize, &Link)| {
+        if !trusted.contains(&index) {
+            AnchorStatus::Revoked
+        } else if link.is_listed && link.issuers.is_empty() {
+            AnchorStatus::UnverifiedRevocation
+        } else {
+            AnchorStatus::Trusted
+        }
+    };
+    hierarchy.links.iter().enumerate().map(status).collect()
+}
+
+/// An anchor's relation to the CA that issued it.
+#[derive(Default)]
+struct Link {
+    /// The anchors of that CA, by index. A renewed or cross-signed CA can have several.
+    issuers: Vec<usize>,
+    /// Whether a list under the issuer's name has the anchor's serial number, whoever signed it.
+    is_listed: bool,
+    /// Whether the issuer has signed such a list.
+    is_revoked: bool,
+}
+
+impl Link {
+    /// Looks for the issuer of `anchor` among `anchors`. Returns `None` if it is self-signed.
+    ///
+    /// A root cannot revoke itself: simple CAs reuse the root's serial number for a node, and
+    /// revoking that node must not remove all others.
+    fn find(
+        certificate: &X509Certificate<'_>,
+        anchor: &TrustAnchor<'_>,
+        anchors: &[TrustAnchor<'_>],
+        lists: &RevocationLists,
+        provider: &CryptoProvider,
+    ) -> Option<Link> {
+        // webpki keeps names without their outer tag and length.
+        let issuer_name = der::values(certificate.issuer().as_raw()).first()?.data;
+        let signed = certificate.tbs_certificate.as_ref();
+        let signature = &certificate.signature_value.data;
+        let is_issuer = |ca: &TrustAnchor<'_>| {
+            *ca.subject == *issuer_name
+                && is_valid_signature(&webpki::spki_for_anchor(ca), signed, signature, provider)
+        };
+        if is_issuer(anchor) {
+            return None;
+        }
+
+        let issuers: Vec<usize> =
+            (0..anchors.len()).filter(|&index| is_issuer(&anchors[index])).collect();
+        let serial = certificate.raw_serial();
+        let is_revoked = issuers.iter().any(|&index| {
+            let issuer_key = webpki::spki_for_anchor(&anchors[index]);
+            lists.is_revoked(issuer_name, serial, &issuer_key, provider)
+        });
+        Some(Link { issuers, is_listed: lists.is_listed(issuer_name, serial), is_revoked })
+    }
+}
+
+/// Which anchors issued which, by index. CAs that cross-sign each other form cycles.
+struct Hierarchy {
+    links: Vec<Link>,
+}
+
+impl Hierarchy {
+    /// Returns the anchors that can be reached from the top without passing a revoked one.
+    ///
+    /// Every anchor is at or below the top, so all are trusted unless one is revoked.
+    fn trusted(&self) -> BTreeSet<usize> {
+        let all = 0..self.links.len();
+        let ancestors: Vec<_> = all.clone().map(|anchor| self.ancestors(anchor)).collect();
+        // An anchor is at the top if nothing is above it, apart from a cycle that it is part of.
+        let is_at_top = |anchor: &usize| {
+            ancestors[*anchor].iter().all(|&ancestor| ancestors[ancestor].contains(anchor))
+        };
+
+        let mut trusted = BTreeSet::new();
+        let mut pending: Vec<usize> = all.clone().filter(is_at_top).collect();
+        while let Some(anchor) = pending.pop() {
+            if self.links[anchor].is_revoked || trusted.contains(&anchor) {
+                continue;
+            }
+            trusted.insert(anchor);
+            pending
+                .extend(all.clone().filter(|&other| self.links[other].issuers.contains(&anchor)));
+        }
+        trusted
+    }
+
+    /// Returns an anchor's issuers, their issuers, and so on.
+    fn ancestors(&self, anchor: usize) -> BTreeSet<usize> {
+        let mut ancestors = BTreeSet::new();
+        let mut pending = self.links[anchor].issuers.clone();
+        while let Some(issuer) = pending.pop() {
+            let is_new = ancestors.insert(issuer);
+            if is_new {
+                pending.extend(&self.links[issuer].issuers);
+            }
+        }
+        ancestors
+    }
+}

@@ -1,0 +1,242 @@
+//! CA files that contain more than roots: intermediate CAs, cross-signed CAs and nodes.
+
+use std::time::Duration;
+
+use chitchat_notary::NotaryError;
+use chitchat_tls::{
+    CaOptions, ClusterCa, NodeCertificate, NodeTls, PeerRole, RevocationList,
+    RevocationListOptions, TlsConfig, TlsError, TlsMaterial,
+};
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+
+use crate::common::{Handshake, ca, days_ago, now};
+
+/// A name and a key, for which any number of certificates can be issued.
+struct Party {
+    params: CertificateParams,
+    key: KeyPair,
+}
+
+impl Party {
+    fn new(name: &str) -> Party {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        Party { params, key: KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap() }
+    }
+
+    /// Returns a CA whose nodes send no intermediate certificates.
+    fn signed_by(&self, issuer: &Party, serial: u64) -> ClusterCa {
+        let mut params = self.params.clone();
+        params.serial_number = Some(serial.into());
+        let issuer = Issuer::from_params(&issuer.params, &issuer.key);
+        let pem = params.signed_by(&self.key, &issuer).unwrap().pem();
+        ClusterCa::from_pem("c", &pem, &self.key.serialize_pem(), CaOptions::default()).unwrap()
+    }
+
+    fn self_signed(&self) -> ClusterCa {
+        self.signed_by(self, 1)
+    }
+}
+
+fn below(issuer: &ClusterCa) -> ClusterCa {
+    issuer.intermediate(CaOptions::default()).unwrap()
+}
+
+fn revocation(issuer: &ClusterCa, revoked: &ClusterCa) -> RevocationList {
+    issuer.revoke_with(&[], RevocationListOptions::default().serials([revoked.serial()])).unwrap()
+}
+
+fn material(own: &NodeCertificate, file: &[&ClusterCa], lists: &[&RevocationList]) -> TlsMaterial {
+    let anchors = file.iter().map(|ca| ca.certificate().clone()).collect();
+    let crls = lists.iter().map(|list| list.der().clone()).collect();
+    TlsMaterial::new(anchors, own.chain().to_vec(), own.private_key()).with_crls(crls)
+}
+
+/// The credentials of node "us", whose certificate is from the first CA of the file.
+fn config(file: &[&ClusterCa], lists: &[&RevocationList]) -> TlsConfig {
+    TlsConfig::builder().der(material(&file[0].issue("us").unwrap(), file, lists)).build().unwrap()
+}
+
+/// Whether a peer is accepted or revoked. Neither its role nor the chain that it sends may matter.
+#[track_caller]
+fn accepts(us: &NodeTls, peer: &NodeCertificate) -> bool {
+    let mut verdicts = Vec::new();
+    for len in 1..=peer.chain().len() {
+        for role in [PeerRole::Dialler, PeerRole::Listener] {
+            let verdict = us.current().authorize(&peer.chain()[..len], role, now(), None);
+            verdicts.push(verdict.map_or_else(|error| error.kind(), |_| "accepted"));
+        }
+    }
+    verdicts.dedup();
+    assert!(matches!(verdicts[..], ["accepted" | "revoked"]), "{verdicts:?}");
+    verdicts == ["accepted"]
+}
+
+/// For each CA of the file, whether its nodes are accepted. The file's order may not matter.
+#[track_caller]
+fn accepted<const N: usize>(file: [&ClusterCa; N], lists: &[&RevocationList]) -> [bool; N] {
+    let mut reversed = file;
+    reversed.reverse();
+    let [forwards, backwards] = [file, reversed].map(|order| {
+        let us = config(&order, lists).bind_unchecked("c", "us").unwrap();
+        file.map(|ca| accepts(&us, &ca.issue("peer").unwrap()))
+    });
+    assert_eq!(forwards, backwards);
+    forwards
+}
+
+#[track_caller]
+fn assert_one_warning(config: &TlsConfig, expected: &str) {
+    let warnings = config.warnings();
+    assert!(matches!(&warnings[..], [only] if only.contains(expected)), "{warnings:?}");
+}
+
+#[test]
+fn a_revoked_ca_in_the_ca_file_is_dropped_with_the_cas_below_it() {
+    let root = ca();
+    let [east, west] = [below(&root), below(&root)];
+    let rack = below(&west);
+    let file = [&root, &east, &west, &rack];
+    assert_eq!(accepted(file, &[]), [true; 4]);
+    assert_eq!(accepted(file, &[&root.revoke(&[]).unwrap()]), [true; 4]);
+    assert_eq!(accepted(file, &[&revocation(&west, &rack)]), [true, true, true, false]);
+
+    let list = revocation(&root, &west);
+    assert_eq!(accepted(file, &[&list]), [true, true, false, false]);
+    assert_eq!(accepted(file, &[&list, &west.revoke(&[]).unwrap()]), [true, true, false, false]);
+    assert_eq!(accepted([&root, &west, &west], &[&list]), [true, false, false]);
+    assert_eq!(accepted([&west, &rack], &[&revocation(&west, &rack)]), [true, false]);
+}
+
+#[test]
+fn an_outdated_list_still_revokes_exactly_the_cas_that_it_names() {
+    let root = ca();
+    let [east, west] = [below(&root), below(&root)];
+    let outdated = RevocationListOptions::default().updates(days_ago(9), days_ago(2));
+    let list = root.revoke_with(&[], outdated.serials([west.serial()])).unwrap();
+    assert_eq!(accepted([&root, &east, &west], &[&list]), [true, true, false]);
+}
+
+#[test]
+fn a_reload_applies_the_revocation_to_known_peers_and_relayed_credentials() {
+    let root = ca();
+    let west = below(&root);
+    let file = [&root, &west];
+    let own = root.issue("us").unwrap();
+    let config = config(&file, &[]);
+    let us = config.bind("c", "us").unwrap();
+    let notary = us.notary().unwrap();
+
+    let certificate = west.issue("peer").unwrap();
+    let peer = certificate.tls_config().unwrap().bind("c", "peer").unwrap();
+    let credential = peer.notary().unwrap().issue(b"claim").unwrap();
+    let admit = || notary.admit("peer", b"claim", &credential, Duration::ZERO);
+    assert!(accepts(&us, &certificate) && admit().is_ok());
+    assert!(Handshake::between(&peer, &us).succeeded());
+
+    config.update(material(&own, &file, &[&revocation(&root, &west)])).unwrap();
+    assert!(!accepts(&us, &certificate));
+    assert!(Handshake::between(&peer, &us).server.is_err());
+    assert!(Handshake::between(&us, &peer).client.is_err());
+    // The relaying node may not have the list yet, so this must not count as a forgery.
+    assert!(matches!(admit(), Err(NotaryError::Untrusted { .. })));
+    assert_eq!(us.current().trust_anchors().len(), 1);
+    assert_one_warning(&config, "is revoked; remove it");
+
+    config.update(material(&own, &file, &[])).unwrap();
+    assert!(accepts(&us, &certificate) && config.warnings().is_empty());
+}
+
+#[test]
+fn a_node_of_the_revoked_ca_loads_the_list_but_does_not_start_with_it() {
+    let [root, west] = ["root", "west"].map(Party::new);
+    let [west, root] = [west.signed_by(&root, 2), root.self_signed()];
+    let own = west.issue("us").unwrap();
+    let config = TlsConfig::builder().der(material(&own, &[&root, &west], &[])).build().unwrap();
+    let us = config.bind("c", "us").unwrap();
+
+    config.update(material(&own, &[&root, &west], &[&revocation(&root, &west)])).unwrap();
+    assert!(!accepts(&us, &west.issue("peer").unwrap()));
+    assert!(config.bind("c", "us").unwrap_err().to_string().contains("has been revoked"));
+}
+
+#[test]
+fn a_ca_stays_trusted_while_one_of_its_certificates_is() {
+    let [old, new, west, rack] = ["old", "new", "west", "rack"].map(Party::new);
+    let [old_root, new_root] = [old.self_signed(), new.self_signed()];
+    let revoked = west.signed_by(&old, 2);
+    let rack = rack.signed_by(&west, 5);
+    let list = revocation(&old_root, &revoked);
+
+    let cross_signed = west.signed_by(&new, 2);
+    for other in [&cross_signed, &west.signed_by(&old, 3), &west.self_signed()] {
+        let file = [&revoked, other, &rack, &old_root, &new_root];
+        assert_eq!(accepted(file, &[&list]), [true; 5]);
+        let us = config(&file, &[&list]).bind("c", "us").unwrap().current();
+        assert!(us.trust_anchors().contains_key(us.issuer().unwrap()));
+    }
+
+    let file = [&revoked, &cross_signed, &rack, &old_root, &new_root];
+    let both = [&list, &revocation(&new_root, &cross_signed)];
+    assert_eq!(accepted(file, &both), [false, false, false, true, true]);
+
+    // The peer may also supply the valid certificate.
+    let us = config(&[&old_root, &new_root, &revoked], &[&list]).bind("c", "us").unwrap();
+    let mut chain = revoked.issue("peer").unwrap().chain().to_vec();
+    chain.push(cross_signed.certificate().clone());
+    us.current().authorize(&chain, PeerRole::Dialler, now(), None).unwrap();
+}
+
+#[test]
+fn cas_that_sign_each_other_are_trusted_unless_they_depend_on_a_revoked_one() {
+    let [root, a, b] = ["root", "a", "b"].map(Party::new);
+    let [a_by_b, b_by_a] = [a.signed_by(&b, 2), b.signed_by(&a, 3)];
+    assert_eq!(accepted([&a_by_b, &b_by_a], &[&a_by_b.revoke(&[]).unwrap()]), [true, true]);
+    assert_eq!(accepted([&a_by_b, &b_by_a], &[&revocation(&a_by_b, &b_by_a)]), [true, false]);
+
+    let a_by_root = a.signed_by(&root, 4);
+    let root = root.self_signed();
+    let file = [&root, &a_by_root, &a_by_b, &b_by_a];
+    assert_eq!(accepted(file, &[&root.revoke(&[]).unwrap()]), [true; 4]);
+    assert_eq!(accepted(file, &[&revocation(&root, &a_by_root)]), [true, false, false, false]);
+}
+
+#[test]
+fn only_the_issuer_can_revoke_a_ca() {
+    let named = || ClusterCa::generate_with("c", CaOptions::default().common_name("CA")).unwrap();
+    let [root, namesake] = [named(), named()];
+    let [east, west] = [below(&root), below(&root)];
+    let file = [&root, &namesake, &east, &west];
+    for (signer, target) in [(&namesake, &west), (&east, &west), (&west, &root), (&root, &root)] {
+        let list = revocation(signer, target);
+        assert_eq!(accepted(file, &[&list]), [true; 4]);
+        assert!(config(&file, &[&list]).warnings().is_empty());
+    }
+    assert_eq!(accepted(file, &[&revocation(&root, &west)]), [true, true, true, false]);
+
+    let forged = revocation(&namesake, &west);
+    let material = material(&root.issue("us").unwrap(), &[&root, &west], &[&forged]);
+    assert!(matches!(TlsConfig::builder().der(material).build(), Err(TlsError::RevocationList(_))));
+}
+
+#[test]
+fn a_list_from_outside_the_ca_file_revokes_no_ca_and_causes_a_warning() {
+    let root = ca();
+    let west = below(&root);
+    let list = revocation(&root, &west);
+    assert_eq!(accepted([&west], &[&list]), [true]);
+    assert_one_warning(&config(&[&west], &[&list]), "stays trusted");
+    assert!(config(&[&west], &[&root.revoke(&[]).unwrap()]).warnings().is_empty());
+}
+
+#[test]
+fn a_ca_in_the_ca_file_may_expire_and_needs_no_list_from_its_issuer() {
+    let root = ca();
+    let west = root.intermediate(CaOptions::default().validity(days_ago(9), days_ago(2))).unwrap();
+    let list = west.revoke(&[]).unwrap();
+    let material = material(&west.issue("us").unwrap(), &[&root, &west], &[&list]);
+    let config = TlsConfig::builder().der(material).crl_required(true).build().unwrap();
+    assert!(accepts(&config.bind("c", "us").unwrap(), &west.issue("peer").unwrap()));
+    assert!(config.not_after() > now());
+}
