@@ -42,6 +42,21 @@ impl Host {
     }
 }
 
+#[test]
+fn the_log_the_check_and_the_doctor_warn_about_a_node_in_the_ca_file() {
+    const WARNING: &str = "can issue a certificate for any node";
+    let host = Host::new("listen = '127.0.0.1:0'", IssueOptions::new("a"));
+    let read = |name| std::fs::read(host.path().join(name)).expect("it exists");
+    let both = [read("ca.pem"), read("cert.pem")].concat();
+    std::fs::write(host.path().join("ca.pem"), both).expect("written");
+
+    assert_found(&host.findings(), &["warning certificate", WARNING]);
+    let config = host.path().join("chitchat.toml");
+    let checked = run(chitchat(["agent", "--check", "--config"]).arg(&config));
+    assert!(checked.code == Some(0) && checked.err.contains(WARNING), "{checked:?}");
+    Running::start(chitchat(["agent", "--config"]).arg(&config)).log_line(WARNING);
+}
+
 /// Faults and warnings, one per line.
 pub(crate) fn findings(args: &[&str]) -> String {
     let ended = run(chitchat(["doctor", "--json"]).args(args));

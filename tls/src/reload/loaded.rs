@@ -14,7 +14,7 @@ use crate::provider::Secrets;
 use crate::reload::source::Parsed;
 use crate::secret::{self, SharedSecret};
 use crate::settings::Settings;
-use crate::verify::anchors::AnchorInfo;
+use crate::verify::anchors::{AnchorInfo, non_ca_warning};
 use crate::verify::chain::ChainVerifier;
 use crate::verify::reason::reason;
 use crate::verify::revocation::RevocationListError;
@@ -78,6 +78,7 @@ impl Loaded {
         }
         cas.revoke_anchors(&trust_anchors);
         warnings.extend(cas.anchor_infos.iter().filter_map(AnchorInfo::warning));
+        warnings.extend(non_ca_warning(&trust_anchors));
         warnings.extend(settings.template.warning());
         if !secrets.is_empty() && (has_ca || cas.crl_required || !cas.lists.is_empty()) {
             warnings.insert(SECRET_BESIDE_CA.to_owned());

@@ -11,11 +11,14 @@ use std::collections::BTreeSet;
 
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, TrustAnchor};
-use x509_parser::prelude::X509Certificate;
+use x509_parser::prelude::{X509Certificate, X509Version};
 
 use crate::der;
 use crate::verify::revocation::RevocationLists;
-use crate::verify::x509::{is_valid_signature, parse};
+use crate::verify::x509::{is_valid_signature, parse, shown_name};
+
+/// The maximum number of certificates that one warning names. A file may list every node.
+const MAX_NAMED: usize = 3;
 
 /// The effect of the revocation lists on an anchor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +62,38 @@ impl AnchorInfo {
             )),
         }
     }
+}
+
+/// Returns a warning if any anchors were not meant to issue certificates, since they now can.
+pub(crate) fn non_ca_warning(certificates: &[CertificateDer<'_>]) -> Option<String> {
+    let subjects: Vec<String> = certificates
+        .iter()
+        .filter_map(|certificate| parse(certificate))
+        .filter(|certificate| !is_ca(certificate))
+        .map(|certificate| format!("\"{}\"", shown_name(certificate.subject())))
+        .collect();
+
+    let names = match subjects.len() {
+        0 => return None,
+        1..=MAX_NAMED => subjects.join(", "),
+        count => format!("{} and {} more", subjects[..MAX_NAMED].join(", "), count - MAX_NAMED),
+    };
+    Some(format!(
+        "the trusted CAs include certificates that are not marked as a CA ({names}), and anyone \
+         with the key of one can issue a certificate for any node; issue the nodes' certificates \
+         from a CA, and trust only that"
+    ))
+}
+
+/// Returns whether a certificate says that it may issue others.
+fn is_ca(certificate: &X509Certificate<'_>) -> bool {
+    // Version 1 has no extensions, so its roots cannot be marked.
+    if certificate.version() == X509Version::V1 {
+        return certificate.subject() == certificate.issuer();
+    }
+
+    let key_usage = certificate.key_usage().ok().flatten();
+    certificate.is_ca() && key_usage.is_none_or(|usage| usage.value.key_cert_sign())
 }
 
 /// Returns the status of each anchor. `certificates` and `anchors` are in the same order.

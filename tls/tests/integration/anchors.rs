@@ -240,3 +240,18 @@ fn a_ca_in_the_ca_file_may_expire_and_needs_no_list_from_its_issuer() {
     assert!(accepts(&config.bind("c", "us").unwrap(), &west.issue("peer").unwrap()));
     assert!(config.not_after() > now());
 }
+
+#[test]
+fn a_trusted_certificate_that_is_no_ca_works_and_causes_one_warning() {
+    let [mut denied, mut unmarked, mut wrong_usage] = ["n", "n", "n"].map(Party::new);
+    denied.params.is_ca = IsCa::ExplicitNoCa;
+    unmarked.params.is_ca = IsCa::NoCa;
+    wrong_usage.params.key_usages = vec![rcgen::KeyUsagePurpose::DigitalSignature];
+
+    for party in [denied, unmarked, wrong_usage] {
+        let node = party.self_signed();
+        assert_eq!(accepted([&node], &[]), [true]);
+        assert_one_warning(&config(&[&ca(), &node], &[]), "not marked as a CA (\"CN=n\")");
+        assert_one_warning(&config(&[&node; 5], &[]), "and 2 more");
+    }
+}
