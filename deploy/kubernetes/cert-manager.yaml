@@ -1,5 +1,6 @@
 # Three nodes over QUIC with mutual TLS. cert-manager's CSI driver issues a certificate for each pod
 # (https://cert-manager.io/docs/usage/csi-driver/). Create an Issuer `gossip-ca` with your CA first.
+# If cert-manager also renews that CA, keep its key with `privateKey: { rotationPolicy: Never }`.
 apiVersion: v1
 kind: Service
 metadata:

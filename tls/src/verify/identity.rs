@@ -67,9 +67,10 @@ pub enum IdentityError {
         /// The name in the certificate.
         san: Option<Arc<str>>,
     },
-    /// A signature in the chain is wrong.
+    /// A signature in the chain is wrong, usually because a CA has a new key under its old name.
     #[error(
-        "a signature in the chain of the certificate{} is invalid ({reason}); issue a new one",
+        "a signature in the chain of the certificate{} is invalid ({reason}); if its CA has a new \
+         key, trust both the old and the new CA on all nodes, and otherwise reissue it",
         named(.san)
     )]
     BadSignature {

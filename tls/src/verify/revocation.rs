@@ -49,7 +49,8 @@ pub enum RevocationListError {
     /// The list names a trusted CA as issuer, but that CA has not signed it.
     #[error(
         "the revocation list of {issuer} is not signed by a trusted CA of that name; fetch it \
-         again, or remove it if that CA's key is no longer trusted"
+         again, trust the new CA too if it has a new key, or remove the list if its key is no \
+         longer trusted"
     )]
     NotSigned {
         /// The named issuer.

@@ -255,3 +255,18 @@ fn a_trusted_certificate_that_is_no_ca_works_and_causes_one_warning() {
         assert_one_warning(&config(&[&node; 5], &[]), "and 2 more");
     }
 }
+
+#[test]
+fn the_advice_for_a_ca_with_a_new_key_is_to_trust_both() {
+    let old = Party::new("CA").self_signed();
+    let us = config(&[&old], &[]).bind("c", "us").unwrap();
+
+    for algorithm in [&rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_ED25519] {
+        let key = KeyPair::generate_for(algorithm).unwrap();
+        let new = Party { key, ..Party::new("CA") }.self_signed();
+        let error = us.authorize_client(new.issue("peer").unwrap().chain()).unwrap_err();
+        assert_eq!(error.kind(), "bad_signature");
+        assert!(error.to_string().contains("trust both the old and the new CA"), "{error}");
+        assert_eq!(accepted([&old, &new], &[]), [true, true]);
+    }
+}
