@@ -55,14 +55,28 @@ groups:
           summary: "Cluster {{ $labels.cluster_id }} has fewer than {{ $value }} live nodes"
           description: "`chitchat members` lists the nodes that are dead or have left. Start them, or check their network. If they are gone for good, use `chitchat forget`, or lower the expected size."
 
-      # Issuers renew when a third of the lifetime is left. For nodes that do not report the start of
-      # their certificate, the seven days alone count.
+      # SPIRE and cert-manager renew well before the last quarter of the lifetime. Vault Agent does not:
+      # lower its lease_renewal_threshold to 0.6, or remove this rule.
+      - alert: ChitchatCertificateNotRenewed
+        expr: |
+          chitchat_certificate_expiry_timestamp_seconds - time() < 7 * 24 * 3600
+          and
+          chitchat_certificate_expiry_timestamp_seconds - time()
+            <= (chitchat_certificate_expiry_timestamp_seconds - chitchat_certificate_start_timestamp_seconds) / 4
+        labels:
+          severity: warning
+        annotations:
+          summary: "The certificate of {{ $labels.node_id }} in cluster {{ $labels.cluster_id }} has not been renewed"
+          description: "Three quarters of its lifetime have passed. Renew it, or check that its issuer will."
+
+      # Vault Agent renews at 90 % of the lifetime, plus jitter, so only the last 3 % are critical. For
+      # nodes that do not report the start of their certificate, the seven days alone count.
       - alert: ChitchatCertificateExpires
         expr: |
           chitchat_certificate_expiry_timestamp_seconds - time() < 7 * 24 * 3600
           unless
           chitchat_certificate_expiry_timestamp_seconds - time()
-            > (chitchat_certificate_expiry_timestamp_seconds - chitchat_certificate_start_timestamp_seconds) / 4
+            > (chitchat_certificate_expiry_timestamp_seconds - chitchat_certificate_start_timestamp_seconds) * 0.03
         labels:
           severity: critical
         annotations:

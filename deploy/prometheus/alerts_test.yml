@@ -78,19 +78,28 @@ tests:
               summary: "The certificate of a in cluster c expires in 2d 0h 0m 0s"
               description: &replace "Replace the certificate's files; the node reloads them automatically. After the certificate has expired, peers reject the node."
 
-  - name: a certificate of one hour is critical only in its last quarter
+  - name: a certificate of one hour causes a warning in its last quarter, and is critical in its last 3 %
     interval: 30s
     input_series:
       - { series: 'chitchat_certificate_start_timestamp_seconds{cluster_id="c", node_id="a"}', values: "0x120" }
       - { series: 'chitchat_certificate_expiry_timestamp_seconds{cluster_id="c", node_id="a"}', values: "3600x120" }
     alert_rule_test:
-      - { eval_time: 44m, alertname: ChitchatCertificateExpires }
-      - eval_time: 50m
+      - { eval_time: 44m, alertname: ChitchatCertificateNotRenewed }
+      - eval_time: 46m
+        alertname: ChitchatCertificateNotRenewed
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster_id: c, node_id: a }
+            exp_annotations:
+              summary: "The certificate of a in cluster c has not been renewed"
+              description: "Three quarters of its lifetime have passed. Renew it, or check that its issuer will."
+      # A renewal at 95 % has a minute to be scraped.
+      - { eval_time: 58m, alertname: ChitchatCertificateExpires }
+      - eval_time: 59m
         alertname: ChitchatCertificateExpires
         exp_alerts:
           - exp_labels: { severity: critical, cluster_id: c, node_id: a }
             exp_annotations:
-              summary: "The certificate of a in cluster c expires in 10m 0s"
+              summary: "The certificate of a in cluster c expires in 1m 0s"
               description: *replace
       - eval_time: 62m
         alertname: ChitchatCertificateExpires
