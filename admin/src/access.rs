@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::header::{HOST, ORIGIN};
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, StatusCode, Uri};
-use axum::middleware::Next;
+use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 use chitchat::NodeState;
 
@@ -79,6 +80,12 @@ impl Access {
         self.http_hosts
             .extend(hosts.into_iter().map(|host| without_port(&host.into()).to_ascii_lowercase()));
         self
+    }
+
+    /// Applies the checks of `Host` and `Origin` to the agent's own routes.
+    #[doc(hidden)]
+    pub fn protect(self, routes: Router) -> Router {
+        routes.layer(from_fn_with_state(Arc::new(self), guard))
     }
 
     pub(crate) fn shows(&self, key: &str) -> bool {

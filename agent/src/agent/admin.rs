@@ -92,6 +92,7 @@ impl Listeners {
         };
         let mut servers = JoinSet::new();
         let control = admin.control_router_for(full_access(config));
+        let private = full_access(config).protect(private);
         let all = admin.router(full_access(config)).merge(control).merge(private);
         servers.spawn(serve(self.socket, all, ended()));
         if let Some(http) = self.http {

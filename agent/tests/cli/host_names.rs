@@ -15,7 +15,7 @@ fn status(mut stream: impl Read + Write, route: &str, headers: &str) -> u16 {
 
 #[track_caller]
 fn assert_status_on_socket(agent: &Agent, headers: &str, expected: u16) {
-    for route in ["GET /v1/nodes", "PUT /v1/keys/k"] {
+    for route in ["GET /v1/nodes", "PUT /v1/keys/k", "GET /v1/doctor", "GET /v1/doctor/fallback"] {
         let socket = UnixStream::connect(agent.socket()).expect("it listens");
         assert_eq!(status(socket, route, headers), expected, "{route} with {headers}");
     }
