@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::{fmt, io};
 
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ErrorKind};
 
 const FAILED: u8 = 1;
 /// The same as clap's.
@@ -116,6 +116,31 @@ impl fmt::Display for Failure {
     }
 }
 
+/// Returns our equivalent of a flag or value from other tools, such as Serf and Consul.
+///
+/// Clap only compares spellings, so it would suggest `alive` for `failed`.
+fn our_term_for(error: &clap::Error) -> Option<&'static str> {
+    let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    let argument = context(ContextKind::InvalidArg);
+    let is_agent = context(ContextKind::Usage).contains(" agent ");
+
+    match error.kind() {
+        ErrorKind::UnknownArgument if is_agent => match &*argument {
+            "--join" | "--retry-join" | "--peers" => Some("--seeds"),
+            "--bind" => Some("--listen"),
+            _ => None,
+        },
+        ErrorKind::InvalidValue if argument.starts_with("--status") => {
+            match &*context(ContextKind::InvalidValue) {
+                "failed" | "down" => Some("dead"),
+                "leaving" => Some("left"),
+                _ => None,
+            }
+        }
+        _ => None,
+    }
+}
+
 impl From<clap::Error> for Failure {
     /// Keeps the error and the tip, in one line. Clap prints them as paragraphs, followed by the
     /// usage.
@@ -125,6 +150,10 @@ impl From<clap::Error> for Failure {
         let one_line = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
         let wrong = one_line(paragraphs.next().unwrap_or_default());
         let wrong = wrong.strip_prefix("error: ").unwrap_or(&wrong);
+        if let Some(term) = our_term_for(&error) {
+            return Self::usage(format!("{wrong}; did you mean '{term}'?"));
+        }
+
         let tip = paragraphs.find_map(|it| it.trim_start().strip_prefix("tip: ")).map(one_line);
         Self::usage(match tip {
             Some(tip) => format!("{wrong}; {tip}"),

@@ -35,6 +35,10 @@ pub enum OpenError {
 }
 
 fn bind_advice(error: &std::io::Error) -> &'static str {
+    if error.kind() == std::io::ErrorKind::AddrInUse {
+        return "stop the process that uses this port, or change `listen` to a free port";
+    }
+
     match crate::errno::classify(error).name {
         "EMFILE" | "ENFILE" => "raise the limit of open files, or close some",
         _ => "use an address of this host and a free port (port 0 picks one)",
@@ -104,6 +108,7 @@ mod tests {
         let too_many_files = if cfg!(windows) { 10_024 } else { 24 };
         let exhausted = message(std::io::Error::from_raw_os_error(too_many_files));
         assert!(exhausted.contains("; raise the limit of open files"), "{exhausted}");
-        assert!(message(std::io::ErrorKind::AddrInUse.into()).contains("a free port"));
+        assert!(message(std::io::ErrorKind::AddrInUse.into()).contains("; stop the process"));
+        assert!(message(std::io::ErrorKind::AddrNotAvailable.into()).contains("of this host"));
     }
 }

@@ -100,11 +100,7 @@ pub(super) fn issue(args: &IssueArgs) -> Result<(), Failure> {
     let folders: Vec<PathBuf> =
         args.nodes.iter().map(|node| folder_of(&args.to, node)).collect::<Result<_, _>>()?;
     let options = CaOptions::default().san_template(&args.san_template);
-    let ca = ClusterCa::read_pem_files(&args.cluster, &args.ca, options).map_err(|error| {
-        Failure::failed(format!(
-            "{error}; create a CA with `chitchat cert ca`, or specify its directory with --ca"
-        ))
-    })?;
+    let ca = ClusterCa::read_pem_files(&args.cluster, &args.ca, options).map_err(unusable_ca)?;
     let now = SystemTime::now();
     let issue_to = |node: &String| {
         let options = IssueOptions::new(node).validity(now - BACKDATED, now + args.valid);
@@ -128,6 +124,24 @@ pub(super) fn issue(args: &IssueArgs) -> Result<(), Failure> {
         issued.push(Issued { node_id: node, ca: files.ca, cert: files.cert, key: files.key });
     }
     if args.json { output::json(&issued) } else { Ok(()) }
+}
+
+/// Explains why the CA cannot be loaded, with a single remedy.
+fn unusable_ca(error: CaError) -> Failure {
+    let problem = match &error {
+        CaError::File { path, .. } if matches!(path.try_exists(), Ok(false)) => {
+            format!("{} does not exist", path.display())
+        }
+        _ => error.to_string(),
+    };
+
+    let has_remedy = problem.contains("; ");
+    if has_remedy {
+        return Failure::failed(problem);
+    }
+    Failure::failed(format!(
+        "{problem}; create a CA with `chitchat cert ca`, or specify its directory with --ca"
+    ))
 }
 
 /// A node id can be any text, but must not be used as a path to another folder.

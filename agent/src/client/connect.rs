@@ -50,7 +50,8 @@ impl std::str::FromStr for Url {
     fn from_str(text: &str) -> Result<Url, String> {
         let text = text.trim();
         let Some(rest) = text.strip_prefix("http://") else {
-            return Err("write http://HOST:PORT; for anything else, use `ssh -L`".to_owned());
+            let advice = if text.contains("://") { "; for encryption, use `ssh -L`" } else { "" };
+            return Err(format!("the URL must start with http://{advice}"));
         };
         let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
         let uri: hyper::Uri = text.parse().map_err(|error| format!("{error}"))?;

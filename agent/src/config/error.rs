@@ -44,6 +44,11 @@ pub(crate) enum ConfigError {
     #[error("the host name cannot be used as node id; set `node`")]
     NoHostName,
     #[error(
+        "{transport} needs a shared secret or certificates; put the output of `chitchat secret` \
+         into CHITCHAT_SECRET or a `secret_file`, or set `tls.ca`, `tls.cert` and `tls.key`"
+    )]
+    NoCredentials { transport: &'static str },
+    #[error(
         "{transport} needs certificates or a shared secret, and `{missing}` is not set; set `ca`, \
          `cert` and `key` in [tls], or put the output of `chitchat secret` into CHITCHAT_SECRET or \
          a `secret_file`"

@@ -143,6 +143,7 @@ impl Config {
         for name in ["listen", "advertise"] {
             for Given { text, origin } in values.given(name) {
                 if let Some(reason) = parse::missing_on_host(name, text) {
+                    let reason = without_repeated_name(reason, name, origin);
                     return Err(ConfigError::NotOnHost { origin: origin.clone(), reason });
                 }
             }
@@ -238,6 +239,14 @@ fn transport(values: &Values) -> Result<Transport, ConfigError> {
     Err(ConfigError::Insecure { origin, transport: transport.name() })
 }
 
+/// Removes a setting's name from the start of an error, if its flag or variable already shows it.
+fn without_repeated_name(reason: String, name: &str, origin: &Origin) -> String {
+    match (origin, reason.strip_prefix(&format!("{name}: "))) {
+        (Origin::Flag(_) | Origin::Variable(_), Some(rest)) => rest.to_owned(),
+        _ => reason,
+    }
+}
+
 /// The default settings.
 fn defaults() -> Values {
     let mut values = Values::default();
@@ -270,8 +279,10 @@ impl Values {
         parse: impl Fn(&str) -> Result<T, String>,
     ) -> Result<Vec<T>, ConfigError> {
         let parse = |Given { text, origin }: &Given| {
-            let bad = |reason| ConfigError::BadValue { origin: origin.clone(), reason };
-            parse(text).map_err(bad)
+            parse(text).map_err(|reason| ConfigError::BadValue {
+                origin: origin.clone(),
+                reason: without_repeated_name(reason, name, origin),
+            })
         };
         self.given(name).iter().map(parse).collect()
     }

@@ -3,7 +3,7 @@
 //! What has only one meaning is put into its clean form. What is valid but probably not meant stays
 //! as it is and gets a warning, because a running cluster may depend on it.
 
-use super::parse::{own_with_port, split_addresses, with_port};
+use super::parse::{own_with_port, seed, split_addresses, with_port};
 use super::settings::{Given, Origin, SETTINGS, Setting, Takes, Values};
 
 /// Splits lists, and adds default ports.
@@ -83,6 +83,8 @@ fn doubt_about(setting: &str, text: &str) -> Option<&'static str> {
     Some(match setting {
         _ if has_variable(text) => "has a variable that nothing has expanded; write its value",
         _ if is_quoted => "includes its quotes; remove them",
+        // The error about an invalid seed already says what to write.
+        "seeds" if seed(text).is_err() => return None,
         "seeds" if text.contains(['"', '\'', ';', '/']) => "is no host name; write HOST:PORT",
         "admin.show" if text.contains('*') => {
             "is the name of one key, not a pattern; list each key"

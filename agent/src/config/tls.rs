@@ -37,7 +37,13 @@ impl TlsFiles {
         }
 
         let (cert, key) = (values.path("tls.cert"), values.private_path("tls.key")?);
-        if cert.is_some() || key.is_some() || (secret.is_none() && secret_file.is_none()) {
+        let has_secret = secret.is_some() || secret_file.is_some();
+        let has_own_files = cert.is_some() || key.is_some();
+        if !has_secret && !has_own_files && values.path("tls.ca").is_none() {
+            return Err(ConfigError::NoCredentials { transport });
+        }
+
+        if has_own_files || !has_secret {
             let file = |missing| {
                 values.path(missing).ok_or(ConfigError::NoCertificate { transport, missing })
             };

@@ -333,7 +333,7 @@ fn a_wrong_command_line_is_one_line_that_says_what_to_do() {
         (&["members", ""], "`chitchat members`"),
         (&["delete"], "<KEY>"),
         (&["set", "k", "v", "--ttl", "soon"], "30s"),
-        (&["members", "--url", "https://x"], "http://HOST:PORT"),
+        (&["members", "--url", "https://x"], "must start with http://"),
     ] {
         let error = run(&mut chitchat(args)).failure(2);
         assert!(error.contains(named), "{args:?}: {error}");

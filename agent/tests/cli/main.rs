@@ -2,6 +2,7 @@
 
 #![cfg(unix)]
 
+mod advice;
 mod agent;
 mod background;
 mod batches;
