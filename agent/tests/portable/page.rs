@@ -43,9 +43,17 @@ async fn writes_spread_differ_across_a_split_and_agree_after_it() {
 
     visit.click("#stranger").await;
     visit.until_text("#caption", "6 of the nodes rejected it, and it has learned about none").await;
+    visit.until_count(".rejection:not(.absent)", 6).await;
     assert_eq!(visit.layout().await, layout);
     visit.click("#stranger").await;
     visit.until_count("#disc-untrusted.absent", 1).await;
+
+    // After a reload, the suggested value is not the one that node-1 already has.
+    visit.run::<()>("window.isOldPage = true; location.reload()").await;
+    visit.until("!window.isOldPage").await;
+    visit.until_all_agree().await;
+    visit.click("#write button").await;
+    visit.until_shown_by(&ALL, "node-1", "task=merge").await;
 
     // With animations, the gossip itself shows.
     visit.show("light", 1_280, 810).await;
@@ -83,6 +91,8 @@ async fn on_a_phone_each_fault_looks_different_and_nothing_moves() {
         }
         assert_eq!(visit.layout().await, layout, "{action}");
         visit.press(undo, "node-1").await;
+        let state = if action == "Cut off" { "connected" } else { "running" };
+        visit.until_text("#caption", &format!("node-1 is {state} again")).await;
         visit.until_all_agree().await;
     }
     for node in &ALL[..5] {

@@ -19,6 +19,7 @@ const PLACES = [
 const STRANGER_PLACE = { x: 220, y: 519 };
 const WIDTH = 440;
 const RADIUS = 41;
+const REJECTION_GAP = 20;
 const ANIMATION_MS = 800;
 /** A write arrives within one frame, so its flight is drawn this much slower, within these bounds. */
 const SLOW_MOTION = { factor: 200, shortestMs: 500, longestMs: 2000 };
@@ -33,6 +34,20 @@ const reducedMotion = matchMedia('(prefers-reduced-motion: reduce)');
 function drawLine(from, to, classes) {
   const ends = { x1: from.x, y1: from.y, x2: to.x, y2: to.y };
   return draw(byId('links', SVGElement), 'line', { ...ends, class: classes });
+}
+
+/**
+ * Draws a rejected attempt to connect: a line that ends in a cross, short of the node.
+ * @param {Point} from
+ * @param {Point} to
+ */
+function drawRejection(from, to) {
+  const length = Math.hypot(to.x - from.x, to.y - from.y);
+  const { x, y } = between(from, to, 1 - (RADIUS + REJECTION_GAP) / length);
+  const group = draw(byId('links', SVGElement), 'g', { class: 'rejection' });
+  draw(group, 'line', { x1: from.x, y1: from.y, x2: x, y2: y });
+  draw(group, 'path', { d: `M${x - 6} ${y - 6}l12 12m0 -12l-12 12` });
+  return group;
 }
 
 /**
@@ -225,7 +240,7 @@ export class Graph {
     this.stranger = new Disc('untrusted', STRANGER_PLACE);
     this.rejections = names.map((name, position) => ({
       name,
-      line: drawLine(STRANGER_PLACE, PLACES[position], 'link rejected'),
+      line: drawRejection(STRANGER_PLACE, PLACES[position]),
     }));
   }
 

@@ -11,8 +11,8 @@ import { caption, familiesText, protocolsText, verdict } from './words.js';
 const POLL_INTERVAL_MS = 120;
 const RETRY_INTERVAL_MS = 1000;
 const TIMEOUT_MS = 40_000;
-/** Suggested in turn, because writing the same value again changes nothing. */
-const TASKS = ['backup', 'merge', 'reindex', 'compact', 'upload', 'verify'];
+/** Suggested in turn, because rewriting a value changes nothing. They outnumber the nodes. */
+const TASKS = ['backup', 'merge', 'reindex', 'compact', 'upload', 'verify', 'restore'];
 
 const token = new URLSearchParams(location.hash.slice(1)).get('token');
 const chosenNode = byId('node', HTMLSelectElement);
@@ -23,10 +23,12 @@ const verdictLine = byId('verdict', HTMLElement);
 const captionLine = byId('caption', HTMLElement);
 
 /** What the caption is about. */
-let lastAction = { subject: 'write', error: '' };
+let lastAction = { subject: 'write', error: '', wasCutOff: false };
 let actionCount = 0;
 /** @type {{ cards: Card[], graph: Graph } | undefined} */
 let picture;
+/** @type {Overview | undefined} */
+let shownOverview;
 
 /**
  * @param {string} path
@@ -59,9 +61,11 @@ function messageOf(error) {
 async function act(subject, path, body) {
   actionCount += 1;
   const number = actionCount;
+  const node = shownOverview?.nodes.find(({ name }) => name === subject);
+  const wasCutOff = node?.condition === 'cut_off';
   const error = await request(path, body).then(() => '', messageOf);
   // Responses can overtake each other.
-  if (error || number === actionCount) lastAction = { subject, error };
+  if (error || number === actionCount) lastAction = { subject, error, wasCutOff };
   return !error;
 }
 
@@ -108,6 +112,19 @@ strangerButton.onclick = () => {
   act('stranger', 'commands', { type });
 };
 
+/**
+ * Suggests a value that no node has yet, because the nodes keep their keys when the page reloads.
+ * @param {Overview} overview
+ */
+function suggestUnusedTask({ nodes }) {
+  const field = byId('value', HTMLInputElement);
+  if (!TASKS.includes(field.value)) return;
+  const key = byId('key', HTMLInputElement).value;
+  const entries = nodes.flatMap(node => node.view.members[node.name]?.keys ?? []);
+  const used = entries.filter(entry => entry.key === key).map(entry => entry.value);
+  field.value = TASKS.find(task => !used.includes(task)) ?? field.value;
+}
+
 /** @param {string[]} names */
 function createPicture(names) {
   chosenNode.append(...names.map(name => new Option(name)));
@@ -126,6 +143,8 @@ function createPicture(names) {
 function paint(overview, action) {
   const { nodes, stranger, is_split, is_udp_blocked } = overview;
   const latest = latestWrite(overview);
+  if (!shownOverview) suggestUnusedTask(overview);
+  shownOverview = overview;
   picture ??= createPicture(nodes.map(node => node.name));
   picture.graph.update(overview, latest);
   for (const [position, card] of picture.cards.entries()) {
@@ -141,7 +160,7 @@ function paint(overview, action) {
   if (action.error) {
     show(captionLine, `Not done: ${action.error}.`, 'bad');
   } else {
-    show(captionLine, caption(overview, action.subject), '');
+    show(captionLine, caption(overview, action.subject, action.wasCutOff), '');
   }
 }
 

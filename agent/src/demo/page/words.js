@@ -98,10 +98,11 @@ export function verdict(overview) {
  * What has come of the visitor's last action.
  * @param {Overview} overview
  * @param {string} subject `write`, `network`, `udp`, `stranger`, or the name of a node
+ * @param {boolean} wasCutOff whether that node was cut off before the action
  */
-export function caption(overview, subject) {
+export function caption(overview, subject, wasCutOff) {
   const node = overview.nodes.find(({ name }) => name === subject);
-  if (node) return aboutNode(node, overview.nodes);
+  if (node) return aboutNode(node, overview.nodes, wasCutOff);
   if (subject === 'stranger' && overview.stranger) return aboutStranger(overview.stranger);
   if (subject === 'network') return aboutNetwork(overview);
   if (subject === 'udp') return aboutUdp(overview);
@@ -158,15 +159,17 @@ function aboutWrite(write, { nodes, is_split }) {
 /**
  * @param {ClusterNode} node
  * @param {ClusterNode[]} nodes
+ * @param {boolean} wasCutOff
  */
-function aboutNode({ name, condition }, nodes) {
+function aboutNode({ name, condition }, nodes, wasCutOff) {
+  const state = wasCutOff && condition === 'running' ? 'is connected again' : CONDITIONS[condition];
   const peers = nodes.filter(peer => peer.name !== name && isResponsive(peer));
   const statuses = peers.map(peer => peer.view.members[name]?.status ?? 'unknown');
   const opinions = [...new Set(statuses)].sort().map(status => {
     const count = statuses.filter(other => other === status).length;
     return `${count} ${count === 1 ? 'node sees' : 'nodes see'} it as ${status}`;
   });
-  return `${name} ${CONDITIONS[condition]}. ${opinions.join(', and ')}.`;
+  return `${name} ${state}. ${opinions.join(', and ')}.`;
 }
 
 /** @param {Stranger} stranger */
