@@ -273,6 +273,33 @@ async fn a_large_value_is_truncated_instead_of_the_keys_next_to_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_value_is_collapsed_in_the_details_until_it_is_opened() {
+    let Some(browser) = crate::browser::chromium::Browser::start().await else { return };
+    let mut node = node("a", "10.0.0.1", "indexer");
+    node["keys"]["blob"] = json!("x".repeat(3_000));
+    node["keys"]["lines"] = json!("x\n".repeat(50));
+    let (current, served) = tokio::sync::watch::channel(node.clone());
+    let details = get(async move || Json(served.borrow().clone()));
+    let stage = Stage::open(Router::new().route("/v1/nodes/a", details)).await;
+    stage.begin(&[node], json!([]));
+
+    browser.show("light", 390, 844).await;
+    browser.open(&format!("http://{}/", stage.addr)).await;
+    browser.until("document.querySelector('#node-a')").await;
+    browser.click("#node-a").await;
+    browser.until("document.querySelectorAll('#details summary').length === 2").await;
+    let fits = "return document.getElementById('details').scrollHeight <= innerHeight";
+    assert!(browser.run::<bool>(fits).await);
+
+    browser.click("#details summary").await;
+    current.send_modify(|node| node["keys"]["role"] = json!("searcher"));
+    stage.say(json!({ "type": "vitals", "silent": {}, "traffic": traffic(0, 0, json!({})) }));
+    browser.until("document.getElementById('details').textContent.includes('searcher')").await;
+    assert!(browser.text("#details details[open]").await.contains(&"x".repeat(3_000)));
+    browser.end(&[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_that_stalls_before_its_snapshot_is_replaced() {
     let Some(browser) = crate::browser::chromium::Browser::start().await else { return };
     let stage = Stage::open(Router::new()).await;
