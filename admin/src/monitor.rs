@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use chitchat::protocol::diff_members;
-use chitchat::{ClusterStateSnapshot, Event, NodeState, NodeStatus};
+use chitchat::{ClusterStateSnapshot, Event, NodeState, NodeStatus, OperatorNotice};
 use tokio::time::{Instant, sleep_until};
 
 use crate::api::{Health, Level, TimelineEntry, Traffic, WatchEvent};
@@ -48,6 +48,8 @@ struct Recorded {
     number: u64,
     cause: Cause,
     entry: TimelineEntry,
+    /// The notice that the entry describes; `None` for a member event.
+    notice: Option<OperatorNotice>,
 }
 
 /// Who has caused an entry. It need not be about the same node.
@@ -111,20 +113,30 @@ impl Records {
     fn add(&mut self, entries: Vec<TimelineEntry>) {
         for entry in entries {
             let cause = entry.node_id.clone().map_or(Cause::ThisNode, Cause::Member);
-            keep(&mut self.members, Recorded { number: self.entries, cause, entry });
+            keep(&mut self.members, Recorded { number: self.entries, cause, entry, notice: None });
             self.entries += 1;
         }
     }
 
-    fn add_notice(&mut self, cause: Cause, entry: TimelineEntry) -> bool {
+    /// Records a notice unless it is irrelevant or repeats a recent one. Returns whether it did.
+    fn add_notice(&mut self, notice: OperatorNotice) -> bool {
+        let Some((cause, entry)) = notice::entry(&notice) else { return false };
+
         let recent = entry.at.checked_sub(REPEATED_AFTER).unwrap_or(SystemTime::UNIX_EPOCH);
-        let is_repeated = |other: &TimelineEntry| {
-            other.at > recent && other.text == entry.text && other.node_id == entry.node_id
+        let is_repeated = |earlier: &Recorded| {
+            let says_the_same = earlier.entry.text == entry.text
+                || earlier
+                    .notice
+                    .as_ref()
+                    .is_some_and(|earlier| notice::differ_only_in_family(earlier, &notice));
+            earlier.entry.at > recent && earlier.entry.node_id == entry.node_id && says_the_same
         };
-        if self.notices.iter().any(|other| is_repeated(&other.entry)) {
+        if self.notices.iter().any(is_repeated) {
             return false;
         }
-        keep(&mut self.notices, Recorded { number: self.entries, cause, entry });
+
+        let recorded = Recorded { number: self.entries, cause, entry, notice: Some(notice) };
+        keep(&mut self.notices, recorded);
         self.entries += 1;
         true
     }
@@ -171,8 +183,8 @@ pub(crate) async fn run(view: Weak<View>) {
             }
             notice = notices.next() => {
                 let (Some(notice), Some(view)) = (notice, view.upgrade()) else { return };
-                if let Some((cause, entry)) = notice.ok().and_then(|it| notice::entry(&it)) {
-                    view.records.send_if_modified(|records| records.add_notice(cause, entry));
+                if let Ok(notice) = notice {
+                    view.records.send_if_modified(|records| records.add_notice(notice));
                 }
             }
             () = monitored.notified() => tick_due = tick_due.min(Instant::now() + TICK),
@@ -296,13 +308,40 @@ fn traffic(view: &View) -> Traffic {
 
 #[cfg(test)]
 mod tests {
-    use chitchat::{Notice, OperatorNotice};
+    use chitchat::Notice;
+    use chitchat::transport::Report;
 
     use super::*;
 
     fn joined(node_id: &str) -> TimelineEntry {
         let (at, text) = (SystemTime::now(), "joined".to_owned());
         TimelineEntry { at, level: Level::Good, node_id: Some(node_id.to_owned()), text }
+    }
+
+    #[test]
+    fn a_rejected_peer_is_named_once_even_if_it_tries_both_families() {
+        let mut records = Records::new();
+        for (addr, name, reason) in [
+            ("192.0.2.1:1", "node-x", "node-x is revoked"),
+            ("[2001:db8::1]:1", "node-x", "node-x is revoked"),
+            ("192.0.2.2:1", "node-x", "node-x is revoked"),
+            ("[2001:db8::1]:1", "node-y", "expired"),
+        ] {
+            records.add_notice(OperatorNotice::Transport(Report::IdentityRejected {
+                addr: addr.parse().expect("an address"),
+                expected: None,
+                presented: Some(name.into()),
+                reason: reason.into(),
+            }));
+        }
+
+        let texts: Vec<_> = records.entries_since(0).into_iter().map(|entry| entry.text).collect();
+        let expected = [
+            "rejected a peer at 192.0.2.1: node-x is revoked",
+            "rejected a peer at 192.0.2.2: node-x is revoked",
+            "rejected node-y at 2001:db8::1: expired",
+        ];
+        assert_eq!(texts, expected);
     }
 
     #[test]
@@ -329,8 +368,7 @@ mod tests {
         let mut add = |node_id: String, from: &str| {
             let (from, reason) = (from.into(), "expired".to_owned());
             let notice = Notice::CredentialRejected { node_id: node_id.into(), from, reason };
-            let (cause, entry) = notice::entry(&OperatorNotice::Node(notice)).expect("it is shown");
-            assert!(records.add_notice(cause, entry));
+            assert!(records.add_notice(OperatorNotice::Node(notice)));
         };
         add("honest".to_owned(), "b");
         (0..1_000).for_each(|number| add(number.to_string(), "mallory"));

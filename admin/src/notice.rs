@@ -40,6 +40,25 @@ pub(crate) fn entry(notice: &OperatorNotice) -> Option<(Cause, TimelineEntry)> {
     Some((cause, TimelineEntry { at: SystemTime::now(), level, node_id, text }))
 }
 
+/// Returns whether two notices report the same rejected certificate, over IPv4 and over IPv6.
+pub(crate) fn differ_only_in_family(one: &OperatorNotice, other: &OperatorNotice) -> bool {
+    use OperatorNotice::Transport;
+    use Report::IdentityRejected;
+
+    match (one, other) {
+        (
+            Transport(IdentityRejected { addr, presented: Some(name), reason, .. }),
+            Transport(IdentityRejected {
+                addr: other_addr,
+                presented: Some(other_name),
+                reason: other_reason,
+                ..
+            }),
+        ) => name == other_name && reason == other_reason && addr.is_ipv4() != other_addr.is_ipv4(),
+        _ => false,
+    }
+}
+
 fn of_node(notice: &Notice) -> Option<Entry> {
     let about = |node_id: &str, level, text: String| (Some(node_id.to_owned()), level, text);
     let this = |level, text: String| (None, level, text);
@@ -168,7 +187,11 @@ fn of_peer(report: &Report) -> Option<Entry> {
             (owned(node_id), Warning, format!("{who}rejects this node: {reason}"))
         }
         Report::IdentityRejected { addr, expected, presented, reason } => {
-            let who = presented.as_deref().unwrap_or("a peer without a name");
+            let who = match presented.as_deref() {
+                Some(name) if reason.contains(name) => "a peer",
+                Some(name) => name,
+                None => "a peer without a name",
+            };
             let text = format!("rejected {who} at {}: {reason}", addr.ip());
             (owned(expected), Warning, text)
         }
