@@ -34,8 +34,11 @@ fn the_first_manifest_line_enables_no_tls_and_the_step_to_quic_names_both_provid
         let line = page.lines().find(|line| line.starts_with("chitchat = ")).expect("the line");
         assert!(!line.contains("features"), "{line}");
         assert!(page.contains(r#"`features = ["quic"]`"#));
-        assert!(page.contains(r#"`default-features = false, features = ["quic", "ring"]`"#));
+        let (_, advice) = page.split_once("rustls with `ring`").expect("the advice");
+        assert!(advice.lines().take(2).any(|line| line.contains("certificates.md")));
     }
+    let certificates = include_str!("../../../docs/certificates.md");
+    assert!(certificates.contains(r#"default-features = false, features = ["quic", "ring"]"#));
 }
 
 fn builder(node_id: &str) -> ChitchatConfigBuilder {
