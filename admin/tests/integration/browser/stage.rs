@@ -256,36 +256,25 @@ async fn a_request_for_the_condition_that_times_out_does_not_hide_a_problem() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_large_value_is_truncated_instead_of_the_keys_next_to_it() {
+async fn a_large_value_does_not_displace_other_keys_in_the_list_or_the_details() {
     let Some(browser) = crate::browser::chromium::Browser::start().await else { return };
-    let stage = Stage::open(Router::new()).await;
     let mut node = node("a", "10.0.0.1", "indexer");
     node["keys"]["routes"] = json!("x".repeat(3_000));
     node["keys"]["zone"] = json!("a");
+    let (current, served) = tokio::sync::watch::channel(node.clone());
+    let details = get(async move || Json(served.borrow().clone()));
+    let stage = Stage::open(Router::new().route("/v1/nodes/a", details)).await;
     stage.begin(&[node], json!([]));
+
     browser.show("light", 1_280, 800).await;
     browser.open(&format!("http://{}/", stage.addr)).await;
     let keys = "[...document.querySelectorAll('.keys span')]";
     browser.until(&format!("{keys}.length === 3")).await;
     let is_truncated = format!("return {keys}.map(key => key.scrollWidth > key.clientWidth)");
     assert_eq!(browser.run::<Vec<bool>>(&is_truncated).await, [false, true, false]);
-    browser.end(&[]).await;
-}
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_large_value_is_collapsed_in_the_details_until_it_is_opened() {
-    let Some(browser) = crate::browser::chromium::Browser::start().await else { return };
-    let mut node = node("a", "10.0.0.1", "indexer");
-    node["keys"]["blob"] = json!("x".repeat(3_000));
-    node["keys"]["lines"] = json!("x\n".repeat(50));
-    let (current, served) = tokio::sync::watch::channel(node.clone());
-    let details = get(async move || Json(served.borrow().clone()));
-    let stage = Stage::open(Router::new().route("/v1/nodes/a", details)).await;
-    stage.begin(&[node], json!([]));
-
+    current.send_modify(|node| node["keys"]["shards"] = json!("x\n".repeat(50)));
     browser.show("light", 390, 844).await;
-    browser.open(&format!("http://{}/", stage.addr)).await;
-    browser.until("document.querySelector('#node-a')").await;
     browser.click("#node-a").await;
     browser.until("document.querySelectorAll('#details summary').length === 2").await;
     let fits = "return document.getElementById('details').scrollHeight <= innerHeight";
