@@ -1,4 +1,4 @@
-//! Names of algorithms, for messages.
+//! Turns the algorithm identifiers in certificates and keys into names for error messages.
 
 use rustls::SignatureScheme;
 use rustls::crypto::CryptoProvider;
@@ -6,17 +6,22 @@ use x509_parser::asn1_rs::{Oid, Tag};
 
 use crate::der;
 
-/// The identifiers of known algorithms have well below this many bytes. A stranger may have written
-/// a longer one, and formatting it takes quadratic time.
+/// The maximum length of an object identifier (OID) that is formatted, in bytes.
+///
+/// Those of known algorithms are well below this. An unauthenticated client may send a longer one,
+/// and formatting takes quadratic time.
 const MAX_OID_LEN: usize = 16;
 
-/// The name for the content of an `AlgorithmIdentifier`. For a key on a curve, that of the curve.
+/// Returns a name for the content of a DER `AlgorithmIdentifier`.
+///
+/// For an elliptic curve key, this is the name of the curve, which is the last OID.
 pub(crate) fn name(identifier: &[u8]) -> String {
     let values = der::values(identifier);
     let oid = values.iter().rfind(|value| value.tag() == Tag::Oid);
     let Some(oid) = oid.filter(|oid| (1..=MAX_OID_LEN).contains(&oid.data.len())) else {
         return "an unnamed algorithm or curve".to_owned();
     };
+
     match &*Oid::new(oid.data.into()).to_id_string() {
         "1.2.840.10040.4.1" | "1.2.840.10040.4.3" | "2.16.840.1.101.3.4.3.2" => "DSA",
         "1.2.840.10045.2.1" => "a curve with explicit parameters",
@@ -43,7 +48,7 @@ pub(crate) fn name(identifier: &[u8]) -> String {
     .to_owned()
 }
 
-/// Says that the provider in use lacks this algorithm, and which provider has it.
+/// Returns a message that the provider lacks this algorithm, naming one that has it if possible.
 pub(crate) fn unsupported(name: &str) -> String {
     match name {
         "P-521" | "ECDSA with SHA-512" => format!("{name} needs the provider aws-lc-rs"),
@@ -51,6 +56,7 @@ pub(crate) fn unsupported(name: &str) -> String {
     }
 }
 
+/// Returns whether the provider can verify signatures on the curve P-521.
 pub(crate) fn has_p521(provider: &CryptoProvider) -> bool {
     let schemes = provider.signature_verification_algorithms.supported_schemes();
     schemes.contains(&SignatureScheme::ECDSA_NISTP521_SHA512)

@@ -1,4 +1,8 @@
-//! Verifies certificate chains up to a trust anchor: signatures, validity, purpose, revocation.
+//! Verifies certificate chains: signatures, validity, purpose and revocation.
+//!
+//! A *chain* is what a peer sends: its own certificate (the *end entity*), and any intermediate
+//! CAs. An *anchor* is a CA that this node trusts. webpki searches the chain for a *path* from the
+//! end entity to an anchor, which need not use every certificate. Node names are checked elsewhere.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -27,8 +31,10 @@ use crate::verify::x509::{Validity, subject, unix_time};
 /// could block a thread for a minute.
 pub(crate) const MAX_INTERMEDIATES: usize = 3;
 
-/// How long before its start a certificate is accepted. Many issuers do not backdate, and their
-/// clock may be ahead of this host's. The end gets no such allowance, because it withdraws trust.
+/// How long before the start of its validity a certificate is accepted.
+///
+/// Many issuers do not backdate, and their clock may be ahead of this host's. There is no such
+/// allowance at expiry, because expiry withdraws trust.
 const CLOCK_ALLOWANCE: Duration = Duration::from_secs(5 * 60);
 
 /// Verifies chains in the same way on both sides of a connection.
@@ -46,12 +52,13 @@ pub(crate) struct ChainVerifier {
     pub(crate) lists: RevocationLists,
     /// Whether to reject issuers without a revocation list.
     pub(crate) crl_required: bool,
-    /// Relies on the other fields, which must not change after the first verification.
+    /// Cached results. They depend on the other fields, which must therefore not change after the
+    /// first verification.
     known: KnownChains,
 }
 
 impl ChainVerifier {
-    /// Trusts these CAs, and neither has nor requires revocation lists.
+    /// Creates a verifier that trusts these CAs, and neither has nor requires revocation lists.
     pub(crate) fn new(cas: &[CertificateDer<'_>], settings: &Settings) -> Result<Self, TlsError> {
         let mut anchors = Vec::new();
         let mut anchor_infos = Vec::new();
@@ -65,6 +72,7 @@ impl ChainVerifier {
                 status: AnchorStatus::Trusted,
             });
         }
+
         Ok(ChainVerifier {
             provider: settings.provider.clone(),
             algorithms: Algorithms::new(&settings.provider),
@@ -76,6 +84,7 @@ impl ChainVerifier {
         })
     }
 
+    /// Adds a DER-encoded revocation list.
     pub(crate) fn add_list(&mut self, der: &[u8]) -> Result<(), RevocationListError> {
         self.lists.add(der, &self.anchors, &self.provider)
     }
@@ -113,17 +122,22 @@ impl ChainVerifier {
         let chain = std::iter::once(end_entity).chain(intermediates);
         let verify_at = |time| self.verify_in_full(end_entity, intermediates, role, time);
         let verify = || match verify_at(now) {
-            // An expired intermediate may hide a successor that is about to begin.
+            // An expired intermediate is retried too: its successor may be about to become valid.
             Err(error @ (Error::CertNotValidYet { .. } | Error::CertExpired { .. })) => {
-                // webpki takes one time for both ends. A chain that is valid later has not expired.
-                imminent_start(chain.clone(), now)
-                    .map_or(Err(error), |start| verify_at(unix_time(start)))
+                // webpki compares both ends of the validity with one time. Using a later one is
+                // safe, because a chain that is valid then has not expired now.
+                match imminent_start(chain.clone(), now) {
+                    Some(start) => verify_at(unix_time(start)),
+                    None => Err(error),
+                }
             }
             result => result,
         };
+
         self.known.get_or_verify(chain.clone(), role, now, verify)
     }
 
+    /// Verifies a chain at exactly this time, without the cache or the allowance for clock skew.
     fn verify_in_full(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -132,41 +146,51 @@ impl ChainVerifier {
         now: UnixTime,
     ) -> Result<SystemTime, Error> {
         let end_entity = EndEntityCert::try_from(end_entity)?;
-        let path = |lists: &[&CertRevocationList<'_>]| {
-            let options = RevocationOptionsBuilder::new(lists).ok().map(|builder| {
-                // Always check the whole chain. Outdated lists stay in use, because they are better
-                // than none, and there is a warning.
-                let policy = if self.crl_required {
-                    UnknownStatusPolicy::Deny
-                } else {
-                    UnknownStatusPolicy::Allow
-                };
-                builder.with_status_policy(policy).build()
-            });
-            self.path(&end_entity, intermediates, role, now, options)
+        let find_path = |lists: &[&CertRevocationList<'_>]| {
+            self.path(&end_entity, intermediates, role, now, self.revocation_options(lists))
         };
-        let lists = if self.lists.need_path() {
-            self.lists.for_path(&path(&[])?, &self.provider)
+
+        let lists = if self.lists.has_ambiguous_issuers() {
+            // Only the keys on the path can tell which lists apply.
+            self.lists.for_path(&find_path(&[])?, &self.provider)
         } else {
             self.lists.all()
         };
+
         if lists.is_empty() && self.crl_required {
             // Without any list, webpki would not check revocation at all. If the chain has another
-            // fault, report that one.
-            path(&[])?;
+            // problem, report that one.
+            find_path(&[])?;
             return Err(Error::UnknownRevocationStatus);
         }
-        first_expiry(&path(&lists)?)
+
+        first_expiry(&find_path(&lists)?)
     }
 
-    /// Fingerprint of the anchor that issued a chain, and the validity of the certificate that
-    /// expires first on the way to it. The chain may have expired, or be revoked.
+    /// Returns the options with which webpki checks these lists, or `None` if there are no lists.
+    ///
+    /// The whole path is checked. Outdated lists stay in use, because they are better than none,
+    /// and the node warns about them.
+    fn revocation_options<'a>(
+        &self,
+        lists: &'a [&'a CertRevocationList<'a>],
+    ) -> Option<RevocationOptions<'a>> {
+        let builder = RevocationOptionsBuilder::new(lists).ok()?;
+        let policy =
+            if self.crl_required { UnknownStatusPolicy::Deny } else { UnknownStatusPolicy::Allow };
+        Some(builder.with_status_policy(policy).build())
+    }
+
+    /// Returns the fingerprint of a chain's anchor, and the validity that ends first on its path.
+    ///
+    /// The chain's certificates may have expired or be revoked, but the anchor must be trusted.
     pub(crate) fn origin(&self, chain: &[CertificateDer<'_>]) -> Option<(&str, Validity)> {
         let (end_entity, intermediates) = chain.split_first()?;
         let end_entity = EndEntityCert::try_from(end_entity).ok()?;
+
         // The chain stops verifying when one of its certificates expires, so try each expiry,
         // latest first. Certificates that the path does not need may expire earlier.
-        let mut ends: Vec<Validity> = chain.iter().filter_map(|it| Validity::of(it)).collect();
+        let mut ends: Vec<Validity> = chain.iter().filter_map(|der| Validity::of(der)).collect();
         ends.sort_by_key(|validity| Reverse(validity.not_after));
         ends.into_iter().find_map(|validity| {
             let end = unix_time(validity.not_after);
@@ -175,7 +199,9 @@ impl ChainVerifier {
         })
     }
 
-    /// The path from a certificate to a trust anchor. `revocation` has the lists to check, if any.
+    /// Finds a path from a certificate to a trusted anchor.
+    ///
+    /// `revocation` has the lists to check the path against. Revoked anchors are always avoided.
     fn path<'a>(
         &'a self,
         end_entity: &'a EndEntityCert<'a>,
@@ -206,7 +232,7 @@ impl ChainVerifier {
     }
 }
 
-/// The last start of these certificates that is after `now`, but within [`CLOCK_ALLOWANCE`].
+/// Returns the latest start of validity that is after `now`, but within [`CLOCK_ALLOWANCE`].
 pub(crate) fn imminent_start<'a>(
     chain: impl IntoIterator<Item = &'a CertificateDer<'a>>,
     now: UnixTime,
@@ -215,11 +241,12 @@ pub(crate) fn imminent_start<'a>(
         let seconds_left = unix_time(*start).as_secs().saturating_sub(now.as_secs());
         (1..=CLOCK_ALLOWANCE.as_secs()).contains(&seconds_left)
     };
+
     let validities = chain.into_iter().filter_map(|certificate| Validity::of(certificate));
     validities.map(|validity| validity.not_before).filter(is_imminent).max()
 }
 
-/// The first eight bytes of the certificate's hash, in openssl's notation.
+/// Returns the first eight bytes of the certificate's hash, in openssl's notation.
 fn fingerprint(hash: &dyn Hash, certificate: &[u8]) -> String {
     let hash = hash.hash(certificate);
     let bytes = hash.as_ref().iter().take(8).map(|byte| format!("{byte:02X}"));
@@ -233,6 +260,7 @@ fn usage(role: PeerRole) -> KeyUsage {
     }
 }
 
+/// Returns the earliest expiry on a path, not counting its anchor.
 fn first_expiry(path: &VerifiedPath<'_>) -> Result<SystemTime, Error> {
     let mut first = validity_end(&path.end_entity().der())?;
     for intermediate in path.intermediate_certificates() {

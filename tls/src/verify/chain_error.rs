@@ -13,7 +13,7 @@ use crate::verify::reason::reason;
 use crate::verify::trust::Trust;
 use crate::verify::x509::claimed_san;
 
-/// For rustls, so that the peer gets the right alert.
+/// Converts an error for rustls, which derives the TLS alert for the peer from it.
 pub(crate) fn to_rustls(error: &Error) -> TlsProtocolError {
     match error {
         Error::CertExpired { time, not_after } => {
@@ -25,7 +25,7 @@ pub(crate) fn to_rustls(error: &Error) -> TlsProtocolError {
         Error::InvalidCertValidity => CertificateError::Expired,
         Error::CertRevoked => CertificateError::Revoked,
         Error::UnknownIssuer => CertificateError::UnknownIssuer,
-        error if is_revocation_list_trouble(error) => CertificateError::UnknownRevocationStatus,
+        error if is_unknown_revocation_status(error) => CertificateError::UnknownRevocationStatus,
         error if is_purpose(error) => CertificateError::InvalidPurpose,
         error if is_signature(error) => CertificateError::BadSignature,
         error if is_encoding(error) => CertificateError::BadEncoding,
@@ -35,7 +35,7 @@ pub(crate) fn to_rustls(error: &Error) -> TlsProtocolError {
     .into()
 }
 
-/// For reports and the log.
+/// Converts an error for reports and the log, inspecting the chain to give specific advice.
 pub(crate) fn to_identity(
     error: &Error,
     role: PeerRole,
@@ -43,14 +43,17 @@ pub(crate) fn to_identity(
     intermediates: &[CertificateDer<'_>],
     trust: &Trust,
 ) -> IdentityError {
-    let (san, reason) = (claimed_san(end_entity), reason(error).into());
+    let san = claimed_san(end_entity);
+    let reason = reason(error).into();
     let chain = RejectedChain::new(end_entity, intermediates);
+
     if matches!(error, Error::EndEntityUsedAsCa | Error::UnsupportedCertVersion)
-        && let Some(issuer) = chain.issuer_that_is_no_ca()
+        && let Some(issuer) = chain.non_ca_issuer()
     {
         let reason = format!("its issuer {issuer} lacks the extension basicConstraints CA:TRUE");
         return IdentityError::NotAllowed { san, reason: reason.into() };
     }
+
     match error {
         Error::CertExpired { not_after, .. } => {
             IdentityError::Expired { san, not_after: system_time(*not_after) }
@@ -62,7 +65,7 @@ pub(crate) fn to_identity(
         Error::UnknownRevocationStatus => IdentityError::RevocationUnknown { san },
         Error::UnknownIssuer if chain.is_from_secret() => IdentityError::WrongSecret { san },
         Error::UnknownIssuer => IdentityError::UnknownIssuer { san },
-        error if is_revocation_list_trouble(error) => {
+        error if is_unknown_revocation_status(error) => {
             IdentityError::RevocationListUnusable { san, reason }
         }
         error if is_purpose(error) => match chain.issuer_excluding(role) {
@@ -78,8 +81,8 @@ pub(crate) fn to_identity(
     }
 }
 
-/// Whether the revocation status cannot be determined.
-fn is_revocation_list_trouble(error: &Error) -> bool {
+/// Returns whether a revocation list is missing or unusable.
+fn is_unknown_revocation_status(error: &Error) -> bool {
     #[allow(deprecated)] // webpki may still return them.
     let deprecated = matches!(
         error,
@@ -98,12 +101,14 @@ fn is_revocation_list_trouble(error: &Error) -> bool {
         )
 }
 
+/// Returns whether an extended key usage (EKU) excludes the peer's role.
 fn is_purpose(error: &Error) -> bool {
     #[allow(deprecated)] // webpki may still return it.
     let deprecated = matches!(error, Error::RequiredEkuNotFound);
     deprecated || matches!(error, Error::RequiredEkuNotFoundContext(_) | Error::EmptyEkuExtension)
 }
 
+/// Returns whether a signature is wrong, or uses an unsupported algorithm.
 fn is_signature(error: &Error) -> bool {
     #[allow(deprecated)] // webpki may still return them.
     let deprecated = matches!(
@@ -120,6 +125,7 @@ fn is_signature(error: &Error) -> bool {
         )
 }
 
+/// Returns whether a certificate is malformed.
 fn is_encoding(error: &Error) -> bool {
     matches!(
         error,

@@ -1,7 +1,7 @@
-//! Tells which public keys all cryptography providers accept.
+//! Identifies the *common* public keys: those that all cryptography providers accept.
 //!
-//! If one node accepted another key and passed on what is signed with it, others would take it for a
-//! liar.
+//! Nodes relay each other's signed state. If one node accepted an unusual key and relayed what was
+//! signed with it, a peer with a stricter provider would blame that node for a forgery.
 
 use chitchat_notary::PublicKey;
 use rustls::pki_types::CertificateDer;
@@ -9,40 +9,54 @@ use x509_parser::public_key;
 
 /// The first byte of a point on an elliptic curve that is not compressed (SEC 1, 2.3.3).
 const UNCOMPRESSED: u8 = 4;
+/// The usual public exponent, 65,537.
+const RSA_EXPONENT: [u8; 3] = [1, 0, 1];
 
-/// Whether this is an Ed25519 key according to RFC 8032 (5.1.3). Some providers accept others too.
+/// Returns whether an Ed25519 key has the canonical encoding of RFC 8032, section 5.1.3.
+///
+/// Some providers accept other encodings too.
 pub(crate) fn is_common_ed25519(key: &PublicKey) -> bool {
     /// 2^255 - 19, from the highest byte to the lowest.
     const PRIME: [u8; 32] = {
         let mut prime = [0xff; 32];
-        (prime[0], prime[31]) = (0x7f, 0xed);
+        prime[0] = 0x7f;
+        prime[31] = 0xed;
         prime
     };
+    let mut one = [0; 32];
+    one[31] = 1;
+    let mut minus_one = PRIME;
+    minus_one[31] -= 1;
+
+    // A key is a point's y coordinate in little-endian order, with the sign of x in the top bit.
     let mut y = *key;
     y.reverse();
-    let sign = y[0] & 0x80;
+    let is_x_negative = y[0] & 0x80 != 0;
     y[0] &= 0x7f;
-    // The points with x = 0 have only one sign.
-    let (mut one, mut minus_one) = ([0; 32], PRIME);
-    (one[31], minus_one[31]) = (1, 0xec);
-    y < PRIME && (sign == 0 || y != one && y != minus_one)
+
+    let is_x_zero = y == one || y == minus_one;
+    let is_negative_zero = is_x_zero && is_x_negative;
+    y < PRIME && !is_negative_zero
 }
 
-/// Whether a certificate has such a key. Providers disagree on compressed points, and on unusual
-/// lengths and exponents of RSA keys.
+/// Returns whether all providers accept a certificate's key.
+///
+/// They disagree on compressed points, and on unusual lengths and exponents of RSA keys.
 pub(crate) fn has_common_key(certificate: &CertificateDer<'_>) -> bool {
     let Ok((_, certificate)) = x509_parser::parse_x509_certificate(certificate) else {
         return false;
     };
+
     match certificate.public_key().parsed() {
         Ok(public_key::PublicKey::EC(point)) => point.data().first() == Some(&UNCOMPRESSED),
         Ok(public_key::PublicKey::RSA(key)) => {
             // Positive numbers with a high first bit start with a zero byte.
             let modulus = key.modulus.strip_prefix(&[0]).unwrap_or_default();
-            (2_048..=8_192).contains(&(8 * modulus.len())) && key.exponent == [1, 0, 1]
+            (2_048..=8_192).contains(&(8 * modulus.len())) && key.exponent == RSA_EXPONENT
         }
+        // The parser has no type for Ed25519.
         Ok(public_key::PublicKey::Unknown(key)) => {
-            key.try_into().is_ok_and(|it| is_common_ed25519(&it))
+            key.try_into().is_ok_and(|key| is_common_ed25519(&key))
         }
         _ => false,
     }

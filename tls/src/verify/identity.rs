@@ -310,7 +310,7 @@ impl IdentityError {
     }
 }
 
-/// The SAN in parentheses, to insert after "the certificate".
+/// Returns the SAN with a leading space, if there is one, to insert after "the certificate".
 fn named(san: &Option<Arc<str>>) -> String {
     san.as_ref().map(|san| format!(" {san}")).unwrap_or_default()
 }

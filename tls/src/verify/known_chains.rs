@@ -1,8 +1,11 @@
-//! Remembers the verdicts on certificate chains, because a server checks its client for each
-//! request. A full check hashes the issuer's whole revocation list, and tries each CA of that name.
+//! Caches the results of verifying certificate chains.
 //!
-//! A verdict depends on the chain, the role, the time, and the trusted CAs and lists. The first two
-//! are its key, it states the times at which it holds, and each reload starts with an empty cache.
+//! An application's server checks its client on each request, and a full check is expensive: it
+//! hashes the issuer's whole revocation list, and tries each CA of that name.
+//!
+//! A result (*verdict*) depends on the chain, the peer's role, the time, and the trusted CAs and
+//! revocation lists. The chain and role form the cache key, each verdict records the period in
+//! which it applies, and each reload of the credentials starts with an empty cache.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -10,17 +13,19 @@ use std::ops::RangeInclusive;
 use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 
-use rustls::crypto::hash::Hash;
+use rustls::crypto::hash::{Hash, Output};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use webpki::Error;
 
 use crate::verify::identity::PeerRole;
 use crate::verify::x509::unix_time;
 
-/// Above this number, all verdicts are forgotten, so that renewed certificates do not pile up. A
-/// member needs one for each role. Only a chain that leads to a trusted CA can add one.
+/// The size at which the cache is cleared, so that replaced certificates do not accumulate.
+///
+/// A member needs one entry for each role. Only a chain that leads to a trusted CA can add one.
 const MAX_KNOWN: usize = 16_384;
 
+/// The verdicts on accepted and revoked chains. Other failures are not cached.
 pub(crate) struct KnownChains {
     hash: &'static dyn Hash,
     /// By the hash of role and chain.
@@ -28,8 +33,9 @@ pub(crate) struct KnownChains {
 }
 
 struct Verdict {
-    holds: RangeInclusive<UnixTime>,
-    /// `None` if the chain is revoked.
+    /// The times for which this verdict may be reused.
+    period: RangeInclusive<UnixTime>,
+    /// When the chain expires, or `None` if it is revoked.
     expiry: Option<SystemTime>,
 }
 
@@ -38,7 +44,9 @@ impl KnownChains {
         KnownChains { hash, verdicts: Mutex::default() }
     }
 
-    /// Returns when a valid chain expires. Calls `verify` unless its result is known.
+    /// Returns when a valid chain expires, calling `verify` unless the result is cached.
+    ///
+    /// The lock is not held during `verify`, so two threads may verify the same chain.
     pub(crate) fn get_or_verify<'a>(
         &self,
         chain: impl Iterator<Item = &'a CertificateDer<'a>>,
@@ -46,32 +54,43 @@ impl KnownChains {
         now: UnixTime,
         verify: impl FnOnce() -> Result<SystemTime, Error>,
     ) -> Result<SystemTime, Error> {
-        let mut context = self.hash.start();
-        context.update(&[role as u8]);
-        for certificate in chain {
-            context.update(&certificate.len().to_le_bytes());
-            context.update(certificate);
-        }
-        let key = context.finish();
+        let key = self.key(chain, role);
         let lock = || self.verdicts.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(verdict) = lock().get(key.as_ref()).filter(|it| it.holds.contains(&now)) {
+        if let Some(verdict) = lock().get(key.as_ref())
+            && verdict.period.contains(&now)
+        {
             return verdict.expiry.ok_or(Error::CertRevoked);
         }
 
         let result = verify();
         let verdict = match result {
             // Outdated lists stay in use, so only the certificates limit the time.
-            Ok(expiry) => Verdict { holds: now..=unix_time(expiry), expiry: Some(expiry) },
+            Ok(expiry) => Verdict { period: now..=unix_time(expiry), expiry: Some(expiry) },
             // Only for this second: later, another path to a CA may become valid.
-            Err(Error::CertRevoked) => Verdict { holds: now..=now, expiry: None },
+            Err(Error::CertRevoked) => Verdict { period: now..=now, expiry: None },
             Err(_) => return result,
         };
+
         let mut verdicts = lock();
         if verdicts.len() >= MAX_KNOWN {
             verdicts.clear();
         }
         verdicts.insert(key.as_ref().into(), verdict);
         result
+    }
+
+    fn key<'a>(
+        &self,
+        chain: impl Iterator<Item = &'a CertificateDer<'a>>,
+        role: PeerRole,
+    ) -> Output {
+        let mut context = self.hash.start();
+        context.update(&[role as u8]);
+        for certificate in chain {
+            context.update(&certificate.len().to_le_bytes());
+            context.update(certificate);
+        }
+        context.finish()
     }
 }
 

@@ -1,6 +1,7 @@
-//! Remembers which signatures in certificate chains are valid. A node verifies a peer's chain once
-//! for each role and again to name its CA, and chains share their intermediate CAs and revocation
-//! lists. The signature is what costs CPU time.
+//! Caches valid signatures, which account for most of the CPU time of verifying a chain.
+//!
+//! The same signatures recur: a node verifies a chain once for each role and again to identify its
+//! CA, and chains share their intermediate CAs and revocation lists.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -14,45 +15,49 @@ use rustls::pki_types::{
 
 use crate::provider::hashing_suite;
 
-/// Above this number, all signatures are forgotten, so that renewed certificates do not pile up. It
-/// must exceed the number of certificates in a cluster, or the set would keep emptying itself. Only
-/// trusted CAs can add one.
+/// The size at which the cache is cleared, so that replaced certificates do not accumulate.
+///
+/// It must exceed the number of certificates in a cluster, or the cache would be cleared
+/// constantly. Only trusted CAs can add an entry.
 const MAX_KNOWN: usize = 8_192;
 
-/// The algorithms of a provider, which verify each signature once.
+/// A provider's signature algorithms, wrapped so that each valid signature is verified only once.
 ///
 /// Whether a signature is valid depends only on the key, the message and the signature, so this
 /// changes no result.
 #[derive(Debug)]
-pub(crate) struct Algorithms(Vec<Remembering>);
+pub(crate) struct Algorithms(Vec<CachingAlgorithm>);
 
 impl Algorithms {
     pub(crate) fn new(provider: &CryptoProvider) -> Algorithms {
         let WebPkiSupportedAlgorithms { all, .. } = provider.signature_verification_algorithms;
         let hash = hashing_suite(provider).map(|suite| suite.common.hash_provider);
         let known = Arc::new(KnownSignatures { hash, valid: Mutex::default() });
-        let remembering = |inner: &&'static dyn SignatureVerificationAlgorithm| Remembering {
+
+        let with_cache = |inner: &&'static dyn SignatureVerificationAlgorithm| CachingAlgorithm {
             inner: *inner,
             known: Arc::clone(&known),
         };
-        Algorithms(all.iter().map(remembering).collect())
+        Algorithms(all.iter().map(with_cache).collect())
     }
 
-    /// In the form in which webpki expects them.
+    /// Returns the algorithms in the form that webpki expects.
     pub(crate) fn all(&self) -> Vec<&dyn SignatureVerificationAlgorithm> {
         self.0.iter().map(|it| it as &dyn SignatureVerificationAlgorithm).collect()
     }
 }
 
+/// The cache that all algorithms share.
 struct KnownSignatures {
-    /// `None`: nothing is remembered.
+    /// `None` if the provider has no suitable hash function, which disables the cache.
     hash: Option<&'static dyn Hash>,
     /// Hashes of keys with their messages and signatures.
     valid: Mutex<HashSet<Box<[u8]>>>,
 }
 
 impl KnownSignatures {
-    fn hash(&self, algorithm: &Remembering, parts: [&[u8]; 3]) -> Option<Output> {
+    /// Returns the cache key for an algorithm with a public key, a message and a signature.
+    fn hash(&self, algorithm: &CachingAlgorithm, parts: [&[u8]; 3]) -> Option<Output> {
         let mut context = self.hash?.start();
         let ids = [algorithm.public_key_alg_id(), algorithm.signature_alg_id()];
         for part in ids.iter().map(AsRef::as_ref).chain(parts) {
@@ -69,13 +74,14 @@ impl fmt::Debug for KnownSignatures {
     }
 }
 
+/// An algorithm that consults the cache first.
 #[derive(Debug)]
-struct Remembering {
+struct CachingAlgorithm {
     inner: &'static dyn SignatureVerificationAlgorithm,
     known: Arc<KnownSignatures>,
 }
 
-impl SignatureVerificationAlgorithm for Remembering {
+impl SignatureVerificationAlgorithm for CachingAlgorithm {
     fn verify_signature(
         &self,
         public_key: &[u8],
@@ -88,7 +94,9 @@ impl SignatureVerificationAlgorithm for Remembering {
         if hash.as_ref().is_some_and(|hash| valid().contains(hash.as_ref())) {
             return Ok(());
         }
+
         self.inner.verify_signature(public_key, message, signature)?;
+
         if let Some(hash) = hash {
             let mut valid = valid();
             if valid.len() >= MAX_KNOWN {

@@ -1,9 +1,10 @@
-//! Words for the errors of `webpki`, whose own messages are `Debug` output.
+//! Describes the errors of `webpki` for operators. Its own messages are only `Debug` output.
 
 use webpki::Error;
 
 use crate::verify::algorithm::{name, unsupported};
 
+/// Returns a phrase for an error message, in which "it" is the certificate, list or signature.
 pub(crate) fn reason(error: &Error) -> String {
     match error {
         Error::UnsupportedSignatureAlgorithmContext(context)

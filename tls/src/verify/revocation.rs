@@ -1,4 +1,11 @@
-//! Chooses between several certificate revocation lists, and knows their age.
+//! Loads certificate revocation lists (CRLs), and selects those that apply to a chain.
+//!
+//! An *anchor* is a trusted CA, and a *path* leads from a node's certificate to an anchor. An
+//! issuer may split its revocations over several lists, each with its own *scope* (the issuing
+//! distribution point).
+//!
+//! An anchor's list is verified when it is loaded. The list of any other CA can only be verified
+//! once a path supplies that CA's key.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -58,15 +65,18 @@ pub enum RevocationListError {
     },
 }
 
+/// A parsed revocation list.
 #[derive(Debug)]
 struct List {
     crl: CertRevocationList<'static>,
     info: RevocationListInfo,
+    /// The CRL number, which increases with each list of an issuer and scope.
     number: Option<BigUint>,
     /// The identifier of the signing key, according to the list.
     key_id: Option<Vec<u8>>,
     /// The key of the trust anchor that signed the list, if any.
     anchor_key: Option<SubjectPublicKeyInfoDer<'static>>,
+    /// The bytes that `signature` covers.
     signed: Vec<u8>,
     signature: Vec<u8>,
 }
@@ -74,9 +84,10 @@ struct List {
 /// The lists in use: only the newest for each issuer and scope.
 #[derive(Debug, Default)]
 pub(crate) struct RevocationLists {
+    /// Sorted newest first, because webpki uses the first one that matches.
     lists: Vec<List>,
     /// Whether several keys share an issuer's name, so that the name does not identify the list.
-    need_path: bool,
+    has_ambiguous_issuers: bool,
 }
 
 impl RevocationLists {
@@ -88,26 +99,31 @@ impl RevocationLists {
         provider: &CryptoProvider,
     ) -> Result<(), RevocationListError> {
         let list = List::load(der, anchors, provider)?;
-        match self.lists.iter_mut().find(|other| other.replaces(&list)) {
+
+        match self.lists.iter_mut().find(|other| other.is_same_series(&list)) {
             Some(other) if list.is_newer_than(other) => *other = list,
             Some(_) => {}
             None => {
-                self.need_path |= list.shares_name_with_other_anchor(anchors)
+                self.has_ambiguous_issuers |= list.shares_name_with_other_anchor(anchors)
                     || self.lists.iter().any(|other| other.same_name_and_scope(&list));
                 self.lists.push(list);
             }
         }
+
         self.lists.sort_by_key(|list| std::cmp::Reverse(list.info.this_update));
         Ok(())
     }
 
-    /// Whether any list of an issuer on the path names the certificate below it. webpki reads only
-    /// the first list whose scope fits. A serial number is unique for its issuer in all scopes.
+    /// Returns whether any list revokes a certificate on the path.
+    ///
+    /// webpki reads only the first list whose scope matches. Checking all of them is safe, because
+    /// an issuer's serial numbers are unique across its scopes.
     pub(crate) fn revokes(&self, path: &VerifiedPath<'_>, provider: &CryptoProvider) -> bool {
         let certificates =
             std::iter::once(&**path.end_entity()).chain(path.intermediate_certificates());
         let issuer_keys = path.intermediate_certificates().map(|ca| ca.subject_public_key_info());
         let issuer_keys = issuer_keys.chain([webpki::spki_for_anchor(path.anchor())]);
+
         certificates.zip(issuer_keys).any(|(certificate, issuer_key)| {
             self.is_revoked(certificate.issuer(), certificate.serial(), &issuer_key, provider)
         })
@@ -139,17 +155,20 @@ impl RevocationLists {
         self.lists.iter().map(|list| &list.info)
     }
 
-    pub(crate) fn need_path(&self) -> bool {
-        self.need_path
+    /// Returns whether lists must be selected with [`for_path`](Self::for_path).
+    pub(crate) fn has_ambiguous_issuers(&self) -> bool {
+        self.has_ambiguous_issuers
     }
 
     pub(crate) fn all(&self) -> Vec<&CertRevocationList<'static>> {
         self.lists.iter().map(|list| &list.crl).collect()
     }
 
-    /// The lists for one chain. This is needed if several keys share an issuer's name, for example
-    /// after replacing a CA by one with the same name. webpki would use the first list with that
-    /// name, and reject everyone whose issuer has not signed it.
+    /// Returns the lists that apply to a path, based on the keys of its issuers.
+    ///
+    /// This is needed if several keys share an issuer's name, for example after a CA was replaced
+    /// by one with the same name. webpki would use the first list with that name, and reject every
+    /// node whose issuer has not signed it.
     pub(crate) fn for_path(
         &self,
         path: &VerifiedPath<'_>,
@@ -159,30 +178,57 @@ impl RevocationLists {
         for intermediate in path.intermediate_certificates() {
             keys.push(intermediate.subject_public_key_info());
         }
+
         let signed_on_path = |list: &List| keys.iter().any(|key| list.is_signed_by(key, provider));
+        let has_signed_alternative = |list: &List| {
+            self.lists.iter().any(|other| other.same_name_and_scope(list) && signed_on_path(other))
+        };
+
         let kept = self.lists.iter().filter(|list| match &list.anchor_key {
             Some(key) => keys.contains(key),
             // A list of an intermediate CA is omitted only if another one was signed by an issuer
             // in this chain. A list that no issuer has signed stays, and webpki rejects the chain.
             // Otherwise a forged list would have the same effect as none.
-            None => {
-                signed_on_path(list)
-                    || !self
-                        .lists
-                        .iter()
-                        .any(|other| other.same_name_and_scope(list) && signed_on_path(other))
-            }
+            None => signed_on_path(list) || !has_signed_alternative(list),
         });
         kept.map(|list| &list.crl).collect()
     }
 }
 
 impl List {
+    /// Parses a list, and verifies its signature if it names an anchor as its issuer.
     fn load(
         der: &[u8],
         anchors: &[TrustAnchor<'_>],
         provider: &CryptoProvider,
     ) -> Result<List, RevocationListError> {
+        let mut list = List::parse(der)?;
+
+        let mut candidates =
+            anchors.iter().filter(|anchor| anchor.subject.as_ref() == list.crl.issuer()).peekable();
+        if candidates.peek().is_none() {
+            return Ok(list);
+        }
+
+        let signer =
+            candidates.map(webpki::spki_for_anchor).find(|key| list.is_signed_by(key, provider));
+        if signer.is_some() {
+            list.anchor_key = signer;
+            return Ok(list);
+        }
+
+        // The signature may be genuine, but use an algorithm that the provider lacks.
+        let supported = provider.signature_verification_algorithms.all;
+        if let Some(used) = crate::der::fields(der).get(1)
+            && supported.iter().all(|known| *known.signature_alg_id() != *used.data)
+        {
+            return Err(unusable(&algorithm::unsupported(&algorithm::name(used.data))));
+        }
+        Err(RevocationListError::NotSigned { issuer: list.info.issuer })
+    }
+
+    /// Parses a list with webpki, and with x509-parser for the fields that webpki does not expose.
+    fn parse(der: &[u8]) -> Result<List, RevocationListError> {
         let (_, parsed) = x509_parser::revocation_list::CertificateRevocationList::from_der(der)
             .map_err(|_| unusable(&reason(&webpki::Error::BadDer)))?;
         if parsed.version().is_none() {
@@ -191,10 +237,10 @@ impl List {
         let crl = OwnedCertRevocationList::from_der(der)
             .map_err(|error| unusable(&reason(&error)))?
             .into();
-        let times = (system_time(parsed.last_update()), parsed.next_update().and_then(system_time));
-        let (Some(this_update), Some(next_update)) = times else {
-            return Err(unusable("its times are out of range"));
-        };
+
+        let out_of_range = || unusable("its times are out of range");
+        let this_update = system_time(parsed.last_update()).ok_or_else(out_of_range)?;
+        let next_update = parsed.next_update().and_then(system_time).ok_or_else(out_of_range)?;
         let key_id =
             parsed.extensions().iter().find_map(|extension| match extension.parsed_extension() {
                 ParsedExtension::AuthorityKeyIdentifier(id) => {
@@ -202,7 +248,8 @@ impl List {
                 }
                 _ => None,
             });
-        let mut list = List {
+
+        Ok(List {
             crl,
             info: RevocationListInfo {
                 issuer: crate::escape_untrusted(parsed.issuer().to_string().as_bytes(), 256).into(),
@@ -216,26 +263,7 @@ impl List {
             anchor_key: None,
             signed: parsed.tbs_cert_list.as_ref().to_vec(),
             signature: parsed.signature_value.data.to_vec(),
-        };
-        let mut named = false;
-        for anchor in anchors.iter().filter(|anchor| anchor.subject.as_ref() == list.crl.issuer()) {
-            named = true;
-            let key = webpki::spki_for_anchor(anchor);
-            if list.is_signed_by(&key, provider) {
-                list.anchor_key = Some(key);
-                break;
-            }
-        }
-        if named && list.anchor_key.is_none() {
-            let supported = provider.signature_verification_algorithms.all;
-            if let Some(used) = crate::der::fields(der).get(1)
-                && supported.iter().all(|known| *known.signature_alg_id() != *used.data)
-            {
-                return Err(unusable(&algorithm::unsupported(&algorithm::name(used.data))));
-            }
-            return Err(RevocationListError::NotSigned { issuer: list.info.issuer });
-        }
-        Ok(list)
+        })
     }
 
     fn contains(&self, issuer_name: &[u8], serial: &[u8]) -> bool {
@@ -247,8 +275,9 @@ impl List {
             && self.crl.issuing_distribution_point() == other.crl.issuing_distribution_point()
     }
 
-    /// Whether both lists are from the same issuer, so that one of them is superfluous.
-    fn replaces(&self, other: &List) -> bool {
+    /// Returns whether both lists have the same issuer, key and scope, so that only the newer
+    /// counts.
+    fn is_same_series(&self, other: &List) -> bool {
         self.same_name_and_scope(other)
             && match (&self.anchor_key, &other.anchor_key) {
                 (None, None) => self.key_id == other.key_id,
@@ -256,11 +285,13 @@ impl List {
             }
     }
 
-    /// Numbers grow (RFC 5280, section 5.2.3). If they are missing or equal, the time decides.
+    /// Compares CRL numbers (RFC 5280, section 5.2.3), and then dates.
     fn is_newer_than(&self, other: &List) -> bool {
         (&self.number, self.info.this_update) > (&other.number, other.info.this_update)
     }
 
+    /// Returns whether an anchor signed this list, and another one has its name but a different
+    /// key.
     fn shares_name_with_other_anchor(&self, anchors: &[TrustAnchor<'_>]) -> bool {
         self.anchor_key.as_ref().is_some_and(|key| {
             anchors.iter().any(|anchor| {

@@ -7,15 +7,18 @@ use webpki::EndEntityCert;
 
 use crate::verify::chain::ChainVerifier;
 
+/// One verifier for each source of trust. A certificate's issuer name selects which one applies.
 #[derive(Debug)]
 pub(crate) struct Trust {
+    /// For the configured CAs.
     pub(crate) cas: Arc<ChainVerifier>,
-    /// Needs no revocation lists, even if the CAs do.
+    /// For the CAs derived from secrets. It requires no revocation lists, even if `cas` does.
     pub(crate) secrets: ChainVerifier,
 }
 
 impl Trust {
-    /// Whether a certificate names a trusted secret as its issuer.
+    /// Returns whether a certificate names a trusted secret's CA as its issuer, without verifying
+    /// it.
     pub(crate) fn is_from_secret(&self, end_entity: &CertificateDer<'_>) -> bool {
         !self.secrets.anchors.is_empty()
             && EndEntityCert::try_from(end_entity).is_ok_and(|certificate| {

@@ -1,4 +1,4 @@
-//! Verifies certificate chains for rustls.
+//! Connects this crate's certificate checks to the client and server handshakes of rustls.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::verify::trust::Trust;
 /// Called when a peer is rejected during a handshake.
 pub(crate) type OnRejected = Arc<dyn Fn(&IdentityError) + Send + Sync>;
 
-/// Decides about a peer's own certificate, the others that it has sent, its role, and the time.
+/// Accepts or rejects a peer, given its certificate, its intermediates, its role and the time.
 type Check = dyn Fn(&CertificateDer<'_>, &[CertificateDer<'_>], PeerRole, UnixTime) -> Result<(), Error>
     + Send
     + Sync;
@@ -33,8 +33,10 @@ impl HandshakeVerifier {
         Arc::new(HandshakeVerifier { algorithms, check })
     }
 
-    /// Verifies only chains. Names are checked afterwards, see
-    /// [`Credentials::authorize`](crate::Credentials::authorize).
+    /// Creates a verifier that checks chains, but not node names.
+    ///
+    /// [`Credentials::authorize`](crate::Credentials::authorize) checks the name after the
+    /// handshake.
     pub(crate) fn of_chains(
         trust: &Arc<Trust>,
         on_rejected: Option<OnRejected>,
@@ -44,11 +46,13 @@ impl HandshakeVerifier {
             let verified =
                 trusted.verifier_for(end_entity).verify(end_entity, intermediates, role, now);
             let Err(error) = verified else { return Ok(()) };
+
             if let Some(on_rejected) = &on_rejected {
                 on_rejected(&to_identity(&error, role, end_entity, intermediates, &trusted));
             }
             Err(to_rustls(&error))
         });
+
         HandshakeVerifier::new(trust, check)
     }
 
@@ -66,7 +70,7 @@ impl HandshakeVerifier {
     }
 }
 
-/// TLS 1.2 is never negotiated. If it is requested anyway, it fails.
+/// Returns the error for a TLS 1.2 signature. That version is never negotiated.
 fn no_tls12() -> Error {
     PeerIncompatible::Tls13RequiredForQuic.into()
 }
@@ -113,7 +117,8 @@ impl ClientCertVerifier for HandshakeVerifier {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        // A node has only one certificate, so this hint would only reveal our CAs to strangers.
+        // A node has only one certificate to choose from, so this hint would only reveal our CAs to
+        // unauthenticated clients.
         &[]
     }
 

@@ -1,4 +1,6 @@
-//! Reads fields from certificates that `webpki` does not return.
+//! Reads the fields of certificates that `webpki` does not expose.
+//!
+//! The input may come from an unauthenticated client, so text for logs is escaped and truncated.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -15,11 +17,14 @@ use crate::name::dns;
 /// Tag of a URI in a general name (RFC 5280, section 4.2.1.6).
 const URI_TAG: u32 = 6;
 
-/// Maximum number of characters of a subject that are shown. Enough to recognise a CA, but not for
-/// a stranger to fill the log with text of its choice.
+/// The maximum number of characters of a subject that are shown.
+///
+/// This is enough to recognise a CA, but not for a client to fill the log with text of its choice.
 const MAX_SUBJECT: usize = 64;
-/// Maximum length of a distinguished name that is formatted, in bytes. Ordinary names are far
-/// shorter, and formatting a much longer one from a stranger could block a thread.
+/// The maximum length of a distinguished name that is formatted, in bytes.
+///
+/// Ordinary names are far shorter. Formatting takes quadratic time, so a much longer one could
+/// block a thread.
 const MAX_NAME_LEN: usize = 1024;
 
 /// Parses a certificate without verifying it.
@@ -48,9 +53,9 @@ pub(crate) struct Validity {
 }
 
 impl Validity {
-    /// The validity of a certificate; `None` if it cannot be read.
+    /// Returns the validity of a certificate, or `None` if it is malformed.
     pub(crate) fn of(der: &[u8]) -> Option<Validity> {
-        let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
+        let certificate = parse(der)?;
         let validity = certificate.validity();
         Some(Validity {
             not_before: system_time(validity.not_before)?,
@@ -59,14 +64,14 @@ impl Validity {
     }
 }
 
-/// The subject of a certificate, safe to log.
+/// Returns the subject of a certificate, in a form that is safe to log.
 pub(crate) fn subject(der: &[u8]) -> Option<String> {
-    let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
+    let certificate = parse(der)?;
     Some(shown_name(certificate.subject()))
 }
 
+/// Formats a distinguished name so that it is safe to log.
 pub(crate) fn shown_name(name: &X509Name<'_>) -> String {
-    // A stranger may have written it, and formatting an identifier takes quadratic time.
     if name.as_raw().len() > MAX_NAME_LEN {
         return "a very long name".to_owned();
     }
@@ -88,15 +93,16 @@ pub(crate) fn system_time(time: ASN1Time) -> Option<SystemTime> {
 #[derive(Default)]
 pub(crate) struct Sans {
     pub(crate) uris: Vec<Vec<u8>>,
-    /// Each behind [`dns::PREFIX`].
+    /// Each starts with [`dns::PREFIX`].
     pub(crate) dns_names: Vec<Vec<u8>>,
 }
 
 impl Sans {
-    /// `None` if the certificate or the extension cannot be read.
+    /// Returns a certificate's names, or `None` if it or the extension is malformed.
     pub(crate) fn of(der: &[u8]) -> Option<Sans> {
-        let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
+        let certificate = parse(der)?;
         let extension = certificate.subject_alternative_name().ok()?;
+
         let mut sans = Sans::default();
         for name in extension.iter().flat_map(|extension| &extension.value.general_names) {
             match name {
@@ -112,7 +118,7 @@ impl Sans {
     }
 }
 
-/// The name in an unverified certificate, safe to log.
+/// Returns the URIs of an unverified certificate, or else its DNS names, escaped for logs.
 pub(crate) fn claimed_san(certificate: &[u8]) -> Option<Arc<str>> {
     let Sans { uris, dns_names } = Sans::of(certificate)?;
     let sans = if uris.is_empty() { dns_names } else { uris };
