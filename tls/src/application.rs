@@ -53,7 +53,8 @@ impl NodeTls {
     /// Fails if `alpn` is empty, or a protocol is empty, longer than 255 bytes, or starts with
     /// `chitchat/`.
     pub fn server_config(&self, alpn: &[&str]) -> Result<ServerConfig, TlsError> {
-        let (verifier, resolver) = (self.verifier(None), CurrentCertificate::of(self));
+        let verifier = self.verifier(None);
+        let resolver = CurrentCertificate::of(self);
         Ok(self.current().generation.server_config_with(protocols(alpn)?, verifier, resolver))
     }
 
@@ -75,8 +76,8 @@ impl NodeTls {
     ///
     /// Fails like [`server_config`](Self::server_config).
     pub fn client_config(&self, node_id: &str, alpn: &[&str]) -> Result<ClientConfig, TlsError> {
-        let (verifier, resolver) =
-            (self.verifier(Some(node_id.into())), CurrentCertificate::of(self));
+        let verifier = self.verifier(Some(node_id.into()));
+        let resolver = CurrentCertificate::of(self);
         Ok(self.current().generation.client_config_with(protocols(alpn)?, verifier, resolver))
     }
 
@@ -100,18 +101,22 @@ impl NodeTls {
         self.current().authorize(chain, PeerRole::Dialler, SystemTime::now(), None)
     }
 
-    /// Admits `expected_node`, or any node of the cluster.
+    /// Returns a verifier that admits only `expected_node`, or any node of the cluster if it is
+    /// `None`.
     fn verifier(&self, expected_node: Option<Box<str>>) -> Arc<HandshakeVerifier> {
         let node = self.clone();
         let log = RejectionLog::default();
+
         HandshakeVerifier::new(
             &self.current().generation.trust,
             Box::new(move |end_entity, intermediates, role, now| {
                 let chain = [std::slice::from_ref(end_entity), intermediates].concat();
                 let now = UNIX_EPOCH + Duration::from_secs(now.as_secs());
+
                 match node.current().authorize(&chain, role, now, expected_node.as_deref()) {
                     Ok(_) => Ok(()),
                     Err(error) => {
+                        // A client gets the error from its own request, so only a server logs it.
                         if role == PeerRole::Dialler {
                             log.record(&error);
                         }
@@ -123,18 +128,25 @@ impl NodeTls {
     }
 }
 
+/// Validates the application's ALPN protocols, and converts them for rustls.
 fn protocols(alpn: &[&str]) -> Result<Vec<Vec<u8>>, TlsError> {
     let is_usable =
         |name: &&str| (1..=255).contains(&name.len()) && !name.starts_with(GOSSIP_ALPN_PREFIX);
     // Without any, rustls would complete a handshake with a gossip transport.
     if alpn.is_empty() || !alpn.iter().all(is_usable) {
-        return Err(TlsError::BadAlpn { protocols: alpn.iter().map(|&it| it.into()).collect() });
+        return Err(TlsError::BadAlpn {
+            protocols: alpn.iter().map(|&name| name.into()).collect(),
+        });
     }
+
     Ok(alpn.iter().map(|name| name.as_bytes().to_vec()).collect())
 }
 
-/// An error of rustls has either our whole message, or a specific alert for the peer. The caller
-/// should learn why its request has failed, so a server prefers the alert where TLS has one.
+/// Converts the reason for a rejection to an error for rustls.
+///
+/// That error can carry either our full message or a specific TLS alert for the peer. The client
+/// should learn why its request failed, so a client keeps the message, and a server prefers the
+/// alert where TLS has one.
 fn rejection(error: IdentityError, peer: PeerRole) -> CertificateError {
     use IdentityError::{Expired, NotYetValid, Revoked, UnknownIssuer, WrongSecret};
     match (peer, error) {

@@ -15,6 +15,8 @@ use crate::reload::material::TlsMaterial;
 use crate::reload::source::{IdentitySource, SecretSource, Source};
 use crate::settings::Settings;
 
+/// The default time between two checks of the files.
+///
 /// Each check reads all files, so much shorter intervals would cost an idle node I/O and CPU time.
 /// Much longer ones would keep a revoked peer connected long after the new list was written.
 const DEFAULT_WATCH_INTERVAL: Duration = Duration::from_secs(10);
@@ -195,6 +197,7 @@ impl TlsConfigBuilder {
         TlsConfig::new(settings, source)
     }
 
+    /// Applies the defaults, and separates the fixed settings from the source of the credentials.
     pub(crate) fn into_parts(self) -> Result<(Settings, Source), TlsError> {
         let provider =
             self.provider.or_else(default_provider).ok_or_else(|| TlsError::Provider {
@@ -203,10 +206,12 @@ impl TlsConfigBuilder {
         let suite = hashing_suite(&provider).ok_or_else(|| TlsError::Provider {
             reason: "the provider has no TLS 1.3 cipher suite; use another one".into(),
         })?;
+
         let template = match self.san_template {
             Some(template) => template.parse()?,
             None => SanTemplate::default(),
         };
+
         let settings = Settings {
             provider,
             suite,

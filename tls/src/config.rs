@@ -1,4 +1,7 @@
-//! The credentials of this process, and their replacement.
+//! Holds the credentials of this process, and replaces them atomically.
+//!
+//! Several nodes can be *bound* to one configuration. Each successful reload creates a new version
+//! of the credentials for all of them, numbered by its *epoch*.
 
 use std::fmt;
 use std::path::Path;
@@ -33,13 +36,19 @@ pub struct TlsConfig {
     pub(crate) inner: Arc<ConfigInner>,
 }
 
+/// The state that all clones of a [`TlsConfig`] share.
+///
+/// The current credentials, here and in each [`Binding`], are only replaced while `state` is
+/// locked. Handshakes never take that lock, so a slow disk cannot block them.
 pub(crate) struct ConfigInner {
     pub(crate) settings: Settings,
-    /// Outside the state, so that asking does not wait for a slow disk.
+    /// Whether the source has files. It is outside `state`, so that reading it never waits for the
+    /// disk.
     has_files: AtomicBool,
     /// Held while new credentials are read, checked and applied.
     state: Mutex<State>,
     current: RwLock<Arc<Loaded>>,
+    /// Announces each new epoch, after its credentials are in place.
     pub(crate) epochs: watch::Sender<u64>,
 }
 
@@ -47,6 +56,7 @@ struct State {
     source: Source,
     /// The digest of the current files.
     digest: Vec<u8>,
+    /// The nodes that use this configuration.
     bound: Vec<Weak<Binding>>,
 }
 
@@ -129,7 +139,10 @@ impl TlsConfig {
 
     pub(crate) fn new(settings: Settings, source: Source) -> Result<TlsConfig, TlsError> {
         let (loaded, digest) = load(&source, &settings)?;
-        loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        for warning in &loaded.warnings {
+            tracing::warn!("{warning}");
+        }
+
         Ok(TlsConfig {
             inner: Arc::new(ConfigInner {
                 settings,
@@ -173,6 +186,7 @@ impl TlsConfig {
         if !state.source.identity.files().is_empty() {
             return Err(TlsError::FromFiles);
         }
+
         let crls = std::mem::take(&mut material.crls);
         let source = Source {
             identity: IdentitySource::Der(Box::new(material)),
@@ -197,12 +211,14 @@ impl TlsConfig {
     pub fn reconfigure(&self, builder: TlsConfigBuilder) -> Result<(), TlsError> {
         let current = &self.inner.settings;
         let (settings, source) = builder.crypto_provider(current.provider.clone()).into_parts()?;
+
         if settings.template != current.template {
             return Err(TlsError::FixedSetting { name: "san_template" });
         }
         if settings.crl_required != current.crl_required {
             return Err(TlsError::FixedSetting { name: "crl_required" });
         }
+
         self.inner.replace(&mut self.inner.state(), source, Switch::Now)
     }
 
@@ -252,6 +268,7 @@ impl TlsConfig {
         self.bind_if(cluster_id, node_id, |_| Ok(()))
     }
 
+    /// Binds the credentials to a node, provided that they pass `check`.
     fn bind_if(
         &self,
         cluster_id: &str,
@@ -263,15 +280,18 @@ impl TlsConfig {
                 return Err(TlsError::BadId { which, len: id.len() });
             }
         }
+
         let names = Arc::new(Names {
             template: self.inner.settings.template.clone(),
             cluster_id: cluster_id.into(),
             node_id: node_id.into(),
         });
+
         let mut state = self.inner.state();
         let credentials =
             Credentials::new(&self.inner.current(), &self.inner.settings, names.clone())?;
         check(&credentials)?;
+
         let binding = Arc::new(Binding { names, current: RwLock::new(Arc::new(credentials)) });
         state.bound.retain(|bound| bound.strong_count() > 0);
         state.bound.push(Arc::downgrade(&binding));
@@ -280,13 +300,14 @@ impl TlsConfig {
     }
 }
 
-/// When a node switches to a new certificate that is about to begin.
+/// When to switch to a new certificate that only becomes valid in the next few minutes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Switch {
     Now,
-    /// Not while the current one is valid. An early switch would use up what peers allow for their
-    /// own clocks. For callers that try again.
-    AtStart,
+    /// Fail until it is valid, unless the current one has expired. The caller must retry.
+    ///
+    /// An early switch would use up the allowance that peers make for clock skew.
+    WhenValid,
 }
 
 impl ConfigInner {
@@ -304,7 +325,8 @@ impl ConfigInner {
         self.has_files.load(Ordering::Relaxed)
     }
 
-    /// The digest of the current file contents, or the error; `None` if nothing has changed.
+    /// Reads the files, and returns their digest or the error. Returns `None` if they are
+    /// unchanged.
     pub(crate) fn changed_files(&self) -> Option<Result<Vec<u8>, TlsError>> {
         let state = self.state();
         match state.source.read() {
@@ -321,6 +343,7 @@ impl ConfigInner {
         if !state.source.has_files() {
             return Err(TlsError::NotFromFiles);
         }
+
         let source = state.source.clone();
         self.replace(&mut state, source, switch)
     }
@@ -328,44 +351,37 @@ impl ConfigInner {
     /// Checks new credentials for all bound nodes, and applies them to all or none.
     fn replace(&self, state: &mut State, source: Source, switch: Switch) -> Result<(), TlsError> {
         let (mut loaded, digest) = load(&source, &self.settings)?;
-        let former = self.current();
-        loaded.succeed(&former)?;
-        let is_old = loaded.leaf_epoch == former.leaf_epoch;
+        let previous = self.current();
+        loaded.continue_from(&previous)?;
+        let is_same_certificate = loaded.leaf_epoch == previous.leaf_epoch;
+
         let mut renewed = Vec::new();
         for binding in state.bound.iter().filter_map(Weak::upgrade) {
             let credentials = Credentials::new(&loaded, &self.settings, binding.names.clone())?;
-            // New trust anchors and revocation lists may concern others too. If our old certificate
-            // has expired or is revoked, peers reject it anyway, so that must not keep them out.
-            // Check it as of the last moment when it was valid.
-            let (now, validity) = (SystemTime::now(), credentials.generation.own.validity);
-            let at =
-                if is_old { now.min(validity.not_after).max(validity.not_before) } else { now };
-            match check_own(&credentials, at) {
-                Err(TlsError::OwnCertificate {
-                    error: error @ IdentityError::Revoked { .. },
-                    ..
-                }) if is_old => {
-                    tracing::warn!(
-                        %error,
-                        "this node's certificate is revoked: peers with the same revocation list \
-                         reject it"
-                    );
+            let now = SystemTime::now();
+            if is_same_certificate {
+                recheck_own(&credentials, now)?;
+            } else {
+                check_own(&credentials, now)?;
+                if switch == Switch::WhenValid && now < previous.not_after() {
+                    check_validity_has_started(&credentials, now)?;
                 }
-                checked => checked?,
-            }
-            if switch == Switch::AtStart && !is_old && now < former.not_after() {
-                check_has_begun(&credentials, now)?;
             }
             renewed.push((binding, Arc::new(credentials)));
         }
+
+        // Nothing can fail from here on.
         for (binding, credentials) in renewed {
             *binding.current.write().unwrap_or_else(PoisonError::into_inner) = credentials;
         }
-        for warning in loaded.warnings.difference(&former.warnings) {
+        for warning in loaded.warnings.difference(&previous.warnings) {
             tracing::warn!("{warning}");
         }
+
         self.has_files.store(source.has_files(), Ordering::Relaxed);
-        (state.source, state.digest) = (source, digest);
+        state.source = source;
+        state.digest = digest;
+
         let epoch = loaded.epoch;
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(loaded);
         self.epochs.send_replace(epoch);
@@ -373,20 +389,22 @@ impl ConfigInner {
     }
 }
 
-/// What a source provides now, and the digest of its files.
+/// Loads the credentials from a source, and returns them with the digest of its files.
 fn load(source: &Source, settings: &Settings) -> Result<(Loaded, Vec<u8>), TlsError> {
     let contents = source.read()?;
     let digest = contents.digest(settings.suite.common.hash_provider);
     Ok((Loaded::new(contents.parse()?, settings)?, digest))
 }
 
-/// Checks our own certificate as peers will. It must be usable for both sides, because the node
-/// dials and listens.
+/// Checks this node's certificate as peers will, in both roles, because a node dials and listens.
 fn check_own(credentials: &Credentials, at: SystemTime) -> Result<(), TlsError> {
     let Names { cluster_id, node_id, .. } = &*credentials.names;
-    if let Some(id) = credentials.template_for(credentials.chain()).unfit_id(cluster_id, node_id) {
+    if let Some(id) =
+        credentials.template_for(credentials.chain()).unrepresentable_id(cluster_id, node_id)
+    {
         return Err(TlsError::NotALabel { id: id.into() });
     }
+
     let check = |role| -> Result<(), IdentityError> {
         credentials.authorize(credentials.chain(), role, at, Some(node_id)).map(|_| ())
     };
@@ -396,10 +414,31 @@ fn check_own(credentials: &Credentials, at: SystemTime) -> Result<(), TlsError> 
     })
 }
 
-/// Rejects a chain that [`check_own`] accepts only because it allows for clocks.
-fn check_has_begun(credentials: &Credentials, now: SystemTime) -> Result<(), TlsError> {
+/// Checks this node's unchanged certificate against new CAs and revocation lists.
+///
+/// If it has expired or is revoked, peers reject it anyway. That must not block the reload, which
+/// may affect other nodes too.
+fn recheck_own(credentials: &Credentials, now: SystemTime) -> Result<(), TlsError> {
+    let validity = credentials.generation.own.validity;
+    let nearest_valid_time = now.min(validity.not_after).max(validity.not_before);
+
+    match check_own(credentials, nearest_valid_time) {
+        Err(TlsError::OwnCertificate { error: error @ IdentityError::Revoked { .. }, .. }) => {
+            tracing::warn!(
+                %error,
+                "this node's certificate is revoked: peers with the same revocation list reject it"
+            );
+            Ok(())
+        }
+        checked => checked,
+    }
+}
+
+/// Rejects a chain that [`check_own`] accepts only because it allows for clock skew.
+fn check_validity_has_started(credentials: &Credentials, now: SystemTime) -> Result<(), TlsError> {
     let chain = credentials.chain();
     let Some(not_before) = imminent_start(chain, unix_time(now)) else { return Ok(()) };
+
     let san = chain.first().and_then(|own| claimed_san(own));
     let error = IdentityError::NotYetValid { san, not_before };
     Err(TlsError::OwnCertificate { expected: credentials.own_san().into(), error })

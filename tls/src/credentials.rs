@@ -10,7 +10,7 @@ use rustls::pki_types::{CertificateDer, DnsName, ServerName};
 use rustls::{ClientConfig, ServerConfig};
 
 use crate::error::TlsError;
-use crate::name::check::Expected;
+use crate::name::check::{Expected, NamedNode};
 use crate::name::san::SanTemplate;
 use crate::reload::generation::Generation;
 use crate::reload::loaded::Loaded;
@@ -48,7 +48,7 @@ impl Credentials {
         Ok(Credentials { generation, names })
     }
 
-    /// The template that applies to a chain.
+    /// Returns the SAN template for a chain. Certificates from a secret always use the default one.
     pub(crate) fn template_for(&self, chain: &[CertificateDer<'_>]) -> &SanTemplate {
         match chain.first() {
             Some(leaf) if self.generation.trust.is_from_secret(leaf) => SanTemplate::standard(),
@@ -56,6 +56,7 @@ impl Credentials {
         }
     }
 
+    /// Returns the subject alternative name (SAN) that this node's certificate must have.
     pub(crate) fn own_san(&self) -> String {
         self.template_for(self.chain()).node_san(&self.names.cluster_id, &self.names.node_id)
     }
@@ -143,14 +144,19 @@ impl Credentials {
         let Some((end_entity, intermediates)) = chain.split_first() else {
             return Err(IdentityError::NoCertificate);
         };
+
         let trust = &self.generation.trust;
         let not_after = trust
             .verifier_for(end_entity)
             .verify(end_entity, intermediates, role, unix_time(now))
             .map_err(|error| to_identity(&error, role, end_entity, intermediates, trust))?;
-        let (template, cluster_id) = (self.template_for(chain), &*self.names.cluster_id);
-        let expected = Expected { template, cluster_id, node_id: expected_node };
-        let (san, node_id) = expected.check(end_entity)?;
+
+        let expected = Expected {
+            template: self.template_for(chain),
+            cluster_id: &self.names.cluster_id,
+            node_id: expected_node,
+        };
+        let NamedNode { san, node_id } = expected.check(end_entity)?;
         Ok(PeerIdentity { node_id: node_id.into(), san: san.into(), not_after })
     }
 

@@ -7,7 +7,7 @@ use crate::name::san::TemplateError;
 use crate::verify::identity::IdentityError;
 use crate::verify::revocation::RevocationListError;
 
-/// `Debug` prints the message, which has the remedy: `main` and `unwrap` print errors with it.
+/// Implements `Debug` as `Display`, so that `main` and `unwrap` print the message with its remedy.
 macro_rules! debug_is_message {
     ($($error:ty),+) => {$(
         impl std::fmt::Debug for $error {
@@ -115,7 +115,7 @@ pub enum TlsError {
         len: usize,
     },
     /// Peers would reject this node's certificate.
-    #[error("this node's certificate {}", own_fault(.expected, .error))]
+    #[error("this node's certificate {}", describe_own_rejection(.expected, .error))]
     OwnCertificate {
         /// The SAN that it should have.
         expected: Arc<str>,
@@ -196,8 +196,10 @@ impl TlsError {
     }
 }
 
-/// For a wrong name, the usual advice is about addresses, which do not apply to the node itself.
-fn own_fault(expected: &str, error: &IdentityError) -> String {
+/// Explains why peers would reject this node's certificate.
+///
+/// A wrong name gets its own text, because the usual advice is about a peer's address.
+fn describe_own_rejection(expected: &str, error: &IdentityError) -> String {
     match error {
         IdentityError::WrongNode { san, .. } | IdentityError::WrongCluster { san, .. } => format!(
             "was issued to \"{san}\", but this node is \"{expected}\"; use a certificate with \

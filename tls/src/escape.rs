@@ -1,9 +1,9 @@
-//! Makes text from others safe to log.
+//! Makes untrusted text safe to log.
 
 use std::fmt::Write as _;
 
 /// Marks the end of a truncated text.
-const CUT: &str = "...";
+const ELLIPSIS: &str = "...";
 
 /// Makes bytes from an untrusted source safe for logs and error messages.
 ///
@@ -21,6 +21,7 @@ pub fn escape_untrusted(text: &[u8], max_chars: usize) -> String {
     // Every input character gives at least one output character, and a UTF-8 character has at most
     // four bytes. So there is no need to read a long input to its end.
     let text = &text[..text.len().min(max_chars.saturating_add(1).saturating_mul(4))];
+
     let mut escaped = String::new();
     let mut piece = String::new();
     for chunk in text.utf8_chunks() {
@@ -35,6 +36,7 @@ pub fn escape_untrusted(text: &[u8], max_chars: usize) -> String {
                 return escaped;
             }
         }
+
         for byte in chunk.invalid() {
             piece.clear();
             // Writing to a string does not fail.
@@ -47,20 +49,21 @@ pub fn escape_untrusted(text: &[u8], max_chars: usize) -> String {
     escaped
 }
 
-/// Appends a piece if all of it fits, and otherwise the mark for a truncated text.
+/// Appends a piece if all of it fits, and otherwise an ellipsis. Returns whether it fitted.
 fn push(escaped: &mut String, piece: &str, max_chars: usize) -> bool {
     // The text is ASCII, so bytes are characters.
     let fits = escaped.len() + piece.len() <= max_chars;
-    escaped.push_str(if fits { piece } else { CUT });
+    escaped.push_str(if fits { piece } else { ELLIPSIS });
     fits
 }
 
-/// Maximum number of characters of a SAN in an error. A plain id of 255 bytes fits, with room for
-/// the scheme and a short cluster id. A stranger may have written the SAN, so it must not be able
-/// to fill the log.
+/// The maximum number of characters of a subject alternative name (SAN) in an error.
+///
+/// A plain id of 255 bytes fits, with room for the scheme and a short cluster id. The limit keeps
+/// an unauthenticated client from filling the log.
 pub(crate) const SHOWN_SAN_CHARS: usize = 320;
 
-/// A SAN as shown in errors.
+/// Escapes and truncates a SAN for an error message.
 pub(crate) fn shown_san(san: &[u8]) -> std::sync::Arc<str> {
     escape_untrusted(san, SHOWN_SAN_CHARS).into()
 }

@@ -1,4 +1,4 @@
-//! Credentials that are bound to a node.
+//! A node's handle to its credentials, and the task that reloads them and reports changes.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,16 +12,17 @@ use crate::credentials::Credentials;
 use crate::error::TlsError;
 use crate::notary::TlsNotary;
 use crate::reload::background::BackgroundWatch;
-use crate::reload::file_watch::Look;
+use crate::reload::file_watch::CheckOutcome;
 use crate::reload::reminder::Reminders;
 
 /// How often to check for expiry if no files are watched. The check only produces daily warnings,
 /// so a minute's delay does no harm, and checking more often would wake an idle process for
 /// nothing.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(60);
-/// Maximum time between two reads that must be identical. Much shorter, and both could see the same
-/// half-written file. Without this cap, a long `watch_interval` would delay each reload by another
-/// half of it.
+/// The maximum time between the two identical reads that confirm a changed file.
+///
+/// If it were much shorter, both could see the same half-written file. Without this cap, a long
+/// `watch_interval` would delay each reload by another half interval.
 const MAX_SETTLE: Duration = Duration::from_millis(500);
 
 /// The credentials of one node, which may change while it runs. Cheap to clone.
@@ -90,22 +91,28 @@ impl NodeTls {
     pub async fn run(&self, mut on_event: impl FnMut(CredentialsEvent) + Send) {
         let settings = &self.config.settings;
         let mut epochs = self.subscribe();
-        // The task may start some time after it was spawned.
+        // Reloads between binding and the start of this task must be reported too.
         let mut epoch = self.bound_epoch;
         let mut reminders = Reminders::new(&self.current(), settings.warn_before_expiry);
         let mut files = BackgroundWatch::default();
         let mut pause = Duration::ZERO;
+
         loop {
-            let elapsed = tokio::time::timeout(pause, epochs.changed()).await.is_err();
+            // A reload from elsewhere ends the pause early.
+            let is_check_due = tokio::time::timeout(pause, epochs.changed()).await.is_err();
             let watches = settings.watch_files && self.config.has_files();
             pause = if watches { settings.watch_interval } else { CLOCK_INTERVAL };
-            if elapsed && watches {
-                match files.look(&self.config).await {
-                    Look::Quiet => {}
-                    Look::Unsettled => pause = (pause / 2).min(MAX_SETTLE),
-                    Look::Failed(reason) => on_event(CredentialsEvent::ReloadFailed { reason }),
+
+            if is_check_due && watches {
+                match files.check(&self.config).await {
+                    CheckOutcome::Quiet => {}
+                    CheckOutcome::Unsettled => pause = (pause / 2).min(MAX_SETTLE),
+                    CheckOutcome::Failed(reason) => {
+                        on_event(CredentialsEvent::ReloadFailed { reason })
+                    }
                 }
             }
+
             let credentials = self.current();
             if credentials.epoch() != epoch {
                 epoch = credentials.epoch();

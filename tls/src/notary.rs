@@ -1,8 +1,13 @@
-//! Credentials based on certificates. They prove that a node's log is its own, no matter who passes
-//! it on.
+//! Implements [`Notary`] with certificates, so that a node's state can be verified whoever relays
+//! it.
 //!
-//! A credential has the node's certificate chain, an Ed25519 key created for this process, and a
-//! signature of the certificate's key over that key and the claim.
+//! A node signs its state with an Ed25519 key that it generates at startup. Its *credential* ties
+//! that key to a *claim*, which names the cluster, the node and its incarnation. The credential
+//! holds the key, the node's certificate chain, and a signature by the certificate's key over the
+//! claim and the Ed25519 key.
+//!
+//! A peer that relays a `Forged` credential is treated as malicious. So any credential that a node
+//! with other CAs, settings or cryptography could have accepted is only `Untrusted`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -28,8 +33,9 @@ use crate::verify::identity::{IdentityError, PeerRole};
 const CONTEXT: &[u8] =
     b"                                                                chitchat credential v1\0";
 
-/// Bounds the decoding of a credential, which a stranger may have written. It is above the four
-/// certificates that verification accepts, so that a chain that is merely too long counts as
+/// The maximum number of certificates that are decoded from an unverified credential.
+///
+/// It exceeds the four that verification accepts, so that a chain that is merely too long counts as
 /// untrusted, not as forged.
 const MAX_CHAIN_LEN: usize = 10;
 
@@ -52,11 +58,13 @@ impl TlsNotary {
     }
 }
 
+/// Generates an Ed25519 key pair. Returns `None` if the provider cannot.
 fn new_key(provider: &CryptoProvider) -> Option<(Box<dyn Signer>, PublicKey)> {
     let mut secret = ED25519_PKCS8_PREFIX.to_vec();
     secret.resize(ED25519_PKCS8_PREFIX.len() + 32, 0);
     provider.secure_random.fill(secret.get_mut(ED25519_PKCS8_PREFIX.len()..)?).ok()?;
     let secret = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(secret));
+
     let pair = provider.key_provider.load_private_key(secret).ok()?;
     let key = *pair.public_key()?.as_ref().last_chunk::<32>()?;
     Some((pair.choose_scheme(&[SignatureScheme::ED25519])?, key))
@@ -66,6 +74,7 @@ impl Notary for TlsNotary {
     fn issue(&self, claim: &[u8]) -> Result<Vec<u8>, NotaryError> {
         let unavailable = |reason: String| NotaryError::Unavailable { reason };
         let credentials = self.tls.current();
+
         let schemes = self.provider.signature_verification_algorithms.supported_schemes();
         let signer =
             credentials.generation.own.certified.key.choose_scheme(&schemes).ok_or_else(|| {
@@ -74,11 +83,14 @@ impl Notary for TlsNotary {
         let signature = signer
             .sign(&to_sign(claim, &self.key))
             .map_err(|error| unavailable(format!("the node's private key cannot sign: {error}")))?;
+
         let mut credential = Vec::new();
         put(&mut credential, &self.key);
         put(&mut credential, &u16::from(signer.scheme()).to_le_bytes());
         put(&mut credential, &signature);
-        credentials.chain().iter().for_each(|certificate| put(&mut credential, certificate));
+        for certificate in credentials.chain() {
+            put(&mut credential, certificate);
+        }
         Ok(credential)
     }
 
@@ -93,32 +105,10 @@ impl Notary for TlsNotary {
         credential: &[u8],
         tolerated_expiry: Duration,
     ) -> Result<PublicKey, NotaryError> {
-        let it = Credential::read(credential).ok_or(NotaryError::Forged)?;
-        authorize(&self.tls.current(), &it.chain, node_id, tolerated_expiry)?;
-        let end_entity = it.chain.first().ok_or(NotaryError::Forged)?;
-        let end_entity = EndEntityCert::try_from(end_entity).map_err(|_| NotaryError::Forged)?;
-        let signed = to_sign(claim, &it.key);
-        let mapping = self.provider.signature_verification_algorithms.mapping;
-        if mapping.iter().all(|(scheme, _)| *scheme != it.scheme) {
-            // The sender may have another provider.
-            let reason = format!("the signature scheme is not supported here: {:?}", it.scheme);
-            return Err(NotaryError::Untrusted { reason });
-        }
-        let mut is_wrong = false;
-        for (_, algorithms) in mapping.iter().filter(|(scheme, _)| *scheme == it.scheme) {
-            for algorithm in *algorithms {
-                match end_entity.verify_signature(*algorithm, &signed, it.signature) {
-                    Ok(()) => return Ok(it.key),
-                    Err(error) => is_wrong |= error == webpki::Error::InvalidSignatureForPublicKey,
-                }
-            }
-        }
-        if is_wrong && it.chain.first().is_some_and(|it| has_common_key(it)) {
-            return Err(NotaryError::Forged);
-        }
-        // A sender with another provider may have accepted it, so this proves no forgery.
-        let reason = "the certificate's kind of key is not supported everywhere".to_owned();
-        Err(NotaryError::Untrusted { reason })
+        let credential = Credential::read(credential).ok_or(NotaryError::Forged)?;
+        authorize(&self.tls.current(), &credential.chain, node_id, tolerated_expiry)?;
+        credential.verify_signature(claim, &self.provider)?;
+        Ok(credential.key)
     }
 
     fn verify(&self, key: &PublicKey, head: &[u8], signature: &Signature) -> bool {
@@ -130,7 +120,7 @@ impl Notary for TlsNotary {
     }
 }
 
-/// Whether a chain belongs to this node, as for a connection.
+/// Checks a chain for `node_id` as a connection would, except that it may have expired recently.
 fn authorize(
     credentials: &Credentials,
     chain: &[CertificateDer<'_>],
@@ -145,6 +135,7 @@ fn authorize(
         }
         checked => checked,
     };
+
     match checked {
         Ok(_) => Ok(()),
         // The sender may use another template. The credential is forged only if no template could
@@ -159,6 +150,7 @@ fn authorize(
     }
 }
 
+/// Returns the bytes that the certificate's key signs.
 fn to_sign(claim: &[u8], key: &PublicKey) -> Vec<u8> {
     [CONTEXT, claim, key].concat()
 }
@@ -172,24 +164,59 @@ struct Credential<'a> {
 }
 
 impl<'a> Credential<'a> {
+    /// Decodes a credential. Returns `None` if it is malformed or has trailing bytes.
     fn read(mut bytes: &'a [u8]) -> Option<Credential<'a>> {
         let key = take(&mut bytes)?.try_into().ok().filter(is_common_ed25519)?;
         let scheme = u16::from_le_bytes(take(&mut bytes)?.try_into().ok()?).into();
         let signature = take(&mut bytes)?;
+
         let mut chain = Vec::new();
         while !bytes.is_empty() && chain.len() < MAX_CHAIN_LEN {
             chain.push(CertificateDer::from(take(&mut bytes)?));
         }
         bytes.is_empty().then_some(Credential { key, scheme, signature, chain })
     }
+
+    /// Checks that the certificate's key has signed the claim and the Ed25519 key.
+    fn verify_signature(&self, claim: &[u8], provider: &CryptoProvider) -> Result<(), NotaryError> {
+        let certificate = self.chain.first().ok_or(NotaryError::Forged)?;
+        let end_entity = EndEntityCert::try_from(certificate).map_err(|_| NotaryError::Forged)?;
+        let signed = to_sign(claim, &self.key);
+
+        let mapping = provider.signature_verification_algorithms.mapping;
+        if mapping.iter().all(|(scheme, _)| *scheme != self.scheme) {
+            // The sender may have another provider.
+            let reason = format!("the signature scheme is not supported here: {:?}", self.scheme);
+            return Err(NotaryError::Untrusted { reason });
+        }
+
+        let mut is_invalid = false;
+        for (_, algorithms) in mapping.iter().filter(|(scheme, _)| *scheme == self.scheme) {
+            for algorithm in *algorithms {
+                match end_entity.verify_signature(*algorithm, &signed, self.signature) {
+                    Ok(()) => return Ok(()),
+                    Err(webpki::Error::InvalidSignatureForPublicKey) => is_invalid = true,
+                    Err(_) => {}
+                }
+            }
+        }
+        if is_invalid && has_common_key(certificate) {
+            return Err(NotaryError::Forged);
+        }
+
+        // A sender with another provider may have accepted it, so this proves no forgery.
+        let reason = "the certificate's kind of key is not supported everywhere".to_owned();
+        Err(NotaryError::Untrusted { reason })
+    }
 }
 
-/// Appends a part with its length.
+/// Appends a field, prefixed with its length.
 fn put(bytes: &mut Vec<u8>, part: &[u8]) {
     bytes.extend(u32::try_from(part.len()).unwrap_or(u32::MAX).to_le_bytes());
     bytes.extend(part);
 }
 
+/// Removes a length-prefixed field from the start of `bytes`.
 fn take<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (len, rest) = bytes.split_first_chunk::<4>()?;
     let (part, rest) = rest.split_at_checked(usize::try_from(u32::from_le_bytes(*len)).ok()?)?;

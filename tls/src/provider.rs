@@ -1,4 +1,4 @@
-//! The default cryptography, and secrets derived from the node's key.
+//! Selects the cryptography provider, and derives secrets from a node's private key.
 
 use std::sync::Arc;
 
@@ -12,9 +12,11 @@ const SALT: &[u8] = b"chitchat node secret v1";
 /// Label for comparing keys.
 const FINGERPRINT: &[u8] = b"fingerprint";
 
-/// The default cryptography according to the features: aws-lc-rs if enabled, because only its key
-/// exchange protects recorded traffic from future quantum computers. The process-wide default of
-/// rustls is not used, so that no other crate determines our cryptography.
+/// Returns the provider that the crate's features select, if any.
+///
+/// aws-lc-rs is preferred, because only its key exchange protects recorded traffic from future
+/// quantum computers. The process-wide default of rustls is not used, so that no other crate
+/// determines our cryptography.
 pub(crate) fn default_provider() -> Option<Arc<CryptoProvider>> {
     #[cfg(feature = "aws-lc-rs")]
     return Some(Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
@@ -26,8 +28,10 @@ pub(crate) fn default_provider() -> Option<Arc<CryptoProvider>> {
     return None;
 }
 
-/// The cipher suite whose hash function is used outside TLS. It must always be the same, because
-/// derived secrets have to be stable.
+/// Returns the cipher suite whose hash function is used outside TLS.
+///
+/// The choice ignores the provider's order of preference, because derived secrets have to be
+/// stable.
 pub(crate) fn hashing_suite(provider: &CryptoProvider) -> Option<&'static Tls13CipherSuite> {
     let suites = || {
         provider.cipher_suites.iter().filter_map(|suite| match suite {
@@ -37,6 +41,7 @@ pub(crate) fn hashing_suite(provider: &CryptoProvider) -> Option<&'static Tls13C
             _ => None,
         })
     };
+
     suites()
         .find(|suite| suite.common.suite == CipherSuite::TLS13_AES_128_GCM_SHA256)
         .or_else(|| suites().min_by_key(|suite| u16::from(suite.common.suite)))
@@ -50,15 +55,17 @@ impl Secrets {
         Secrets(hkdf.extract_from_secret(Some(SALT), key.secret_der()))
     }
 
+    /// Derives the secret for a caller's label.
     pub(crate) fn derive(&self, label: &[u8]) -> [u8; 32] {
         self.expand(b"app", label)
     }
 
-    /// The same for the same key.
+    /// Returns a value for comparing private keys without revealing them.
     pub(crate) fn fingerprint(&self) -> [u8; 32] {
         self.expand(b"own", FINGERPRINT)
     }
 
+    /// Derives 32 bytes. `domain` keeps the labels of callers apart from this crate's own.
     fn expand(&self, domain: &[u8], label: &[u8]) -> [u8; 32] {
         let mut secret = [0; 32];
         // All hash functions of TLS 1.3 return at least 32 bytes, and HKDF allows 255 times as

@@ -1,5 +1,6 @@
-//! Warns of the clients that an application's server rejects. HTTP libraries drop a failed
-//! handshake in silence, and the client learns only a TLS alert.
+//! Logs the clients that an application's server rejects.
+//!
+//! HTTP libraries drop a failed handshake silently, and the client only receives a TLS alert.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -9,10 +10,11 @@ use tokio::time::Instant;
 
 use crate::verify::identity::IdentityError;
 
-/// Minimum time between two warnings of one kind, because any stranger can cause them.
+/// The minimum time between two warnings of one kind, since any client can cause them.
 const INTERVAL: Duration = Duration::from_secs(60);
 
-/// Limits each kind of error separately, so that a stranger hides no revoked member.
+/// Rate-limits each kind of error separately, so that a flood of unknown clients cannot hide a
+/// revoked member.
 #[derive(Default)]
 pub(crate) struct RejectionLog(Mutex<HashMap<&'static str, Throttle>>);
 
@@ -34,10 +36,12 @@ impl RejectionLog {
         let now = Instant::now();
         let mut kinds = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let throttle = kinds.entry(kind).or_insert(Throttle { next_warning: now, suppressed: 0 });
+
         if now < throttle.next_warning {
             throttle.suppressed += 1;
             return None;
         }
+
         throttle.next_warning = now + INTERVAL;
         Some(std::mem::take(&mut throttle.suppressed))
     }

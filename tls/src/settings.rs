@@ -8,6 +8,7 @@ use rustls::crypto::CryptoProvider;
 
 use crate::name::san::SanTemplate;
 
+/// The options of [`TlsConfigBuilder`](crate::TlsConfigBuilder), which documents them.
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
     pub(crate) provider: Arc<CryptoProvider>,

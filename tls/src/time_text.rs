@@ -1,4 +1,4 @@
-//! Formats times for people.
+//! Formats times for error messages.
 
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -1,4 +1,7 @@
-//! Finds the one SAN of a certificate that names a node.
+//! Finds the subject alternative name (SAN) that identifies a certificate's node, and checks it.
+//!
+//! The cluster's [`SanTemplate`] determines whether that is a URI or a DNS name. A certificate must
+//! have exactly one candidate, so that it cannot act as several nodes.
 
 use std::sync::Arc;
 
@@ -24,9 +27,15 @@ pub(crate) struct Expected<'a> {
     pub(crate) node_id: Option<&'a str>,
 }
 
+/// The node that a certificate identifies.
+pub(crate) struct NamedNode {
+    pub(crate) san: String,
+    pub(crate) node_id: String,
+}
+
 impl Expected<'_> {
-    /// The SAN of a certificate, and the node that it names.
-    pub(crate) fn check(self, end_entity: &[u8]) -> Result<(String, String), IdentityError> {
+    /// Returns the node that a certificate names, or an error if it is not the expected one.
+    pub(crate) fn check(self, end_entity: &[u8]) -> Result<NamedNode, IdentityError> {
         let sans = Sans::of(end_entity).ok_or_else(|| IdentityError::Malformed {
             san: None,
             reason: "its subject alternative name is unreadable".into(),
@@ -34,15 +43,17 @@ impl Expected<'_> {
         if self.template.is_dns() { self.check_dns(sans) } else { self.check_uris(&sans.uris) }
     }
 
-    fn check_uris(self, uris: &[Vec<u8>]) -> Result<(String, String), IdentityError> {
+    fn check_uris(self, uris: &[Vec<u8>]) -> Result<NamedNode, IdentityError> {
         let candidates = uris.iter().filter(|uri| self.template.has_scheme_of(uri));
+        // Without a candidate, any other URI explains the rejection.
         let uri = self.at_most_one(candidates)?.or(uris.first());
         self.check_san(uri.ok_or_else(|| IdentityError::NoSan { expected: self.shown() })?)
     }
 
-    fn check_dns(self, mut sans: Sans) -> Result<(String, String), IdentityError> {
+    fn check_dns(self, mut sans: Sans) -> Result<NamedNode, IdentityError> {
         sans.dns_names.sort_by_cached_key(|name| name.to_ascii_lowercase());
         sans.dns_names.dedup_by(|one, other| one.eq_ignore_ascii_case(other));
+
         let names = sans.dns_names.iter();
         let candidates = names
             .clone()
@@ -51,23 +62,29 @@ impl Expected<'_> {
         let closest = names.min_by_key(|name| self.parse(name) == Err(SanError::OtherForm));
         let name = self.at_most_one(candidates)?.or(closest);
         let name = name.ok_or_else(|| IdentityError::NoSan { expected: self.shown() })?;
-        let (san, node_id) = self.check_san(name)?;
+        let named = self.check_san(name)?;
 
-        // Nodes with the default template would take this certificate for another node's.
-        let by_uri =
-            Expected { template: SanTemplate::standard(), node_id: Some(&node_id), ..self };
-        let mut uris = sans.uris.iter().filter(|uri| by_uri.template.has_scheme_of(uri));
+        self.check_uris_agree(&sans.uris, &named.node_id)?;
+        Ok(named)
+    }
+
+    /// Rejects a `chitchat:` URI that contradicts the DNS name.
+    ///
+    /// Nodes with the default template would attribute such a certificate to a different node.
+    fn check_uris_agree(self, uris: &[Vec<u8>], node_id: &str) -> Result<(), IdentityError> {
+        let by_uri = Expected { template: SanTemplate::standard(), node_id: Some(node_id), ..self };
+        let mut uris = uris.iter().filter(|uri| by_uri.template.has_scheme_of(uri));
         if let Some(uri) = uris.find(|uri| by_uri.check_san(uri).is_err()) {
-            let (san, expected) = (shown_san(uri), by_uri.shown());
             return Err(IdentityError::BadSan {
-                san,
-                expected,
+                san: shown_san(uri),
+                expected: by_uri.shown(),
                 error: SanError::ContradictsDnsName,
             });
         }
-        Ok((san, node_id))
+        Ok(())
     }
 
+    /// Returns the only candidate, if any, and fails if there are several.
     fn at_most_one<'s>(
         self,
         candidates: impl Iterator<Item = &'s Vec<u8>>,
@@ -76,17 +93,20 @@ impl Expected<'_> {
         if candidates.len() <= 1 {
             return Ok(candidates.pop());
         }
+
         let shown: Vec<&[u8]> = candidates.into_iter().map(Vec::as_slice).collect();
         let san = shown_san(&shown.join(&b", "[..]));
         Err(IdentityError::SeveralSans { san, expected: self.shown() })
     }
 
-    fn check_san(self, san: &[u8]) -> Result<(String, String), IdentityError> {
+    /// Checks that one SAN matches the template, the cluster and the expected node.
+    fn check_san(self, san: &[u8]) -> Result<NamedNode, IdentityError> {
         let named = self.parse(san).map_err(|error| IdentityError::BadSan {
             san: shown_san(san),
             expected: self.shown(),
             error,
         })?;
+
         if !self.is_of_cluster(&named) {
             return Err(IdentityError::WrongCluster {
                 san: shown_san(san),
@@ -96,7 +116,8 @@ impl Expected<'_> {
         if self.node_id.is_some_and(|node_id| named.node_id != node_id) {
             return Err(IdentityError::WrongNode { san: shown_san(san), expected: self.shown() });
         }
-        Ok((String::from_utf8_lossy(san).into_owned(), named.node_id))
+
+        Ok(NamedNode { san: String::from_utf8_lossy(san).into_owned(), node_id: named.node_id })
     }
 
     fn parse(self, san: &[u8]) -> Result<SanNames, SanError> {
@@ -107,6 +128,7 @@ impl Expected<'_> {
         named.cluster_id.as_ref().is_none_or(|cluster_id| cluster_id == self.cluster_id)
     }
 
+    /// Formats the expected SAN for an error message.
     fn shown(self) -> Arc<str> {
         let san = match self.node_id {
             Some(node_id) => self.template.node_san(self.cluster_id, node_id),
@@ -116,12 +138,13 @@ impl Expected<'_> {
     }
 }
 
-/// Whether a peer with any other template could read this node id from the certificate.
+/// Returns whether a peer with any other template could read this node id from the certificate.
 pub(crate) fn could_name(end_entity: &[u8], node_id: &str) -> bool {
     let Some(sans) = Sans::of(end_entity) else { return false };
     let mut segments = sans.uris.iter().flat_map(|uri| uri.split(|byte| *byte == b'/'));
     let names = sans.dns_names.iter().filter_map(|name| name.get(dns::PREFIX.len()..));
     let mut labels = names.flat_map(|name| name.split(|byte| *byte == b'.'));
+
     segments.any(|segment| percent_decode(segment).eq(node_id.bytes()))
         || labels.any(|label| label.eq_ignore_ascii_case(node_id.as_bytes()))
 }

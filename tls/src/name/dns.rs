@@ -1,17 +1,19 @@
-//! Labels of DNS names.
+//! Validates the labels (the parts between dots) of DNS names that identify nodes.
 
 use crate::name::segment::SanError;
 
 /// Marks a DNS name among SANs and in a template, as in openssl's notation.
 pub(crate) const PREFIX: &str = "DNS:";
 
-/// The name behind [`PREFIX`]. `None` for anything else, including a URI with the scheme `dns`.
+/// Returns the name after [`PREFIX`], or `None` for anything else, including a `dns://` URI.
 pub(crate) fn strip_prefix(san: &str) -> Option<&str> {
     let (prefix, name) = san.split_at_checked(PREFIX.len())?;
     (prefix.eq_ignore_ascii_case(PREFIX) && !name.starts_with("//")).then_some(name)
 }
 
-/// A label in lower case: a CA that issues one spelling of a name would issue all others.
+/// Validates a label, and converts it to lower case.
+///
+/// Case must not distinguish nodes, because a CA that issues one spelling would issue all others.
 pub(crate) fn decode(label: &str) -> Result<Vec<u8>, SanError> {
     if label.contains('*') {
         return Err(SanError::Wildcard);
@@ -20,7 +22,7 @@ pub(crate) fn decode(label: &str) -> Result<Vec<u8>, SanError> {
     if is_label(&label) { Ok(label.into_bytes()) } else { Err(SanError::NotALabel) }
 }
 
-/// Whether a DNS name can contain this id.
+/// Returns whether an id can be a label of a DNS name.
 pub(crate) fn is_label(id: &str) -> bool {
     (1..=63).contains(&id.len())
         && id.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_'))

@@ -60,15 +60,16 @@ pub struct SanTemplate {
     parts: Vec<Part>,
 }
 
+/// The type of a SAN.
 #[derive(Clone, PartialEq, Eq)]
 enum Form {
-    /// With its scheme in lower case.
+    /// A URI with this scheme, in lower case.
     Uri(String),
     Dns,
 }
 
 impl Form {
-    /// The form of a SAN or template, and the text of its parts.
+    /// Returns the form of a SAN or template, and the text after its scheme or `DNS:` prefix.
     fn of(text: &str) -> Option<(Form, &str)> {
         match dns::strip_prefix(text) {
             Some(name) => Some((Form::Dns, name)),
@@ -87,12 +88,43 @@ impl Form {
     }
 }
 
+/// A segment of a URI template, or a label of a DNS template.
 #[derive(Clone, PartialEq, Eq)]
 enum Part {
     /// The original text, and its decoded form. The authority is in lower case.
     Fixed(String, Vec<u8>),
     Cluster,
     Node,
+}
+
+impl Part {
+    /// Parses the part at `index` of a template. The whole `template` is only used in errors.
+    fn parse(text: &str, index: usize, form: &Form, template: &str) -> Result<Part, TemplateError> {
+        match text {
+            "{cluster_id}" => Ok(Part::Cluster),
+            "{node_id}" => Ok(Part::Node),
+            _ if text.contains(['{', '}']) => {
+                Err(TemplateError::BadPlace { template: template.into(), part: text.into() })
+            }
+            _ => {
+                let mut decoded = form.decode(text, index).map_err(|error| {
+                    TemplateError::BadPart { template: template.into(), part: text.into(), error }
+                })?;
+                if index == 0 {
+                    decoded.make_ascii_lowercase();
+                }
+                Ok(Part::Fixed(text.to_owned(), decoded))
+            }
+        }
+    }
+
+    fn placeholder(&self) -> Option<&'static str> {
+        match self {
+            Part::Cluster => Some("{cluster_id}"),
+            Part::Node => Some("{node_id}"),
+            Part::Fixed(..) => None,
+        }
+    }
 }
 
 debug_is_message!(TemplateError);
@@ -160,7 +192,7 @@ pub struct SanNames {
 }
 
 impl SanTemplate {
-    /// The default, which certificates from a shared secret always follow.
+    /// Returns the default template, which certificates from a shared secret always use.
     pub(crate) fn standard() -> &'static SanTemplate {
         static STANDARD: LazyLock<SanTemplate> = LazyLock::new(SanTemplate::default);
         &STANDARD
@@ -170,12 +202,22 @@ impl SanTemplate {
         self.form == Form::Dns
     }
 
-    /// The id that no SAN of this template can contain, if any.
-    pub(crate) fn unfit_id<'a>(&self, cluster_id: &'a str, node_id: &'a str) -> Option<&'a str> {
+    /// Returns the first id that cannot be written in this template. URIs can encode any id.
+    pub(crate) fn unrepresentable_id<'a>(
+        &self,
+        cluster_id: &'a str,
+        node_id: &'a str,
+    ) -> Option<&'a str> {
+        if !self.is_dns() {
+            return None;
+        }
+
         let cluster_id = self.parts.contains(&Part::Cluster).then_some(cluster_id);
-        cluster_id.into_iter().chain([node_id]).find(|id| self.is_dns() && !dns::is_label(id))
+        cluster_id.into_iter().chain([node_id]).find(|id| !dns::is_label(id))
     }
 
+    /// Returns a warning if this template may admit certificates that were issued for other
+    /// purposes.
     pub(crate) fn warning(&self) -> Option<String> {
         (self.is_dns() && !self.parts.contains(&Part::Cluster)).then(|| {
             format!(
@@ -194,8 +236,9 @@ impl SanTemplate {
         self.fill(cluster_id, &encode(node_id))
     }
 
-    /// The form of SANs in a cluster, for messages. A real id could not contain an unencoded
-    /// asterisk.
+    /// Returns a cluster's SAN with `*` for the node, for messages.
+    ///
+    /// This is unambiguous, because an asterisk in a real id would be percent-encoded.
     pub(crate) fn any_node_san(&self, cluster_id: &str) -> String {
         self.fill(cluster_id, "*")
     }
@@ -205,8 +248,11 @@ impl SanTemplate {
             Form::Uri(scheme) => format!("{scheme}://"),
             Form::Dns => dns::PREFIX.to_owned(),
         };
+
         for (index, part) in self.parts.iter().enumerate() {
-            san.extend((index > 0).then(|| self.form.separator()));
+            if index > 0 {
+                san.push(self.form.separator());
+            }
             match part {
                 Part::Fixed(raw, _) => san.push_str(raw),
                 Part::Cluster => san.push_str(&encode(cluster_id)),
@@ -229,13 +275,16 @@ impl SanTemplate {
         if form != self.form {
             return Err(SanError::OtherForm);
         }
+
         let mut segments = rest.split(form.separator());
-        let (mut cluster_id, mut node_id) = (None, None);
+        let mut cluster_id = None;
+        let mut node_id = None;
         for (index, part) in self.parts.iter().enumerate() {
             let segment = segments.next().ok_or(SanError::OtherForm)?;
             let mut decoded = form.decode(segment, index)?;
             match part {
                 Part::Fixed(_, expected) => {
+                    // A fixed authority is case-insensitive.
                     if index == 0 {
                         decoded.make_ascii_lowercase();
                     }
@@ -250,13 +299,16 @@ impl SanTemplate {
         if segments.next().is_some() {
             return Err(SanError::OtherForm);
         }
+
         // A template always has a placeholder for the node.
         let node_id = node_id.ok_or(SanError::OtherForm)?;
         Ok(SanNames { cluster_id, node_id })
     }
 
-    /// Whether the URI has the template's scheme. A certificate must have exactly one such SAN, so
-    /// that there is no choice of names.
+    /// Returns whether a URI has the template's scheme.
+    ///
+    /// A certificate must have exactly one such SAN, so that its holder cannot choose between
+    /// names.
     pub(crate) fn has_scheme_of(&self, uri: &[u8]) -> bool {
         let Form::Uri(scheme) = &self.form else { return false };
         let scheme = scheme.as_bytes();
@@ -291,41 +343,24 @@ impl FromStr for SanTemplate {
     fn from_str(text: &str) -> Result<SanTemplate, TemplateError> {
         let template = || text.to_owned();
         // Leave the other half of a URI for the two ids, which take up to 1,530 bytes encoded.
-        let Some((form, rest)) = Form::of(text).filter(|_| text.len() <= MAX_URI_LEN / 2) else {
+        if text.len() > MAX_URI_LEN / 2 {
+            return Err(TemplateError::NotAUri { template: template() });
+        }
+        let Some((form, rest)) = Form::of(text) else {
             return Err(TemplateError::NotAUri { template: template() });
         };
+
         let mut parts = Vec::new();
         for (index, part) in rest.split(form.separator()).enumerate() {
-            let new = match part {
-                "{cluster_id}" => Part::Cluster,
-                "{node_id}" => Part::Node,
-                _ if part.contains(['{', '}']) => {
-                    let part = part.to_owned();
-                    return Err(TemplateError::BadPlace { template: template(), part });
-                }
-                _ => match form.decode(part, index) {
-                    Ok(mut decoded) => {
-                        if index == 0 {
-                            decoded.make_ascii_lowercase();
-                        }
-                        Part::Fixed(part.to_owned(), decoded)
-                    }
-                    Err(error) => {
-                        let part = part.to_owned();
-                        return Err(TemplateError::BadPart { template: template(), part, error });
-                    }
-                },
-            };
-            let place = match new {
-                Part::Cluster => Some("{cluster_id}"),
-                Part::Node => Some("{node_id}"),
-                Part::Fixed(..) => None,
-            };
-            if let Some(place) = place.filter(|_| parts.contains(&new)) {
+            let part = Part::parse(part, index, &form, text)?;
+            if let Some(place) = part.placeholder()
+                && parts.contains(&part)
+            {
                 return Err(TemplateError::Repeated { template: template(), place });
             }
-            parts.push(new);
+            parts.push(part);
         }
+
         if !parts.contains(&Part::Node) {
             return Err(TemplateError::NoNodeId { template: template() });
         }

@@ -1,4 +1,6 @@
-//! Segments of URIs: percent-encoding, and allowed characters.
+//! Encodes and validates the segments (the parts between slashes) of a URI that identifies a node.
+//!
+//! That URI is a subject alternative name (SAN) in the node's certificate.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -60,7 +62,7 @@ pub enum SanError {
     ContradictsDnsName,
 }
 
-/// The position of a segment.
+/// The position of a segment in its URI, which determines the allowed characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Place {
     Authority,
@@ -68,7 +70,7 @@ pub(crate) enum Place {
 }
 
 impl Place {
-    /// The first one is the authority.
+    /// Returns the position of the segment with this index, counted from `://`.
     pub(crate) fn at(index: usize) -> Place {
         if index == 0 { Place::Authority } else { Place::Path }
     }
@@ -93,16 +95,15 @@ pub(crate) fn decode(part: &str, place: Place) -> Result<Vec<u8>, SanError> {
     if matches!(part, "." | "..") {
         return Err(SanError::DotSegment);
     }
+
     let mut decoded = Vec::with_capacity(part.len());
     let mut bytes = part.bytes();
     while let Some(byte) = bytes.next() {
         decoded.push(match byte {
             b'%' => {
-                let (high, low) = (hex_digit(bytes.next()), hex_digit(bytes.next()));
-                match (high, low) {
-                    (Some(high), Some(low)) => high << 4 | low,
-                    _ => return Err(SanError::BadPercent),
-                }
+                let high = hex_digit(bytes.next()).ok_or(SanError::BadPercent)?;
+                let low = hex_digit(bytes.next()).ok_or(SanError::BadPercent)?;
+                high << 4 | low
             }
             b'?' | b'#' => return Err(SanError::QueryOrFragment),
             b'@' | b':' if place == Place::Authority => return Err(SanError::UserOrPort),

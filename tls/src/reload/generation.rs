@@ -1,4 +1,6 @@
-//! One version of the credentials of one node, ready for rustls.
+//! Builds the rustls configurations for one version of one node's credentials.
+//!
+//! Each reload creates a new `Generation`. It is unrelated to the generation in a node's id.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,20 +18,26 @@ use crate::verify::chain::ChainVerifier;
 use crate::verify::trust::Trust;
 use crate::verify::verifier::{HandshakeVerifier, OnRejected};
 
+/// The [`Loaded`] credentials, plus the parts that depend on the cluster id and node id.
 pub(crate) struct Generation {
+    /// The number of reloads before this version.
     pub(crate) epoch: u64,
+    /// How many of them changed this node's own chain or key.
     pub(crate) leaf_epoch: u64,
     pub(crate) trust: Arc<Trust>,
     pub(crate) own: Arc<OwnCertificate>,
     /// Subjects of the trusted CAs, by fingerprint.
     pub(crate) trust_anchors: BTreeMap<String, String>,
     resolver: Arc<SingleCertAndKey>,
+    /// The base for each client configuration.
     client: ClientConfig,
+    /// The base for each server configuration.
     server: ConfigBuilder<ServerConfig, WantsVerifier>,
 }
 
 impl Generation {
-    /// Adds what shared secrets give for this cluster and node.
+    /// Derives the certificates of any shared secrets for this node, and prepares the
+    /// configurations.
     pub(crate) fn new(
         loaded: &Loaded,
         settings: &Settings,
@@ -42,6 +50,7 @@ impl Generation {
             .iter()
             .map(|secret| DerivedCa::new(secret, cluster_id, provider)?.certificate());
         let secrets = ChainVerifier::new(&derived.collect::<Result<Vec<_>, _>>()?, settings)?;
+
         let own = match &loaded.identity {
             Identity::Certificate(own) => own.clone(),
             Identity::Secret(secret) => {
@@ -49,6 +58,7 @@ impl Generation {
                 Arc::new(OwnCertificate::new(vec![leaf], &key, &secrets, settings)?)
             }
         };
+
         let anchors = loaded.cas.anchor_infos.iter().chain(&secrets.anchor_infos);
         let trust_anchors = anchors
             .filter(|anchor| anchor.is_trusted())
@@ -57,11 +67,12 @@ impl Generation {
         let trust = Arc::new(Trust { cas: loaded.cas.clone(), secrets });
         let resolver = Arc::new(SingleCertAndKey::from(own.certified.clone()));
 
-        let unfit = |error: rustls::Error| TlsError::Provider { reason: error.to_string().into() };
+        let unsupported =
+            |error: rustls::Error| TlsError::Provider { reason: error.to_string().into() };
         let verifier = HandshakeVerifier::of_chains(&trust, None);
         let mut client = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&version::TLS13])
-            .map_err(unfit)?
+            .map_err(unsupported)?
             .dangerous()
             .with_custom_certificate_verifier(verifier)
             .with_client_cert_resolver(resolver.clone());
@@ -69,13 +80,24 @@ impl Generation {
         client.resumption = Resumption::disabled();
         // The server name has no meaning here.
         client.enable_sni = false;
+
         let server = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&version::TLS13])
-            .map_err(unfit)?;
-        let (epoch, leaf_epoch) = (loaded.epoch, loaded.leaf_epoch);
-        Ok(Generation { epoch, leaf_epoch, trust, own, trust_anchors, resolver, client, server })
+            .map_err(unsupported)?;
+
+        Ok(Generation {
+            epoch: loaded.epoch,
+            leaf_epoch: loaded.leaf_epoch,
+            trust,
+            own,
+            trust_anchors,
+            resolver,
+            client,
+            server,
+        })
     }
 
+    /// Returns a client configuration that is fixed to this version of the credentials.
     pub(crate) fn client_config(
         &self,
         alpn: &[u8],
@@ -85,6 +107,7 @@ impl Generation {
         self.client_config_with(vec![alpn.to_vec()], verifier, self.resolver.clone())
     }
 
+    /// Returns a client configuration with the caller's verifier and source of certificates.
     pub(crate) fn client_config_with(
         &self,
         alpn: Vec<Vec<u8>>,
@@ -98,6 +121,7 @@ impl Generation {
         config
     }
 
+    /// Returns a server configuration that is fixed to this version of the credentials.
     pub(crate) fn server_config(
         &self,
         alpn: &[u8],
@@ -107,6 +131,7 @@ impl Generation {
         self.server_config_with(vec![alpn.to_vec()], verifier, self.resolver.clone())
     }
 
+    /// Returns a server configuration with the caller's verifier and source of certificates.
     pub(crate) fn server_config_with(
         &self,
         alpn: Vec<Vec<u8>>,
@@ -116,7 +141,8 @@ impl Generation {
         let mut config =
             self.server.clone().with_client_cert_verifier(verifier).with_cert_resolver(resolver);
         config.alpn_protocols = alpn;
-        // No resumption, as above.
+
+        // A resumed session would bypass the verifier.
         config.send_tls13_tickets = 0;
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.max_early_data_size = 0;

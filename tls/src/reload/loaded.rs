@@ -1,4 +1,4 @@
-//! One version of keys, certificates and secrets, checked as far as possible without a node.
+//! Validates parsed keys, certificates and secrets, as far as that is possible without a node's id.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,18 +20,22 @@ use crate::verify::reason::reason;
 use crate::verify::revocation::RevocationListError;
 use crate::verify::x509::Validity;
 
+/// One version of the credentials, shared by all nodes that use the same `TlsConfig`.
 pub(crate) struct Loaded {
+    /// The number of reloads before this version.
     pub(crate) epoch: u64,
+    /// How many of them changed `identity`.
     pub(crate) leaf_epoch: u64,
     pub(crate) cas: Arc<ChainVerifier>,
     pub(crate) secrets: Vec<SharedSecret>,
     pub(crate) identity: Identity,
+    /// Problems that do not prevent the credentials from being used.
     pub(crate) warnings: BTreeSet<String>,
-    /// What is wrong with a list that was appended to another file.
+    /// The error of a revocation list that was appended to a certificate or key file, and skipped.
     unusable_list: Option<RevocationListError>,
 }
 
-/// What the node proves its name with.
+/// The source of the node's own certificate.
 #[derive(PartialEq)]
 pub(crate) enum Identity {
     Certificate(Arc<OwnCertificate>),
@@ -41,6 +45,7 @@ pub(crate) enum Identity {
 /// A node's chain with its private key.
 pub(crate) struct OwnCertificate {
     pub(crate) certified: Arc<CertifiedKey>,
+    /// Derives secrets from the private key. Unrelated to the cluster's shared secrets.
     pub(crate) secrets: Secrets,
     /// Fingerprint of the trusted CA that issued it.
     pub(crate) issuer: Option<String>,
@@ -49,7 +54,7 @@ pub(crate) struct OwnCertificate {
 }
 
 impl Loaded {
-    /// Both epochs start at 0.
+    /// Validates credentials and collects warnings. Both epochs start at 0.
     pub(crate) fn new(parsed: Parsed, settings: &Settings) -> Result<Loaded, TlsError> {
         let Parsed { trust_anchors, own, secrets, crls, appended_crls, mut warnings } = parsed;
         let has_ca = !trust_anchors.is_empty();
@@ -60,11 +65,13 @@ impl Loaded {
                 remedy: "add the certificate of the CA that issues the nodes' certificates",
             });
         }
+
         let mut cas = ChainVerifier::new(&trust_anchors, settings)?;
         cas.crl_required = settings.crl_required;
         for list in &crls {
             cas.add_list(list)?;
         }
+
         let mut unusable_list = None;
         for (path, list) in &appended_crls {
             // No setting asks for this list, so it does not keep the node from starting.
@@ -73,16 +80,20 @@ impl Loaded {
                 unusable_list = Some(error);
             }
         }
+
         if has_ca && cas.crl_required && cas.lists.is_empty() {
             return Err(TlsError::NoRevocationList);
         }
         cas.revoke_anchors(&trust_anchors);
+
         warnings.extend(cas.anchor_infos.iter().filter_map(AnchorInfo::warning));
         warnings.extend(non_ca_warning(&trust_anchors));
         warnings.extend(settings.template.warning());
-        if !secrets.is_empty() && (has_ca || cas.crl_required || !cas.lists.is_empty()) {
-            warnings.insert(SECRET_BESIDE_CA.to_owned());
+        let has_ca_settings = has_ca || cas.crl_required || !cas.lists.is_empty();
+        if !secrets.is_empty() && has_ca_settings {
+            warnings.insert(SECRET_WITH_CA.to_owned());
         }
+
         let identity = match (own, secrets.first()) {
             (Some((chain, key)), _) => {
                 Identity::Certificate(Arc::new(OwnCertificate::new(chain, &key, &cas, settings)?))
@@ -96,18 +107,24 @@ impl Loaded {
                 });
             }
         };
+
         let cas = Arc::new(cas);
         Ok(Loaded { epoch: 0, leaf_epoch: 0, cas, secrets, identity, warnings, unusable_list })
     }
 
-    /// Numbers this version as the successor of `former`. Fails if an unusable list may have taken
-    /// the place of a good one, which would readmit revoked nodes.
-    pub(crate) fn succeed(&mut self, former: &Loaded) -> Result<(), TlsError> {
-        if let (Some(error), None) = (&self.unusable_list, &former.unusable_list) {
+    /// Sets the epochs so that this version follows `previous`.
+    ///
+    /// Fails if an unusable revocation list may have replaced a good one, which would readmit
+    /// revoked nodes.
+    pub(crate) fn continue_from(&mut self, previous: &Loaded) -> Result<(), TlsError> {
+        if let Some(error) = &self.unusable_list
+            && previous.unusable_list.is_none()
+        {
             return Err(error.clone().into());
         }
-        self.epoch = former.epoch + 1;
-        self.leaf_epoch = former.leaf_epoch + u64::from(self.identity != former.identity);
+
+        self.epoch = previous.epoch + 1;
+        self.leaf_epoch = previous.leaf_epoch + u64::from(self.identity != previous.identity);
         Ok(())
     }
 
@@ -119,10 +136,11 @@ impl Loaded {
     }
 }
 
-const SECRET_BESIDE_CA: &str = "a shared secret is trusted, so its holders can be any node, even \
+const SECRET_WITH_CA: &str = "a shared secret is trusted, so its holders can be any node, even \
     a revoked one; remove the secret when all nodes have certificates of a CA";
 
 impl OwnCertificate {
+    /// Loads the key and checks that it matches the chain, which need not be trusted.
     pub(crate) fn new(
         chain: Vec<CertificateDer<'static>>,
         key: &PrivateKeyDer<'_>,
@@ -139,6 +157,7 @@ impl OwnCertificate {
             .ok_or_else(|| TlsError::bad_certificate(WHAT, "it cannot be read"))?;
         EndEntityCert::try_from(leaf)
             .map_err(|error| TlsError::bad_certificate(WHAT, reason(&error)))?;
+
         let signing_key = crate::read::key::load(key, leaf, &settings.provider)?;
         let certified = Arc::new(CertifiedKey::new(chain, signing_key));
         match certified.keys_match() {
@@ -147,6 +166,7 @@ impl OwnCertificate {
             Ok(()) | Err(rustls::Error::InconsistentKeys(InconsistentKeys::Unknown)) => {}
             Err(_) => return Err(TlsError::KeyMismatch),
         }
+
         let origin = issuers.origin(&certified.cert);
         Ok(OwnCertificate {
             certified,
@@ -158,7 +178,7 @@ impl OwnCertificate {
 }
 
 impl PartialEq for OwnCertificate {
-    /// Whether both have the same chain and key.
+    /// Returns whether both have the same chain and key.
     fn eq(&self, other: &OwnCertificate) -> bool {
         self.certified.cert == other.certified.cert
             && self.secrets.fingerprint() == other.secrets.fingerprint()

@@ -1,4 +1,6 @@
-//! Decides when to warn about expiry. The time is a parameter, so that this can be tested.
+//! Decides when to warn about an expiring certificate or an outdated revocation list.
+//!
+//! The current time is a parameter, so that this can be tested.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,7 +15,7 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// hand. Without this cap, a certificate for a year would cause daily warnings for four months.
 const MAX_WARN_BEFORE: Duration = DAY.saturating_mul(30);
 
-/// How long before expiry warnings start.
+/// Returns how long before expiry warnings start. `setting` overrides the default.
 fn warn_before(validity: Validity, setting: Option<Duration>) -> Duration {
     setting.unwrap_or_else(|| {
         let lifetime =
@@ -28,6 +30,7 @@ fn warn_before(validity: Validity, setting: Option<Duration>) -> Duration {
 pub(crate) struct ExpiryWatch {
     validity: Validity,
     warn_from: SystemTime,
+    /// When the last warning was given.
     last: Option<SystemTime>,
 }
 
@@ -40,13 +43,17 @@ impl ExpiryWatch {
         ExpiryWatch { validity, warn_from, last: None }
     }
 
-    /// Whether to warn now.
+    /// Returns whether a warning is due, and if so, records it as given.
     pub(crate) fn due(&mut self, now: SystemTime) -> bool {
         let not_after = self.validity.not_after;
         let due = match self.last {
             None => now >= self.warn_from,
-            Some(last) => is_day_later(last, now) || (last < not_after && now >= not_after),
+            Some(last) => {
+                let has_just_expired = last < not_after && now >= not_after;
+                is_day_later(last, now) || has_just_expired
+            }
         };
+
         if due {
             self.last = Some(now);
         }
@@ -58,9 +65,10 @@ fn is_day_later(last: SystemTime, now: SystemTime) -> bool {
     now.duration_since(last).is_ok_and(|passed| passed >= DAY)
 }
 
-/// All warnings of one node.
+/// Tracks all recurring warnings of one node.
 #[derive(Debug)]
 pub(crate) struct Reminders {
+    /// The configured `warn_before_expiry`.
     setting: Option<Duration>,
     expiry: ExpiryWatch,
     /// When there was last a warning about each issuer's outdated list.
@@ -73,7 +81,7 @@ impl Reminders {
         Reminders { setting, expiry, stale: HashMap::new() }
     }
 
-    /// The warnings that are due now.
+    /// Returns the warnings that are due, and records them as given.
     pub(crate) fn due(
         &mut self,
         credentials: &Credentials,
@@ -83,22 +91,25 @@ impl Reminders {
         if self.expiry.validity != validity {
             self.expiry = ExpiryWatch::new(validity, self.setting);
         }
+
         let mut events = Vec::new();
         if self.expiry.due(now) {
             events.push(CredentialsEvent::Expiring { not_after: validity.not_after });
         }
+
         let mut stale = HashMap::new();
         for list in credentials.revocation_lists().filter(|list| list.next_update <= now) {
             let last = self.stale.get(&list.issuer).copied();
-            if last.is_none_or(|last| is_day_later(last, now)) {
+            let recent_warning = last.filter(|last| !is_day_later(*last, now));
+            if recent_warning.is_none() {
                 events.push(CredentialsEvent::StaleRevocationList {
                     issuer: list.issuer.clone(),
                     next_update: list.next_update,
                 });
             }
-            let warned = last.filter(|last| !is_day_later(*last, now)).unwrap_or(now);
-            stale.insert(list.issuer.clone(), warned);
+            stale.insert(list.issuer.clone(), recent_warning.unwrap_or(now));
         }
+
         // Issuers with an up-to-date list are forgotten.
         self.stale = stale;
         events

@@ -1,4 +1,7 @@
-//! The source of keys, certificates and secrets: files or the application.
+//! Reads keys, certificates and secrets from files, or takes them from the application.
+//!
+//! A [`Source`] is read into [`Contents`], which can be hashed to detect changes, or decoded into
+//! [`Parsed`] credentials.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -11,6 +14,7 @@ use crate::read::{self, Items, MAX_FILE_MIB, MAX_LIST_FILE_MIB};
 use crate::reload::material::TlsMaterial;
 use crate::secret::{self, ParsedSecrets, SharedSecret};
 
+/// Where the credentials and certificate revocation lists (CRLs) come from.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Source {
     pub(crate) identity: IdentitySource,
@@ -19,27 +23,29 @@ pub(crate) struct Source {
     pub(crate) crls: Vec<CertificateRevocationListDer<'static>>,
 }
 
+/// Where the trusted CAs and the node's own certificate come from.
 #[derive(Debug, Clone, Default)]
 pub(crate) enum IdentitySource {
     #[default]
     None,
-    /// The node's certificate comes from a secret.
+    /// Only trusted CAs. The node's certificate is derived from a secret.
     CaFile(PathBuf),
     Files {
         ca: PathBuf,
         cert: PathBuf,
         key: PathBuf,
     },
-    /// Its revocation lists are not used, because they are in the [`Source`].
+    /// Credentials in memory. Their revocation lists have been moved to [`Source::crls`].
     Der(Box<TlsMaterial>),
 }
 
+/// Where the shared secrets come from.
 #[derive(Debug, Clone, Default)]
 pub(crate) enum SecretSource {
     #[default]
     None,
     File(PathBuf),
-    /// Parsed at once, so that `Debug` has no text to print.
+    /// Secrets in memory. They are parsed immediately, so that `Debug` cannot print their text.
     Text(Result<ParsedSecrets, TlsError>),
 }
 
@@ -54,10 +60,11 @@ pub(crate) struct Contents<'a> {
 #[derive(Default)]
 pub(crate) struct Parsed {
     pub(crate) trust_anchors: Vec<CertificateDer<'static>>,
+    /// The node's own chain and private key.
     pub(crate) own: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
     pub(crate) secrets: Vec<SharedSecret>,
     pub(crate) crls: Vec<CertificateRevocationListDer<'static>>,
-    /// Lists in the files of certificates and key.
+    /// Revocation lists that were found in the CA, certificate or key file.
     pub(crate) appended_crls: Vec<(PathBuf, CertificateRevocationListDer<'static>)>,
     pub(crate) warnings: BTreeSet<String>,
 }
@@ -88,6 +95,7 @@ impl Source {
         for path in &self.crl_files {
             files.insert(path, read::file(path, MAX_LIST_FILE_MIB)?);
         }
+
         let secrets = match &self.secrets {
             SecretSource::File(path) => read_secrets(path)?,
             SecretSource::None | SecretSource::Text(_) => Vec::new(),
@@ -96,14 +104,16 @@ impl Source {
     }
 }
 
-/// Keeps a secret that was passed instead of a path out of the error.
+/// Reads the secret file. If a secret was passed instead of a path, the error does not reveal it.
 fn read_secrets(path: &Path) -> Result<Vec<u8>, TlsError> {
-    // A folder may have been put before it, and base64 has slashes of its own.
+    // A directory may have been prepended, and base64 contains slashes too, so try the text after
+    // each slash.
     let is_secret = || {
         let text = path.to_string_lossy();
         let mut starts = text.match_indices('/').map(|(at, _)| at + 1).chain([0]);
         starts.any(|start| secret::parse(text[start..].as_bytes(), "").is_ok())
     };
+
     read::file(path, MAX_FILE_MIB).map_err(|error| match error {
         TlsError::Read { reason, .. } if is_secret() => TlsError::Read {
             path: "the secret file, whose name looks like a secret".into(),
@@ -114,10 +124,12 @@ fn read_secrets(path: &Path) -> Result<Vec<u8>, TlsError> {
 }
 
 impl Contents<'_> {
+    /// Decodes the files, with a warning for any content that is not used.
     pub(crate) fn parse(&self) -> Result<Parsed, TlsError> {
         let source = self.source;
         let mut files = Files { contents: &self.files, items: BTreeMap::new() };
         let mut parsed = Parsed { crls: source.crls.clone(), ..Parsed::default() };
+
         if let IdentitySource::CaFile(ca) | IdentitySource::Files { ca, .. } = &source.identity {
             parsed.trust_anchors =
                 files.at(ca).take_certificates("the certificate of a trusted CA")?;
@@ -133,6 +145,7 @@ impl Contents<'_> {
             }
             IdentitySource::None | IdentitySource::CaFile(_) => {}
         }
+
         for path in &source.crl_files {
             parsed.crls.extend(files.at(path).take_lists()?);
         }
@@ -141,6 +154,7 @@ impl Contents<'_> {
             parsed.appended_crls.extend(lists.map(|list| (path.to_owned(), list)));
         }
         parsed.warnings.extend(files.items.values().flat_map(Items::warnings));
+
         let ParsedSecrets { secrets, warnings } = match &source.secrets {
             SecretSource::None => ParsedSecrets::default(),
             SecretSource::File(path) => secret::parse(&self.secrets, &path.to_string_lossy())?,
@@ -151,7 +165,7 @@ impl Contents<'_> {
         Ok(parsed)
     }
 
-    /// The same for the same contents. Times and links do not matter.
+    /// Returns a hash of the contents, which ignores modification times and links.
     pub(crate) fn digest(&self, hash: &dyn Hash) -> Vec<u8> {
         let mut context = hash.start();
         for file in self.files.values().chain([&self.secrets]) {
