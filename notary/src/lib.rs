@@ -21,28 +21,36 @@ pub type Signature = [u8; 64];
 
 /// Signs for this node, and verifies what others have signed.
 ///
-/// A *credential* vouches for one run of a node: it binds a public key to a *claim*, which names
-/// the cluster, the node and the run. That key signs the *heads* of the node's log.
+/// A *credential* vouches for one incarnation of a node, that is, one run of it. It binds a public
+/// key to a *claim*, which names the cluster, the node and the incarnation. That key signs the
+/// *heads* of the node's log, each of which summarises the node's state at one version.
 pub trait Notary: Send + Sync + fmt::Debug {
-    /// Issues a credential for a claim of this node. This may be slow if the key is in hardware, so
-    /// do not call it where it would block something else.
+    /// Issues a credential for a claim of this node.
+    ///
+    /// This may be slow if the key is in hardware, so do not call it where it would block other
+    /// work.
     ///
     /// # Errors
     ///
-    /// [`NotaryError::Unavailable`] if there is no credential for now.
+    /// Returns [`NotaryError::Unavailable`] if no credential can be issued at the moment.
     fn issue(&self, claim: &[u8]) -> Result<Vec<u8>, NotaryError>;
 
-    /// Signs a head of this node's log with the key in its credentials. `None` if the key cannot be
-    /// used now. Peers then accept nothing that the node writes.
+    /// Signs a head of this node's log with the key in its credential.
+    ///
+    /// Returns `None` if the key is currently unusable. Peers then accept none of the node's
+    /// writes.
     fn sign(&self, head: &[u8]) -> Option<Signature>;
 
     /// Verifies a node's credential for this claim, and returns the key that signs its heads.
+    ///
     /// Certificates may have expired up to `tolerated_expiry` ago, because dead nodes cannot renew
     /// theirs.
     ///
     /// # Errors
     ///
-    /// If the credential is not accepted.
+    /// Returns [`NotaryError::Forged`] only if no node could have accepted the credential, because
+    /// the peer that relayed it is then treated as malicious. Returns [`NotaryError::Untrusted`]
+    /// for any other rejection.
     fn admit(
         &self,
         node_id: &str,
@@ -51,7 +59,7 @@ pub trait Notary: Send + Sync + fmt::Debug {
         tolerated_expiry: Duration,
     ) -> Result<PublicKey, NotaryError>;
 
-    /// Whether this key has signed the head.
+    /// Returns whether `signature` is a valid signature of `head` by `key`.
     fn verify(&self, key: &PublicKey, head: &[u8], signature: &Signature) -> bool;
 }
 

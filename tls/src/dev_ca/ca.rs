@@ -6,12 +6,12 @@ use std::time::{Duration, SystemTime};
 
 use rcgen::{
     BasicConstraints, CertificateParams, CustomExtension, DistinguishedName, DnType, IsCa, Issuer,
-    KeyPair, KeyUsagePurpose, date_time_ymd,
+    KeyPair, KeyUsagePurpose,
 };
 use rustls::pki_types::CertificateDer;
 
 use super::pem_file::{Certificate, Secrecy, read, write};
-use super::{CaError, DAY, around, check_id, failed, new_key, random_serial, since_epoch};
+use super::{CaError, DAY, check_id, failed, new_key, random_serial, set_validity};
 use crate::name::san::SanTemplate;
 use crate::read::Items;
 
@@ -111,10 +111,12 @@ impl ClusterCa {
             Some(template) => template.parse()?,
             None => SanTemplate::default(),
         };
+
         let key = new_key().map_err(failed("generate a key"))?;
         let (params, serial) = ca_params(cluster_id, &options)?;
         let certificate =
             Certificate::from(params.self_signed(&key).map_err(failed("create a CA certificate"))?);
+
         Ok(ClusterCa {
             cluster_id: cluster_id.to_owned(),
             template,
@@ -140,6 +142,7 @@ impl ClusterCa {
         let certificate = Certificate::from(
             params.signed_by(&key, &self.issuer).map_err(failed("create a CA certificate"))?,
         );
+
         let mut intermediates = vec![certificate.clone()];
         intermediates.extend(self.intermediates.iter().cloned());
         Ok(ClusterCa {
@@ -170,10 +173,13 @@ impl ClusterCa {
             Some(template) => template.parse()?,
             None => SanTemplate::default(),
         };
+
+        // There is no file to name, so errors read "cannot read the CA's key: it contains ...".
         let key = Items::parse(Path::new("it"), key.as_bytes()).take_key().map_err(|error| {
             CaError::Crypto { action: "read the CA's key", reason: error.to_string().into() }
         })?;
         let key = KeyPair::try_from(&key).map_err(failed("read the CA's key"))?;
+
         let unreadable = |reason: String| CaError::Crypto {
             action: "read the CA's certificate",
             reason: reason.into(),
@@ -185,6 +191,7 @@ impl ClusterCa {
         let serial = x509_parser::parse_x509_certificate(&der)
             .map(|(_, parsed)| parsed.raw_serial().to_vec())
             .map_err(|error| unreadable(error.to_string()))?;
+
         let issuer =
             Issuer::from_ca_cert_der(&der, key).map_err(failed("read the CA's certificate"))?;
         let certificate = Certificate { der, pem: certificate.to_owned() };
@@ -268,36 +275,33 @@ impl ClusterCa {
 const CERTIFICATE_FILE: &str = "ca.pem";
 const KEY_FILE: &str = "ca-key.pem";
 
+/// Returns the contents of a new CA certificate, and its serial number.
 fn ca_params(
     cluster_id: &str,
     options: &CaOptions,
 ) -> Result<(CertificateParams, Vec<u8>), CaError> {
     let serial = random_serial()?;
     let mut params = CertificateParams::default();
-    let (not_before, not_after) =
-        options.validity.unwrap_or_else(|| around(SystemTime::now(), CA_VALIDITY));
-    if not_after < not_before {
-        return Err(CaError::BadValidity);
-    }
-    params.not_before = date_time_ymd(1970, 1, 1) + since_epoch(not_before);
-    params.not_after = date_time_ymd(1970, 1, 1) + since_epoch(not_after);
+    set_validity(&mut params, options.validity, CA_VALIDITY)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params.use_authority_key_identifier_extension = true;
-    let random = serial.to_bytes();
+
+    let serial_bytes = serial.to_bytes();
     let name = options.common_name.clone().unwrap_or_else(|| {
         // A common name has at most 64 characters.
         let cluster = crate::escape_untrusted(cluster_id.as_bytes(), 24);
-        let tag: String = random[1..5].iter().map(|byte| format!("{byte:02x}")).collect();
+        let tag: String = serial_bytes[1..5].iter().map(|byte| format!("{byte:02x}")).collect();
         format!("chitchat CA {cluster} {tag}")
     });
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
+
     params.serial_number = Some(serial);
     if let Some((oid, der)) = &options.extension {
         params.custom_extensions.push(CustomExtension::from_oid_content(oid, der.clone()));
     }
-    Ok((params, random))
+    Ok((params, serial_bytes))
 }
 
 impl fmt::Debug for ClusterCa {

@@ -1,19 +1,17 @@
-//! Issues certificates to nodes.
+//! Issues node certificates from the development CA.
 
 use std::time::{Duration, SystemTime};
 
 use rcgen::string::Ia5String;
 use rcgen::{
     CertificateParams, CustomExtension, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    KeyPair, KeyUsagePurpose, SanType, date_time_ymd,
+    KeyPair, KeyUsagePurpose, SanType,
 };
 use rustls::pki_types::{DnsName, PrivatePkcs8KeyDer};
 
 use super::certificate::NodeCertificate;
 use super::pem_file::Certificate;
-use super::{
-    CaError, ClusterCa, DAY, around, check_id, failed, new_key, random_serial, since_epoch,
-};
+use super::{CaError, ClusterCa, DAY, check_id, failed, new_key, random_serial, set_validity};
 
 /// How long a node's certificate is valid by default. Nothing renews it automatically, so a much
 /// shorter time would break development clusters. A much longer one would keep a leaked key usable
@@ -140,6 +138,7 @@ impl ClusterCa {
         let cluster_id = options.cluster_id.as_deref().unwrap_or(&self.cluster_id);
         check_id("cluster", cluster_id)?;
         check_id("node", &options.node_id)?;
+
         let key = match &options.key_der {
             Some(der) => KeyPair::try_from(&PrivatePkcs8KeyDer::from(&der[..])),
             None => new_key(),
@@ -149,40 +148,23 @@ impl ClusterCa {
         let serial_bytes = serial.to_bytes();
 
         let mut params = CertificateParams::default();
-        let (not_before, not_after) =
-            options.validity.unwrap_or_else(|| around(SystemTime::now(), NODE_VALIDITY));
-        if not_after < not_before {
-            return Err(CaError::BadValidity);
-        }
-        params.not_before = date_time_ymd(1970, 1, 1) + since_epoch(not_before);
-        params.not_after = date_time_ymd(1970, 1, 1) + since_epoch(not_after);
+        set_validity(&mut params, options.validity, NODE_VALIDITY)?;
         params.serial_number = Some(serial);
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = options.usages.iter().map(|usage| purpose(*usage)).collect();
         params.use_authority_key_identifier_extension = true;
+
         params.distinguished_name = DistinguishedName::new();
-        // For people only. A common name has at most 64 characters.
+        // Nodes ignore the common name, which can have at most 64 characters.
         let name = crate::escape_untrusted(options.node_id.as_bytes(), 60);
         params.distinguished_name.push(DnType::CommonName, name);
-        let sans = options
-            .sans
-            .clone()
-            .unwrap_or_else(|| vec![self.template.node_san(cluster_id, &options.node_id)]);
-        for san in sans {
-            let san = match crate::name::dns::strip_prefix(&san) {
-                Some(name) => Ia5String::try_from(name).map(SanType::DnsName),
-                None => Ia5String::try_from(san).map(SanType::URI),
-            };
-            params.subject_alt_names.push(san.map_err(failed("create a SAN"))?);
-        }
-        for host in &options.hosts {
-            params.subject_alt_names.push(self.host_san(host, cluster_id, &options.node_id)?);
-        }
+        params.subject_alt_names = self.subject_alt_names(&options, cluster_id)?;
         if let Some((oid, der)) = &options.extension {
             let extension = CustomExtension::from_oid_content(oid, der.clone());
             params.custom_extensions.push(extension);
         }
+
         let certificate = Certificate::from(
             params.signed_by(&key, &self.issuer).map_err(failed("issue a certificate"))?,
         );
@@ -199,23 +181,52 @@ impl ClusterCa {
         })
     }
 
+    /// Returns the subject alternative names (SANs) for the node, followed by those for its host.
+    fn subject_alt_names(
+        &self,
+        options: &IssueOptions,
+        cluster_id: &str,
+    ) -> Result<Vec<SanType>, CaError> {
+        let node_sans = match &options.sans {
+            Some(sans) => sans.clone(),
+            None => vec![self.template.node_san(cluster_id, &options.node_id)],
+        };
+
+        let mut names = Vec::new();
+        for san in node_sans {
+            let san = match crate::name::dns::strip_prefix(&san) {
+                Some(name) => Ia5String::try_from(name).map(SanType::DnsName),
+                None => Ia5String::try_from(san).map(SanType::URI),
+            };
+            names.push(san.map_err(failed("create a SAN"))?);
+        }
+        for host in &options.hosts {
+            names.push(self.host_san(host, cluster_id, &options.node_id)?);
+        }
+        Ok(names)
+    }
+
+    /// Converts an IP address or host name to a SAN, unless it would identify a different node.
     fn host_san(&self, host: &str, cluster_id: &str, node_id: &str) -> Result<SanType, CaError> {
         if let Ok(address) = host.parse() {
             return Ok(SanType::IpAddress(address));
         }
+
         let bad_host = |reason| CaError::BadHost { host: host.into(), reason };
-        // Certificates have no dot for the root.
+        // Names in certificates have no trailing dot.
         let name = host.strip_suffix('.').unwrap_or(host);
         if DnsName::try_from(host).is_err() {
             return Err(bad_host(
                 "is malformed; give a DNS name or an IP address, in ASCII and without a port",
             ));
         }
+
         if let Ok(named) = self.template.parse_san(&[crate::name::dns::PREFIX, name].concat())
             && (named.node_id != node_id || named.cluster_id.is_some_and(|id| id != cluster_id))
         {
             return Err(bad_host("names another node under the SAN template; leave it out"));
         }
+
         Ia5String::try_from(name).map(SanType::DnsName).map_err(failed("create a SAN"))
     }
 }

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, SerialNumber};
+use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256, SerialNumber, date_time_ymd};
 
 use crate::error::debug_is_message;
 use crate::name::san::TemplateError;
@@ -77,6 +77,7 @@ pub enum CaError {
     },
 }
 
+/// Returns a function that converts an error of rcgen, naming the action that failed.
 fn failed(action: &'static str) -> impl Fn(rcgen::Error) -> CaError {
     move |error| CaError::Crypto { action, reason: error.to_string().into() }
 }
@@ -92,24 +93,43 @@ fn check_id(which: &'static str, id: &str) -> Result<(), CaError> {
     if (1..=crate::MAX_ID_LEN).contains(&len) { Ok(()) } else { Err(CaError::BadId { which, len }) }
 }
 
-/// A time in seconds since 1970, limited to what a certificate can express.
+/// Returns the whole seconds since 1970, clamped to what a certificate can express.
 fn since_epoch(time: SystemTime) -> Duration {
     let seconds = time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
     Duration::from_secs(seconds.min(LAST_SECOND))
 }
 
-/// 16 random bytes that form a positive number of constant length.
+/// Sets a certificate's validity to the given start and end, or else to `lifetime` from now.
+fn set_validity(
+    params: &mut CertificateParams,
+    validity: Option<(SystemTime, SystemTime)>,
+    lifetime: Duration,
+) -> Result<(), CaError> {
+    let (not_before, not_after) =
+        validity.unwrap_or_else(|| default_validity(SystemTime::now(), lifetime));
+    if not_after < not_before {
+        return Err(CaError::BadValidity);
+    }
+
+    params.not_before = date_time_ymd(1970, 1, 1) + since_epoch(not_before);
+    params.not_after = date_time_ymd(1970, 1, 1) + since_epoch(not_after);
+    Ok(())
+}
+
+/// Generates a serial number of 16 random bytes.
 fn random_serial() -> Result<SerialNumber, CaError> {
     let mut serial = [0; 16];
     getrandom::fill(&mut serial).map_err(|error| CaError::Crypto {
         action: "generate a serial number",
         reason: error.to_string().into(),
     })?;
+
+    // Make the number positive and avoid a leading zero, so that DER encodes exactly these bytes.
     serial[0] = serial[0] & 0x7f | 0x40;
     Ok(SerialNumber::from(serial.to_vec()))
 }
 
-/// From a little before `now` until `validity` after it.
-fn around(now: SystemTime, validity: Duration) -> (SystemTime, SystemTime) {
+/// Returns a period from [`BACKDATED`] before `now` until `validity` after it.
+fn default_validity(now: SystemTime, validity: Duration) -> (SystemTime, SystemTime) {
     (now.checked_sub(BACKDATED).unwrap_or(UNIX_EPOCH), now.checked_add(validity).unwrap_or(now))
 }

@@ -1,4 +1,4 @@
-//! Writes PEM files.
+//! Reads and writes the PEM files of the development CA.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -31,6 +31,7 @@ impl From<rcgen::Certificate> for Certificate {
     }
 }
 
+/// Reads a PEM file as ASCII, whatever its encoding.
 pub(super) fn read(path: &Path) -> Result<String, CaError> {
     let content = read::file(path, MAX_FILE_MIB).map_err(|error| {
         let reason = match error {
@@ -42,25 +43,29 @@ pub(super) fn read(path: &Path) -> Result<String, CaError> {
     Ok(read::plain_text(&content).trim_start().to_owned())
 }
 
-/// Writes a temporary file, and renames it. So readers see either the old or the new content, and a
-/// key is never readable for others.
+/// Replaces a file atomically, by writing a temporary file and renaming it.
+///
+/// The file has its final permissions from the start, so other users can never read a key.
 pub(super) fn write(path: &Path, content: &str, secrecy: Secrecy) -> Result<(), CaError> {
     let error = |error: io::Error| file_error(path, &error);
     if let Some(folder) = path.parent() {
         fs::create_dir_all(folder).map_err(error)?;
     }
+
     let temporary = temporary(path)?;
     let written = create(&temporary, secrecy).and_then(|mut file| {
         file.write_all(content.as_bytes())?;
         file.sync_all()
     });
+
     written.and_then(|()| fs::rename(&temporary, path)).map_err(|failure| {
-        // Report the earlier error.
+        // A failure to clean up must not hide the original error.
         let _ = fs::remove_file(&temporary);
         error(failure)
     })
 }
 
+/// Returns a random path in the same directory.
 fn temporary(path: &Path) -> Result<PathBuf, CaError> {
     let random: String =
         random_serial()?.to_bytes().iter().map(|byte| format!("{byte:02x}")).collect();

@@ -1,4 +1,4 @@
-//! Revokes certificates.
+//! Creates the certificate revocation lists (CRLs) of the development CA.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -10,7 +10,7 @@ use rustls::pki_types::CertificateRevocationListDer;
 
 use super::certificate::NodeCertificate;
 use super::pem_file::{Secrecy, write};
-use super::{CaError, ClusterCa, DAY, around, failed, since_epoch};
+use super::{CaError, ClusterCa, DAY, default_validity, failed, since_epoch};
 
 /// How long a list is up to date by default. After that it stays in use, but nodes warn daily. Much
 /// shorter, and it would need constant reissuing; much longer, and a node that misses newer lists
@@ -104,12 +104,13 @@ impl ClusterCa {
     ) -> Result<RevocationList, CaError> {
         let now = SystemTime::now();
         let (this_update, next_update) =
-            options.updates.unwrap_or_else(|| around(now, LIST_VALIDITY));
+            options.updates.unwrap_or_else(|| default_validity(now, LIST_VALIDITY));
         let number = options.number.unwrap_or_else(|| {
             let since = now.duration_since(UNIX_EPOCH).unwrap_or_default();
             u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
         });
         let this_update = date_time_ymd(1970, 1, 1) + since_epoch(this_update);
+
         let serials = certificates
             .iter()
             .map(|certificate| certificate.serial())
@@ -122,6 +123,7 @@ impl ClusterCa {
                 invalidity_date: None,
             })
             .collect();
+
         let list = CertificateRevocationListParams {
             this_update,
             next_update: date_time_ymd(1970, 1, 1) + since_epoch(next_update),

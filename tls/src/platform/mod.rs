@@ -1,4 +1,4 @@
-//! All that differs between operating systems: pipes, and the permissions of files.
+//! Platform-specific code: pipes and file permissions.
 
 #![cfg_attr(not(unix), allow(unused_variables, reason = "only Unix has pipes and modes"))]
 
@@ -9,7 +9,7 @@ use std::path::Path;
 
 use crate::error::TlsError;
 
-/// Calls `read`, unless `path` is a pipe that has already given its content.
+/// Calls `read`, or returns the cached content if `path` is a pipe that was already read.
 pub(crate) fn read_repeatably(
     path: &Path,
     read: impl FnOnce() -> Result<Vec<u8>, TlsError>,
@@ -21,7 +21,7 @@ pub(crate) fn read_repeatably(
     read()
 }
 
-/// Creates a file with a Unix mode. Elsewhere, the file inherits the permissions of its folder.
+/// Creates a file with a Unix mode. Elsewhere, the file inherits the permissions of its directory.
 #[cfg(feature = "dev-ca")]
 pub(crate) fn create_new(path: &Path, mode: u32) -> std::io::Result<std::fs::File> {
     let mut options = std::fs::File::options();

@@ -1,18 +1,28 @@
-//! What a file can contain, and how to convert the formats that are not read.
+//! Classifies the items in a credential file, such as certificates and keys.
+//!
+//! Unsupported formats are recognised too, so that an error can say how to convert them.
 
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use x509_parser::asn1_rs::{Any, FromBer as _, Tag};
 
 use crate::der;
 
+/// The first bytes of the two formats of Java key stores.
+const JKS_MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
+const JCEKS_MAGIC: [u8; 4] = [0xce; 4];
+/// The first byte of all other binary formats.
+const DER_SEQUENCE: u8 = 0x30;
+
+/// One PEM section or binary structure in a file.
 #[derive(PartialEq, Eq)]
 pub(super) enum Item {
     Certificate(CertificateDer<'static>),
     Key(PrivateKeyDer<'static>),
+    /// A certificate revocation list.
     List(CertificateRevocationListDer<'static>),
     /// A broken PEM section, and what is wrong with it.
     Damaged(&'static str),
-    /// Its name, and how to convert it.
+    /// An unsupported format: its description, and advice on how to convert it.
     Convertible(&'static str, &'static str),
     /// The name of something that a node has no use for.
     Other(&'static str),
@@ -38,16 +48,27 @@ const JAVA_KEY_STORE: Item = Item::Convertible(
 );
 
 impl Item {
-    /// Removes an item in a binary format from the start of `bytes`.
+    /// Removes a binary item from the start of `bytes`. Leaves them unchanged if there is none.
     pub(super) fn split_binary(bytes: &mut &[u8]) -> Option<Item> {
-        if bytes.starts_with(&[0xfe, 0xed, 0xfe, 0xed]) || bytes.starts_with(&[0xce; 4]) {
+        if bytes.starts_with(&JKS_MAGIC) || bytes.starts_with(&JCEKS_MAGIC) {
             *bytes = &[];
             return Some(JAVA_KEY_STORE);
         }
-        let (rest, _) = Any::from_ber(bytes).ok().filter(|_| bytes.starts_with(&[0x30]))?;
-        let whole = &bytes[..bytes.len() - rest.len()];
+        if !bytes.starts_with(&[DER_SEQUENCE]) {
+            return None;
+        }
+
+        let (rest, _) = Any::from_ber(bytes).ok()?;
+        let item = Item::from_der(&bytes[..bytes.len() - rest.len()])?;
+        *bytes = rest;
+        Some(item)
+    }
+
+    /// Identifies a DER sequence by the types of its fields, since DER has no labels.
+    fn from_der(whole: &[u8]) -> Option<Item> {
         let fields = der::fields(whole);
         let item = match tags(&fields)[..] {
+            // Signed data, an algorithm and a signature.
             [Tag::Sequence, Tag::Sequence, Tag::BitString] => {
                 let signed = tags(&der::values(fields[0].data));
                 // The times of a certificate are one level deeper, and a request has four fields.
@@ -61,10 +82,10 @@ impl Item {
             }
             [Tag::Sequence, Tag::OctetString] => ENCRYPTED_KEY,
             [Tag::Oid, Tag(0)] => PKCS7,
+            // PKCS #12 has version 3, whereas private keys have 0 or 1.
             [Tag::Integer, Tag::Sequence, ..] if fields[0].data == [3] => PKCS12,
             _ => Item::Key(PrivateKeyDer::try_from(whole).ok()?.clone_key()),
         };
-        *bytes = rest;
         Some(item)
     }
 
@@ -80,6 +101,7 @@ impl Item {
         if let Item::List(list) = self { Some(list.clone()) } else { None }
     }
 
+    /// Describes the item for an error message.
     pub(super) fn name(&self) -> &'static str {
         match self {
             Item::Certificate(_) => "a certificate",

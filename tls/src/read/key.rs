@@ -1,4 +1,4 @@
-//! Loads private keys as tools write them, and says why a key cannot be used.
+//! Loads private keys, repairs the unusual encodings of some tools, and explains unusable keys.
 
 use std::sync::Arc;
 
@@ -21,22 +21,25 @@ pub(crate) fn load(
         Ok(key) => return Ok(key),
         Err(error) => error,
     };
-    let reason = match Numbers::of(key) {
-        Some(Numbers::Curve { name, scalar }) => {
-            let len = match &*name {
+
+    // The provider does not say what is wrong, so inspect the key.
+    let reason = match KeyKind::of(key) {
+        Some(KeyKind::Curve { name, scalar }) => {
+            let scalar_len = match &*name {
                 "P-256" => 32,
                 "P-384" => 48,
                 "P-521" if algorithm::has_p521(provider) => 66,
                 _ => return Err(bad_key(algorithm::unsupported(&name))),
             };
-            // The provider checks that the two parts belong together.
-            let key = canonical(scalar, len, certificate).ok_or(TlsError::KeyMismatch)?;
+
+            // The provider checks that the private scalar matches the certificate's public key.
+            let key = canonical(scalar, scalar_len, certificate).ok_or(TlsError::KeyMismatch)?;
             return provider.key_provider.load_private_key(key).map_err(|_| TlsError::KeyMismatch);
         }
-        Some(Numbers::Rsa { bits }) if !matches!(bits, 2048 | 3072 | 4096) => {
+        Some(KeyKind::Rsa { bits }) if !matches!(bits, 2048 | 3072 | 4096) => {
             format!("it is an RSA key of {bits} bits")
         }
-        Some(Numbers::Other { name }) if name != "Ed25519" => algorithm::unsupported(&name),
+        Some(KeyKind::Other { name }) if name != "Ed25519" => algorithm::unsupported(&name),
         _ => format!("it is damaged, or has unusual parameters ({error})"),
     };
     Err(bad_key(reason))
@@ -46,42 +49,50 @@ fn bad_key(reason: String) -> TlsError {
     TlsError::BadKey { reason: reason.into() }
 }
 
-/// What a private key consists of.
-enum Numbers<'a> {
+/// A private key's algorithm, with the details needed to repair or describe the key.
+enum KeyKind<'a> {
     Curve { name: String, scalar: &'a [u8] },
     Rsa { bits: usize },
     Other { name: String },
 }
 
-impl<'a> Numbers<'a> {
-    fn of(key: &'a PrivateKeyDer<'_>) -> Option<Numbers<'a>> {
+impl<'a> KeyKind<'a> {
+    /// Inspects a key in PKCS #8, SEC 1 or PKCS #1 format. Returns `None` if it is malformed.
+    fn of(key: &'a PrivateKeyDer<'_>) -> Option<KeyKind<'a>> {
         let outer = der::fields(key.secret_der());
         let (name, fields) = match key {
+            // A version, the algorithm, and the key in that algorithm's own format.
             PrivateKeyDer::Pkcs8(_) => {
                 (algorithm::name(outer.get(1)?.data), der::fields(outer.get(2)?.data))
             }
+            // A version, the scalar, and the curve.
             PrivateKeyDer::Sec1(_) => (algorithm::name(outer.get(2)?.data), outer),
             _ => ("RSA".to_owned(), outer),
         };
+
         // The scalar (RFC 5915) and the modulus (RFC 8017) both follow a version.
         Some(match fields.get(1) {
-            Some(modulus) if name == "RSA" => Numbers::Rsa { bits: der::bits(modulus.data) },
+            Some(modulus) if name == "RSA" => KeyKind::Rsa { bits: der::bits(modulus.data) },
             Some(scalar) if scalar.tag() == Tag::OctetString => {
-                Numbers::Curve { name, scalar: scalar.data }
+                KeyKind::Curve { name, scalar: scalar.data }
             }
-            _ => Numbers::Other { name },
+            _ => KeyKind::Other { name },
         })
     }
 }
 
-/// The key with a scalar of exactly `len` bytes, and the public part from its certificate. keytool
-/// omits the public part, and certtool writes the scalar as a signed number.
+/// Re-encodes an elliptic curve key with a scalar of `len` bytes and the certificate's public key.
+///
+/// Providers can require both, but keytool omits the public key, and certtool writes the scalar as
+/// a signed number.
 fn canonical(scalar: &[u8], len: usize, certificate: &[u8]) -> Option<PrivateKeyDer<'static>> {
     let scalar = der::significant(scalar);
     let mut padded = vec![0; len.checked_sub(scalar.len())?];
     padded.extend(scalar);
+
     let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
     let point = &certificate.public_key().subject_public_key.data;
+
     let sec1 = yasna::construct_der(|writer| {
         writer.write_sequence(|key| {
             key.next().write_u8(1);

@@ -1,12 +1,13 @@
-//! Certificates from a shared secret.
+//! Derives a CA and node certificates from a shared secret.
 //!
 //! ```text
 //! secret, cluster id          ──HKDF──► the CA's key   ──► the CA's certificate
 //! secret, cluster id, node id ──HKDF──► the node's key ──► its certificate, signed by that CA
 //! ```
 //!
-//! From there on, everything is ordinary mutual TLS. The derivation and the bytes of the
-//! certificates are a format (docs/wire-format.md): nodes of all releases must arrive at the same.
+//! From there on, everything is ordinary mutual TLS. The derivation and the encoding of the
+//! certificates must not change (docs/wire-format.md), because nodes of all releases have to
+//! compute the same bytes.
 
 mod certificate;
 mod text;
@@ -43,7 +44,7 @@ impl fmt::Debug for SharedSecret {
     }
 }
 
-/// Whether a distinguished name is that of a derived CA.
+/// Returns whether a distinguished name is that of a derived CA.
 pub(crate) fn is_ca_name(name: &str) -> bool {
     name.strip_prefix("CN=").is_some_and(|name| name.starts_with(CA_NAME))
 }
@@ -64,18 +65,21 @@ impl<'a> DerivedCa<'a> {
         let mut suites = provider.cipher_suites.iter().filter_map(|suite| suite.tls13());
         let suite = suites
             .find(|suite| suite.common.hash_provider.algorithm() == HashAlgorithm::SHA256)
-            .ok_or_else(unfit_provider)?;
+            .ok_or_else(unsupported_provider)?;
+
         let keys = suite.hkdf_provider.extract_from_secret(Some(SALT), &secret.0);
         Ok(DerivedCa { keys, cluster_id, provider })
     }
 
+    /// Returns the CA's self-signed certificate.
     pub(crate) fn certificate(&self) -> Result<CertificateDer<'static>, TlsError> {
         let ca = self.party()?;
-        certificate::issue(&ca, &ca, &Role::Ca).ok_or_else(unfit_provider)
+        certificate::issue(&ca, &ca, &Role::Ca).ok_or_else(unsupported_provider)
     }
 
-    /// The certificate and key of a node. They are the same after a restart, which QUIC's stateless
-    /// reset relies on.
+    /// Derives the certificate and key of a node.
+    ///
+    /// They are the same after a restart, which QUIC's stateless reset relies on.
     pub(crate) fn issue(
         &self,
         node_id: &str,
@@ -83,16 +87,22 @@ impl<'a> DerivedCa<'a> {
         let key = ed25519(self.derive(&["node key", self.cluster_id, node_id])?);
         let node = Party { name: "chitchat node".to_owned(), key: self.load(key.clone_key())? };
         let role = Role::Node { san: node_san(self.cluster_id, node_id) };
-        Ok((certificate::issue(&self.party()?, &node, &role).ok_or_else(unfit_provider)?, key))
+
+        let certificate =
+            certificate::issue(&self.party()?, &node, &role).ok_or_else(unsupported_provider)?;
+        Ok((certificate, key))
     }
 
+    /// Derives the CA's name and key.
     fn party(&self) -> Result<Party, TlsError> {
         let id = u64::from_be_bytes(self.derive(&["ca name", self.cluster_id])?);
         let key = self.load(ed25519(self.derive(&["ca key", self.cluster_id])?))?;
         Ok(Party { name: format!("{CA_NAME}{id:016x}"), key })
     }
 
-    /// Each part follows its length, so that different ids never give the same input.
+    /// Derives bytes from the secret, for the purpose and ids in `parts`.
+    ///
+    /// Each part is prefixed with its length, so that different ids never give the same input.
     fn derive<const LEN: usize>(&self, parts: &[&str]) -> Result<[u8; LEN], TlsError> {
         let mut info = Vec::new();
         for part in parts {
@@ -100,21 +110,23 @@ impl<'a> DerivedCa<'a> {
             info.push(u8::try_from(len).map_err(|_| TlsError::BadId { which: "node", len })?);
             info.extend(part.bytes());
         }
+
         let mut derived = [0; LEN];
-        self.keys.expand_slice(&[&info], &mut derived).map_err(|_| unfit_provider())?;
+        self.keys.expand_slice(&[&info], &mut derived).map_err(|_| unsupported_provider())?;
         Ok(derived)
     }
 
     fn load(&self, key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, TlsError> {
-        self.provider.key_provider.load_private_key(key).map_err(|_| unfit_provider())
+        self.provider.key_provider.load_private_key(key).map_err(|_| unsupported_provider())
     }
 }
 
+/// Wraps a seed as an Ed25519 private key in PKCS #8.
 fn ed25519(seed: [u8; 32]) -> PrivateKeyDer<'static> {
     PrivateKeyDer::Pkcs8([&ED25519_PKCS8_PREFIX[..], &seed].concat().into())
 }
 
-fn unfit_provider() -> TlsError {
+fn unsupported_provider() -> TlsError {
     let reason = "a shared secret needs SHA-256 and Ed25519; use another provider";
     TlsError::Provider { reason: reason.into() }
 }

@@ -1,4 +1,7 @@
-//! Shared secrets as text: base64 or hex, one per line.
+//! Generates and parses shared secrets: base64 or hex, separated by line breaks or commas.
+//!
+//! Parsing also detects common mistakes, such as a password, or a secret that an encoder has
+//! wrapped over several lines.
 
 use std::collections::BTreeSet;
 
@@ -12,8 +15,9 @@ use crate::read::plain_text;
 /// Minimum length of a secret: that of the Ed25519 keys that are derived from it. Anyone who
 /// connects can test guesses offline, so a short secret would be the weakest link.
 const MIN_BYTES: usize = 32;
-/// A rotation needs two, so this leaves room to spare. Every node announces a fingerprint for each,
-/// so a long list would enlarge every node's state.
+/// The maximum number of secrets. A rotation needs two, so this leaves room to spare.
+///
+/// Every node announces a fingerprint for each, so a long list would enlarge every node's state.
 const MAX_SECRETS: usize = 8;
 /// Where `xxd -p`, `openssl` and `base64` break their lines.
 const WRAP_WIDTHS: [usize; 3] = [60, 64, 76];
@@ -22,7 +26,7 @@ const WRAPPED: &str = "is wrapped over several lines, and each line counts as a 
 const RAW: &str = "is raw bytes, not text";
 const ENCODED_TWICE: &str = "is encoded twice";
 
-/// What to do about a secret that was rejected for this reason.
+/// Returns the advice for a secret that was rejected for this reason.
 pub(crate) fn remedy(reason: &str) -> &'static str {
     match reason {
         WRAPPED => "join the lines, for example with `tr -d '\\n'`",
@@ -38,7 +42,7 @@ pub(crate) fn remedy(reason: &str) -> &'static str {
     }
 }
 
-/// At least one secret, and what is doubtful about them.
+/// The valid secrets in a text, and warnings about suspicious ones.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ParsedSecrets {
     pub(crate) secrets: Vec<SharedSecret>,
@@ -58,19 +62,19 @@ pub fn generate_secret() -> std::io::Result<String> {
     Ok(STANDARD.encode(bytes))
 }
 
-/// Errors name `origin` and the position, never the text.
+/// Parses at least one secret. Errors name `origin` and the secret's position, never its text.
 pub(crate) fn parse(bytes: &[u8], origin: &str) -> Result<ParsedSecrets, TlsError> {
     let text = plain_text(bytes);
-    let lines = text.lines().filter_map(|line| line.split('#').next());
-    let entries = lines.flat_map(|line| line.split(','));
-    let entries = entries.map(|entry| entry.trim().trim_matches(['"', '\'']));
-    let entries: Vec<&str> = entries.filter(|it| !it.is_empty()).take(MAX_SECRETS + 1).collect();
+    let entries: Vec<&str> = split_entries(&text).take(MAX_SECRETS + 1).collect();
     let bad = |position, reason| TlsError::BadSecret { origin: origin.into(), position, reason };
+
     let mut parsed = ParsedSecrets::default();
     for (index, entry) in entries.iter().enumerate() {
         if index == MAX_SECRETS {
             return Err(TlsError::TooManySecrets { origin: origin.into(), limit: MAX_SECRETS });
         }
+
+        // Messages count from 1, so `index` is the position of the previous entry.
         let position = index + 1;
         let continues_previous = index > 0 && is_wrapped(&entries[index - 1..=index]);
         match decode(entry) {
@@ -80,7 +84,8 @@ pub(crate) fn parse(bytes: &[u8], origin: &str) -> Result<ParsedSecrets, TlsErro
             Err(_) if is_wrapped(&entries[index..]) => return Err(bad(position, WRAPPED)),
             Err(reason) => return Err(bad(position, reason)),
         }
-        // Hex of 32 bytes is as long as a full line of openssl.
+
+        // A complete secret in hex has 64 characters, just like a wrapped line from openssl.
         if continues_previous && !is_hex(entries[index - 1]) {
             parsed.warnings.push(format!(
                 "shared secrets {index} and {position} may be one that is wrapped over several \
@@ -94,6 +99,7 @@ pub(crate) fn parse(bytes: &[u8], origin: &str) -> Result<ParsedSecrets, TlsErro
             ));
         }
     }
+
     match parsed.secrets[..] {
         [] if is_raw(bytes) => Err(bad(1, RAW)),
         [] => Err(TlsError::Missing {
@@ -105,20 +111,32 @@ pub(crate) fn parse(bytes: &[u8], origin: &str) -> Result<ParsedSecrets, TlsErro
     }
 }
 
-/// Whether the entries begin with a full line of an encoder, and the next one continues it. A shell
-/// may have turned the line break into a space.
-fn is_wrapped(entries: &[&str]) -> bool {
-    let mut lines = entries.iter().flat_map(|entry| entry.split_whitespace());
-    lines.next().zip(lines.next()).is_some_and(|(first, second)| {
-        WRAP_WIDTHS.contains(&first.len())
-            && second.len() <= first.len()
-            && is_hex(first) == is_hex(&[first, second].concat())
-            && decode(&[first, second].concat()).is_ok()
-    })
+/// Splits a text into undecoded secrets, without comments, quotes and surrounding whitespace.
+fn split_entries(text: &str) -> impl Iterator<Item = &str> {
+    text.lines()
+        .filter_map(|line| line.split('#').next())
+        .flat_map(|line| line.split(','))
+        .map(|entry| entry.trim().trim_matches(['"', '\'']))
+        .filter(|entry| !entry.is_empty())
 }
 
-/// Whether over an eighth of the characters are not text in UTF-8 or UTF-16. Random bytes reach
-/// about half, while text with a few stray bytes stays below.
+/// Returns whether the entries start with one secret that an encoder has wrapped.
+fn is_wrapped(entries: &[&str]) -> bool {
+    // A shell may have turned the line break into a space.
+    let mut lines = entries.iter().flat_map(|entry| entry.split_whitespace());
+    let Some(first) = lines.next() else { return false };
+    let Some(second) = lines.next() else { return false };
+    if !WRAP_WIDTHS.contains(&first.len()) || second.len() > first.len() {
+        return false;
+    }
+
+    let joined = [first, second].concat();
+    is_hex(first) == is_hex(&joined) && decode(&joined).is_ok()
+}
+
+/// Returns whether the bytes are binary: over an eighth are not text in UTF-8 or UTF-16.
+///
+/// Random bytes reach about half, while text with a few stray bytes stays below the threshold.
 fn is_raw(bytes: &[u8]) -> bool {
     let text = String::from_utf8_lossy(bytes);
     let is_binary = |letter: &char| {
@@ -132,6 +150,7 @@ fn is_hex(text: &str) -> bool {
     text.strip_prefix("0x").unwrap_or(text).bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
+/// Decodes one secret, and rejects it if it is too short or clearly not random.
 fn decode(text: &str) -> Result<SharedSecret, &'static str> {
     let is_hex = is_hex(text);
     let bytes = if is_hex { hex(text.strip_prefix("0x").unwrap_or(text)) } else { base64(text) };
@@ -139,10 +158,12 @@ fn decode(text: &str) -> Result<SharedSecret, &'static str> {
     if bytes.len() < MIN_BYTES {
         return Err("has fewer than 32 bytes");
     }
+
     // Randomness cannot be proved. Fewer than one random secret in a billion has these traits.
     let has_one_case = !text.contains(char::is_uppercase) || !text.contains(char::is_lowercase);
     let is_text = bytes.iter().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace());
     let is_repetitive = bytes.iter().collect::<BTreeSet<_>>().len() <= MIN_BYTES / 2;
+
     if is_text && str::from_utf8(&bytes).is_ok_and(|inner| decode(inner.trim()).is_ok()) {
         return Err(ENCODED_TWICE);
     }
