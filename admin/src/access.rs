@@ -150,12 +150,14 @@ impl Access {
             // Not a browser: they all send it.
             None => return Ok(()),
         };
+
         if !self.is_own_host(host.host()) {
             return rejected(format!(
                 "the host name {:?} is not allowed; add it to the server's `http_hosts`",
                 host.host()
             ));
         }
+
         let Some(origin) = headers.get(ORIGIN) else { return Ok(()) };
         let origin = Uri::try_from(origin.as_bytes()).ok();
         if origin.as_ref().and_then(Uri::authority).is_some_and(|origin| same_server(origin, &host))
@@ -191,6 +193,7 @@ fn has_placeholder_host(request: &Request) -> bool {
         let is_path = host.contains('/') || host.contains("%2f");
         is_path || matches!(top_level, None | Some("sock" | "socket" | "localhost"))
     };
+
     let headers = request.headers();
     request.extensions().get::<OnUnixSocket>().is_some()
         && !headers.contains_key(ORIGIN)

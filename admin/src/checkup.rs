@@ -70,7 +70,8 @@ impl Finding {
         Finding { blocks, ..self }
     }
 
-    fn may_pass(mut self) -> Finding {
+    /// Lowers the level to a warning, for a problem that usually resolves itself.
+    fn transient(mut self) -> Finding {
         self.problem.level = Level::Warning;
         self
     }
@@ -92,23 +93,25 @@ impl Checkup {
     pub(crate) fn condition(&self, ready_min_nodes: usize) -> NodeCondition {
         let caught_up = self.has_caught_up();
         let mut findings = self.isolation(caught_up);
-        if self.node.snapshot().live_nodes().take(ready_min_nodes).count() < ready_min_nodes
-            && ready_min_nodes > 1
-        {
+
+        let live_nodes = self.node.snapshot().live_nodes().take(ready_min_nodes).count();
+        if live_nodes < ready_min_nodes && ready_min_nodes > 1 {
             let reason = format!("fewer than {ready_min_nodes} nodes are alive");
             let remedy = "start more nodes, or lower `ready_min_nodes`";
-            findings.push(Finding::new(ProblemKind::TooFewNodes, reason, remedy).may_pass());
+            findings.push(Finding::new(ProblemKind::TooFewNodes, reason, remedy).transient());
         }
+
         if findings.iter().all(|finding| finding.problem.kind != ProblemKind::Expired) {
             findings.extend(self.expiry().map(|finding| finding.blocks(false)));
         }
         findings.extend(self.oversized_states());
-        findings.extend(self.store.as_ref().and_then(|store| store.fault()).map(|fault| {
+        if let Some(fault) = self.store.as_ref().and_then(|store| store.fault()) {
             let reason = "the state folder cannot be written";
             let finding =
                 Finding::new(ProblemKind::Storage, reason, "check its space and permissions");
-            finding.details(fault).blocks(false)
-        }));
+            findings.push(finding.details(fault).blocks(false));
+        }
+
         findings.sort_by_key(|finding| !finding.blocks);
         let ready = findings.iter().all(|finding| !finding.blocks);
         let problems = findings.into_iter().map(|finding| finding.problem).collect();
@@ -149,6 +152,7 @@ impl Checkup {
             let reason = format!("the node has stopped: {reason}");
             return vec![Finding::new(ProblemKind::Stopped, reason, "restart it")];
         }
+
         let snapshot = self.node.snapshot();
         match snapshot.self_state().map(|state| state.status()) {
             Some(NodeStatus::Left) => {
@@ -164,18 +168,24 @@ impl Checkup {
             }
             _ => {}
         }
-        // With a live peer, a rejection is about one link.
+
+        // With a live peer, a rejection only affects one link, and does not isolate this node.
         let has_live_peer = snapshot.live_nodes().nth(1).is_some() && !self.is_unheard();
         if has_live_peer || self.awaits_state_of_peers(&snapshot, caught_up) {
             return Vec::from_iter((!caught_up).then(|| self.joining(snapshot.seeds())));
         }
+
         let finding = |(cause, details)| rejection(cause, caught_up).details(details);
         let mut findings: Vec<_> = self.rejections.recent().into_iter().map(finding).collect();
         if findings.is_empty() {
             findings.extend(self.lost_peers(&snapshot));
-            findings.extend((!caught_up).then(|| self.joining(snapshot.seeds())));
+            if !caught_up {
+                findings.push(self.joining(snapshot.seeds()));
+            }
         }
-        // It explains the others. A node that is alone by design is not cut off by it.
+
+        // An expired certificate explains the other findings, so it comes first. Without any, the
+        // node is alone by design, and the expiry does not isolate it.
         if !findings.is_empty()
             && let Some(expiry) = self.expiry()
         {
@@ -238,13 +248,15 @@ impl Checkup {
         if lost.is_empty() {
             return None;
         }
-        let theirs = lost.iter().flat_map(|state| state.advertise_addrs().iter());
-        let ports = theirs.chain(self.node.local_addrs()).map(|addr| addr.port()).collect();
+
+        let peer_addrs = lost.iter().flat_map(|state| state.advertise_addrs().iter());
+        let ports = peer_addrs.chain(self.node.local_addrs()).map(|addr| addr.port()).collect();
+
         let is_closed =
             |state: &Arc<NodeState>| self.health_of(state).is_some_and(|health| health.port_closed);
         // With a single peer, no other node has confirmed a refusal, which may be a firewall's.
-        let have_ended = lost.len() > 1 && snapshot.nodes().filter(is_lost).all(is_closed);
-        let remedy = if have_ended {
+        let have_stopped = lost.len() > 1 && snapshot.nodes().filter(is_lost).all(is_closed);
+        let remedy = if have_stopped {
             "they refuse connections, so restart them or check this node's own network".to_owned()
         } else {
             format!(
@@ -252,6 +264,7 @@ impl Checkup {
                 self.firewall_advice(ports)
             )
         };
+
         let names: Vec<_> = lost.iter().map(|state| state.id().node_id.to_string()).collect();
         let finding =
             Finding::new(ProblemKind::Isolated, "this node has lost all its peers", &remedy);
@@ -284,21 +297,23 @@ impl Checkup {
         {
             let reason = "the state of the cluster has not arrived yet";
             let remedy = "see /v1/transfers for its progress";
-            return Finding::new(ProblemKind::Joining, reason, remedy).may_pass();
+            return Finding::new(ProblemKind::Joining, reason, remedy).transient();
         }
+
         // The seed runs, so this node is not the first member.
         if let Some(seed) = self.rejections.busy_seed() {
             let remedy = "allocate more CPU to the seed if this persists";
             let finding = Finding::new(ProblemKind::Joining, "the seed is busy", remedy);
-            return finding.details(seed.to_string()).may_pass();
+            return finding.details(seed.to_string()).transient();
         }
+
         let ports = seeds.iter().filter_map(|seed| seed.rsplit_once(':')?.1.parse().ok()).collect();
         let remedy = &format!(
             "check that a seed is running, with the same transport and cluster id, and that {}",
             self.firewall_advice(ports)
         );
         let finding = if self.time_awake() < ALONE_AFTER {
-            Finding::new(ProblemKind::Alone, "no seed has responded yet", remedy).may_pass()
+            Finding::new(ProblemKind::Alone, "no seed has responded yet", remedy).transient()
         } else {
             Finding::new(ProblemKind::Alone, "no seed has responded", remedy).blocks(false)
         };

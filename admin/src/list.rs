@@ -14,6 +14,14 @@ use crate::view::View;
 /// Maximum number of nodes in a batch.
 const BATCH_LEN: usize = 100;
 
+/// The starting point of a batch of nodes.
+struct Batch {
+    /// The output that precedes its first node.
+    texts: Vec<Parts>,
+    /// The last node of the previous batch.
+    last: Option<NodeId>,
+}
+
 /// Responds with `before`, a JSON array with what `describe` returns for each selected node, and
 /// `after`.
 ///
@@ -25,27 +33,31 @@ pub(crate) fn list(
     (before, after): (String, &'static str),
     describe: impl Fn(&View, &Arc<NodeState>) -> Option<Parts> + Send + 'static,
 ) -> Response {
-    // The beginning of the next batch, and the last node of the previous one.
-    let mut rest = Some((vec![text(before + "[")], None::<NodeId>));
+    let mut next_batch = Some(Batch { texts: vec![text(before + "[")], last: None });
     let mut separator = "";
+
     let batches = iter::from_fn(move || {
-        let (mut texts, last) = rest.take()?;
+        let Batch { mut texts, last } = next_batch.take()?;
         let snapshot = view.node.snapshot();
         let is_next = |state: &&Arc<NodeState>| {
             last.as_ref().is_none_or(|last| state.id().node_id > *last) && filter.admits(state)
         };
         let nodes: Vec<_> = snapshot.nodes().filter(is_next).take(BATCH_LEN).collect();
+
         for item in nodes.iter().filter_map(|state| describe(&view, state)) {
             texts.extend([text(separator), item]);
             separator = ",";
         }
+
         match nodes.last() {
             Some(last) if nodes.len() == BATCH_LEN => {
-                rest = Some((Vec::new(), Some(last.id().node_id.clone())));
+                next_batch =
+                    Some(Batch { texts: Vec::new(), last: Some(last.id().node_id.clone()) });
             }
             _ => texts.extend([text("]"), text(after)]),
         }
         Some(concat(texts))
     });
+
     respond(batches.flatten())
 }

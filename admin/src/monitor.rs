@@ -168,9 +168,12 @@ fn keep(entries: &mut VecDeque<Recorded>, new: Recorded) {
 /// Records events while both the view and the node exist.
 pub(crate) async fn run(view: Weak<View>) {
     let Some(strong) = view.upgrade() else { return };
-    let (mut members, mut changes) = (strong.node.live_nodes_watcher(), strong.node.watcher());
-    let (mut notices, monitored) = (strong.node.notices(), Arc::clone(&strong.monitored));
+    let mut members = strong.node.live_nodes_watcher();
+    let mut changes = strong.node.watcher();
+    let mut notices = strong.node.notices();
+    let monitored = Arc::clone(&strong.monitored);
     drop(strong);
+
     let mut before = members.current();
     let mut tick_due = Instant::now();
     loop {
@@ -192,16 +195,13 @@ pub(crate) async fn run(view: Weak<View>) {
             Ok(_) = changes.changed(), if is_idle => tick_due = tick_due.min(Instant::now() + TICK),
             () = sleep_until(tick_due) => {
                 let Some(view) = view.upgrade() else { return };
-                let has_clients = view.records.receiver_count() > 0;
-                let silent = if has_clients { silent(&view) } else { BTreeMap::new() };
-                let traffic = traffic(&view);
-                view.records.send_modify(|records| records.tick(silent, traffic));
-                let sample_due = view.records.borrow().sample_due;
-                tick_due = if has_clients { Instant::now() + TICK } else { sample_due };
+                tick_due = record_tick(&view);
             }
         }
+
         let Some(view) = view.upgrade() else { return };
-        // Also if no member has changed, because an old snapshot keeps replaced values in memory.
+        // Replace the snapshot even if no member has changed, because an old one keeps overwritten
+        // values in memory.
         let after = members.current();
         let entries = entries(&view, &before, &after);
         before = after;
@@ -211,6 +211,17 @@ pub(crate) async fn run(view: Weak<View>) {
             modified
         });
     }
+}
+
+/// Records the current traffic and health, and returns when to do so again.
+fn record_tick(view: &View) -> Instant {
+    let has_clients = view.records.receiver_count() > 0;
+    let silent = if has_clients { silent(view) } else { BTreeMap::new() };
+    let traffic = traffic(view);
+    view.records.send_modify(|records| records.tick(silent, traffic));
+
+    let sample_due = view.records.borrow().sample_due;
+    if has_clients { Instant::now() + TICK } else { sample_due }
 }
 
 /// Converts the changes between two snapshots to entries.
@@ -227,7 +238,7 @@ fn entries(
                 let text = if restarted { "restarted" } else { "joined" };
                 (state.id(), Level::Good, text.to_owned())
             }
-            // Its next run follows.
+            // The node has restarted, which its `Joined` event reports.
             Event::Removed { id, .. } if after.node(&id.node_id).is_some() => return None,
             Event::Removed { id, forgotten_by: Some(by) } => {
                 (id, Level::Info, format!("removed: {by} was asked to forget it"))
@@ -255,9 +266,11 @@ fn entries(
             }
             _ => return None,
         };
+
         let node_id = Some(id.node_id.to_string());
         Some(TimelineEntry { at: SystemTime::now(), level, node_id, text })
     };
+
     events.iter().filter_map(entry).collect()
 }
 
@@ -292,9 +305,11 @@ fn traffic(view: &View) -> Traffic {
     ]
     .map(|(reason, count)| (reason.to_owned(), count))
     .into();
+
     let identities = stats.transport.identities_rejected.iter();
     rejected.extend(identities.map(|(reason, count)| (format!("certificates: {reason}"), *count)));
     rejected.retain(|_, count| *count > 0);
+
     Traffic {
         at: SystemTime::now(),
         messages_sent: counters.messages_sent,

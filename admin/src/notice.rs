@@ -24,6 +24,7 @@ pub(crate) fn entry(notice: &OperatorNotice) -> Option<(Cause, TimelineEntry)> {
         }
         _ => return None,
     };
+
     let cause = match (notice, &node_id) {
         // Anyone can sign a credential with any name.
         (OperatorNotice::Node(Notice::CredentialRejected { from, .. }), _) => {
@@ -37,6 +38,7 @@ pub(crate) fn entry(notice: &OperatorNotice) -> Option<(Cause, TimelineEntry)> {
         ) => Cause::Strangers,
         _ => Cause::ThisNode,
     };
+
     Some((cause, TimelineEntry { at: SystemTime::now(), level, node_id, text }))
 }
 
@@ -62,6 +64,7 @@ pub(crate) fn differ_only_in_family(one: &OperatorNotice, other: &OperatorNotice
 fn of_node(notice: &Notice) -> Option<Entry> {
     let about = |node_id: &str, level, text: String| (Some(node_id.to_owned()), level, text);
     let this = |level, text: String| (None, level, text);
+
     Some(match notice {
         Notice::Deaf => this(
             Warning,
@@ -83,7 +86,10 @@ fn of_node(notice: &Notice) -> Option<Entry> {
         Notice::IdentityConflictOver => {
             this(Good, "the other process with this node's id is gone".into())
         }
-Notice::TransferStalled { transfer } => about(&transfer.owner, Warning, format!("transfer stalled: {}", Transfer::from(transfer.clone()))),
+        Notice::TransferStalled { transfer } => {
+            let progress = Transfer::from(transfer.clone());
+            about(&transfer.owner, Warning, format!("transfer stalled: {progress}"))
+        }
         Notice::ForeignWrite { peer } => {
             about(peer, Warning, "sent changes to this node's own keys; they were rejected".into())
         }

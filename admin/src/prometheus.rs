@@ -41,6 +41,7 @@ pub(crate) async fn targets(
         )
     })?;
     view.access.require(&port_key)?;
+
     let cluster_id = view.node.snapshot().cluster_id().to_owned();
     let reads_ip = port_key == METRICS_PORT && view.access.shows(METRICS_IP);
     let target = move |_: &View, state: &Arc<NodeState>| {
@@ -48,12 +49,14 @@ pub(crate) async fn targets(
         if !matches!(state.status(), NodeStatus::Alive | NodeStatus::Dead) {
             return None;
         }
+
         let port: u16 = state.get(&port_key)?.parse().ok()?;
         let mut addr = match state.get(METRICS_IP).map(str::parse) {
             Some(Ok(ip)) if reads_ip => SocketAddr::new(ip, 0),
             _ => *state.advertise_addrs().first()?,
         };
         addr.set_port(port);
+
         let labels = [
             ("__meta_chitchat_cluster_id", &*cluster_id),
             ("__meta_chitchat_node_id", &state.id().node_id),
@@ -61,5 +64,6 @@ pub(crate) async fn targets(
         let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
         Some(whole(&Targets { targets: vec![addr.to_string()], labels: labels.map(owned).into() }))
     };
+
     Ok(list(view, filter, (String::new(), ""), target))
 }

@@ -104,6 +104,7 @@ impl NodeFilter {
     ) -> Result<Self, ErrorResponse> {
         let statuses = parameters.take("status");
         let statuses = statuses.iter().map(|name| status(name)).collect::<Result<_, _>>()?;
+
         let mut key_values = BTreeMap::new();
         let mut excluded = Vec::new();
         for condition in parameters.take("where") {
@@ -115,6 +116,7 @@ impl NodeFilter {
             let negated = key.strip_suffix('!');
             // Without this check, clients could guess hidden values.
             access.require(negated.unwrap_or(key))?;
+
             if let Some(key) = negated {
                 excluded.push((key.to_owned(), value.to_owned()));
                 continue;
@@ -125,6 +127,7 @@ impl NodeFilter {
                 return Err(ErrorResponse::bad_request(error));
             }
         }
+
         if excluded.len() > MAX_EXCLUDED {
             let error = format!("too many conditions with !=; use at most {MAX_EXCLUDED}");
             return Err(ErrorResponse::bad_request(error));

@@ -62,12 +62,14 @@ const END_TIMEOUT: Duration = Duration::from_secs(3);
 pub async fn serve(mut listener: impl Listener, app: Router, end: impl Future<Output = ()>) {
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(MAX_BUFFER_LEN);
+
     // A client may send many requests at once. Before each, it waits for its turn, so that others,
     // such as health probes, do not have to wait for all of them.
     let app = app.layer(from_fn(|request: Request, next: Next| async move {
         yield_now().await;
         next.run(request).await
     }));
+
     let mut connections = Connections::new();
     let graceful = GracefulShutdown::new();
     let mut end = pin!(end);
@@ -76,12 +78,14 @@ pub async fn serve(mut listener: impl Listener, app: Router, end: impl Future<Ou
             (io, _) = listener.accept() => io,
             () = &mut end => break,
         };
+
         if let Some(stream) = (&io as &dyn Any).downcast_ref() {
             // The connection works without these options.
             let _ = set_tcp_options(stream);
         }
         let is_unix = is_unix_stream(&io);
         let io = TokioIo::new(WriteTimeout::new(io, WRITE_TIMEOUT));
+
         let app = TowerToHyperService::new(app.clone());
         connections.add(|slot| {
             let service = service_fn(move |mut request: Request<_>| {
@@ -96,6 +100,7 @@ pub async fn serve(mut listener: impl Listener, app: Router, end: impl Future<Ou
             async { drop(connection.await) }
         });
     }
+
     drop(listener);
     // The remaining connections are closed with their tasks.
     let _ = tokio::time::timeout(END_TIMEOUT, graceful.shutdown()).await;

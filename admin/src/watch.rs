@@ -136,10 +136,12 @@ impl Watcher {
                 return Err(Gone);
             }
         }
+
         let mut changes = self.view.node.watcher();
         let mut records = self.monitor.then(|| self.view.records.subscribe());
         let mut sent = changes.current();
         self.send_snapshot(&sent).await?;
+
         let mut position = Position::default();
         if let Some(records) = &mut records {
             self.view.monitored.notify_one();
@@ -147,12 +149,14 @@ impl Watcher {
             (history, position) = records.borrow_and_update().history();
             self.send([whole(&history)]).await?;
         }
+
         loop {
             tokio::select! {
                 newest = changes.changed() => {
                     let before = std::mem::replace(&mut sent, newest.map_err(|_| Gone)?);
                     let mut events = diff_prefix(&before, &sent, &self.keys.prefix);
-                    // The client may take its time.
+                    // Release the old snapshot first, because sending to a slow client can take
+                    // long.
                     drop(before);
                     events.retain(|event| self.sees(event));
                     events.shrink_to_fit();

@@ -90,11 +90,13 @@ impl Listeners {
             // Ends when the value changes or its sender is dropped.
             async move { drop(end.changed().await) }
         };
+
         let mut servers = JoinSet::new();
         let control = admin.control_router_for(full_access(config));
         let private = full_access(config).protect(private);
         let all = admin.router(full_access(config)).merge(control).merge(private);
         servers.spawn(serve(self.socket, all, ended()));
+
         if let Some(http) = self.http {
             // The address is no secret, and Prometheus and `chitchat doctor` need it to find all
             // nodes.
@@ -110,6 +112,7 @@ impl Listeners {
                 }
             });
         }
+
         Served { file: self.file, ending, servers }
     }
 }
@@ -189,10 +192,12 @@ fn open_socket(path: &Path) -> io::Result<UnixListener> {
     if let Some(folder) = path.parent() {
         fs::create_dir_all(folder)?;
     }
+
     // Renaming atomically replaces a socket that a crashed agent left behind.
     let temporary = path.with_extension(format!("{}.new", std::process::id()));
     let socket = UnixSocket::new_stream()?;
     socket.bind(&temporary)?;
+
     // Nobody can connect before `listen`, whichever permissions the umask has left.
     let listener = fs::set_permissions(&temporary, Permissions::from_mode(SOCKET_MODE))
         .and_then(|()| socket.listen(SOCKET_BACKLOG))

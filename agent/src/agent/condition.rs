@@ -39,6 +39,7 @@ impl Reporter {
         let mut logged = BTreeSet::new();
         let mut last_status = String::new();
         let mut probing = JoinSet::new();
+
         loop {
             let condition = self.admin.condition(&self.access);
             logged = log_changes(&condition, &logged);
@@ -47,11 +48,15 @@ impl Reporter {
                 service::status(&status);
                 last_status = status;
             }
+
             let has_started = condition.caught_up || cannot_join(&condition);
-            if let Some(started) = started.take_if(|_| has_started || Instant::now() >= deadline) {
+            let is_start_over = has_started || Instant::now() >= deadline;
+            if is_start_over && let Some(started) = started.take() {
                 // The agent may be stopping.
                 let _ = started.send(());
             }
+
+            // Remove a finished probe, so that the next one can start.
             probing.try_join_next();
             if let Some(keys) = self.keys.clone()
                 && logged.contains(&ProblemKind::Storage)
@@ -61,6 +66,7 @@ impl Reporter {
                 let probe = run_blocking(move || keys.probe());
                 probing.spawn(warn_if_hung("checking the state folder", probe));
             }
+
             tokio::select! {
                 () = sleep(if started.is_some() { STARTING_INTERVAL } else { INTERVAL }) => {}
                 Ok(()) = self.node.synced(), if !condition.caught_up => {}

@@ -47,6 +47,7 @@ impl Reloader {
         let report = |error: &_| tracing::error!(%error, "the previous configuration stays in use");
         let new = Arc::new(loaded.inspect_err(report).map_err(|error| error.to_string())?);
         let old = self.config.send_replace(Arc::clone(&new));
+
         let of_settings = self.apply_settings(&old, &new);
         let outcome = self.apply_keys(&old, &new).and(of_settings);
         tracing::info!(complete = outcome.is_ok(), "configuration reloaded");
@@ -59,13 +60,16 @@ impl Reloader {
                 tracing::warn!(setting = name, "this change takes effect after a restart");
             }
         }
+
         self.log_level.set(&new.log);
         log_warnings(new);
+
         let mut outcome = Ok(());
         if let Err(error) = self.credentials.reload(new) {
             tracing::error!(%error, "the previous credentials stay in use");
             outcome = Err(error.to_string());
         }
+
         if let Some(stored) = &self.stored {
             stored.seeds.send_replace(new.node.seeds().to_vec());
         } else if let Err(error) = self.node.set_seeds(new.node.seeds()) {
@@ -77,26 +81,35 @@ impl Reloader {
 
     /// Applies only keys that changed in the configuration, so that keys set by clients are kept.
     fn apply_keys(&self, old: &Config, new: &Config) -> Result<(), String> {
-        let node = &self.node;
-        let mut outcome = Ok(());
-        let gone = old.keys.keys().filter(|key| !new.keys.contains_key(*key));
+        let deleted = old.keys.keys().filter(|key| !new.keys.contains_key(*key));
         let changed = new.keys.iter().filter(|(key, value)| old.keys.get(*key) != Some(value));
-        let deleted = gone.map(|key| (key, None));
-        for (key, value) in deleted.chain(changed.map(|(key, value)| (key, Some(&**value)))) {
-            let apply = || {
-                let written = value.map_or_else(|| node.delete(key), |value| node.set(key, value));
-                written.map(drop).map_err(io::Error::other)
-            };
-            let written = match &self.stored {
-                Some(stored) => stored.keys.reconfigure((key, value), apply),
-                None => apply(),
-            };
-            if let Err(error) = written {
+        let deletions = deleted.map(|key| (key, None));
+        let writes = changed.map(|(key, value)| (key, Some(value.as_str())));
+
+        let mut outcome = Ok(());
+        for (key, value) in deletions.chain(writes) {
+            if let Err(error) = self.apply_key(key, value) {
                 tracing::error!(key, %error, "cannot set a key from the configuration");
                 outcome = Err(format!("cannot set the key {key:?}: {error}"));
             }
         }
         outcome
+    }
+
+    /// Sets a key, or deletes it if `value` is `None`, and updates the state directory.
+    fn apply_key(&self, key: &str, value: Option<&str>) -> io::Result<()> {
+        let apply = || {
+            let written = match value {
+                Some(value) => self.node.set(key, value),
+                None => self.node.delete(key),
+            };
+            written.map(drop).map_err(io::Error::other)
+        };
+
+        match &self.stored {
+            Some(stored) => stored.keys.reconfigure((key, value), apply),
+            None => apply(),
+        }
     }
 }
 

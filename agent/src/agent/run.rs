@@ -1,4 +1,4 @@
-//! Runs the node from start to end.
+//! Runs the agent: starts the node and its servers, handles signals, and shuts down.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -81,41 +81,36 @@ pub(super) async fn run(config: Config, args: &Args, node_thread: &Handle) -> Re
     let start_deadline = tokio::time::Instant::now() + MAX_START;
     let log = Log::start(&config.log, config.log_format);
     log_warnings(&config);
+
     let mut state = config.state_dir.as_ref().map(|path| State::open(path, &config)).transpose()?;
     let listeners = Listeners::open(&config.admin).await?;
     // Before starting the node, because an early signal would otherwise end the process without
     // announcing the leave.
     let mut signals = Signals::new()?;
+
     let mut credentials = Credentials::default();
     let node = tokio::select! {
         started = start(&config, state.as_mut(), &mut credentials, node_thread) => started?,
         // The start may wait for a tentative address.
         () = signals.end() => return Ok(()),
     };
+
     let mut tasks = JoinSet::new();
     tasks.spawn(log_incomplete_join(node.clone()));
     let http = listeners.http();
     if let Some(http) = http {
         announce_metrics(http, &config, &node).map_err(Failure::failed)?;
     }
-    let stored = state.map(|State { keys, peers, .. }| {
-        let (seeds, configured) = watch::channel(config.node.seeds().to_vec());
-        let grace_period = config.node.protocol().dead_node_grace_period();
-        let follow = peers.follow(node.clone(), configured, grace_period);
-        tasks.spawn(async {
-            match follow.await {
-                Ok(()) | Err(chitchat::Error::Closed { .. }) => {}
-                Err(error) => tracing::error!(%error, "peers are no longer stored"),
-            }
-        });
-        Stored { keys, seeds }
-    });
+
+    let stored = state.map(|state| start_storing(state, &config, &node, &mut tasks));
     let keys = stored.as_ref().map(|stored| Arc::clone(&stored.keys));
+
     let admin = Admin::new(node.clone(), keys.clone().map(|keys| keys as _));
     let doctor = doctor::router(node.clone(), args.config.clone(), args.flags.clone());
     let mut served = listeners.serve(&config.admin, &admin, doctor);
     // The node runs even if standard output is closed.
     let _ = announce(&config, &node, http, args.json);
+
     let reload_error = watch::Sender::new(None);
     let reporter = Reporter {
         node: node.clone(),
@@ -142,6 +137,7 @@ pub(super) async fn run(config: Config, args: &Args, node_thread: &Handle) -> Re
         panic = first_panic(&mut tasks) => End::Panicked(panic),
         panic = served.panicked() => End::Panicked(panic),
     };
+
     reporter.abort();
     service::stopping();
     let ended = match end {
@@ -149,11 +145,11 @@ pub(super) async fn run(config: Config, args: &Args, node_thread: &Handle) -> Re
         End::Panicked(panic) => Err(Failure::failed(format!("{panic}; report this bug"))),
         End::DemoIsGone => Ok(()),
         // Waits until peers have confirmed.
-        End::Left => running.stop(true).await,
+        End::Left => running.stop(OnSigterm::Leave).await,
         End::Signal => {
-            let leaves = running.reloader.config.borrow().on_sigterm == OnSigterm::Leave;
+            let action = running.reloader.config.borrow().on_sigterm;
             tokio::select! {
-                stopped = running.stop(leaves) => stopped,
+                stopped = running.stop(action) => stopped,
                 () = signals.end() => {
                     tracing::warn!("second signal: stopping now; others may mark this node dead");
                     Ok(())
@@ -163,6 +159,27 @@ pub(super) async fn run(config: Config, args: &Args, node_thread: &Handle) -> Re
     };
     served.end().await;
     ended
+}
+
+/// Spawns the task that keeps the stored peers up to date, and returns the handles for reloads.
+fn start_storing(
+    state: State,
+    config: &Config,
+    node: &ChitchatHandle,
+    tasks: &mut JoinSet<()>,
+) -> Stored {
+    let State { keys, peers, .. } = state;
+    let (seeds, configured) = watch::channel(config.node.seeds().to_vec());
+    let grace_period = config.node.protocol().dead_node_grace_period();
+
+    let follow = peers.follow(node.clone(), configured, grace_period);
+    tasks.spawn(async {
+        match follow.await {
+            Ok(()) | Err(chitchat::Error::Closed { .. }) => {}
+            Err(error) => tracing::error!(%error, "peers are no longer stored"),
+        }
+    });
+    Stored { keys, seeds }
 }
 
 async fn log_incomplete_join(node: ChitchatHandle) {
@@ -197,6 +214,7 @@ fn announce(
     if json {
         return output::json(&started);
     }
+
     let name = Style::Bold.paint(&output::printable(started.node_id));
     let cluster = output::printable(started.cluster_id);
     output::line(&format!("Node \"{name}\" is running in cluster \"{cluster}\""))?;
@@ -221,6 +239,7 @@ struct Running {
 }
 
 impl Running {
+    /// Handles reloads and notifies the service manager, until the agent has a reason to stop.
     async fn until_end(
         &self,
         signals: &mut Signals,
@@ -233,6 +252,7 @@ impl Running {
             state.self_state().is_some_and(|node| node.status() == NodeStatus::Left)
         });
         let mut left = std::pin::pin!(left);
+
         let demo_is_gone = async {
             match &args.demo_folder {
                 Some(folder) => demo::serve_parent(&node, folder).await,
@@ -240,12 +260,14 @@ impl Running {
             }
         };
         let mut demo_is_gone = std::pin::pin!(demo_is_gone);
+
         let mut watchdog = service::watchdog();
         let interval = node.gossip_interval();
         let mut progress = Progress::new(interval, Instant::now());
         let mut has_started = false;
         // A further SIGHUP waits for the running reload.
         let mut reloading = JoinSet::new();
+
         loop {
             tokio::select! {
                 reason = node.closed() => return End::Closed(reason),
@@ -279,8 +301,9 @@ impl Running {
         }
     }
 
-    async fn stop(&self, leaves: bool) -> Result<(), Failure> {
-        if leaves {
+    /// Shuts the node down, after leaving the cluster if `action` says so.
+    async fn stop(&self, action: OnSigterm) -> Result<(), Failure> {
+        if action == OnSigterm::Leave {
             match self.node.leave().await {
                 Ok(LeaveOutcome { confirmed: 0, needed: 1.., .. }) => tracing::warn!(
                     "no peer has confirmed the leave; others may mark this node dead, and lack its \
@@ -295,6 +318,7 @@ impl Running {
                 Err(error) => tracing::warn!(%error, "others may mark this node dead"),
             }
         }
+
         self.node.shutdown().await.map_err(Failure::failed)
     }
 }

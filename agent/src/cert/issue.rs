@@ -86,8 +86,10 @@ pub(super) fn make_ca(args: &CaArgs) -> Result<(), Failure> {
             present.display()
         )));
     }
+
     let ca = ClusterCa::generate(&args.cluster).map_err(Failure::failed)?;
     ca.write_pem_files(folder).map_err(Failure::failed)?;
+
     let files = NewCa { ca: folder.join("ca.pem"), key: folder.join("ca-key.pem") };
     if args.json {
         return output::json(&files);
@@ -101,6 +103,7 @@ pub(super) fn issue(args: &IssueArgs) -> Result<(), Failure> {
         args.nodes.iter().map(|node| folder_of(&args.to, node)).collect::<Result<_, _>>()?;
     let options = CaOptions::default().san_template(&args.san_template);
     let ca = ClusterCa::read_pem_files(&args.cluster, &args.ca, options).map_err(unusable_ca)?;
+
     let now = SystemTime::now();
     let issue_to = |node: &String| {
         let options = IssueOptions::new(node).validity(now - BACKDATED, now + args.valid);
@@ -111,6 +114,7 @@ pub(super) fn issue(args: &IssueArgs) -> Result<(), Failure> {
     };
     // No file is replaced unless all certificates can be issued.
     let certificates: Vec<_> = args.nodes.iter().map(issue_to).collect::<Result<_, _>>()?;
+
     let mut issued = Vec::new();
     for (certificate, folder) in certificates.iter().zip(folders) {
         let node = certificate.node_id();
@@ -123,6 +127,7 @@ pub(super) fn issue(args: &IssueArgs) -> Result<(), Failure> {
         }
         issued.push(Issued { node_id: node, ca: files.ca, cert: files.cert, key: files.key });
     }
+
     if args.json { output::json(&issued) } else { Ok(()) }
 }
 

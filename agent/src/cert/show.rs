@@ -106,7 +106,8 @@ fn report(
 ) -> Result<Report, Failure> {
     let names = certificate.subject_alternative_name().ok().flatten();
     let names = names.iter().flat_map(|names| &names.value.general_names);
-    let (mut uris, mut dns_names) = (Vec::new(), Vec::new());
+    let mut uris = Vec::new();
+    let mut dns_names = Vec::new();
     for name in names {
         match name {
             GeneralName::URI(uri) => uris.push((*uri).to_owned()),
@@ -114,15 +115,19 @@ fn report(
             _ => {}
         }
     }
+
+    // If several names match the template, prefer one of the requested cluster.
     let named =
         uris.iter().chain(&dns_names).filter_map(|san| args.san_template.parse_san(san).ok());
     let named = named.min_by_key(|names| names.cluster_id != args.cluster);
-    let (in_certificate, node_id) =
+    let (named_cluster, node_id) =
         named.map_or((None, None), |names| (names.cluster_id, Some(names.node_id)));
-    let cluster = args.cluster.clone().or_else(|| in_certificate.clone());
+
+    let cluster = args.cluster.clone().or_else(|| named_cluster.clone());
     // Without a cluster in its name, the certificate is rejected in any cluster.
     let cluster = cluster.unwrap_or_else(|| "cluster".to_owned());
-    let verdict = check_as_peer(args, &cluster, chain, ca)?;
+    let rejection = check_as_peer(args, &cluster, chain, ca)?;
+
     let time = |seconds: i64| {
         let since = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
         humantime::format_rfc3339_seconds(SystemTime::UNIX_EPOCH + since).to_string()
@@ -130,9 +135,9 @@ fn report(
     let validity = certificate.validity();
     let now = x509_parser::time::ASN1Time::now().timestamp();
     Ok(Report {
-        accepted: verdict.is_none(),
-        rejection: verdict.map(|error| error.to_string()),
-        cluster_id: in_certificate,
+        accepted: rejection.is_none(),
+        rejection: rejection.map(|error| error.to_string()),
+        cluster_id: named_cluster,
         node_id,
         uris,
         dns_names,

@@ -117,9 +117,8 @@ impl Client {
         method: Method,
         path: &str,
         body: String,
-        patience: Duration,
+        response_timeout: Duration,
     ) -> Result<Response<Incoming>, Failure> {
-        let reads = method == Method::GET;
         let mut request = Request::builder()
             .method(&method)
             .uri(format!("{}{path}", self.target.base_path()))
@@ -132,21 +131,36 @@ impl Client {
                 ))
             })?;
         request.headers_mut().extend(self.headers.clone());
-        // A slow name server says nothing about the node.
+
+        // Resolve outside the timeout, because a slow name server says nothing about the node.
         let addrs = self.target.resolve().await?;
         let connection = timeout(PATIENCE, self.target.connect(&addrs)).await;
         let mut connection = connection.map_err(|_| self.target.silent())??;
-        let response = match timeout(patience, connection.send_request(request)).await {
+
+        let response = match timeout(response_timeout, connection.send_request(request)).await {
             Ok(response) => response.map_err(|error| self.target.broken(&error)),
             Err(_) => Err(self.target.silent()),
         };
         let response = response.map_err(|failure| unanswered(&method, failure))?;
-        let status = response.status();
-        if status.is_success() {
+
+        if response.status().is_success() {
             return Ok(response);
         }
+        Err(self.explain_error(&method, path, response).await)
+    }
+
+    /// Converts an error response to a message and an exit code.
+    async fn explain_error(
+        &self,
+        method: &Method,
+        path: &str,
+        response: Response<Incoming>,
+    ) -> Failure {
+        let reads = method == Method::GET;
+        let status = response.status();
         let body = self.read(response).await.unwrap_or_default();
-        Err(match serde_json::from_slice::<api::Error>(&body) {
+
+        match serde_json::from_slice::<api::Error>(&body) {
             Ok(api::Error { error, .. }) if status == StatusCode::NOT_FOUND => {
                 Failure::not_found(error)
             }
@@ -162,7 +176,7 @@ impl Client {
                 "the agent responded with {status}; check that it is not older than this command"
             )),
             Err(_) => self.target.foreign(),
-        })
+        }
     }
 }
 

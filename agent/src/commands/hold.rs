@@ -71,6 +71,7 @@ pub(crate) async fn hold(args: &HoldArgs) -> Result<(), Failure> {
     let Some((program, arguments)) = args.command.split_first() else {
         return Err(Failure::usage("the command is missing; pass it after --"));
     };
+
     let holder = getrandom::u64().map_err(Failure::failed)?;
     let lease = Lease {
         client: Client::new(&args.target).with_header(HOLDER, holder),
@@ -79,12 +80,15 @@ pub(crate) async fn hold(args: &HoldArgs) -> Result<(), Failure> {
         value: args.value.clone(),
         interval: args.ttl / RENEWALS_PER_TTL,
     };
-    // A key that is rejected must show before the service starts.
+
+    // Set the key first, so that the command does not start if it is rejected.
     let written = lease.set().await?;
     warn_if_held_back(&lease.client, written.held_back).await;
+
     let (stop, stopped) = oneshot::channel::<()>();
     let renewals = tokio::spawn(lease.keep(stopped));
     let ended = run(child::command(program, arguments)).await;
+
     drop(stop);
     if !matches!(timeout(MAX_CLEAN_UP, renewals).await, Ok(Ok(Ok(())))) {
         output::notice(&format!(
@@ -92,7 +96,8 @@ pub(crate) async fn hold(args: &HoldArgs) -> Result<(), Failure> {
             args.key
         ));
     }
-    // The codes are those of shells.
+
+    // Use the same exit codes as a shell.
     let status = ended.map_err(|error| {
         let code = if error.kind() == ErrorKind::NotFound { 127 } else { 126 };
         Failure::new(code, format!("cannot run {}: {error}; check the command", program.display()))
@@ -188,10 +193,11 @@ fn pid_of(child: &Child) -> Option<Pid> {
 }
 
 fn pass_on(signal: Signal, child: &Child) {
-    // A terminal sends these to the command too, and many programs take a second one for "at once".
+    // A terminal sends these to the command too, and many programs exit immediately on a second
+    // one.
     let is_from_terminal = [Signal::INT, Signal::QUIT].contains(&signal)
         && rustix::termios::tcgetpgrp(io::stdin()).is_ok_and(|group| group == getpgrp());
-    if let Some(pid) = pid_of(child).filter(|_| !is_from_terminal) {
+    if !is_from_terminal && let Some(pid) = pid_of(child) {
         // It may just have ended.
         let _ = kill_process(pid, signal);
     }

@@ -83,7 +83,8 @@ pub(crate) async fn members(args: &MembersArgs) -> Result<(), Failure> {
 /// Over which families the node is reached, if it listens on both.
 async fn families(client: &Client) -> Option<String> {
     let stats: Stats = client.get("/v1/stats").await.ok()?;
-    reached_over(&stats).filter(|_| stats.ipv4.is_some() && stats.ipv6.is_some())
+    let is_dual_stack = stats.ipv4.is_some() && stats.ipv6.is_some();
+    if is_dual_stack { reached_over(&stats) } else { None }
 }
 
 /// Prints the list on every change, and every second to update the times.
@@ -147,12 +148,14 @@ fn addrs(node: &Node) -> String {
 
 fn list(mut response: Nodes, families: Option<String>) -> Vec<String> {
     response.nodes.sort_by_key(urgency);
+
     let mut counts: BTreeMap<(u8, &str), usize> = BTreeMap::new();
     for node in &response.nodes {
         *counts.entry((urgency(node), status(node).1)).or_default() += 1;
     }
     let counts: Vec<String> =
         counts.iter().map(|((_, status), count)| format!("{count} {status}")).collect();
+
     let title = format!(
         r#"Cluster "{}", seen from node "{}": "#,
         response.cluster_id, response.self_node_id
@@ -163,6 +166,7 @@ fn list(mut response: Nodes, families: Option<String>) -> Vec<String> {
     if response.nodes.is_empty() {
         return vec![title];
     }
+
     let mut table = Table::new(&["NODE", "STATUS", "SINCE", "SILENT", "PHI", "ADDRESS", "KEYS"]);
     for node in &response.nodes {
         let (style, status) = status(node);
@@ -182,6 +186,7 @@ fn list(mut response: Nodes, families: Option<String>) -> Vec<String> {
             (Style::Plain, keys(node)),
         ]);
     }
+
     let mut lines = table.lines();
     lines.insert(0, title);
     lines
@@ -209,6 +214,7 @@ fn show(node: &Node) -> Result<(), Failure> {
     let mut table = Table::default();
     let mut row =
         |name: &str, style, text| table.row([(Style::Dim, name.to_owned()), (style, text)]);
+
     row("node", Style::Bold, node.node_id.clone());
     let (style, status) = status(node);
     let reason = node.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
@@ -218,22 +224,27 @@ fn show(node: &Node) -> Result<(), Failure> {
     if let Some(transport) = &node.transport {
         row("transport", Style::Plain, transport.clone());
     }
+
     if let Some(health) = node.health {
-        let (silence, tolerated) = (health.silence_ms, health.tolerated_silence_ms);
-        let text = format!("{} of {} tolerated", seconds(silence), seconds(tolerated));
+        let silence = seconds(health.silence_ms);
+        let tolerated = seconds(health.tolerated_silence_ms);
+        let text = format!("{silence} of {tolerated} tolerated");
         row("silent for", Style::Plain, text);
         row("phi", Style::Plain, format!("{:.1}", health.phi));
         if let Some(milliseconds) = health.round_trip_ms {
             row("round trip", Style::Plain, format!("{milliseconds} ms"));
         }
-        let (sent, received) =
-            (output::bytes(health.bytes_sent), output::bytes(health.bytes_received));
+
+        let sent = output::bytes(health.bytes_sent);
+        let received = output::bytes(health.bytes_received);
         row("traffic", Style::Plain, format!("{sent} sent to it, {received} received"));
     }
+
     if let Some(transfer) = &node.transfer {
         let style = if transfer.stalled { Style::Warning } else { Style::Plain };
         row("transfer", style, transfer.to_string());
     }
+
     if let Some(certificate) = &node.certificate {
         let text = match certificate.not_after.duration_since(SystemTime::now()) {
             Ok(left) if left > ENDLESS => "never expires".to_owned(),
@@ -247,7 +258,13 @@ fn show(node: &Node) -> Result<(), Failure> {
             row("trusts", Style::Plain, format!("{subject} ({fingerprint}){issuer}"));
         }
     }
+
     table.print()?;
+    show_keys(node)
+}
+
+/// Prints a node's visible keys, and the number of hidden ones.
+fn show_keys(node: &Node) -> Result<(), Failure> {
     let mut table = Table::new(&["KEY", "VALUE"]);
     for (key, value) in &node.keys {
         table.row([(Style::Bold, key.clone()), (Style::Plain, value.clone())]);
@@ -256,6 +273,7 @@ fn show(node: &Node) -> Result<(), Failure> {
         output::line("")?;
         table.print()?;
     }
+
     match node.key_count - node.keys.len() {
         0 => Ok(()),
         hidden => output::line(&format!(

@@ -40,6 +40,7 @@ pub(super) fn warnings() -> Vec<String> {
     let others = [CONFIG_VARIABLE, KEYS_VARIABLE, SECRET_VARIABLE, URL_VARIABLE];
     let known = SETTINGS.iter().map(|setting| setting.variable).chain(others);
     let known: Vec<&str> = known.filter_map(|name| name.strip_prefix(PREFIX)).collect();
+
     let mut warnings = Vec::new();
     for name in std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
         let (Some(rest), Some(value)) = (name.strip_prefix(PREFIX), variable(&name)) else {
@@ -48,6 +49,7 @@ pub(super) fn warnings() -> Vec<String> {
         if known.contains(&rest) || is_from_kubernetes(&name, &value.to_string_lossy()) {
             continue;
         }
+
         let advice = match most_similar(&rest.to_ascii_uppercase(), known.iter().copied()) {
             Some(similar) => format!("did you mean {PREFIX}{similar}?"),
             None => "see `chitchat agent --help`".to_owned(),

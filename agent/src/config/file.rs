@@ -26,13 +26,18 @@ struct File<'a> {
 
 pub(super) fn read(path: &Path) -> Result<Values, ConfigError> {
     let path = &*super::paths::expand_home(path);
+
     // A pipe gives its text once, but a reload and `doctor` read the configuration again.
     static PIPED: OnceLock<String> = OnceLock::new();
     let is_pipe = path.metadata().is_ok_and(|file| file.file_type().is_fifo());
-    let text = PIPED.get().filter(|_| is_pipe).cloned().map_or_else(|| read_text(path), Ok)?;
+    let text = match PIPED.get() {
+        Some(text) if is_pipe => text.clone(),
+        _ => read_text(path)?,
+    };
     if is_pipe {
         PIPED.get_or_init(|| text.clone());
     }
+
     let file = File::new(path, &text);
     let root = DeTable::parse(&text).map_err(|error| file.syntax_error(&error))?;
     let mut values = Values::default();
@@ -215,6 +220,7 @@ fn unknown(name: String, origin: Origin) -> ConfigError {
         );
         return ConfigError::BadValue { origin, reason };
     }
+
     if let Some(meant) = settings.clone().find(|known| known.rsplit('.').next() == Some(own_name)) {
         let place = meant
             .split_once('.')
@@ -222,11 +228,13 @@ fn unknown(name: String, origin: Origin) -> ConfigError {
         let reason = format!("`{own_name}` is in the wrong place; move it {place}");
         return ConfigError::BadValue { origin, reason };
     }
-    let tables = settings.clone().filter_map(|name| Some(name.split_once('.')?.0));
-    let tables = tables.chain([KEYS_TABLE]).filter(|_| !name.contains('.'));
-    ConfigError::Unknown {
-        origin,
-        like: most_similar(&name.to_lowercase(), settings.chain(tables)),
-        name,
+
+    let mut candidates: Vec<_> = settings.clone().collect();
+    let may_be_table = !name.contains('.');
+    if may_be_table {
+        candidates.extend(settings.filter_map(|name| Some(name.split_once('.')?.0)));
+        candidates.push(KEYS_TABLE);
     }
+    let like = most_similar(&name.to_lowercase(), candidates.iter().copied());
+    ConfigError::Unknown { origin, like, name }
 }

@@ -124,9 +124,11 @@ impl Config {
             })?,
             None => Values::default(),
         };
+
         let mut values = defaults().overlaid_with(in_file).overlaid_with(flags.0.clone());
         tls::hide_misplaced(&mut values);
         tidy::normalise(&mut values);
+
         let warnings = [environment::warnings(), tidy::warnings(&values)].concat();
         match Config::check(values) {
             Ok(config) => Ok(Config { warnings: [warnings, config.warnings].concat(), ..config }),
@@ -136,33 +138,9 @@ impl Config {
     }
 
     fn check(values: Values) -> Result<Config, ConfigError> {
-        let cluster = values.single("cluster", |text| id(text, "cluster"))?;
-        let cluster = cluster.ok_or(ConfigError::NoCluster)?;
-        let node =
-            values.single("node", |text| id(text, "node"))?.ok_or(ConfigError::NoHostName)?;
-        for name in ["listen", "advertise"] {
-            for Given { text, origin } in values.given(name) {
-                if let Some(reason) = parse::missing_on_host(name, text) {
-                    let reason = without_repeated_name(reason, name, origin);
-                    return Err(ConfigError::NotOnHost { origin: origin.clone(), reason });
-                }
-            }
-        }
-        let listen = values.list("listen", |text| {
-            let text = without_scheme(text)?;
-            accepted(|builder| builder.listen([text]))?;
-            Ok(text.to_owned())
-        })?;
-        let advertise = values.list("advertise", |text| {
-            let text = without_scheme(text)?;
-            accepted(|builder| builder.advertise([text]))?;
-            Ok(text.to_owned())
-        })?;
-        let seeds = values.list("seeds", parse::seed)?;
+        let builder = ids_and_addresses(&values)?;
         let keys: BTreeMap<String, String> =
             values.keys.iter().map(|(key, given)| (key.clone(), given.text.clone())).collect();
-        let builder =
-            ChitchatConfig::builder(cluster, node).listen(listen).advertise(advertise).seeds(seeds);
         let builder = tuning::node(&values, builder)?.initial_key_values(keys.clone());
         let node = builder.clone().build().map_err(|error| values.blame(error))?;
 
@@ -173,6 +151,7 @@ impl Config {
             show: values.list("admin.show", text)?,
             ready_min_nodes: values.single("ready_min_nodes", parse::count)?.unwrap_or(1),
         };
+
         let on_sigterm = values
             .single("on_sigterm", |text| {
                 choice(text, "action", &[("leave", OnSigterm::Leave), ("stop", OnSigterm::Stop)])
@@ -184,6 +163,8 @@ impl Config {
                 choice(text, "format", &[("text", LogFormat::Text), ("json", LogFormat::Json)])
             })?
             .unwrap_or(LogFormat::Text);
+
+        // An invalid key or limit is reported before an invalid transport.
         let transport = transport(&values);
         let link = transport.as_ref().map_or(LinkLimits::default(), Transport::link_limits);
         node.protocol().validate_with(link).map_err(|error| match &error {
@@ -195,9 +176,11 @@ impl Config {
         })?;
         let transport = transport?;
         let warnings = tuning::unused(&values, transport.name());
+
         // An empty value switches off what an earlier source has set.
         let is_on = values.given("state_dir").iter().all(|given| !given.text.is_empty());
-        let state_dir = values.path("state_dir").filter(|_| is_on);
+        let state_dir = if is_on { values.path("state_dir") } else { None };
+
         Ok(Config {
             node,
             state_dir,
@@ -212,6 +195,36 @@ impl Config {
             values,
         })
     }
+}
+
+/// Starts the node's configuration with its validated ids, addresses and seeds.
+fn ids_and_addresses(values: &Values) -> Result<ChitchatConfigBuilder, ConfigError> {
+    let cluster = values.single("cluster", |text| id(text, "cluster"))?;
+    let cluster = cluster.ok_or(ConfigError::NoCluster)?;
+    let node = values.single("node", |text| id(text, "node"))?.ok_or(ConfigError::NoHostName)?;
+
+    for name in ["listen", "advertise"] {
+        for Given { text, origin } in values.given(name) {
+            if let Some(reason) = parse::missing_on_host(name, text) {
+                let reason = without_repeated_name(reason, name, origin);
+                return Err(ConfigError::NotOnHost { origin: origin.clone(), reason });
+            }
+        }
+    }
+
+    let listen = values.list("listen", |text| {
+        let text = without_scheme(text)?;
+        accepted(|builder| builder.listen([text]))?;
+        Ok(text.to_owned())
+    })?;
+    let advertise = values.list("advertise", |text| {
+        let text = without_scheme(text)?;
+        accepted(|builder| builder.advertise([text]))?;
+        Ok(text.to_owned())
+    })?;
+    let seeds = values.list("seeds", parse::seed)?;
+
+    Ok(ChitchatConfig::builder(cluster, node).listen(listen).advertise(advertise).seeds(seeds))
 }
 
 fn transport(values: &Values) -> Result<Transport, ConfigError> {
@@ -231,6 +244,7 @@ fn transport(values: &Values) -> Result<Transport, ConfigError> {
         Some("auto") => Transport::Auto(TlsFiles::new(values, "auto")?, tuning::quic(values)?),
         _ => Transport::Quic(TlsFiles::new(values, "quic")?, tuning::quic(values)?),
     };
+
     let is_allowed = transport.tls().is_some() || values.single("insecure", boolean)? == Some(true);
     if is_allowed {
         return Ok(transport);

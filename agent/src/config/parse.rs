@@ -25,6 +25,7 @@ pub(crate) fn with_port(address: &str) -> String {
         ip.contains(':') && ip.parse::<IpAddr>().is_ok() && !zone.contains(':')
     });
     let is_name = !address.contains(':') && address.parse::<u64>().is_err();
+
     match address.parse() {
         Ok(ip) if !is_ambiguous => SocketAddr::new(ip, DEFAULT_PORT).to_string(),
         _ if has_zone => format!("[{address}]:{DEFAULT_PORT}"),
@@ -148,12 +149,16 @@ pub(super) fn log_filter(text: &str) -> Result<Targets, String> {
     let parts: Vec<&str> = parts
         .map(|part| if part.eq_ignore_ascii_case("warning") { "warn" } else { part })
         .collect();
-    // The filter would take a single unknown word for the name of a module.
+
+    // The filter would interpret a single unknown word as the name of a module.
     let are_known =
         parts.iter().all(|part| part.contains('=') || part.parse::<LevelFilter>().is_ok());
-    parts.join(",").parse().ok().filter(|_| are_known).ok_or_else(|| {
-        format!("{text:?} is not a log level; use error, warn, info, debug, trace or off")
-    })
+    match parts.join(",").parse() {
+        Ok(filter) if are_known => Ok(filter),
+        _ => {
+            Err(format!("{text:?} is not a log level; use error, warn, info, debug, trace or off"))
+        }
+    }
 }
 
 #[cfg(test)]

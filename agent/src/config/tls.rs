@@ -36,7 +36,8 @@ impl TlsFiles {
             builder = builder.secret_file(file);
         }
 
-        let (cert, key) = (values.path("tls.cert"), values.private_path("tls.key")?);
+        let cert = values.path("tls.cert");
+        let key = values.private_path("tls.key")?;
         let has_secret = secret.is_some() || secret_file.is_some();
         let has_own_files = cert.is_some() || key.is_some();
         if !has_secret && !has_own_files && values.path("tls.ca").is_none() {
@@ -51,6 +52,7 @@ impl TlsFiles {
         } else if let Some(ca) = values.path("tls.ca") {
             builder = builder.ca_file(ca);
         }
+
         let private = key.into_iter().chain(secret_file).collect();
         Ok(TlsFiles {
             builder: Box::new(builder),
@@ -103,7 +105,11 @@ const HIDDEN: &str = "(hidden)";
 pub(super) fn hide_misplaced(values: &mut Values) {
     for name in ["secret_file", "tls.key"] {
         let is_missing = values.path(name).is_some_and(|path| !path.exists());
-        for given in values.settings.get_mut(name).into_iter().flatten().filter(|_| is_missing) {
+        if !is_missing {
+            continue;
+        }
+
+        for given in values.settings.get_mut(name).into_iter().flatten() {
             let is_secret = || TlsConfig::from_secret(&given.text).is_ok();
             if given.text.contains("PRIVATE KEY") || given.text.contains('\n') || is_secret() {
                 given.text = HIDDEN.to_owned();

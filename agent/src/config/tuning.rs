@@ -15,7 +15,7 @@ pub(super) fn node(values: &Values, mut builder: Builder) -> Result<Builder, Con
         ($($name:ident: $parse:expr,)+) => {$(
             let name = stringify!($name);
             // Some of the library's defaults follow the gossip interval.
-            if let Some(value) = values.single(name, $parse)?.filter(|_| values.is_set(name)) {
+            if let Some(value) = values.single(name, $parse)? && values.is_set(name) {
                 builder = builder.$name(value);
             }
         )+};

@@ -101,17 +101,21 @@ impl Cluster {
     /// An error if the node cannot carry out a request now.
     pub(super) fn responsive(&mut self, node: usize) -> Result<Remote, Failure> {
         let condition = self.condition(node);
-        self.remote(node).filter(|_| condition.is_responsive()).cloned().ok_or_else(|| {
-            let button = match condition {
-                Condition::Paused => "Resume",
-                Condition::Leaving | Condition::Left => "Rejoin",
-                _ => "Restart",
-            };
-            Failure::failed(format!(
-                "{} is not running; press {button} on its card, or choose another node",
-                NAMES[node]
-            ))
-        })
+        if let Some(remote) = self.remote(node)
+            && condition.is_responsive()
+        {
+            return Ok(remote.clone());
+        }
+
+        let button = match condition {
+            Condition::Paused => "Resume",
+            Condition::Leaving | Condition::Left => "Rejoin",
+            _ => "Restart",
+        };
+        Err(Failure::failed(format!(
+            "{} is not running; press {button} on its card, or choose another node",
+            NAMES[node]
+        )))
     }
 
     pub(super) fn overview(&mut self) -> Overview {
@@ -123,10 +127,14 @@ impl Cluster {
         };
         let mut nodes: Vec<Node> = (0..MEMBERS).map(describe).collect();
         self.first_arrivals.restore(&mut nodes);
+
         let has_stranger = !self.condition(STRANGER).has_ended();
-        let stranger = self.processes.get(&STRANGER).filter(|_| has_stranger);
-        let stranger = stranger
-            .map(|process| Stranger::new(&process.remote.view(), process.started_at_ms, &nodes));
+        let stranger = match self.processes.get(&STRANGER) {
+            Some(process) if has_stranger => {
+                Some(Stranger::new(&process.remote.view(), process.started_at_ms, &nodes))
+            }
+            _ => None,
+        };
         Overview::new(nodes, stranger, &self.links)
     }
 

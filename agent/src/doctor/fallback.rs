@@ -40,7 +40,8 @@ pub(super) async fn examine(client: &Client, nodes: &Nodes, findings: &mut Findi
 
 /// Connects to the TCP ports of a few peers.
 pub(super) async fn probe(node: &ChitchatHandle) -> Findings {
-    let (snapshot, transports) = (node.snapshot(), node.stats().transport.peer_transports);
+    let snapshot = node.snapshot();
+    let transports = node.stats().transport.peer_transports;
     let mut peers: Vec<_> = snapshot.live_nodes().collect();
     peers.retain(|peer| transports.get(&*peer.id().node_id).is_some_and(|name| name == "quic"));
     // Each node starts after its own name, so that different nodes test different peers.
@@ -57,6 +58,7 @@ pub(super) async fn probe(node: &ChitchatHandle) -> Findings {
             });
         probes.push((&*peer.id().node_id, attempts.collect::<JoinSet<_>>()));
     }
+
     let mut findings = Findings::default();
     let mut reached = Vec::new();
     for (name, attempts) in probes {
@@ -71,6 +73,7 @@ pub(super) async fn probe(node: &ChitchatHandle) -> Findings {
             findings.add(Level::Warning, "fallback", text);
         }
     }
+
     if !reached.is_empty() {
         findings.add(Level::Good, "fallback", format!("TCP reaches {}", reached.join(", ")));
     }

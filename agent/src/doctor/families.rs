@@ -23,14 +23,18 @@ fn examine_stats(stats: &Stats, findings: &mut Findings) {
     if let Some(text) = reached_over(stats) {
         findings.add(Level::Good, "families", text);
     }
+
     for (family, status) in with_names(stats) {
-        if let Some(ip) = status.host_ip.filter(|_| status.unanswered_tests >= CONCLUSIVE_TESTS) {
+        if let Some(ip) = status.host_ip
+            && status.unanswered_tests >= CONCLUSIVE_TESTS
+        {
             let text = format!(
                 "this host has the address {ip}, but no peer replies over {family} (retested at \
                  least every 1,200 gossip intervals); check its {family} routes and firewall rules"
             );
             findings.add(Level::Warning, "families", text);
         }
+
         if let Some((seen, ip)) = status.masqueraded_as.zip(status.host_ip) {
             let text = format!(
                 "this node advertises the translated address {seen}, which may be unreachable; if \

@@ -95,6 +95,7 @@ pub(crate) async fn doctor(args: &DoctorArgs) -> Result<(), Failure> {
             examination.await;
         }
     }
+
     let mut findings = findings.0;
     findings.sort_by_key(|finding| finding.level);
     if args.json {
@@ -102,6 +103,7 @@ pub(crate) async fn doctor(args: &DoctorArgs) -> Result<(), Failure> {
     } else {
         print(&findings)?;
     }
+
     let faults = findings.iter().filter(|finding| finding.level == Level::Fault).count();
     match faults {
         0 => Ok(()),
@@ -118,6 +120,8 @@ async fn examine(args: &DoctorArgs, findings: &mut Findings) {
         None => args.target.clone(),
     });
     let nodes = client.get::<Nodes>(NODES_PATH).await;
+
+    // Prefer the agent's own check, because only it has its flags and environment variables.
     if args.config.is_none()
         && nodes.is_ok()
         && let Ok(of_agent) =
@@ -132,11 +136,10 @@ async fn examine(args: &DoctorArgs, findings: &mut Findings) {
         let text = format!("{DEFAULT_FILE} does not exist; pass the agent's file with --config");
         findings.add(Level::Skipped, "configuration", text);
     }
-    if nodes.is_ok() {
-        families::examine(&client, findings).await;
-    }
+
     match nodes {
         Ok(nodes) => {
+            families::examine(&client, findings).await;
             let problems = condition::examine(&client, findings).await;
             fallback::examine(&client, &nodes, findings).await;
             node::examine(&client, &problems, nodes, findings).await;

@@ -32,11 +32,13 @@ pub(super) async fn examine_seeds(
         findings.add(Level::Warning, "seeds", text);
         return None;
     }
-    // In parallel, because without a name server each lookup takes long.
+
+    // Resolve all seeds concurrently, because each lookup is slow if the name server is down.
     let start = Instant::now();
     let timed_lookup = |seed: String| async move { (lookup(seed).await, start.elapsed()) };
     let lookups: Vec<_> =
         seeds.iter().map(|seed| tokio::spawn(timed_lookup(seed.clone()))).collect();
+
     let mut all_addrs = Vec::new();
     let mut are_resolved = true;
     for (seed, lookup) in seeds.iter().zip(lookups) {
@@ -45,7 +47,8 @@ pub(super) async fn examine_seeds(
         match answer {
             None => {
                 are_resolved = false;
-                // The node may yet get a late answer, unless it has already waited in vain.
+                // The node waits longer than this check, so it is only a fault if its own lookups
+                // fail too.
                 let is_failing = trouble == Some(&LookupTrouble::Failing);
                 let text = format!(
                     "resolving {seed:?} timed out after {}; check the name servers",
@@ -76,10 +79,12 @@ pub(super) async fn examine_seeds(
             }
         }
     }
-    are_resolved.then(|| {
-        findings.add(Level::Good, "seeds", "all names resolve");
-        all_addrs
-    })
+
+    if !are_resolved {
+        return None;
+    }
+    findings.add(Level::Good, "seeds", "all names resolve");
+    Some(all_addrs)
 }
 
 /// `None` if there is no answer in time.

@@ -27,10 +27,13 @@ pub(super) async fn examine(
     if own.is_none_or(|node| node.status == Status::Alive) {
         findings.add(Level::Good, "agent", format!("node {own_id:?} is running"));
     }
+
     let peers = nodes.nodes.iter().filter(|node| node.node_id != own_id);
-    if let alive @ 1.. = peers.filter(|node| node.status == Status::Alive).count() {
+    let alive = peers.filter(|node| node.status == Status::Alive).count();
+    if alive > 0 {
         findings.add(Level::Good, "peers", format!("{alive} alive"));
     }
+
     if let Ok(stats) = client.get("/v1/stats").await {
         examine_transfers(&stats, findings);
         if let Some(found) = &stats.transport.small_mtu {
@@ -39,6 +42,7 @@ pub(super) async fn examine(
         examine_signatures(&stats, findings);
         examine_lag(&stats, findings);
     }
+
     examine_fallback(&nodes, findings);
     examine_dead(&nodes, problems, findings);
     if let Some(own_ms) = own.and_then(|node| node.gossip_interval_ms) {
@@ -146,6 +150,7 @@ fn examine_dead(nodes: &Nodes, problems: &[ProblemKind], findings: &mut Findings
     if dead.len() > 1 && problems.iter().any(|kind| matches!(kind, Isolated | Rejected | Clock)) {
         return;
     }
+
     for node in dead.iter().take(MAX_LISTED) {
         let id = &node.node_id;
         let since = brief(node.since.elapsed().unwrap_or_default());

@@ -173,12 +173,14 @@ impl KeyStore for StoredKeys {
             apply();
             return Ok(());
         }
+
         let unchanged =
             if changes.len() == 1 { "the key is unchanged" } else { "no key is changed" };
         let staged = self.folder.stage(files).map_err(|error| self.explain(&error, unchanged))?;
         if !apply() {
             return Ok(());
         }
+
         let committed = self.folder.commit(staged);
         let mut index = self.index();
         for (key, value) in changes {
@@ -190,6 +192,7 @@ impl KeyStore for StoredKeys {
         }
         drop(index);
         drop(reservation);
+
         let stored = committed.and_then(|()| self.folder.sync());
         stored.map_err(|error| self.explain(&error, "a restart may undo this change"))
     }

@@ -86,24 +86,33 @@ impl StoredPeers {
         });
         let mut has_searched = false;
         let mut notices = node.notices();
+
         loop {
             let snapshot = members.current();
             if snapshot.self_state().is_some_and(|own| own.status() == NodeStatus::Left) {
                 return Ok(());
             }
+
             if has_searched && !is_oldest(&snapshot) {
                 self.missing.clear();
             }
-            self.missing.retain(|node_id, _| !has_joined || snapshot.node(node_id).is_none());
-            // This takes the node's lock, so the notices that belong to the snapshot are there then.
+            if has_joined {
+                self.missing.retain(|node_id, _| snapshot.node(node_id).is_none());
+            }
+
+            // This takes the node's lock, which ensures that the notices for the snapshot have been
+            // published before they are read below.
             self.pass_seeds(&node, &configured.borrow_and_update())?;
             self.untrusted.retain(|node_id, _| snapshot.node(node_id).is_none());
-            if self.keep_untrusted(&mut notices) {
+            let has_new_untrusted = self.keep_untrusted(&mut notices);
+            if has_new_untrusted {
                 untrusted_expiry.set(sleep(grace_period));
             }
+
             let peers = self.choose(&node, &snapshot);
             drop(snapshot);
             self.write(peers).await;
+
             tokio::select! {
                 changed = members.changed() => drop(changed?),
                 Ok(()) = configured.changed() => {}

@@ -85,14 +85,16 @@ impl Handled {
         if path.exists() && !path.is_file() {
             return Err(foreign());
         }
+
         let mut file = open_locked(path)?;
         let mut content = Vec::new();
         file.read_to_end(&mut content)?;
         if !content.is_empty() && !content.starts_with(HEADER.as_bytes()) {
             return Err(foreign());
         }
+
         let mut handled = Handled { has_begun: !content.is_empty(), ..Handled::default() };
-        // A crash may have cut the last line. Its command has not run then.
+        // A crash may have truncated the last line. In that case, its command has not run.
         for line in String::from_utf8_lossy(&content).lines() {
             if let Ok(fingerprint) = u128::from_str_radix(line, 16)
                 && line.len() + 1 == LINE_LEN
@@ -102,6 +104,7 @@ impl Handled {
                 handled.newest = Some(newest);
             }
         }
+
         // Follow links, because the file is replaced.
         handled.file = Some((path.canonicalize()?, file));
         handled.compact()?;

@@ -110,6 +110,7 @@ impl<'a> Handler<'a> {
         let Some(Run { child, group, terminal, .. }) = &mut self.run else { return };
         let terminal = terminal.as_ref();
         let program = self.program;
+
         let run = async {
             if let Some(mut pipe) = child.stdin.take() {
                 // The command may exit without reading everything.
@@ -126,12 +127,14 @@ impl<'a> Handler<'a> {
             }
             wait_for_group(child, *group).await;
         };
+
         let lend_terminal = async {
             match terminal {
                 Some(terminal) => terminal.keep_lending().await,
                 None => pending().await,
             }
         };
+
         let has_timed_out = tokio::select! {
             ended = timeout(self.timeout, run) => ended.is_err(),
             never = lend_terminal => match never {},

@@ -113,6 +113,8 @@ async fn follow_keys(
     let client = Client::new(&args.target);
     let wait = if args.no_wait { "&wait=false" } else { "" };
     let path = format!("/v1/watch?prefix={}{wait}", encoded(&args.prefix));
+
+    // Returns the stream, and whether the agent marks the batches in it.
     let connect = async || {
         if !args.exec.is_empty() {
             match client.stream(&format!("{path}&batches=true")).await {
@@ -123,6 +125,7 @@ async fn follow_keys(
         }
         Ok((client.stream(&path).await?, false))
     };
+
     // If the first attempt fails, the command ends. After that, it reconnects.
     let (mut lines, mut marks_batches) = connect().await?;
     loop {
@@ -137,6 +140,7 @@ async fn follow_keys(
             gone = follow => gone?,
             never = explain_wait(&client), if !args.no_wait => match never {},
         };
+
         (lines, marks_batches) = reconnect(&connect, &gone).await;
     }
 }

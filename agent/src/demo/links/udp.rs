@@ -28,9 +28,13 @@ pub(super) fn bind(addr: SocketAddr) -> io::Result<UdpSocket> {
 pub(super) async fn relay(network: Receiver<Network>, node: usize, socket: Arc<UdpSocket>) {
     let route = |sender: SocketAddr| {
         let network = network.borrow();
+        if network.is_udp_blocked {
+            return None;
+        }
         let from = network.ends.iter().position(|end| end.addrs.contains(&sender))?;
-        network.route(from, node, sender.is_ipv6()).filter(|_| !network.is_udp_blocked)
+        network.route(from, node, sender.is_ipv6())
     };
+
     let mut buffer = vec![0; BUFFER];
     loop {
         // Errors count as lost datagrams.
