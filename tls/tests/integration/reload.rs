@@ -12,7 +12,7 @@ use chitchat_tls::{
 };
 use tokio::sync::mpsc;
 
-use crate::common::{DAY, Folder, ca, days_ago, in_days, now};
+use crate::common::{DAY, Folder, ca, days_ago, in_days, next_event, now};
 
 /// Node "us" of cluster "c", whose credentials are in files.
 struct OnDisk {
@@ -242,7 +242,7 @@ impl Running {
     }
 
     async fn next(&mut self) -> CredentialsEvent {
-        self.events.recv().await.unwrap()
+        next_event(&mut self.events).await
     }
 
     /// Whether there is no event for some virtual time.

@@ -8,7 +8,7 @@ use chitchat_tls::{
     CaOptions, ClusterCa, CredentialsEvent, NodeTls, PeerRole, TlsConfig, TlsError, generate_secret,
 };
 
-use crate::common::{DAY, Folder, Handshake, now, ring};
+use crate::common::{DAY, Folder, Handshake, next_event, now, ring};
 
 /// The bytes 128 to 159.
 const HEX: &str = "808182838485868788898a8b8c8d8e8f909192939495969798999a9b9c9d9e9f";
@@ -130,13 +130,13 @@ async fn a_secret_file_is_reloaded_and_its_first_line_issues() {
     tokio::spawn(async move { watched.run(|event| sender.send(event).unwrap()).await });
     for (lines, leaf_epoch) in [(vec![HEX, &new], 0), (vec![&new, HEX], 1), (vec![&new], 1)] {
         fs::write(&file, lines.join("\n")).unwrap();
-        assert!(matches!(events.recv().await, Some(CredentialsEvent::Reloaded { .. })));
+        assert!(matches!(next_event(&mut events).await, CredentialsEvent::Reloaded { .. }));
         assert_eq!(us.current().leaf_epoch(), leaf_epoch);
         assert_eq!(verdict(&us, &old_peer).is_ok(), lines.contains(&HEX));
         assert_eq!(verdict(&new_peer, &us).is_ok(), lines[0] == new);
     }
     fs::write(&file, "").unwrap();
-    assert!(matches!(events.recv().await, Some(CredentialsEvent::ReloadFailed { .. })));
+    assert!(matches!(next_event(&mut events).await, CredentialsEvent::ReloadFailed { .. }));
     assert_eq!(verdict(&us, &new_peer), Ok(()));
 }
 

@@ -14,6 +14,7 @@ use rustls::{
     ClientConfig, ClientConnection, ConnectionCommon, DigitallySignedStruct, Error, ServerConfig,
     ServerConnection, SideData, SignatureScheme,
 };
+use tokio::sync::mpsc::UnboundedReceiver;
 
 pub(crate) const ALPN: &[u8] = b"test/1";
 pub(crate) const DAY: Duration = Duration::from_secs(86_400);
@@ -33,6 +34,12 @@ pub(crate) fn in_days(days: u32) -> SystemTime {
 /// A node of cluster "c" with a valid certificate.
 pub(crate) fn node(ca: &ClusterCa, id: &str) -> NodeTls {
     ca.issue(id).unwrap().tls_config().unwrap().bind("c", id).unwrap()
+}
+
+/// Receives an event, and fails if none arrives within ten minutes of virtual time.
+pub(crate) async fn next_event<T>(events: &mut UnboundedReceiver<T>) -> T {
+    let event = tokio::time::timeout(Duration::from_secs(600), events.recv()).await;
+    event.expect("an event arrives").expect("the node runs")
 }
 
 /// A CA for cluster "c".
