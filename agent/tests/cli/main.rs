@@ -13,6 +13,7 @@ mod condition;
 mod config;
 mod doctor;
 mod document;
+mod durability;
 mod fallback;
 mod fallback_port;
 mod handlers;
