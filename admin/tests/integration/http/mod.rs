@@ -1,6 +1,7 @@
 //! Tests the HTTP API in virtual time, with nodes in memory and without sockets.
 
 mod access;
+mod bounds;
 mod broadcasts;
 mod common;
 mod condition;
