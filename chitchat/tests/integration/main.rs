@@ -19,7 +19,6 @@ mod mirror;
 mod placement;
 mod streams;
 #[cfg(feature = "testing")]
-mod sweeps;
 #[cfg(feature = "testing")]
 mod testing;
 #[cfg(feature = "udp")]

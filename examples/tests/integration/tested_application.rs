@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use chitchat::testing::{Cluster, ClusterBuilder, TestNode, find_failure, for_each_seed};
 use chitchat::transport::memory::Conditions;
+use chitchat_test_support::size::seeds_to_run;
 use placement::{Placement, Rules, SHARDS};
 
 /// The default gossip interval, as in production.
@@ -124,22 +125,22 @@ fn rules() -> Rules {
 
 #[test]
 fn the_shards_of_crashed_nodes_are_served_again_and_no_others_move() {
-    for_each_seed(30, async |seed| crashes(seed, rules()).await);
+    for_each_seed(seeds_to_run(30), async |seed| crashes(seed, rules()).await);
 }
 
 #[test]
 fn in_a_rolling_restart_no_shard_is_ever_served_twice() {
-    for_each_seed(20, async |seed| rolling_restart(seed, rules()).await);
+    for_each_seed(seeds_to_run(20), async |seed| rolling_restart(seed, rules()).await);
 }
 
 #[test]
 fn after_a_partition_each_shard_is_served_once() {
-    for_each_seed(30, async |seed| partition(seed, rules()).await);
+    for_each_seed(seeds_to_run(30), async |seed| partition(seed, rules()).await);
 }
 
 #[test]
 fn lost_repeated_and_late_messages_only_take_longer() {
-    for_each_seed(20, async |seed| {
+    for_each_seed(seeds_to_run(20), async |seed| {
         let storm = Conditions::default()
             .with_latency(Duration::from_millis(1)..=Duration::from_millis(200))
             .with_loss(0.3)
@@ -161,7 +162,7 @@ fn lost_repeated_and_late_messages_only_take_longer() {
 
 #[test]
 fn a_node_that_stood_still_and_comes_back_is_taken_in() {
-    for_each_seed(20, async |seed| {
+    for_each_seed(seeds_to_run(20), async |seed| {
         let mut cluster = start(seed, 4, rules()).await;
         cluster.until("each shard has one owner", each_shard_has_one_owner).await;
         cluster.pause(2);
@@ -177,7 +178,7 @@ fn a_node_that_stood_still_and_comes_back_is_taken_in() {
 
 #[test]
 fn a_cluster_that_grows_shares_its_shards_with_the_new_node() {
-    for_each_seed(20, async |seed| {
+    for_each_seed(seeds_to_run(20), async |seed| {
         let mut cluster = start(seed, 3, rules()).await;
         cluster.always("no shard has two owners", no_shard_has_two_owners);
         cluster.until("each shard has one owner", each_shard_has_one_owner).await;

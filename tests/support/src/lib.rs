@@ -6,4 +6,5 @@ pub mod detector;
 pub mod log;
 pub mod ports;
 pub mod process;
+pub mod size;
 pub mod wait;

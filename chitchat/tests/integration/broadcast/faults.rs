@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use chitchat::testing::{Generation, find_failure};
+use chitchat_test_support::size::seeds_to_run;
 
 use super::*;
 
@@ -135,7 +136,7 @@ async fn run(seed: u64, withdraws_relays: bool) {
 
 #[test]
 fn what_one_node_has_received_reaches_all_once() {
-    for_each_seed(10, async |seed| run(seed, false).await);
+    for_each_seed(seeds_to_run(10), async |seed| run(seed, false).await);
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! On which broadcast readers end if they skip the late ones.
 
+use chitchat_test_support::size::seeds_to_run;
+
 use super::*;
 
 const HOUR_MS: i64 = 3_600_000;
@@ -49,7 +51,7 @@ async fn start_with_wrong_clock(hours: i64) -> Cluster<Inbox> {
 
 #[test]
 fn readers_agree_on_broadcasts_that_are_sent_at_once() {
-    for_each_seed(4, async |seed| {
+    for_each_seed(seeds_to_run(4), async |seed| {
         let mut cluster = start(ClusterBuilder::new(seed, 4)).await;
         cluster.node(0).broadcast(TOPIC, "one", TTL).unwrap();
         cluster.node(1).broadcast(TOPIC, "other", TTL).unwrap();
@@ -62,7 +64,7 @@ fn readers_agree_on_broadcasts_that_are_sent_at_once() {
 
 #[test]
 fn a_reader_that_was_paused_ends_on_the_newest() {
-    for_each_seed(4, async |seed| {
+    for_each_seed(seeds_to_run(4), async |seed| {
         let mut cluster = start(ClusterBuilder::new(seed, 4)).await;
         for first in [0, 1] {
             let older = format!("older {first}");

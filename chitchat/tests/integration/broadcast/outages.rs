@@ -1,5 +1,7 @@
 //! `forget`, pauses and rolling restarts neither lose nor repeat a broadcast.
 
+use chitchat_test_support::size::seeds_to_run;
+
 use super::*;
 
 #[tokio::test(start_paused = true)]
@@ -73,7 +75,7 @@ async fn what_was_queued_during_a_pause_expires_on_time() {
 
 #[test]
 fn a_broadcast_outlasts_a_quick_rolling_restart() {
-    for_each_seed(5, async |seed| {
+    for_each_seed(seeds_to_run(5), async |seed| {
         let nodes = 3 + seed as usize % 3;
         let mut cluster = start(ClusterBuilder::new(seed, nodes)).await;
         cluster.node(0).broadcast(TOPIC, "text", TTL).unwrap();

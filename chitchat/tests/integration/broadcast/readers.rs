@@ -1,5 +1,7 @@
 //! In which order a reader gets broadcasts, and what waits for it.
 
+use chitchat_test_support::size::seeds_to_run;
+
 use super::*;
 
 /// Node 0 sends v1 to v3, and two seconds later node 1 sends v4, which expires first.
@@ -30,7 +32,7 @@ async fn waiting_broadcasts_come_oldest_first_across_senders_restarts_and_relays
 
 #[test]
 fn a_node_that_was_cut_off_ends_on_the_latest_although_that_arrives_first() {
-    for_each_seed(4, async |seed| {
+    for_each_seed(seeds_to_run(4), async |seed| {
         let conditions = Conditions::default().with_rate(50_000);
         let mut cluster = start(ClusterBuilder::new(seed, 4).conditions(conditions)).await;
         cluster.isolate(3);

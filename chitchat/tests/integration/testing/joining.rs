@@ -6,8 +6,7 @@ use std::time::Duration;
 use chitchat::testing::{Cluster, ClusterBuilder, for_each_seed};
 use chitchat::transport::memory::Conditions;
 use chitchat::{ChitchatConfigBuilder, ClusterStateSnapshot, Limits, Notice, OperatorNotice};
-
-use crate::sweeps::seeds_to_run;
+use chitchat_test_support::size::seeds_to_run;
 
 /// A running cluster of eight nodes with 5,000 keys together.
 async fn cluster(seed: u64) -> Cluster {
@@ -83,7 +82,7 @@ fn a_node_that_has_joined_has_every_node_and_key_that_the_seed_had() {
 
 #[test]
 fn a_node_joins_while_the_others_write() {
-    for_each_seed(5, async |seed| {
+    for_each_seed(seeds_to_run(5), async |seed| {
         let mut cluster = cluster(seed).await;
         for index in 0..8 {
             let node = cluster.node(index).clone();
@@ -104,7 +103,7 @@ fn a_node_joins_while_the_others_write() {
 
 #[test]
 fn nodes_that_start_together_in_a_running_cluster_all_have_its_keys_when_they_have_joined() {
-    for_each_seed(5, async |seed| {
+    for_each_seed(seeds_to_run(5), async |seed| {
         let mut cluster = cluster(seed).await;
         let before = cluster.node(0).snapshot();
         let mut newcomers = Vec::new();
@@ -142,7 +141,7 @@ fn a_seed_that_dies_while_a_node_joins_only_delays_it() {
 
 #[test]
 fn a_node_that_only_others_can_reach_joins_without_its_seed() {
-    for_each_seed(5, async |seed| {
+    for_each_seed(seeds_to_run(5), async |seed| {
         let mut cluster = ClusterBuilder::new(seed, 3)
             .configure(|index, node| match index {
                 // Nobody is there.
@@ -158,7 +157,7 @@ fn a_node_that_only_others_can_reach_joins_without_its_seed() {
 
 #[test]
 fn a_log_that_a_node_cannot_take_holds_it_up_for_ten_intervals_at_most() {
-    for_each_seed(3, async |seed| {
+    for_each_seed(seeds_to_run(3), async |seed| {
         let mut cluster = ClusterBuilder::new(seed, 3)
             .configure(|index, node| {
                 let mut limits = Limits::default();
@@ -183,7 +182,7 @@ fn a_log_that_a_node_cannot_take_holds_it_up_for_ten_intervals_at_most() {
 
 #[test]
 fn a_node_that_takes_short_messages_only_has_all_of_a_hundred_when_it_has_joined() {
-    for_each_seed(3, async |seed| {
+    for_each_seed(seeds_to_run(3), async |seed| {
         let mut cluster = ClusterBuilder::new(seed, 100)
             .transport(|_, transport| transport.with_message_lens(1_200, 1_200))
             .start()
@@ -197,7 +196,7 @@ fn a_node_that_takes_short_messages_only_has_all_of_a_hundred_when_it_has_joined
 
 #[test]
 fn a_node_that_is_cut_off_in_its_first_transfer_has_joined_but_is_not_synced() {
-    for_each_seed(3, async |seed| {
+    for_each_seed(seeds_to_run(3), async |seed| {
         let mut cluster = ClusterBuilder::new(seed, 1).start().await;
         assert_eq!(cluster.node(0).synced().await, Ok(()));
         let value = |key: u64| format!("{:x}", key.wrapping_mul(0x9e37_79b9_7f4a_7c15)).repeat(9);
@@ -282,7 +281,7 @@ async fn restart_both_seeds(seed: u64) {
 
 #[test]
 fn nodes_that_are_cut_off_together_while_they_join_do_not_vouch_for_each_other() {
-    for_each_seed(4, async |seed| {
+    for_each_seed(seeds_to_run(4), async |seed| {
         let mut cluster = ClusterBuilder::new(seed, 2).start().await;
         let value = |key: u64| format!("{:x}", key.wrapping_mul(0x9e37_79b9_7f4a_7c15)).repeat(6);
         cluster.node(1).set_many((0..5_000).map(|key| (key.to_string(), value(key)))).unwrap();
@@ -308,7 +307,7 @@ fn nodes_that_are_cut_off_together_while_they_join_do_not_vouch_for_each_other()
 /// No node is left that could vouch for the others.
 #[test]
 fn nodes_whose_cluster_dies_while_they_join_go_on_without_it_after_a_minute() {
-    for_each_seed(2, async |seed| {
+    for_each_seed(seeds_to_run(2), async |seed| {
         let mut cluster = ClusterBuilder::new(seed, 1).start().await;
         let value = |key: u64| format!("{:x}", key.wrapping_mul(0x9e37_79b9_7f4a_7c15)).repeat(6);
         cluster.node(0).set_many((0..5_000).map(|key| (key.to_string(), value(key)))).unwrap();
@@ -326,7 +325,7 @@ fn nodes_whose_cluster_dies_while_they_join_go_on_without_it_after_a_minute() {
 /// A round is over before the turn of its first peer, so that one must not be the dead seed.
 #[test]
 fn a_seed_that_dies_during_the_founding_does_not_keep_a_distant_node_from_asking_others() {
-    for_each_seed(4, async |seed| {
+    for_each_seed(seeds_to_run(4), async |seed| {
         let latency = Duration::from_millis(250);
         let mut cluster = ClusterBuilder::new(seed, 2)
             .conditions(Conditions::default().with_latency(latency..=latency))
@@ -383,7 +382,7 @@ fn a_seed_that_has_founded_a_second_cluster_does_not_make_a_node_synced() {
 
 #[test]
 fn a_stale_seed_address_delays_no_join_and_the_sync_only_for_six_intervals() {
-    for_each_seed(3, async |seed| {
+    for_each_seed(seeds_to_run(3), async |seed| {
         let seeds = ["10.0.0.1:7280", "10.0.0.99:7280"];
         let builder = ClusterBuilder::new(seed, 3).configure(move |_, node| node.seeds(seeds));
         let mut cluster = builder.conditions(silent_network()).start().await;
@@ -399,7 +398,7 @@ fn a_stale_seed_address_delays_no_join_and_the_sync_only_for_six_intervals() {
 
 #[test]
 fn a_dead_member_delays_a_node_only_as_its_seed_and_for_six_intervals() {
-    for_each_seed(6, async |seed| {
+    for_each_seed(seeds_to_run(6), async |seed| {
         let mut cluster = ClusterBuilder::new(seed, 5).conditions(silent_network()).start().await;
         cluster.run_rounds(20).await;
         for (dead, rounds) in [(4, 2), (2, 8)] {
@@ -436,7 +435,7 @@ fn a_node_that_is_paused_while_it_joins_is_synced_only_with_the_nodes_that_have_
 
 #[test]
 fn a_node_that_restarts_and_dies_before_its_keys_have_arrived_is_named() {
-    for_each_seed(2, async |seed| {
+    for_each_seed(seeds_to_run(2), async |seed| {
         let value = |key: u64| format!("{:x}", key.wrapping_mul(0x9e37_79b9_7f4a_7c15)).repeat(6);
         let builder = ClusterBuilder::new(seed, 3).configure(move |index, node| {
             let keys = if index == 2 { 0..5_000 } else { 0..0 };

@@ -6,9 +6,8 @@ use std::time::Duration;
 use chitchat::testing::{Cluster, ClusterBuilder, for_each_seed};
 use chitchat::transport::memory::Conditions;
 use chitchat::{LeaveOutcome, NodeStatus};
+use chitchat_test_support::size::{quick_or_full, seeds_to_run};
 use futures_util::future::join_all;
-
-use crate::sweeps::seeds_to_run;
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -72,7 +71,7 @@ fn nodes_that_leave_at_the_same_moment_lose_no_write() {
 /// The first ones are confirmed by nodes that leave a moment later.
 #[test]
 fn three_of_thirty_nodes_stay_and_see_all_others_as_left() {
-    for_each_seed(6, async |seed| {
+    for_each_seed(seeds_to_run(6), async |seed| {
         let mut cluster = cluster(seed, 30, 1..3).await;
         // Without a new write, a leave takes a single round trip.
         for node in 3..30 {
@@ -85,7 +84,7 @@ fn three_of_thirty_nodes_stay_and_see_all_others_as_left() {
 
 #[test]
 fn a_leave_takes_the_time_that_a_long_link_needs() {
-    for_each_seed(seeds_to_run(10), async |seed| {
+    for_each_seed(quick_or_full(2, 10), async |seed| {
         scale_in(cluster(seed, 2, 200..200).await, 1, &long_value(50_000), Duration::ZERO).await;
         scale_in(cluster(seed, 2, 300..300).await, 1, "word", Duration::ZERO).await;
     });
@@ -93,7 +92,7 @@ fn a_leave_takes_the_time_that_a_long_link_needs() {
 
 #[test]
 fn a_lone_leave_takes_one_round_trip() {
-    for_each_seed(5, async |seed| {
+    for_each_seed(seeds_to_run(5), async |seed| {
         let cluster = cluster(seed * 2, 10, 2..2).await;
         let begin = cluster.elapsed();
         let outcome = cluster.node(9).leave().await.unwrap();
@@ -104,7 +103,7 @@ fn a_lone_leave_takes_one_round_trip() {
 
 #[test]
 fn when_all_nodes_leave_each_is_soon_done_and_none_claims_a_confirmation() {
-    for_each_seed(6, async |seed| {
+    for_each_seed(quick_or_full(2, 6), async |seed| {
         let cluster = cluster(seed, [3, 10, 20][seed as usize % 3], 1..3).await;
         let begin = cluster.elapsed();
         let outcomes = leave(&cluster, 0..cluster.len(), "word", Duration::ZERO).await;
@@ -115,7 +114,7 @@ fn when_all_nodes_leave_each_is_soon_done_and_none_claims_a_confirmation() {
 
 #[test]
 fn a_node_that_takes_all_peers_for_dead_still_tries_them() {
-    for_each_seed(4, async |seed| {
+    for_each_seed(quick_or_full(2, 4), async |seed| {
         let mut cluster = cluster(seed, 3, 1..3).await;
         cluster.isolate(2);
         cluster.until_live(2, &[2]).await;
@@ -138,7 +137,7 @@ fn a_write_that_must_be_pulled_does_not_hold_up_a_leave() {
 
 #[test]
 fn a_node_that_leaves_right_after_its_start_hands_its_writes_to_a_seed() {
-    for_each_seed(seeds_to_run(12), async |seed| {
+    for_each_seed(quick_or_full(3, 12), async |seed| {
         let latency = if seed % 4 < 2 { 1..3 } else { 200..300 };
         let mut cluster = cluster(seed, 3, latency).await;
         cluster.add_node().await;

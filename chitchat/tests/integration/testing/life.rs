@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use chitchat::testing::{Cluster, ClusterBuilder, Generation, Occurrence, for_each_seed};
 use chitchat::{Event, LeaveOutcome, NodeStatus};
-
-use crate::sweeps::seeds_to_run;
+use chitchat_test_support::size::seeds_to_run;
 
 async fn converged(seed: u64, nodes: usize) -> Cluster {
     let mut cluster = ClusterBuilder::new(seed, nodes).start().await;
@@ -100,7 +99,7 @@ fn a_crash_is_without_a_goodbye_and_a_leave_with_one() {
 
 #[test]
 fn a_node_returns_with_any_generation() {
-    for_each_seed(5, async |seed| {
+    for_each_seed(seeds_to_run(5), async |seed| {
         let mut cluster = converged(seed, 4).await;
         for generation in [
             Generation::Next,
@@ -172,7 +171,7 @@ fn a_short_pause_goes_unnoticed() {
 
 #[test]
 fn a_cluster_grows_and_everything_can_be_configured() {
-    for_each_seed(3, async |seed| {
+    for_each_seed(seeds_to_run(3), async |seed| {
         let mut cluster = ClusterBuilder::new(seed, 2)
             .configure(|index, node| {
                 node.local()

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use chitchat::testing::{Cluster, ClusterBuilder, for_each_seed};
 use chitchat::transport::memory::Conditions;
-
-use crate::sweeps::seeds_to_run;
+use chitchat_test_support::size::seeds_to_run;
 
 async fn converged(seed: u64, nodes: usize) -> Cluster {
     let mut cluster = ClusterBuilder::new(seed, nodes).start().await;
@@ -32,7 +31,7 @@ fn a_partition_makes_two_clusters_until_it_heals() {
 
 #[test]
 fn a_node_can_be_isolated_and_a_link_cut_in_one_direction() {
-    for_each_seed(5, async |seed| {
+    for_each_seed(seeds_to_run(5), async |seed| {
         let mut cluster = converged(seed, 4).await;
         cluster.isolate(2);
         cluster.until_live(2, &[2]).await;
@@ -66,7 +65,7 @@ fn gossip_gets_through_loss_repetition_and_reordering() {
 
 #[test]
 fn one_link_can_be_worse_than_the_others() {
-    for_each_seed(5, async |seed| {
+    for_each_seed(seeds_to_run(5), async |seed| {
         let mut cluster = converged(seed, 3).await;
         let dead = Conditions::default().with_loss(1.0);
         cluster.set_conditions_between(&[0], &[1], Some(dead.clone()));
@@ -85,7 +84,7 @@ fn one_link_can_be_worse_than_the_others() {
 
 #[test]
 fn messages_keep_to_the_limits_of_the_transport() {
-    for_each_seed(3, async |seed| {
+    for_each_seed(seeds_to_run(3), async |seed| {
         let mut cluster = ClusterBuilder::new(seed, 3)
             .transport(|_, transport| transport.with_message_lens(1_100, 1_200))
             .conditions(Conditions::default().with_mtu(1_200))
@@ -103,7 +102,7 @@ fn messages_keep_to_the_limits_of_the_transport() {
 
 #[test]
 fn a_large_state_crosses_a_limited_link_once_and_shows_its_progress() {
-    for_each_seed(2, async |seed| {
+    for_each_seed(seeds_to_run(2), async |seed| {
         let mut cluster = converged(seed, 2).await;
         cluster.set_conditions(Conditions::default().with_rate(100_000));
         for key in 0..10_u64 {

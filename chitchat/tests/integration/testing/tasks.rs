@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use chitchat::testing::{Cluster, ClusterBuilder, TestNode, find_failure, for_each_seed};
+use chitchat_test_support::size::seeds_to_run;
 use tokio::time::sleep;
 
 /// Counts its ticks, 100 per second, and its drops.
@@ -42,7 +43,7 @@ fn ticking(node: &TestNode) -> Arc<Ticks> {
 
 #[test]
 fn tasks_run_beside_their_node_stand_still_in_a_pause_and_die_with_a_crash() {
-    for_each_seed(3, async |seed| {
+    for_each_seed(seeds_to_run(3), async |seed| {
         let mut cluster = ClusterBuilder::new(seed, 2).start_with(ticking).await;
         cluster.run_for(Duration::from_secs(1)).await;
         let ticks = Arc::clone(cluster.app(1));
@@ -69,7 +70,7 @@ fn tasks_run_beside_their_node_stand_still_in_a_pause_and_die_with_a_crash() {
 
 #[test]
 fn an_application_that_waits_for_it_stops_before_its_node_leaves() {
-    for_each_seed(3, async |seed| {
+    for_each_seed(seeds_to_run(3), async |seed| {
         let mut cluster = ClusterBuilder::new(seed, 3)
             .start_with(|node| {
                 let (handle, stopping) = (node.handle().clone(), node.stopping());

@@ -22,9 +22,9 @@ mod stage;
 mod troubles;
 mod verdicts;
 
+use chitchat_test_support::size::seeds_to_run;
 use proptest::test_runner::{Config, RngSeed, TestCaseError, TestRunner};
 
-use crate::sweeps::seeds_to_run;
 use excuses::Excuses;
 use schedule::Schedule;
 
