@@ -8,6 +8,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Command;
 
+use chitchat_test_support::process::output;
 use chitchat_test_support::wait::{accept, block_until};
 use serde_json::json;
 
@@ -382,7 +383,7 @@ fn the_socket_has_the_sticky_bit_that_exempts_it_from_cleaning_by_age() {
 #[test]
 #[allow(clippy::print_stdout, reason = "it says what is skipped")]
 fn the_socket_listens_only_after_its_permissions_are_set() {
-    if !Command::new("strace").arg("true").output().is_ok_and(|ended| ended.status.success()) {
+    if !output(Command::new("strace").arg("true")).is_ok_and(|ended| ended.status.success()) {
         return println!("skipped: strace is missing, or may not trace");
     }
     let folder = crate::short_folder();

@@ -2,6 +2,7 @@
 
 use std::process::{Command, Stdio};
 
+use chitchat_test_support::process::output;
 use chitchat_test_support::wait::block_until;
 use rustix::process::{Pid, test_kill_process};
 use serde_json::json;
@@ -63,9 +64,9 @@ fn signals_reach_the_command() {
     let mut hold = Running::start(&mut hold(&agent, "1h", script));
     hold.line();
     // Under `nohup`, every child of the tests ignores SIGHUP, and a shell cannot trap it.
-    let hangs_up = Command::new("sh").args(["-c", "kill -HUP $$"]).status().unwrap();
+    let hangs_up = output(Command::new("sh").args(["-c", "kill -HUP $$"])).unwrap();
     let signals = [("USR1", "usr1\n"), ("HUP", "hup\n")];
-    for (signal, line) in signals.into_iter().take(if hangs_up.success() { 1 } else { 2 }) {
+    for (signal, line) in signals.into_iter().take(if hangs_up.status.success() { 1 } else { 2 }) {
         hold.signal(signal);
         assert_eq!(hold.line(), line);
     }

@@ -7,6 +7,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
 
+use chitchat_test_support::process::output;
 use serde_json::json;
 
 use crate::agent::Agent;
@@ -257,7 +258,7 @@ async fn the_http_address_of_the_manifests_serves_both_families_and_needs_no_ipv
 #[test]
 fn the_unspecified_http_address_serves_ipv4_where_ipv6_sockets_default_to_ipv6_only() {
     let prepare = "ip link set lo up && echo 1 >/proc/sys/net/ipv6/bindv6only";
-    let probe = Command::new("unshare").args(["--net", "sh", "-c", prepare]).output();
+    let probe = output(Command::new("unshare").args(["--net", "sh", "-c", prepare]));
     if !probe.is_ok_and(|probe| probe.status.success()) {
         let _ = writeln!(std::io::stderr(), "skipped: network namespaces cannot be used here");
         return;

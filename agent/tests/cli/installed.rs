@@ -3,6 +3,8 @@
 use std::io::Write as _;
 use std::process::Command;
 
+use chitchat_test_support::process::output;
+
 use crate::process::{Ended, run};
 
 /// Gives a script an empty `/etc` and `/run`, in which the package has been configured.
@@ -20,7 +22,7 @@ const INSTALL: &str = r#"
 "#;
 
 fn after_install(script: &str) -> Option<Ended> {
-    let probe = Command::new("unshare").args(["--mount", "true"]).output();
+    let probe = output(Command::new("unshare").args(["--mount", "true"]));
     if !probe.is_ok_and(|probe| probe.status.success()) {
         let _ = writeln!(std::io::stderr(), "skipped: mount namespaces cannot be used here");
         return None;

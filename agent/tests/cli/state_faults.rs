@@ -7,6 +7,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
 
+use chitchat_test_support::process::output;
 use chitchat_test_support::wait::block_until;
 use serde_json::json;
 
@@ -111,7 +112,8 @@ fn an_agent_on_a_full_disk_runs_and_says_so() {
 
 #[test]
 fn only_the_stored_write_waits_for_a_disk_that_hangs() {
-    if !Command::new("strace").args(["-o/dev/null", "true"]).status().is_ok_and(|it| it.success()) {
+    let probe = output(Command::new("strace").args(["-o/dev/null", "true"]));
+    if !probe.is_ok_and(|probe| probe.status.success()) {
         return println!("skipped: strace is missing or not allowed");
     }
     let (config, state) = (Folder::with("keys.role = 'a'"), crate::short_folder());

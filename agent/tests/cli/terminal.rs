@@ -3,6 +3,8 @@
 use std::io::{PipeWriter, Write as _};
 use std::process::Command;
 
+use chitchat_test_support::process::output;
+
 use crate::agent::Agent;
 use crate::handlers::send;
 use crate::process::Running;
@@ -19,7 +21,7 @@ struct Session {
 impl Session {
     #[allow(clippy::print_stderr, reason = "a skipped test says so")]
     fn start(agent: &Agent, shell_command: &str) -> Option<Session> {
-        if Command::new("script").arg("--version").output().is_err() {
+        if output(Command::new("script").arg("--version")).is_err() {
             eprintln!("skipped: `script` is missing");
             return None;
         }

@@ -14,6 +14,9 @@ const PORTS: Range<u16> = 20_000..30_000;
 const BLOCK_LEN: u16 = 100;
 
 /// A loopback address whose UDP and TCP port no other test gets while this process runs.
+///
+/// A test binary that calls this must start all its processes through [`crate::process`]. Any other
+/// child can briefly inherit the sockets that probe the port, so that the port is still in use.
 #[must_use]
 pub fn reserved_addr() -> SocketAddr {
     static BLOCK: Mutex<Range<u16>> = Mutex::new(0..0);

@@ -7,7 +7,6 @@ use chitchat::transport::Transport;
 use chitchat::udp::PlainUdpTransport;
 use chitchat::{ChitchatHandle, Event};
 use chitchat_test_support::clock::in_virtual_time;
-use chitchat_test_support::ports::reserved_addr;
 use chitchat_tests::net::{LinkProfile, Quic, UdpRelay, Wire};
 use tokio::time::sleep;
 
@@ -20,12 +19,16 @@ async fn nobody_is_marked_dead<T: Transport>(transport: impl Fn(&str) -> T) {
     let link = LinkProfile { delay: Duration::from_millis(50), loss: 0.2, ..Default::default() };
     let (mut relays, mut nodes) = (Vec::new(), Vec::new());
     for (seed, name) in (0..).zip(NAMES) {
-        let addr = reserved_addr();
-        let relay = UdpRelay::new(addr, link, seed).await.unwrap();
-        let config = config(name).listen([addr]).advertise([relay.addr()]).random_seed(seed);
-        relays.push(relay);
+        // The node advertises its relay, so the relay starts first, and gets its target later.
+        let no_target = ([127, 0, 0, 1], 0).into();
+        relays.push(UdpRelay::new(no_target, link, seed).await.unwrap());
+        let relay = relays.last().unwrap();
+
+        let config = config(name).advertise([relay.addr()]).random_seed(seed);
         let config = config.seeds([relays[0].addr()]).gossip_interval(INTERVAL).build().unwrap();
-        nodes.push(chitchat::spawn(config, transport(name)).await.unwrap());
+        let node = chitchat::spawn(config, transport(name)).await.unwrap();
+        relay.set_target(node.local_addrs()[0]);
+        nodes.push(node);
     }
     let sees_all = |node: &ChitchatHandle| node.snapshot().live_nodes().count() == NAMES.len();
     until("all see all", || nodes.iter().all(sees_all)).await;

@@ -115,6 +115,16 @@ pub fn output(command: &mut Command) -> io::Result<Output> {
     Ok(Output { status: process.status(), stdout: stdout?, stderr: stderr? })
 }
 
+/// Like [`output`], but cheaper, for a command that exits immediately and leaves no descendants.
+pub fn unsupervised_output(command: &mut Command) -> io::Result<Output> {
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let child = {
+        let _spawning = SPAWNING.read().expect("not poisoned");
+        command.spawn()?
+    };
+    child.wait_with_output()
+}
+
 fn read_all(mut stream: impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     stream.read_to_end(&mut bytes)?;

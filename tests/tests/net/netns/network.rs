@@ -5,6 +5,8 @@ use std::io::Write;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use chitchat_test_support::process::unsupervised_output;
+
 use crate::node_process::Place;
 
 /// Counts the networks of this process.
@@ -32,9 +34,7 @@ impl Place for Host {
 }
 
 fn run(program: &str, args: &[&str]) -> Result<String, String> {
-    let output = Command::new(program)
-        .args(args)
-        .output()
+    let output = unsupervised_output(Command::new(program).args(args))
         .map_err(|error| format!("{program} cannot be run: {error}"))?;
     if output.status.success() {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
