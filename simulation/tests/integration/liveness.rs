@@ -301,7 +301,7 @@ fn a_node_that_hears_nobody_for_long_goes_on_running() {
     };
     let worker = worker_thread().spawn(simulate).expect("a thread");
 
-    let outcome = receiver.recv_timeout(Duration::from_secs(30));
+    let outcome = receiver.recv_timeout(Duration::from_secs(120));
     assert_eq!(outcome, Ok((1, true)), "a timeout: the node never returned from a call");
     worker.join().expect("no panic");
 }

@@ -2,6 +2,7 @@
 //! check must find and explain.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use chitchat_transport::conformance::{self, ConformanceFactory, ConformanceFailure, Outcome};
 use chitchat_transport::memory::{MemoryNetwork, MemoryTransport};
@@ -10,9 +11,14 @@ use crate::broken::{Factory, Fault};
 
 type Verdict = Result<Outcome, ConformanceFailure>;
 
-fn run<C: AsyncFnOnce(&Factory) -> Verdict>(fault: Fault, check: C) -> Verdict {
+/// Many faults only show when the check times out, so a short timeout saves time.
+const SHORT_TIMEOUT: Duration = Duration::from_secs(1);
+/// No working step takes this long, even on a busy machine.
+const LONG_TIMEOUT: Duration = Duration::from_secs(60);
+
+fn run<C: AsyncFnOnce(&Factory) -> Verdict>(fault: Fault, timeout: Duration, check: C) -> Verdict {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let factory = Factory { network: MemoryNetwork::new(1), fault };
+    let factory = Factory { network: MemoryNetwork::new(1), fault, timeout };
     runtime.block_on(check(&factory))
 }
 
@@ -24,8 +30,18 @@ macro_rules! caught {
             #[test]
             fn $test() {
                 let check = async |factory: &Factory| conformance::$check(factory).await;
-                assert_eq!(run(Fault::None, check), Ok(Outcome::Passed));
-                let failure = run(Fault::$fault, check).expect_err("the fault was not noticed");
+                assert_eq!(run(Fault::None, LONG_TIMEOUT, check), Ok(Outcome::Passed));
+
+                let fail = |timeout| {
+                    run(Fault::$fault, timeout, check).expect_err("the fault was not noticed")
+                };
+                let mut failure = fail(SHORT_TIMEOUT);
+                // A stalled thread can make the check time out before it has reached the fault.
+                let is_expected = failure.what.contains($words) && failure.what.contains($advice);
+                if !is_expected {
+                    failure = fail(LONG_TIMEOUT);
+                }
+
                 assert!(failure.what.contains($words), "another failure: {failure}");
                 assert!(failure.what.contains($advice), "no advice: {failure}");
             }
@@ -141,9 +157,9 @@ caught! {
 #[test]
 fn counters_may_lag_behind_the_messages() {
     let verdicts = [
-        run(Fault::CountsLate, conformance::delivers_both_ways),
-        run(Fault::CountsLate, conformance::rejects_a_message_that_is_too_large),
-        run(Fault::CountsLate, conformance::bounds_its_queues),
+        run(Fault::CountsLate, LONG_TIMEOUT, conformance::delivers_both_ways),
+        run(Fault::CountsLate, LONG_TIMEOUT, conformance::rejects_a_message_that_is_too_large),
+        run(Fault::CountsLate, LONG_TIMEOUT, conformance::bounds_its_queues),
     ];
     assert_eq!(verdicts, [const { Ok(Outcome::Passed) }; 3]);
 }

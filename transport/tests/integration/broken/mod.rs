@@ -60,6 +60,7 @@ pub(crate) enum Fault {
 pub(crate) struct Factory {
     pub(crate) network: MemoryNetwork,
     pub(crate) fault: Fault,
+    pub(crate) timeout: Duration,
 }
 
 impl ConformanceFactory for Factory {
@@ -101,12 +102,8 @@ impl ConformanceFactory for Factory {
         sender.send(&Destination::addr(to), Bytes::copy_from_slice(bytes)).is_ok()
     }
 
-    /// Short, because failures are expected here.
     fn patience(&self) -> Duration {
-        match self.fault {
-            Fault::None | Fault::CountsLate => Duration::from_secs(20),
-            _ => Duration::from_secs(2),
-        }
+        self.timeout
     }
 }
 
@@ -170,8 +167,9 @@ impl BrokenSender {
 
     fn send_to_a_dead_peer(&self) -> Result<(), SendError> {
         match self.fault {
-            // Longer than any check of the suite.
-            Fault::BlocksOnADeadPeer => std::thread::park_timeout(Duration::from_secs(60)),
+            Fault::BlocksOnADeadPeer => loop {
+                std::thread::park();
+            },
             Fault::PanicsOnADeadPeer => panic!("nobody listens there"),
             _ => self.is_dead.store(true, Ordering::SeqCst),
         }
