@@ -13,6 +13,7 @@ use axum::http::Request;
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat::{ChitchatConfig, ChitchatHandle};
 use chitchat_admin::{Access, router_with, serve};
+use chitchat_test_support::wait::soon;
 use http_body_util::BodyExt as _;
 use peak_alloc::PeakAlloc;
 use tokio::io::{AsyncWriteExt, DuplexStream, duplex};
@@ -51,7 +52,7 @@ async fn write(nodes: &[ChitchatHandle], value: String) -> Duration {
     }
     let mut watcher = nodes[0].watcher();
     let all = watcher.wait_for(|seen| seen.nodes().all(|it| it.get("state") == Some(&value)));
-    all.await.expect("the node runs");
+    soon("all values arrive", all).await.expect("the node runs");
     begin.elapsed()
 }
 
@@ -103,7 +104,9 @@ async fn two_hundred_clients_that_never_read_cost_bounded_memory_and_do_not_slow
         nodes.push(spawn(&network, n).await);
     }
     let mut watcher = nodes[0].live_nodes_watcher();
-    watcher.wait_for(|seen| seen.live_nodes().count() == NODES).await.expect("they meet");
+    soon("they meet", watcher.wait_for(|seen| seen.live_nodes().count() == NODES))
+        .await
+        .expect("it runs");
 
     let (sender, receiver) = mpsc::channel(1);
     let app = router_with(nodes[0].clone(), Access::default().show(["state"]));

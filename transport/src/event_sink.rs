@@ -280,6 +280,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use chitchat_test_support::wait::soon;
 
     use super::*;
     use crate::contract::TransportReceiver;
@@ -300,7 +301,7 @@ mod tests {
         let stats = sink.stats();
         assert_eq!((stats.messages_received, stats.bytes_received), (1, 10));
         assert_eq!((stats.dropped_receive_queue_full, stats.receive_queue_bytes), (1, 74));
-        assert!(receiver.recv().await.is_some());
+        assert!(soon("a message", receiver.recv()).await.is_some());
         let share = sink.share_of_inbox(&"peer".into()).unwrap();
         sink.deliver_by(&share, message(20));
         sink.deliver_by(&share, message(20));
@@ -319,8 +320,8 @@ mod tests {
         sink.deliver(message(2));
         assert_eq!(sink.stats().dropped_receive_queue_full, 1, "it came too late");
         drop(share);
-        assert!(receiver.recv().await.is_some());
-        assert!(receiver.recv().await.is_none());
+        assert!(soon("a message", receiver.recv()).await.is_some());
+        assert!(soon("a message", receiver.recv()).await.is_none());
     }
 
     /// That is how macOS reports the full queue of a Unix socket.

@@ -292,6 +292,7 @@ fn cost(inbound: &Inbound) -> usize {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use chitchat_test_support::wait::soon;
 
     use super::*;
     use crate::{InboundMessage, ReplyPath};
@@ -307,7 +308,7 @@ mod tests {
         assert_eq!(sender.push(message(900)), Ok(()));
         assert_eq!(sender.push(message(100)), Err(InboxFull), "too many bytes");
         assert_eq!(sender.push(message(0)), Err(InboxFull), "the overhead counts");
-        assert!(inbox.recv().await.is_some());
+        assert!(soon("a message", inbox.recv()).await.is_some());
         while inbox.try_recv().is_some() {}
         assert_eq!(sender.gauge().queued_bytes(), 0);
         assert_eq!(sender.push(message(0)), Ok(()));
@@ -323,7 +324,7 @@ mod tests {
         assert_eq!(one.push(message(0)), Err(InboxFull));
         assert_eq!(sender.share(&"one".into()).push(message(0)), Err(InboxFull), "the same peer");
         assert_eq!(other.push(message(9_000)), Ok(()));
-        assert!(inbox.recv().await.is_some());
+        assert!(soon("a message", inbox.recv()).await.is_some());
         assert_eq!(one.push(message(0)), Ok(()), "what was read counts no more");
         while inbox.try_recv().is_some() {}
         let taken = (0..40).filter(|_| one.push(message(0)).is_ok()).count();
@@ -340,7 +341,7 @@ mod tests {
         let share = sender.share(&"peer".into());
         assert_eq!(share.push(message(65_507)), Ok(()));
         assert_eq!(sender.push(message(0)), Err(InboxFull), "no more than one");
-        assert!(inbox.recv().await.is_some());
+        assert!(soon("a message", inbox.recv()).await.is_some());
         assert_eq!(sender.push(message(65_507)), Ok(()));
     }
 
@@ -349,8 +350,8 @@ mod tests {
         let (sender, mut inbox) = inbox(InboxLimits::default());
         sender.push(message(1)).unwrap();
         drop(sender);
-        assert!(inbox.recv().await.is_some());
-        assert!(inbox.recv().await.is_none());
+        assert!(soon("a message", inbox.recv()).await.is_some());
+        assert!(soon("a message", inbox.recv()).await.is_none());
     }
 
     #[tokio::test(start_paused = true)]
@@ -376,7 +377,9 @@ mod tests {
         // A time without messages changes nothing.
         busy.push(message(1)).unwrap();
         calm.push(message(2)).unwrap();
-        let Some(Inbound::Message(first)) = inbox.recv().await else { panic!("no message") };
+        let Some(Inbound::Message(first)) = soon("a message", inbox.recv()).await else {
+            panic!("no message")
+        };
         assert_eq!(first.bytes.len(), 2);
     }
 

@@ -3,9 +3,9 @@
 use std::io::{Read as _, Write as _};
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Duration;
 
 use chitchat_test_support::cores::reserve_cpu;
+use chitchat_test_support::wait::block_until;
 use serde_json::{Value, json};
 
 use crate::process::{Running, chitchat};
@@ -80,12 +80,6 @@ fn send(method: &str, url: &str, token: &str, body: &Value) -> String {
     response
 }
 
-fn until(holds: impl Fn() -> bool) {
-    while !holds() {
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
 #[test]
 fn the_check_performs_each_action_and_cleans_up() {
     // All links shake hands concurrently, and no node may be marked dead meanwhile.
@@ -153,7 +147,7 @@ fn a_killed_demo_leaves_nothing_behind_even_if_all_nodes_are_paused() {
     assert!(demo.folder.exists());
     demo.process.kill();
     // The nodes detect it, remove the folder, and exit.
-    until(|| !demo.folder.exists());
+    block_until("the directory is removed", || !demo.folder.exists());
 }
 
 #[test]
@@ -172,7 +166,9 @@ fn routes_check_their_input_and_need_the_token() {
     assert_eq!(demo.call("GET /demo/actions", &Value::Null, 200)["node-5"][0]["action"], "kill");
     let large = write("node-1", "large");
     demo.call("POST /demo/commands", &large, 204);
-    until(|| demo.node(5)["view"]["members"]["node-1"]["keys"][0]["key"] == "large");
+    block_until("the value arrives", || {
+        demo.node(5)["view"]["members"]["node-1"]["keys"][0]["key"] == "large"
+    });
 
     demo.token = "wrong".to_owned();
     let owner = demo.call("GET /v1/nodes/node-1", &Value::Null, 200);
@@ -205,12 +201,12 @@ fn commands_reach_the_nodes_however_long_the_temporary_path_is() {
 
     assert!(run(&mut chitchat(["members", "--socket", socket])).success().contains("node-6"));
     run(&mut chitchat(["set", "shard", "7", "--socket", socket])).success();
-    until(|| {
+    block_until("the key arrives", || {
         let key = &demo.node(3)["view"]["members"]["node-1"]["keys"][0];
         key["key"] == "shard" && key["delay_ms"].is_number()
     });
     run(&mut chitchat(["leave", "--socket", socket])).success();
-    until(|| demo.node(0)["condition"] == "left");
+    block_until("the node has left", || demo.node(0)["condition"] == "left");
 
     demo.process.signal("INT");
     assert_eq!(demo.process.wait(), Some(0));
@@ -234,7 +230,7 @@ fn the_browser_gets_an_address_that_works_once() {
     let demo = Demo::start_with(chitchat(["demo"]).env("PATH", path));
     let token = demo.token.clone();
     let get = |url| send("GET", url, "", &Value::Null);
-    until(|| seen.exists());
+    block_until("the browser starts", || seen.exists());
     let address = std::fs::read_to_string(seen).expect("an address");
     assert!(!address.contains(&token), "{address}");
     let first = get(address.trim());

@@ -7,7 +7,7 @@ use std::time::Duration;
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat::{Event, KeyEvent};
 
-use crate::common::{spawn_at, virtual_node};
+use crate::common::{soon, spawn_at, virtual_node};
 
 const KEYS: usize = 20_000;
 
@@ -36,15 +36,13 @@ async fn readers_get_every_event_in_order_and_let_other_tasks_run() {
         }
     });
     for (expected, _) in entries("1") {
-        assert!(
-            matches!(events.next().await, Some(Ok(Event::KeySet { key, .. })) if *key == expected)
-        );
+        let event = soon("an event arrives", events.next()).await;
+        assert!(matches!(event, Some(Ok(Event::KeySet { key, .. })) if *key == expected));
     }
     assert!(turns.swap(0, Relaxed) > 10);
     for (expected, _) in entries("1") {
-        assert!(
-            matches!(subscription.next().await, Some(KeyEvent::Set { key, .. }) if *key == expected)
-        );
+        let event = soon("an event arrives", subscription.next()).await;
+        assert!(matches!(event, Some(KeyEvent::Set { key, .. }) if *key == expected));
     }
     assert!(turns.load(Relaxed) > 10);
     assert!(matches!(events.try_next(), Some(Ok(Event::KeySet { key, .. })) if &*key == "last"));

@@ -133,17 +133,17 @@ async fn death_by(fault: Fault) -> CloseReason {
     assert_eq!(node.delete("k").unwrap_err(), closed);
     assert_eq!(node.node_health("x").unwrap_err(), closed);
     assert_eq!(node.leave().await.unwrap_err(), closed);
-    assert_eq!(node.joined().await.unwrap_err(), closed);
+    assert_eq!(soon("the join finishes", node.joined()).await.unwrap_err(), closed);
     assert_eq!(node.shutdown().await.unwrap_err(), closed);
     assert_eq!(soon("those who wait are told", joining).await.unwrap().unwrap_err(), closed);
-    assert_eq!(watcher.changed().await.unwrap_err(), closed);
+    assert_eq!(soon("the watcher wakes", watcher.changed()).await.unwrap_err(), closed);
     // Earlier events can still be read, then streams end.
-    assert!(matches!(events.next().await, Some(Ok(_))));
-    assert_eq!(events.next().await, None);
-    assert!(subscription.next().await.is_some());
-    assert_eq!(subscription.next().await, None);
-    assert_eq!(node.events().1.next().await, None);
-    assert!(node.notices().next().await.is_none());
+    assert!(matches!(soon("the stream yields", events.next()).await, Some(Ok(_))));
+    assert_eq!(soon("the stream yields", events.next()).await, None);
+    assert!(soon("the stream yields", subscription.next()).await.is_some());
+    assert_eq!(soon("the stream yields", subscription.next()).await, None);
+    assert_eq!(soon("the stream yields", node.events().1.next()).await, None);
+    assert!(soon("the stream yields", node.notices().next()).await.is_none());
     assert_eq!(node.get("k").as_deref(), Some("v"));
     assert!(node.stats().protocol.rounds > 0);
     assert!(format!("{node:?}").contains("closed"));
@@ -198,7 +198,7 @@ async fn dropping_all_handles_ends_the_node_and_frees_its_address() {
     assert!(!clone.is_closed(), "one handle is enough");
     drop(clone);
     assert_eq!(soon("the stream ends", events.next()).await, None);
-    let error = watcher.changed().await.unwrap_err();
+    let error = soon("the watcher wakes", watcher.changed()).await.unwrap_err();
     assert_eq!(error, Error::Closed { reason: CloseReason::HandlesDropped });
     spawn_at(&network, "10.0.0.1", virtual_node("n")).await;
 }

@@ -28,7 +28,7 @@ async fn a_node_started_a_minute_before_its_seed_joins_within_five_rounds_of_its
         assert_eq!(live(&node.snapshot()), 4, "{:?}", node.id());
     }
     for node in &early {
-        let report = node.joined().await.unwrap();
+        let report = soon("the join finishes", node.joined()).await.unwrap();
         assert_eq!(report.responding_seeds, ["10.0.0.9:7280".parse().unwrap()]);
     }
 }

@@ -185,16 +185,19 @@ async fn a_slow_reader_learns_how_many_events_it_missed_and_delays_nobody() {
     for n in 0..1_000 {
         node.set("k", n.to_string()).unwrap();
     }
-    let lagged = slow.next().await.unwrap().unwrap_err();
+    let lagged = soon("the stream yields", slow.next()).await.unwrap().unwrap_err();
     assert_eq!(lagged.missed, 900);
     for n in 900..1_000 {
-        let Some(Ok(Event::KeySet { value, .. })) = slow.next().await else { panic!() };
+        let Some(Ok(Event::KeySet { value, .. })) = soon("the stream yields", slow.next()).await
+        else {
+            panic!()
+        };
         assert_eq!(&*value, n.to_string());
     }
     assert_eq!(slow.try_next(), None);
     assert_eq!(node.stats().missed_by_readers, 900);
     node.shutdown().await.unwrap();
-    assert_eq!(slow.next().await, None);
+    assert_eq!(soon("the stream yields", slow.next()).await, None);
 }
 
 #[tokio::test(start_paused = true)]
@@ -208,7 +211,10 @@ async fn a_slow_reader_of_a_prefix_gets_the_last_of_each_key_and_misses_none() {
     }
     node.delete("k/0").unwrap();
     for n in 9_001..10_000 {
-        let Some(KeyEvent::Set { key, value, .. }) = slow.next().await else { panic!() };
+        let Some(KeyEvent::Set { key, value, .. }) = soon("the stream yields", slow.next()).await
+        else {
+            panic!()
+        };
         assert_eq!((&*key, &*value), (&*format!("k/{}", n % 1_000), &*n.to_string()));
     }
     assert!(matches!(slow.try_next(), Some(KeyEvent::Deleted { key, .. }) if &*key == "k/0"));
@@ -296,7 +302,7 @@ async fn changes_of_one_node_come_in_the_order_of_its_writes() {
     };
     for expected in ["z", "c", "m", "a"] {
         assert_eq!(&*name(soon("the next change", keys.next()).await.unwrap()), expected);
-        let event = events.next().await.unwrap().unwrap();
+        let event = soon("the stream yields", events.next()).await.unwrap().unwrap();
         let (Event::KeySet { key, .. } | Event::KeyDeleted { key, .. }) = event else { panic!() };
         assert_eq!(&*key, expected);
     }
@@ -310,7 +316,7 @@ async fn a_watcher_sees_any_change_and_skips_those_between() {
     let quiet = tokio::time::timeout(Duration::from_secs(60), watcher.changed()).await;
     assert!(quiet.is_err(), "nothing has changed");
     let waiting = tokio::spawn(async move {
-        let snapshot = watcher.changed().await.unwrap();
+        let snapshot = soon("the watcher wakes", watcher.changed()).await.unwrap();
         (watcher, snapshot.self_state().unwrap().get("k").map(str::to_owned))
     });
     tokio::task::yield_now().await;
@@ -379,7 +385,7 @@ async fn a_subscription_has_the_keys_of_nodes_that_join_expire_and_are_removed()
         KeyEvent::Deleted { owner, key } => format!("{} -{key}", owner.node_id),
         other => panic!("{other:?}"),
     };
-    assert_eq!(brief(roles.next().await.unwrap()), "a role/own=x");
+    assert_eq!(brief(soon("the stream yields", roles.next()).await.unwrap()), "a role/own=x");
     assert_eq!(roles.try_next(), None);
 
     let b = virtual_node("b")

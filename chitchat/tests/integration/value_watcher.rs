@@ -22,7 +22,8 @@ async fn it_wakes_for_the_keys_and_deaths_that_change_its_value_and_for_nothing_
     peer.set("ready", "").unwrap();
     assert_eq!(soon("b is ready", ready.changed()).await.unwrap(), ["b"]);
     node.set("ready", "").unwrap();
-    assert_eq!(ready.wait_for(|ready| ready.len() == 2).await.unwrap(), ["a", "b"]);
+    let both = soon("both are ready", ready.wait_for(|ready| ready.len() == 2)).await;
+    assert_eq!(both.unwrap(), ["a", "b"]);
     peer.shutdown().await.unwrap();
     assert_eq!(soon("b is dead", ready.next()).await.unwrap(), ["a".to_owned()]);
     drop(node);

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use chitchat_compat::transport::{ChannelTransport, TransportExt};
 use chitchat_compat::{Chitchat, ClusterStateSnapshot};
+use chitchat_test_support::wait::soon;
 use tokio::time::{sleep, timeout};
 
 use crate::common::{GRACE_PERIOD, INTERVAL, config, pair, start, until, value};
@@ -94,7 +95,7 @@ async fn the_watcher_wakes_for_keys_and_deaths_and_applies_the_predicate() {
     until(&node, "the peer is live", |view| view.live_nodes().count() == 2).await;
     let mut watcher = node.with_chitchat(|view| view.live_nodes_watcher()).await;
     sleep(GRACE_PERIOD).await;
-    watcher.changed().await.unwrap();
+    soon("a change", watcher.changed()).await.unwrap();
     assert!(watcher.borrow().is_empty());
     assert!(timeout(GRACE_PERIOD, watcher.changed()).await.is_err(), "heartbeats do not wake it");
     for text in ["soon", "now"] {

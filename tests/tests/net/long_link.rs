@@ -12,6 +12,7 @@ use chitchat::transport::{
 };
 use chitchat::{ChitchatConfig, ChitchatHandle};
 use chitchat_simulation::text_of;
+use chitchat_test_support::wait::soon;
 use chitchat_tests::net::{LinkProfile, UdpRelay};
 use tokio::time::{Instant, sleep};
 
@@ -72,7 +73,8 @@ async fn download(link: LinkProfile, values: usize) -> Duration {
         while sent < count && sender.send(&to, message.clone()).is_ok() {
             sent += 1;
         }
-        arrived += usize::from(matches!(inbox.recv().await, Some(Inbound::Message(_))));
+        let inbound = soon("a message", inbox.recv()).await;
+        arrived += usize::from(matches!(inbound, Some(Inbound::Message(_))));
     }
     begin.elapsed()
 }

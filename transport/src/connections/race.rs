@@ -65,6 +65,7 @@ where
 mod tests {
     use std::future::pending;
 
+    use chitchat_test_support::wait::soon;
     use tokio::time::Instant;
 
     use super::*;
@@ -82,7 +83,8 @@ mod tests {
         let attempt = |addr: SocketAddr| async move {
             if addr.is_ipv6() { pending::<Result<SocketAddr, ()>>().await } else { Ok(addr) }
         };
-        let reached = race(addrs(&[V6, V4]), None, attempt, |addr, ()| panic!("{addr}")).await;
+        let racing = race(addrs(&[V6, V4]), None, attempt, |addr, ()| panic!("{addr}"));
+        let reached = soon("the result of the race", racing).await;
         assert_eq!(reached, Some(V4.parse().unwrap()));
         assert_eq!(start.elapsed(), ATTEMPT_DELAY);
     }
@@ -92,7 +94,8 @@ mod tests {
         let start = Instant::now();
         let mut told = Vec::new();
         let attempt = |_| async { Err::<(), ()>(()) };
-        let reached = race(addrs(&[V6, V4]), None, attempt, |addr, ()| told.push(addr)).await;
+        let racing = race(addrs(&[V6, V4]), None, attempt, |addr, ()| told.push(addr));
+        let reached = soon("the result of the race", racing).await;
         assert_eq!(reached, None);
         assert_eq!(told, addrs(&[V6, V4]));
         assert_eq!(start.elapsed(), Duration::ZERO);
@@ -105,7 +108,8 @@ mod tests {
             sleep(Duration::from_millis(takes)).await;
             Ok::<_, ()>(addr)
         };
-        let reached = race(addrs(&[V6, V4]), None, attempt, |addr, ()| panic!("{addr}")).await;
+        let racing = race(addrs(&[V6, V4]), None, attempt, |addr, ()| panic!("{addr}"));
+        let reached = soon("the result of the race", racing).await;
         assert_eq!(reached, Some(V6.parse().unwrap()));
     }
 }

@@ -2,6 +2,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chitchat_test_support::wait::soon;
 use tokio::time::{sleep, timeout};
 
 use super::*;
@@ -95,7 +96,7 @@ async fn constant_latency_keeps_the_order_and_takes_its_time() {
         a.send(&to(&b), number(n)).unwrap();
     }
     assert!(b_in.try_recv().is_none());
-    assert!(b_in.recv().await.is_some());
+    assert!(soon("a message", b_in.recv()).await.is_some());
     assert_eq!(start.elapsed(), latency, "virtual time");
     assert_eq!(drain(&mut b_in).await, (1..10).collect::<Vec<_>>());
 }
@@ -110,7 +111,7 @@ async fn a_block_works_one_way_and_a_partition_both_ways_until_healed() {
     assert_eq!((drain(&mut a_in).await, drain(&mut b_in).await), (vec![2], vec![]));
     network.partition(&a.network_addrs(), &b.network_addrs());
     b.send(&to(&a), number(3)).unwrap();
-    assert_eq!(drain(&mut a_in).await, []);
+    assert_eq!(drain(&mut a_in).await, [0_u32; 0]);
     assert_eq!(network.stats().dropped_partition, 2);
     network.heal();
     a.send(&to(&b), number(4)).unwrap();
@@ -142,7 +143,7 @@ async fn the_other_family_is_used_when_one_is_cut() {
     assert_eq!(b.local_addrs(), listen.map(|addr| addr.parse().unwrap()));
     network.partition(&a.network_addrs()[..1], &b.network_addrs()[..1]);
     a.send(&to(&b), number(1)).unwrap();
-    let Some(Inbound::Message(message)) = b_in.recv().await else { panic!() };
+    let Some(Inbound::Message(message)) = soon("a message", b_in.recv()).await else { panic!() };
     assert_eq!(message.from.remote(), a.network_addrs()[1]);
 }
 
@@ -161,7 +162,9 @@ async fn nobody_listening_is_reported_with_the_node_that_was_meant() {
     let (a, mut a_in) = node(&network).await;
     let dead = "127.0.0.1:9".parse().unwrap();
     a.send(&Destination::node("gone", [dead]), number(1)).unwrap();
-    let Some(Inbound::Report(Report::Unreachable { node_id, addr, .. })) = a_in.recv().await else {
+    let Some(Inbound::Report(Report::Unreachable { node_id, addr, .. })) =
+        soon("a message", a_in.recv()).await
+    else {
         panic!()
     };
     assert_eq!((node_id.as_deref(), addr), (Some("gone"), dead));

@@ -4,6 +4,7 @@ use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use chitchat_admin::api::{Broadcast, BroadcastSent};
 use chitchat_admin::{Access, control_router, router, router_with};
+use chitchat_test_support::wait::soon;
 use futures_util::StreamExt;
 use tower::ServiceExt;
 
@@ -21,7 +22,7 @@ async fn a_broadcast_reaches_a_client_of_another_node_in_both_forms() {
         let request = Request::get("/v1/broadcasts/a%2Fb").header("accept", accept);
         let response = app.clone().oneshot(request.body(Body::empty()).expect("a request")).await;
         let mut body = response.expect("a response").into_body().into_data_stream();
-        let line = body.next().await.expect("an event").expect("bytes");
+        let line = soon("the next item", body.next()).await.expect("an event").expect("bytes");
         let json = line.strip_prefix(prefix.as_bytes()).expect("the prefix");
         let Broadcast { topic, text, node_id, id, relay, time_left_ms, .. } =
             serde_json::from_slice(json).expect("JSON");
@@ -64,7 +65,7 @@ async fn a_client_can_ask_for_new_broadcasts_only() {
     a.broadcast("t", "new", ttl).expect("sent");
     tokio::time::sleep(ttl / 2).await;
     let mut body = response.expect("a response").into_body().into_data_stream();
-    let line = body.next().await.expect("an event").expect("bytes");
+    let line = soon("the next item", body.next()).await.expect("an event").expect("bytes");
     let Broadcast { text, age_ms, late, missed, .. } = serde_json::from_slice(&line).expect("JSON");
     assert_eq!((&*text, age_ms, late, missed), ("new", 30_000, false, 0));
 }

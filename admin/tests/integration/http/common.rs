@@ -5,6 +5,7 @@ use axum::body::{Body, to_bytes};
 use axum::http::{Request, StatusCode};
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat::{ChitchatConfig, ChitchatHandle};
+use chitchat_test_support::wait::soon;
 use serde::de::DeserializeOwned;
 use tower::ServiceExt;
 
@@ -33,9 +34,13 @@ pub(crate) async fn cluster() -> [ChitchatHandle; 2] {
     let b = spawn(&network, "10.0.0.2", "b", &[("role", "searcher")]).await;
     let c = spawn(&network, "10.0.0.3", "c", &[("role", "indexer")]).await;
     let mut watcher = a.live_nodes_watcher();
-    watcher.wait_for(|seen| seen.live_nodes().count() == 3).await.expect("they meet");
+    soon("they meet", watcher.wait_for(|seen| seen.live_nodes().count() == 3))
+        .await
+        .expect("it runs");
     c.shutdown().await.expect("c stops");
-    watcher.wait_for(|seen| seen.dead_nodes().count() == 1).await.expect("c is dead");
+    soon("c is dead", watcher.wait_for(|seen| seen.dead_nodes().count() == 1))
+        .await
+        .expect("it runs");
     [a, b]
 }
 

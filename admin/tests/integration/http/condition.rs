@@ -8,6 +8,7 @@ use chitchat::transport::memory::{Conditions, MemoryNetwork};
 use chitchat::{ChitchatConfig, ChitchatConfigBuilder, ChitchatHandle, Limits, NodeStatus};
 use chitchat_admin::api::{NodeCondition, ProblemKind, WriteResult};
 use chitchat_admin::{Access, Admin};
+use chitchat_test_support::wait::soon;
 use tokio::time::{advance, sleep};
 
 use crate::http::common::{ask, get, spawn};
@@ -66,7 +67,7 @@ async fn a_node_that_peers_reject_is_not_ready_however_long_it_waits() {
     let config = config.limits(limits).build().expect("a configuration");
     let seed = chitchat::spawn(config, network.transport()).await.expect("the node starts");
     let member = spawn(&network, "10.0.0.3", "c", &[]).await;
-    seed.watcher().wait_for(|seen| seen.len() == 2).await.expect("it runs");
+    soon("they meet", seed.watcher().wait_for(|seen| seen.len() == 2)).await.expect("it runs");
     let node = second(&network, |it| it).await;
     let app = app(&node);
     sleep(Duration::from_secs(120)).await;
@@ -75,7 +76,7 @@ async fn a_node_that_peers_reject_is_not_ready_however_long_it_waits() {
     // The probe is open to any web page.
     assert!(!ask(&app, "GET", "/ready", "").await.1.contains("max_nodes"));
     member.leave().await.expect("it leaves");
-    node.synced().await.expect("it runs");
+    soon("the node is synced", node.synced()).await.expect("it runs");
     assert_eq!(expect(&app, true, None).await.problems, []);
 }
 
@@ -172,7 +173,7 @@ async fn peers_that_have_left_are_no_problem_and_lost_ones_are_until_their_remov
         let seed = spawn(&network, "10.0.0.1", "a", &[]).await;
         let node = second(&network, |builder| builder.dead_node_grace_period(grace_period)).await;
         let app = app(&node);
-        node.synced().await.expect("it runs");
+        soon("the node is synced", node.synced()).await.expect("it runs");
         sleep(Duration::from_secs(5)).await;
         if leaves {
             seed.leave().await.expect("it leaves");
@@ -210,7 +211,9 @@ async fn a_new_node_that_lists_only_dead_members_is_joining_for_as_long_as_peers
     crash_a_member_and_slow_down(&network).await;
     let node = second(&network, |builder| builder).await;
     let app = app(&node);
-    node.watcher().wait_for(|seen| seen.node("c").is_some()).await.expect("it runs");
+    soon("they meet", node.watcher().wait_for(|seen| seen.node("c").is_some()))
+        .await
+        .expect("it runs");
     let condition: NodeCondition = get(&app, "/v1/condition").await;
     assert_eq!(kinds(&condition), serde_json::json!(["joining"]));
     expect(&app, false, None).await;

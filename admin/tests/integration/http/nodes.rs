@@ -6,6 +6,7 @@ use axum::http::{Request, StatusCode};
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat_admin::api::{Node, Nodes, Status};
 use chitchat_admin::{Access, router, router_with};
+use chitchat_test_support::wait::soon;
 use futures_util::TryStreamExt;
 use tower::ServiceExt;
 
@@ -99,7 +100,7 @@ async fn a_large_cluster_is_listed_in_parts() {
         nodes.push(spawn(&network, &format!("10.0.0.{n}"), &format!("node-{n}"), &[]).await);
     }
     let mut watcher = nodes[0].live_nodes_watcher();
-    watcher.wait_for(|seen| seen.len() == NODES).await.expect("they meet");
+    soon("they meet", watcher.wait_for(|seen| seen.len() == NODES)).await.expect("it runs");
     let request = Request::get("/v1/nodes").body(Body::empty()).expect("a request");
     let response = router(nodes[0].clone()).oneshot(request).await.expect("an answer");
     assert_eq!(response.headers()["content-type"], "application/json");

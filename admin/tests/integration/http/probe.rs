@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use chitchat::transport::memory::{Conditions, MemoryNetwork};
 use chitchat_admin::{Access, router, router_with};
+use chitchat_test_support::wait::soon;
 
 use crate::http::common::{ask, cluster, spawn};
 
@@ -17,7 +18,7 @@ async fn a_node_is_ready_when_a_seed_has_replied_and_live_until_it_is_closed() {
     assert_eq!(status("/live").await, StatusCode::OK);
     assert_eq!(status("/ready").await, StatusCode::SERVICE_UNAVAILABLE);
     let seed = spawn(&network, "10.0.0.1", "a", &[]).await;
-    node.joined().await.expect("the seed answers");
+    soon("the join", node.joined()).await.expect("the seed answers");
     assert_eq!(status("/ready").await, StatusCode::OK);
 
     // If others are gone, this node must stay live and ready.
@@ -50,16 +51,19 @@ async fn a_node_that_waits_for_the_state_of_its_cluster_is_not_ready_however_lon
     let _seed = spawn(&network, "10.0.0.1", "a", &[("1", &large), ("2", &large)]).await;
     let node = spawn(&network, "10.0.0.2", "b", &[]).await;
     let app = router(node.clone());
-    while node.health().expect("it runs").is_empty() {
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
+    let first_peer = async {
+        while node.health().expect("it runs").is_empty() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    soon("the first peer", first_peer).await;
     network.set_conditions(Conditions::default().with_loss(1.0));
     tokio::time::sleep(Duration::from_secs(20)).await;
     let (status, body) = ask(&app, "GET", "/ready", "").await;
     assert!(status == StatusCode::SERVICE_UNAVAILABLE && body.contains("state"), "{body}");
     network.set_conditions(Conditions::default());
-    node.watcher().wait_for(|seen| seen.len() == 2).await.expect("it runs");
-    node.joined().await.expect("it runs");
+    soon("they meet", node.watcher().wait_for(|seen| seen.len() == 2)).await.expect("it runs");
+    soon("the join", node.joined()).await.expect("it runs");
     assert_eq!(ask(&app, "GET", "/ready", "").await.0, StatusCode::OK);
     assert!(node.snapshot().node("a").is_some_and(|seed| seed.get("2").is_some()));
 }

@@ -4,6 +4,7 @@ use axum::http::StatusCode;
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat_admin::api::Targets;
 use chitchat_admin::{Access, router, router_with};
+use chitchat_test_support::wait::soon;
 
 use crate::http::common::{ask, cluster, error, get, spawn};
 
@@ -37,10 +38,14 @@ async fn members_with_a_metrics_port_are_targets_even_while_they_are_dead() {
     let c = spawn(&network, "10.0.0.3", "c", &[("metrics-port", "9003")]).await;
     let d = spawn(&network, "10.0.0.4", "d", &[("metrics-port", "9004")]).await;
     let mut watcher = a.live_nodes_watcher();
-    watcher.wait_for(|seen| seen.live_nodes().count() == 4).await.expect("they meet");
+    soon("they meet", watcher.wait_for(|seen| seen.live_nodes().count() == 4))
+        .await
+        .expect("it runs");
     d.leave().await.expect("d leaves");
     c.shutdown().await.expect("c stops");
-    watcher.wait_for(|seen| seen.dead_nodes().count() == 1).await.expect("c is dead");
+    soon("c is dead", watcher.wait_for(|seen| seen.dead_nodes().count() == 1))
+        .await
+        .expect("it runs");
 
     let app = router_with(a.clone(), Access::default().show(["metrics-port", "role"]));
     let list = async |query: &str| {

@@ -12,6 +12,7 @@ use axum::serve::ListenerExt as _;
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat_admin::{control_router, router, serve, serve_on_own_thread};
 use chitchat_test_support::log::Log;
+use chitchat_test_support::wait::soon;
 use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::net::{TcpListener, TcpStream};
@@ -200,7 +201,8 @@ async fn tcp_connections_send_without_delay_and_detect_vanished_clients() {
     let mut client = TcpStream::connect(addr).await.expect("it listens");
     client.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("the request is taken");
     client.read_u8().await.expect("an answer");
-    let socket = accepted.recv().await.expect("a connection").expect("a descriptor");
+    let socket =
+        soon("a connection", accepted.recv()).await.expect("a connection").expect("a descriptor");
     assert!(socket.tcp_nodelay().expect("an option"));
     #[cfg(target_os = "linux")]
     assert!(socket.tcp_user_timeout().expect("an option").is_some());

@@ -6,7 +6,7 @@ use axum::Router;
 use chitchat::transport::memory::{Conditions, MemoryNetwork};
 use chitchat_admin::api::{Node, Transfer};
 use chitchat_admin::router;
-use chitchat_test_support::wait::holds_within;
+use chitchat_test_support::wait::{holds_within, soon};
 
 use crate::http::common::{error, get, spawn};
 
@@ -45,7 +45,7 @@ async fn transfers_of_new_and_known_nodes_are_shown_until_they_end() {
     assert_eq!((&*transfer.owner, transfer.source.as_deref()), ("a", Some("a")));
     assert!(transfer.received_bytes < 500_000 && transfer.total_bytes > 500_000, "{transfer}");
     assert!(error(&app, "GET", "/v1/nodes/a").await.1.contains(&transfer.to_string()));
-    node.joined().await.expect("it runs");
+    soon("the join", node.joined()).await.expect("it runs");
     assert_eq!(get::<Node>(&app, "/v1/nodes/a").await.transfer, None);
 
     write("second");

@@ -12,6 +12,7 @@ use chitchat::tls::{ClusterCa, TlsConfig, TlsMaterial};
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat_admin::api::{Level, Node, Status, WatchEvent};
 use chitchat_admin::{Access, router, router_with};
+use chitchat_test_support::wait::soon;
 use futures_util::StreamExt;
 use tower::ServiceExt;
 
@@ -33,6 +34,11 @@ impl Client {
 
     /// The next event. `None` if the stream has ended.
     async fn next(&mut self) -> Option<WatchEvent> {
+        // An hour of virtual time, because some tests wait for grace periods.
+        tokio::time::timeout(Duration::from_secs(3_600), self.read_event()).await.expect("an event")
+    }
+
+    async fn read_event(&mut self) -> Option<WatchEvent> {
         while self.lines.is_empty() {
             let bytes = self.body.next().await?.expect("the stream is whole");
             let text = String::from_utf8(bytes.into()).expect("text");
@@ -75,7 +81,9 @@ async fn a_watcher_gets_the_present_state_and_then_every_change() {
     let network = MemoryNetwork::new(1);
     let a = spawn(&network, "10.0.0.1", "a", &[("role", "x")]).await;
     let b = spawn(&network, "10.0.0.2", "b", &[]).await;
-    a.live_nodes_watcher().wait_for(|seen| seen.live_nodes().count() == 2).await.expect("met");
+    soon("they meet", a.live_nodes_watcher().wait_for(|seen| seen.live_nodes().count() == 2))
+        .await
+        .expect("it runs");
     let mut client = Client::new(&router_with(a.clone(), Access::full()), "").await;
     let snapshot = client.snapshot().await;
     let [
@@ -138,7 +146,12 @@ async fn long_values_are_not_shown_to_strangers() {
     let mut seen = a.watcher();
     let long = "x".repeat(5_000);
     b.set("role", &long).expect("it is set");
-    seen.wait_for(|seen| seen.node("b").and_then(|b| b.get("role")) == Some(&long)).await.unwrap();
+    soon(
+        "the value arrives",
+        seen.wait_for(|seen| seen.node("b").and_then(|b| b.get("role")) == Some(&long)),
+    )
+    .await
+    .expect("it runs");
     let deleted = WatchEvent::KeyDeleted { node_id: "b".into(), key: "role".into() };
     assert_eq!(client.next().await, Some(deleted));
     let b: Node = get(&strangers, "/v1/nodes/b").await;
@@ -203,7 +216,7 @@ async fn browsers_get_server_sent_events() {
     let response = response.expect("an answer");
     assert_eq!(response.headers()["content-type"], "text/event-stream");
     let mut body = response.into_body().into_data_stream();
-    let first = body.next().await.expect("an event").expect("bytes");
+    let first = soon("the snapshot", body.next()).await.expect("an event").expect("bytes");
     assert!(first.starts_with(b"data: {\"type\":\"snapshot\""), "{first:?}");
     assert!(first.ends_with(b"\n\n"), "{first:?}");
 }
@@ -215,9 +228,13 @@ async fn the_history_has_earlier_events_with_their_reasons() {
     let app = router(a.clone());
     let b = spawn(&network, "10.0.0.2", "b", &[]).await;
     let mut watcher = a.live_nodes_watcher();
-    watcher.wait_for(|seen| seen.live_nodes().count() == 2).await.expect("b joins");
+    soon("b joins", watcher.wait_for(|seen| seen.live_nodes().count() == 2))
+        .await
+        .expect("it runs");
     b.shutdown().await.expect("it stops");
-    watcher.wait_for(|seen| seen.dead_nodes().count() == 1).await.expect("b is dead");
+    soon("b is dead", watcher.wait_for(|seen| seen.dead_nodes().count() == 1))
+        .await
+        .expect("it runs");
     tokio::time::sleep(Duration::from_secs(60)).await;
 
     let mut client = Client::new(&app, "monitor=true").await;
@@ -276,7 +293,9 @@ async fn a_client_that_reads_slowly_keeps_no_old_snapshot() {
         nodes.push(spawn(&network, &format!("10.0.0.{number}"), &number.to_string(), &[]).await);
     }
     let mut watcher = nodes[0].watcher();
-    watcher.wait_for(|seen| seen.live_nodes().count() == 22).await.expect("they meet");
+    soon("they meet", watcher.wait_for(|seen| seen.live_nodes().count() == 22))
+        .await
+        .expect("it runs");
     let app = router_with(nodes[0].clone(), Access::full());
     // One is slow with the first state, the other one with changes.
     for with_changes in [false, true] {

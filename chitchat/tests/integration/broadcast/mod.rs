@@ -16,6 +16,8 @@ use chitchat::testing::{Cluster, ClusterBuilder, TestNode, for_each_seed};
 use chitchat::transport::memory::Conditions;
 use chitchat::{Broadcast, ChitchatHandle};
 
+use crate::common::soon;
+
 const TOPIC: &str = "topic";
 const TTL: Duration = Duration::from_secs(120);
 const PREFIX: &str = "chitchat:broadcast/";
@@ -119,8 +121,8 @@ async fn equal_texts_are_different_broadcasts_and_a_stream_ends_with_its_node() 
     assert_ne!(ids[0], ids[1]);
     node.shutdown().await.unwrap();
     for id in ids {
-        let broadcast = stream.next().await.unwrap();
+        let broadcast = soon("the stream yields", stream.next()).await.unwrap();
         assert_eq!((broadcast.id, broadcast.sender, broadcast.relay), (id, node.id(), None));
     }
-    assert_eq!(stream.next().await, None);
+    assert_eq!(soon("the stream yields", stream.next()).await, None);
 }

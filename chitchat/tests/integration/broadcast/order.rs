@@ -3,6 +3,7 @@
 use chitchat_test_support::size::seeds_to_run;
 
 use super::*;
+use crate::common::soon;
 
 const HOUR_MS: i64 = 3_600_000;
 /// Stamps are hundredths of a second.
@@ -115,7 +116,7 @@ async fn nodes_whose_clocks_are_hours_apart_outrank_each_other_in_turn() {
         }
         for node in [0, 1] {
             restart(&mut cluster, node).await;
-            cluster.node(node).synced().await.unwrap();
+            soon("the node is synced", cluster.node(node).synced()).await.unwrap();
             send_newest(&mut cluster, node, &format!("after the restart of {node}")).await;
         }
     }

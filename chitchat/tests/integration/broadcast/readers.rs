@@ -3,6 +3,7 @@
 use chitchat_test_support::size::seeds_to_run;
 
 use super::*;
+use crate::common::soon;
 
 /// Node 0 sends v1 to v3, and two seconds later node 1 sends v4, which expires first.
 async fn deploy(cluster: &mut Cluster<Inbox>, padding: usize) {
@@ -159,8 +160,8 @@ async fn a_reader_gets_a_new_broadcast_as_soon_as_its_node_has_the_key() {
     let mut keys = cluster.node(4).subscribe(PREFIX);
     let mut stream = cluster.node(4).broadcasts(TOPIC).unwrap();
     cluster.node(0).broadcast(TOPIC, "text", TTL).unwrap();
-    keys.next().await.unwrap();
+    soon("the stream yields", keys.next()).await.unwrap();
     let arrived_at = cluster.elapsed();
-    stream.next().await.unwrap();
+    soon("the stream yields", stream.next()).await.unwrap();
     assert_eq!(cluster.elapsed(), arrived_at);
 }

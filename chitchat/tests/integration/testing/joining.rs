@@ -8,6 +8,8 @@ use chitchat::transport::memory::Conditions;
 use chitchat::{ChitchatConfigBuilder, ClusterStateSnapshot, Limits, Notice, OperatorNotice};
 use chitchat_test_support::size::seeds_to_run;
 
+use crate::common::soon;
+
 /// A running cluster of eight nodes with 5,000 keys together.
 async fn cluster(seed: u64) -> Cluster {
     let mut cluster = ClusterBuilder::new(seed, 8).configure(with_keys).start().await;
@@ -198,16 +200,19 @@ fn a_node_that_takes_short_messages_only_has_all_of_a_hundred_when_it_has_joined
 fn a_node_that_is_cut_off_in_its_first_transfer_has_joined_but_is_not_synced() {
     for_each_seed(seeds_to_run(3), async |seed| {
         let mut cluster = ClusterBuilder::new(seed, 1).start().await;
-        assert_eq!(cluster.node(0).synced().await, Ok(()));
+        assert_eq!(soon("the node is synced", cluster.node(0).synced()).await, Ok(()));
         let value = |key: u64| format!("{:x}", key.wrapping_mul(0x9e37_79b9_7f4a_7c15)).repeat(9);
         cluster.node(0).set_many((0..5_000).map(|key| (key.to_string(), value(key)))).unwrap();
         let latency = Duration::from_millis(50);
         cluster.set_conditions(Conditions::default().with_latency(latency..=latency));
         let newcomer = cluster.add_node().await;
         let node = cluster.node(newcomer).clone();
-        while node.stats().transfers.iter().all(|transfer| transfer.received_bytes < 50_000) {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        let progress = async {
+            while node.stats().transfers.iter().all(|transfer| transfer.received_bytes < 50_000) {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        soon("the transfer is under way", progress).await;
         cluster.isolate(newcomer);
         assert_eq!(joined(&cluster, newcomer).await.len(), 1);
         let minute = Duration::from_secs(60);
@@ -245,7 +250,7 @@ fn a_node_that_is_cut_off_for_long_while_it_joins_is_synced_only_with_every_stat
         assert!(!cluster.node(newcomer).is_synced());
         cluster.heal();
         cluster.until("it is synced", |cluster| cluster.node(newcomer).is_synced()).await;
-        assert_eq!(at_sync.await.expect("no panic"), 5_000);
+        assert_eq!(soon("the node is synced", at_sync).await.expect("no panic"), 5_000);
     });
 }
 
@@ -272,7 +277,7 @@ async fn restart_both_seeds(seed: u64) {
     cluster.restart(1).await;
     let begin = cluster.elapsed();
     let live_at_sync = async |seed: usize| {
-        cluster.node(seed).synced().await.expect("it runs");
+        soon("the node is synced", cluster.node(seed).synced()).await.expect("it runs");
         cluster.live(seed).into_iter().filter(|node| *node >= 2).count()
     };
     assert_eq!(tokio::join!(live_at_sync(0), live_at_sync(1)), (4, 4));
@@ -351,7 +356,7 @@ fn a_seed_that_is_cut_off_from_its_cluster_does_not_make_a_node_synced() {
         cluster.partition(&[0], &[later]);
         cluster.run_rounds(20).await;
         let newcomer = cluster.add_node().await;
-        cluster.node(newcomer).synced().await.expect("it runs");
+        soon("the node is synced", cluster.node(newcomer).synced()).await.expect("it runs");
         let (live, snapshot) = (cluster.live(newcomer), cluster.node(newcomer).snapshot());
         assert!((1..=later).all(|node| live.contains(&node)), "{}", cluster.report());
         assert!(snapshot.node("node-4").unwrap().get("key").is_some(), "{}", cluster.report());
@@ -373,7 +378,7 @@ fn a_seed_that_has_founded_a_second_cluster_does_not_make_a_node_synced() {
         let latency = Duration::from_millis(1)..=Duration::from_millis(1 + seed % 4 * 100);
         let distant = Conditions::default().with_latency(latency);
         cluster.set_conditions_between(&[1, 2, 3, 4], &[newcomer], Some(distant));
-        cluster.node(newcomer).synced().await.expect("it runs");
+        soon("the node is synced", cluster.node(newcomer).synced()).await.expect("it runs");
         let snapshot = cluster.node(newcomer).snapshot();
         let value = snapshot.node("node-4").and_then(|state| state.get("key"));
         assert_eq!(value, Some("value"), "{}", cluster.report());
@@ -391,7 +396,7 @@ fn a_stale_seed_address_delays_no_join_and_the_sync_only_for_six_intervals() {
         let newcomer = cluster.add_node().await;
         joined(&cluster, newcomer).await;
         assert!(cluster.elapsed() - begin < cluster.gossip_interval());
-        cluster.node(newcomer).synced().await.expect("it runs");
+        soon("the node is synced", cluster.node(newcomer).synced()).await.expect("it runs");
         assert!(cluster.elapsed() - begin <= cluster.gossip_interval() * 8);
     });
 }
@@ -405,7 +410,7 @@ fn a_dead_member_delays_a_node_only_as_its_seed_and_for_six_intervals() {
             cluster.crash(dead);
             cluster.run_rounds(20).await;
             let (newcomer, begin) = (cluster.add_node().await, cluster.elapsed());
-            cluster.node(newcomer).synced().await.expect("it runs");
+            soon("the node is synced", cluster.node(newcomer).synced()).await.expect("it runs");
             let took = cluster.elapsed() - begin;
             assert!(took <= cluster.gossip_interval() * rounds, "{dead}: {took:?}");
         }

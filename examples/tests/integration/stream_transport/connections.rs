@@ -166,7 +166,8 @@ async fn the_wrapper_counts_what_is_no_gossip() {
     let ((one, _), (other, mut inbox)) = (open("one").await.unwrap(), open("other").await.unwrap());
     for bytes in [encode_unsupported(1, 2), b"something else".to_vec()] {
         one.send(&Destination::node("other", other.local_addrs()), bytes.clone().into()).unwrap();
-        assert!(matches!(inbox.recv().await, Some(Inbound::Message(it)) if it.bytes == bytes));
+        let inbound = soon("a message", inbox.recv()).await;
+        assert!(matches!(inbound, Some(Inbound::Message(it)) if it.bytes == bytes));
     }
     let counts = tally.counts();
     assert_eq!(counts.sent, [("not a message", 1), ("unsupported", 1)].into());
