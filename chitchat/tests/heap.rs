@@ -9,6 +9,7 @@ use std::time::Duration;
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat::{ChitchatConfig, ChitchatHandle, Limits};
 use chitchat_protocol::{Batch, Config, Draft, LinkLimits, Node, Origin, Timestamp, Writes};
+use chitchat_test_support::text::incompressible;
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 use tokio::time::sleep;
 
@@ -176,7 +177,7 @@ fn after_days_of_churn_the_heap_is_what_it_was_after_the_first() {
                     )
                     .unwrap();
                     // This is pulled, so each day uses the maps of transfers.
-                    node.set("k/long", "v".repeat(20_000)).unwrap();
+                    node.set("k/long", incompressible(20_000)).unwrap();
                     node.set_with_ttl(format!("lease/{number}"), "", INTERVAL * 5).unwrap();
                 }
                 sleep(INTERVAL * 30).await;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use chitchat::transport::memory::{Conditions, MemoryNetwork};
 use chitchat::{Batch, Error, Limits, WriteError};
+use chitchat_test_support::text::incompressible;
 
 use crate::common::{soon, spawn_at, until, value, virtual_node};
 
@@ -47,7 +48,7 @@ async fn a_batch_with_a_rejected_write_changes_nothing() {
     limits.max_bytes_per_node = 10_000;
     let network = MemoryNetwork::new(1);
     let node = spawn_at(&network, "10.0.0.1", virtual_node("a").limits(limits)).await;
-    let large = "v".repeat(6_000);
+    let large = incompressible(6_000);
     node.set("old", &large).unwrap();
     let mut valid = Batch::new();
     valid.delete("old").delete("never set").set("new", "replaced").set("new", &large);

@@ -9,6 +9,7 @@ use chitchat::{
 };
 use chitchat_test_support::detector::detecting_phi;
 use chitchat_test_support::ports::reserved_addr;
+use chitchat_test_support::text::incompressible;
 
 use crate::common::{live, run_in_a_process, soon, until, value};
 
@@ -167,7 +168,7 @@ async fn a_value_beyond_what_a_datagram_holds_is_rejected_with_the_limit() {
     };
     assert!(len >= 70_000 && (60_000..65_507).contains(&limit), "{len} {limit}");
     assert_eq!(node.get("big"), None);
-    node.set("big", "x".repeat(60_000)).unwrap();
+    node.set("big", incompressible(60_000)).unwrap();
     assert_eq!(node.get("big").map(|value| value.len()), Some(60_000));
 }
 

@@ -14,6 +14,7 @@ use chitchat::transport::{
     inbox,
 };
 use chitchat::{ChitchatConfig, ChitchatHandle};
+use chitchat_test_support::text::incompressible;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -128,7 +129,7 @@ async fn value_after_revocation(forwards_credentials: bool) -> Option<String> {
     let reader = start("10.0.0.1", &reader_tls).await;
     let writer = start("10.0.0.2", &revoked.tls_config().unwrap()).await;
     // The `max_message_len` that the manual recommends must carry the largest value.
-    writer.set("key", "x".repeat(1 << 20)).unwrap();
+    writer.set("key", incompressible(1 << 20)).unwrap();
     sleep(Duration::from_secs(10)).await;
     assert_eq!(read(&reader).map(|value| value.len()), Some(1 << 20));
 

@@ -7,4 +7,5 @@ pub mod log;
 pub mod ports;
 pub mod process;
 pub mod size;
+pub mod text;
 pub mod wait;

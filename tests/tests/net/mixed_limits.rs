@@ -7,6 +7,7 @@ use chitchat::transport::Transport;
 use chitchat::udp::{PlainUdpConfig, PlainUdpTransport};
 use chitchat::{ChitchatConfig, ChitchatHandle, Error, WriteError};
 use chitchat_test_support::detector::TOLERANT_PHI;
+use chitchat_test_support::text::incompressible;
 use chitchat_test_support::wait::until;
 
 const KEYS: usize = 300;
@@ -46,7 +47,7 @@ async fn all_have_everything<T: Transport>(
     let one = start("large-1", Some(&middle), large()).await;
     let other = start("large-2", Some(&middle), large()).await;
     let nodes = [&middle, &one, &other];
-    let long = "x".repeat(too_large_for_small);
+    let long = incompressible(too_large_for_small);
     one.set("long", &long).unwrap();
     match middle.set("long", &long) {
         Err(Error::Rejected(WriteError::ValueTooLong { .. })) => {}

@@ -11,6 +11,7 @@ use chitchat::transport::{CredentialsReport, Report};
 use chitchat::udp::PlainUdpTransport;
 use chitchat::{ChitchatConfig, ChitchatHandle, Error, OperatorNotice, SpawnError, WriteError};
 use chitchat_test_support::detector::TOLERANT_PHI;
+use chitchat_test_support::text::incompressible;
 use chitchat_test_support::wait::until;
 use tokio::time::timeout;
 
@@ -41,7 +42,7 @@ async fn a_value_of_a_mebibyte_replicates_over_quic_and_is_rejected_over_udp() {
     let ca = ClusterCa::generate("values").unwrap();
     let writer = spawn(&ca, "writer", &["127.0.0.1:0"], &[]).await;
     let reader = spawn(&ca, "reader", &["127.0.0.1:0"], &addrs(&writer)).await;
-    let value = "x".repeat(1 << 20);
+    let value = incompressible(1 << 20);
     writer.set("large", &value).unwrap();
     writer.set("small", "y").unwrap();
     until("the value", || {

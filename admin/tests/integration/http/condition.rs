@@ -8,6 +8,7 @@ use chitchat::transport::memory::{Conditions, MemoryNetwork};
 use chitchat::{ChitchatConfig, ChitchatConfigBuilder, ChitchatHandle, Limits, NodeStatus};
 use chitchat_admin::api::{NodeCondition, ProblemKind, WriteResult};
 use chitchat_admin::{Access, Admin};
+use chitchat_test_support::text::incompressible;
 use chitchat_test_support::wait::soon;
 use tokio::time::{advance, sleep};
 
@@ -100,7 +101,7 @@ async fn a_state_beyond_a_limit_is_named_and_keeps_no_node_out_of_service() {
         let network = MemoryNetwork::new(1);
         let seed = spawn(&network, "10.0.0.1", "a", &[]).await;
         let keys = (0..100).map(|number| (number.to_string(), "x".repeat(200)));
-        seed.set_many(keys.chain([("long".into(), "x".repeat(40_000))])).expect("they are set");
+        seed.set_many(keys.chain([("long".into(), incompressible(40_000))])).expect("they are set");
         let mut limits = Limits::default();
         lower(&mut limits);
         let app = app(&second(&network, |it| it.limits(limits)).await);

@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use chitchat::transport::memory::{Conditions, MemoryNetwork};
 use chitchat_admin::{Access, router, router_with};
+use chitchat_test_support::text::incompressible;
 use chitchat_test_support::wait::soon;
 
 use crate::http::common::{ask, cluster, spawn};
@@ -47,7 +48,7 @@ async fn a_node_that_waits_for_the_state_of_its_cluster_is_not_ready_however_lon
     let network = MemoryNetwork::new(1);
     let latency = Duration::from_millis(10);
     network.set_conditions(Conditions::default().with_latency(latency..=latency));
-    let large = "x".repeat(20_000);
+    let large = incompressible(20_000);
     let _seed = spawn(&network, "10.0.0.1", "a", &[("1", &large), ("2", &large)]).await;
     let node = spawn(&network, "10.0.0.2", "b", &[]).await;
     let app = router(node.clone());

@@ -12,6 +12,7 @@ use chitchat::tls::{ClusterCa, TlsConfig, TlsMaterial};
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat_admin::api::{Level, Node, Status, WatchEvent};
 use chitchat_admin::{Access, router, router_with};
+use chitchat_test_support::text::incompressible;
 use chitchat_test_support::wait::soon;
 use futures_util::StreamExt;
 use tower::ServiceExt;
@@ -346,6 +347,6 @@ async fn the_snapshot_waits_until_the_node_has_caught_up_unless_the_client_opts_
     }
     let mut client = Client::new(&app, "").await;
     assert!(tokio::time::timeout(Duration::from_secs(600), client.next()).await.is_err());
-    let _seed = spawn(&network, "10.0.0.1", "a", &[("large", &"x".repeat(40_000))]).await;
+    let _seed = spawn(&network, "10.0.0.1", "a", &[("large", &incompressible(40_000))]).await;
     assert_eq!(count(client.snapshot().await), 2);
 }

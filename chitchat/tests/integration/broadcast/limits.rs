@@ -1,6 +1,7 @@
 //! The limits of senders and relays.
 
 use chitchat::{BroadcastError, Error, Limits};
+use chitchat_test_support::text::incompressible;
 
 use super::*;
 
@@ -14,7 +15,7 @@ fn small_cluster(nodes: usize) -> ClusterBuilder {
 #[tokio::test(start_paused = true)]
 async fn what_exceeds_a_limit_is_rejected_and_what_meets_all_is_relayed() {
     let mut cluster = start(ClusterBuilder::new(1, 2)).await;
-    let (topic, text, ttl) = ("t".repeat(255), "x".repeat(32_768), Broadcast::MAX_TTL);
+    let (topic, text, ttl) = ("t".repeat(255), incompressible(32_768), Broadcast::MAX_TTL);
     let rejection = |topic: &str, text: &str, ttl| match cluster.node(0).broadcast(topic, text, ttl)
     {
         Err(Error::Broadcast(error)) => error,

@@ -59,7 +59,7 @@ fn a_message_with_many_states_of_one_log_costs_a_few_checks() {
 fn the_pieces_of_a_large_value_cost_each_reader_one_check() {
     let mut sim = cluster(1, 4);
     let before = checks(&sim);
-    sim.set(0, "large", &"x".repeat(60_000));
+    sim.set(0, "large", &text_of(60_000, 1));
     sim.expect_within(8, "all have the value", Sim::all_equal);
     assert_eq!(checks(&sim) - before, 3);
 }
@@ -95,9 +95,8 @@ fn no_lie_makes_a_node_keep_more_than_the_owner_has() {
 #[test]
 fn no_lie_makes_a_node_fetch_everything_again_and_again() {
     let mut sim = cluster(1, 4);
-    let large = "x".repeat(30_000);
     for number in 0..10 {
-        sim.set(2, &format!("large-{number}"), &format!("{large}{number}"));
+        sim.set(2, &format!("large-{number}"), &text_of(30_000, number));
     }
     sim.expect_within(20, "all have it", Sim::all_equal);
     let mut mallory = mallory(&mut sim);
