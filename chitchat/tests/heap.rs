@@ -9,6 +9,7 @@ use std::time::Duration;
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat::{ChitchatConfig, ChitchatHandle, Limits};
 use chitchat_protocol::{Batch, Config, Draft, LinkLimits, Node, Origin, Timestamp, Writes};
+use chitchat_test_support::size::quick_or_full;
 use chitchat_test_support::text::incompressible;
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 use tokio::time::sleep;
@@ -122,12 +123,13 @@ fn longest_step(keys: usize, reverses: bool) -> usize {
 #[test]
 fn the_work_of_a_step_grows_neither_with_the_state_nor_with_the_parts_that_wait() {
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let factor = quick_or_full(3, 6);
     let small = longest_step(8_000, false);
     for reverses in [false, true] {
-        let large = longest_step(48_000, reverses);
+        let large = longest_step(8_000 * factor, reverses);
         assert!(
             large < 2 * small,
-            "{small} calls of the allocator, and {large} with six times the keys ({reverses})"
+            "{small} calls of the allocator, and {large} with {factor} times the keys ({reverses})"
         );
     }
 }
@@ -165,7 +167,7 @@ fn after_days_of_churn_the_heap_is_what_it_was_after_the_first() {
         let stable = [start(&network, "a", 0, 1).await, start(&network, "b", 1, 2).await];
         let (mut heaps, mut number) = (Vec::with_capacity(3), 2);
         for _ in 0..3 {
-            for _ in 0..40 {
+            for _ in 0..quick_or_full(12, 40) {
                 number += 1;
                 let name =
                     if number % 3 == 0 { "again".to_owned() } else { format!("new-{number}") };
@@ -191,7 +193,7 @@ fn after_days_of_churn_the_heap_is_what_it_was_after_the_first() {
             assert!(stable.iter().all(|node| node.snapshot().len() == 2));
             heaps.push(HEAP.stats().bytes_allocated - HEAP.stats().bytes_deallocated);
         }
-        // Eighty nodes have come and gone since.
+        // Dozens of nodes have come and gone since.
         assert!(heaps[2] < heaps[0] + 4_096, "{heaps:?}");
     });
 }

@@ -6,6 +6,7 @@
 
 use chitchat_fuzz::WITH_TRANSFERS;
 use chitchat_fuzz::replay::lock_heap;
+use chitchat_simulation::quick_or_full;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
@@ -26,7 +27,7 @@ fn config(cases: u32) -> ProptestConfig {
 }
 
 proptest! {
-    #![proptest_config(config(2_048))]
+    #![proptest_config(config(quick_or_full(512, 2_048)))]
 
     #[test]
     fn no_bytes_harm_the_decoder(bytes in input(300)) {
@@ -55,7 +56,7 @@ proptest! {
 
 proptest! {
     // Complete nodes: each case takes minutes of virtual time, and milliseconds of real time.
-    #![proptest_config(config(256))]
+    #![proptest_config(config(quick_or_full(32, 256)))]
 
     #[test]
     fn whatever_happens_to_four_nodes_they_agree_in_the_end(bytes in input(120)) {

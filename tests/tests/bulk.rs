@@ -13,12 +13,12 @@ use chitchat::transport::{
     Destination, Inbound, OpenOptions, SendError, Transport, TransportReceiver, TransportSender,
 };
 use chitchat_test_support::clock::in_virtual_time;
+use chitchat_test_support::size::quick_or_full;
 use chitchat_tests::net::{LinkProfile, Quic, TcpRelay, TlsTcp, UdpRelay, Wire};
 use tokio::time::{Instant, sleep, timeout};
 
 const GUARD: Duration = Duration::from_secs(180);
 const BULK_LEN: usize = 64 << 10;
-const TOTAL: usize = 100_000_000;
 const RATE: u64 = 100_000_000;
 const ONE_WAY: Duration = Duration::from_millis(20);
 /// The buffer of the link: 16 ms, as in a switch. The bulk transfer fills it, and no message can
@@ -73,6 +73,7 @@ async fn a_small_message_overtakes_the_bulk_before_it<W: Wire, R>(
     relay: impl AsyncFnOnce(SocketAddr) -> std::io::Result<(SocketAddr, R)>,
     bound: usize,
 ) {
+    let total: usize = quick_or_full(35_000_000, 100_000_000);
     let ca = ClusterCa::generate("bulk").unwrap();
     let (sender, _keep) = open(&wire, "a", &ca).await;
     let (receiver, mut inbox) = open(&wire, "b", &ca).await;
@@ -86,7 +87,7 @@ async fn a_small_message_overtakes_the_bulk_before_it<W: Wire, R>(
         let (sender, to) = (Arc::clone(&sender), to.clone());
         async move {
             let message = Bytes::from(vec![0; BULK_LEN]);
-            let mut left = TOTAL;
+            let mut left = total;
             while left > 0 {
                 match sender.send(&to, message.clone()) {
                     Ok(()) => left = left.saturating_sub(BULK_LEN),
@@ -112,7 +113,7 @@ async fn a_small_message_overtakes_the_bulk_before_it<W: Wire, R>(
     let mut overtaken = Vec::new();
     let mut delays = Vec::new();
     let all = async {
-        while arrived.load(std::sync::atomic::Ordering::Relaxed) < TOTAL {
+        while arrived.load(std::sync::atomic::Ordering::Relaxed) < total {
             let Some(Inbound::Message(message)) = inbox.recv().await else { continue };
             if message.bytes.len() == BULK_LEN {
                 arrived.fetch_add(BULK_LEN, std::sync::atomic::Ordering::Relaxed);
@@ -138,7 +139,7 @@ async fn a_small_message_overtakes_the_bulk_before_it<W: Wire, R>(
     delays.sort_unstable();
     let at = |share: usize| overtaken.len() * share / 100;
     println!(
-        "{}: small messages during {TOTAL} bytes: {} arrived; delay p50 {:?}, p99 {:?}; bulk that \
+        "{}: small messages during {total} bytes: {} arrived; delay p50 {:?}, p99 {:?}; bulk that \
          arrived meanwhile p50 {}, p99 {} bytes (bound {bound})",
         W::NAME,
         overtaken.len(),
@@ -148,5 +149,8 @@ async fn a_small_message_overtakes_the_bulk_before_it<W: Wire, R>(
         overtaken[at(99)],
     );
     assert!(overtaken.len() > 50, "only {} small messages arrived", overtaken.len());
-    assert!(overtaken[at(99)] <= bound, "p99 {} > {bound}", overtaken[at(99)]);
+    // Either percentile excludes the same number of messages: about four.
+    let percentile = quick_or_full(97, 99);
+    let ahead = overtaken[at(percentile)];
+    assert!(ahead <= bound, "p{percentile} {ahead} > {bound}");
 }

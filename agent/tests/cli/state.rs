@@ -9,6 +9,7 @@ use std::process::Command;
 use std::sync::mpsc;
 use std::time::Duration;
 
+use chitchat_test_support::size::quick_or_full;
 use chitchat_test_support::wait::{BLOCKING_LIMIT, block_until, finishes};
 use serde_json::{Value, json};
 
@@ -88,10 +89,10 @@ fn send(socket: &Path, line: &str, body: &str) -> bool {
 }
 
 #[test]
-fn two_hundred_kills_during_writes_lose_no_acknowledged_key() {
+fn kills_during_writes_lose_no_acknowledged_key() {
     let folder = crate::short_folder();
     let mut acknowledged = BTreeMap::<String, u64>::new();
-    for round in 0..=200 {
+    for round in (0..=200).step_by(quick_or_full(10, 1)) {
         let mut agent = start(folder.path(), &[]);
         let restored = keys(&agent);
         for (key, least) in &acknowledged {
@@ -130,7 +131,7 @@ fn a_kill_leaves_all_or_none_of_several_keys() {
         keys.map(|key| (key, number.to_string())).collect()
     };
     let mut acknowledged = 0;
-    for round in 0..24 {
+    for round in 0..quick_or_full(8, 24) {
         let mut agent = start(folder.path(), &[]);
         let restored = keys(&agent);
         let number = restored["0"].as_str().map_or(0, |it| it.parse().expect("a number"));

@@ -1,5 +1,7 @@
 //! Blocks UDP on the demo's page, alone and together with the other faults.
 
+use chitchat_test_support::size::quick_or_full;
+
 use crate::demo::TOLERATE_STALLS;
 use crate::visit::{ALL, Visit};
 
@@ -69,12 +71,14 @@ async fn a_split_separates_the_sides(visit: &Visit) {
 }
 
 async fn each_fault_of_a_node_is_detected(visit: &Visit) {
-    for [action, note, undo] in [
+    let faults = [
         ["Pause", "dead: silent", "Resume"],
         ["Cut off", "dead: silent", "Connect"],
         ["Kill", "dead", "Restart"],
         ["Leave", "left", "Rejoin"],
-    ] {
+    ];
+    // Detecting silence takes many seconds here, and another test pauses a node over QUIC.
+    for [action, note, undo] in faults.into_iter().skip(quick_or_full(1, 0)) {
         visit.press(action, "node-1").await;
         // Its own card may or may not show a leave before the process exits.
         for peer in &ALL[1..] {

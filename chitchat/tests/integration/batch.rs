@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use chitchat::transport::memory::{Conditions, MemoryNetwork};
 use chitchat::{Batch, Error, Limits, WriteError};
+use chitchat_test_support::size::quick_or_full;
 use chitchat_test_support::text::incompressible;
 
 use crate::common::{soon, spawn_at, until, value, virtual_node};
@@ -19,6 +20,7 @@ async fn a_peer_sees_all_of_a_batch_or_none_of_it() {
     let writer = spawn_at(&network, "10.0.0.1", virtual_node("a")).await;
     let reader =
         spawn_at(&network, "10.0.0.2", virtual_node("b").seeds(writer.local_addrs())).await;
+    let ttl = quick_or_full(3, 60) * MINUTE;
     let mut watcher = reader.watcher();
     for round in 1..=10 {
         // Several messages long.
@@ -26,7 +28,7 @@ async fn a_peer_sees_all_of_a_batch_or_none_of_it() {
         for shard in 0..200 {
             batch.delete(format!("{}/{shard}", round - 1)).set(format!("{round}/{shard}"), "ready");
         }
-        batch.set_with_ttl("round", round.to_string(), 60 * MINUTE);
+        batch.set_with_ttl("round", round.to_string(), ttl);
         assert_eq!(writer.apply_batch(&batch).unwrap(), if round == 1 { 201 } else { 401 });
         let arrived = watcher.wait_for(|snapshot| {
             let Some(state) = snapshot.node("a") else { return false };
@@ -38,7 +40,7 @@ async fn a_peer_sees_all_of_a_batch_or_none_of_it() {
         });
         soon("the batch arrives", arrived).await.unwrap();
     }
-    tokio::time::sleep(60 * MINUTE).await;
+    tokio::time::sleep(ttl).await;
     until(&reader, "the key expires", |snapshot| value(snapshot, "a", "round").is_none()).await;
 }
 

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat::transport::{Destination, OpenOptions, Transport, TransportSender};
 use chitchat_test_support::log::Log;
+use chitchat_test_support::size::quick_or_full;
 use tracing::Level;
 
 use crate::common::{live, spawn_at, until, virtual_node};
@@ -15,7 +16,7 @@ fn record() -> Log {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_is_down_for_an_hour_is_one_warning_per_state_change() {
+async fn a_peer_that_stays_down_is_one_warning_per_state_change() {
     let lines = record();
     let network = MemoryNetwork::new(1);
     let a = spawn_at(&network, "10.0.0.1", virtual_node("a")).await;
@@ -31,7 +32,7 @@ async fn a_peer_that_is_down_for_an_hour_is_one_warning_per_state_change() {
     assert!(joined.iter().all(|(level, _)| *level == Level::INFO), "{joined:#?}");
 
     c.shutdown().await.unwrap();
-    tokio::time::sleep(Duration::from_secs(3_600)).await;
+    tokio::time::sleep(Duration::from_secs(quick_or_full(400, 3_600))).await;
     let down = lines.take();
     let warnings: Vec<_> = down.iter().filter(|(level, _)| *level == Level::WARN).collect();
     assert_eq!(warnings.len(), 2, "one by each of the others: {down:#?}");

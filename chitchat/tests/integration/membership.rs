@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat::{Error, Event, ForgetError, NodeHealth, NodeStatus, OperatorNotice};
+use chitchat_test_support::size::quick_or_full;
 use tokio::time::{Instant, sleep};
 
 use crate::common::{live, soon, spawn_at, until, virtual_node};
@@ -73,7 +74,8 @@ async fn joined_waits_for_a_seed_that_replies() {
         let network = MemoryNetwork::new(1);
         let node = virtual_node("n").seeds([format!("{seed}:7280")]);
         let node = spawn_at(&network, ip, node).await;
-        let waiting = tokio::time::timeout(Duration::from_secs(600), node.joined());
+        let waiting =
+            tokio::time::timeout(Duration::from_secs(quick_or_full(120, 600)), node.joined());
         assert!(waiting.await.is_err(), "and may be given up");
         let _seed = spawn_at(&network, seed, virtual_node("seed")).await;
         soon("joined", node.joined()).await.unwrap();

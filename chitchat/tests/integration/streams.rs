@@ -11,6 +11,7 @@ use chitchat::{
     ChitchatConfig, ClusterStateSnapshot, Event, EventStream, KeyEvent, NodeState, NodeStatus,
     VersionedValue,
 };
+use chitchat_test_support::size::quick_or_full;
 use futures_util::StreamExt as _;
 
 use crate::common::{live, soon, spawn_at, until, virtual_node};
@@ -237,7 +238,7 @@ async fn a_subscription_read_at_any_pace_leads_to_the_state_of_the_snapshot() {
     let paces = [1, 7, 31, 199];
     let mut mirrors = paces.map(|_| (a.subscribe("x/").with_existing(), BTreeMap::new()));
     let mut events = 0;
-    for step in 1_usize..=1_194 {
+    for step in 1_usize..=quick_or_full(398, 1_194) {
         let node = if step % 3 == 0 { &a } else { &others[step % 2] };
         let key = format!("{}/{}", if step % 4 == 0 { "y" } else { "x" }, step % 13);
         match step % 11 {
@@ -280,7 +281,7 @@ async fn a_subscription_read_at_any_pace_leads_to_the_state_of_the_snapshot() {
             assert_eq!(*mirror, keys.collect(), "at step {step}, every {pace} steps");
         }
     }
-    assert!(events > 1_000, "{events}");
+    assert!(events > quick_or_full(300, 1_000), "{events}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,6 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use chitchat_compat::transport::{ChannelTransport, RecvOutcome, SendOutcome, Socket, Transport};
 use chitchat_compat::{ChitchatConfig, ChitchatEnvelope, ChitchatHandle};
+use chitchat_test_support::size::quick_or_full;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::sleep;
@@ -59,9 +60,9 @@ async fn slow_cluster(size: u8) -> Vec<ChitchatHandle> {
 
 #[tokio::test(start_paused = true)]
 async fn nodes_that_write_more_than_their_sockets_carry_stay_alive() {
-    const WRITES: u32 = 400;
+    let writes: u32 = quick_or_full(100, 400);
     let nodes = slow_cluster(8).await;
-    for write in 1..=WRITES {
+    for write in 1..=writes {
         for node in &nodes {
             node.with_chitchat(|view| view.self_node_state().set("load", write)).await;
             let live = node.native().snapshot().live_nodes().count();
@@ -69,7 +70,7 @@ async fn nodes_that_write_more_than_their_sockets_carry_stay_alive() {
         }
         sleep(INTERVAL).await;
     }
-    let last = WRITES.to_string();
+    let last = writes.to_string();
     for owner in &nodes {
         until(&nodes[0], "the last write arrives", |view| {
             value(view, owner, "load") == Some(&last)

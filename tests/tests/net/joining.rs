@@ -7,6 +7,7 @@ use chitchat::transport::Transport;
 use chitchat::udp::PlainUdpTransport;
 use chitchat::{ChitchatConfig, ChitchatHandle};
 use chitchat_test_support::clock::in_virtual_time;
+use chitchat_test_support::size::quick_or_full;
 use tokio::time::timeout;
 
 use crate::secure::stage::{GUARD, identity, until};
@@ -16,10 +17,10 @@ const NODES: usize = 8;
 /// Of all nodes together.
 const KEYS: usize = 5_000;
 
-/// Number of nodes that join, one after the other: 3, or `CHITCHAT_JOINS`.
+/// Number of nodes that join, one after the other. `CHITCHAT_JOINS` overrides it.
 fn joins() -> usize {
     let wanted = std::env::var("CHITCHAT_JOINS").ok();
-    wanted.map_or(3, |wanted| wanted.parse().expect("CHITCHAT_JOINS is a number"))
+    wanted.map_or(quick_or_full(1, 3), |wanted| wanted.parse().expect("CHITCHAT_JOINS is a number"))
 }
 
 /// The nodes of the cluster that are not complete in a node's snapshot.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chitchat_test_support::cores::reserve_cpu;
 use chitchat_test_support::process::output;
+use chitchat_test_support::size::quick_or_full;
 use chitchat_tests::net::{Quic, Session, TlsTcp, Wire};
 use peak_alloc::PeakAlloc;
 
@@ -44,7 +45,7 @@ async fn take_bounded_memory<W: Wire>(wire: W) {
     let mut stage = Stage::in_real_time(wire).await;
     let before = HEAP.current_usage();
     HEAP.reset_peak_usage();
-    for round in 0..3 {
+    for round in 0..quick_or_full(1, 3) {
         let name = format!("mallory-{round}");
         let session =
             stage.wire.dial(stage.addr(), Some(credentials(&stage.ca, &name))).await.unwrap();

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use chitchat_test_support::cores::reserve_cpu;
 use chitchat_test_support::detector::detecting_phi;
 use chitchat_test_support::ports::reserved_addr;
+use chitchat_test_support::size::quick_or_full;
 use chitchat_transport::conformance::host;
 
 use crate::node_process::{Here, Process, Starter, until};
@@ -31,8 +32,8 @@ macro_rules! over_each_transport {
                 }
 
                 #[test]
-                fn fifty_processes_are_one_cluster() {
-                    super::fifty_processes_are_one_cluster($transport);
+                fn many_processes_are_one_cluster() {
+                    super::many_processes_are_one_cluster($transport);
                 }
 
                 #[test]
@@ -232,17 +233,20 @@ fn a_seed_that_is_not_there_is_one_warning_over_tcp() {
     a_seed_that_is_not_there_is_one_warning("tcp");
 }
 
-fn fifty_processes_are_one_cluster(transport: &'static str) {
-    let _cpu = reserve_cpu(150);
+fn many_processes_are_one_cluster(transport: &'static str) {
+    let count = quick_or_full(6, 50);
+    let _cpu = reserve_cpu(3 * count);
     let starter = Starter::new(transport);
-    let names: Vec<String> = (10..60).map(|number| format!("n{number}")).collect();
+    let names: Vec<String> = (10..10 + count).map(|number| format!("n{number}")).collect();
     let names: Vec<&str> = names.iter().map(|name| &**name).collect();
     let nodes = start(&starter, &names, "1000");
     let all: Vec<&Process> = nodes.iter().collect();
     expect_live(&all, &names.join(" "));
-    nodes[49].set("word", "of-the-last-one");
+    let last = &nodes[count - 1];
+    last.set("word", "of-the-last-one");
     until("the word", &all, || {
-        all.iter().all(|node| node.value("n59", "word").as_deref() == Some("of-the-last-one"))
+        all.iter()
+            .all(|node| node.value(&last.node_id, "word").as_deref() == Some("of-the-last-one"))
     });
     // Does not check that nobody was marked dead meanwhile, because 50 processes on few cores may
     // wait for seconds. The simulation checks that.

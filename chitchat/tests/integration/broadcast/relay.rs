@@ -1,6 +1,7 @@
 //! Who relays what, and when.
 
 use chitchat::testing::Generation;
+use chitchat_test_support::size::quick_or_full;
 
 use super::*;
 
@@ -123,7 +124,7 @@ fn check_median_of_relays(seeds: u64, senders: usize) {
 
 #[test]
 fn few_of_fifty_nodes_relay() {
-    check_median_of_relays(1, 3);
+    check_median_of_relays(1, quick_or_full(1, 3));
 }
 
 #[test]

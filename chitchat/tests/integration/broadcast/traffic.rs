@@ -1,5 +1,7 @@
 //! About one node relays, on any link.
 
+use chitchat_test_support::size::quick_or_full;
+
 use super::*;
 
 const NODES: usize = 20;
@@ -38,7 +40,9 @@ fn with_round_trip(millis: u64) -> Conditions {
 fn about_one_node_relays_on_a_long_link() {
     for round_trip in [240, 800] {
         for_each_seed(1, async |seed| {
-            let (relays, ..) = restart_sender(seed, with_round_trip(round_trip), 400, 200).await;
+            let (relays, ..) =
+                restart_sender(seed, with_round_trip(round_trip), quick_or_full(100, 400), 200)
+                    .await;
             assert!(relays <= 2, "{relays} relays at a round trip of {round_trip} ms");
         });
     }
@@ -56,7 +60,7 @@ fn check_traffic(bytes_per_second: u64, count: u64) {
 
 #[test]
 fn a_restart_costs_at_most_twice_the_traffic_of_sending_on_a_slow_link() {
-    check_traffic(125_000, 12);
+    check_traffic(125_000, quick_or_full(4, 12));
 }
 
 #[test]

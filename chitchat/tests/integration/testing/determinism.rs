@@ -10,6 +10,7 @@ use std::time::Duration;
 use chitchat::Event;
 use chitchat::testing::{ClusterBuilder, Generation, TestNode, find_failure};
 use chitchat::transport::memory::Conditions;
+use chitchat_test_support::size::seeds_to_run;
 
 use crate::common::run_in_a_process;
 
@@ -100,7 +101,7 @@ fn assert_same(one: &str, other: &str) {
 
 #[test]
 fn the_same_seed_gives_the_same_run_event_by_event() {
-    for seed in 0..6 {
+    for seed in 0..seeds_to_run(6) {
         assert_same(&record(seed, application), &record(seed, application));
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use chitchat::testing::{Cluster, ClusterBuilder, for_each_seed};
 use chitchat::transport::memory::Conditions;
 use chitchat::{ChitchatConfigBuilder, ClusterStateSnapshot, Limits, Notice, OperatorNotice};
-use chitchat_test_support::size::seeds_to_run;
+use chitchat_test_support::size::{quick_or_full, seeds_to_run};
 
 use crate::common::soon;
 
@@ -183,9 +183,9 @@ fn a_log_that_a_node_cannot_take_holds_it_up_for_ten_intervals_at_most() {
 }
 
 #[test]
-fn a_node_that_takes_short_messages_only_has_all_of_a_hundred_when_it_has_joined() {
+fn a_node_that_takes_short_messages_only_has_a_large_cluster_when_it_has_joined() {
     for_each_seed(seeds_to_run(3), async |seed| {
-        let mut cluster = ClusterBuilder::new(seed, 100)
+        let mut cluster = ClusterBuilder::new(seed, quick_or_full(40, 100))
             .transport(|_, transport| transport.with_message_lens(1_200, 1_200))
             .start()
             .await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chitchat::testing::{Cluster, ClusterBuilder, Generation, Occurrence, for_each_seed};
 use chitchat::{Event, LeaveOutcome, NodeStatus};
-use chitchat_test_support::size::seeds_to_run;
+use chitchat_test_support::size::{quick_or_full, seeds_to_run};
 
 async fn converged(seed: u64, nodes: usize) -> Cluster {
     let mut cluster = ClusterBuilder::new(seed, nodes).start().await;
@@ -131,11 +131,12 @@ fn the_generation_is_the_virtual_wall_clock() {
     for_each_seed(1, async |seed| {
         let mut cluster = converged(seed, 2).await;
         let (before, from) = (cluster.node(1).id().generation_id, cluster.elapsed());
+        let downtime = Duration::from_secs(quick_or_full(90, 600));
         cluster.crash(1);
-        cluster.run_for(Duration::from_secs(600)).await;
+        cluster.run_for(downtime).await;
         cluster.restart(1).await;
         let passed = Duration::from_millis(cluster.node(1).id().generation_id - before);
-        assert!(passed >= Duration::from_secs(600), "{passed:?}");
+        assert!(passed >= downtime, "{passed:?}");
         assert!(passed <= cluster.elapsed() && from < Duration::from_secs(60));
     });
 }

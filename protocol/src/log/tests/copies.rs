@@ -11,6 +11,7 @@ use crate::log::model::{Choices, Size, run};
 use crate::log::{
     DeltaEntry, DeltaOp, DropReason, Head, Lease, LogCopy, LogDelta, SLICE_ENTRIES, Taken,
 };
+use crate::test_size::quick_or_full;
 use crate::time::Timestamp;
 
 struct Random(StdRng);
@@ -55,8 +56,7 @@ impl Every {
 
 fn try_at_random(lies: bool, forks: bool) {
     let schedules = std::env::var("CHITCHAT_SCHEDULES").ok().and_then(|count| count.parse().ok());
-    let runs_all = std::env::var("CHITCHAT_ALL_SEEDS").is_ok_and(|value| value == "1");
-    for seed in 0..schedules.unwrap_or(if runs_all { 1_000 } else { 250 }) {
+    for seed in 0..schedules.unwrap_or(quick_or_full(100, 1_000)) {
         let mut choices = Random(StdRng::seed_from_u64(seed));
         let size = Size {
             copies: choices.0.random_range(2..6),
@@ -89,7 +89,7 @@ fn whatever_histories_an_owner_has_a_copy_is_a_state_of_one_and_all_end_with_the
 
 #[test]
 fn no_schedule_of_a_few_steps_makes_anything_else_of_a_copy() {
-    for (copies, keys, steps) in [(1, 2, 3), (2, 1, 2)] {
+    for (copies, keys, steps) in [(1, 2, quick_or_full(2, 3)), (2, 1, 2)] {
         let size = Size {
             copies,
             keys,
@@ -108,7 +108,7 @@ fn no_schedule_of_a_few_steps_makes_anything_else_of_a_copy() {
                 break;
             }
         }
-        assert!(tried > 1_000, "{tried} schedules");
+        assert!(tried > quick_or_full(100, 1_000), "{tried} schedules");
     }
 }
 

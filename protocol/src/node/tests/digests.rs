@@ -9,6 +9,7 @@ use rand::{RngExt, SeedableRng};
 use super::net::{INTERVAL, Net, Sort, range};
 use crate::digest::{BUCKET, Cell, Digest, Heartbeats, Scope, Versions};
 use crate::id::Incarnation;
+use crate::test_size::quick_or_full;
 
 /// The number of messages of this kind.
 fn count(net: &Net, kind: Sort) -> usize {
@@ -149,7 +150,7 @@ fn what_was_written_spreads_without_being_asked_for_in_full() {
 
 #[test]
 fn in_the_worst_of_times_nobody_hears_of_a_heartbeat_that_was_not() {
-    for seed in 0..12 {
+    for seed in 0..quick_or_full(3, 12) {
         let mut net = Net::with(seed, &[range(1, 2); 6]);
         assert_eq!(disturb(&mut net, seed, 120), 0, "seed {seed}");
         net.expect_within(40, &format!("agreement with seed {seed}"), Net::is_converged);
@@ -159,7 +160,7 @@ fn in_the_worst_of_times_nobody_hears_of_a_heartbeat_that_was_not() {
 #[test]
 fn hashes_that_collide_delay_and_do_no_lasting_harm() {
     // With one bit, half of all comparisons wrongly match.
-    for seed in 100..112 {
+    for seed in 100..quick_or_full(102, 112) {
         let mut net = Net::new(seed, 6);
         net.hash_mask = 1;
         // Nodes start in turn with ids between existing ones, so that positions shift.

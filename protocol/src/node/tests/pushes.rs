@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::test_size::quick_or_full;
+
 use super::net::{INTERVAL, Net, Sent, Sort, range};
 
 /// By then, a push has spread, including the digests that find nodes it has missed.
@@ -98,7 +100,7 @@ fn lost_pushes_are_made_up_for_by_the_list() {
     let lossy = |seed| {
         let mut net = settled(seed, 40);
         net.loss = 0.2;
-        reached_soon(&mut net, 20)
+        reached_soon(&mut net, quick_or_full(5, 20))
     };
     let reached = (0..4).map(lossy).sum::<f64>() / 4.0;
     assert!(reached > 35.0, "{reached} of 40");
@@ -206,7 +208,7 @@ fn a_leave_does_not_cancel_the_push_of_the_last_write() {
 /// Deletions, watermarks and truncation must work the same in pushes and rounds.
 #[test]
 fn storms_end_in_the_same_state_with_pushes() {
-    for seed in 0..20 {
+    for seed in 0..quick_or_full(3, 20) {
         let mut net = settled(100 + seed, 8);
         net.loss = 0.3;
         for number in 0..300_u32 {

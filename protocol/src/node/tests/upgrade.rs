@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::net::{INTERVAL, Net, Sort, range};
 use crate::event::Notice;
+use crate::test_size::quick_or_full;
 use crate::wire::VersionRange;
 
 /// All running nodes write a key, and delete the one from two calls ago.
@@ -54,7 +55,7 @@ fn assert_all_in(net: &mut Net, version: u8) {
 
 #[test]
 fn a_cluster_is_upgraded_node_by_node_without_a_lost_write() {
-    for seed in 0..8 {
+    for seed in 0..quick_or_full(1, 8) {
         let mut net = Net::with(seed, &[range(1, 1); 7]);
         net.loss = 0.05;
         let mut time = 0;

@@ -1,4 +1,4 @@
-//! Replaces leaf certificates and then the CA, while five nodes write constantly.
+//! Replaces leaf certificates and then the CA, while all nodes write constantly.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -8,13 +8,13 @@ use bytes::Bytes;
 use chitchat::tls::{ClusterCa, TlsConfig};
 use chitchat::transport::{Destination, OpenOptions, Transport, TransportSender};
 use chitchat::{ChitchatConfig, ChitchatHandle, Event};
+use chitchat_test_support::size::quick_or_full;
 use chitchat_tests::net::Wire;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::stage::{CLUSTER, material, until};
 
-const NODES: usize = 5;
 /// A writer waits for its readers after this many writes, which bounds the size of the state.
 const BURST: u64 = 50;
 
@@ -47,11 +47,12 @@ async fn has_write(reader: &ChitchatHandle, writer: &ChitchatHandle, number: u64
 }
 
 pub(crate) async fn certificates_and_then_the_ca_are_rotated_under_load<W: Wire>(wire: W) {
+    let nodes = quick_or_full(3, 5);
     let old = ClusterCa::generate(CLUSTER).unwrap();
     let new = ClusterCa::generate(CLUSTER).unwrap();
     let mut members = Vec::new();
     let mut seeds = Vec::new();
-    for index in 0..NODES {
+    for index in 0..nodes {
         let credentials =
             TlsConfig::builder().der(material(&old, &name(index), &[])).build().unwrap();
         let config = ChitchatConfig::builder(CLUSTER, name(index)).listen(["127.0.0.1:0"]);
@@ -63,7 +64,7 @@ pub(crate) async fn certificates_and_then_the_ca_are_rotated_under_load<W: Wire>
         members.push(Member { node, credentials, written: Arc::default() });
     }
     for member in &members {
-        until("all see all", || member.node.snapshot().live_nodes().count() == NODES).await;
+        until("all see all", || member.node.snapshot().live_nodes().count() == nodes).await;
     }
     let failed = Arc::new(Mutex::new(Vec::new()));
     let mut watchers = JoinSet::new();
@@ -92,7 +93,7 @@ pub(crate) async fn certificates_and_then_the_ca_are_rotated_under_load<W: Wire>
                     node.set("count", count.to_string()).unwrap();
                     node.set(format!("key-{count}"), "kept").unwrap();
                     written.store(count, Ordering::SeqCst);
-                    sleep(Duration::from_millis(5)).await;
+                    sleep(Duration::from_millis(quick_or_full(50, 5))).await;
                     if count % BURST == 0 {
                         for reader in &readers {
                             has_write(reader, &node, count).await;
