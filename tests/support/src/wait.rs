@@ -11,8 +11,8 @@ const LIMIT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(5);
 /// The deadline of blocking waits. They are for other processes, which are slower to respond.
 pub const BLOCKING_LIMIT: Duration = Duration::from_secs(120);
-const FIRST_BLOCKING_PAUSE: Duration = Duration::from_micros(200);
-const MAX_BLOCKING_PAUSE: Duration = Duration::from_millis(20);
+const MIN_BLOCKING_PAUSE: Duration = Duration::from_micros(200);
+const MAX_BLOCKING_PAUSE: Duration = Duration::from_millis(100);
 
 /// Waits until a condition holds.
 ///
@@ -105,13 +105,12 @@ pub fn accept(listener: &TcpListener) -> TcpStream {
 #[must_use]
 pub fn holds_eventually(mut holds: impl FnMut() -> bool) -> bool {
     let start = Instant::now();
-    let mut pause = FIRST_BLOCKING_PAUSE;
     while !holds() {
         if start.elapsed() >= BLOCKING_LIMIT {
             return false;
         }
-        std::thread::sleep(pause);
-        pause = MAX_BLOCKING_PAUSE.min(pause * 2);
+        // A poll can start a process, so long waits poll less often.
+        std::thread::sleep((start.elapsed() / 2).clamp(MIN_BLOCKING_PAUSE, MAX_BLOCKING_PAUSE));
     }
     true
 }

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::ops::Deref;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use chitchat_test_support::cores::{Reservation, reserve_cpu};
 use chitchat_test_support::process::Process;
@@ -18,9 +18,14 @@ use super::webdriver::Session;
 const REQUIRED: &str = "CHITCHAT_REQUIRE_BROWSER";
 /// A browser is busy about half of the time.
 const CPU_PERCENT: usize = 50;
-/// Between the polls of a condition. Each takes about 15 ms of CPU time, so long waits poll less often.
-const MIN_PAUSE: Duration = Duration::from_millis(20);
-const MAX_PAUSE: Duration = Duration::from_millis(200);
+/// These load hidden pages or start spare processes, which takes CPU time.
+const UNUSED_FEATURES: [&str; 5] = [
+    "InitialWebUI",
+    "SpareRendererForSitePerProcess",
+    "WebUIOmniboxAimPopup",
+    "WebUIOmniboxPopup",
+    "WebUIReloadButton",
+];
 
 pub(crate) struct Browser {
     session: Session,
@@ -109,8 +114,11 @@ impl Browser {
             "--disable-background-networking".to_owned(),
             "--disable-component-update".to_owned(),
             "--disable-sync".to_owned(),
-            // Chromium loads these hidden pages even without a window.
-            "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup".to_owned(),
+            "--disable-extensions".to_owned(),
+            "--disable-component-extensions-with-background-pages".to_owned(),
+            // Even a headless Chromium would draw its toolbar.
+            "--kiosk".to_owned(),
+            format!("--disable-features={}", UNUSED_FEATURES.join(",")),
             format!("--user-data-dir={}", server.profile.path().display()),
         ];
         if is_root() {
@@ -136,12 +144,31 @@ impl Browser {
     /// Waits until an expression is true.
     pub(crate) async fn until(&self, expression: &str) {
         let begin = Instant::now();
-        while !self.run::<bool>(&format!("return Boolean({expression})")).await {
+        while !self.holds_soon(expression).await {
             if begin.elapsed() > BLOCKING_LIMIT {
                 let page: String = self.run("return document.body.innerText").await;
                 panic!("never came true: {expression}\n{page}");
             }
-            tokio::time::sleep((begin.elapsed() / 2).clamp(MIN_PAUSE, MAX_PAUSE)).await;
+        }
+    }
+
+    /// Returns whether an expression becomes true within about two seconds.
+    ///
+    /// The page does the polling, because each WebDriver command takes about 15 ms of CPU time.
+    async fn holds_soon(&self, expression: &str) -> bool {
+        let poll = format!(
+            "return (async () => {{
+                for (let polls = 0; polls < 40; polls++) {{
+                    if ({expression}) return true;
+                    await new Promise(resolve => setTimeout(resolve, 50));
+                }}
+                return false;
+            }})()"
+        );
+        match self.try_run(&poll).await {
+            Ok(holds) => holds,
+            // A navigation aborts the script. An error in the expression occurs here again.
+            Err(_) => self.run(&format!("return Boolean({expression})")).await,
         }
     }
 

@@ -72,8 +72,15 @@ impl Session {
 
     /// Runs the body of a function, and returns its result.
     pub(crate) async fn run<T: DeserializeOwned>(&self, script: &str) -> T {
-        let result = self.post("execute/sync", json!({ "script": script, "args": [] })).await;
-        serde_json::from_value(result).unwrap_or_else(|error| panic!("{script}: {error}"))
+        self.try_run(script).await.unwrap_or_else(|error| panic!("{script}: {error}"))
+    }
+
+    /// Like [`run`](Self::run), but returns the message of an error.
+    pub(crate) async fn try_run<T: DeserializeOwned>(&self, script: &str) -> Result<T, String> {
+        let path = format!("{}/execute/sync", self.path);
+        let parameters = json!({ "script": script, "args": [] });
+        let result = send(self.port, Method::POST, &path, &parameters).await?;
+        serde_json::from_value(result).map_err(|error| error.to_string())
     }
 
     /// Sends a command to the first element that matches a selector. Again if the page has replaced
