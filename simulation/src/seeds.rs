@@ -50,13 +50,14 @@ pub fn quick_or_full<T>(quick: T, full: T) -> T {
 
 /// Returns whether this is the quick run, and if so, reports the calling test as skipped.
 ///
-/// Use it only for an expensive variant of a test that the quick run includes.
+/// Use it only for an expensive variant of a test that the quick run includes, or for a measurement
+/// of performance whose limits only hold at full size.
 #[allow(clippy::print_stdout)]
 pub fn skips_in_quick_run() -> bool {
     if is_full_run() {
         return false;
     }
-    println!("skipped: this variant only runs with {ALL}=1");
+    println!("skipped: this test only runs with {ALL}=1");
     true
 }
 

@@ -5,7 +5,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use chitchat_protocol::{LinkLimits, NodeStatus};
-use chitchat_simulation::{Captured, HostId, Sim, chosen_nodes, fixed_seeds, quick_or_full};
+use chitchat_simulation::{
+    Captured, HostId, Sim, chosen_nodes, fixed_seeds, quick_or_full, skips_in_quick_run,
+};
 
 /// A stream transport with this capacity.
 fn link(capacity: usize) -> LinkLimits {
@@ -106,6 +108,10 @@ fn with_few_partners_nobody_dies_falsely_after_partitions_and_restarts() {
 
 #[test]
 fn nodes_that_start_together_open_few_connections_beyond_their_sets() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     for seed in fixed_seeds(3) {
         let mut sim = Sim::new(seed);
         (sim.checker, sim.tap) = (None, Some(Vec::new()));

@@ -88,7 +88,7 @@ fn no_new_snapshot_has_a_key_that_has_expired() {
 /// Each new watermark drops a tombstone that is newer than the first parts.
 #[test]
 fn a_transfer_ends_although_it_takes_longer_than_tombstones_are_kept() {
-    for (is_reliable, loss) in first_cases(2, [(false, 0.03), (true, 0.0), (false, 0.0)]) {
+    for (is_reliable, loss) in first_cases(1, [(false, 0.03), (true, 0.0), (false, 0.0)]) {
         let link = if is_reliable { Sim::CONNECTED } else { LinkLimits::default() };
         let mut sim = Sim::cluster_with(1, 3, link, |config| {
             config.marked_for_deletion_grace_period = 30 * SECOND;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::{LinkLimits, NodeStatus};
-use chitchat_simulation::{Bottleneck, HostId, Sim, SimCa, for_seeds, text_of};
+use chitchat_simulation::{Bottleneck, HostId, Sim, SimCa, for_seeds, skips_in_quick_run, text_of};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -145,6 +145,10 @@ fn any_state_crosses_any_long_link_at_about_its_rate() {
 
 #[test]
 fn trains_of_datagrams_do_not_take_reordering_for_loss() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let case = Case { is_reliable: false, size: 3_000_000, value_len: 10_000, ..USUAL };
     let time = |round_trip: u32, jitter: u32| {
         let case = Case { round_trip: round_trip * MS, jitter: jitter * MS, ..case };

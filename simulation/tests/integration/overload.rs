@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use chitchat_protocol::{Event, NodeStatus};
-use chitchat_simulation::{HostId, Sim, SimCa, Work, for_seeds, text_of};
+use chitchat_simulation::{HostId, Sim, SimCa, Work, for_seeds, skips_in_quick_run, text_of};
 
 const NODES: usize = 40;
 
@@ -94,11 +94,19 @@ fn slowness_makes_little_work_when_all_nodes_start() {
 
 #[test]
 fn slowness_makes_little_work_when_a_partition_ends() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     a_tenth_of_the_speed_makes_little_work(end_of_partition, 7);
 }
 
 #[test]
 fn slowness_makes_little_work_when_all_nodes_get_a_new_ca() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     a_tenth_of_the_speed_makes_little_work(new_ca_on_all, 7);
 }
 

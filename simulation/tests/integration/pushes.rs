@@ -5,7 +5,8 @@ use std::time::Duration;
 use chitchat_protocol::Event;
 use chitchat_protocol::message::{Content, Gossip};
 use chitchat_simulation::{
-    Captured, HostId, Sim, for_seeds, for_seeds_at_least, quick_or_full, text_of,
+    Captured, HostId, Sim, for_seeds, for_seeds_at_least, quick_or_full, skips_in_quick_run,
+    text_of,
 };
 
 use crate::topologies::{network, start};
@@ -197,6 +198,10 @@ fn a_member_that_withholds_pushes_delays_its_branch_until_the_lists() {
 
 #[test]
 fn lists_make_up_for_lost_pushes_and_for_links_that_are_cut() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let delays = |trouble: fn(&mut Sim)| {
         let of_seed = |seed| {
             let mut sim = settled(seed, 20, false);

@@ -7,7 +7,7 @@ use chitchat_protocol::message::{Content, Gossip};
 use chitchat_protocol::{Event, LinkLimits, NodeStatus, Timestamp};
 use chitchat_simulation::{
     Bottleneck, Captured, HostId, Sim, first_cases, for_seeds, for_seeds_at_least, quick_or_full,
-    text_of,
+    skips_in_quick_run, text_of,
 };
 
 use crate::topologies::{expect_no_false_death, network, start};
@@ -330,9 +330,13 @@ fn a_member_that_two_nodes_find_closed_while_it_lives_does_not_flap() {
 
 #[test]
 fn gateways_that_refuse_strangers_get_no_node_behind_them_marked_dead() {
-    for case @ (count, behind_nat, is_reliable) in
-        [(8, 1, false), (50, 3, false), (24, 3, true), (12, 10, false), (12, 10, true)]
-    {
+    for case @ (count, behind_nat, is_reliable) in [
+        (8, 1, false),
+        (quick_or_full(20, 50), 3, false),
+        (24, 3, true),
+        (12, 10, false),
+        (12, 10, true),
+    ] {
         let mut sim = network(1, is_reliable);
         sim.links.connections.nat_refuses = true;
         sim.links.connections.put_behind_nat(count - behind_nat..count);
@@ -408,9 +412,12 @@ fn a_member_with_two_addresses_is_dead_only_if_both_refuse() {
 
 #[test]
 fn the_deadlines_of_a_silent_third_are_judged_in_few_passes() {
-    let count = quick_or_full(75, 150);
-    let mut sim = settled(1, count, false);
-    (count * 2 / 3..count).for_each(|host| sim.kill(host));
+    if skips_in_quick_run() {
+        return;
+    }
+
+    let mut sim = settled(1, 150, false);
+    (100..150).for_each(|host| sim.kill(host));
     let mut most = 0;
     while !sim.all_see_all() {
         let before = sim.host(0).wake_ups;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use chitchat_protocol::{LinkLimits, Target, Timestamp};
-use chitchat_simulation::{Bottleneck, HostId, Sim, quick_or_full, text_of};
+use chitchat_simulation::{Bottleneck, HostId, Sim, quick_or_full, skips_in_quick_run, text_of};
 
 use crate::topologies::{crash, network, start};
 
@@ -165,6 +165,10 @@ fn a_member_that_a_node_does_not_trust_is_not_requested_after_every_push() {
 
 #[test]
 fn few_peers_send_the_same_short_logs_over_a_slow_link() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let figures @ [at_join, at_return] = means(6, |mut sim| {
         start(&mut sim, 40, |_| vec![0]);
         (0..40).for_each(|host| fill(&mut sim, host, 10, 300, host as u64 * 10));
@@ -207,6 +211,10 @@ fn messages_when_busy(period: Duration, starved: Option<Duration>) -> f64 {
 
 #[test]
 fn nodes_collect_for_longer_under_more_writes_and_on_a_slower_machine() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let figures @ [many, slow] =
         [messages_when_busy(50 * MS, None), messages_when_busy(500 * MS, Some(60 * MS))];
     assert!(many < 45.0 && slow < 24.0, "{figures:?}");
@@ -214,6 +222,10 @@ fn nodes_collect_for_longer_under_more_writes_and_on_a_slower_machine() {
 
 #[test]
 fn a_node_that_does_not_answer_is_seldom_asked() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let [in_vain] = means(2, |mut sim| {
         sim.links.connections.put_behind_nat(18..20);
         sim.links.partition(&[18], &[19]);
@@ -230,6 +242,10 @@ fn a_node_that_does_not_answer_is_seldom_asked() {
 
 #[test]
 fn one_lost_reply_does_not_make_the_network_look_restricted() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let [bytes] = means(4, |mut sim| {
         (sim.links.is_reliable, sim.ca) = (false, None);
         start(&mut sim, 30, |_| vec![0]);
@@ -279,6 +295,10 @@ fn two_sites_with_one_link_between_them_soon_see_each_other() {
 
 #[test]
 fn members_that_are_often_late_do_not_delay_the_notice_of_a_crash() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let [seconds] = means(6, |mut sim| {
         // Four hubs, each with spokes of its own.
         for (late, early) in (4..32).flat_map(|late| (0..late).map(move |early| (late, early))) {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::{Config, LinkLimits, NodeStatus};
-use chitchat_simulation::{HostId, Sim, first_cases, for_seeds, quick_or_full};
+use chitchat_simulation::{HostId, Sim, for_seeds, quick_or_full, skips_in_quick_run};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
@@ -54,10 +54,14 @@ fn time_to_notice(crashed: usize, grace: Option<Duration>) -> Duration {
 
 #[test]
 fn the_extra_time_grows_with_the_share_of_silent_members_up_to_the_setting() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let lone = time_to_notice(1, Some(Duration::ZERO));
     assert!(lone < INTERVAL * 9, "{lone:?}");
-    let cases = [(4, None, 5), (20, None, 14), (1, None, 0), (10, None, 14), (20, Some(30), 30)];
-    for (crashed, grace, extra) in first_cases(2, cases) {
+    let cases = [(1, None, 0), (4, None, 5), (10, None, 14), (20, None, 14), (20, Some(30), 30)];
+    for (crashed, grace, extra) in cases {
         let taken = time_to_notice(crashed, grace.map(|intervals| INTERVAL * intervals));
         let miss = taken.abs_diff(lone + INTERVAL * extra);
         assert!(miss < INTERVAL * 2, "{crashed}: {taken:?}, and {lone:?} for one");

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::{LinkLimits, Notice};
-use chitchat_simulation::{Bottleneck, HostId, Sim, SimCa, for_seeds, quick_or_full, text_of};
+use chitchat_simulation::{Bottleneck, HostId, Sim, SimCa, for_seeds, skips_in_quick_run, text_of};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -259,21 +259,24 @@ fn a_transfer_that_stops_is_reported_and_named_by_a_joining_node() {
 
 #[test]
 fn many_short_logs_cross_a_slow_link_about_once() {
-    let count = quick_or_full(30, 100);
+    if skips_in_quick_run() {
+        return;
+    }
+
     for link in [Sim::CONNECTED, LinkLimits::default()] {
-        let mut sim = Sim::cluster_with(1, count, link, |_| {});
+        let mut sim = Sim::cluster_with(1, 100, link, |_| {});
         sim.links.is_reliable = link == Sim::CONNECTED;
-        for (host, key) in (0..count).flat_map(|host| (0..10).map(move |key| (host, key))) {
+        for (host, key) in (0..100).flat_map(|host| (0..10).map(move |key| (host, key))) {
             sim.set(host, &key.to_string(), &text_of(300, (host * 10 + key) as u64));
         }
         sim.expect_within(20, "all agree", |sim| sim.all_see_all() && sim.all_equal());
         let joiner = sim.add_host_with(Sim::config("joiner"), link, &[0]);
         sim.links.downlinks.insert(joiner, Bottleneck::new(256, QUEUE));
         sim.start(joiner);
-        // The link needs 19 rounds for the values of a hundred nodes alone.
-        sim.expect_within(38, "it has all", |sim| sim.host(joiner).live() == count + 1);
+        // The link needs 19 rounds for the values alone.
+        sim.expect_within(38, "it has all", |sim| sim.host(joiner).live() == 101);
         let carried = sim.links.downlinks[&joiner].carried;
-        assert!(carried < 6_000 * count as u64, "{carried} bytes");
+        assert!(carried < 600_000, "{carried} bytes");
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::{Event, LinkLimits, NodeStatus, Timestamp};
-use chitchat_simulation::{HostId, Sim, for_seeds};
+use chitchat_simulation::{HostId, Sim, for_seeds, quick_or_full};
 
 use crate::verdicts::{joins_alive, settled};
 
@@ -32,7 +32,8 @@ fn pause_seed(sim: &mut Sim, seconds: u64) {
 #[test]
 fn a_node_that_joins_as_its_seed_wakes_lists_all_members_as_alive() {
     for_seeds(4, |seed| {
-        for (count, seconds) in [2, 12].into_iter().flat_map(|count| OUTAGES.map(|s| (count, s))) {
+        let counts = [2, quick_or_full(5, 12)];
+        for (count, seconds) in counts.into_iter().flat_map(|count| OUTAGES.map(|s| (count, s))) {
             let mut sim = settled(seed, count);
             pause_seed(&mut sim, seconds);
             let new = join(&mut sim, 6);

@@ -202,26 +202,28 @@ fn the_interval_can_be_changed_node_by_node_by_a_factor_of_ten() {
 
 /// Bytes per node and second, connections per node, and the seconds until a crash is noticed.
 fn idle_costs(is_reliable: bool, one_way: Duration) -> (u64, f64, f64) {
-    let count = quick_or_full(20, 50);
     let mut sim = network(1, is_reliable);
     sim.links.delay = one_way..one_way * 11 / 10;
-    start(&mut sim, count, |_| vec![0]);
+    start(&mut sim, 50, |_| vec![0]);
     sim.run_rounds(140);
     sim.traffic = Default::default();
     sim.run_rounds(120);
-    let bytes = sim.traffic.bytes / count as u64 / 60;
-    let connections: usize =
-        (0..count).map(|host| sim.links.connections.count(host, sim.now())).sum();
+    let bytes = sim.traffic.bytes / 50 / 60;
+    let connections: usize = (0..50).map(|host| sim.links.connections.count(host, sim.now())).sum();
     let mut noticed = Duration::ZERO;
-    for host in count - 6..count {
+    for host in 44..50 {
         noticed += crash(&mut sim, host, 16);
         sim.run_rounds(20);
     }
-    (bytes, connections as f64 / count as f64, noticed.as_secs_f64() / 6.0)
+    (bytes, connections as f64 / 50.0, noticed.as_secs_f64() / 6.0)
 }
 
 #[test]
 fn an_open_network_pays_for_none_of_this_whatever_its_round_trip() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     for is_reliable in [false, true] {
         for (one_way_ms, most_seconds) in [(1, 4.2), (50, 4.7)] {
             let costs @ (bytes, connections, noticed) =

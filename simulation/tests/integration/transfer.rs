@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::{Limits, LinkLimits, WriteError};
-use chitchat_simulation::{HostId, Sim, SimCa, quick_or_full, text_of};
+use chitchat_simulation::{HostId, Sim, SimCa, quick_or_full, skips_in_quick_run, text_of};
 
 const STREAM: LinkLimits = LinkLimits::new(65_507, 16 << 20);
 
@@ -365,6 +365,10 @@ fn a_calm_cluster_sends_no_deltas_again() {
 /// A log that costs much CPU time has to wait (rule K7), but not one with many ordinary writes.
 #[test]
 fn a_write_after_many_others_does_not_have_to_wait() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let mut sim = Sim::cluster_with(1, 2, LinkLimits::new(65_507, 1 << 20), |_| {});
     sim.checker = None;
     sim.run_rounds(5);

@@ -9,6 +9,8 @@ mod table;
 
 use std::path::Path;
 
+use chitchat_simulation::quick_or_full;
+
 use stage::{Stage, Start};
 use table::Row;
 
@@ -32,17 +34,16 @@ fn no_start_is_clearly_worse_than_recorded() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/starts/table.txt");
     let table = std::fs::read_to_string(&path).expect("the table");
     let (comments, rows): (Vec<_>, Vec<_>) = table.lines().partition(|line| line.starts_with('#'));
-    let measured = cases::ALL.iter().map(measure);
 
     if std::env::var_os(WRITE).is_some() {
-        let rows: Vec<String> = measured.map(|row| row.to_string()).collect();
+        let rows: Vec<String> = cases::ALL.iter().map(|case| measure(case).to_string()).collect();
         let table = format!("{}\n{}\n", comments.join("\n"), rows.join("\n"));
         std::fs::write(path, table).expect("it is written");
         return;
     }
     let recorded: Vec<Row> = rows.into_iter().map(Row::parse).collect();
     let mut complaints = String::new();
-    for row in measured {
+    for row in cases::ALL.iter().step_by(quick_or_full(4, 1)).map(measure) {
         match recorded.iter().find(|recorded| recorded.case == row.case) {
             Some(recorded) if !row.is_worse_than(recorded) => {}
             Some(recorded) => complaints += &format!("\n{recorded}\n{row}  worse\n"),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chitchat_protocol::message::{Content, Gossip, Part};
 use chitchat_protocol::{DeltaEntry, DeltaOp, LogDelta};
-use chitchat_simulation::{HostId, Puppet, Sim, SimCa, text_of};
+use chitchat_simulation::{HostId, Puppet, Sim, SimCa, is_full_run, text_of};
 
 use super::{
     cluster, in_all_networks, isolate, lie_until, mallory, reload, true_part, true_part_from,
@@ -24,9 +24,20 @@ fn entry(key: &str, version: u64, len: usize) -> DeltaEntry<'static> {
     DeltaEntry { key: key.to_owned().into(), version, op }
 }
 
+/// Returns four nodes, which are about to get a large state.
+fn cluster_for_large_state(seed: u64) -> Sim {
+    let mut sim = cluster(seed, 4);
+    // The checker only covers the setup, because it stops when mallory joins. It reads all keys
+    // after each write, which takes longer than the attack.
+    if !is_full_run() {
+        sim.checker = None;
+    }
+    sim
+}
+
 /// A node joins while mallory sends it such a part every `pace`. Returns the new node.
 fn join_beside(what: &str, seed: u64, pace: Duration, lie: Lie) -> (Sim, HostId) {
-    let mut sim = cluster(seed, 4);
+    let mut sim = cluster_for_large_state(seed);
     for number in 0..ENTRIES {
         sim.set(2, &format!("{number}"), &text_of(500, number));
     }
@@ -123,7 +134,7 @@ fn lie_until_all_arrives<T>(
 /// Nodes that know each other, and one that is about to join, with this much room for parts that
 /// arrive before their predecessors.
 fn before_a_join(max_early_bytes: usize) -> (Sim, HostId) {
-    let mut sim = cluster(1, 4);
+    let mut sim = cluster_for_large_state(1);
     for number in 0..ENTRIES {
         sim.set(2, &format!("{number}"), &text_of(500, number));
     }
@@ -282,7 +293,7 @@ fn the_room_for_early_parts_is_free_again_after_a_mismatch() {
 /// Other peers are always a few writes behind.
 #[test]
 fn the_newest_head_from_a_liar_does_not_keep_a_busy_log_from_a_new_node() {
-    let mut sim = cluster(1, 4);
+    let mut sim = cluster_for_large_state(1);
     for number in 0..ENTRIES {
         sim.set(2, &format!("{number}"), &text_of(500, number));
     }
@@ -549,7 +560,7 @@ fn an_old_state_above_the_limits_does_not_keep_the_latest_from_a_new_node() {
 /// versions. Such parts must not be useless when their turn comes.
 #[test]
 fn early_parts_with_unknown_versions_do_not_keep_a_large_state_from_a_new_node() {
-    let mut sim = cluster(1, 4);
+    let mut sim = cluster_for_large_state(1);
     (0..4_000).for_each(|number| sim.set(2, &number.to_string(), "short"));
     sim.expect_within(60, "all have it", Sim::all_equal);
     let mut mallory = mallory(&mut sim);

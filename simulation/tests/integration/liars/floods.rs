@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::{DeltaEntry, DeltaOp, Head, LogDelta, Origin, Path};
-use chitchat_simulation::{Puppet, Sim, Traffic, fixed_seeds, text_of};
+use chitchat_simulation::{Puppet, Sim, Traffic, fixed_seeds, quick_or_full, text_of};
 
 use super::{SEEDS, cluster, logs_in, mallory, overheard};
 
@@ -218,7 +218,8 @@ fn states_that_keep_many_old_entries_are_accepted_as_often_as_the_node_can_affor
     let keys: Vec<(&str, &str)> = names.iter().map(|name| (&**name, "")).collect();
     let whole = Puppet::delta("mallory", mallory.incarnation, 1, 0, &keys);
     let mut accepted = 0;
-    for version in 5_001..5_101 {
+    let attempts = quick_or_full(20, 100);
+    for version in 5_001..5_001 + attempts {
         mallory.heartbeat += 1;
         let op = DeltaOp::Set { value: "".into(), lease: None };
         let new = DeltaEntry { key: "new".into(), version, op };
@@ -234,9 +235,9 @@ fn states_that_keep_many_old_entries_are_accepted_as_often_as_the_node_can_affor
         mallory.say(&mut sim, 0, &push);
         let state = sim.host(0).state_of("mallory").expect("a member");
         accepted += usize::from(state.max_version() == version);
-        sim.run_for(Duration::from_millis(10));
+        sim.run_for(Duration::from_millis(1_000 / attempts));
     }
-    assert!((3..9).contains(&accepted), "{accepted} of 100 in a second");
+    assert!((3..9).contains(&accepted), "{accepted} of {attempts} in a second");
 }
 
 /// Such an entry takes four bytes, and compresses well.
