@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use chitchat::tls::{ClusterCa, IssueOptions};
+use chitchat_test_support::size::quick_or_full;
 use chitchat_test_support::wait::block_until;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -158,7 +159,7 @@ fn a_stranger_with_another_secret_gets_nothing() {
 
 #[test]
 fn a_rotation_loses_no_member_and_no_key() {
-    for transport in ["quic", "tcp-tls"] {
+    for transport in quick_or_full(vec!["quic"], vec!["quic", "tcp-tls"]) {
         let (old, new) = (new_secret(), new_secret());
         let mut cluster = Cluster::start(transport, &old);
         cluster.roll_out("secret", &[&old, &new]);
@@ -170,7 +171,7 @@ fn a_rotation_loses_no_member_and_no_key() {
 
 #[test]
 fn a_move_from_a_secret_to_a_ca_loses_no_member_and_no_key() {
-    for transport in ["quic", "tcp-tls"] {
+    for transport in quick_or_full(vec!["tcp-tls"], vec!["quic", "tcp-tls"]) {
         let (secret, ca) = (new_secret(), ClusterCa::generate("test").expect("a CA"));
         let mut cluster = Cluster::start(transport, &secret);
         for Member { id, folder, .. } in &cluster.members {

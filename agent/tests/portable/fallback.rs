@@ -1,6 +1,6 @@
 //! Blocks UDP on the demo's page, alone and together with the other faults.
 
-use chitchat_test_support::size::quick_or_full;
+use chitchat_test_support::size::is_full_run;
 
 use crate::demo::TOLERATE_STALLS;
 use crate::visit::{ALL, Visit};
@@ -14,8 +14,11 @@ async fn the_cluster_runs_on_tcp_while_udp_is_blocked() {
     let demo_page: String = visit.run("return location.href").await;
     let live_page = format!("{}/operator", visit.demo.url);
     the_links_switch_and_no_node_is_marked_dead(&visit).await;
-    a_split_separates_the_sides(&visit).await;
-    each_fault_of_a_node_is_detected(&visit).await;
+    // These take a minute at this gossip interval. Other tests inject the same faults over QUIC.
+    if is_full_run() {
+        a_split_separates_the_sides(&visit).await;
+        each_fault_of_a_node_is_detected(&visit).await;
+    }
     the_untrusted_node_is_rejected(&visit).await;
     // No node has found a way around the relays.
     visit.until_count(".link.tcp", LINKS).await;
@@ -71,14 +74,12 @@ async fn a_split_separates_the_sides(visit: &Visit) {
 }
 
 async fn each_fault_of_a_node_is_detected(visit: &Visit) {
-    let faults = [
+    for [action, note, undo] in [
         ["Pause", "dead: silent", "Resume"],
         ["Cut off", "dead: silent", "Connect"],
         ["Kill", "dead", "Restart"],
         ["Leave", "left", "Rejoin"],
-    ];
-    // Detecting silence takes many seconds here, and another test pauses a node over QUIC.
-    for [action, note, undo] in faults.into_iter().skip(quick_or_full(1, 0)) {
+    ] {
         visit.press(action, "node-1").await;
         // Its own card may or may not show a leave before the process exits.
         for peer in &ALL[1..] {

@@ -2,6 +2,7 @@
 
 use std::net::{SocketAddr, UdpSocket};
 
+use chitchat_test_support::size::quick_or_full;
 use serde_json::json;
 
 use crate::visit::{ALL, Visit};
@@ -44,7 +45,7 @@ async fn a_restart_keeps_the_delay(visit: &Visit) {
     visit.write("node-1", "first").await;
     visit.until_text("#caption", "reached all 5 other nodes").await;
     let delay = visit.text("#disc-node-3 .state").await;
-    for _ in 0..2 {
+    for _ in 0..quick_or_full(1, 2) {
         visit.press("Kill", "node-3").await;
         visit.until_text("#caption", "5 nodes see it as dead").await;
         visit.press("Restart", "node-3").await;

@@ -38,7 +38,7 @@ fn with_round_trip(millis: u64) -> Conditions {
 
 #[test]
 fn about_one_node_relays_on_a_long_link() {
-    for round_trip in [240, 800] {
+    for round_trip in quick_or_full(vec![800], vec![240, 800]) {
         for_each_seed(1, async |seed| {
             let (relays, ..) =
                 restart_sender(seed, with_round_trip(round_trip), quick_or_full(100, 400), 200)

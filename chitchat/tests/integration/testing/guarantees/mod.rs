@@ -22,7 +22,7 @@ mod stage;
 mod troubles;
 mod verdicts;
 
-use chitchat_test_support::size::seeds_to_run;
+use chitchat_test_support::size::quick_or_full;
 use proptest::test_runner::{Config, RngSeed, TestCaseError, TestRunner};
 
 use excuses::Excuses;
@@ -37,7 +37,7 @@ fn random_schedules_keep_the_guarantees() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect(name));
     let seeds = match number("CHITCHAT_TEST_SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..number("CHITCHAT_TEST_SEEDS").unwrap_or(seeds_to_run(SEEDS)),
+        None => 0..number("CHITCHAT_TEST_SEEDS").unwrap_or(quick_or_full(SEEDS / 20, SEEDS)),
     };
     let excuses = Excuses::default();
     let failures: Vec<_> =
