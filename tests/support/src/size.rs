@@ -20,3 +20,16 @@ pub fn quick_or_full<T>(quick: T, full: T) -> T {
 pub fn seeds_to_run(count: u64) -> u64 {
     quick_or_full(count.div_ceil(10), count)
 }
+
+/// Returns whether this is the quick run, and if so, reports the calling test as skipped.
+///
+/// Use it only for an expensive variant of a test that the quick run includes.
+#[must_use]
+#[allow(clippy::print_stdout, reason = "it says what is skipped")]
+pub fn skips_in_quick_run() -> bool {
+    if is_full_run() {
+        return false;
+    }
+    println!("skipped: this test only runs with CHITCHAT_ALL_SEEDS=1");
+    true
+}

@@ -2,6 +2,8 @@
 //!
 //! Skipped where network namespaces are not permitted.
 
+use chitchat_test_support::size::skips_in_quick_run;
+
 use crate::namespaces::{BOTH, V4, V6, expect_agreement, expect_at, pass_rounds};
 use crate::netns::{Host, Network};
 use crate::node_process::{Process, Starter, until};
@@ -240,6 +242,9 @@ fn gossip_follows_its_seed_to_a_vpn(transport: &'static str) {
 
 #[test]
 fn gossip_follows_its_seed_to_a_vpn_over_quic() {
+    if skips_in_quick_run() {
+        return;
+    }
     gossip_follows_its_seed_to_a_vpn("quic");
 }
 
@@ -250,5 +255,8 @@ fn gossip_follows_its_seed_to_a_vpn_over_tcp() {
 
 #[test]
 fn gossip_follows_its_seed_to_a_vpn_over_udp() {
+    if skips_in_quick_run() {
+        return;
+    }
     gossip_follows_its_seed_to_a_vpn("udp");
 }

@@ -5,34 +5,43 @@
 
 use std::net::SocketAddr;
 
+use chitchat_test_support::size::skips_in_quick_run;
+
 use crate::netns::Network;
 use crate::node_process::{Process, Starter, until};
 
+/// Runs each test over all transports in the full run, and otherwise over the one after its name.
 macro_rules! over_each_transport {
-    ($($test:ident)+) => {
+    ($($test:ident: $quick:literal)+) => {
         mod over_quic {
-            $(#[test] fn $test() { super::$test("quic"); })+
+            $(#[test] fn $test() { crate::namespaces::run_over("quic", $quick, super::$test); })+
         }
         mod over_tcp {
-            $(#[test] fn $test() { super::$test("tcp-tls"); })+
+            $(#[test] fn $test() { crate::namespaces::run_over("tcp-tls", $quick, super::$test); })+
         }
         mod over_udp {
-            $(#[test] fn $test() { super::$test("udp"); })+
+            $(#[test] fn $test() { crate::namespaces::run_over("udp", $quick, super::$test); })+
         }
     };
 }
 pub(crate) use over_each_transport;
 
+pub(crate) fn run_over(transport: &'static str, quick_transport: &str, test: fn(&'static str)) {
+    if transport == quick_transport || !skips_in_quick_run() {
+        test(transport);
+    }
+}
+
 over_each_transport! {
-    nodes_with_one_family_each_communicate_through_a_node_with_both_that_loses_ipv4
-    nodes_with_one_family_each_communicate_through_a_node_with_both_that_loses_ipv6
-    nodes_that_listen_in_a_family_that_their_host_lacks_still_communicate
-    a_process_that_moves_is_found_by_peers_that_it_dials
-    a_process_that_moves_is_found_by_peers_that_dial_it
-    a_process_that_was_marked_dead_while_it_moved_recovers
-    a_new_node_at_a_former_address_is_not_mistaken_for_the_one_that_moved
-    a_peer_whose_ipv6_address_is_dead_is_reached_over_ipv4
-    a_peer_whose_ipv4_address_is_dead_is_reached_over_ipv6
+    nodes_with_one_family_each_communicate_through_a_node_with_both_that_loses_ipv4: "quic"
+    nodes_with_one_family_each_communicate_through_a_node_with_both_that_loses_ipv6: "udp"
+    nodes_that_listen_in_a_family_that_their_host_lacks_still_communicate: "udp"
+    a_process_that_moves_is_found_by_peers_that_it_dials: "tcp-tls"
+    a_process_that_moves_is_found_by_peers_that_dial_it: "quic"
+    a_process_that_was_marked_dead_while_it_moved_recovers: "udp"
+    a_new_node_at_a_former_address_is_not_mistaken_for_the_one_that_moved: "quic"
+    a_peer_whose_ipv6_address_is_dead_is_reached_over_ipv4: "tcp-tls"
+    a_peer_whose_ipv4_address_is_dead_is_reached_over_ipv6: "quic"
 }
 
 pub(crate) const BOTH: [&str; 4] = ["--listen", "0.0.0.0:7280", "--listen", "[::]:7280"];

@@ -9,9 +9,9 @@ use crate::netns::{Host, Network};
 use crate::node_process::{Process, Starter, until};
 
 over_each_transport! {
-    a_router_that_rejects_ipv4_is_silence
-    a_router_that_rejects_ipv6_is_silence
-    a_crash_behind_a_published_port_is_noticed_without_a_timeout
+    a_router_that_rejects_ipv4_is_silence: "quic"
+    a_router_that_rejects_ipv6_is_silence: "udp"
+    a_crash_behind_a_published_port_is_noticed_without_a_timeout: "tcp-tls"
 }
 
 const BY_REFUSAL: &str = "marked dead: its port is closed";
