@@ -11,11 +11,10 @@ use chitchat::testing::{Cluster, ClusterBuilder, Generation, Occurrence, for_eac
 use chitchat::{
     Batch, ChitchatHandle, ChitchatId, Event, Incarnation, LiveValues, LiveValuesWatcher,
 };
+use chitchat_test_support::size::seeds_to_run;
 use futures_util::FutureExt as _;
 use proptest::prelude::RngExt as _;
 use proptest::test_runner::{RngAlgorithm, TestRng};
-
-use crate::sweeps::seeds_to_run;
 
 const NODES: usize = 4;
 const WATCHED: &str = "shard";
