@@ -1,4 +1,13 @@
-//! The entries of one log, indexed by key and by version, and their root.
+//! The state of one log in memory: the newest entry of each key, and the indexes over them.
+//!
+//! The application looks entries up by key, whereas gossip needs them by *version*, the sequence
+//! number of their write. The state also maintains its *root*, the hash of all entries that the
+//! log's owner signs.
+//!
+//! A deleted key is represented by a *tombstone*, which is garbage-collected in two phases.
+//! [`Entries::purge`] *drops* any number of tombstones from the state, which is quick.
+//! [`Entries::sweep`] then removes them from the indexes, one *slice* of [`SLICE_ENTRIES`] at a
+//! time. Expired values are hidden in slices too, so that no step stalls the node.
 
 use std::time::Duration;
 
@@ -20,24 +29,33 @@ pub(crate) const ENTRY_OVERHEAD: usize = 64;
 const SPARSE_RATIO: usize = 8;
 
 /// The newest entry of each key, including tombstones. A clone is cheap.
+///
+/// # Invariants
+///
+/// - Each entry of `by_key` is indexed by its version in either `values` or `tombstones`.
+/// - `deadlines` lists exactly the values that have a deadline, and are not marked as expired.
+/// - `sum` exists while there are more than [`MAX_LISTED`] entries, and covers all of them. The
+///   exception is a partial state from [`Entries::entries_above`], which has none.
+///
+/// Tests verify these with `Entries::check`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Entries {
-    /// Shared with the published snapshots. May have tombstones that wait to be swept.
+    /// All entries, including tombstones that wait to be swept. Published snapshots share this map.
     by_key: SortedMap<VersionedValue>,
     /// The keys that have a value, by version.
     values: SortedMap<Key, u64>,
-    /// Their payload and overhead, in bytes.
+    /// The total [`size`] of the entries in `values`.
     value_bytes: usize,
     tombstones: Tombstones,
     /// Deadline and version of each value that is going to expire.
     deadlines: SortedMap<(), (Timestamp, u64)>,
     /// Times to live in milliseconds, as set by the owner, by version.
     ttls_ms: SortedMap<u64, u64>,
-    /// [Hashes](value_hash) of long values, by version.
+    /// [Hashes](value_hash) of large values, by version.
     value_hashes: SortedMap<Root, u64>,
     /// The sum of the entries' hashes, from which the root of a large state follows (rule O2).
-    /// Exists while there are more than [`MAX_LISTED`] entries.
     sum: Option<Box<Sum>>,
+    /// Receives the indexes when the state is dropped, to free them incrementally.
     pub(in crate::log) bin: Bin,
 }
 
@@ -56,9 +74,10 @@ impl NewEntry {
         NewEntry { key, entry, ttl_ms, value_hash }
     }
 
-    /// An entry from a message. The sender says how much of its time to live is left. If this node
-    /// already has the entry (`known`), it keeps the deadline that it computed first, so that an
-    /// expired key does not return (rule E1).
+    /// Converts an entry from a message, and derives its deadline from its remaining time to live.
+    ///
+    /// `known` is the entry with the same key and version, if this node already has one. Its
+    /// deadline is kept, so that an expired key does not return (rule E1).
     pub(crate) fn of_delta(
         entry: &DeltaEntry<'_>,
         known: Option<&VersionedValue>,
@@ -71,27 +90,29 @@ impl NewEntry {
         let deadline = lease.map_or(Timestamp::MAX, |lease| {
             arrived_at + Duration::from_millis(lease.left_ms.min(lease.ttl_ms))
         });
-        let value = match known.filter(|known| known.stored() == value.as_ref()) {
-            Some(known) => known.clone(),
-            None => VersionedValue::new(value, entry.version, deadline),
+
+        let value = match known {
+            Some(known) if known.stored() == value.as_ref() => known.clone(),
+            _ => VersionedValue::new(value, entry.version, deadline),
         };
         NewEntry::new(Key::new(&entry.key), value, lease.map(|lease| lease.ttl_ms))
     }
 
-    /// Caps the deadline. The entry was written before `written_before`, so it expires at the
-    /// latest one time to live after that.
+    /// Caps the deadline at one time to live after `written_before`, the latest possible write
+    /// time.
     pub(in crate::log) fn limit_lease(&mut self, written_before: Timestamp) {
         let Some(ttl) = self.ttl_ms.map(Duration::from_millis) else { return };
         self.entry.set_deadline(self.entry.raw_deadline().min(written_before + ttl));
     }
 
-    /// Hides it from readers if its time is over.
+    /// Marks the entry as expired if its deadline has passed.
     pub(in crate::log) fn expire(&mut self, now: Timestamp) {
         if self.entry.raw_deadline() <= now {
             self.entry.set_expired();
         }
     }
 
+    /// Returns the fields that the root covers.
     fn signed(&self) -> SignedEntry<'_> {
         SignedEntry {
             version: self.entry.version(),
@@ -103,19 +124,21 @@ impl NewEntry {
     }
 }
 
-/// Payload and overhead of an entry, in bytes.
+/// Returns the bytes that an entry counts against `max_bytes_per_node`.
 pub(in crate::log) fn size(key: &Key, entry: &VersionedValue) -> usize {
     ENTRY_OVERHEAD + key.len() + entry.payload_len()
 }
 
 impl Entries {
-    /// The index by key, for readers. It may contain dropped tombstones that have not been swept
-    /// yet. Readers skip all tombstones, so they see no difference.
+    /// Returns the index by key, for snapshots.
+    ///
+    /// It may contain dropped tombstones that have not been swept yet. Snapshots skip all
+    /// tombstones, so the application sees no difference.
     pub(crate) fn by_key(&self) -> &SortedMap<VersionedValue> {
         &self.by_key
     }
 
-    /// Whether an entry of [`Entries::by_key`] is part of the state.
+    /// Returns whether an entry of [`Entries::by_key`] is anything but a dropped tombstone.
     pub(crate) fn is_in_state(&self, entry: &VersionedValue) -> bool {
         !(entry.is_tombstone() && self.tombstones.is_dropped(entry.version()))
     }
@@ -128,17 +151,18 @@ impl Entries {
         self.values.find(&version).or_else(|| self.tombstones.get(version))
     }
 
+    /// Returns whether the state has an entry with this version.
     pub(crate) fn has(&self, version: u64) -> bool {
         self.key_at(version).is_some()
     }
 
-    /// The entry with this version, unless a later one has replaced it.
+    /// Returns the entry with this version, unless a later one has replaced it.
     pub(crate) fn at(&self, version: u64) -> Option<(&Key, &VersionedValue)> {
         let key = self.key_at(version)?;
         Some((key, self.by_key.find(key)?))
     }
 
-    /// A copy of the entry with this version, to merge into another state.
+    /// Returns a copy of the entry with this version, to merge into another state.
     pub(crate) fn copy_at(&self, version: u64) -> Option<NewEntry> {
         let (key, entry) = self.at(version)?;
         let value_hash = self.value_hashes.find(&version).copied().map(Box::new);
@@ -146,61 +170,74 @@ impl Entries {
         Some(NewEntry { key: key.clone(), entry: entry.clone(), ttl_ms, value_hash })
     }
 
-    /// Versions in `(from, to]` and their keys, ascending.
+    /// Iterates over the versions in `(from, to]` and their keys, in version order.
     pub(crate) fn keys(&self, from: u64, to: u64) -> impl Iterator<Item = (u64, &Key)> + Clone {
         let mut values = self.values.iter_after(&from).peekable();
         let mut tombstones = self.tombstones.after(from).peekable();
-        let both = std::iter::from_fn(move || {
-            let value = values.peek().map(|(version, _)| **version);
-            let is_first = |(version, _): &(&u64, &Key)| {
-                value.is_none_or(|value_version| **version < value_version)
+
+        // Merge the two sorted indexes.
+        let merged = std::iter::from_fn(move || {
+            let next_value_version = values.peek().map(|(version, _)| **version);
+            let precedes_next_value = |(version, _): &(&u64, &Key)| {
+                next_value_version.is_none_or(|value_version| **version < value_version)
             };
-            tombstones.next_if(is_first).or_else(|| values.next())
+            tombstones.next_if(precedes_next_value).or_else(|| values.next())
         });
-        both.map(|(version, key)| (*version, key)).take_while(move |(version, _)| *version <= to)
+
+        merged.map(|(version, key)| (*version, key)).take_while(move |(version, _)| *version <= to)
     }
 
-    /// Entries with a version in `(from, to]`, ascending.
+    /// Iterates over the entries with a version in `(from, to]`, in version order.
     pub(crate) fn range(
         &self,
         from: u64,
         to: u64,
     ) -> impl Iterator<Item = (u64, &Key, &VersionedValue)> {
-        let (mut keys, mut read, mut found) = (self.keys(from, to), 0, Vec::new());
+        let mut keys = self.keys(from, to);
+        let mut position = 0;
+        // The entries of the current batch of keys. Empty if they are looked up individually.
+        let mut batch = Vec::new();
+
         std::iter::from_fn(move || {
-            // Most ranges are short, so prefetching starts only after the first batch.
-            if read > 0 && read % PREFETCHED == 0 {
-                found = self.by_key.find_together(keys.clone().map(|(_, key)| key));
+            // Batched lookups are faster in a large map. But most ranges have only a few entries,
+            // so the first batch is not looked up in advance.
+            let index_in_batch = position % PREFETCHED;
+            if position > 0 && index_in_batch == 0 {
+                batch = self.by_key.find_together(keys.clone().map(|(_, key)| key));
             }
-            let entry = found.get(read % PREFETCHED).copied();
-            read += 1;
-            // Every version in the indexes has an entry; see `check`.
+            position += 1;
+
             let (version, key) = keys.next()?;
-            Some((version, key, entry.unwrap_or_else(|| self.by_key.find(key))?))
+            let entry = match batch.get(index_in_batch) {
+                Some(&entry) => entry,
+                None => self.by_key.find(key),
+            };
+            // The lookup cannot fail, because every indexed version has an entry.
+            Some((version, key, entry?))
         })
     }
 
-    /// The versions of the tombstones, ascending.
+    /// Returns the versions of the tombstones, ascending.
     pub(crate) fn tombstones(&self) -> impl Iterator<Item = u64> {
         self.tombstones.after(0).map(|(version, _)| *version)
     }
 
-    /// The highest version that a tombstone has had.
+    /// Returns the highest version that a tombstone has had.
     pub(crate) fn newest_tombstone(&self) -> u64 {
         self.tombstones.newest()
     }
 
-    /// Number of entries, tombstones included.
+    /// Returns the number of entries, including tombstones that have not been dropped.
     pub(crate) fn len(&self) -> usize {
         self.by_key.len() - self.tombstones.unswept()
     }
 
-    /// Payload and overhead, in bytes.
+    /// Returns the total [`size`] of the entries.
     pub(crate) fn bytes(&self) -> usize {
         self.value_bytes + self.tombstones.bytes()
     }
 
-    /// When there is something to [expire](Entries::due) or to [sweep](Entries::sweep).
+    /// Returns when there is something to [expire](Entries::due) or to [sweep](Entries::sweep).
     pub(crate) fn next_deadline(&self) -> Option<Timestamp> {
         if self.tombstones.unswept() > 0 {
             return Some(Timestamp::MIN);
@@ -208,21 +245,22 @@ impl Entries {
         self.deadlines.first().map(|((deadline, _), ())| *deadline)
     }
 
-    /// Whether a value is still readable although its time is over.
+    /// Returns whether a value has passed its deadline, but has not been marked as expired yet.
     pub(crate) fn has_due(&self, now: Timestamp) -> bool {
         self.deadlines.first().is_some_and(|((deadline, _), ())| *deadline <= now)
     }
 
-    /// The time to live in milliseconds that the owner set.
+    /// Returns the time to live in milliseconds that the owner set.
     pub(crate) fn ttl_ms(&self, entry: &VersionedValue) -> Option<u64> {
         self.ttls_ms.find(&entry.version()).copied()
     }
 
-    /// The same for all entries, by version.
+    /// Returns the times to live of all entries in milliseconds, by version.
     pub(crate) fn ttls_ms(&self) -> &SortedMap<u64, u64> {
         &self.ttls_ms
     }
 
+    /// Iterates over all entries in version order, in the form that the root covers.
     fn iter_signed(&self) -> impl Iterator<Item = SignedEntry<'_>> {
         self.range(0, u64::MAX).map(|(version, key, entry)| SignedEntry {
             version,
@@ -233,7 +271,7 @@ impl Entries {
         })
     }
 
-    /// The hash that identifies this state.
+    /// Returns the hash that identifies this state.
     pub(crate) fn root(&self) -> Root {
         match &self.sum {
             Some(sum) => sum.root(),
@@ -241,35 +279,43 @@ impl Entries {
         }
     }
 
-    /// A copy of the entries above version `from`; `None` if there are more than `max_entries`. The
-    /// copy is only a part of a state, so its root is not valid.
+    /// Copies the entries above version `from`, unless there are more than `max_entries`.
+    ///
+    /// The result is only a part of a state, so its root is not valid.
     pub(crate) fn entries_above(&self, from: u64, max_entries: usize) -> Option<Entries> {
         let versions = self.keys(from, u64::MAX).map(|(version, _)| version);
         if versions.clone().nth(max_entries).is_some() {
             return None;
         }
+
         let mut copy = Entries::default();
         copy.index(versions.filter_map(|version| self.copy_at(version)).collect(), |_, _| {});
         Some(copy)
     }
 
-    /// Adds entries with new versions, in any order. Each replaces the earlier entry of its key, which
-    /// is passed to `replaced`.
+    /// Adds entries with new versions, in any order.
+    ///
+    /// Each replaces the earlier entry of its key, which is passed to `replaced`.
     pub(crate) fn merge(
         &mut self,
         new: Vec<NewEntry>,
         replaced: impl FnMut(&Key, &VersionedValue),
     ) {
+        // Start the sum before a large merge, so that the new entries are hashed as they are
+        // indexed, and their tombstones can be grouped.
         if self.sum.is_none() && new.len() > MAX_LISTED {
             self.sum = Some(self.compute_sum());
         }
+
         self.index(new, replaced);
         self.adjust_sum();
     }
 
+    /// Does the work of [`Entries::merge`], except that it never creates or discards the sum.
     fn index(&mut self, mut new: Vec<NewEntry>, mut replaced: impl FnMut(&Key, &VersionedValue)) {
         new.sort_by_key(|new| new.entry.version());
         self.index_versions(&new);
+
         let mut old = self.index_keys(new);
         old.sort_unstable_by_key(|(_, entry)| entry.version());
         for (key, entry) in &old {
@@ -286,38 +332,54 @@ impl Entries {
                 .merge(new.into_iter().map(|new| (new.key, new.entry)), |entry| old.push(entry));
             return old;
         }
+
         let is_sparse = new.len() < self.by_key.len() / SPARSE_RATIO;
+        let batch_len = if is_sparse { PREFETCHED } else { new.len() };
+
+        // Sort indexes rather than entries, and then move each entry out of its slot in that order.
         let order = sorted_order(&new, |new| new.key.as_bytes());
-        let mut new: Vec<_> = new.into_iter().map(|new| Some((new.key, new.entry))).collect();
-        for order in order.chunks(if is_sparse { PREFETCHED } else { order.len() }) {
-            self.by_key.prefetch(order.iter().filter_map(|at| Some(&new.get(*at)?.as_ref()?.0)));
-            let sorted = order.iter().filter_map(|at| new.get_mut(*at)?.take());
+        let mut slots: Vec<_> = new.into_iter().map(|new| Some((new.key, new.entry))).collect();
+
+        for batch in order.chunks(batch_len) {
+            let upcoming = batch.iter().filter_map(|index| slots.get(*index)?.as_ref());
+            self.by_key.prefetch(upcoming.map(|(key, _)| key));
+
+            let sorted = batch.iter().filter_map(|index| slots.get_mut(*index)?.take());
             self.by_key.merge(sorted, |entry| old.push(entry));
         }
         old
     }
 
-    /// Adds entries to the sum, and to all indexes but `by_key`. They are sorted by version.
+    /// Adds entries, which must be sorted by version, to the sum and all indexes but `by_key`.
     fn index_versions(&mut self, new: &[NewEntry]) {
         let all = || new.iter().map(|added| (added.entry.version(), added));
         let values = || all().filter(|(_, added)| !added.entry.is_tombstone());
+
         let mut deadlines = Vec::new();
         for (version, added) in values() {
             self.value_bytes += size(&added.key, &added.entry);
-            let deadline = added.entry.deadline().filter(|_| added.entry.is_readable());
-            deadlines.extend(deadline.map(|deadline| ((deadline, version), ())));
+            if let Some(deadline) = added.entry.deadline()
+                && added.entry.is_readable()
+            {
+                deadlines.push(((deadline, version), ()));
+            }
             if let Some(sum) = &mut self.sum {
                 sum.add(added.signed());
             }
         }
         deadlines.sort_unstable();
         self.deadlines.merge(deadlines, drop);
-        self.values.merge(values().map(|(version, added)| (version, added.key.clone())), drop);
-        self.ttls_ms
-            .merge(values().filter_map(|(version, added)| Some((version, added.ttl_ms?))), drop);
+
+        let keys = values().map(|(version, added)| (version, added.key.clone()));
+        self.values.merge(keys, drop);
+
+        let ttls_ms = values().filter_map(|(version, added)| Some((version, added.ttl_ms?)));
+        self.ttls_ms.merge(ttls_ms, drop);
+
         let hashes =
             values().filter_map(|(version, added)| Some((version, **added.value_hash.as_ref()?)));
         self.value_hashes.merge(hashes, drop);
+
         let tombstones = all().filter(|(_, added)| added.entry.is_tombstone());
         let tombstones = tombstones.map(|(version, added)| (version, added.key.clone())).collect();
         self.tombstones.add(tombstones, self.sum.as_deref_mut());
@@ -327,16 +389,19 @@ impl Entries {
     fn unindex(&mut self, key: &Key, entry: &VersionedValue) {
         let version = entry.version();
         let Some(value) = entry.stored() else {
-            return self.tombstones.remove(version, key, self.sum.as_deref_mut());
+            self.tombstones.remove(version, key, self.sum.as_deref_mut());
+            return;
         };
+
         self.value_bytes -= size(key, entry);
         self.values.take(&version);
         self.deadlines.take(&(entry.raw_deadline(), version));
         let value_hash = self.value_hashes.take(&version).map(|(_, hash)| hash);
         let ttl_ms = self.ttls_ms.take(&version).map(|(_, ttl_ms)| ttl_ms);
+
         if let Some(sum) = &mut self.sum {
-            let (key, value) = (key.as_bytes(), Some(&**value));
-            sum.remove(SignedEntry { version, key, value, value_hash, ttl_ms });
+            let key = key.as_bytes();
+            sum.remove(SignedEntry { version, key, value: Some(value), value_hash, ttl_ms });
         }
     }
 
@@ -348,6 +413,7 @@ impl Entries {
         }
     }
 
+    /// Creates or discards the sum if the number of entries has crossed [`MAX_LISTED`].
     fn adjust_sum(&mut self) {
         if self.len() <= MAX_LISTED {
             self.sum = None;
@@ -373,20 +439,21 @@ impl Entries {
         dropped
     }
 
-    /// Frees a slice of the dropped tombstones. True if there were any.
+    /// Frees a slice of the dropped tombstones, and returns whether there were any.
     pub(crate) fn sweep(&mut self) -> bool {
         let keys: Vec<Key> =
             std::iter::from_fn(|| self.tombstones.sweep()).take(SLICE_ENTRIES).collect();
-        for keys in keys.chunks(PREFETCHED) {
-            self.by_key.prefetch(keys.iter());
-            for key in keys {
+
+        for batch in keys.chunks(PREFETCHED) {
+            self.by_key.prefetch(batch.iter());
+            for key in batch {
                 self.by_key.take(key);
             }
         }
         !keys.is_empty()
     }
 
-    /// The versions and keys of expired values, at most one slice of them.
+    /// Returns the versions and keys of expired values, at most one slice of them.
     pub(crate) fn due(&self, now: Timestamp) -> Vec<(u64, Key)> {
         let due = self.deadlines.iter().take_while(|((deadline, _), ())| *deadline <= now);
         let versions = due.take(SLICE_ENTRIES).map(|((_, version), ())| *version);
@@ -395,32 +462,44 @@ impl Entries {
             .collect()
     }
 
-    /// Hides these values from readers. Skips those that this state does not have, or has hidden
-    /// already.
+    /// Marks the values that [`Entries::due`] has returned as expired.
+    ///
+    /// The list may come from another state of the same log. Values that this state does not have,
+    /// or has marked already, are skipped.
     pub(crate) fn expire(&mut self, due: &[(u64, Key)]) {
-        for due in due.chunks(PREFETCHED) {
-            self.by_key.prefetch(due.iter().map(|(_, key)| key));
-            for (version, key) in due {
-                let entry = self.by_key.find(key).filter(|entry| entry.version() == *version);
-                let deadline = entry.map(|entry| (entry.raw_deadline(), *version));
-                if deadline.and_then(|deadline| self.deadlines.take(&deadline)).is_some() {
+        for batch in due.chunks(PREFETCHED) {
+            self.by_key.prefetch(batch.iter().map(|(_, key)| key));
+
+            for (version, key) in batch {
+                let Some(entry) = self.by_key.find(key) else { continue };
+                if entry.version() != *version {
+                    continue;
+                }
+
+                let pending = self.deadlines.take(&(entry.raw_deadline(), *version));
+                if pending.is_some() {
                     self.by_key.update(key, VersionedValue::set_expired);
                 }
             }
         }
     }
 
-    /// Checks that the indexes agree; for tests.
+    /// Checks the invariants by recomputing everything from `by_key`.
     #[cfg(any(test, feature = "__fuzzing"))]
     pub(crate) fn check(&self) -> Result<(), String> {
         self.by_key.check()?;
         self.values.check()?;
         self.tombstones.check()?;
-        let (mut len, mut bytes, mut deadlines) = (0, 0, 0);
+
+        let mut len = 0;
+        let mut bytes = 0;
+        let mut deadlines = 0;
         for (key, entry) in self.by_key.iter().filter(|(_, entry)| self.is_in_state(entry)) {
             let version = entry.version();
-            (len, bytes) = (len + 1, bytes + size(key, entry));
+            len += 1;
+            bytes += size(key, entry);
             deadlines += usize::from(entry.is_readable() && entry.deadline().is_some());
+
             let indexed = if entry.is_tombstone() {
                 self.tombstones.get(version)
             } else {
@@ -429,12 +508,15 @@ impl Entries {
             if indexed != Some(key) {
                 return Err(format!("{key:?}@{version} is not in its version index"));
             }
+
             let hash = value_hash(entry.stored().map(|value| &**value));
             if hash.as_ref() != self.value_hashes.find(&version) {
                 return Err(format!("the hash of the value at {version} was not kept"));
             }
         }
-        if [self.len(), self.keys(0, u64::MAX).count()] != [len; 2] || bytes != self.bytes() {
+
+        let indexed_len = self.keys(0, u64::MAX).count();
+        if len != self.len() || len != indexed_len || bytes != self.bytes() {
             return Err("the version indexes or the size were not kept".into());
         }
         if deadlines != self.deadlines.len() {

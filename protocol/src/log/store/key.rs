@@ -1,17 +1,22 @@
-//! Keys, stored compactly.
+//! The string type for the keys of a log, optimised for low memory usage and fast comparisons.
 
 use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
 
-/// Longest key that needs no allocation. With its length and the enum's tag, it fills the 24 bytes
-/// that a shared key takes anyway on a 64-bit target.
+/// The maximum length of a key that needs no allocation.
+///
+/// With its length and the enum's tag, such a key fills the 24 bytes that a shared key takes anyway
+/// on a 64-bit target.
 const MAX_INLINE_LEN: usize = 22;
 
 /// A key: stored inline if it is short, as most are, and shared otherwise.
 ///
 /// Every entry has its key in two indexes. With an `Arc<str>`, each entry would cost an allocation,
 /// and each comparison a pointer access.
+///
+/// Comparisons rely on two invariants: a key is inline whenever it fits, and the unused bytes of an
+/// inline key are zero.
 #[derive(Clone)]
 pub(crate) enum Key {
     Inline { len: u8, bytes: [u8; MAX_INLINE_LEN] },
@@ -38,7 +43,7 @@ impl Key {
         }
     }
 
-    /// The first bytes, padded with zeros.
+    /// Returns the first bytes, padded with zeros.
     #[inline]
     fn padded_prefix(&self) -> &[u8; MAX_INLINE_LEN] {
         match self {
@@ -56,7 +61,7 @@ impl Key {
         }
     }
 
-    /// The key as a shared string.
+    /// Returns the key as a shared string.
     pub(crate) fn to_arc(&self) -> Arc<str> {
         match self {
             Key::Inline { .. } => self.as_str().into(),
@@ -72,22 +77,26 @@ impl Key {
         }
     }
 
-    /// A separator for the B-tree: the shortest prefix of this key that sorts above `lower`, if
-    /// such a prefix can be stored inline. Otherwise the key itself.
+    /// Returns the shortest prefix of this key that sorts above `lower`, as a B-tree separator.
+    ///
+    /// Returns the key itself if it is already inline, or if no such prefix can be stored inline.
     pub(crate) fn shortened_above(&self, lower: &Key) -> Key {
         let Key::Shared(text) = self else { return self.clone() };
         let common = common_len(text.as_bytes(), lower.as_bytes());
+
+        // `get` skips the lengths that would split a character.
         (common + 1..=MAX_INLINE_LEN)
             .find_map(|len| text.get(..len))
             .map_or_else(|| self.clone(), Key::new)
     }
 }
 
+/// Returns the length of the common prefix.
 fn common_len(one: &[u8], other: &[u8]) -> usize {
     one.iter().zip(other).take_while(|(one, other)| one == other).count()
 }
 
-/// The indexes of `items`, in the order of their texts. The sort is stable.
+/// Returns the indexes of `items`, sorted by their texts. The sort is stable.
 ///
 /// It skips the prefix that all texts share, and sorts by the next eight bytes as a number. Only
 /// ties compare whole texts. So most texts are read twice, instead of once per comparison.
@@ -96,17 +105,20 @@ pub(crate) fn sorted_order<T>(items: &[T], text_of: impl Fn(&T) -> &[u8]) -> Vec
     for text in items.iter().map(&text_of) {
         common = common.get(..common_len(common, text)).unwrap_or_default();
     }
+
     let sort_word = |item: &T| {
         let mut word = [0; 8];
         let rest = text_of(item).get(common.len()..).unwrap_or_default();
         word.iter_mut().zip(rest).for_each(|(to, from)| *to = *from);
         u64::from_be_bytes(word)
     };
+
     let mut order: Vec<(u64, usize)> = items.iter().map(sort_word).zip(0..).collect();
     order.sort_unstable();
-    for equals in order.chunk_by_mut(|one, other| one.0 == other.0) {
-        equals.sort_by_key(|(_, at)| items.get(*at).map(&text_of));
+    for ties in order.chunk_by_mut(|(word, _), (next_word, _)| word == next_word) {
+        ties.sort_by_key(|(_, at)| items.get(*at).map(&text_of));
     }
+
     order.into_iter().map(|(_, at)| at).collect()
 }
 
@@ -114,8 +126,8 @@ pub(crate) fn sorted_order<T>(items: &[T], text_of: impl Fn(&T) -> &[u8]) -> Vec
 impl Ord for Key {
     #[inline]
     fn cmp(&self, other: &Key) -> Ordering {
-        // The bytes after a short text are zeros, so only texts that end with zeros need their
-        // lengths compared.
+        // If the padded prefixes are equal and one key is inline, then the shorter key is a prefix
+        // of the other, so their lengths decide.
         words(self.padded_prefix()).cmp(&words(other.padded_prefix())).then_with(|| {
             match (self, other) {
                 (Key::Shared(one), Key::Shared(other)) => one.cmp(other),
@@ -125,13 +137,16 @@ impl Ord for Key {
     }
 }
 
-/// Packs the first bytes of a key into two numbers that sort like the bytes. Comparing them takes a
-/// few instructions, even if the keys have a common prefix, as those of a log often do.
+/// Packs the first bytes of a key into two numbers that sort like the bytes.
+///
+/// Comparing them takes a few instructions, even if the keys have a common prefix, as those of a
+/// log often do.
 #[inline]
 fn words(bytes: &[u8; MAX_INLINE_LEN]) -> (u128, u64) {
     // The two numbers overlap by two bytes, which does not change the order.
-    let (first, last) = (bytes.first_chunk().copied(), bytes.last_chunk().copied());
-    (first.map_or(0, u128::from_be_bytes), last.map_or(0, u64::from_be_bytes))
+    let first = bytes.first_chunk().copied().map_or(0, u128::from_be_bytes);
+    let last = bytes.last_chunk().copied().map_or(0, u64::from_be_bytes);
+    (first, last)
 }
 
 /// A text to look up in a map, prepared for fast comparisons with a [`Key`].
@@ -153,7 +168,7 @@ impl<'a> SearchKey<'a> {
         SearchKey { bytes: key.as_bytes(), words: words(key.padded_prefix()) }
     }
 
-    /// Compares a key with the text.
+    /// Returns how `key` sorts relative to the text: `Less` if the key comes first.
     #[inline]
     pub(crate) fn compare_key(&self, key: &Key) -> Ordering {
         words(key.padded_prefix()).cmp(&self.words).then_with(|| key.as_bytes().cmp(self.bytes))
@@ -207,11 +222,13 @@ mod tests {
             texts.extend([long(len, ""), long(len, "\0"), long(len, "a"), long(len, "ö")]);
         }
         texts.extend(texts.clone());
+
         for texts in [&texts[..], &texts[9..texts.len() / 2]] {
             let mut order: Vec<usize> = (0..texts.len()).collect();
             order.sort_by_key(|at| &texts[*at]);
             assert_eq!(sorted_order(texts, |text| text.as_bytes()), order);
         }
+
         for (one, other) in texts.iter().flat_map(|one| texts.iter().map(move |other| (one, other)))
         {
             let order = one.cmp(other);

@@ -1,5 +1,8 @@
 //! The root of a state: a hash that identifies its set of entries.
 //!
+//! The owner of a log signs the root, so that other nodes can verify their replicas (rule O2). The
+//! "Logs" section of `docs/wire-format.md` specifies the computation.
+//!
 //! For a small state, it is the hash of the list of entries. For a large one, it is computed from a
 //! sum of hashes (LtHash: Bellare and Micciancio, "A new paradigm for collision-free hashing",
 //! 1997; Lewi and others, "Securing update propagation with homomorphic hashing", 2019). A write
@@ -15,15 +18,21 @@ pub type Root = [u8; 32];
 /// States with up to this many entries are hashed as a list. Part of the wire format.
 pub(crate) const MAX_LISTED: usize = 32;
 
-/// For a value longer than this, the root covers the value's hash instead of its bytes, so that the
-/// value is hashed only once. Otherwise, one write to a log with large values would make every peer
-/// hash all of them again. Part of the wire format.
+/// The maximum length of a value that the root covers directly. Part of the wire format.
+///
+/// A larger value is represented by its hash, so that it is hashed only once. Otherwise, one write
+/// to a log with large values would make every peer hash all of them again.
 const MAX_UNHASHED_VALUE_LEN: usize = 1_024;
 
 /// Number of 16-bit numbers in a sum.
 const LANES: usize = 1_024;
 
-/// Different keys for the three uses of the hash.
+// The tags that distinguish the kinds of entry in the hashed bytes.
+const TAG_TOMBSTONE: u8 = 0;
+const TAG_VALUE: u8 = 1;
+const TAG_VALUE_WITH_TTL: u8 = 2;
+
+// Each use of the hash function has its own key, for domain separation.
 const LIST_KEY: &[u8; 32] = b"chitchat log: list of entries   ";
 const ENTRY_KEY: &[u8; 32] = b"chitchat log: entry of a sum    ";
 const SUM_KEY: &[u8; 32] = b"chitchat log: sum of entries    ";
@@ -33,27 +42,33 @@ const SUM_KEY: &[u8; 32] = b"chitchat log: sum of entries    ";
 pub(crate) struct SignedEntry<'a> {
     pub(crate) version: u64,
     pub(crate) key: &'a [u8],
-    /// `None`: a tombstone.
+    /// The value, or `None` for a tombstone.
     pub(crate) value: Option<&'a str>,
-    /// The [hash](value_hash) of a long value.
+    /// The [hash](value_hash) that represents a large value.
     pub(crate) value_hash: Option<Root>,
     /// Time to live in milliseconds, counted from the write; `None` without one.
     pub(crate) ttl_ms: Option<u64>,
 }
 
 impl SignedEntry<'_> {
+    /// Appends the bytes that are hashed for this entry.
     fn write_to(&self, out: &mut Vec<u8>) {
         out.extend(self.version.to_le_bytes());
         out.extend((self.key.len() as u64).to_le_bytes());
         out.extend(self.key);
-        let Some(value) = self.value else { return out.push(0) };
+
+        let Some(value) = self.value else {
+            out.push(TAG_TOMBSTONE);
+            return;
+        };
         match self.ttl_ms {
-            None => out.push(1),
+            None => out.push(TAG_VALUE),
             Some(ttl_ms) => {
-                out.push(2);
+                out.push(TAG_VALUE_WITH_TTL);
                 out.extend(ttl_ms.to_le_bytes());
             }
         }
+
         out.extend((value.len() as u64).to_le_bytes());
         match &self.value_hash {
             None => out.extend(value.as_bytes()),
@@ -62,20 +77,23 @@ impl SignedEntry<'_> {
     }
 }
 
-/// The hash of a value that is longer than [`MAX_UNHASHED_VALUE_LEN`]; `None` for any other.
+/// Returns the hash of a value, if it is larger than [`MAX_UNHASHED_VALUE_LEN`].
 pub(crate) fn value_hash(value: Option<&str>) -> Option<Root> {
     let long = value.filter(|value| value.len() > MAX_UNHASHED_VALUE_LEN)?;
     Some(blake3::hash(long.as_bytes()).into())
 }
 
-/// The root of a small state, from its entries in order of their versions.
+/// Computes the root of a small state from its entries, which must be in version order.
 pub(crate) fn list_root<'a>(entries: impl Iterator<Item = SignedEntry<'a>>) -> Root {
     let mut bytes = Vec::with_capacity(1_024);
     entries.for_each(|entry| entry.write_to(&mut bytes));
     Hasher::new_keyed(LIST_KEY).update(&bytes).finalize().into()
 }
 
-/// The sum over all entries of a large state.
+/// A hash of a set of entries, to which entries can be added and removed in any order.
+///
+/// Each entry is hashed to a vector of [`LANES`] numbers. The vectors are added element by element,
+/// modulo 2^16.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Sum([u16; LANES]);
 
@@ -92,14 +110,15 @@ impl fmt::Debug for Sum {
 }
 
 impl Sum {
-    /// The sum of one entry.
+    /// Returns the sum of a set that has only this entry.
     pub(crate) fn of(entry: SignedEntry<'_>) -> Sum {
-        let mut bytes = Vec::with_capacity(
-            64 + entry.key.len() + MAX_UNHASHED_VALUE_LEN.min(entry.value.map_or(0, str::len)),
-        );
+        let value_len = entry.value.map_or(0, str::len).min(MAX_UNHASHED_VALUE_LEN);
+        let mut bytes = Vec::with_capacity(64 + entry.key.len() + value_len);
         entry.write_to(&mut bytes);
+
         let mut numbers = [0; 2 * LANES];
         Hasher::new_keyed(ENTRY_KEY).update(&bytes).finalize_xof().fill(&mut numbers);
+
         let mut sum = Sum::default();
         for (lane, number) in sum.0.iter_mut().zip(numbers.as_chunks().0) {
             *lane = u16::from_le_bytes(*number);
@@ -129,6 +148,7 @@ impl Sum {
         }
     }
 
+    /// Compresses the sum into a root.
     pub(crate) fn root(&self) -> Root {
         let mut bytes = [0; 2 * LANES];
         for (chunk, lane) in bytes.as_chunks_mut().0.iter_mut().zip(&self.0) {
@@ -156,6 +176,7 @@ mod tests {
         assert_ne!(one, other);
         other.remove(c);
         assert_eq!((&one, one.root()), (&other, other.root()));
+
         let mut rest = Sum::default();
         rest.add(b);
         rest.add(c);
@@ -171,10 +192,11 @@ mod tests {
     fn the_root_of_forty_entries_is_the_golden_one() {
         let mut sum = Sum::default();
         for version in 1..=40_u64 {
-            let (key, text) = (format!("key-{version}"), "x".repeat((version * version) as usize));
+            let key = format!("key-{version}");
+            let text = "x".repeat((version * version) as usize);
             let value = (version % 7 != 0).then_some(text.as_str());
-            let (value_hash, ttl_ms) =
-                (value_hash(value), (version % 5 == 0).then_some(version * 1_000));
+            let value_hash = value_hash(value);
+            let ttl_ms = (version % 5 == 0).then_some(version * 1_000);
             sum.add(SignedEntry { version, key: key.as_bytes(), value, value_hash, ttl_ms });
         }
         let golden = "bf22c774f04143912a666e0dca7f4123f7fd963e8e1dd1cc2d88ec0f9e29f121";
@@ -194,6 +216,7 @@ mod tests {
             SignedEntry { ttl_ms: Some(0), ..base },
             SignedEntry { ttl_ms: Some(1), ..base },
         ];
+
         let mut roots: Vec<Root> = vec![list_root([base].into_iter())];
         roots.extend(others.map(|entry| list_root([entry].into_iter())));
         roots.push(list_root([base, base].into_iter()));

@@ -1,9 +1,9 @@
-//! Frees large states in slices.
+//! Frees large states incrementally, in *slices* of [`SLICE_ENTRIES`] entries.
 //!
 //! Freeing a million entries takes a third of a second, which would stall the node. The last
-//! reference to a state can be held by a copy, a fetch, or a snapshot on any thread. So each of
-//! them has a [`Bin`], into which it drops its maps. All bins lead to the node's [`Trash`], which
-//! the node empties between other work.
+//! reference to a state can be held by a replica of a log, by an unfinished transfer, or by a
+//! snapshot on any thread. Each of them therefore has a [`Bin`], into which it drops its maps. All
+//! bins lead to the node's [`Trash`], which the node empties between other work.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -11,9 +11,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use crate::log::store::SLICE_ENTRIES;
 use crate::log::store::map::{MapKey, SortedMap};
 
-/// Entries that one step frees. Freeing is ten times faster than creating, so a step can free
-/// several slices, and the trash does not grow while messages keep the node busy.
-const FREED_AT_ONCE: usize = 4 * SLICE_ENTRIES;
+/// The number of entries that one step frees.
+///
+/// Freeing is ten times faster than creating, so a step can free several slices. The trash
+/// therefore does not grow while messages keep the node busy.
+const FREED_PER_STEP: usize = 4 * SLICE_ENTRIES;
 
 /// A dropped map. Each call frees about the given number of entries, and returns true when none is
 /// left.
@@ -23,8 +25,9 @@ type Garbage = Box<dyn FnMut(usize) -> bool + Send>;
 #[derive(Default)]
 pub(crate) struct Trash(Arc<Mutex<Vec<Garbage>>>);
 
-/// A handle that passes maps to a [`Trash`]. The default handle has no trash, and frees maps at
-/// once.
+/// A handle that passes maps to a [`Trash`].
+///
+/// If it has no trash, as by default or after the node has stopped, it frees maps immediately.
 #[derive(Clone, Default)]
 pub(crate) struct Bin(Weak<Mutex<Vec<Garbage>>>);
 
@@ -37,9 +40,12 @@ impl Trash {
         self.garbage().is_empty()
     }
 
+    /// Frees a bounded part of one map. The lock is not held while freeing.
     pub(crate) fn free_slice(&self) {
         let Some(mut free) = self.garbage().pop() else { return };
-        if !free(FREED_AT_ONCE) {
+
+        let is_done = free(FREED_PER_STEP);
+        if !is_done {
             self.garbage().push(free);
         }
     }
@@ -50,8 +56,10 @@ impl Trash {
 }
 
 impl Bin {
-    /// Empties a large map that is about to be dropped. Frees one slice now, and leaves the rest to
-    /// the trash. If other maps share most of the tree, that slice is all there is to free.
+    /// Takes the contents of a map that is about to be dropped, unless the map is small.
+    ///
+    /// Frees one slice now, and leaves the rest to the trash. If other maps share most of the tree,
+    /// that slice is all there is to free.
     pub(crate) fn take<K, V>(&self, map: &mut SortedMap<V, K>)
     where
         K: MapKey + Send + Sync + 'static,
@@ -60,10 +68,10 @@ impl Bin {
         if map.len() <= SLICE_ENTRIES {
             return;
         }
+
         let mut remains = std::mem::take(map).into_remains();
-        if !remains.free(SLICE_ENTRIES)
-            && let Some(trash) = self.0.upgrade()
-        {
+        let is_done = remains.free(SLICE_ENTRIES);
+        if !is_done && let Some(trash) = self.0.upgrade() {
             Trash(trash).garbage().push(Box::new(move |budget| remains.free(budget)));
         }
     }

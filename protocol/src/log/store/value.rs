@@ -1,4 +1,9 @@
-//! Versioned values, tombstones and their deadlines.
+//! What a log stores for each key.
+//!
+//! An entry is either a value, or a *tombstone*, which records that the key was deleted. A value
+//! with a time to live has a *deadline*, after which it is marked as *expired*. An expired value is
+//! hidden from the application, but stays in the state that its owner has signed, until the owner
+//! deletes it (rule E1).
 
 use std::fmt;
 use std::sync::Arc;
@@ -36,19 +41,23 @@ impl fmt::Debug for Text {
     }
 }
 
-/// A deadline in microseconds and the flag "expired". They share one word because a node may hold
-/// millions of entries. The remaining 63 bits still reach 140,000 years ahead.
+/// A deadline in microseconds, with the "expired" flag in the lowest bit.
+///
+/// They share one word because a node may hold millions of entries. The remaining 63 bits still
+/// reach 140,000 years ahead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct PackedDeadline(i64);
 
 impl PackedDeadline {
     const EXPIRED: i64 = 1;
     const FLAG_BITS: u32 = 1;
-    /// Does not expire.
+    /// The lowest deadline that fits.
+    const MIN: i64 = i64::MIN >> PackedDeadline::FLAG_BITS;
+    /// The highest deadline that fits, which stands for a value that does not expire.
     const NEVER: i64 = i64::MAX >> PackedDeadline::FLAG_BITS;
 
     fn new(deadline: Timestamp) -> PackedDeadline {
-        let micros = deadline.as_micros().clamp(!PackedDeadline::NEVER, PackedDeadline::NEVER);
+        let micros = deadline.as_micros().clamp(PackedDeadline::MIN, PackedDeadline::NEVER);
         PackedDeadline(micros << PackedDeadline::FLAG_BITS)
     }
 
@@ -99,8 +108,9 @@ impl VersionedValue {
         self.value.0.is_some() && !self.is_expired()
     }
 
-    /// Whether readers see the value at this time, even if the entry has not been marked expired
-    /// yet.
+    /// Returns whether the value is readable, and its deadline has not passed.
+    ///
+    /// This also detects an expiry for which the entry has not been marked yet.
     pub(crate) fn is_readable_at(&self, now: Timestamp) -> bool {
         self.is_readable() && self.raw_deadline() > now
     }
@@ -114,11 +124,12 @@ impl VersionedValue {
         self.deadline_and_flag.is_expired()
     }
 
-    /// The stored value, even if it has expired.
+    /// Returns the stored value, even if it has expired.
     pub(crate) fn stored(&self) -> Option<&Arc<str>> {
         self.value.0.as_ref()
     }
 
+    /// Returns the deadline, or [`Timestamp::MAX`] if the value does not expire.
     pub(crate) fn raw_deadline(&self) -> Timestamp {
         self.deadline_and_flag.deadline()
     }
@@ -137,13 +148,13 @@ impl VersionedValue {
         self.deadline_and_flag.0 |= PackedDeadline::EXPIRED;
     }
 
-    /// Bytes of payload.
+    /// Returns the length of the stored value in bytes, or 0 for a tombstone.
     pub(crate) fn payload_len(&self) -> usize {
         self.value.0.as_ref().map_or(0, |value| value.len())
     }
 }
 
-/// The value as readers see it: `null` if the key is deleted or expired.
+/// The serde form of a [`VersionedValue`]. The value is `null` if the key is deleted or expired.
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "VersionedValue")]
 struct Readable {
@@ -154,8 +165,8 @@ struct Readable {
 
 impl Serialize for VersionedValue {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let (value, deadline) = (self.value_arc().cloned(), self.deadline());
-        Readable { value, version: self.version, deadline }.serialize(serializer)
+        let value = self.value_arc().cloned();
+        Readable { value, version: self.version, deadline: self.deadline() }.serialize(serializer)
     }
 }
 

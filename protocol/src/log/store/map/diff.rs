@@ -1,4 +1,9 @@
-//! The difference of two maps, computed lazily. Subtrees that both maps share are skipped.
+//! The difference between two [`SortedMap`]s, computed lazily.
+//!
+//! A map is a B-tree that shares all unchanged subtrees with its clones. Both trees are traversed
+//! in key order, and shared subtrees are skipped, so the cost depends only on what has changed. A
+//! subtree can only be skipped while both iterators are in front of it, so an iterator descends
+//! into (*opens*) a subtree as late as possible.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -6,7 +11,7 @@ use std::sync::Arc;
 use super::{Iter, SortedMap};
 use crate::log::store::key::Key;
 
-/// The values of a key in two maps.
+/// The values of a key in two maps. `None` means that the map does not have the key.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Difference<'a, V> {
     pub(crate) key: &'a Key,
@@ -15,7 +20,7 @@ pub(crate) struct Difference<'a, V> {
 }
 
 impl<V: PartialEq> SortedMap<V> {
-    /// The differences, in key order. Shared nodes are skipped.
+    /// Iterates in key order over the keys whose values differ between this map and `after`.
     pub(crate) fn diff<'a>(
         &'a self,
         after: &'a SortedMap<V>,
@@ -23,16 +28,22 @@ impl<V: PartialEq> SortedMap<V> {
         self.unshared(after, "").filter(|pair| pair.before != pair.after)
     }
 
-    /// The keys from `start` on that are not in a shared subtree, in order. Their values may still
-    /// be equal. Unlike in [`SortedMap::diff`], each step does little work.
+    /// Iterates in order over the keys from `start` on that are not in a shared subtree.
+    ///
+    /// Their values may still be equal. [`SortedMap::diff`] may have to pass any number of such
+    /// keys in one step, whereas each step of this iterator does little work.
     pub(crate) fn unshared<'a>(
         &'a self,
         after: &'a SortedMap<V>,
         start: &str,
     ) -> impl Iterator<Item = Difference<'a, V>> + use<'a, V> {
         let unshared = (!self.ptr_eq(after)).then(|| {
-            let (before, after) = (self.iter_from(start), after.iter_from(start));
-            Unshared { heights: (before.branches.len(), after.branches.len()), before, after }
+            let before = self.iter_from(start);
+            let after = after.iter_from(start);
+            // A new iterator is at a leaf, so its depth is the height of the tree.
+            let before_height = before.branches.len();
+            let after_height = after.branches.len();
+            Unshared { before, after, before_height, after_height }
         });
         unshared.into_iter().flatten()
     }
@@ -42,13 +53,15 @@ impl<V: PartialEq> SortedMap<V> {
 struct Unshared<'a, V> {
     before: Iter<'a, Key, V>,
     after: Iter<'a, Key, V>,
-    /// The number of branch levels in `before` and in `after`.
-    heights: (usize, usize),
+    /// The number of branch levels in each tree.
+    before_height: usize,
+    after_height: usize,
 }
 
 impl<V> Unshared<'_, V> {
-    /// Called when both walks have finished a leaf. Skips the next subtree if both trees share it,
-    /// and otherwise opens the taller one. `None` at the end.
+    /// Skips the next subtree if both trees share it, and otherwise opens the taller one.
+    ///
+    /// Both iterators must have finished their leaves. Returns `None` at the end of both trees.
     fn skip_or_open(&mut self) -> Option<()> {
         match (self.before.peek_subtree(), self.after.peek_subtree()) {
             (Some(one), Some(other)) if Arc::ptr_eq(one, other) => {
@@ -56,8 +69,10 @@ impl<V> Unshared<'_, V> {
                 self.after.skip_subtree().map(drop)
             }
             (Some(_), Some(_)) => {
-                let before = self.heights.0 + self.after.branches.len();
-                let after = self.heights.1 + self.before.branches.len();
+                // The taller subtree may contain the other one. If they are equally tall, neither
+                // can, so both are opened.
+                let before = self.before_height - self.before.branches.len();
+                let after = self.after_height - self.after.branches.len();
                 if before >= after {
                     self.before.open_subtree();
                 }
@@ -70,10 +85,37 @@ impl<V> Unshared<'_, V> {
             (None, _) => self.after.open_subtree(),
         }
     }
+
+    /// Advances to the next unshared key, and returns which tree has it.
+    ///
+    /// The result is `Less` for `before`, `Greater` for `after`, and `Equal` for both. It is `None`
+    /// at the end of both trees.
+    fn seek_next_key(&mut self) -> Option<Ordering> {
+        loop {
+            match (self.before.leaf.first(), self.after.leaf.first()) {
+                (Some((one, _)), Some((other, _))) => return Some(one.cmp(other)),
+                (None, None) => self.skip_or_open()?,
+                (Some((key, _)), None) => {
+                    if !must_open_for(&mut self.after, key) {
+                        return Some(Ordering::Less);
+                    }
+                    self.after.open_subtree()?;
+                }
+                (None, Some((key, _))) => {
+                    if !must_open_for(&mut self.before, key) {
+                        return Some(Ordering::Greater);
+                    }
+                    self.before.open_subtree()?;
+                }
+            }
+        }
+    }
 }
 
-/// Whether the next subtree begins at or before this key. If not, it stays closed: it may be shared.
-fn reaches<V>(iter: &mut Iter<'_, Key, V>, key: &Key) -> bool {
+/// Returns whether the iterator's next subtree begins at or before `key`.
+///
+/// If it begins later, it should stay closed, because it may turn out to be shared.
+fn must_open_for<V>(iter: &mut Iter<'_, Key, V>, key: &Key) -> bool {
     iter.peek_subtree().and_then(|node| node.first()).is_some_and(|(first, _)| first <= key)
 }
 
@@ -81,20 +123,10 @@ impl<'a, V> Iterator for Unshared<'a, V> {
     type Item = Difference<'a, V>;
 
     fn next(&mut self) -> Option<Difference<'a, V>> {
-        let order = loop {
-            match (self.before.leaf.first(), self.after.leaf.first()) {
-                (Some((one, _)), Some((other, _))) => break one.cmp(other),
-                (None, None) => self.skip_or_open()?,
-                (Some((key, _)), None) if !reaches(&mut self.after, key) => break Ordering::Less,
-                (None, Some((key, _))) if !reaches(&mut self.before, key) => {
-                    break Ordering::Greater;
-                }
-                (Some(_), None) => self.after.open_subtree()?,
-                (None, Some(_)) => self.before.open_subtree()?,
-            }
-        };
+        let order = self.seek_next_key()?;
         let old = if order.is_le() { self.before.next() } else { None };
         let new = if order.is_ge() { self.after.next() } else { None };
+
         let (key, _) = old.or(new)?;
         Some(Difference {
             key,

@@ -15,6 +15,7 @@ fn value(version: u64) -> VersionedValue {
     VersionedValue::new(Some("v".into()), version, Timestamp::MAX)
 }
 
+/// Returns the version of each key.
 fn plain(map: &EntryMap) -> BTreeMap<String, u64> {
     map.iter().map(|(key, value)| (key.as_str().to_owned(), value.version())).collect()
 }
@@ -38,11 +39,12 @@ fn any_changes_give_what_a_plain_map_gives_and_clones_do_not_change() {
         let mut map = EntryMap::default();
         let mut model = BTreeMap::new();
         let mut kept = vec![(map.clone(), model.clone())];
-        let space = [30, 400, 6_000][(seed % 3) as usize];
+        let key_count = [30, 400, 6_000][(seed % 3) as usize];
+
         for step in 0..3_000 {
             // Grows, then shrinks to almost nothing.
             let grows = rng.random_bool(if step % 1_000 < 600 { 0.8 } else { 0.1 });
-            let key = format!("{:05}", rng.random_range(0..space));
+            let key = format!("{:05}", rng.random_range(0..key_count));
             if grows {
                 let old = map.insert(Key::new(&key), value(step));
                 assert_eq!(old.map(|old| old.version()), model.insert(key, step));
@@ -52,15 +54,18 @@ fn any_changes_give_what_a_plain_map_gives_and_clones_do_not_change() {
                 let old = map.remove(&key).map(|(_, old)| old.version());
                 assert_eq!(old, model.remove(&key));
             }
+
             if step % 97 == 0 {
                 map.check().unwrap();
                 kept.push((map.clone(), model.clone()));
             }
         }
+
         assert_eq!(plain(&map), model);
-        let start = format!("{:05}", space / 2);
+        let start = format!("{:05}", key_count / 2);
         let rest: Vec<_> = map.iter_from(&start).map(|(key, _)| key.as_str().to_owned()).collect();
         assert_eq!(rest, model.range(start..).map(|(key, _)| key.clone()).collect::<Vec<_>>());
+
         for pair in kept.windows(2) {
             assert_eq!(plain(&pair[0].0), pair[0].1);
             assert_eq!(patched(&pair[0].0, &pair[1].0), pair[1].1);
@@ -77,6 +82,7 @@ fn keys_in_order_fill_the_nodes() {
         map.insert(Key::new(&format!("{number:06}")), value(number));
     }
     map.check().unwrap();
+
     fn leaves(node: &Node<Key, VersionedValue>) -> usize {
         match node {
             Node::Leaf(_) => 1,
@@ -91,8 +97,10 @@ fn an_update_and_a_miss_leave_what_is_shared_alone() {
     let mut map = EntryMap::default();
     map.insert(Key::new("a"), value(1));
     let kept = map.clone();
+
     assert!(!map.update(&Key::new("b"), VersionedValue::set_expired) && map.remove("b").is_none());
     assert!(map.ptr_eq(&kept) && map == kept);
+
     assert!(map.update(&Key::new("a"), VersionedValue::set_expired));
     assert!(map.get("a").is_some_and(|value| !value.is_readable()) && map != kept);
     assert!(kept.get("a").is_some_and(|value| value.is_readable()));
@@ -103,10 +111,12 @@ fn a_difference_looks_only_at_the_leaves_that_have_changed() {
     let key = |number: u64| Key::new(&format!("{number:06}"));
     let mut before = EntryMap::default();
     before.merge((0..20_000).map(|number| (key(2 * number), value(number))), drop);
+
     let mut after = before.clone();
     after.merge([1, 7_001, 39_999].map(|number| (key(number), value(0))), drop);
     (10_000..10_100).for_each(|number| drop(after.take(&key(number))));
     after.check().unwrap();
+
     assert_eq!(before.diff(&after).count(), 53);
     assert!(before.unshared(&after, "").count() < 53 + 12 * Key::FANOUT);
 }
@@ -118,6 +128,7 @@ fn searches_together_find_what_single_ones_find() {
     for number in 0..=MAX_CACHED_LEN as u64 {
         map.insert(key(2 * number), value(number));
     }
+
     let keys: Vec<Key> = (0..2 * MAX_CACHED_LEN as u64 + 99).map(key).collect();
     for keys in keys.chunks(PREFETCHED) {
         let single: Vec<_> = keys.iter().map(|key| map.find(key)).collect();
