@@ -1,4 +1,14 @@
-//! This node's own log.
+//! This node's own log: the key-value pairs that it writes, and that its peers replicate.
+//!
+//! Every change takes the next *version* (rule O1). A deletion leaves a *tombstone*, so that it
+//! reaches peers like any other write. After a grace period, tombstones are garbage-collected by
+//! advancing the *watermark* past their versions (rule G1).
+//!
+//! Before the log is sent, it is *sealed*: its state is summarised in a signed [`Head`]. Any number
+//! of writes can share one signature in this way.
+//!
+//! *User keys* belong to the application. *Reserved keys* start with [`RESERVED_PREFIX`], and hold
+//! the protocol's own data, such as the node's addresses.
 
 mod bulk;
 mod draft;
@@ -25,23 +35,32 @@ pub use bulk::Writes;
 pub use draft::Draft;
 
 /// This node's own log. Every write that changes something takes the next version.
+///
+/// # Invariants
+///
+/// - `version` never decreases. The watermark, the credential version, the head's version and the
+///   versions of all entries are at most `version`.
+/// - The head describes the entries only while its version equals `version`.
+/// - A rejected write changes nothing.
 #[derive(Clone, Debug)]
 pub(crate) struct OwnLog {
     /// The entries, and the head of the last [`OwnLog::seal`].
     copy: LogCopy,
     /// Version of the last change, which the head may not have yet.
     version: u64,
+    /// Tombstones up to this version have been garbage-collected.
     watermark: u64,
-    /// Version from which the current credential is valid.
+    /// The version from which the current credential (the certified signing key) is valid, or 0.
     credential_version: u64,
     limits: Limits,
-    /// The transport's limit for key and value together.
+    /// The transport's limit for key and value together, in bytes.
     max_entry_len: usize,
-    /// The last tombstone of each write that has deleted keys, and the time of that write.
+    /// The queue for garbage collection, oldest first. For each write that has deleted keys, it
+    /// holds the version of the last tombstone, and the time of the write.
     deletions: VecDeque<(u64, Timestamp)>,
     /// How many incarnations this log has had before the present one.
     restarts: u64,
-    /// When the watermark may move again.
+    /// The earliest time for the next garbage collection.
     next_gc_at: Timestamp,
 }
 
@@ -53,7 +72,7 @@ impl OwnLog {
     pub(crate) fn new(
         limits: Limits,
         max_entry_len: usize,
-        first: impl IntoIterator<Item = InitialEntry>,
+        initial: impl IntoIterator<Item = InitialEntry>,
         now: Timestamp,
     ) -> OwnLog {
         let mut own = OwnLog {
@@ -67,28 +86,35 @@ impl OwnLog {
             restarts: 0,
             next_gc_at: Timestamp::MIN,
         };
-        own.append_initial(first, now);
+        own.append_initial(initial, now);
         own
     }
 
-    fn append_initial(&mut self, first: impl IntoIterator<Item = InitialEntry>, now: Timestamp) {
-        let new = first.into_iter().map(|(key, value, ttl)| {
+    fn append_initial(&mut self, initial: impl IntoIterator<Item = InitialEntry>, now: Timestamp) {
+        let initial = initial.into_iter();
+        let mut new = Vec::with_capacity(initial.size_hint().0);
+        for (key, value, ttl) in initial {
             self.version += 1;
-            new_entry(Key::new(&key), Some(value), ttl, self.version, now)
-        });
-        let new = new.collect();
+            new.push(new_entry(Key::new(&key), Some(value), ttl, self.version, now));
+        }
         self.append_all(new, now);
     }
 
-    /// Turns this into the log of a new incarnation, and replaces the reserved keys. User keys keep
-    /// their versions, so that the cost does not depend on their number.
+    /// Turns this into the log of a new incarnation of the node, and replaces the reserved keys.
+    ///
+    /// User keys keep their versions, so that the cost does not depend on their number.
     pub(crate) fn restart(&mut self, reserved: Vec<InitialEntry>, now: Timestamp) {
         let keys = self.copy.map().iter_from(RESERVED_PREFIX).map(|(key, _)| key.clone());
         let old: Vec<Key> =
             keys.take_while(|key| key.as_str().starts_with(RESERVED_PREFIX)).collect();
-        old.iter().for_each(|key| self.copy.entries.remove(key));
+        for key in &old {
+            self.copy.entries.remove(key);
+        }
+
         self.copy.set_head(Head::default());
-        (self.credential_version, self.restarts) = (0, self.restarts + 1);
+        self.credential_version = 0;
+        self.restarts += 1;
+
         self.append_initial(reserved, now);
     }
 
@@ -101,12 +127,12 @@ impl OwnLog {
         &self.copy.entries
     }
 
-    /// The current entries, and the head of the last [`OwnLog::seal`].
+    /// Returns the current entries, and the head of the last [`OwnLog::seal`].
     pub(crate) fn state(&self) -> &LogCopy {
         &self.copy
     }
 
-    /// Version of the last change. Peers see it after the next [`OwnLog::seal`].
+    /// Returns the version of the last change. Peers see it after the next [`OwnLog::seal`].
     pub(crate) fn version(&self) -> u64 {
         self.version
     }
@@ -115,9 +141,12 @@ impl OwnLog {
         self.watermark
     }
 
-    /// The log as peers receive it. Creates a head for the current state if there is none, and
-    /// signs it with `sign`.
+    /// Brings the head up to date, and returns the log as peers should receive it.
+    ///
+    /// `sign` is called only if the log has changed since it was last sealed.
     pub(crate) fn seal(&mut self, sign: impl FnOnce(&Head) -> Option<Signature>) -> &LogCopy {
+        debug_assert!(self.watermark <= self.version && self.credential_version <= self.version);
+
         if self.copy.version() != self.version {
             let mut head = Head {
                 version: self.version,
@@ -156,6 +185,7 @@ impl OwnLog {
         if key.len() > limits.max_key_len {
             return Err(WriteError::KeyTooLong { len: key.len(), limit: limits.max_key_len });
         }
+
         let len = key.len() + value.len();
         let limit = max_entry_len.min(key.len() + limits.max_value_len);
         if len > limit {
@@ -164,8 +194,10 @@ impl OwnLog {
         Ok(())
     }
 
-    /// Checks that there is room for these entries, given as key and length of the value. Each key
-    /// occurs once. Sizes are counted as peers do.
+    /// Checks that the state would stay within its limits if these entries were written.
+    ///
+    /// Each item is a distinct key, and the length of its value. Sizes are counted in the same way
+    /// as on the peers, which enforce the limits too.
     pub(super) fn check_room<'k>(
         &self,
         entries: impl IntoIterator<Item = (&'k str, usize)>,
@@ -177,21 +209,25 @@ impl OwnLog {
         self.check_growth(growth)
     }
 
+    /// Checks that the state can grow by this much without exceeding its limits.
     fn check_growth(&self, growth: Growth) -> Result<(), WriteError> {
         let limit = self.limits.max_keys_per_node;
         if growth.keys > 0 && self.entries().len() + growth.keys > limit {
             return Err(WriteError::TooManyKeys { limit });
         }
+
         // Reserved keys may already have taken the state over the limit. A write that does not
         // enlarge it is still accepted.
-        let (limit, bytes) = (self.limits.max_bytes_per_node, self.entries().bytes());
-        if bytes + growth.added_bytes > limit.max(bytes).saturating_add(growth.freed_bytes) {
+        let limit = self.limits.max_bytes_per_node;
+        let bytes = self.entries().bytes();
+        let allowed_bytes = limit.max(bytes);
+        if bytes + growth.added_bytes > allowed_bytes.saturating_add(growth.freed_bytes) {
             return Err(WriteError::StateTooLarge { limit });
         }
         Ok(())
     }
 
-    /// Checks that there is room for these entries together. If a key occurs twice, the last counts.
+    /// Like [`OwnLog::check_room`], but a key may occur twice, in which case its last value counts.
     pub(crate) fn check_room_for_all(
         &self,
         entries: &[(String, String)],
@@ -220,7 +256,7 @@ impl OwnLog {
         Ok(self.put(key, value, ttl, now))
     }
 
-    /// Sets a reserved key.
+    /// Sets a reserved key regardless of the limits. Returns the new version if it changed.
     pub(crate) fn set_reserved(&mut self, key: &str, value: &str, now: Timestamp) -> Option<u64> {
         self.put(key, value, None, now)
     }
@@ -238,6 +274,7 @@ impl OwnLog {
         Ok(())
     }
 
+    /// Sets a key without any checks. Returns the new version, or `None` if nothing changed.
     pub(super) fn put(
         &mut self,
         key: &str,
@@ -247,13 +284,15 @@ impl OwnLog {
     ) -> Option<u64> {
         let deadline = deadline_of(ttl, now);
         if let Some(old) = self.entries().get(key) {
-            if !old.is_tombstone() && !old.is_readable_at(now) {
+            let has_expired = !old.is_tombstone() && !old.is_readable_at(now);
+            if has_expired {
                 // Delete an expired key before setting it again, so that watchers see both.
                 self.delete_entry(key, now);
             } else if old.value() == Some(value) && old.raw_deadline() == deadline {
                 return None;
             }
         }
+
         Some(self.append(Key::new(key), Some(value.into()), ttl, now))
     }
 
@@ -278,6 +317,7 @@ impl OwnLog {
         if key.starts_with(RESERVED_PREFIX) {
             return Err(WriteError::ReservedKey);
         }
+
         let value = self
             .entries()
             .get(key)
@@ -287,6 +327,7 @@ impl OwnLog {
         Ok(self.put(key, &value, Some(ttl), now))
     }
 
+    /// Writes a tombstone if the key is set, and returns its version.
     fn delete_entry(&mut self, key: &str, now: Timestamp) -> Option<u64> {
         if self.entries().get(key)?.is_tombstone() {
             return None;
@@ -294,6 +335,7 @@ impl OwnLog {
         Some(self.append(Key::new(key), None, None, now))
     }
 
+    /// Writes one entry, which is a tombstone if `value` is `None`, and returns its version.
     fn append(
         &mut self,
         key: Key,
@@ -306,75 +348,93 @@ impl OwnLog {
         self.version
     }
 
-    /// Adds entries that have taken the latest versions.
+    /// Stores entries, to which the caller has assigned the latest versions in ascending order.
     fn append_all(&mut self, new: Vec<NewEntry>, now: Timestamp) {
-        let deletion = new.iter().rfind(|added| added.entry.is_tombstone());
-        self.deletions.extend(deletion.map(|added| (added.entry.version(), now)));
+        debug_assert!(new.last().is_none_or(|last| last.entry.version() == self.version));
+
+        if let Some(last_tombstone) = new.iter().rfind(|added| added.entry.is_tombstone()) {
+            self.deletions.push_back((last_tombstone.entry.version(), now));
+        }
         self.copy.entries.merge(new, |_, _| {});
     }
 
-    /// Deletes a slice of the expired keys, and sweeps a slice of the dropped tombstones. True if
-    /// there were any.
+    /// Deletes expired keys and frees garbage-collected tombstones. Returns whether there were any.
+    ///
+    /// One call handles at most a [slice](crate::log::SLICE_ENTRIES) of each.
     pub(crate) fn expire(&mut self, now: Timestamp) -> bool {
-        let due = self.entries().due(now).into_iter().map(|(_, key)| {
+        let expired = self.entries().due(now);
+        let has_expired = !expired.is_empty();
+
+        let mut tombstones = Vec::with_capacity(expired.len());
+        for (_, key) in expired {
             self.version += 1;
-            new_entry(key, None, None, self.version, now)
-        });
-        let new: Vec<_> = due.collect();
-        let has_expired = !new.is_empty();
-        self.append_all(new, now);
-        self.copy.entries.sweep() || has_expired
+            tombstones.push(new_entry(key, None, None, self.version, now));
+        }
+        self.append_all(tombstones, now);
+
+        let has_swept = self.copy.entries.sweep();
+        has_swept || has_expired
     }
 
-    /// Moves the watermark to the newest tombstone that is older than the grace period (rule G1).
-    /// True if it moved.
+    /// Advances the watermark to the newest tombstone that is older than `grace` (rule G1).
+    ///
+    /// Returns whether it advanced.
     pub(crate) fn collect_garbage(&mut self, now: Timestamp, grace: Duration) -> bool {
         if now < self.next_gc_at {
             return false;
         }
-        let is_due = |(_, written): &(u64, Timestamp)| now.since(*written) >= grace;
+
+        let is_due = |(_, written_at): &(u64, Timestamp)| now.since(*written_at) >= grace;
         let due = self.deletions.iter().take(MAX_PURGED).take_while(|deletion| is_due(deletion));
-        let Some(&(newest, _)) = due.last() else { return false };
-        let watermark = self
-            .entries()
-            .tombstones()
-            .nth(MAX_PURGED - 1)
-            .map_or(newest, |version| version.min(newest));
-        self.deletions
-            .drain(..self.deletions.partition_point(|(version, _)| *version <= watermark));
+        let Some(&(newest_due, _)) = due.last() else { return false };
+
+        // A single write can have more tombstones than one collection may drop.
+        let watermark = match self.entries().tombstones().nth(MAX_PURGED - 1) {
+            Some(last_allowed) => last_allowed.min(newest_due),
+            None => newest_due,
+        };
+
+        let collected = self.deletions.partition_point(|(version, _)| *version <= watermark);
+        self.deletions.drain(..collected);
         // Shrinking copies the queue, so wait until most of its capacity is unused.
         if self.deletions.capacity() > 4 * self.deletions.len() {
             self.deletions.shrink_to_fit();
         }
+
         // The new watermark is a change like any other, so that peers receive it.
         self.version += 1;
         self.watermark = watermark;
-        let has_more = self.deletions.front().is_some_and(is_due);
-        self.next_gc_at =
-            now + if has_more { gc_interval(grace) / BACKLOG_SPEEDUP } else { gc_interval(grace) };
         self.copy.entries.purge(watermark);
+
+        let has_backlog = self.deletions.front().is_some_and(is_due);
+        let interval =
+            if has_backlog { gc_interval(grace) / BACKLOG_SPEEDUP } else { gc_interval(grace) };
+        self.next_gc_at = now + interval;
         true
     }
 
-    /// When the next key expires, or the oldest tombstone can be dropped.
+    /// Returns when [`OwnLog::expire`] or [`OwnLog::collect_garbage`] next has work to do.
     pub(crate) fn next_deadline(&self, grace: Duration) -> Timestamp {
-        let expiry = self.entries().next_deadline().unwrap_or(Timestamp::MAX);
-        let garbage = self.deletions.front();
-        let garbage =
-            garbage.map_or(Timestamp::MAX, |(_, written)| (*written + grace).max(self.next_gc_at));
-        expiry.min(garbage)
+        let next_expiry = self.entries().next_deadline().unwrap_or(Timestamp::MAX);
+        let next_collection = match self.deletions.front() {
+            Some(&(_, written_at)) => (written_at + grace).max(self.next_gc_at),
+            None => Timestamp::MAX,
+        };
+        next_expiry.min(next_collection)
     }
 }
 
-/// What writes add to a state.
+/// How a set of writes would change the size of a state.
 #[derive(Clone, Copy, Debug, Default)]
 struct Growth {
+    /// The number of additional keys.
     keys: usize,
     added_bytes: usize,
     freed_bytes: usize,
 }
 
 impl Growth {
+    /// Returns the effect of replacing one entire state with another.
     fn between(before: &Entries, after: &Entries) -> Growth {
         let keys = after.len().saturating_sub(before.len());
         Growth { keys, added_bytes: after.bytes(), freed_bytes: before.bytes() }
@@ -393,8 +453,9 @@ impl Growth {
     }
 }
 
+/// Returns when an entry that is written now expires, or [`Timestamp::MAX`] if it never does.
 fn deadline_of(ttl: Option<Duration>, now: Timestamp) -> Timestamp {
-    ttl.map_or(Timestamp::MAX, |ttl| now + whole_ms(ttl).0)
+    ttl.map_or(Timestamp::MAX, |ttl| now + Duration::from_millis(whole_ms(ttl)))
 }
 
 fn new_entry(
@@ -405,25 +466,27 @@ fn new_entry(
     now: Timestamp,
 ) -> NewEntry {
     let entry = VersionedValue::new(value, version, deadline_of(ttl, now));
-    NewEntry::new(key, entry, ttl.map(|ttl| whole_ms(ttl).1))
+    NewEntry::new(key, entry, ttl.map(whole_ms))
 }
 
-/// Maximum number of tombstones that one move of the watermark drops. Peers charge the log for each
-/// (rule K7). A larger backlog is dropped in several steps.
+/// The maximum number of tombstones that one garbage collection drops.
+///
+/// Peers rate-limit the work that each of them causes (rule K7), so a larger backlog is dropped in
+/// several steps.
 const MAX_PURGED: usize = 16_384;
 
 /// While more tombstones are due, the watermark moves this many times as often, which is at least
 /// once per second.
 const BACKLOG_SPEEDUP: u32 = 30;
 
-/// Minimum time between two moves of the watermark, so that there are few different watermarks in
-/// the cluster (rule G1).
+/// Returns the usual minimum time between two garbage collections.
+///
+/// It keeps the number of different watermarks in the cluster low (rule G1).
 fn gc_interval(grace: Duration) -> Duration {
     (grace / 4).min(Duration::from_secs(30))
 }
 
-/// A time to live in whole milliseconds, as peers receive it, rounded up.
-fn whole_ms(ttl: Duration) -> (Duration, u64) {
-    let ms = u64::try_from(ttl.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
-    (Duration::from_millis(ms), ms)
+/// Rounds a time to live up to whole milliseconds, the unit in which peers receive it.
+fn whole_ms(ttl: Duration) -> u64 {
+    u64::try_from(ttl.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }

@@ -1,8 +1,12 @@
-//! Many writes at once: they are sorted, compared with the state, and merged in one walk.
+//! Atomic writes of many keys to this node's own log.
+//!
+//! All writes are first compared with the current state, to find those that change something, and
+//! to check the result against the limits. Only then is each change assigned the next version of
+//! the log, and all are merged into the state in one pass.
 
 use std::time::Duration;
 
-use super::{OwnLog, deadline_of, new_entry};
+use super::{Growth, OwnLog, deadline_of, new_entry};
 use crate::error::WriteError;
 use crate::log::batch::Batch;
 use crate::log::hidden::is_hidden;
@@ -27,6 +31,7 @@ pub enum Writes<'a> {
     List(&'a [(String, Option<String>, Option<Duration>)]),
 }
 
+/// One write, in the form to which all kinds of [`Writes`] are converted.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Write<'a> {
     pub(super) key: &'a str,
@@ -36,12 +41,13 @@ pub(super) struct Write<'a> {
 }
 
 impl<'a> Writes<'a> {
-    /// The written keys, without the deletions that a prefix implies.
+    /// Returns the written keys, without the deletions that a prefix implies.
     pub fn keys(self) -> impl Iterator<Item = &'a str> {
         self.list().into_iter().map(|write| write.key)
     }
 
-    /// The writes in the order of their versions, without the deletions that a prefix implies.
+    /// Returns the writes in the order of their versions, without the deletions that a prefix
+    /// implies.
     pub(super) fn list(self) -> Vec<Write<'a>> {
         match self {
             Writes::Many(entries) | Writes::Prefix(_, entries) => entries
@@ -68,25 +74,44 @@ impl<'a> Write<'a> {
     }
 }
 
-/// A value and its deadline, or `None` for a key that is not set.
-type KeyState<'a> = Option<(&'a str, Timestamp)>;
-
-fn key_state(entry: Option<&VersionedValue>) -> KeyState<'_> {
-    entry.and_then(|entry| Some((&**entry.stored()?, entry.raw_deadline())))
+/// The contents of a key that is set. A write that leaves both fields unchanged has no effect.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Contents<'a> {
+    value: &'a str,
+    /// When the value expires, which may be in the past.
+    deadline: Timestamp,
 }
 
-/// How many versions a write takes.
-fn versions_needed(before: KeyState<'_>, after: KeyState<'_>, now: Timestamp) -> u8 {
+impl<'a> Contents<'a> {
+    /// Returns the contents of a stored entry, or `None` for a tombstone.
+    fn of_entry(entry: &'a VersionedValue) -> Option<Contents<'a>> {
+        Some(Contents { value: entry.stored()?, deadline: entry.raw_deadline() })
+    }
+
+    /// Returns the contents after a write, or `None` for a deletion.
+    fn of_write(write: &Write<'a>, now: Timestamp) -> Option<Contents<'a>> {
+        Some(Contents { value: write.value?, deadline: deadline_of(write.ttl, now) })
+    }
+}
+
+/// Returns by how much a write advances the log's version. `None` stands for a key that is not set.
+fn versions_needed(
+    before: Option<Contents<'_>>,
+    after: Option<Contents<'_>>,
+    now: Timestamp,
+) -> u8 {
     match (before, after) {
         // An expired key is deleted before it is set again.
-        (Some((_, deadline)), Some(_)) if deadline <= now => 2,
-        _ => u8::from(before != after),
+        (Some(before), Some(_)) if before.deadline <= now => 2,
+        _ if before == after => 0,
+        _ => 1,
     }
 }
 
 impl OwnLog {
-    /// Applies writes to user keys. If a key occurs twice, the last one counts. Everything is checked
-    /// before anything changes. Returns the number of changes.
+    /// Applies writes to the application's keys, and returns the number of changes.
+    ///
+    /// If a key occurs twice, the last write wins. If any write is rejected, nothing changes.
     pub(crate) fn write_all(
         &mut self,
         writes: Writes<'_>,
@@ -95,29 +120,44 @@ impl OwnLog {
         let mut list = writes.list();
         self.check_writes(writes, &list)?;
         let mut order = sorted_order(&list, |write| write.key.as_bytes());
+
+        // Replacing a prefix also deletes the keys under it that are not written.
         let stale;
         if let Writes::Prefix(prefix, _) = writes {
-            stale = self.stale_keys(prefix, order.iter().filter_map(|at| Some(list.get(*at)?.key)));
-            // The implied deletions come first. No other write has their keys.
+            let written_keys = order.iter().filter_map(|index| Some(list.get(*index)?.key));
+            stale = self.stale_keys(prefix, written_keys);
+
+            // The deletions come first. No other write has their keys, so `order` stays grouped by
+            // key without sorting again.
             list.splice(..0, stale.iter().map(|key| Write::delete(key.as_str())));
-            order = (0..stale.len()).chain(order.iter().map(|at| at + stale.len())).collect();
+            let shifted = order.iter().map(|index| index + stale.len());
+            order = (0..stale.len()).chain(shifted).collect();
         }
-        let versions = self.plan(&list, &order, now)?;
-        let (before, mut new) = (self.version, Vec::new());
-        for (write, versions) in list.iter().zip(versions).filter(|(_, versions)| *versions > 0) {
-            self.version += u64::from(versions);
-            let (key, value) = (Key::new(write.key), write.value.map(Into::into));
-            new.push(new_entry(key, value, write.ttl, self.version, now));
+
+        let version_steps = self.plan(&list, &order, now)?;
+
+        let version_before = self.version;
+        let mut new = Vec::new();
+        for (write, step) in list.iter().zip(version_steps) {
+            if step == 0 {
+                continue;
+            }
+            self.version += u64::from(step);
+            let key = Key::new(write.key);
+            new.push(new_entry(key, write.value.map(Into::into), write.ttl, self.version, now));
         }
-        let changed = if matches!(writes, Writes::Batch(_)) {
-            new.len() as u64
-        } else {
-            self.version - before
+
+        // A batch counts changed keys, and the others count versions. The two differ if an expired
+        // key is set again.
+        let changed = match writes {
+            Writes::Batch(_) => new.len() as u64,
+            _ => self.version - version_before,
         };
         self.append_all(new, now);
         Ok(changed)
     }
 
+    /// Checks each write against the rules that do not depend on the current state.
     fn check_writes(&self, writes: Writes<'_>, list: &[Write<'_>]) -> Result<(), WriteError> {
         if let Writes::Prefix(prefix, _) = writes {
             if prefix.starts_with(RESERVED_PREFIX) {
@@ -127,6 +167,7 @@ impl OwnLog {
                 return Err(WriteError::OutsidePrefix { key: write.key.to_owned() });
             }
         }
+
         list.iter().try_for_each(|write| match write.value {
             Some(value) => self.check_set(write.key, value, write.ttl),
             None if write.key.starts_with(RESERVED_PREFIX) => Err(WriteError::ReservedKey),
@@ -134,13 +175,16 @@ impl OwnLog {
         })
     }
 
-    /// The user keys with this prefix that are set, except the `wanted` ones, which are sorted.
+    /// Returns the visible keys under `prefix` that are set, but not among the sorted `wanted`
+    /// keys.
     fn stale_keys<'a>(&self, prefix: &str, wanted: impl Iterator<Item = &'a str>) -> Vec<Key> {
+        // Both sequences are sorted, so one pass over `wanted` is enough.
         let mut wanted = wanted.map(str::as_bytes).peekable();
         let mut is_wanted = |key: &[u8]| {
             while wanted.next_if(|next| *next < key).is_some() {}
             wanted.peek() == Some(&key)
         };
+
         let entries = self.entries().by_key().iter_from(prefix);
         entries
             .take_while(|(key, _)| key.as_bytes().starts_with(prefix.as_bytes()))
@@ -150,35 +194,44 @@ impl OwnLog {
             .collect()
     }
 
-    /// Returns how many versions each write takes, or an error if the result would exceed the
-    /// limits. `order` has the indexes of `list`, sorted by key.
+    /// Returns by how much each write in `list` advances the version, without applying any.
+    ///
+    /// `order` holds the indexes of `list`, grouped by key, and ascending within each group. Fails
+    /// if the resulting state would exceed the limits.
     fn plan(
         &self,
         list: &[Write<'_>],
         order: &[usize],
         now: Timestamp,
     ) -> Result<Vec<u8>, WriteError> {
-        let mut versions = vec![0; list.len()];
-        let mut growth = super::Growth::default();
-        let key_of = |at: &usize| list.get(*at).map(|write| write.key);
+        let mut version_steps = vec![0; list.len()];
+        let mut growth = Growth::default();
+
+        let key_of = |index: &usize| list.get(*index).map(|write| write.key);
         for same_key in order.chunk_by(|one, other| key_of(one) == key_of(other)) {
             let Some(key) = same_key.first().and_then(key_of) else { continue };
             let old = self.entries().get(key);
-            let mut value = key_state(old);
-            for at in same_key {
-                let (Some(write), Some(versions)) = (list.get(*at), versions.get_mut(*at)) else {
-                    continue;
-                };
-                let after = write.value.map(|value| (value, deadline_of(write.ttl, now)));
-                *versions = versions_needed(value, after, now);
-                value = after;
+
+            // Replay the writes to this key.
+            let mut contents = old.and_then(Contents::of_entry);
+            let mut has_changed = false;
+            for &index in same_key {
+                let Some(write) = list.get(index) else { continue };
+                let Some(step) = version_steps.get_mut(index) else { continue };
+
+                let after = Contents::of_write(write, now);
+                *step = versions_needed(contents, after, now);
+                has_changed |= *step > 0;
+                contents = after;
             }
-            // A key that is set and deleted again leaves a tombstone.
-            if old.is_some() || same_key.iter().any(|at| versions.get(*at) > Some(&0)) {
-                growth.add(key, old, value.map_or(0, |(value, _)| value.len()));
+
+            // A new key that is set and deleted again still takes room, for its tombstone.
+            if old.is_some() || has_changed {
+                growth.add(key, old, contents.map_or(0, |contents| contents.value.len()));
             }
         }
+
         self.check_growth(growth)?;
-        Ok(versions)
+        Ok(version_steps)
     }
 }
