@@ -1,5 +1,18 @@
-//! A copy of another node's log. It is either empty, or exactly a state that the owner signed (rule
-//! K1).
+//! This node's replica (*copy*) of another node's log.
+//!
+//! The *owner* of a log is the only node that writes to it. It summarises each state in a signed
+//! [`Head`], whose *root* is a hash of all entries. A copy is either empty, or exactly such a state
+//! (rule K1). To guarantee this, incoming deltas are first merged into a [`Fetch`], which replaces
+//! the copy only if the result matches its head.
+//!
+//! Deltas arrive in two ways:
+//!
+//! - A *push* is unsolicited, and must lead to the new state by itself ([`LogCopy::take_pushed`]).
+//! - A *part* belongs to a reply, which may span many messages ([`LogCopy::take`]). The caller
+//!   keeps the fetch between them.
+//!
+//! To avoid stalling the node, long-running work is done one bounded
+//! [slice](crate::log::SLICE_ENTRIES) at a time.
 
 use std::cell::Cell;
 
@@ -21,15 +34,23 @@ use crate::time::Timestamp;
 pub(crate) struct LogCopy {
     pub(super) entries: Box<Entries>,
     head: Box<Head>,
-    /// The version of `head`, kept inline. Every digest reads it for every member, and following
-    /// the box would usually miss the CPU cache.
+    /// Always equal to `head.version`. Every digest reads it for every member, and following the
+    /// box would usually miss the CPU cache.
     version: u64,
-    /// See [`LogCopy::take_old_entries`].
+    /// Work that has not been charged yet; see [`LogCopy::take_old_entries`].
     old_entries: Cell<usize>,
-    /// See [`LogCopy::limit_leases`].
-    pub(super) lease_limit: Option<Box<(u64, Timestamp)>>,
-    /// The last change may have touched a reserved key.
+    /// Set by [`LogCopy::limit_leases`], and cleared when a state has been received.
+    pub(super) lease_limit: Option<Box<LeaseLimit>>,
+    /// Whether the last update may have changed a key that is reserved for the protocol.
     pub(crate) has_new_reserved: bool,
+}
+
+/// An upper bound on when a log's older entries were written, which also bounds their expiry.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LeaseLimit {
+    /// The bound applies to the entries up to and including this version.
+    pub(super) version: u64,
+    pub(super) written_before: Timestamp,
 }
 
 /// How a delta was applied.
@@ -46,36 +67,38 @@ pub(crate) enum Taken {
 pub(crate) enum DropReason {
     /// The copy already has this state or a later one, or the fetch has no use for this part.
     Stale,
-    /// It needs entries that this node lacks: it is a push that does not complete the copy, or it
-    /// lists a kept entry that the copy does not have.
+    /// The delta depends on entries that this node lacks. Either it is a push that does not lead
+    /// from the copy to its head, or it lists a [kept](LogDelta::kept) entry that is not in the
+    /// copy.
     Gap,
-    /// All parts are there, but the state does not match the head. A peer or the owner has lied.
+    /// The received entries do not match the head, so a peer or the owner has sent false data.
     Mismatch,
     /// The state with this version has an entry that exceeds the limits.
     TooLarge(u64),
 }
 
 impl LogCopy {
-    /// An empty copy.
+    /// Creates an empty copy.
     pub(crate) fn new() -> LogCopy {
         LogCopy::default()
     }
 
+    /// Returns the entries with their indexes.
     pub(crate) fn store(&self) -> &Entries {
         &self.entries
     }
 
-    /// Lets this bin free the large states that the copy and its fetches drop.
+    /// Sets the bin through which the copy and its fetches free large states incrementally.
     pub(crate) fn set_bin(&mut self, bin: Bin) {
         self.entries.bin = bin;
     }
 
-    /// The head of this state. Its version is 0 if the copy is empty.
+    /// Returns the head of this state. Its version is 0 if the copy is empty.
     pub(crate) fn head(&self) -> &Head {
         &self.head
     }
 
-    /// The version of this state.
+    /// Returns the version of this state.
     pub(crate) fn version(&self) -> u64 {
         self.version
     }
@@ -85,12 +108,12 @@ impl LogCopy {
         *self.head = head;
     }
 
-    /// The entry of a key: a value, a tombstone, or `None`.
+    /// Returns the entry of a key, which may be a tombstone.
     pub(crate) fn get(&self, key: &str) -> Option<&VersionedValue> {
         self.entries.get(key)
     }
 
-    /// All entries in key order, including tombstones and expired ones.
+    /// Returns all entries in key order, including tombstones and expired ones.
     #[cfg(any(test, feature = "__fuzzing"))]
     pub(crate) fn entries(&self) -> impl Iterator<Item = (&str, &VersionedValue)> {
         let entries =
@@ -98,30 +121,36 @@ impl LogCopy {
         entries.map(|(key, entry)| (key.as_str(), entry))
     }
 
-    /// The entries as a map that can be shared. It may still have tombstones that were dropped.
+    /// Returns the entries as a map that snapshots can share.
+    ///
+    /// The map may still contain garbage-collected tombstones whose memory has not been freed.
     pub(crate) fn map(&self) -> &SortedMap<VersionedValue> {
         self.entries.by_key()
     }
 
-    /// Number of entries, including tombstones.
+    /// Returns the number of entries, including tombstones.
     pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Payload and overhead of the entries, in bytes.
+    /// Returns the size of the entries in bytes, including a fixed overhead for each.
     pub(crate) fn bytes(&self) -> usize {
         self.entries.bytes()
     }
 
-    /// Caps the deadlines in the first state that this copy receives: its entries up to `version`
-    /// were written before `written_before`. Without the cap, peers could renew the leases of a
-    /// node that was removed and has come back.
+    /// Caps the expiry times in the first state that this copy receives.
+    ///
+    /// The caller guarantees that the entries up to `version` were written before `written_before`.
+    /// Without the cap, peers could extend the times to live (*leases*) of a node that was removed
+    /// and has come back.
     pub(crate) fn limit_leases(&mut self, version: u64, written_before: Timestamp) {
-        self.lease_limit = (version > 0).then(|| Box::new((version, written_before)));
+        self.lease_limit = (version > 0).then(|| Box::new(LeaseLimit { version, written_before }));
     }
 
-    /// Returns and resets the number of *old entries*, for which the ledger charges (rule K7). They
-    /// cost CPU time although they took hardly any bytes to send, or were of no use:
+    /// Returns the number of *old entries* processed since the last call.
+    ///
+    /// These cost CPU time although they took hardly any bytes to send, or were of no use. The
+    /// caller therefore charges them against a rate limit (rule K7). They are:
     ///
     /// - entries that a delta lists as kept,
     /// - dropped tombstones,
@@ -131,14 +160,16 @@ impl LogCopy {
         self.old_entries.take()
     }
 
+    /// Adds to the count that [`LogCopy::take_old_entries`] returns.
     pub(super) fn count_old_entries(&self, count: usize) {
         self.old_entries.set(self.old_entries.get().saturating_add(count));
     }
 
-    /// This state without its entries up to a version, to send the others later. `None` if more
-    /// than `most` entries would remain.
-    pub(crate) fn rest(&self, from: u64, most: usize) -> Option<LogCopy> {
-        let entries = Box::new(self.entries.entries_above(from, most)?);
+    /// Returns the head and the entries above version `from`, to send them after the log changes.
+    ///
+    /// Returns `None` if there are more than `max_entries` of them.
+    pub(crate) fn rest(&self, from: u64, max_entries: usize) -> Option<LogCopy> {
+        let entries = Box::new(self.entries.entries_above(from, max_entries)?);
         Some(LogCopy {
             entries,
             head: self.head.clone(),
@@ -147,26 +178,31 @@ impl LogCopy {
         })
     }
 
-    /// Hides a slice of the expired entries, and sweeps a slice of the dropped tombstones. True if
-    /// there were any. Does the same in the `fetch`, which would otherwise bring the entries back.
+    /// Hides a slice of the expired entries, and frees a slice of the garbage-collected tombstones.
+    ///
+    /// Returns whether the copy had any of either.
     pub(crate) fn expire(&mut self, fetch: Option<&mut Fetch>, now: Timestamp) -> bool {
         let due = self.entries.due(now);
+
+        // The fetch would otherwise bring these entries back when it replaces the copy.
         if let Some(fetch) = fetch {
             fetch.next.expire(&due);
             fetch.next.sweep();
         }
+
         self.entries.expire(&due);
-        self.entries.sweep() || !due.is_empty()
+        let has_swept = self.entries.sweep();
+        has_swept || !due.is_empty()
     }
 
-    /// When to call [`LogCopy::expire`].
+    /// Returns when to call [`LogCopy::expire`].
     pub(crate) fn next_deadline(&self) -> Option<Timestamp> {
         self.entries.next_deadline()
     }
 
-    /// Applies an unsolicited delta: it must complete the copy, or nothing changes (rule K3).
-    /// `running` is the fetch in progress, if any. It is dropped if the copy is now at least as
-    /// new.
+    /// Applies an unsolicited delta, if it is enough to reach the state of its head (rule K3).
+    ///
+    /// `running` is the fetch in progress, if any. It is cancelled if the push makes it obsolete.
     pub(crate) fn take_pushed(
         &mut self,
         running: &mut Option<Box<Fetch>>,
@@ -174,30 +210,32 @@ impl LogCopy {
         limits: &Limits,
         now: Timestamp,
     ) -> Result<Taken, DropReason> {
-        self.check(delta)?;
+        self.check_is_newer(delta)?;
         if !delta.is_last() {
             return Err(DropReason::Gap);
         }
+
         let mut fetch = Fetch::begin(self, &delta.head);
         fetch.add(self, delta, limits, now)?;
         if !fetch.is_complete() {
             return Err(DropReason::Gap);
         }
         let taken = self.finish(&mut fetch)?;
-        // A liar can push old states one by one. They must not end the fetch of a later one.
-        if running
-            .as_ref()
-            .is_some_and(|fetch| fetch.starts_over() || fetch.newest() <= self.version())
-        {
-            *running = None;
-        }
-        if let Some(running) = running {
-            running.copy_changed();
+
+        if let Some(fetch) = running {
+            // A fetch of a later state must continue. Otherwise a malicious member could keep
+            // cancelling it by pushing old states one by one.
+            let is_obsolete = fetch.starts_over() || fetch.newest() <= self.version();
+            if is_obsolete {
+                *running = None;
+            } else {
+                fetch.copy_changed();
+            }
         }
         Ok(taken)
     }
 
-    /// Applies a part that was requested (rule K4). `fetch` has the parts so far.
+    /// Adds a requested part to `fetch`, and updates the copy if that completes it (rule K4).
     pub(crate) fn take(
         &mut self,
         fetch: &mut Option<Box<Fetch>>,
@@ -205,12 +243,13 @@ impl LogCopy {
         limits: &Limits,
         now: Timestamp,
     ) -> Result<Taken, DropReason> {
-        self.check(delta)?;
+        self.check_is_newer(delta)?;
         let added = self.stage(fetch, delta, limits, now);
         self.advance(fetch, added, limits, now)
     }
 
-    /// Merges a slice of the [backlog](Fetch::has_backlog) of a fetch.
+    /// Merges a slice of the buffered parts that are [ready](Fetch::has_backlog), and updates the
+    /// copy if that completes the fetch.
     pub(crate) fn take_backlog(
         &mut self,
         fetch: &mut Option<Box<Fetch>>,
@@ -220,7 +259,7 @@ impl LogCopy {
         self.advance(fetch, Ok(0), limits, now)
     }
 
-    /// [Adds](Fetch::add) a part to the fetch, which begins with it if necessary.
+    /// Adds a part to `fetch`, starting one if necessary. Returns the number of merged entries.
     pub(super) fn stage(
         &self,
         fetch: &mut Option<Box<Fetch>>,
@@ -228,18 +267,20 @@ impl LogCopy {
         limits: &Limits,
         now: Timestamp,
     ) -> Result<usize, DropReason> {
-        // The copy would miss deletions that this state has already dropped: start again with this
-        // part.
+        // If the owner has garbage-collected tombstones that the fetch still needs, continuing
+        // would miss those deletions. Restart with this part instead.
         if fetch.as_ref().is_some_and(|fetch| fetch.lacks_tombstones(&delta.head)) {
             *fetch = None;
         }
+
         let begin = || Box::new(Fetch::begin(self, &delta.head));
         fetch.get_or_insert_with(begin).add(self, delta, limits, now)
     }
 
-    /// Continues a fetch after a part has `added` its entries. Uses the rest of the slice to merge
-    /// the backlog, so that no source can outrun this node. Ends the fetch if it is then complete,
-    /// or cannot match its head.
+    /// Merges buffered parts, and ends the fetch if it is then complete or cannot match its head.
+    ///
+    /// `added` is the result of [`LogCopy::stage`]. What that part has left of the slice is spent
+    /// on buffered parts, so that no source can send faster than this node merges.
     pub(super) fn advance(
         &mut self,
         fetch: &mut Option<Box<Fetch>>,
@@ -248,52 +289,66 @@ impl LogCopy {
         now: Timestamp,
     ) -> Result<Taken, DropReason> {
         let running = fetch.as_mut().ok_or(DropReason::Stale)?;
-        match added.and_then(|added| running.merge_backlog(self, added, limits, now)) {
-            Ok(()) if !running.is_complete() => Ok(Taken::Staged),
-            // A push has overtaken the backlog. The early parts belong to a later state.
-            Ok(()) if running.head.version <= self.version => Ok(Taken::Staged),
-            Err(reason) => {
-                // A useless part does not spoil the others.
-                if reason == DropReason::Mismatch || running.is_empty() {
-                    *fetch = None;
-                }
-                Err(reason)
+
+        let merged = added.and_then(|added| running.merge_backlog(self, added, limits, now));
+        if let Err(reason) = merged {
+            // An unusable part does not invalidate the other parts.
+            if reason == DropReason::Mismatch || running.is_empty() {
+                *fetch = None;
             }
-            Ok(()) => {
-                let taken = self.finish(running);
-                // If an entry is too large, the owner may replace it with its next writes. Keep the
-                // fetch, so that only those writes have to be sent.
-                if !matches!(taken, Err(DropReason::TooLarge(_))) {
-                    *fetch = None;
-                }
-                taken
-            }
+            return Err(reason);
         }
+
+        // A push may have brought the copy up to the merged parts. The fetch then continues,
+        // because its buffered parts belong to a later state.
+        let is_overtaken = running.head.version <= self.version;
+        if !running.is_complete() || is_overtaken {
+            return Ok(Taken::Staged);
+        }
+
+        let outcome = self.finish(running);
+        // If an entry is too large, the owner may replace it with its next writes. Keep the fetch,
+        // so that only those writes have to be sent.
+        if !matches!(outcome, Err(DropReason::TooLarge(_))) {
+            *fetch = None;
+        }
+        outcome
     }
 
-    fn check(&self, delta: &LogDelta<'_>) -> Result<(), DropReason> {
-        debug_assert!(delta.is_valid(), "looked at before anything else is");
+    /// Rejects a delta whose state is not newer than the copy.
+    fn check_is_newer(&self, delta: &LogDelta<'_>) -> Result<(), DropReason> {
+        debug_assert!(delta.is_valid(), "the caller must validate the delta");
+        debug_assert_eq!(self.version, self.head.version);
+
         if delta.head.version <= self.head.version { Err(DropReason::Stale) } else { Ok(()) }
     }
 
-    /// All parts are there: applies the state if it matches the head.
+    /// Replaces the copy with the state of a complete fetch, if that state matches its head.
     fn finish(&mut self, fetch: &mut Fetch) -> Result<Taken, DropReason> {
+        debug_assert!(fetch.is_complete());
         let Fetch { head, next, is_whole, .. } = fetch;
+
         let purged = next.purge(head.watermark);
-        // If the fetch replaces the whole copy, the dropped tombstones arrived with it. Any peer
+        // If the fetch replaces the whole copy, the purged tombstones arrived with it. Any peer
         // could have added them, so the owner must not be charged.
-        self.count_old_entries(if *is_whole { 0 } else { purged });
+        if !*is_whole {
+            self.count_old_entries(purged);
+        }
+
         let found = (next.root(), next.len() as u64, next.bytes() as u64);
         if found != (head.root, head.entries, head.bytes) {
             self.count_old_entries(fetch.len());
             return Err(DropReason::Mismatch);
         }
-        // Check the limits only after the root has proved that the owner wrote these entries. An
-        // entry that another peer has invented must not freeze the log.
+
+        // Check the limits only after the root has proved that the owner wrote these entries.
+        // Exceeding them stops all updates of this copy (rule K6), which a forged entry must not be
+        // able to cause.
         if fetch.has_oversized() {
             self.count_old_entries(fetch.len());
             return Err(DropReason::TooLarge(fetch.head.version));
         }
+
         self.has_new_reserved = fetch.is_whole || fetch.has_reserved;
         self.lease_limit = None;
         *self.entries = std::mem::take(&mut fetch.next);
@@ -301,7 +356,7 @@ impl LogCopy {
         Ok(Taken::Advanced)
     }
 
-    /// Checks that the state matches the head, and the indexes each other; for tests.
+    /// Checks that the indexes are consistent, and that the state matches the head.
     #[cfg(any(test, feature = "__fuzzing"))]
     pub(crate) fn check_state(&self) -> Result<(), String> {
         self.entries.check()?;
