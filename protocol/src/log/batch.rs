@@ -1,4 +1,4 @@
-//! Writes that take effect together.
+//! Atomic updates of several keys.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -44,14 +44,14 @@ impl Batch {
         self
     }
 
-    /// The keys to set, each with its value and time to live.
+    /// Returns the keys to set, each with its value and time to live.
     pub(super) fn sets(&self) -> impl Iterator<Item = (&str, &str, Option<Duration>)> {
         self.writes.iter().filter_map(|(key, write)| {
             write.as_ref().map(|(value, ttl)| (key.as_str(), value.as_str(), *ttl))
         })
     }
 
-    /// The keys to delete.
+    /// Returns the keys to delete.
     pub(super) fn deletes(&self) -> impl Iterator<Item = &str> {
         self.writes.iter().filter(|(_, write)| write.is_none()).map(|(key, _)| key.as_str())
     }

@@ -1,4 +1,9 @@
 //! Deltas: the part of a log that a peer lacks.
+//!
+//! Each node writes key-value pairs to its own log, of which it is the *owner*. Every write takes
+//! the next *version*, and a signed [`Head`] describes the state at one version. A peer that is
+//! behind receives the newer entries in one or more deltas, or *parts*, each of which covers a
+//! range of versions (rule K2).
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -38,19 +43,20 @@ pub struct LogDelta<'a> {
     pub credential: Option<Cow<'a, [u8]>>,
     /// The state that this is a part of.
     pub head: Head,
-    /// The delta has entries above this version.
+    /// The start of the range of versions, exclusive.
     pub from: u64,
-    /// It is complete up to this version. The part that ends at the head's version is the last.
+    /// The end of the range, inclusive. The part that ends at the head's version is the last.
     pub to: u64,
     /// Versions of entries that the recipient already has, ascending.
     ///
-    /// Listed only if tombstones have been dropped that the recipient may have missed.
+    /// They are listed only if the recipient may have missed tombstones that have since been
+    /// garbage-collected. It then removes the entries in the range that are not listed.
     pub kept: Vec<u64>,
     /// All other entries, ascending by version.
     pub entries: Vec<DeltaEntry<'a>>,
 }
 
-/// One entry.
+/// The latest write to one key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeltaEntry<'a> {
     /// The key.
@@ -86,7 +92,7 @@ pub struct Lease {
 }
 
 impl DeltaOp<'_> {
-    /// Bytes of payload.
+    /// Returns the length of the value in bytes, or 0 for a deletion.
     pub(crate) fn payload_len(&self) -> usize {
         match self {
             DeltaOp::Set { value, .. } => value.len(),
@@ -105,23 +111,24 @@ impl DeltaOp<'_> {
 }
 
 impl LogDelta<'_> {
-    /// Whether an entry has a time to live.
+    /// Returns whether an entry has a time to live.
     pub(crate) fn has_lease(&self) -> bool {
         self.entries.iter().any(|entry| matches!(entry.op, DeltaOp::Set { lease: Some(_), .. }))
     }
 
-    /// The owner as a shared id.
+    /// Returns the owner as a shared id.
     pub(crate) fn owner(&self) -> NodeId {
         NodeId::new(&*self.node_id)
     }
 
-    /// Whether this part reaches its head.
+    /// Returns whether this is the final part of the state that its head describes.
     pub(crate) fn is_last(&self) -> bool {
         self.to == self.head.version
     }
 
-    /// Whether this is an offer: a head without entries, which invites the recipient to pull that
-    /// state (rule T1). Since wire version 2.
+    /// Returns whether this is an *offer*: a head without entries.
+    ///
+    /// An offer invites the recipient to request that state (rule T1). It requires wire version 2.
     pub(crate) fn is_offer(&self) -> bool {
         (self.from, self.to) == (0, 0) && self.kept.is_empty() && self.entries.is_empty()
     }
@@ -131,17 +138,19 @@ impl LogDelta<'_> {
     /// Nodes check this before they apply a delta. An offer has an empty range, so it fails the
     /// check.
     pub fn is_valid(&self) -> bool {
+        let entry_versions = self.entries.iter().map(|entry| entry.version);
+
         self.from < self.to
             && self.to <= self.head.version
             && self.head.watermark <= self.head.version
             && self.head.credential_version <= self.head.version
-            && ascending(self.from, self.to, self.kept.iter().copied())
-            && ascending(self.from, self.to, self.entries.iter().map(|entry| entry.version))
+            && is_ascending_within(self.from, self.to, self.kept.iter().copied())
+            && is_ascending_within(self.from, self.to, entry_versions)
             && self.len() as u64 <= self.head.entries
             && self.kept.iter().all(|version| !self.has_entry(*version))
     }
 
-    /// Number of entries, including the kept ones.
+    /// Returns the number of entries, including the kept ones.
     pub(crate) fn len(&self) -> usize {
         self.kept.len() + self.entries.len()
     }
@@ -150,7 +159,7 @@ impl LogDelta<'_> {
         self.entries.binary_search_by_key(&version, |entry| entry.version).is_ok()
     }
 
-    /// Estimated memory of the entries, for limits.
+    /// Estimates the memory that the delta occupies, in bytes, to enforce buffer limits.
     pub(crate) fn payload_len(&self) -> usize {
         let entries = self
             .entries
@@ -159,17 +168,17 @@ impl LogDelta<'_> {
         entries.sum::<usize>() + KEPT_VERSION_MEMORY * self.kept.len() + DELTA_MEMORY
     }
 
-    /// Estimated length in a message, rather too high than too low.
+    /// Estimates the encoded length in bytes, erring on the high side.
     pub(crate) fn wire_len(&self) -> usize {
-        let entry =
-            |entry: &DeltaEntry<'_>| ENTRY_WIRE_LEN + entry.key.len() + entry.op.payload_len();
-        let credential = self.credential.as_ref().map_or(0, |bytes| bytes.len());
-        let entries: usize = self.entries.iter().map(entry).sum();
-        entries
-            + KEPT_VERSION_WIRE_LEN * self.kept.len()
-            + credential
-            + DELTA_WIRE_LEN
-            + self.node_id.len()
+        let entries_len: usize = self
+            .entries
+            .iter()
+            .map(|entry| ENTRY_WIRE_LEN + entry.key.len() + entry.op.payload_len())
+            .sum();
+        let kept_len = KEPT_VERSION_WIRE_LEN * self.kept.len();
+        let credential_len = self.credential.as_ref().map_or(0, |bytes| bytes.len());
+
+        entries_len + kept_len + credential_len + DELTA_WIRE_LEN + self.node_id.len()
     }
 
     /// Signs the delta with a new credential.
@@ -184,6 +193,7 @@ impl LogDelta<'_> {
     pub fn sign(&mut self, cluster_id: &str, notary: &dyn Notary) -> Result<(), NotaryError> {
         let owner = Owner { cluster_id, node_id: &self.node_id, incarnation: self.incarnation };
         let credential = notary.issue(&owner.claim())?;
+
         self.head.credential_version = self.head.credential_version.max(1);
         self.head.signature = notary.sign(&self.head.to_sign(&owner, &credential));
         self.credential = Some(Cow::Owned(credential));
@@ -192,11 +202,12 @@ impl LogDelta<'_> {
 
     /// Converts all borrowed data to owned data.
     pub fn into_owned(self) -> LogDelta<'static> {
-        let own = |entry: DeltaEntry<'_>| DeltaEntry {
+        let into_owned_entry = |entry: DeltaEntry<'_>| DeltaEntry {
             key: Cow::Owned(entry.key.into_owned()),
             version: entry.version,
             op: entry.op.into_owned(),
         };
+
         LogDelta {
             node_id: Cow::Owned(self.node_id.into_owned()),
             incarnation: self.incarnation,
@@ -207,13 +218,13 @@ impl LogDelta<'_> {
             from: self.from,
             to: self.to,
             kept: self.kept,
-            entries: self.entries.into_iter().map(own).collect(),
+            entries: self.entries.into_iter().map(into_owned_entry).collect(),
         }
     }
 }
 
-/// Whether the versions ascend strictly within `(low, high]`.
-fn ascending(low: u64, high: u64, mut versions: impl Iterator<Item = u64>) -> bool {
+/// Returns whether the versions ascend strictly within `(low, high]`.
+fn is_ascending_within(low: u64, high: u64, mut versions: impl Iterator<Item = u64>) -> bool {
     let mut previous = low;
     versions.all(|version| {
         let fits = version > previous && version <= high;

@@ -1,5 +1,8 @@
-//! Requests to forget a dead node (rule L9). The node on which `forget` was called stores the
-//! request in its own log, so it spreads like any other write.
+//! Requests to remove a dead member from the whole cluster (rule L9).
+//!
+//! The node on which `forget` was called stores the request in its own log, so it spreads like any
+//! other write. The key is [`KEY_FORGET`] followed by the member's id, and the value is
+//! `GENERATION BOOT HEARTBEAT`.
 
 use std::fmt;
 use std::time::Duration;
@@ -15,6 +18,7 @@ use crate::time::Timestamp;
 /// Asks all nodes that consider a member dead to remove it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ForgetRequest {
+    /// The run of the member to which the request applies.
     pub(crate) incarnation: Incarnation,
     /// The request covers heartbeats up to this one. A later heartbeat shows that the member was
     /// alive after all.
@@ -29,7 +33,7 @@ impl ForgetRequest {
         format!("{KEY_FORGET}{node_id}")
     }
 
-    /// The requests in a log, including tombstones of earlier ones.
+    /// Returns the entries of a log that hold requests, including the tombstones of expired ones.
     pub(crate) fn entries(
         log: &SortedMap<VersionedValue>,
     ) -> impl Iterator<Item = &VersionedValue> {
@@ -38,15 +42,18 @@ impl ForgetRequest {
         requests.map(|(_, entry)| entry)
     }
 
+    /// Returns the log's request about a member, unless it is absent, expired or malformed.
     fn find(log: &SortedMap<VersionedValue>, node_id: &str) -> Option<ForgetRequest> {
         let text = log.get(&ForgetRequest::key(node_id))?.value()?;
         let mut numbers = text.split(' ').map(|number| number.parse().ok());
         let mut next = || numbers.next().flatten();
+
         let incarnation = Incarnation { generation_id: next()?, boot: next()? };
         Some(ForgetRequest { incarnation, heartbeat: next()? })
     }
 }
 
+/// Formats the request as the value of its key.
 impl fmt::Display for ForgetRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Incarnation { generation_id, boot } = self.incarnation;
@@ -67,7 +74,9 @@ impl OwnLog {
         if ForgetRequest::entries(self.state().map()).count() >= limit {
             return Err(ForgetError::TooMany { limit });
         }
-        let (key, value) = (ForgetRequest::key(node_id), request.to_string());
+
+        let key = ForgetRequest::key(node_id);
+        let value = request.to_string();
         self.check_room([(&*key, value.len())])?;
         self.put(&key, &value, Some(ttl), now);
         Ok(())
@@ -78,6 +87,7 @@ impl OwnLog {
 pub(crate) struct ForgetRequests<'a>(Vec<(&'a NodeId, &'a SortedMap<VersionedValue>)>);
 
 impl<'a> ForgetRequests<'a> {
+    /// Selects the logs that contain requests, so that lookups can skip all others.
     pub(crate) fn of(
         logs: impl Iterator<Item = (&'a NodeId, &'a SortedMap<VersionedValue>)>,
     ) -> ForgetRequests<'a> {
@@ -86,22 +96,24 @@ impl<'a> ForgetRequests<'a> {
         )
     }
 
-    /// The node whose log asks to forget this member, if any. `heartbeat` is the member's last
-    /// known one.
+    /// Returns a node that has asked to forget this member, if any.
+    ///
+    /// `heartbeat` is the member's last known one.
     pub(crate) fn requested_by(
         &self,
         node_id: &str,
         incarnation: Incarnation,
         heartbeat: u64,
     ) -> Option<&'a NodeId> {
-        // A request covers one incarnation. Otherwise a liar could ask in advance to forget all
-        // later runs of a node.
+        // A request covers one incarnation. Otherwise a malicious member could ask in advance to
+        // forget all later runs of a node.
         let matches_member = |request: ForgetRequest| {
             incarnation == request.incarnation && heartbeat <= request.heartbeat
         };
-        let mut logs = self.0.iter();
-        let request =
-            logs.find(|(_, log)| ForgetRequest::find(log, node_id).is_some_and(matches_member));
-        request.map(|(owner, _)| *owner)
+
+        self.0
+            .iter()
+            .find(|(_, log)| ForgetRequest::find(log, node_id).is_some_and(matches_member))
+            .map(|(owner, _)| *owner)
     }
 }

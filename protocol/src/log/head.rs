@@ -1,4 +1,8 @@
 //! Heads: an owner's signed summary of its log.
+//!
+//! The *owner* of a log is the node that writes to it. A head lets other nodes verify a state
+//! regardless of which peer has relayed it (rule O3). It is signed with the key in the owner's
+//! *credential*, which binds that key to one run (*incarnation*) of the node (rule A1).
 
 use chitchat_notary::Signature;
 use serde::{Deserialize, Serialize};
@@ -9,8 +13,8 @@ use crate::log::store::entries::{Entries, NewEntry};
 use crate::log::store::root::Root;
 use crate::time::Timestamp;
 
-/// The signed bytes start with this. No other protocol uses it, so signatures cannot be reused (as
-/// in RFC 9345).
+/// The prefix of the signed bytes. It prevents a signature from being reused in another protocol,
+/// as in RFC 9345.
 const CONTEXT: &[u8] = b"chitchat log head v1\0";
 
 /// An owner's summary of its log at one version.
@@ -48,13 +52,14 @@ pub(crate) struct Owner<'a> {
 }
 
 impl Owner<'_> {
-    /// What a credential vouches for: cluster, node and incarnation, as bytes.
+    /// Encodes the identity that a credential certifies: the cluster, node and incarnation.
     pub(crate) fn claim(&self) -> Vec<u8> {
         let mut claim = Vec::with_capacity(64);
         for text in [self.cluster_id, self.node_id] {
             claim.extend((text.len() as u64).to_le_bytes());
             claim.extend(text.as_bytes());
         }
+
         claim.extend(self.incarnation.generation_id.to_le_bytes());
         claim.extend(self.incarnation.boot.to_le_bytes());
         claim
@@ -79,6 +84,7 @@ impl Head {
         for entry in entries {
             state.merge(vec![NewEntry::of_delta(entry, None, Timestamp::ZERO)], |_, _| {});
         }
+
         Head {
             version,
             entries: state.len() as u64,
@@ -88,14 +94,19 @@ impl Head {
         }
     }
 
-    /// The signed bytes. They include the credential, so that nobody can combine a head with an
-    /// older credential.
+    /// Returns the bytes that the signature covers.
+    ///
+    /// They include a hash of the credential, so that a head cannot be combined with an older one.
     pub(crate) fn to_sign(&self, owner: &Owner<'_>, credential: &[u8]) -> Vec<u8> {
         let mut bytes = CONTEXT.to_vec();
         bytes.extend(owner.claim());
+
         let numbers =
             [self.version, self.watermark, self.credential_version, self.entries, self.bytes];
-        numbers.iter().for_each(|number| bytes.extend(number.to_le_bytes()));
+        for number in numbers {
+            bytes.extend(number.to_le_bytes());
+        }
+
         bytes.extend(self.root);
         bytes.extend(blake3::hash(credential).as_bytes());
         bytes

@@ -1,13 +1,15 @@
-//! The keys that an application does not get when it asks for a prefix.
+//! Internal keys, which are hidden from an application that lists, watches or replaces a prefix.
 
 use crate::log::reserved::RESERVED_PREFIX;
 
 /// The library keeps broadcasts in keys that begin with this.
 const BROADCAST_PREFIX: &str = "chitchat:broadcast/";
 
-/// Whether a key that starts with `prefix` is left out of its listings, events and replacements.
-/// Reserved keys always are, and those of broadcasts unless `prefix` names them.
+/// Returns whether an operation on `prefix` skips `key`, even if the key has that prefix.
+///
+/// The protocol's reserved keys are always skipped. Keys of broadcasts are skipped unless `prefix`
+/// asks for them explicitly.
 pub(crate) fn is_hidden(key: &str, prefix: &str) -> bool {
     key.starts_with(RESERVED_PREFIX)
-        || key.starts_with(BROADCAST_PREFIX) && !prefix.starts_with(BROADCAST_PREFIX)
+        || (key.starts_with(BROADCAST_PREFIX) && !prefix.starts_with(BROADCAST_PREFIX))
 }

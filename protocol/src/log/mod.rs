@@ -1,9 +1,12 @@
 //! Logs and their copies.
 //!
-//! An owner appends to its log and signs a head: a version, and a hash that identifies one state.
-//! Other nodes hold a *copy* of the log, which is always exactly such a state, never a part or a
-//! mixture (rule K1). Small updates are applied at once. Large ones are collected beside the copy,
-//! which readers see until the new state is complete.
+//! A *log* holds one node's key-value pairs, in the order of its writes. That node, the *owner*,
+//! signs a *head*: a version, and a hash that identifies the state at that version. Other nodes
+//! hold a *copy* of the log, which is always exactly such a state, never a part or a mixture
+//! (rule K1).
+//!
+//! Small updates are applied immediately. Large ones are collected in a [`Fetch`], and the
+//! application sees the old copy until the new state is complete.
 //!
 //! ```text
 //! OwnLog ── seal ──► LogCopy ── LogToSend::plan ──► LogDelta ──► LogCopy::take ──► LogCopy of a peer

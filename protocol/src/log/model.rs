@@ -1,28 +1,32 @@
-//! A model of an owner and several copies, to test rule K1: a copy is always a state that its owner
-//! signed, despite loss, duplicates, delays and lies.
+//! A test model of one log and its replicas (*copies*), connected by an unreliable network.
 //!
-//! It serves random schedules, all short schedules, and the fuzzer.
+//! It checks rule K1: a copy is always a state that the log's owner has signed, even if messages
+//! are lost, duplicated, delayed or forged. The owner signs a state by creating its [`Head`], and a
+//! copy collects the parts of its next state in a [`Fetch`].
+//!
+//! A *schedule* is a sequence of [`Choices`]. Tests draw them at random, enumerate all short ones,
+//! or take them from the fuzzer. Changing the order or range of the choices changes the meaning of
+//! the recorded fuzz inputs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::id::{Incarnation, NodeId};
 use crate::limits::Limits;
-use crate::log::{
-    DropReason, Fetch, Head, LogCopy, LogDelta, OwnLog, SLICE_ENTRIES, Taken, VersionedValue,
-};
+use crate::log::{DropReason, Fetch, Head, LogCopy, LogDelta, OwnLog, SLICE_ENTRIES, Taken};
 use crate::time::Timestamp;
 use crate::transfers::{LogToSend, PeerView, Planned};
 
+/// How long the owner keeps tombstones.
 const GRACE: Duration = Duration::from_millis(40);
 
 /// Chooses what happens next.
 pub(crate) trait Choices {
-    /// A number below `count`.
+    /// Returns a number below `count`.
     fn choose(&mut self, count: usize) -> usize;
 }
 
-/// The size of a schedule.
+/// The size of a schedule, and the faults that it may inject.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Size {
     /// Number of copies, besides the owner.
@@ -31,14 +35,14 @@ pub(crate) struct Size {
     pub(crate) keys: usize,
     /// Number of steps.
     pub(crate) steps: usize,
-    /// Possible lengths of a part, in bytes.
+    /// The size limits from which a sender chooses for its deltas, in bytes.
     pub(crate) rooms: &'static [usize],
-    /// Whether messages may be falsified on the way.
+    /// Whether messages may be tampered with in transit.
     pub(crate) lies: bool,
     /// Whether the owner may begin a second history of its log, as a machine does that is restored
     /// from an image.
     pub(crate) forks: bool,
-    /// Whether a part may count as a whole step, so that it leaves a backlog.
+    /// Whether a part may use up the work budget of a step, so that buffered parts stay unmerged.
     pub(crate) backlogs: bool,
 }
 
@@ -49,20 +53,52 @@ struct World<'c, C> {
     now: Timestamp,
     node_id: NodeId,
     owner: OwnLog,
-    /// All heads that the owner has signed.
+    /// All heads that the owner has signed, by version.
     heads: BTreeMap<u64, Vec<Head>>,
-    /// Another history of the log, which begins like that of `owner`.
-    other: Option<OwnLog>,
+    /// A second history of the log, which has diverged from that of `owner`.
+    fork: Option<OwnLog>,
+    /// The copies, each with its fetch in progress. Nodes are identified by their index in this
+    /// list, and the owner by its length.
     copies: Vec<(LogCopy, Option<Box<Fetch>>)>,
-    /// Deltas on their way: the receiving copy, and whether it requested them.
-    in_flight: Vec<(usize, LogDelta<'static>, bool)>,
+    in_flight: Vec<SentDelta>,
+}
+
+/// A delta that has been sent, but not delivered yet.
+#[derive(Clone)]
+struct SentDelta {
+    to: usize,
+    delta: LogDelta<'static>,
+    kind: DeltaKind,
+}
+
+/// Why a delta was sent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum DeltaKind {
+    /// The recipient has asked for it, and reported what it already has.
+    Requested,
+    /// It is unsolicited.
+    Pushed,
+}
+
+/// What happens in one step of a schedule.
+#[derive(Clone, Copy)]
+enum Action {
+    Write,
+    CollectGarbage,
+    Send,
+    /// Delivers a delta, and leaves a duplicate in flight.
+    Duplicate,
+    Lose,
+    Deliver,
+    /// Merges buffered parts whose predecessors have arrived.
+    MergeBacklog,
 }
 
 /// Runs a schedule.
 ///
 /// # Errors
 ///
-/// What went wrong.
+/// Returns a description of the first violated invariant.
 pub(crate) fn run(size: Size, choices: &mut impl Choices) -> Result<(), String> {
     let mut world = World {
         choices,
@@ -71,66 +107,92 @@ pub(crate) fn run(size: Size, choices: &mut impl Choices) -> Result<(), String> 
         node_id: "owner".into(),
         owner: OwnLog::new(Limits::default(), 1 << 20, [], Timestamp::ZERO),
         heads: BTreeMap::new(),
-        other: None,
+        fork: None,
         copies: vec![(LogCopy::new(), None); size.copies],
         in_flight: Vec::new(),
     };
+
     world.write();
     for _ in 0..size.steps {
         world.step()?;
     }
+
     world.write();
     world.settle()
 }
 
 impl<C: Choices> World<'_, C> {
-    fn step(&mut self) -> Result<(), String> {
-        // Lets enough time pass for the watermark to move.
-        self.now = self.now + Duration::from_millis(10);
+    fn choose_action(&mut self) -> Action {
         match self.choices.choose(8 + usize::from(self.size.backlogs)) {
-            0 => self.write(),
-            1 => {
+            0 => Action::Write,
+            1 => Action::CollectGarbage,
+            2 | 3 => Action::Send,
+            4 => Action::Duplicate,
+            5 => Action::Lose,
+            8 => Action::MergeBacklog,
+            _ => Action::Deliver,
+        }
+    }
+
+    fn step(&mut self) -> Result<(), String> {
+        // Let the minimum time between two garbage collections pass.
+        self.now = self.now + Duration::from_millis(10);
+
+        match self.choose_action() {
+            Action::Write => self.write(),
+            Action::CollectGarbage => {
                 self.owner.collect_garbage(self.now + GRACE, GRACE);
                 self.seal();
             }
-            2 | 3 => {
+            Action::Send => {
                 let to = self.choices.choose(self.size.copies);
                 let from = self.choices.choose(self.size.copies + 1);
                 if from != to {
                     self.send(from, to)?;
                 }
             }
-            8 => {
-                let (to, now) = (self.choices.choose(self.size.copies), self.now);
-                self.change(to, |copy, fetch| copy.take_backlog(fetch, &Limits::default(), now))?;
+            Action::Duplicate => {
+                if let Some(message) = self.remove_any_in_flight() {
+                    self.in_flight.push(message.clone());
+                    self.deliver(message)?;
+                }
             }
-            _ if self.in_flight.is_empty() => {}
-            how => {
-                let at = self.choices.choose(self.in_flight.len());
-                let (to, delta, requested) = self.in_flight.remove(at);
-                if how == 4 {
-                    // Duplicated.
-                    self.in_flight.push((to, delta.clone(), requested));
+            Action::Lose => drop(self.remove_any_in_flight()),
+            Action::Deliver => {
+                if let Some(message) = self.remove_any_in_flight() {
+                    self.deliver(message)?;
                 }
-                if how != 5 {
-                    self.take(to, delta, requested)?;
-                }
+            }
+            Action::MergeBacklog => {
+                let to = self.choices.choose(self.size.copies);
+                let now = self.now;
+                self.change(to, |copy, fetch| copy.take_backlog(fetch, &Limits::default(), now))?;
             }
         }
         Ok(())
     }
 
-    /// Writes to one of the histories, if there are two.
+    fn remove_any_in_flight(&mut self) -> Option<SentDelta> {
+        if self.in_flight.is_empty() {
+            return None;
+        }
+
+        let index = self.choices.choose(self.in_flight.len());
+        Some(self.in_flight.remove(index))
+    }
+
+    /// Sets or deletes a key. Before that, the owner may fork, or switch to its other history.
     fn write(&mut self) {
         if self.size.forks {
-            match &mut self.other {
-                None if self.choices.choose(8) == 0 => self.other = Some(self.owner.clone()),
+            match &mut self.fork {
+                None if self.choices.choose(8) == 0 => self.fork = Some(self.owner.clone()),
                 Some(other) if self.choices.choose(2) == 0 => {
                     std::mem::swap(other, &mut self.owner)
                 }
                 _ => {}
             }
         }
+
         let key = format!("key-{}", self.choices.choose(self.size.keys));
         let written = match self.choices.choose(3) {
             0 => self.owner.delete(&key, self.now),
@@ -140,11 +202,13 @@ impl<C: Choices> World<'_, C> {
         self.seal();
     }
 
+    /// Creates the head of the owner's current state, and records it as signed.
     fn seal(&mut self) {
         let head = self.owner.seal(|_| None).head();
         self.heads.entry(head.version).or_default().push(head.clone());
     }
 
+    /// Returns the log as node `from` holds it, for sending to `peer`.
     fn log<'a>(&'a self, from: usize, peer: PeerView) -> LogToSend<'a> {
         LogToSend {
             node_id: &self.node_id,
@@ -158,6 +222,7 @@ impl<C: Choices> World<'_, C> {
         }
     }
 
+    /// Returns what a copy would report about itself in a request.
     fn view(&self, of: usize) -> PeerView {
         let Some((copy, fetch)) = self.copies.get(of) else { return PeerView::default() };
         let starts_over = fetch.as_ref().is_some_and(|fetch| fetch.starts_over());
@@ -165,39 +230,47 @@ impl<C: Choices> World<'_, C> {
         PeerView { version: if starts_over { 0 } else { copy.version() }, progress }
     }
 
-    /// Sends parts from one node to another. The owner has the number after the last copy.
+    /// Sends a push or a reply from one node to another.
     fn send(&mut self, from: usize, to: usize) -> Result<(), String> {
-        let requested = self.choices.choose(3) > 0;
+        let kind = match self.choices.choose(3) {
+            0 => DeltaKind::Pushed,
+            _ => DeltaKind::Requested,
+        };
         let room = self.size.rooms[self.choices.choose(self.size.rooms.len())];
-        self.send_in(room, from, to, requested)
+        self.send_parts(room, from, to, kind)
     }
 
-    fn send_in(
+    /// Sends what the recipient is missing, in deltas of at most `room` bytes.
+    fn send_parts(
         &mut self,
         room: usize,
         from: usize,
         to: usize,
-        requested: bool,
+        kind: DeltaKind,
     ) -> Result<(), String> {
         let mut peer = self.view(to);
-        if !requested {
+        if kind == DeltaKind::Pushed {
             // The sender of a push can only guess what the peer has.
             let guessed = self.log(from, peer).copy.version().saturating_sub(1);
             peer = PeerView::at(guessed);
         }
+
         let mut sent = Vec::new();
         let mut log = self.log(from, peer);
         while let Planned::Delta { delta, len } = log.plan(room, self.now) {
             if len > room || !delta.is_valid() {
                 return Err(format!("{len} bytes in a room of {room}: {delta:?}"));
             }
-            sent.push((to, delta.into_owned(), requested));
+            sent.push(SentDelta { to, delta: delta.into_owned(), kind });
         }
+
         self.in_flight.extend(sent);
         Ok(())
     }
 
-    fn take(&mut self, to: usize, mut delta: LogDelta<'_>, requested: bool) -> Result<(), String> {
+    /// Applies a delta to its recipient's copy, possibly after tampering with it.
+    fn deliver(&mut self, message: SentDelta) -> Result<(), String> {
+        let SentDelta { to, mut delta, kind } = message;
         if self.size.lies && self.choices.choose(4) == 0 {
             match self.choices.choose(3) {
                 0 => drop(delta.entries.pop()),
@@ -205,10 +278,12 @@ impl<C: Choices> World<'_, C> {
                 _ => delta.entries.iter_mut().for_each(|entry| entry.key = "lie".into()),
             }
         }
-        let (limits, now) = (Limits::default(), self.now);
+
+        let limits = Limits::default();
+        let now = self.now;
         let fills_step = self.size.backlogs && self.choices.choose(2) == 0;
         let changed = self.change(to, |copy, fetch| {
-            if !requested {
+            if kind == DeltaKind::Pushed {
                 copy.take_pushed(fetch, &delta, &limits, now)
             } else if fills_step && delta.head.version > copy.version() {
                 let added = copy.stage(fetch, &delta, &limits, now);
@@ -229,13 +304,15 @@ impl<C: Choices> World<'_, C> {
         let Some((copy, fetch)) = self.copies.get_mut(to) else { return Ok(()) };
         let before = copy.version();
         let taken = change(copy, fetch);
+
         let advanced = taken == Ok(Taken::Advanced);
-        if taken == Err(DropReason::Mismatch) && !self.size.lies && self.other.is_none() {
+        if taken == Err(DropReason::Mismatch) && !self.size.lies && self.fork.is_none() {
             return Err(format!("{taken:?} between honest nodes"));
         }
         if advanced != (copy.version() > before) {
             return Err(format!("{taken:?}, from {before} to {}", copy.version()));
         }
+
         copy.check_state()?;
         let signed = self.heads.get(&copy.version());
         if copy.version() > 0 && !signed.is_some_and(|heads| heads.contains(copy.head())) {
@@ -244,42 +321,59 @@ impl<C: Choices> World<'_, C> {
         Ok(())
     }
 
-    /// All copies ask the owner until nothing is missing. Nobody lies any more.
+    /// Stops injecting faults, and checks that every copy converges to the owner's state.
     fn settle(&mut self) -> Result<(), String> {
-        (self.size.lies, self.size.backlogs) = (false, false);
-        // One history goes on.
+        self.size.lies = false;
+        self.size.backlogs = false;
         self.size.forks = false;
+
+        // The remaining history must overtake any copies of the other one.
         let newest = self.copies.iter().map(|(copy, _)| copy.version()).max().unwrap_or_default();
         while self.owner.version() <= newest {
             let value = self.owner.version().to_string();
             self.owner.set("last", &value, None, self.now).map_err(|error| error.to_string())?;
             self.seal();
         }
+
         for to in 0..self.copies.len() {
-            // First give up what was fetched from a liar.
-            let is_forked = self.other.is_some();
-            if let Some((copy, fetch)) = self.copies.get_mut(to) {
-                let starts_over = is_forked && copy.version() > 0;
-                *fetch = starts_over.then(|| Box::new(Fetch::start_over()));
+            self.catch_up(to)?;
+            self.check_converged(to)?;
+        }
+        Ok(())
+    }
+
+    /// Lets a copy request what it is missing from the owner.
+    fn catch_up(&mut self, to: usize) -> Result<(), String> {
+        // The running fetch may hold forged parts. After a fork, the copy itself may be wrong too.
+        if let Some((copy, fetch)) = self.copies.get_mut(to) {
+            let starts_over = self.fork.is_some() && copy.version() > 0;
+            *fetch = starts_over.then(|| Box::new(Fetch::start_over()));
+        }
+        self.in_flight.clear();
+
+        let owner = self.copies.len();
+        for _ in 0..3 {
+            self.send_parts(400, owner, to, DeltaKind::Requested)?;
+            for message in std::mem::take(&mut self.in_flight) {
+                self.deliver(message)?;
             }
-            self.in_flight.clear();
-            for _ in 0..3 {
-                self.send_in(400, self.copies.len(), to, true)?;
-                for (to, delta, _) in std::mem::take(&mut self.in_flight) {
-                    self.take(to, delta, true)?;
-                }
-            }
-            let (Some((copy, _)), own) = (self.copies.get(to), self.owner.state()) else {
-                continue;
-            };
-            let is_same = |(ours, theirs): ((&str, &VersionedValue), (&str, &VersionedValue))| {
-                ours.0 == theirs.0
-                    && ours.1.value() == theirs.1.value()
-                    && ours.1.version() == theirs.1.version()
-            };
-            if copy.head() != own.head() || !copy.entries().zip(own.entries()).all(is_same) {
-                return Err(format!("copy {to} is not what the owner has"));
-            }
+        }
+        Ok(())
+    }
+
+    fn check_converged(&self, index: usize) -> Result<(), String> {
+        let Some((copy, _)) = self.copies.get(index) else { return Ok(()) };
+        let own = self.owner.state();
+
+        let mut pairs = copy.entries().zip(own.entries());
+        let has_same_entries = pairs.all(|((key, entry), (own_key, own_entry))| {
+            key == own_key
+                && entry.value() == own_entry.value()
+                && entry.version() == own_entry.version()
+        });
+
+        if copy.head() != own.head() || !has_same_entries {
+            return Err(format!("copy {index} is not what the owner has"));
         }
         Ok(())
     }

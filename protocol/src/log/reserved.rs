@@ -1,5 +1,7 @@
-//! Reserved keys: what the protocol stores in each node's log, hidden from users. A new address is
-//! thus an ordinary write.
+//! Reserved keys, under which the protocol stores its own data in each node's log.
+//!
+//! They are hidden from the application, but replicated like any other key. Announcing a new
+//! address, for example, is an ordinary write.
 
 use std::net::SocketAddr;
 
@@ -9,29 +11,31 @@ use crate::log::store::entries::ENTRY_OVERHEAD;
 /// Keys that begin with this belong to the protocol.
 pub(crate) const RESERVED_PREFIX: &str = "\0";
 
-/// The advertised addresses, and then the candidates, separated by commas.
+/// The advertised addresses, and then the [candidates](CANDIDATE), separated by commas.
 pub(crate) const KEY_ADDRS: &str = "\0addrs";
 /// The wire versions that the node reads, as `oldest-newest`.
 pub(crate) const KEY_PROTOCOL: &str = "\0wire";
 /// The node's gossip interval in milliseconds, once it has met a peer with a shorter one.
 pub(crate) const KEY_INTERVAL: &str = "\0interval";
-/// What the node announces about its certificate.
+/// The expiry and issuer of the node's certificate, and the CAs that the node trusts.
 pub(crate) const KEY_CERTIFICATE: &str = "\0certificate";
 /// [`STATUS_LEFT`], once the node has left.
 pub(crate) const KEY_STATUS: &str = "\0status";
-/// The node has left.
+/// The value of [`KEY_STATUS`] for a node that has left.
 pub(crate) const STATUS_LEFT: &str = "left";
 
 /// Prefix of the keys of [`ForgetRequest`](crate::log::ForgetRequest)s; the node id follows.
 pub(crate) const KEY_FORGET: &str = "\0forget/";
-/// Length of the longest reserved key, in bytes.
+/// The maximum length of a reserved key, in bytes.
 pub(crate) const MAX_RESERVED_KEY_LEN: usize = KEY_FORGET.len() + NodeId::MAX_LEN;
 
-/// Length of the longest value of a reserved key, in bytes.
+/// The maximum length of a reserved key's value, in bytes.
 pub(crate) const MAX_RESERVED_VALUE_LEN: usize = 1_024;
 
-/// How many entries a log may have beyond the recipient's limit: the addresses, the wire versions,
-/// the certificate and the status. So a node that has used up the limits can still leave.
+/// How many entries a log may have beyond the recipient's limit (rule K6).
+///
+/// There is one each for the addresses, the wire versions, the certificate and the status, so that
+/// a node that has reached its limits can still leave.
 pub(crate) const RESERVED_ENTRIES: usize = 4;
 /// How many bytes a log may have beyond the recipient's limit, for these entries.
 pub(crate) const RESERVED_BYTES: usize =
@@ -40,12 +44,15 @@ pub(crate) const RESERVED_BYTES: usize =
 /// Maximum number of advertised addresses.
 pub(crate) const MAX_ADDRS: usize = 8;
 
+/// Encodes addresses as the value of [`KEY_ADDRS`].
 pub(crate) fn encode_addrs(addrs: &[SocketAddr]) -> String {
     let texts: Vec<String> = addrs.iter().map(SocketAddr::to_string).collect();
     texts.join(",")
 }
 
-/// Marks a candidate (rule P9). Older nodes cannot parse an address with this mark, and skip it.
+/// Marks a *candidate*: an address that peers only use to test its address family (rule P9).
+///
+/// Older nodes cannot parse an address with this mark, and skip it.
 const CANDIDATE: char = '?';
 
 /// Appends candidates to encoded addresses.
@@ -56,17 +63,17 @@ pub(crate) fn encode_candidates(text: &mut String, candidates: &[SocketAddr]) {
     }
 }
 
-/// Whether the address needs a zone.
+/// Returns whether this is a link-local IPv6 address, which is only usable with a zone (scope id).
 pub(crate) fn is_link_local(addr: &SocketAddr) -> bool {
     matches!(addr, SocketAddr::V6(addr) if addr.ip().is_unicast_link_local())
 }
 
-/// The address without IPv6 flow label and scope, and as IPv4 if it is a mapped one.
+/// Removes the IPv6 flow label and scope, and converts an IPv4-mapped address to IPv4.
 pub(crate) fn canonical(addr: SocketAddr) -> SocketAddr {
     SocketAddr::new(addr.ip().to_canonical(), addr.port())
 }
 
-/// Parses addresses, and skips those that identify no host.
+/// Parses the advertised addresses in a value of [`KEY_ADDRS`], and skips unusable ones.
 pub(crate) fn decode_addrs(text: &str) -> Vec<SocketAddr> {
     decode(text, |entry| entry.parse().ok())
 }
