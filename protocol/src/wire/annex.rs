@@ -1,7 +1,10 @@
 //! The annex: extra fields that wire version 2 appends to a gossip message during a transfer.
 //!
-//! An annex marks a request as a pull, marks the last value of a reply as a piece of a longer one,
-//! or says that the source is busy.
+//! A *transfer* moves a large part of a log from a *source* to a *reader*, which requests it with a
+//! *pull*. A value that does not fit into one message is sent in *pieces* (rules T1 and T4).
+//!
+//! An annex marks a request as a pull, marks the last value of a reply as a piece, or reports that
+//! the source is busy. The "Annex" section of `docs/wire-format.md` specifies the encoding.
 
 use std::ops::Range;
 
@@ -14,6 +17,7 @@ use crate::wire::size::varint;
 /// Maximum number of ranges in each list of a [`Held`].
 pub(crate) const MAX_HELD: usize = 16;
 
+// The tags with which an annex starts.
 const PULL: u8 = 1;
 const PIECE: u8 = 2;
 const BUSY: u8 = 3;
@@ -23,7 +27,7 @@ const MIN_HELD_LEN: usize = 3;
 /// Minimum encoded length of a range: two numbers.
 const MIN_RANGE_LEN: usize = 2;
 
-/// What a message means for a transfer.
+/// The role of a message in a transfer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Annex {
@@ -31,8 +35,8 @@ pub(crate) enum Annex {
     Pull(Vec<Held>),
     /// The last delta of the reply has one entry, whose value is a piece of the real one.
     Piece(Piece),
-    /// The responder has more, but sends none of it now: it serves other readers first, the pull
-    /// lacked a token, or the reader has closed the stream.
+    /// The source has more, but sends none of it now. Either it is serving other readers first, or
+    /// the reader has not validated its address, or has asked to end the reply.
     Busy,
 }
 
@@ -48,8 +52,9 @@ impl Annex {
 /// Where a piece belongs in its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Piece {
+    /// The start of the piece, in bytes.
     pub(crate) offset: usize,
-    /// The length of the whole value.
+    /// The length of the whole value, in bytes.
     pub(crate) total: usize,
 }
 
@@ -58,24 +63,28 @@ impl Piece {
     pub(crate) const MAX_LEN: usize = 11;
 }
 
-/// What the sender of a pull already holds of a log, beyond what its digest says. The source skips
-/// it.
+/// What a reader already holds of a log, beyond what its digest reports. The source skips this.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Held {
-    /// The version of the newest credential of the owner that the sender has; 0 if it has none.
+    /// The version of the newest credential that the reader has for the log's owner, or 0.
     pub(crate) credential_version: u64,
     /// Versions `(from, to]` that have arrived before their predecessors, ascending.
     pub(crate) early: Vec<(u64, u64)>,
-    /// Bytes of incomplete values, by the version of their entries, ascending.
+    /// The byte ranges that have arrived of incomplete values, each with the version of its entry,
+    /// ascending.
     pub(crate) pieces: Vec<(u64, Range<usize>)>,
 }
 
 impl Held {
-    /// An upper bound for the encoded length.
+    /// Returns an upper bound for the encoded length.
     pub(crate) fn wire_len(&self) -> usize {
+        // Each of the two counts is at most `MAX_HELD`, and takes one byte.
+        let counts = 2;
+        // A range is written as `from` and `to - from`, neither of which exceeds `to`.
         let early = self.early.iter().map(|(_, to)| 2 * varint(*to));
         let pieces = self.pieces.iter().map(|(version, _)| varint(*version) + Piece::MAX_LEN);
-        varint(self.credential_version) + 2 + early.chain(pieces).sum::<usize>()
+
+        varint(self.credential_version) + counts + early.chain(pieces).sum::<usize>()
     }
 }
 
@@ -86,15 +95,7 @@ pub(super) fn encode(annex: &Annex, out: &mut Vec<u8>) {
             encoder.put(&PULL);
             encoder.put_len(logs.len());
             for held in logs {
-                encoder.put(&held.credential_version);
-                encoder.put_len(held.early.len());
-                for (from, to) in &held.early {
-                    encoder.put(&(from, to.wrapping_sub(*from)));
-                }
-                encoder.put_len(held.pieces.len());
-                for (version, bytes) in &held.pieces {
-                    encoder.put(&(version, bytes.start, bytes.end));
-                }
+                encode_held(held, &mut encoder);
             }
         }
         Annex::Piece(Piece { offset, total }) => encoder.put(&(PIECE, offset, total)),
@@ -114,18 +115,38 @@ pub(super) fn decode(decoder: &mut Decoder<'_>) -> Result<Annex, DecodeError> {
     }
 }
 
+fn encode_held(held: &Held, encoder: &mut Encoder<'_>) {
+    encoder.put(&held.credential_version);
+
+    encoder.put_len(held.early.len());
+    for (from, to) in &held.early {
+        encoder.put(&(from, to.wrapping_sub(*from)));
+    }
+
+    encoder.put_len(held.pieces.len());
+    for (version, bytes) in &held.pieces {
+        encoder.put(&(version, bytes.start, bytes.end));
+    }
+}
+
 fn decode_held(decoder: &mut Decoder<'_>) -> Result<Held, DecodeError> {
     let credential_version = bounded(decoder.take()?)?;
+
     let early = decode_ranges(decoder, |decoder| {
         let from = bounded(decoder.take()?)?;
-        Ok((from, strictly_above(from, decoder.take()?)?))
+        let to = strictly_above(from, decoder.take()?)?;
+        Ok((from, to))
     })?;
+
     let pieces = decode_ranges(decoder, |decoder| {
-        Ok((bounded(decoder.take()?)?, decode_byte_range(decoder)?))
+        let version = bounded(decoder.take()?)?;
+        Ok((version, decode_byte_range(decoder)?))
     })?;
+
     Ok(Held { credential_version, early, pieces })
 }
 
+/// Reads a list of at most [`MAX_HELD`] elements.
 fn decode_ranges<'a, T>(
     decoder: &mut Decoder<'a>,
     element: impl FnMut(&mut Decoder<'a>) -> Result<T, DecodeError>,
@@ -162,6 +183,7 @@ mod tests {
             (Annex::Piece(Piece { offset: 300, total: 1_000 }), &[2, 0xAC, 2, 0xE8, 7]),
             (Annex::Busy, &[3]),
         ];
+
         for (annex, bytes) in golden {
             let mut written = Vec::new();
             encode(&annex, &mut written);

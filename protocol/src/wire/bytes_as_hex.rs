@@ -1,5 +1,7 @@
-//! Serializes byte strings as hexadecimal in text formats, and as bytes in binary ones. By itself,
-//! serde would write lists of numbers, and no arrays of more than 32 bytes.
+//! Serializes byte strings as hexadecimal in text formats, and as bytes in binary ones.
+//!
+//! Use this module with `#[serde(with = "…")]`. By itself, serde would write lists of numbers, and
+//! does not support arrays of more than 32 bytes.
 
 use std::fmt;
 
@@ -37,9 +39,11 @@ pub(crate) mod option {
     }
 }
 
+/// Wraps a borrowed byte string for serialization, or an owned one for deserialization.
 struct Hex<T>(T);
 
 impl Hex<Vec<u8>> {
+    /// Converts the bytes to the field's type. This only fails for an array of another length.
     fn convert<T: TryFrom<Vec<u8>>, E: Error>(self) -> Result<T, E> {
         let len = self.0.len();
         T::try_from(self.0).map_err(|_| E::invalid_length(len, &"32 bytes, or 64 in a signature"))
@@ -91,7 +95,10 @@ impl Visitor<'_> for HexVisitor {
     }
 }
 
+/// Parses exactly two hexadecimal digits.
 fn parse_byte(digits: &[u8]) -> Option<u8> {
     let [high, low] = digits else { return None };
-    u8::try_from(char::from(*high).to_digit(16)? * 16 + char::from(*low).to_digit(16)?).ok()
+    let high = char::from(*high).to_digit(16)?;
+    let low = char::from(*low).to_digit(16)?;
+    u8::try_from(high * 16 + low).ok()
 }

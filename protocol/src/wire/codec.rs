@@ -1,5 +1,8 @@
-//! Reads and writes postcard values one after the other. Also encodes incarnations, ages and
-//! intervals, which occur in all parts of a message.
+//! The building blocks for encoding and decoding message bodies.
+//!
+//! A body is a sequence of values in the postcard format, which an [`Encoder`] writes and a
+//! [`Decoder`] reads. This module also has the range checks, and the encodings of incarnations,
+//! ages and intervals, because they occur in all parts of a message.
 //!
 //! Lists are read element by element. As a serde sequence, a list would be collected twice, and its
 //! count would be trusted for the allocation.
@@ -17,13 +20,16 @@ use crate::id::{self, NodeId};
 use crate::limits::MAX_PACKED_LEN;
 use crate::log::MAX_VERSION;
 
-/// Maximum number of list elements in a message, for all lists together. Nodes pack messages up to
-/// [`MAX_PACKED_LEN`] bytes, and each element takes at least one. A compressed message could
-/// otherwise contain millions, which would keep the recipient busy for seconds.
+/// The maximum number of list elements in a message, for all lists together.
+///
+/// Nodes pack messages up to [`MAX_PACKED_LEN`] bytes, and each element takes at least one. A
+/// compressed message could otherwise contain millions, which would keep the recipient busy for
+/// seconds.
 pub(super) const MAX_ELEMENTS: usize = MAX_PACKED_LEN;
 
-/// The bytes that are still to be read.
+/// Reads consecutive values from untrusted bytes.
 pub(super) struct Decoder<'a> {
+    /// The bytes that have not been read yet.
     rest: &'a [u8],
     /// How many list elements may follow.
     elements_left: usize,
@@ -41,8 +47,10 @@ impl<'a> Decoder<'a> {
         Ok(value)
     }
 
-    /// Reads a list whose elements take at least `min_len` bytes each. This limits the memory that
-    /// is reserved to a multiple of the remaining bytes.
+    /// Reads a count, and then calls `element` to read each element of the list.
+    ///
+    /// Each element must take at least `min_len` bytes. This limits the memory that is reserved to
+    /// a multiple of the remaining bytes.
     pub(super) fn list<T>(
         &mut self,
         min_len: usize,
@@ -52,7 +60,7 @@ impl<'a> Decoder<'a> {
         self.items(declared, min_len, element)
     }
 
-    /// Reads the elements of a list whose count is already known.
+    /// Like [`Decoder::list`], but with a `declared` count that the caller has already read.
     pub(super) fn items<T>(
         &mut self,
         declared: u64,
@@ -64,10 +72,12 @@ impl<'a> Decoder<'a> {
         if count > max_count {
             return Err(DecodeError::Truncated);
         }
+
         self.elements_left = self
             .elements_left
             .checked_sub(count)
             .ok_or(DecodeError::Malformed("more than 65,536 list elements"))?;
+
         let mut list = Vec::with_capacity(count);
         for _ in 0..count {
             list.push(element(self)?);
@@ -115,8 +125,9 @@ fn from_postcard(error: postcard::Error) -> DecodeError {
     }
 }
 
-/// Checks a version, heartbeat or generation against the maximum, which leaves room for
-/// calculations without overflow.
+/// Rejects a version, heartbeat or generation above [`MAX_VERSION`].
+///
+/// The limit leaves room for calculations without overflow.
 pub(super) fn bounded(value: u64) -> Result<u64, DecodeError> {
     if value <= MAX_VERSION {
         Ok(value)
@@ -139,7 +150,7 @@ pub(super) fn strictly_above(base: u64, difference: u64) -> Result<u64, DecodeEr
     above(base, difference)
 }
 
-/// Checks a node id.
+/// Rejects text that is not a valid node id.
 pub(super) fn node_id(text: &str) -> Result<&str, DecodeError> {
     if NodeId::is_valid(text) {
         Ok(text)
@@ -153,12 +164,12 @@ pub(super) fn known_flags(flags: u8, known: u8) -> Result<(), DecodeError> {
     if flags & !known == 0 { Ok(()) } else { Err(DecodeError::Malformed("unknown flags")) }
 }
 
-/// Combines the bits whose condition is true.
+/// Builds a flags byte from pairs of a bit mask, and whether it is set.
 pub(super) fn flags(bits: &[(u8, bool)]) -> u8 {
     bits.iter().filter(|(_, set)| *set).fold(0, |flags, (bit, _)| flags | bit)
 }
 
-/// Appends values.
+/// Appends consecutive values to a buffer.
 pub(super) struct Encoder<'o> {
     out: &'o mut Vec<u8>,
 }
@@ -179,6 +190,7 @@ impl<'o> Encoder<'o> {
         self.out.extend_from_slice(bytes);
     }
 
+    /// Appends the length of a list or byte string.
     pub(super) fn put_len(&mut self, len: usize) {
         self.put(&u64::try_from(len).unwrap_or(u64::MAX));
     }
@@ -205,7 +217,7 @@ impl postcard::ser_flavors::Flavor for Sink<'_> {
     }
 }
 
-/// Shortest and longest gossip interval, in milliseconds.
+/// The gossip intervals that the format allows, in milliseconds.
 const INTERVAL_RANGE: RangeInclusive<u32> = 1..=3_600_000;
 
 /// Nanoseconds in a microsecond.
@@ -214,7 +226,7 @@ const NANOS_PER_MICRO: NonZeroU128 = NonZeroU128::new(1_000).unwrap();
 /// Microseconds in a tenth of a millisecond.
 const MICROS_PER_TENTH_MS: u64 = 100;
 
-/// See [`Incarnation`](id::Incarnation).
+/// The wire form of an [`id::Incarnation`], which identifies one run of a node.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Incarnation {
     generation: u64,
@@ -235,13 +247,13 @@ impl Incarnation {
     }
 }
 
-/// A gossip interval in milliseconds, limited to what the format allows.
+/// Converts a gossip interval to milliseconds, clamped to what the format allows.
 pub(super) fn interval_ms(interval: Duration) -> u32 {
     let ms = u32::try_from(interval.as_millis()).unwrap_or(u32::MAX);
     ms.clamp(*INTERVAL_RANGE.start(), *INTERVAL_RANGE.end())
 }
 
-/// The inverse of [`interval_ms`].
+/// Converts milliseconds to a gossip interval, and rejects values that are out of range.
 pub(super) fn interval(ms: u32) -> Result<Duration, DecodeError> {
     if INTERVAL_RANGE.contains(&ms) {
         Ok(Duration::from_millis(u64::from(ms)))
@@ -250,8 +262,9 @@ pub(super) fn interval(ms: u32) -> Result<Duration, DecodeError> {
     }
 }
 
-/// The unit of ages: a tenth of the sender's gossip interval. This is fine enough for failure
-/// detection, and common ages take one byte.
+/// The unit in which a message states the ages of heartbeats: a tenth of the sender's interval.
+///
+/// This is precise enough for failure detection, and common ages take one byte.
 #[derive(Clone, Copy)]
 pub(super) struct AgeUnit {
     micros: NonZeroU64,
@@ -263,8 +276,9 @@ impl AgeUnit {
         AgeUnit { micros: NonZeroU64::new(micros).unwrap_or(NonZeroU64::MIN) }
     }
 
-    /// The greatest age: the number of whole units in 2^64 microseconds. Encoder and decoder use
-    /// the same limit, so that relays do not round an age again.
+    /// Returns the maximum age, which is the number of whole units in 2^64 microseconds.
+    ///
+    /// Encoder and decoder use the same limit, so that relays do not round an age again.
     fn max_units(self) -> u64 {
         // Leaves room for the 1 that `encode_optional` adds.
         (u64::MAX / self.micros).min(u64::MAX - 1)

@@ -1,4 +1,15 @@
 //! Encoding of digests.
+//!
+//! A [`Digest`] summarises the heartbeats and log versions that a node holds. It starts with a
+//! [`Scope`], which identifies a sequence of members. Everything after that refers to a member by
+//! its *position* in the sequence. The scope also selects one of two layouts:
+//!
+//! - A *complete* digest has a [`Cell`] (an abbreviated heartbeat) for every member, a hash of the
+//!   log versions for every [`BUCKET`] of members, and a list of individual versions.
+//! - A *sparse* digest has only lists about individual members, and flags that say which of these
+//!   lists are present.
+//!
+//! The "Digests" section of `docs/wire-format.md` specifies the encoding.
 
 #![deny(clippy::arithmetic_side_effects)]
 
@@ -14,24 +25,31 @@ use crate::log::Progress;
 use crate::wire::bits;
 use crate::wire::codec::{AgeUnit, Decoder, Encoder, bounded, flags, known_flags, node_id};
 
+// The tags of the scopes.
 const SET: u8 = 0;
 const RANGE: u8 = 1;
 const HASHES: u8 = 2;
 const AS_REQUESTED_SAME_SET: u8 = 3;
 const AS_REQUESTED_OTHER_SET: u8 = 4;
 const UNKNOWN_SET: u8 = 5;
+/// Written in place of a digest that cannot be encoded, so that recipients reject the message.
 const INVALID_SCOPE: u8 = 6;
 
+// The flags of a sparse digest.
+/// [`Heartbeats::newer`] is present.
 const NEWER: u8 = 1;
+/// [`Heartbeats::listed`] is present.
 const LISTED: u8 = 2;
+/// [`Versions::listed`] is present, with positions.
 const VERSIONS: u8 = 4;
-/// There is a version for every member, so positions are omitted.
+/// [`Versions::listed`] has an element for every member, so positions are omitted.
 const ALL_VERSIONS: u8 = 8;
 
-/// Minimum length of a heartbeat, and of a log state, without a position.
+// The minimum encoded lengths of a heartbeat and of a log state, without a position.
 const MIN_HEARTBEAT_LEN: usize = 2;
 const MIN_STATE_LEN: usize = 1;
 
+/// The node ids that bound a [`Scope::Range`].
 #[derive(Serialize, Deserialize)]
 struct Range<'a> {
     start: &'a str,
@@ -45,7 +63,7 @@ struct WireHeartbeat {
     age: u64,
 }
 
-/// See [`Progress`]. Unlike in deltas, versions are written in full.
+/// The wire form of [`Progress`]. Unlike in deltas, versions are not written as differences.
 #[derive(Serialize, Deserialize)]
 struct WireProgress {
     to: u64,
@@ -54,63 +72,92 @@ struct WireProgress {
     early: Option<(u64, u64)>,
 }
 
-/// Whether the digest has exactly the fields that its scope requires for each of its members. The
-/// encoding omits the lengths of these lists, so a recipient would misread any other digest.
+/// Returns whether a digest has exactly the fields that its scope requires.
+///
+/// The encoding omits the lengths of these lists, so a recipient would misread any other digest.
 fn is_encodable(digest: &Digest<'_>) -> bool {
     let Digest { scope, heartbeats, versions } = digest;
-    let count = if scope.is_complete() { scope.count() } else { 0 };
-    heartbeats.cells.len() == count
-        && versions.hashes.len() == count.div_ceil(BUCKET)
-        && (!scope.is_complete() || heartbeats.newer.is_empty() && heartbeats.listed.is_empty())
-        // A reply can state any count, and the encoder allocates a bitmap of that size.
-        && (heartbeats.newer.is_empty() || scope.count().div_ceil(8) <= MAX_PACKED_LEN)
-        && (heartbeats.not_alive == 0 || heartbeats.cells.contains(&Cell::NotAlive))
+
+    let matches_layout = if scope.is_complete() {
+        heartbeats.cells.len() == scope.count()
+            && versions.hashes.len() == scope.count().div_ceil(BUCKET)
+            && heartbeats.newer.is_empty()
+            && heartbeats.listed.is_empty()
+    } else {
+        heartbeats.cells.is_empty() && versions.hashes.is_empty()
+    };
+    if !matches_layout {
+        return false;
+    }
+
+    // A reply can state any count, and the encoder allocates a bitmap of that size.
+    let bitmap_len = scope.count().div_ceil(8);
+    if !heartbeats.newer.is_empty() && bitmap_len > MAX_PACKED_LEN {
+        return false;
+    }
+
+    // This hash is only written if a member is not alive.
+    heartbeats.not_alive == 0 || heartbeats.cells.contains(&Cell::NotAlive)
 }
 
 pub(super) fn encode(digest: &Digest<'_>, unit: AgeUnit, encoder: &mut Encoder<'_>) {
     if !is_encodable(digest) {
-        // An invalid scope, which recipients reject.
-        return encoder.put(&INVALID_SCOPE);
-    }
-    encode_scope(&digest.scope, encoder);
-    if digest.scope == Scope::UnknownSet {
+        encoder.put(&INVALID_SCOPE);
         return;
     }
-    let Digest { scope, heartbeats, versions } = digest;
-    if scope.is_complete() {
-        bits::encode_cells(heartbeats.cells.iter().copied(), encoder);
-        if heartbeats.cells.contains(&Cell::NotAlive) {
-            encoder.put_bytes(&heartbeats.not_alive.to_le_bytes());
-        }
-        for hash in &versions.hashes {
-            encoder.put_bytes(&hash.to_le_bytes());
-        }
-        return encode_versions(&versions.listed, encoder);
+
+    encode_scope(&digest.scope, encoder);
+    match &digest.scope {
+        Scope::UnknownSet => {}
+        scope if scope.is_complete() => encode_complete(digest, encoder),
+        _ => encode_sparse(digest, unit, encoder),
     }
-    let all_versions = !versions.listed.is_empty() && versions.listed.len() == scope.count();
+}
+
+fn encode_complete(digest: &Digest<'_>, encoder: &mut Encoder<'_>) {
+    let Digest { heartbeats, versions, .. } = digest;
+
+    bits::encode_cells(heartbeats.cells.iter().copied(), encoder);
+    if heartbeats.cells.contains(&Cell::NotAlive) {
+        encoder.put_bytes(&heartbeats.not_alive.to_le_bytes());
+    }
+
+    for hash in &versions.hashes {
+        encoder.put_bytes(&hash.to_le_bytes());
+    }
+    encode_versions(&versions.listed, encoder);
+}
+
+fn encode_sparse(digest: &Digest<'_>, unit: AgeUnit, encoder: &mut Encoder<'_>) {
+    let Digest { scope, heartbeats, versions } = digest;
+
+    let has_all_versions = !versions.listed.is_empty() && versions.listed.len() == scope.count();
     encoder.put(&flags(&[
         (NEWER, !heartbeats.newer.is_empty()),
         (LISTED, !heartbeats.listed.is_empty()),
-        (VERSIONS, !versions.listed.is_empty() && !all_versions),
-        (ALL_VERSIONS, all_versions),
+        (VERSIONS, !versions.listed.is_empty() && !has_all_versions),
+        (ALL_VERSIONS, has_all_versions),
     ]));
+
     if !heartbeats.newer.is_empty() {
         let positions = heartbeats.newer.iter().map(|(position, _)| *position);
         bits::encode_bitmap(scope.count(), positions, encoder);
         bits::encode_cells(heartbeats.newer.iter().map(|(_, cell)| *cell), encoder);
     }
+
     if !heartbeats.listed.is_empty() {
         encode_positions(
             &heartbeats.listed,
             |heartbeat| heartbeat.position,
             encoder,
-            |heartbeat, encoder| {
-                encode_heartbeat(heartbeat, unit, encoder);
-            },
+            |heartbeat, encoder| encode_heartbeat(heartbeat, unit, encoder),
         );
     }
-    if all_versions {
-        versions.listed.iter().for_each(|state| encode_state(state, encoder));
+
+    if has_all_versions {
+        for state in &versions.listed {
+            encode_state(state, encoder);
+        }
     } else if !versions.listed.is_empty() {
         encode_versions(&versions.listed, encoder);
     }
@@ -121,15 +168,22 @@ pub(super) fn decode<'a>(
     decoder: &mut Decoder<'a>,
 ) -> Result<Digest<'a>, DecodeError> {
     let scope = decode_scope(decoder)?;
-    if scope == Scope::UnknownSet {
-        return Ok(Digest { scope, ..Digest::default() });
+    match scope {
+        Scope::UnknownSet => Ok(Digest { scope, ..Digest::default() }),
+        _ if scope.is_complete() => decode_complete(scope, decoder),
+        _ => decode_sparse(scope, unit, decoder),
     }
+}
+
+fn decode_sparse<'a>(
+    scope: Scope<'a>,
+    unit: AgeUnit,
+    decoder: &mut Decoder<'a>,
+) -> Result<Digest<'a>, DecodeError> {
     let count = scope.count();
-    if scope.is_complete() {
-        return decode_complete(scope, decoder);
-    }
     let present: u8 = decoder.take()?;
     known_flags(present, NEWER | LISTED | VERSIONS | ALL_VERSIONS)?;
+
     let mut heartbeats = Heartbeats::default();
     if present & NEWER != 0 {
         let positions = non_empty(bits::decode_bitmap(count, decoder)?)?;
@@ -139,26 +193,21 @@ pub(super) fn decode<'a>(
         }
         heartbeats.newer = positions.into_iter().zip(cells).collect();
     }
+
     if present & LISTED != 0 {
-        heartbeats.listed = non_empty(decode_positions(
-            count,
-            MIN_HEARTBEAT_LEN,
-            decoder,
-            |position, decoder| decode_heartbeat(position, unit, decoder),
-        )?)?;
+        let listed = decode_positions(count, MIN_HEARTBEAT_LEN, decoder, |position, decoder| {
+            decode_heartbeat(position, unit, decoder)
+        })?;
+        heartbeats.listed = non_empty(listed)?;
     }
+
     let listed = match present & (VERSIONS | ALL_VERSIONS) {
         0 => Vec::new(),
         VERSIONS => non_empty(decode_versions(count, decoder)?)?,
-        ALL_VERSIONS => {
-            let mut next = 0_u32..;
-            let declared = u64::try_from(count).unwrap_or(u64::MAX);
-            non_empty(decoder.items(declared, MIN_STATE_LEN, |decoder| {
-                decode_state(next.next().unwrap_or(u32::MAX), decoder)
-            })?)?
-        }
+        ALL_VERSIONS => non_empty(decode_all_versions(count, decoder)?)?,
         _ => return Err(DecodeError::Malformed("two lists of versions")),
     };
+
     Ok(Digest { scope, heartbeats, versions: Versions { hashes: Vec::new(), listed } })
 }
 
@@ -167,14 +216,17 @@ fn decode_complete<'a>(
     decoder: &mut Decoder<'a>,
 ) -> Result<Digest<'a>, DecodeError> {
     let count = scope.count();
+
     let cells = bits::decode_cells(count, decoder)?;
     let not_alive =
         if cells.contains(&Cell::NotAlive) { u32::from_le_bytes(*decoder.array()?) } else { 0 };
+
     let mut hashes = Vec::with_capacity(count.div_ceil(BUCKET));
     for _ in 0..count.div_ceil(BUCKET) {
         hashes.push(u16::from_le_bytes(*decoder.array()?));
     }
     let versions = Versions { hashes, listed: decode_versions(count, decoder)? };
+
     let heartbeats = Heartbeats { cells, not_alive, ..Heartbeats::default() };
     Ok(Digest { scope, heartbeats, versions })
 }
@@ -222,8 +274,9 @@ fn decode_scope<'a>(decoder: &mut Decoder<'a>) -> Result<Scope<'a>, DecodeError>
             {
                 return Err(DecodeError::Malformed("a digest of an empty range"));
             }
-            let (start, end) = (Cow::Borrowed(start), end.map(Cow::Borrowed));
-            Scope::Range { start, end, hashes: decode_hashes(decoder)? }
+
+            let hashes = decode_hashes(decoder)?;
+            Scope::Range { start: Cow::Borrowed(start), end: end.map(Cow::Borrowed), hashes }
         }
         HASHES => Scope::Hashes {
             nonce: u64::from_le_bytes(*decoder.array()?),
@@ -248,8 +301,8 @@ fn decode_hashes(decoder: &mut Decoder<'_>) -> Result<Vec<u32>, DecodeError> {
 }
 
 fn encode_heartbeat(listed: &Heartbeat, unit: AgeUnit, encoder: &mut Encoder<'_>) {
-    encoder
-        .put(&WireHeartbeat { heartbeat: listed.heartbeat, age: unit.encode_optional(listed.age) });
+    let age = unit.encode_optional(listed.age);
+    encoder.put(&WireHeartbeat { heartbeat: listed.heartbeat, age });
 }
 
 fn decode_heartbeat(
@@ -270,9 +323,25 @@ fn decode_versions(count: usize, decoder: &mut Decoder<'_>) -> Result<Vec<LogSta
     decode_positions(count, MIN_STATE_LEN, decoder, decode_state)
 }
 
-/// The lowest bit of the first number says whether a later state is being fetched.
+/// Reads one log state for each of `count` members, without positions.
+fn decode_all_versions(
+    count: usize,
+    decoder: &mut Decoder<'_>,
+) -> Result<Vec<LogState>, DecodeError> {
+    let declared = u64::try_from(count).unwrap_or(u64::MAX);
+    let mut positions = 0_u32..;
+
+    decoder.items(declared, MIN_STATE_LEN, |decoder| {
+        let position = positions.next().unwrap_or(u32::MAX);
+        decode_state(position, decoder)
+    })
+}
+
+/// Writes a log's version, shifted left by a bit that says whether a [`Progress`] follows.
 fn encode_state(state: &LogState, encoder: &mut Encoder<'_>) {
-    encoder.put(&(state.version.wrapping_mul(2) | u64::from(state.progress.is_some())));
+    let version_and_flag = state.version.wrapping_mul(2) | u64::from(state.progress.is_some());
+    encoder.put(&version_and_flag);
+
     if let Some(progress) = &state.progress {
         let Progress { to, max_watermark, head, early } = **progress;
         encoder.put(&WireProgress { to, max_watermark, head, early });
@@ -280,19 +349,26 @@ fn encode_state(state: &LogState, encoder: &mut Encoder<'_>) {
 }
 
 fn decode_state(position: u32, decoder: &mut Decoder<'_>) -> Result<LogState, DecodeError> {
-    let first: u64 = decoder.take()?;
-    let version = bounded(first >> 1)?;
-    let progress = if first & 1 == 1 {
-        let WireProgress { to, max_watermark, head, early } = decoder.take()?;
-        if early.is_some_and(|(from, to)| from >= to) {
-            return Err(DecodeError::Malformed("an empty range of versions"));
-        }
-        let (to, max_watermark, head) = (bounded(to)?, bounded(max_watermark)?, bounded(head)?);
-        Some(Box::new(Progress { to, max_watermark, head, early }))
-    } else {
-        None
-    };
+    let version_and_flag: u64 = decoder.take()?;
+    let version = bounded(version_and_flag >> 1)?;
+    let has_progress = version_and_flag & 1 == 1;
+
+    let progress = if has_progress { Some(Box::new(decode_progress(decoder)?)) } else { None };
     Ok(LogState { position, version, progress })
+}
+
+fn decode_progress(decoder: &mut Decoder<'_>) -> Result<Progress, DecodeError> {
+    let WireProgress { to, max_watermark, head, early } = decoder.take()?;
+    if early.is_some_and(|(from, to)| from >= to) {
+        return Err(DecodeError::Malformed("an empty range of versions"));
+    }
+
+    Ok(Progress {
+        to: bounded(to)?,
+        max_watermark: bounded(max_watermark)?,
+        head: bounded(head)?,
+        early,
+    })
 }
 
 /// Rejects a list that the flags announce but that is empty, so that each message has only one
@@ -301,8 +377,9 @@ fn non_empty<T>(list: Vec<T>) -> Result<Vec<T>, DecodeError> {
     if list.is_empty() { Err(DecodeError::Malformed("an empty list")) } else { Ok(list) }
 }
 
-/// Writes a list of elements that belong to members. Positions ascend, and are written as the
-/// distance from the previous one.
+/// Writes a list in which each element is preceded by the position of its member.
+///
+/// Positions must ascend. Each is written as the number of members skipped since the previous one.
 fn encode_positions<T>(
     list: &[T],
     position: impl Fn(&T) -> u32,
@@ -310,6 +387,7 @@ fn encode_positions<T>(
     element: impl Fn(&T, &mut Encoder<'_>),
 ) {
     encoder.put_len(list.len());
+
     let mut next = 0_u32;
     for item in list {
         let position = position(item);
@@ -319,8 +397,9 @@ fn encode_positions<T>(
     }
 }
 
-/// Reads a list whose elements take at least `min_len` bytes besides their positions, which must be
-/// below `count`.
+/// Reads a list that [`encode_positions`] has written, and rejects positions from `count` on.
+///
+/// Each element takes at least `min_len` bytes in addition to its position.
 fn decode_positions<T>(
     count: usize,
     min_len: usize,
@@ -329,10 +408,12 @@ fn decode_positions<T>(
 ) -> Result<Vec<T>, DecodeError> {
     let mut next = 0_u32;
     decoder.list(min_len.saturating_add(1), |decoder| {
-        let position = next.checked_add(decoder.take()?);
-        let position = position
+        let skipped: u32 = decoder.take()?;
+        let position = next
+            .checked_add(skipped)
             .filter(|position| usize::try_from(*position).is_ok_and(|index| index < count))
             .ok_or(DecodeError::Malformed("a position is out of range"))?;
+
         next = position.saturating_add(1);
         element(position, decoder)
     })

@@ -1,4 +1,7 @@
-//! The envelope: the same in all wire versions. The layout is in the [module docs](super).
+//! The envelope: the fixed-size start of a message, which is the same in all wire versions.
+//!
+//! The layout is in the [module docs](super). Decoding has two stages, so that a message can be
+//! dropped cheaply: [`Frame::parse`] checks the envelope, and [`Frame::packet`] decodes the body.
 
 #![deny(clippy::arithmetic_side_effects)]
 
@@ -8,8 +11,10 @@ use crate::error::DecodeError;
 use crate::message::{Content, Header, Message};
 use crate::wire::{Annex, Body, DecodeLimits, Packet, Version, VersionRange, compress, message};
 
-/// First bytes of every message. In UTF-8, `C8` starts a character of two bytes, and `17` cannot
-/// continue one. So no text looks like a message.
+/// The first bytes of every message.
+///
+/// No UTF-8 text looks like a message, because `C8` starts a character of two bytes, and `17`
+/// cannot continue one.
 const MAGIC: [u8; 2] = [0xC8, 0x17];
 
 /// Length of the envelope in bytes.
@@ -94,10 +99,12 @@ impl Envelope {
 
     /// Splits a message into envelope and body.
     pub(super) fn split(bytes: &[u8]) -> Result<(Envelope, &[u8]), DecodeError> {
+        // Check the magic before the length, so that foreign data is not reported as truncated.
         let seen = bytes.get(..MAGIC.len()).unwrap_or(bytes);
         if !MAGIC.starts_with(seen) {
             return Err(DecodeError::NotOurs);
         }
+
         let mut rest = bytes;
         let _magic: [u8; 2] = take(&mut rest)?;
         let [version, kind, flags, min_version, max_version] = take(&mut rest)?;
@@ -111,10 +118,11 @@ impl Envelope {
             nonce: u64::from_le_bytes(take(&mut rest)?),
             echo: u64::from_le_bytes(take(&mut rest)?),
         };
+
         Ok((envelope, rest))
     }
 
-    /// The envelope for a message with this header.
+    /// Creates the envelope for an uncompressed message with this header.
     pub(super) fn new(kind: Kind, version: Version, header: &Header<'_>) -> Envelope {
         Envelope {
             version: version as u8,
@@ -136,28 +144,40 @@ impl Envelope {
         out.extend(self.echo.to_le_bytes());
     }
 
-    /// Checks the envelope against the versions that this node `reads`. Returns the kind, and the
-    /// wire version of the body; `None` if the kind has no body.
+    /// Validates the envelope for a node that supports the wire versions in `reads`.
+    ///
+    /// Returns the kind, and the wire version of the body if that kind has one.
     pub(super) fn check(
         &self,
         reads: VersionRange,
     ) -> Result<(Kind, Option<Version>), DecodeError> {
-        // This kind can be read in all versions, and is never answered.
-        let unsupported = self.kind == Kind::Unsupported as u8;
-        // Checked first, because this rule applies to all versions.
+        // The sender's range is checked first, because that rule applies to all versions.
         self.versions()?;
-        let version = Version::from_byte(self.version).filter(|_| reads.contains(self.version));
-        if !unsupported && version.is_none() {
+
+        // This kind can be read in all versions, and is never answered.
+        if self.kind == Kind::Unsupported as u8 {
+            self.check_flags(0)?;
+            return Ok((Kind::Unsupported, None));
+        }
+
+        let version = Version::from_byte(self.version);
+        if version.is_none() || !reads.contains(self.version) {
             return Err(DecodeError::UnsupportedVersion {
                 version: self.version,
                 min: reads.oldest(),
                 max: reads.newest(),
             });
         }
-        if self.flags & !COMPRESSED != 0 || (unsupported && self.flags != 0) {
+
+        self.check_flags(COMPRESSED)?;
+        Ok((Kind::from_byte(self.kind)?, version))
+    }
+
+    fn check_flags(&self, allowed: u8) -> Result<(), DecodeError> {
+        if self.flags & !allowed != 0 {
             return Err(DecodeError::Malformed("unknown flags in the envelope"));
         }
-        Ok((Kind::from_byte(self.kind)?, version.filter(|_| !unsupported)))
+        Ok(())
     }
 
     /// Returns the wire versions that the sender reads.
@@ -198,9 +218,11 @@ impl Envelope {
 pub struct Frame<'a> {
     envelope: Envelope,
     kind: Kind,
-    /// How to decode the body; `None` without one.
+    /// The wire version of the body, or `None` if the kind has no body.
     codec: Option<Version>,
+    /// The wire versions that the sender reads.
     versions: VersionRange,
+    /// The body after decompression.
     body: Cow<'a, [u8]>,
 }
 
@@ -218,6 +240,7 @@ impl<'a> Frame<'a> {
         if kind == Kind::Unsupported && !body.is_empty() {
             return Err(DecodeError::Malformed("an unsupported response with a body"));
         }
+
         let limit = limits.max_decompressed_len;
         let body = if envelope.flags & COMPRESSED != 0 {
             Cow::Owned(compress::decompress_body(body, bytes.len(), limit)?)
@@ -226,6 +249,7 @@ impl<'a> Frame<'a> {
         } else {
             Cow::Borrowed(body)
         };
+
         Ok(Frame { envelope, kind, codec, versions, body })
     }
 
@@ -236,6 +260,7 @@ impl<'a> Frame<'a> {
     /// Returns [`DecodeError::Truncated`] or [`DecodeError::Malformed`] if the body is invalid.
     pub fn packet(&self) -> Result<Packet<'_>, DecodeError> {
         let Envelope { version, flags, cluster_id_hash, nonce, echo, .. } = self.envelope;
+
         let (body, annex) = match self.codec {
             Some(codec) => {
                 let (message, annex) =
@@ -246,6 +271,7 @@ impl<'a> Frame<'a> {
                 (Body::Unsupported { cluster_id_hash, nonce, echo, versions: self.versions }, None)
             }
         };
+
         Ok(Packet { version, compressed: flags & COMPRESSED != 0, body, annex })
     }
 
@@ -259,8 +285,10 @@ impl<'a> Frame<'a> {
         let Packet { body: Body::Message(mut message), annex, .. } = self.packet()? else {
             return Err(DecodeError::Malformed("an unsupported response has no message"));
         };
+
         if let (Some(Annex::Piece(_)), Content::Gossip(gossip)) = (annex, &mut message.content) {
-            // Without its annex, a piece would pass for the whole value.
+            // The last delta has only a piece of a large value. Without the annex that says so, it
+            // would be mistaken for the whole value.
             gossip.give.pop();
         }
         Ok(message)

@@ -1,4 +1,14 @@
-//! Encoding of whole messages. A body is a header, and then what the kind of the message requires.
+//! Encoding of whole messages.
+//!
+//! A message is a fixed-size [`Envelope`], followed by a body that may be compressed. The body
+//! consists of:
+//!
+//! - the [`Header`], which describes the sender;
+//! - the [`Content`]: either gossip, with a digest (`have`) and deltas (`give`), or a rejection;
+//! - in wire version 2, optionally an [`Annex`], which is used in transfers of large states.
+//!
+//! The header and the gossip each start with a byte of flags that say which optional fields follow.
+//! The "Body" section of `docs/wire-format.md` specifies the encoding.
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
@@ -77,21 +87,24 @@ impl Message<'_> {
     ) -> Vec<u8> {
         let envelope = Envelope::new(Kind::of(&self.content), options.version, &self.header);
         let mut out = Vec::with_capacity(INITIAL_CAPACITY + self.deltas_len());
+
         envelope.write(&mut out);
-        encode(self, &mut out);
-        if let Some(annex) = annex.filter(|_| options.version >= Version::V2) {
+        encode_body(self, &mut out);
+        if let Some(annex) = annex
+            && options.version >= Version::V2
+        {
             annex::encode(annex, &mut out);
         }
+
         if options.compress
-            && let Some(shorter) = compress::compress_message(envelope, &out)
+            && let Some(compressed) = compress::compress_message(envelope, &out)
         {
-            return shorter;
+            return compressed;
         }
         out
     }
 
-    /// Estimated length of the deltas. Without it, a long message would be copied repeatedly while
-    /// it grows.
+    /// Estimates the encoded length of the deltas, so that the buffer need not grow repeatedly.
     fn deltas_len(&self) -> usize {
         match &self.content {
             Content::Gossip(gossip) => gossip.give.iter().map(LogDelta::wire_len).sum(),
@@ -131,55 +144,64 @@ const WANTS: u8 = 16;
 const HAVE: u8 = 32;
 const GIVE: u8 = 64;
 
+/// The wire form of [`Rejection`]. The order of the variants determines their tags.
 #[derive(Serialize, Deserialize)]
 enum WireRejection {
     GenerationFromTheFuture,
     TooManyNodes,
 }
 
-fn encode(message: &Message<'_>, out: &mut Vec<u8>) {
+/// Writes the header and the content.
+fn encode_body(message: &Message<'_>, out: &mut Vec<u8>) {
     let mut encoder = Encoder::new(out);
     let unit = encode_header(&message.header, &mut encoder);
+
     match &message.content {
         Content::Rejected { reason } => encoder.put(match reason {
             Rejection::GenerationFromTheFuture => &WireRejection::GenerationFromTheFuture,
             Rejection::TooManyNodes => &WireRejection::TooManyNodes,
         }),
-        Content::Gossip(gossip) => {
-            let Gossip { is_reply, part, have, give, wants } = gossip;
-            encoder.put(&flags(&[
-                (REPLY, *is_reply),
-                (NOT_LAST, !part.last),
-                (MORE, part.more),
-                (INDEX, part.index != 0),
-                (WANTS, *wants != 0),
-                (HAVE, have.is_some()),
-                (GIVE, !give.is_empty()),
-            ]));
-            if part.index != 0 {
-                encoder.put(&part.index);
-            }
-            if *wants != 0 {
-                encoder.put(wants);
-            }
-            if let Some(have) = have {
-                digest::encode(have, unit, &mut encoder);
-            }
-            if !give.is_empty() {
-                log::encode_list(give, unit, &mut encoder);
-            }
-        }
+        Content::Gossip(gossip) => encode_gossip(gossip, unit, &mut encoder),
     }
 }
 
-/// Rejects a message that no honest node writes, because it could keep the recipient busy for
-/// seconds: one that exceeds [`MAX_PACKED_LEN`] even without its values, or lists too many kept
-/// versions.
-fn check_len(len: usize, give: &[LogDelta<'_>]) -> Result<(), DecodeError> {
-    let values = give.iter().flat_map(|delta| &delta.entries).map(|entry| entry.op.payload_len());
-    if len.saturating_sub(values.sum()) > MAX_PACKED_LEN {
+fn encode_gossip(gossip: &Gossip<'_>, unit: AgeUnit, encoder: &mut Encoder<'_>) {
+    let Gossip { is_reply, part, have, give, wants } = gossip;
+    encoder.put(&flags(&[
+        (REPLY, *is_reply),
+        (NOT_LAST, !part.last),
+        (MORE, part.more),
+        (INDEX, part.index != 0),
+        (WANTS, *wants != 0),
+        (HAVE, have.is_some()),
+        (GIVE, !give.is_empty()),
+    ]));
+
+    if part.index != 0 {
+        encoder.put(&part.index);
+    }
+    if *wants != 0 {
+        encoder.put(wants);
+    }
+    if let Some(have) = have {
+        digest::encode(have, unit, encoder);
+    }
+    if !give.is_empty() {
+        log::encode_list(give, unit, encoder);
+    }
+}
+
+/// Rejects a message that could keep the recipient busy for seconds.
+///
+/// No honest node exceeds [`MAX_PACKED_LEN`] with anything but values, or lists more [kept
+/// versions](LogDelta::kept) than that budget pays for.
+fn check_processing_cost(body_len: usize, give: &[LogDelta<'_>]) -> Result<(), DecodeError> {
+    let entries = give.iter().flat_map(|delta| &delta.entries);
+    let values_len: usize = entries.map(|entry| entry.op.payload_len()).sum();
+    if body_len.saturating_sub(values_len) > MAX_PACKED_LEN {
         return Err(DecodeError::Malformed("more than 64 KiB besides values"));
     }
+
     let kept: usize = give.iter().map(|delta| delta.kept.len()).sum();
     if kept > MAX_PACKED_LEN / size::KEPT_VERSION {
         return Err(DecodeError::Malformed("more than 16,384 kept versions"));
@@ -187,6 +209,7 @@ fn check_len(len: usize, give: &[LogDelta<'_>]) -> Result<(), DecodeError> {
     Ok(())
 }
 
+/// Decodes a body. `plain` holds its bytes after decompression.
 pub(super) fn decode<'a>(
     envelope: &Envelope,
     kind: Kind,
@@ -195,6 +218,7 @@ pub(super) fn decode<'a>(
 ) -> Result<(Message<'a>, Option<Annex>), DecodeError> {
     let mut decoder = Decoder::new(plain);
     let (header, unit) = decode_header(envelope, &mut decoder)?;
+
     let content = match kind {
         Kind::Unsupported => {
             return Err(DecodeError::Malformed("an unsupported response has no message"));
@@ -206,37 +230,52 @@ pub(super) fn decode<'a>(
             },
         },
         Kind::Gossip => {
-            let present: u8 = decoder.take()?;
-            known_flags(present, REPLY | NOT_LAST | MORE | INDEX | WANTS | HAVE | GIVE)?;
-            let has = |flag| present & flag != 0;
-            let index = if has(INDEX) { decoder.take()? } else { 0 };
-            let part = Part { index, last: !has(NOT_LAST), more: has(MORE) };
-            let wants = if has(WANTS) { decoder.take()? } else { 0 };
-            if has(INDEX) && index == 0 || has(WANTS) && wants == 0 {
-                return Err(DecodeError::Malformed("an optional number is zero"));
-            }
-            let have = if has(HAVE) { Some(digest::decode(unit, &mut decoder)?) } else { None };
-            let give = if has(GIVE) { log::decode_list(unit, &mut decoder)? } else { Vec::new() };
-            if has(GIVE) && give.is_empty() {
-                return Err(DecodeError::Malformed("an empty list"));
-            }
-            check_len(plain.len(), &give)?;
-            Content::Gossip(Gossip { is_reply: has(REPLY), part, have, give, wants })
+            let gossip = decode_gossip(unit, &mut decoder)?;
+            check_processing_cost(plain.len(), &gossip.give)?;
+            Content::Gossip(gossip)
         }
     };
-    let has_set = match &content {
-        Content::Gossip(gossip) => {
-            gossip.is_reply || matches!(&gossip.have, Some(Digest { scope: Scope::Set { .. }, .. }))
-        }
-        Content::Rejected { .. } => false,
-    };
-    if header.sender.place.is_some() && !has_set {
+
+    if header.sender.place.is_some() && !identifies_member_set(&content) {
         return Err(DecodeError::Malformed("a position without a member set"));
     }
+
+    // No flag announces an annex: it is whatever remains of the body.
     let has_annex = version >= Version::V2 && kind == Kind::Gossip && !decoder.rest().is_empty();
-    let annex = has_annex.then(|| annex::decode(&mut decoder)).transpose()?;
+    let annex = if has_annex { Some(annex::decode(&mut decoder)?) } else { None };
+
     decoder.end()?;
     Ok((Message { header, content }, annex))
+}
+
+fn decode_gossip<'a>(unit: AgeUnit, decoder: &mut Decoder<'a>) -> Result<Gossip<'a>, DecodeError> {
+    let present: u8 = decoder.take()?;
+    known_flags(present, REPLY | NOT_LAST | MORE | INDEX | WANTS | HAVE | GIVE)?;
+    let has = |flag| present & flag != 0;
+
+    let index = if has(INDEX) { decoder.take()? } else { 0 };
+    let wants = if has(WANTS) { decoder.take()? } else { 0 };
+    if (has(INDEX) && index == 0) || (has(WANTS) && wants == 0) {
+        return Err(DecodeError::Malformed("an optional number is zero"));
+    }
+
+    let have = if has(HAVE) { Some(digest::decode(unit, decoder)?) } else { None };
+    let give = if has(GIVE) { log::decode_list(unit, decoder)? } else { Vec::new() };
+    if has(GIVE) && give.is_empty() {
+        return Err(DecodeError::Malformed("an empty list"));
+    }
+
+    let part = Part { index, last: !has(NOT_LAST), more: has(MORE) };
+    Ok(Gossip { is_reply: has(REPLY), part, have, give, wants })
+}
+
+/// Returns whether a message refers to a sorted list of members that both nodes have (rule P10).
+///
+/// Only then can the sender identify itself by its index (*place*) in that list. A reply refers to
+/// the list of its request.
+fn identifies_member_set(content: &Content<'_>) -> bool {
+    let Content::Gossip(gossip) = content else { return false };
+    gossip.is_reply || matches!(&gossip.have, Some(Digest { scope: Scope::Set { .. }, .. }))
 }
 
 // Flags of a header.
@@ -244,17 +283,18 @@ const OBSERVER: u8 = 1;
 const YOUR_ADDR: u8 = 2;
 const ABOUT_YOU: u8 = 4;
 const PROOF: u8 = 8;
+/// The sender is identified by its place in the member set, instead of by a [`SenderName`].
 const PLACE: u8 = 16;
 
 #[derive(Serialize, Deserialize)]
 struct HeaderStart {
     flags: u8,
     gossip_interval_ms: u32,
-    // Followed by a `Name` or the sender's place, depending on the flags.
+    // Followed by a `SenderName` or the sender's place, depending on the flags.
 }
 
 #[derive(Serialize, Deserialize)]
-struct Name<'a> {
+struct SenderName<'a> {
     node_id: &'a str,
     incarnation: Incarnation,
 }
@@ -268,7 +308,7 @@ struct SenderState {
     // flags.
 }
 
-/// See [`SelfReport`].
+/// The wire form of a [`SelfReport`], without its proof.
 #[derive(Serialize, Deserialize)]
 struct Report {
     incarnation: Incarnation,
@@ -283,6 +323,7 @@ fn encode_header(header: &Header<'_>, encoder: &mut Encoder<'_>) -> AgeUnit {
     let unit = AgeUnit::new(gossip_interval_ms);
     let sender = &header.sender;
     let proof = header.about_you.as_ref().and_then(|report| report.proof.as_ref());
+
     let flags = flags(&[
         (OBSERVER, header.observer),
         (YOUR_ADDR, header.your_addr.is_some()),
@@ -291,17 +332,18 @@ fn encode_header(header: &Header<'_>, encoder: &mut Encoder<'_>) -> AgeUnit {
         (PLACE, sender.place.is_some()),
     ]);
     encoder.put(&HeaderStart { flags, gossip_interval_ms });
+
     match &sender.place {
         Some(place) => encoder.put(place),
-        None => {
-            encoder.put(&Name { node_id: &sender.node_id, incarnation: sender.incarnation.into() })
-        }
+        None => encoder
+            .put(&SenderName { node_id: &sender.node_id, incarnation: sender.incarnation.into() }),
     }
     encoder.put(&SenderState {
         heartbeat: sender.heartbeat,
         age: unit.encode(sender.age),
         version: sender.version,
     });
+
     if let Some(addr) = &header.your_addr {
         encoder.put(addr);
     }
@@ -317,6 +359,7 @@ fn encode_header(header: &Header<'_>, encoder: &mut Encoder<'_>) -> AgeUnit {
         log::encode_credential(&proof.credential, encoder);
         log::encode_head(&proof.head, encoder);
     }
+
     unit
 }
 
@@ -330,30 +373,15 @@ fn decode_header<'a>(
     if flags & (ABOUT_YOU | PROOF) == PROOF {
         return Err(DecodeError::Malformed("a proof without a report"));
     }
+
     let gossip_interval = interval(gossip_interval_ms)?;
     let unit = AgeUnit::new(gossip_interval_ms);
-    let (name, incarnation, place) = if flags & PLACE != 0 {
-        ("", crate::id::Incarnation::default(), Some(decoder.take()?))
-    } else {
-        let name: Name<'a> = decoder.take()?;
-        (node_id(name.node_id)?, name.incarnation.decode()?, None)
-    };
-    let state: SenderState = decoder.take()?;
-    let sender = SenderEntry {
-        node_id: Cow::Borrowed(name),
-        incarnation,
-        place,
-        heartbeat: bounded(state.heartbeat)?,
-        age: unit.decode(state.age),
-        version: bounded(state.version)?,
-    };
+
+    let sender = decode_sender(flags, unit, decoder)?;
     let your_addr = if flags & YOUR_ADDR != 0 { Some(decoder.take::<SocketAddr>()?) } else { None };
-    let mut about_you =
-        if flags & ABOUT_YOU != 0 { Some(decoder.take::<Report>()?.decode(unit)?) } else { None };
-    if let Some(report) = about_you.as_mut().filter(|_| flags & PROOF != 0) {
-        let credential = log::decode_credential(decoder)?;
-        report.proof = Some(Proof { credential, head: Cow::Owned(log::decode_head(decoder)?) });
-    }
+    let about_you =
+        if flags & ABOUT_YOU != 0 { Some(decode_report(flags, unit, decoder)?) } else { None };
+
     let header = Header {
         cluster_id_hash: envelope.cluster_id_hash,
         nonce: envelope.nonce,
@@ -368,14 +396,49 @@ fn decode_header<'a>(
     Ok((header, unit))
 }
 
-impl Report {
-    fn decode(self, unit: AgeUnit) -> Result<SelfReport<'static>, DecodeError> {
-        Ok(SelfReport {
-            incarnation: self.incarnation.decode()?,
-            heartbeat: bounded(self.heartbeat)?,
-            age: unit.decode_optional(self.age),
-            version: bounded(self.version)?,
-            proof: None,
-        })
+/// Reads the sender's identity and state. `flags` are those of the header.
+fn decode_sender<'a>(
+    flags: u8,
+    unit: AgeUnit,
+    decoder: &mut Decoder<'a>,
+) -> Result<SenderEntry<'a>, DecodeError> {
+    let (name, incarnation, place) = if flags & PLACE != 0 {
+        ("", crate::id::Incarnation::default(), Some(decoder.take()?))
+    } else {
+        let name: SenderName<'a> = decoder.take()?;
+        (node_id(name.node_id)?, name.incarnation.decode()?, None)
+    };
+
+    let state: SenderState = decoder.take()?;
+    Ok(SenderEntry {
+        node_id: Cow::Borrowed(name),
+        incarnation,
+        place,
+        heartbeat: bounded(state.heartbeat)?,
+        age: unit.decode(state.age),
+        version: bounded(state.version)?,
+    })
+}
+
+/// Reads the sender's report about the recipient. `flags` are those of the header.
+fn decode_report<'a>(
+    flags: u8,
+    unit: AgeUnit,
+    decoder: &mut Decoder<'a>,
+) -> Result<SelfReport<'a>, DecodeError> {
+    let wire: Report = decoder.take()?;
+    let mut report = SelfReport {
+        incarnation: wire.incarnation.decode()?,
+        heartbeat: bounded(wire.heartbeat)?,
+        age: unit.decode_optional(wire.age),
+        version: bounded(wire.version)?,
+        proof: None,
+    };
+
+    if flags & PROOF != 0 {
+        let credential = log::decode_credential(decoder)?;
+        let head = log::decode_head(decoder)?;
+        report.proof = Some(Proof { credential, head: Cow::Owned(head) });
     }
+    Ok(report)
 }

@@ -50,11 +50,14 @@
 //! kinds. So if you respond only to that error, you never respond to `Unsupported` with
 //! `Unsupported`.
 //!
-//! Version 2 has the messages of version 1, and an *annex* after those that transfer a large state.
-//! A [`Packet`] keeps it. [`Message`](crate::message::Message) has no annex, and no incomplete
-//! values. A program that writes its requests in version 1, as `Message::encode` does, gets whole
-//! entries in reply, once it echoes a token. Its first request may be answered with offers, unless
-//! its header says that it reads only version 1.
+//! Version 2 has the messages of version 1, and appends an *annex* to those that transfer a large
+//! state. A [`Packet`] keeps the annex, whereas a [`Message`](crate::message::Message) omits it,
+//! along with any incomplete value.
+//!
+//! A program that writes its requests in version 1, as `Message::encode` does, receives whole
+//! entries once it has validated its address, by echoing the nonce of a reply. Its first request
+//! may be answered with *offers*, which are deltas without entries, unless its header says that it
+//! reads only version 1.
 //!
 //! Adding a field requires a new version. Bits and bytes that a version does not define are
 //! rejected.

@@ -30,11 +30,13 @@ impl EncodeOptions {
     /// assert_eq!(EncodeOptions::default().with_version(WIRE_VERSION_MAX + 1), None);
     /// ```
     pub fn with_version(self, version: u8) -> Option<EncodeOptions> {
-        let version = VersionRange::BUILD.contains(version).then_some(version)?;
+        if !VersionRange::BUILD.contains(version) {
+            return None;
+        }
         Some(EncodeOptions { version: Version::from_byte(version)?, ..self })
     }
 
-    /// The defaults, for a recipient that reads this version.
+    /// Returns the default options, but for writing the given wire version.
     pub(crate) const fn in_version(version: Version) -> EncodeOptions {
         EncodeOptions { compress: true, version }
     }

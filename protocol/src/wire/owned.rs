@@ -1,4 +1,4 @@
-//! Messages that own their data.
+//! Converts a decoded message, which borrows from its buffer, into one that owns its data.
 
 use std::borrow::Cow;
 
@@ -15,21 +15,21 @@ impl Message<'_> {
                 Content::Gossip(Gossip {
                     is_reply,
                     part,
-                    have: have.map(digest),
+                    have: have.map(owned_digest),
                     give: give.into_iter().map(LogDelta::into_owned).collect(),
                     wants,
                 })
             }
         };
-        Message { header: header(self.header), content }
+        Message { header: owned_header(self.header), content }
     }
 }
 
-fn text(text: Cow<'_, str>) -> Cow<'static, str> {
+fn owned_text(text: Cow<'_, str>) -> Cow<'static, str> {
     Cow::Owned(text.into_owned())
 }
 
-fn header(header: Header<'_>) -> Header<'static> {
+fn owned_header(header: Header<'_>) -> Header<'static> {
     let sender = header.sender;
     Header {
         cluster_id_hash: header.cluster_id_hash,
@@ -38,7 +38,7 @@ fn header(header: Header<'_>) -> Header<'static> {
         versions: header.versions,
         gossip_interval: header.gossip_interval,
         sender: SenderEntry {
-            node_id: text(sender.node_id),
+            node_id: owned_text(sender.node_id),
             incarnation: sender.incarnation,
             place: sender.place,
             heartbeat: sender.heartbeat,
@@ -47,11 +47,11 @@ fn header(header: Header<'_>) -> Header<'static> {
         },
         observer: header.observer,
         your_addr: header.your_addr,
-        about_you: header.about_you.map(report),
+        about_you: header.about_you.map(owned_report),
     }
 }
 
-fn report(report: SelfReport<'_>) -> SelfReport<'static> {
+fn owned_report(report: SelfReport<'_>) -> SelfReport<'static> {
     SelfReport {
         incarnation: report.incarnation,
         heartbeat: report.heartbeat,
@@ -64,10 +64,10 @@ fn report(report: SelfReport<'_>) -> SelfReport<'static> {
     }
 }
 
-fn digest(digest: Digest<'_>) -> Digest<'static> {
+fn owned_digest(digest: Digest<'_>) -> Digest<'static> {
     let scope = match digest.scope {
         Scope::Range { start, end, hashes } => {
-            Scope::Range { start: text(start), end: end.map(text), hashes }
+            Scope::Range { start: owned_text(start), end: end.map(owned_text), hashes }
         }
         Scope::Set { fingerprint, first, count } => Scope::Set { fingerprint, first, count },
         Scope::Hashes { nonce, hashes } => Scope::Hashes { nonce, hashes },

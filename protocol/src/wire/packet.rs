@@ -43,9 +43,11 @@ pub struct Packet<'a> {
     pub(crate) version: u8,
     pub(crate) compressed: bool,
     pub(crate) body: Body<'a>,
+    /// The extra fields of a message that belongs to a transfer. Only in wire version 2.
     pub(crate) annex: Option<Annex>,
 }
 
+/// What a packet carries.
 #[allow(clippy::large_enum_variant, reason = "nearly all packets are of the large one")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -115,6 +117,7 @@ impl<'a> Packet<'a> {
                 (cluster_id_hash, nonce, echo, versions)
             }
         };
+
         Envelope {
             version: self.version,
             kind: self.kind() as u8,
@@ -168,17 +171,24 @@ impl<'a> Packet<'a> {
         Packet { version: self.version, compressed: self.compressed, body, annex: self.annex }
     }
 
-    /// Checks the packet against the decoder, which knows all rules of the format.
+    /// Validates a deserialized packet by encoding it, and decoding the result.
+    ///
+    /// This reuses the decoder's checks, which cover all rules of the format.
     fn check(&self) -> Result<(), String> {
         let has_message = self.message().is_some();
         if has_message && Version::from_byte(self.version).is_none() {
             return Err(format!("this build does not write wire version {}", self.version));
         }
-        let bytes = self.encode_with(false);
+
+        let compress = false;
+        let bytes = self.encode_with(compress);
         let frame = Frame::parse(&bytes, &DecodeLimits::new(usize::MAX));
         let frame = frame.map_err(|error| error.to_string())?;
-        let read = frame.packet().map_err(|error| error.to_string())?;
-        if read.body == self.body && read.annex == self.annex && (has_message || !self.compressed) {
+        let decoded = frame.packet().map_err(|error| error.to_string())?;
+
+        let round_trips = decoded.body == self.body && decoded.annex == self.annex;
+        let is_compressed_without_body = self.compressed && !has_message;
+        if round_trips && !is_compressed_without_body {
             Ok(())
         } else {
             Err(format!("wire version {} cannot express all of it", self.version))

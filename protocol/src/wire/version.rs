@@ -56,7 +56,7 @@ impl VersionRange {
         (self.contains(newest) && other.contains(newest)).then_some(newest)
     }
 
-    /// A range with only the oldest version.
+    /// Returns a range with only the oldest version.
     pub(crate) const fn oldest_only(self) -> VersionRange {
         VersionRange { oldest: self.oldest, newest: self.oldest }
     }
@@ -93,7 +93,7 @@ impl<'de> Deserialize<'de> for VersionRange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Version {
     V1 = 1,
-    /// Adds offers and the [`Annex`](super::Annex).
+    /// Adds the messages for transfers of large states: offers, and the [`Annex`](super::Annex).
     V2 = 2,
 }
 

@@ -1,4 +1,6 @@
-//! Every message survives encoding and decoding, and needs no more space than was planned.
+//! Property tests of the wire format, and strategies that generate arbitrary encodable messages.
+//!
+//! Every such message must survive encoding and decoding, and stay within the bounds of [`size`].
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
@@ -20,10 +22,12 @@ use crate::wire::{DecodeLimits, EncodeOptions, Packet, VersionRange, size};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 
+/// Generates a version, heartbeat or generation.
 fn number() -> impl Strategy<Value = u64> {
     prop_oneof![0_u64..300, 0..=MAX_VERSION, Just(MAX_VERSION)]
 }
 
+/// Generates an age in whole tenths of the interval, which encoding does not round.
 fn age() -> impl Strategy<Value = Duration> {
     prop_oneof![0_u32..100, any::<u32>()].prop_map(|tenths| INTERVAL / 10 * tenths)
 }
@@ -39,12 +43,13 @@ fn node_id() -> impl Strategy<Value = Cow<'static, str>> {
 fn head() -> impl Strategy<Value = Head> {
     let numbers = (number(), number(), number(), any::<u64>(), any::<u64>());
     (numbers, any::<[u8; 32]>(), option::of(any::<u8>())).prop_map(|(numbers, root, signature)| {
+        let (version, watermark, credential_version, entries, bytes) = numbers;
         Head {
-            version: numbers.0,
-            watermark: numbers.1,
-            credential_version: numbers.2,
-            entries: numbers.3,
-            bytes: numbers.4,
+            version,
+            watermark,
+            credential_version,
+            entries,
+            bytes,
             root,
             signature: signature.map(|byte| [byte; 64]),
         }
@@ -61,6 +66,7 @@ fn op() -> impl Strategy<Value = DeltaOp<'static>> {
         let left_ms = ((ttl_ms as f64 * part) as u64).min(ttl_ms);
         Lease { ttl_ms, left_ms }
     });
+
     prop_oneof![
         Just(DeltaOp::Delete),
         (".{0,200}", option::of(lease))
@@ -68,7 +74,7 @@ fn op() -> impl Strategy<Value = DeltaOp<'static>> {
     ]
 }
 
-/// Ascending versions above `from`, given as differences.
+/// Returns the versions that result from adding each step in turn to `from`.
 fn ascending(from: u64, steps: &[u64]) -> Vec<u64> {
     let next = |version: &mut u64, step: &u64| {
         *version += step;
@@ -81,6 +87,7 @@ fn delta() -> impl Strategy<Value = LogDelta<'static>> {
     let owner = (node_id(), incarnation(), number(), option::of(age()));
     let part = (0_u64..1 << 40, vec(1_u64..1 << 20, 0..5), option::of(vec(any::<u8>(), 0..50)));
     let entries = vec((1_u64..1 << 20, ".{1,30}", op()), 0..8);
+
     (owner, head(), part, entries).prop_map(|(owner, head, (from, kept, credential), entries)| {
         let steps: Vec<u64> = entries.iter().map(|(step, ..)| *step).collect();
         let versions = ascending(from, &steps);
@@ -89,11 +96,13 @@ fn delta() -> impl Strategy<Value = LogDelta<'static>> {
             version: *version,
             op,
         };
+
+        let (node_id, incarnation, heartbeat, age) = owner;
         LogDelta {
-            node_id: owner.0,
-            incarnation: owner.1,
-            heartbeat: owner.2,
-            age: owner.3,
+            node_id,
+            incarnation,
+            heartbeat,
+            age,
             credential: credential.map(Cow::Owned),
             head,
             from,
@@ -114,22 +123,45 @@ fn progress() -> impl Strategy<Value = Progress> {
     })
 }
 
-fn live() -> impl Strategy<Value = Cell> {
+fn live_cell() -> impl Strategy<Value = Cell> {
     (0..HEARTBEAT_WRAP, 0..=MAX_CELL_AGE).prop_map(|(heartbeat, age)| Cell::Live { heartbeat, age })
 }
 
-/// The content of a digest about one member. The flags select which fields are present.
-type Said = (Cell, u64, Option<Duration>, u64, Option<Progress>, u8);
+/// Everything that a digest can state about one member.
+#[derive(Clone, Copy, Debug)]
+struct MemberFields {
+    cell: Cell,
+    heartbeat: u64,
+    age: Option<Duration>,
+    version: u64,
+    progress: Option<Progress>,
+    /// Selects the lists in which the member appears, with the `IN_*` bits.
+    flags: u8,
+}
 
-fn said() -> impl Strategy<Value = Said> {
-    let cell = prop_oneof![4 => live(), 1 => Just(Cell::NotAlive)];
-    (cell, number(), option::of(age()), number(), option::of(progress()), any::<u8>())
+const IN_NEWER: u8 = 1;
+const IN_HEARTBEATS: u8 = 2;
+const IN_VERSIONS: u8 = 4;
+
+fn member_fields() -> impl Strategy<Value = MemberFields> {
+    let cell = prop_oneof![4 => live_cell(), 1 => Just(Cell::NotAlive)];
+    (cell, number(), option::of(age()), number(), option::of(progress()), any::<u8>()).prop_map(
+        |(cell, heartbeat, age, version, progress, flags)| MemberFields {
+            cell,
+            heartbeat,
+            age,
+            version,
+            progress,
+            flags,
+        },
+    )
 }
 
 fn digest() -> impl Strategy<Value = Digest<'static>> {
     let hash = any::<u32>();
     let names = ("[a-f]{0,3}", option::of("[g-z]{1,3}"));
-    let members = vec((hash, said()), 0..70);
+    let members = vec((hash, member_fields()), 0..70);
+
     (0..6, any::<u64>(), any::<u32>(), names, members).prop_map(
         |(scope, seed, n, names, members)| {
             let hashes: Vec<u32> = members.iter().map(|(hash, _)| *hash).collect();
@@ -141,22 +173,24 @@ fn digest() -> impl Strategy<Value = Digest<'static>> {
                 3 | 4 => Scope::AsRequested { count, same_set: scope == 3 },
                 _ => return Digest { scope: Scope::UnknownSet, ..Digest::default() },
             };
+
             let is_complete = scope.is_complete();
-            let members = || (0_u32..).zip(members.iter().map(|(_, said)| *said));
             let mut digest = Digest { scope, ..Digest::default() };
             let heartbeats = &mut digest.heartbeats;
-            for (position, (cell, heartbeat, age, version, progress, flags)) in members() {
+
+            for (position, (_, fields)) in (0_u32..).zip(members) {
+                let MemberFields { cell, heartbeat, age, version, progress, flags } = fields;
                 if is_complete {
                     heartbeats.cells.push(cell);
                 } else {
-                    if flags & 1 != 0 && matches!(cell, Cell::Live { .. }) {
+                    if flags & IN_NEWER != 0 && matches!(cell, Cell::Live { .. }) {
                         heartbeats.newer.push((position, cell));
                     }
-                    if flags & 2 != 0 {
+                    if flags & IN_HEARTBEATS != 0 {
                         heartbeats.listed.push(Heartbeat { position, heartbeat, age });
                     }
                 }
-                if flags & 4 != 0 {
+                if flags & IN_VERSIONS != 0 {
                     digest.versions.listed.push(LogState {
                         position,
                         version,
@@ -164,6 +198,7 @@ fn digest() -> impl Strategy<Value = Digest<'static>> {
                     });
                 }
             }
+
             if heartbeats.cells.contains(&Cell::NotAlive) {
                 heartbeats.not_alive = n;
             }
@@ -186,17 +221,21 @@ fn header() -> impl Strategy<Value = Header<'static>> {
             version,
             proof,
         });
-    let sender =
-        (node_id(), incarnation(), number(), age(), number()).prop_map(|fields| SenderEntry {
-            node_id: fields.0,
-            incarnation: fields.1,
+
+    let sender = (node_id(), incarnation(), number(), age(), number()).prop_map(
+        |(node_id, incarnation, heartbeat, age, version)| SenderEntry {
+            node_id,
+            incarnation,
             place: None,
-            heartbeat: fields.2,
-            age: fields.3,
-            version: fields.4,
-        });
+            heartbeat,
+            age,
+            version,
+        },
+    );
+
     let your_addr =
         option::of(any::<SocketAddr>().prop_map(|addr| SocketAddr::new(addr.ip(), addr.port())));
+
     (any::<[u64; 3]>(), sender, any::<bool>(), your_addr, option::of(report)).prop_map(
         |([cluster_id_hash, nonce, echo], sender, observer, your_addr, about_you)| Header {
             cluster_id_hash,
@@ -225,11 +264,13 @@ fn message() -> impl Strategy<Value = Message<'static>> {
         9 => gossip().prop_map(Content::Gossip),
         1 => Just(Content::Rejected { reason: Rejection::TooManyNodes }),
     ];
+
     (header(), content, option::of(any::<u32>())).prop_map(|(mut header, content, place)| {
+        // In a reply, the sender's place in the member set may replace its identity.
         if matches!(&content, Content::Gossip(gossip) if gossip.is_reply) && place.is_some() {
-            let sender = &mut header.sender;
-            (sender.place, sender.node_id, sender.incarnation) =
-                (place, "".into(), Incarnation::default());
+            header.sender.place = place;
+            header.sender.node_id = "".into();
+            header.sender.incarnation = Incarnation::default();
         }
         Message { header, content }
     })
@@ -267,6 +308,7 @@ proptest! {
     fn nothing_takes_more_room_than_was_planned_for_it(message in message()) {
         let Content::Gossip(gossip) = &message.content else { return Ok(()) };
         let mut planned = size::message_overhead(&message.header);
+
         if let Some(have) = &gossip.have {
             let (start, end) = match &have.scope {
                 Scope::Range { start, end, .. } => (start.len(), end.as_ref().map_or(0, |id| id.len())),
@@ -282,6 +324,7 @@ proptest! {
                 size::digest(have)
             };
         }
+
         for delta in &gossip.give {
             planned += size::delta_header(delta);
             let mut before = delta.from;
@@ -289,12 +332,14 @@ proptest! {
                 planned += size::varint(version - before);
                 before = *version;
             }
+
             before = delta.from;
             for entry in &delta.entries {
                 planned += size::delta_entry(entry.key.len(), &entry.op, entry.version - before);
                 before = entry.version;
             }
         }
+
         let len = message.encode_with(&EncodeOptions::plain()).len();
         prop_assert!(len <= planned, "{} of {} bytes", len, planned);
     }
@@ -309,6 +354,7 @@ proptest! {
             let index = index.index(bytes.len());
             bytes[index] = byte;
         }
+
         if let Ok(read) = Message::decode(&bytes, &DecodeLimits::default()) {
             let again = read.encode_with(&EncodeOptions::plain());
             let again = Message::decode(&again, &DecodeLimits::default());
