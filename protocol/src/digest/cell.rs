@@ -1,8 +1,15 @@
-//! Heartbeats in cells of seven bits (rule P12).
+//! Abbreviates heartbeats to *cells* of about seven bits, and reconstructs them (rule P12).
 //!
-//! A cell holds a heartbeat modulo [`HEARTBEAT_WRAP`], and a coarse range for its age. The
-//! remainder alone cannot order two heartbeats, because it wraps. So the recipient uses both: the
-//! ages say roughly how far apart two heartbeats are, and the remainders give the exact distance.
+//! Each node increments its *heartbeat* counter once per gossip *interval*. The *age* of a
+//! heartbeat is the time since that increment. Nodes relay the latest heartbeat of every member in
+//! their digests, so its encoding must be small.
+//!
+//! A [`Cell`] holds the heartbeat modulo [`HEARTBEAT_WRAP`], and a *code* for a range of ages. The
+//! remainder alone cannot order two heartbeats, because it wraps. The recipient therefore uses
+//! both: the ages show which heartbeat is later, and the remainders show by how much.
+//!
+//! For example, a node that holds heartbeat 41 with an age of three intervals reads "remainder 3,
+//! one interval old" as 43, but "remainder 3, nine intervals old" as an older heartbeat.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -17,20 +24,21 @@ const NARROW_CODES: u8 = 22;
 /// because peers nearly always know a later one.
 const WIDE_CODE_INTERVALS: u8 = 3;
 
-/// How a cell compares with what its recipient knows.
+/// How a cell compares with the heartbeat that its recipient already has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Reading {
-    /// The recipient knows a later heartbeat.
+    /// The cell's heartbeat is older than the recipient's.
     Older,
     /// The cell shows no difference.
     Same,
-    /// The sender knows a later heartbeat: its number and its age.
+    /// The cell's heartbeat is newer. The fields are its reconstructed number and age.
     Newer(u64, Duration),
 }
 
 impl Cell {
-    /// The same cell, with the sender's doubt that the member lives: its port has refused (rule R2).
-    /// The highest age says that, and makes no recipient take the heartbeat for a later one.
+    /// Marks the cell as a *doubt*: the sender has found the member's port closed (rule R2).
+    ///
+    /// A doubt is encoded as the highest age, which no recipient can mistake for a later heartbeat.
     pub(crate) fn doubted(self) -> Cell {
         match self {
             Cell::Live { heartbeat, .. } => Cell::Live { heartbeat, age: MAX_CELL_AGE },
@@ -38,33 +46,41 @@ impl Cell {
         }
     }
 
+    /// Returns whether the cell has the age code of a [doubt](Cell::doubted).
     pub(crate) fn is_doubted(self) -> bool {
         matches!(self, Cell::Live { age: MAX_CELL_AGE, .. })
     }
 }
 
-/// The cell of a live member. `interval` is this node's.
+/// Returns the cell for a live member's heartbeat. `interval` is this node's gossip interval.
 pub(crate) fn cell_of(heartbeat: u64, age: Duration, interval: Duration) -> Cell {
-    let halves = age.as_micros() / (interval / 2).as_micros().max(1);
-    let wide =
-        halves.saturating_sub(u128::from(NARROW_CODES)) / u128::from(2 * WIDE_CODE_INTERVALS);
-    let code = u8::try_from(halves.min(u128::from(NARROW_CODES)) + wide).unwrap_or(MAX_CELL_AGE);
+    let half_intervals = age.as_micros() / (interval / 2).as_micros().max(1);
+    let narrow_steps = half_intervals.min(u128::from(NARROW_CODES));
+    let wide_steps = (half_intervals - narrow_steps) / u128::from(2 * WIDE_CODE_INTERVALS);
+    let code = u8::try_from(narrow_steps + wide_steps).unwrap_or(MAX_CELL_AGE);
+
     let [low, ..] = heartbeat.to_le_bytes();
     Cell::Live { heartbeat: low % HEARTBEAT_WRAP, age: code.min(MAX_CELL_AGE) }
 }
 
-/// The range of ages in a cell. `interval` is its sender's.
+/// Returns the range of ages that a code stands for. `interval` is that of the cell's sender.
 pub(crate) fn cell_age(code: u8, interval: Duration) -> Range<Duration> {
-    let begin = |code: u8| {
-        let wide = u32::from(code.saturating_sub(NARROW_CODES)) * u32::from(WIDE_CODE_INTERVALS);
-        interval / 2 * (u32::from(code.min(NARROW_CODES)) + 2 * wide)
+    let start_of = |code: u8| {
+        let narrow_steps = u32::from(code.min(NARROW_CODES));
+        let wide_steps = u32::from(code.saturating_sub(NARROW_CODES));
+        let half_intervals = narrow_steps + wide_steps * u32::from(2 * WIDE_CODE_INTERVALS);
+        interval / 2 * half_intervals
     };
-    begin(code)..if code < MAX_CELL_AGE { begin(code + 1) } else { Duration::MAX }
+
+    let start = start_of(code);
+    let end = if code < MAX_CELL_AGE { start_of(code + 1) } else { Duration::MAX };
+    start..end
 }
 
 /// Compares the `heartbeat` and `age` of a cell with the `known` heartbeat of the same member.
-/// `interval` is the recipient's gossip interval, stretched if the member or a relay is slower
-/// (rule D11).
+///
+/// `interval` is the recipient's gossip interval, scaled up if the member or a relay has a longer
+/// one (rule D11).
 pub(crate) fn read(
     heartbeat: u8,
     age: &Range<Duration>,
@@ -72,17 +88,17 @@ pub(crate) fn read(
     known_age: Duration,
     interval: Duration,
 ) -> Reading {
+    // The remainder allows two interpretations: so many steps ahead, or so many behind.
     let distance = u64::from(heartbeat).wrapping_sub(known);
-    let (ahead, behind) = (apparent_distance(distance), apparent_distance(distance.wrapping_neg()));
+    let ahead = apparent_distance(distance);
+    let behind = apparent_distance(distance.wrapping_neg());
+
+    // Each must hold even at the end of the age range that is least favourable to it.
     if is_later(ahead, known_age, age.end, interval) {
-        // The true heartbeat may be higher by a multiple of the modulus. That does no harm: in
-        // cells both look the same.
-        let expected = known_age.saturating_sub(interval * u32::from(ahead));
-        // A guess within a wide range could make the heartbeat younger with each relay, faster than
-        // it ages, and keep a dead node alive.
-        let is_wide = age.end.saturating_sub(age.start) > interval * 2;
-        let least = if is_wide { age.end } else { age.start };
-        Reading::Newer(known + u64::from(ahead), expected.clamp(least, age.end))
+        // The true heartbeat may be higher by a multiple of the modulus. That does no harm, because
+        // both give the same cells.
+        let newer = known + u64::from(ahead);
+        Reading::Newer(newer, estimate_age(age, ahead, known_age, interval))
     } else if is_later(behind, age.start, known_age, interval) {
         Reading::Older
     } else {
@@ -90,17 +106,36 @@ pub(crate) fn read(
     }
 }
 
-/// The distance between two heartbeats as cells show it: `distance` modulo [`HEARTBEAT_WRAP`], from
-/// 1 to [`HEARTBEAT_WRAP`]. Equal heartbeats look [`HEARTBEAT_WRAP`] apart.
+/// Picks an age within `range` for a heartbeat that is `ahead` steps after the known one.
+#[inline]
+fn estimate_age(
+    range: &Range<Duration>,
+    ahead: u8,
+    known_age: Duration,
+    interval: Duration,
+) -> Duration {
+    // A guess within a wide range could make the heartbeat younger with each relay, faster than it
+    // ages, and keep a dead node alive.
+    let is_wide = range.end.saturating_sub(range.start) > interval * 2;
+    let min_age = if is_wide { range.end } else { range.start };
+
+    // Assume one heartbeat per interval, so that rounding errors do not add up with each relay.
+    let expected = known_age.saturating_sub(interval * u32::from(ahead));
+    expected.clamp(min_age, range.end)
+}
+
+/// Returns the distance between two heartbeats as their remainders show it.
+///
+/// This is `distance` modulo [`HEARTBEAT_WRAP`], except that equal remainders count as a full wrap.
 pub(crate) fn apparent_distance(distance: u64) -> u8 {
     let [low, ..] = distance.wrapping_sub(1).to_le_bytes();
     low % HEARTBEAT_WRAP + 1
 }
 
-/// Whether a heartbeat that looks `ahead` of another one is really later. For that, its `age` must
-/// be lower than `other_age` by a margin that grows with `ahead`.
+/// Returns whether a heartbeat that appears to be `ahead` steps after another is really later.
 ///
-/// Ages grow less exact with every relay. Without the margin, an old heartbeat could pass for a
+/// Its `age` must be lower than `other_age` by a margin that grows with `ahead`, because ages
+/// become less exact with every relay. Without the margin, an old heartbeat could be mistaken for a
 /// later one, and dead nodes would stay alive.
 pub(crate) fn is_later(ahead: u8, other_age: Duration, age: Duration, interval: Duration) -> bool {
     let margin = match ahead {
@@ -124,13 +159,14 @@ mod tests {
 
     #[test]
     fn the_later_of_two_heartbeats_is_recognised() {
-        // The older one was emitted `silent` tenths of an interval after the newest.
+        // The newer of the two was emitted `silent` tenths of an interval ago.
         for (known, sent) in (20..40_u64).flat_map(|a| (20..40).map(move |b| (a, b))) {
             for silent in 0..60 {
                 let newest = known.max(sent);
                 let age = |heartbeat: u64| {
                     T * u32::try_from(newest - heartbeat).unwrap() + T * silent / 10
                 };
+
                 let reading = read_cell(cell_of(sent, age(sent), T), known, age(known));
                 let is_right = match &reading {
                     Reading::Older => sent < known,
@@ -155,6 +191,7 @@ mod tests {
                     let age = |heartbeat: u64| {
                         pace * u32::try_from(newest - heartbeat).unwrap() + T * idle
                     };
+
                     let cell = cell_of(sent, age(sent), T);
                     if let Reading::Newer(read, _) = read_cell(cell, known, age(known)) {
                         assert!(read <= sent, "{sent} was read as {read}, beside {known}");
@@ -167,7 +204,8 @@ mod tests {
     #[test]
     fn a_heartbeat_is_never_later_than_itself_although_relays_disagree_on_its_age() {
         for (age, error) in (0..400).flat_map(|age| (0..25).map(move |error| (age, error))) {
-            let (age, error) = (T * age / 10, T * error / 10);
+            let age = T * age / 10;
+            let error = T * error / 10;
             assert_eq!(read_cell(cell_of(7, age, T), 7, age + error), Reading::Same, "{age:?}");
         }
     }
@@ -175,12 +213,14 @@ mod tests {
     #[test]
     fn the_age_is_the_expected_one_if_the_cell_allows_it() {
         for (known_age, age) in [(700, 200), (1_100, 600), (1_040, 560)] {
-            let (known_age, age) = (Duration::from_millis(known_age), Duration::from_millis(age));
+            let known_age = Duration::from_millis(known_age);
+            let age = Duration::from_millis(age);
             let Reading::Newer(8, read) = read_cell(cell_of(8, age, T), 7, known_age) else {
                 panic!("{age:?}");
             };
             assert!(read.abs_diff(age) <= Duration::from_millis(20), "{read:?}, {age:?}");
         }
+
         // A node that was paused: its next heartbeat came late.
         let late = cell_of(8, T, T);
         assert_eq!(read_cell(late, 7, T * 20), Reading::Newer(8, T * 3 / 2));

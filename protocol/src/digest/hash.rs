@@ -1,8 +1,12 @@
-//! The hashes in digests. They are part of the wire format, so all nodes must compute the same.
+//! The hashes with which digests identify members, and summarise their state (rules P10 to P13).
 //!
-//! Their keys are public, so anyone can look for collisions. Therefore the hashes of members and
-//! member sets are long. In messages, all are mixed with the nonce: values that collide in one message
-//! differ in the next.
+//! A digest identifies the sorted list of all members (the *member set*) by a 64-bit *fingerprint*,
+//! or each member by a 32-bit *short hash*. All nodes must compute the same values, which the
+//! "Hashes" section of `docs/wire-format.md` specifies.
+//!
+//! The keys are public, so anyone can search for collisions. Members and sets therefore have a
+//! [`FullHash`], which is mixed with the message's random *nonce* before it is truncated. Values
+//! that collide in one message then differ in the next.
 
 use std::hash::Hasher;
 
@@ -15,8 +19,9 @@ const MEMBER_KEY: u64 = u64::from_le_bytes(*b"a member");
 /// Key for hashes of member sets, together with the hash of the cluster id.
 const SET_KEY: u64 = u64::from_le_bytes(*b"members ");
 
-/// Hash of a member, or of a member set. It has 128 bits, because with 64 a liar could find a
-/// collision.
+/// The hash of a member, or of a member set.
+///
+/// It has 128 bits, because a malicious member could find a collision in 64.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FullHash([u64; 2]);
 
@@ -30,8 +35,9 @@ impl FullHash {
 /// Computes hashes of members and of member sets.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MemberHash {
+    /// The hash of the cluster id.
     cluster: u64,
-    /// The bits that count: all, except in tests of collisions.
+    /// Applied to all hashes in messages. It has all bits set, except in tests of collisions.
     mask: u64,
 }
 
@@ -40,7 +46,7 @@ impl MemberHash {
         MemberHash { cluster: cluster_id_hash, mask }
     }
 
-    /// Hash of a node id and an incarnation.
+    /// Hashes a member's node id and incarnation.
     pub(crate) fn member(&self, node_id: &str, incarnation: &Incarnation) -> FullHash {
         let mut hasher = SipHasher13::new_with_keys(self.cluster, MEMBER_KEY);
         hasher.write(&incarnation.generation_id.to_le_bytes());
@@ -50,7 +56,7 @@ impl MemberHash {
         FullHash([hash.h1, hash.h2])
     }
 
-    /// Hash of a member set, from the hashes of its members in order.
+    /// Hashes a member set, given the hashes of its members in order.
     pub(crate) fn set(&self, members: impl Iterator<Item = FullHash>) -> FullHash {
         let mut hasher = SipHasher13::new_with_keys(self.cluster, SET_KEY);
         for FullHash([low, high]) in members {
@@ -61,16 +67,15 @@ impl MemberHash {
         FullHash([hash.h1, hash.h2])
     }
 
-    /// The fingerprint of a member set in one message.
+    /// Returns the fingerprint of a member set in one message.
     pub(crate) fn fingerprint(&self, set: FullHash, nonce: u64) -> u64 {
         set.mixed_with(nonce) & self.mask
     }
 
-    /// The short hash of a member in one message.
+    /// Returns the short hash of a member in one message.
     pub(crate) fn short(&self, member: FullHash, nonce: u64) -> u32 {
-        let [.., a, b, c, d] = member.mixed_with(nonce).to_le_bytes();
-        let [e, f, g, h, ..] = self.mask.to_le_bytes();
-        u32::from_le_bytes([a, b, c, d]) & u32::from_le_bytes([e, f, g, h])
+        let upper_half = member.mixed_with(nonce) >> 32;
+        (upper_half & self.mask) as u32
     }
 
     /// Starts a hash over log versions.
@@ -84,7 +89,7 @@ impl MemberHash {
     }
 }
 
-/// Hash over the log versions of several members.
+/// A running hash over the log versions of consecutive members.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct VersionHash {
     state: u64,
@@ -98,12 +103,11 @@ impl VersionHash {
     }
 
     pub(crate) fn finish(self) -> u16 {
-        let [low, high, ..] = (self.state & self.mask).to_le_bytes();
-        u16::from_le_bytes([low, high])
+        (self.state & self.mask) as u16
     }
 }
 
-/// Hash over the heartbeats of members that are not alive.
+/// A running hash over the heartbeats of members that are not alive.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HeartbeatHash {
     state: u64,
@@ -117,17 +121,18 @@ impl HeartbeatHash {
     }
 
     pub(crate) fn finish(self) -> u32 {
-        let [a, b, c, d, ..] = (self.state & self.mask).to_le_bytes();
-        u32::from_le_bytes([a, b, c, d])
+        (self.state & self.mask) as u32
     }
 }
 
-/// A hash of a node id that is the same on all nodes.
+/// Returns a hash of a node id that is the same on all nodes.
 pub(crate) fn fixed_hash(node_id: &str) -> u64 {
     siphasher::sip::SipHasher13::new().hash(node_id.as_bytes())
 }
 
-/// The finalizer of splitmix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number
+/// Scrambles the bits of a number.
+///
+/// This is the finalizer of splitmix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number
 /// generators", 2014).
 pub(crate) fn mix(value: u64) -> u64 {
     let value = value.wrapping_add(0x9E37_79B9_7F4A_7C15);
@@ -151,11 +156,12 @@ mod tests {
 
     #[test]
     fn what_collides_under_one_nonce_does_not_under_another() {
-        let of = |nonce, m| {
+        let of = |nonce, version| {
             let mut hash = HASH.versions(nonce);
-            hash.add(m);
+            hash.add(version);
             hash.finish()
         };
+
         // With 16 bits, some pair among these collides.
         let pair = (0..2_000_u64)
             .flat_map(|a| (0..a).map(move |b| (a, b)))
@@ -187,10 +193,12 @@ mod tests {
         let set = hash.set([first, second].into_iter());
         assert_eq!(hash.fingerprint(set, nonce), 0xA8E5_6E20_1023_B2E7);
         assert_eq!(hash.short(first, nonce), 0x83F2_AC38);
+
         let mut versions = hash.versions(nonce);
         versions.add(300);
         versions.add(128);
         assert_eq!(versions.finish(), 0xADA7);
+
         let mut heartbeats = hash.heartbeats(nonce);
         heartbeats.add(0, 42);
         heartbeats.add(7, 1_000);

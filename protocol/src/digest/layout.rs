@@ -1,4 +1,8 @@
-//! Which members a digest is about.
+//! Resolves the members that a digest refers to.
+//!
+//! A digest contains no node ids. If both nodes have the same [`MemberSet`], the sorted list of all
+//! members, it covers a *run* of consecutive members. Otherwise it lists a 32-bit *short hash* for
+//! each (rule P10).
 //!
 //! Three numbers refer to a member:
 //!
@@ -15,7 +19,7 @@ use std::sync::Arc;
 
 use crate::digest::{FullHash, MemberHash, MemberSet, SetMember};
 
-/// The members that a digest is about, by their places in a set that this node has.
+/// A mapping from the positions in one digest to the places in a member set of this node.
 #[derive(Clone, Debug)]
 pub(crate) struct Layout {
     set: Arc<MemberSet>,
@@ -24,33 +28,36 @@ pub(crate) struct Layout {
     sender: Option<u32>,
     /// Whether both nodes have the same member set.
     pub(crate) same_set: bool,
-    /// Places of members that a complete digest should contain but does not.
+    /// The places of the members that [`Layout::find`] searched for, but the digest does not list.
     pub(crate) missing: Vec<usize>,
 }
 
+/// The place for each position.
 #[derive(Clone, Debug)]
 enum Places {
+    /// Position `n` has the `n`th place of this range.
     Run(Range<usize>),
     /// `None` stands for a hash that matches no known member.
     List(Vec<Option<u32>>),
 }
 
 impl Layout {
-    /// Consecutive members of a set that both nodes have. `sender` is the sender's place.
+    /// Creates the layout for consecutive members of a set that both nodes have.
+    ///
+    /// `sender` is the place of the digest's sender.
     pub(crate) fn run(set: Arc<MemberSet>, places: Range<usize>, sender: Option<usize>) -> Layout {
-        let sender =
-            sender.filter(|place| places.contains(place)).map(|place| place - places.start);
-        Layout {
-            set,
-            places: Places::Run(places),
-            sender: sender.and_then(|position| u32::try_from(position).ok()),
-            same_set: true,
-            missing: Vec::new(),
-        }
+        let sender = match sender {
+            Some(place) if places.contains(&place) => u32::try_from(place - places.start).ok(),
+            _ => None,
+        };
+
+        Layout { set, places: Places::Run(places), sender, same_set: true, missing: Vec::new() }
     }
 
-    /// Resolves the short `hashes` of a digest, which are mixed with `nonce`, to the members within
-    /// `range` of the set. `sender` is the hash of the digest's sender.
+    /// Creates the layout for a digest that lists short `hashes`, which are mixed with `nonce`.
+    ///
+    /// Only the members at the places in `range` are considered. `sender` is the full hash of the
+    /// digest's sender.
     pub(crate) fn find(
         set: Arc<MemberSet>,
         range: Range<usize>,
@@ -59,34 +66,40 @@ impl Layout {
         nonce: u64,
         sender: FullHash,
     ) -> Layout {
-        let sender = hash.short(sender, nonce);
+        let sender_hash = hash.short(sender, nonce);
+
         let mut positions = HashMap::with_capacity(hashes.len());
         for (position, short) in hashes.iter().enumerate() {
             // If a hash occurs twice, its first position counts.
             positions.entry(*short).or_insert(position);
         }
-        let filter = Filter::new(hashes);
+        let filter = BloomFilter::new(hashes);
+
+        // Short hashes depend on the nonce, so each member must be hashed again and looked up.
         let mut places = vec![None; hashes.len()];
         let mut missing = Vec::new();
         for (place, member) in range.clone().zip(set.slice(range)) {
             let short = hash.short(member.hash, nonce);
             let position = if filter.may_have(short) { positions.get(&short) } else { None };
+
             match position.and_then(|position| places.get_mut(*position)) {
-                Some(taken @ None) => *taken = Some(u32::try_from(place).unwrap_or(u32::MAX)),
+                Some(slot @ None) => *slot = Some(u32::try_from(place).unwrap_or(u32::MAX)),
                 // An earlier member has the same short hash, and keeps the position. This one
                 // counts as absent from the digest.
                 Some(_) => missing.push(place),
-                None if short == sender => {}
+                // The sender is never missing, because the message's header describes it.
+                None if short == sender_hash => {}
                 None => missing.push(place),
             }
         }
+
         let same_set = missing.is_empty() && !places.contains(&None);
-        let sender = hashes.iter().position(|short| *short == sender);
+        let sender = hashes.iter().position(|short| *short == sender_hash);
         let sender = sender.and_then(|position| u32::try_from(position).ok());
         Layout { set, places: Places::List(places), sender, same_set, missing }
     }
 
-    /// Members by their places. `None` stands for members that are known only by a hash.
+    /// Creates a layout from the place for each position, or `None` for a member outside the set.
     pub(crate) fn list(set: Arc<MemberSet>, places: Vec<Option<u32>>) -> Layout {
         Layout {
             set,
@@ -101,11 +114,12 @@ impl Layout {
         &self.set
     }
 
-    /// Whether these are consecutive members of the set.
+    /// Returns whether the layout was created by [`Layout::run`].
     pub(crate) fn is_run(&self) -> bool {
         matches!(self.places, Places::Run(_))
     }
 
+    /// Returns the number of positions.
     pub(crate) fn len(&self) -> usize {
         match &self.places {
             Places::Run(run) => run.len(),
@@ -113,48 +127,52 @@ impl Layout {
         }
     }
 
-    /// Whether the sender is at this position.
+    /// Returns whether the sender is at this position.
     pub(crate) fn is_sender(&self, position: u32) -> bool {
         self.sender == Some(position)
     }
 
-    /// The position of the sender.
+    /// Returns the position of the sender, if the digest covers it.
     pub(crate) fn sender(&self) -> Option<u32> {
         self.sender
     }
 
-    /// The place of the member at a position.
+    /// Returns the place of the member at a position, unless it is unknown or out of range.
     pub(crate) fn place(&self, position: u32) -> Option<usize> {
         let position = usize::try_from(position).ok()?;
         match &self.places {
             Places::Run(run) => Some(run.start + position).filter(|place| *place < run.end),
-            Places::List(list) => usize::try_from((*list.get(position)?)?).ok(),
+            Places::List(list) => {
+                let place = list.get(position).copied().flatten()?;
+                usize::try_from(place).ok()
+            }
         }
     }
 
-    /// The member at a position.
+    /// Returns the member at a position, unless it is unknown or out of range.
     pub(crate) fn member(&self, position: u32) -> Option<&SetMember> {
         self.set.get(self.place(position)?)
     }
 }
 
 /// A Bloom filter of 1,024 bits with one hash function. It rules out most hashes without a lookup.
-struct Filter([u64; 16]);
+struct BloomFilter([u64; 16]);
 
-impl Filter {
-    fn new(hashes: &[u32]) -> Filter {
+impl BloomFilter {
+    fn new(hashes: &[u32]) -> BloomFilter {
         let mut bits = [0; 16];
         for hash in hashes {
-            bits[Filter::word(*hash)] |= 1 << (hash % 64);
+            bits[BloomFilter::word(*hash)] |= 1 << (hash % 64);
         }
-        Filter(bits)
+        BloomFilter(bits)
     }
 
+    /// Returns the index of the word that holds the bit for a hash.
     fn word(hash: u32) -> usize {
         usize::try_from(hash / 64 % 16).unwrap_or(0)
     }
 
     fn may_have(&self, hash: u32) -> bool {
-        self.0[Filter::word(hash)] >> (hash % 64) & 1 == 1
+        self.0[BloomFilter::word(hash)] >> (hash % 64) & 1 == 1
     }
 }

@@ -1,9 +1,15 @@
-//! Digests: what a node holds (docs/algorithm.md, rules P10 to P13).
+//! Digests: compact summaries of the heartbeats and log versions that a node holds.
 //!
-//! A digest names the members that it is about: as a part of the member set if both nodes have the
-//! same set, or else by short hashes. Everything after that refers to them by position. Each
-//! member's heartbeat takes a [`Cell`]. The log versions of 32 members share one hash, and recently
-//! changed ones are listed.
+//! Two nodes compare digests to find out what each is missing (docs/algorithm.md, rules P10 to
+//! P13).
+//!
+//! A digest starts with a [`Scope`], which identifies the members that it covers. If both nodes
+//! have the same *member set*, the list of all members sorted by id, the scope is a range of that
+//! list. Otherwise it has a [short hash](short_hash) for each member. Everything after the scope
+//! refers to members by their *position* in it.
+//!
+//! Each member's heartbeat is abbreviated to a [`Cell`]. The log versions of 32 members share one
+//! hash, and recently changed ones are also listed individually.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -32,7 +38,9 @@ pub const BUCKET: usize = 32;
 /// The highest age code in a [`Cell`]: 32 intervals or more.
 pub const MAX_CELL_AGE: u8 = 29;
 
-/// A [`Cell`] has the heartbeat modulo this. With 4, dead nodes stay alive on irregular links.
+/// The modulus of the heartbeat in a [`Cell`].
+///
+/// A modulus of 4 would keep dead nodes alive on links with jitter.
 pub const HEARTBEAT_WRAP: u8 = 8;
 
 /// Returns the short hash of a member in a message with this nonce.
@@ -60,7 +68,8 @@ pub struct Digest<'a> {
 }
 
 impl Digest<'_> {
-    /// A digest of single logs, whose owners are named by short hashes that are mixed with `nonce`.
+    /// Creates a digest of selected logs. `hashes` identify their owners, and are mixed with
+    /// `nonce`.
     pub(crate) fn of_logs(nonce: u64, hashes: Vec<u32>, listed: Vec<LogState>) -> Self {
         let versions = Versions { hashes: Vec::new(), listed };
         Digest { scope: Scope::Hashes { nonce, hashes }, versions, ..Digest::default() }
@@ -75,7 +84,7 @@ pub enum Scope<'a> {
     Set {
         /// Hash of the message's nonce, and of all ids and incarnations in the set, in order.
         fingerprint: u64,
-        /// Place of the first one in the set.
+        /// The index of the first of these members in the set.
         first: u32,
         /// Number of members.
         count: u32,
@@ -127,7 +136,7 @@ impl Scope<'_> {
         }
     }
 
-    /// Whether there is a cell for each member, and a version hash for each bucket.
+    /// Returns whether the digest has a cell for each member, and a version hash for each bucket.
     pub(crate) fn is_complete(&self) -> bool {
         matches!(self, Scope::Set { .. } | Scope::Range { .. })
     }
@@ -191,9 +200,9 @@ pub struct Versions {
 pub struct LogState {
     /// Position of the member.
     pub position: u32,
-    /// The version of its copy; 0 without one.
+    /// The version of the sender's replica of the log, or 0 if it has none.
     pub version: u64,
-    /// How much of a later state it has fetched.
+    /// How much of a later state the sender has received, if one is arriving.
     ///
     /// Boxed because it is rare, and would otherwise enlarge every element of a long list.
     pub progress: Option<Box<Progress>>,

@@ -1,13 +1,17 @@
-//! The member set: all members in the order of their ids. Two nodes that have the same set refer to
-//! a member by its place in that order, and need not send its id.
+//! The member set: all members, sorted by id.
+//!
+//! A member's index in this order is its *place*. Two nodes that have the same set can refer to a
+//! member by its place, and need not send its id (rule P10).
 
 use std::ops::Range;
 
 use crate::digest::{FullHash, MemberHash};
 use crate::id::{Incarnation, NodeId};
 
-/// All gossiped members and this node, sorted by id. It is immutable, and shared by all requests
-/// that were made from it.
+/// This node and all members that it gossips about, sorted by id.
+///
+/// A set is immutable. Requests share the one from which they were built, so that their replies can
+/// still be read after the membership has changed.
 #[derive(Debug)]
 pub(crate) struct MemberSet {
     hash: FullHash,
@@ -24,12 +28,12 @@ pub(crate) struct SetMember {
 }
 
 impl MemberSet {
-    /// `members` ascend by node id.
+    /// Creates a set from members that are sorted by node id.
     pub(crate) fn new(members: Vec<SetMember>, hash: &MemberHash) -> MemberSet {
         MemberSet { hash: hash.set(members.iter().map(|member| member.hash)), members }
     }
 
-    /// Identifies the members and their order.
+    /// Returns a hash that identifies the members and their order.
     pub(crate) fn hash(&self) -> FullHash {
         self.hash
     }
@@ -42,20 +46,23 @@ impl MemberSet {
         self.members.get(place)
     }
 
-    /// The members at these places, or none if some do not exist.
+    /// Returns the members at these places, or an empty slice if the range is out of bounds.
     pub(crate) fn slice(&self, places: Range<usize>) -> &[SetMember] {
         self.members.get(places).unwrap_or_default()
     }
 
-    /// The place of a node id.
+    /// Returns the place of a node id.
     pub(crate) fn place_of(&self, node_id: &str) -> Option<usize> {
         self.members.binary_search_by(|member| (*member.node_id).cmp(node_id)).ok()
     }
 
-    /// The places of a range of node ids.
+    /// Returns the places of the ids from `start` up to, but not including, `end`, if there is one.
     pub(crate) fn range(&self, start: &str, end: Option<&str>) -> Range<usize> {
-        let below = |bound: &str| self.members.partition_point(|member| *member.node_id < *bound);
-        let first = below(start);
-        first..end.map_or(self.members.len(), below).max(first)
+        let count_below =
+            |bound: &str| self.members.partition_point(|member| *member.node_id < *bound);
+
+        let start_place = count_below(start);
+        let end_place = end.map_or(self.members.len(), count_below);
+        start_place..end_place.max(start_place)
     }
 }
