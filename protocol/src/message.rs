@@ -1,20 +1,30 @@
 //! Messages, as the state machine sees them. For their encoding, see [`wire`](crate::wire).
 //!
-//! On the wire, all gossip has one form, [`Gossip`]: what the sender holds, what the recipient lacks,
-//! and how much the sender accepts in return.
+//! All gossip uses one type, [`Gossip`]. It has a *digest* of what the sender holds, *deltas* with
+//! the log entries that the recipient is missing, and the number of bytes that the sender accepts
+//! in return. It serves three purposes:
+//!
+//! - In an *exchange*, two nodes reconcile their states with a request, a reply and a follow-up.
+//! - A *push* forwards a new write along a spanning tree, in which each relay serves one *branch*.
+//! - In a *transfer*, a *reader* pulls a large log from a *source*. If the reader keeps
+//!   acknowledging the parts with *credit*, the reply is called a *stream*. These messages may have
+//!   an *annex* with extra fields.
 //!
 //! # Kinds
 //!
+//! The kind of a message follows from its fields, and from what it [echoes](Header::echo): the
+//! nonce of a request, or a *token* that validates the sender's address.
+//!
 //! | kind | says | on the wire |
 //! | --- | --- | --- |
-//! | request | "this is what I hold" | no reply; `wants` is above 0, and 1 if it accepts no deltas |
+//! | request | "this is what I hold" | not a reply; `wants` is above 0, and 1 if it accepts no deltas |
 //! | reply | "this is what you lack, and what I lack" | a reply that echoes a request |
-//! | follow-up | "this is what you lacked": it ends an exchange | no reply; `wants` is 0; it echoes a token |
+//! | follow-up | "this is what you lacked": it ends an exchange | not a reply; `wants` is 0; it echoes a token |
 //! | push | "this has just changed" | like a follow-up, but it echoes no token |
 //! | list | "these logs have just changed" | a push without deltas |
 //! | hand-back | "I reach nobody in my branch; serve it yourself" | a push with an empty list, and an offer of another node's log |
 //! | stream offer | "parts follow, as if you had pulled this" | a push with `part.more`, an echo of 0, and an offer |
-//! | pull | "send me these long logs" | a request with the annex *pull*; `part.last` unless credit follows |
+//! | pull | "send me these large logs" | a request with the annex *pull*; `part.last` unless credit follows |
 //! | pull to a fetcher | "if you lack these logs, fetch them for me" | a pull with `part.more` |
 //! | credit | "so many parts have arrived; go on" | a pull whose `part.index` is that number |
 //! | receipt | "I need nothing more from this reply" | a credit with `part.last` that names no log; `part.more` allows a stream offer |
@@ -22,14 +32,14 @@
 //! | busy | "I have more, but not now" | a part with the annex *busy* |
 //! | ready | "pull again now" | a part other than the first, without deltas and annex |
 //!
-//! Four more meanings are inside a message:
+//! Some elements within a message also have a special meaning:
 //!
 //! | element | says | on the wire |
 //! | --- | --- | --- |
 //! | offer | "you can pull this log from me" | a delta with a head, but no range of entries |
-//! | piece | a slice of a long value | the last delta of a part with the annex *piece* |
+//! | piece | a slice of a large value | the last delta of a part with the annex *piece* |
 //! | doubt | "this member's port is closed to me" | in a request, a cell with the highest age |
-//! | accusation | "this member is not alive" | in a request, that cell for a member that the recipient takes for alive |
+//! | accusation | "this member is not alive" | in a request, [`Cell::NotAlive`](crate::digest::Cell::NotAlive) for a member that the recipient considers alive |
 
 mod kind;
 
@@ -97,15 +107,21 @@ pub struct Part {
     pub index: u32,
     /// Whether this is the last part.
     pub last: bool,
-    /// The sender has more than these messages carry.
+    /// A flag whose meaning depends on the [kind of message](self#kinds).
     ///
-    /// A node that cannot vouch for the cluster's state yet sets this in every reply to a gossip
-    /// request (rule P14).
+    /// | in | meaning |
+    /// | --- | --- |
+    /// | the last part of a reply to a request | the sender has more than these messages carry, or cannot vouch for the cluster's state yet (rule P14) |
+    /// | the last part of a follow-up or of a leave | the sender has more than these messages carry |
+    /// | the last part of a reply to a pull, including *busy* | the source has more, so the reader should pull again |
+    /// | the first message of a pull | the recipient should fetch the logs that it lacks (rule T2) |
+    /// | a receipt | the source may open the next stream itself (rule T8) |
+    /// | a push whose first delta is an offer | a stream of that log follows (rule T8) |
     pub more: bool,
 }
 
 impl Default for Part {
-    /// A message on its own.
+    /// Returns the position of a message that is not part of a sequence.
     fn default() -> Part {
         Part { index: 0, last: true, more: false }
     }

@@ -1,5 +1,18 @@
-//! Reads the kind of a gossip message from its fields, and builds each kind. Only this file knows
-//! which values stand for which kind; [the table](super#kinds) lists them.
+//! Classifies gossip messages, and constructs each kind of them.
+//!
+//! The wire format has no field for the kind of a [`Gossip`] message. It follows from combinations
+//! of other fields, which only this file interprets. [The table](super#kinds) lists them. The kinds
+//! form three groups:
+//!
+//! - An *exchange* reconciles two nodes with a request, a reply and a follow-up.
+//! - A *push* announces a change without being asked. In place of large entries it has an *offer*:
+//!   a delta without entries. A push that only has a digest of recent changes is a *list*.
+//! - In a *transfer*, a *reader* sends a *pull* for offered logs, and the *source* replies in
+//!   *parts*. The reply is either a *train*, which ends after one [`Window`], or a *stream*, which
+//!   continues while the reader acknowledges parts and renews the window with *credit*.
+//!
+//! Each header has a *nonce*, and *echoes* a nonce of the peer. The nonce of a request is random,
+//! and that of a reply or follow-up is a [`Token`].
 
 use crate::digest::Digest;
 use crate::log::LogDelta;
@@ -9,39 +22,37 @@ use crate::wire::{Annex, Held, Version};
 /// What a gossip message means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GossipKind<'m> {
-    /// The sender accepts so much in reply.
+    /// Starts an exchange. The window limits the reply.
     Request(Window),
-    /// The sender accepts so much in a follow-up.
+    /// Answers a request. The window limits the follow-up.
     Reply(Window),
+    /// Ends an exchange, with the entries that the responder is missing.
     FollowUp,
     /// A push, or a list.
     Push,
     /// A push with this offer. A stream follows, as if the recipient had pulled it (rule T8).
     StreamOffer(&'m LogDelta<'m>),
-    /// A push with which a relay returns this offer, because it reaches nobody in its branch (rule N2).
+    /// A relay returns this offer, because it cannot reach the nodes to which it should forward it.
+    /// The recipient has to push to them itself (rule N2).
     HandBack(&'m LogDelta<'m>),
-    /// A pull, a credit or a receipt. `held` has one element for each log that the digest lists.
-    Pull {
-        step: PullStep,
-        window: Window,
-        held: &'m [Held],
-    },
+    /// A message from a reader to its source. `held` has one element for each log in the digest.
+    Pull { step: PullStep, window: Window, held: &'m [Held] },
     /// A message of the reply to a pull.
     Part(Delivery),
-    /// The last message of the reply to a pull, from a source that has more but sends none of it now.
+    /// The last message of such a reply, from a source that has more but sends none of it now.
     Busy(Delivery),
     /// A source invites the next pull, usually after it has been busy.
     Ready(Delivery),
 }
 
-/// What the recipient knows about the number that a message echoes.
+/// The result of looking up the number that a message echoes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Echo {
-    /// It is a token that the recipient has issued to the sender.
+    /// Whether it is a valid token that this node has issued to the sender.
     pub(crate) is_token: bool,
-    /// It is the nonce of a pull.
+    /// Whether it is the nonce of one of this node's pulls.
     pub(crate) is_pull: bool,
-    /// That pull is a trial.
+    /// Whether that pull is a *trial*, which only measures the source's throughput (rule T3).
     pub(crate) is_trial: bool,
 }
 
@@ -49,35 +60,51 @@ pub(crate) struct Echo {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Window(usize);
 
-/// Where a message from a reader stands in its pull.
+/// The messages that a reader sends in the course of one pull.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PullStep {
-    /// It opens the pull. The reply is a train, unless the reader `offers_credit` for a stream.
-    /// If it `asks_to_fetch`, the recipient should fetch the logs that it lacks (rule T2).
-    Open { offers_credit: bool, asks_to_fetch: bool },
-    /// Acknowledges the first `parts` of a stream, at least one. If it `closes`, no credit follows.
-    Credit { parts: u32, closes: bool },
-    /// Acknowledges the first `parts`, and requests no more. After a complete reply, this lets
-    /// the source measure its uplink (rule T5). A stream that is still running ends. If it
-    /// `allows_push`, the source may open the next stream itself (rule T8).
-    Receipt { parts: u32, allows_push: bool },
+    /// Starts the pull.
+    Open {
+        /// Whether the reader accepts a stream. Otherwise the reply is a train.
+        offers_credit: bool,
+        /// Whether the recipient should fetch the logs that it lacks from elsewhere (rule T2).
+        asks_to_fetch: bool,
+    },
+    /// Acknowledges parts of a stream.
+    Credit {
+        /// The number of parts that have arrived without a gap; at least one.
+        parts: u32,
+        /// Whether this is the last credit, so that the source should end the stream.
+        closes: bool,
+    },
+    /// Acknowledges parts, and requests no more, which ends a stream that is still running.
+    ///
+    /// After a complete reply, this lets the source measure its uplink (rule T5).
+    Receipt {
+        /// The number of parts that have arrived without a gap.
+        parts: u32,
+        /// Whether the source may open the next stream without waiting for a pull (rule T8).
+        allows_push: bool,
+    },
 }
 
-/// What a source says with each message of its reply.
+/// The properties that all messages in the reply to a pull share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Delivery {
-    /// The reply is only measured, not applied (rule T3).
+    /// Whether the reply is only used to measure throughput, and is not applied (rule T3).
     pub(crate) is_trial: bool,
     /// The largest credit that the source uses, in bytes; `None` if it sends a train.
     pub(crate) max_credit: Option<u64>,
 }
 
-/// A number that a peer has issued, and that proves this node's address to it (rule P6). It has a
-/// type of its own, because it travels in the same field as the nonce of a request.
+/// A number issued by a peer, which this node echoes to validate its own address (rule P6).
+///
+/// It has a type of its own, because it travels in the same field as the nonce of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Token(u64);
 
 impl<'m> GossipKind<'m> {
+    /// Classifies a received message, which was encoded in wire version `version`.
     pub(crate) fn of(
         header: &Header<'_>,
         gossip: &'m Gossip<'m>,
@@ -86,50 +113,72 @@ impl<'m> GossipKind<'m> {
         echo: Echo,
     ) -> GossipKind<'m> {
         let window = Window(usize::try_from(gossip.wants).unwrap_or(usize::MAX));
-        if gossip.is_reply && echo.is_pull {
-            // A reply in version 1 is ordinary gossip, which may want deltas in return.
-            let max_credit = Some(gossip.wants).filter(|max| *max > 0 && version >= Version::V2);
-            let delivery = Delivery { is_trial: echo.is_trial, max_credit };
-            return match annex {
-                Some(Annex::Busy) => GossipKind::Busy(delivery),
-                _ if gossip.part.index > 0 && gossip.give.is_empty() => GossipKind::Ready(delivery),
-                _ => GossipKind::Part(delivery),
+
+        if gossip.is_reply {
+            return if echo.is_pull {
+                GossipKind::of_pull_reply(gossip, annex, version, echo)
+            } else {
+                GossipKind::Reply(window)
             };
         }
+
+        if !gossip.wants_reply() {
+            return if echo.is_token {
+                GossipKind::FollowUp
+            } else {
+                GossipKind::of_push(header, gossip)
+            };
+        }
+
         match annex {
-            _ if gossip.is_reply => GossipKind::Reply(window),
-            _ if gossip.wants == 0 && echo.is_token => GossipKind::FollowUp,
-            _ if gossip.wants == 0 => match gossip.streamed_offer(header) {
-                Some(offer) => GossipKind::StreamOffer(offer),
-                None => gossip.handed_back(header).map_or(GossipKind::Push, GossipKind::HandBack),
-            },
             Some(Annex::Pull(held)) if gossip.have.is_some() => {
-                let step = match gossip.part {
-                    Part { index: 0, last, more } => {
-                        PullStep::Open { offers_credit: !last, asks_to_fetch: more }
-                    }
-                    Part { index, last: true, more } if held.is_empty() => {
-                        PullStep::Receipt { parts: index, allows_push: more }
-                    }
-                    Part { index, last, .. } => PullStep::Credit { parts: index, closes: last },
-                };
-                GossipKind::Pull { step, window, held }
+                GossipKind::Pull { step: PullStep::of(gossip.part, held), window, held }
             }
             _ => GossipKind::Request(window),
         }
     }
 
-    /// Whether the sender waits for a reply.
+    fn of_pull_reply(
+        gossip: &Gossip<'_>,
+        annex: Option<&Annex>,
+        version: Version,
+        echo: Echo,
+    ) -> GossipKind<'m> {
+        // A reply in version 1 is ordinary gossip, in which `wants` asks for a follow-up.
+        let is_stream = gossip.wants > 0 && version >= Version::V2;
+        let max_credit = is_stream.then_some(gossip.wants);
+        let delivery = Delivery { is_trial: echo.is_trial, max_credit };
+
+        if matches!(annex, Some(Annex::Busy)) {
+            GossipKind::Busy(delivery)
+        } else if gossip.part.index > 0 && gossip.give.is_empty() {
+            GossipKind::Ready(delivery)
+        } else {
+            GossipKind::Part(delivery)
+        }
+    }
+
+    fn of_push(header: &Header<'_>, gossip: &'m Gossip<'m>) -> GossipKind<'m> {
+        if let Some(offer) = gossip.streamed_offer(header) {
+            GossipKind::StreamOffer(offer)
+        } else if let Some(offer) = gossip.handed_back(header) {
+            GossipKind::HandBack(offer)
+        } else {
+            GossipKind::Push
+        }
+    }
+
+    /// Returns whether the sender waits for a reply.
     pub(crate) fn wants_reply(self) -> bool {
         matches!(self, GossipKind::Request(_) | GossipKind::Pull { .. })
     }
 
-    /// Whether it replies to a request or a pull.
+    /// Returns whether the message replies to a request or a pull.
     pub(crate) fn is_reply(self) -> bool {
         matches!(self, GossipKind::Reply(_)) || self.delivery().is_some()
     }
 
-    /// Set if it replies to a pull.
+    /// Returns the properties of the reply, if the message replies to a pull.
     pub(crate) fn delivery(self) -> Option<Delivery> {
         match self {
             GossipKind::Part(delivery)
@@ -139,14 +188,27 @@ impl<'m> GossipKind<'m> {
         }
     }
 
-    /// The token in the header of such a message, if it has one.
+    /// Returns the token in the message's header, if this kind carries one.
     pub(crate) fn token(self, header: &Header<'_>) -> Option<Token> {
         (self.is_reply() || self == GossipKind::FollowUp).then_some(Token(header.nonce))
     }
 }
 
 impl PullStep {
-    /// Whether the reader will renew the window.
+    /// Decodes the step from the fields in which [`Gossip::pull`] has encoded it.
+    fn of(part: Part, held: &[Held]) -> PullStep {
+        let Part { index, last, more } = part;
+
+        if index == 0 {
+            PullStep::Open { offers_credit: !last, asks_to_fetch: more }
+        } else if last && held.is_empty() {
+            PullStep::Receipt { parts: index, allows_push: more }
+        } else {
+            PullStep::Credit { parts: index, closes: last }
+        }
+    }
+
+    /// Returns whether the reader will renew the window.
     pub(crate) fn offers_credit(self) -> bool {
         matches!(
             self,
@@ -156,8 +218,9 @@ impl PullStep {
 }
 
 impl Window {
-    /// The reply has no deltas, and only says whether there are any. It is not 0 on the wire, which
-    /// would mean that no reply is wanted.
+    /// Asks for a reply without deltas, which only reports whether there are any.
+    ///
+    /// It is not 0 on the wire, because that would mean that no reply is wanted.
     pub(crate) const CLOSED: Window = Window(1);
 
     pub(crate) fn new(bytes: usize) -> Window {
@@ -172,7 +235,7 @@ impl Window {
         self == Window::CLOSED
     }
 
-    /// The window of each of `count` requests that share this one.
+    /// Divides the window among `count` requests, rounding up.
     pub(crate) fn share(self, count: usize) -> Window {
         Window(self.0.div_ceil(count.max(1)))
     }
@@ -182,19 +245,21 @@ impl Token {
     /// What a node echoes before the peer has replied.
     pub(crate) const NONE: Token = Token(0);
 
-    /// The value for [`Header::echo`].
+    /// Returns the value for [`Header::echo`].
     pub(crate) fn echo(self) -> u64 {
         self.0
     }
 }
 
 impl<'a> Gossip<'a> {
-    /// Whether this is a request or a pull. For a message that is dropped before it is admitted.
+    /// Returns whether this is a request or a pull, without classifying the message.
+    ///
+    /// This also works for a message that is dropped before its echo is looked up.
     pub(crate) fn wants_reply(&self) -> bool {
         !self.is_reply && self.wants > 0
     }
 
-    /// A request. Only that of a leave has deltas.
+    /// Creates a request. Only a node that is leaving includes deltas.
     pub(crate) fn request(
         have: Option<Digest<'a>>,
         give: Vec<LogDelta<'a>>,
@@ -203,7 +268,7 @@ impl<'a> Gossip<'a> {
         Gossip { have, give, wants: window.0 as u64, ..Gossip::default() }
     }
 
-    /// A message of a reply. The first has the digest, and the `window` for a follow-up.
+    /// Creates a message of a reply. The first has the digest, and the `window` for a follow-up.
     pub(crate) fn reply(
         have: Option<Digest<'a>>,
         give: Vec<LogDelta<'a>>,
@@ -213,53 +278,68 @@ impl<'a> Gossip<'a> {
         Gossip { is_reply: true, have, give, wants, ..Gossip::default() }
     }
 
-    /// A push, or without deltas a list. It is a follow-up if its header echoes a token.
+    /// Creates a push, or a list if it has no deltas. If its header echoes a token, it is a
+    /// follow-up instead.
     pub(crate) fn push(list: Option<Digest<'a>>, give: Vec<LogDelta<'a>>) -> Self {
         Gossip { have: list, give, ..Gossip::default() }
     }
 
-    /// An offer that a stream follows. Its parts echo the nonce of this message.
+    /// Creates a [stream offer](GossipKind::StreamOffer). The parts must echo its nonce.
     pub(crate) fn stream_offer(offer: LogDelta<'a>) -> Self {
         Gossip { part: Part { more: true, ..Part::default() }, ..Gossip::push(None, vec![offer]) }
     }
 
-    /// The offer, if a stream follows this push. A follow-up whose token has expired differs from it
-    /// only by its echo.
+    /// Returns the offer, if this push announces a stream.
     fn streamed_offer(&self, header: &Header<'_>) -> Option<&LogDelta<'a>> {
-        self.give.first().filter(|delta| self.part.more && header.echo == 0 && delta.is_offer())
+        let first = self.give.first()?;
+
+        // A follow-up whose token has expired looks the same, except that its echo is not 0.
+        let announces_stream = self.part.more && header.echo == 0 && first.is_offer();
+        announces_stream.then_some(first)
     }
 
-    /// The owner of the first delta, if this has the form of a part of a stream.
+    /// Returns the owner of the first delta's log, if the message looks like a part of a stream.
     pub(crate) fn streamed_owner(&self) -> Option<&str> {
-        let is_part = self.is_reply && self.wants > 0 && self.have.is_none();
-        self.give.first().filter(|_| is_part).map(|delta| &*delta.node_id)
+        let first = self.give.first()?;
+
+        let is_stream_part = self.is_reply && self.wants > 0 && self.have.is_none();
+        is_stream_part.then_some(&*first.node_id)
     }
 
-    /// A hand-back, for a message whose header has this nonce.
+    /// Creates a [hand-back](GossipKind::HandBack). `nonce` must be that of its header.
     pub(crate) fn hand_back(offer: LogDelta<'a>, nonce: u64) -> Self {
         Gossip::push(Some(Digest::of_logs(nonce, Vec::new(), Vec::new())), vec![offer])
     }
 
-    /// The offer, if this push is a hand-back. An owner's own offer may have an empty list too,
-    /// because its version is in the header.
+    /// Returns the offer, if this push is a hand-back.
     fn handed_back(&self, header: &Header<'_>) -> Option<&LogDelta<'a>> {
-        self.have.as_ref().filter(|list| list.versions.listed.is_empty())?;
-        self.give.first().filter(|delta| delta.is_offer() && delta.node_id != header.sender.node_id)
+        let list = self.have.as_ref()?;
+        let first = self.give.first()?;
+
+        // An offer of the sender's own log is no hand-back. It may have an empty list too, because
+        // its version is in the header.
+        let is_hand_back = list.versions.listed.is_empty()
+            && first.is_offer()
+            && first.node_id != header.sender.node_id;
+        is_hand_back.then_some(first)
     }
 
-    /// A pull, a credit or a receipt. Encode it with [`Annex::Pull`].
+    /// Creates a pull, a credit or a receipt. It must be encoded with [`Annex::Pull`].
     pub(crate) fn pull(step: PullStep, have: Digest<'a>, window: Window) -> Self {
         let (index, more) = match step {
             PullStep::Open { asks_to_fetch, .. } => (0, asks_to_fetch),
             PullStep::Credit { parts, .. } => (parts, false),
             PullStep::Receipt { parts, allows_push } => (parts, allows_push),
         };
+
         let part = Part { index, last: !step.offers_credit(), more };
         Gossip { part, ..Gossip::request(Some(have), Vec::new(), window) }
     }
 
-    /// A message of the reply to a pull. Without deltas, it is "busy" if encoded with
-    /// [`Annex::Busy`], and otherwise "ready" unless it is the first.
+    /// Creates a message of the reply to a pull.
+    ///
+    /// Without deltas, it is [`GossipKind::Busy`] if it is encoded with [`Annex::Busy`], and
+    /// otherwise [`GossipKind::Ready`], unless it is the first.
     pub(crate) fn part(part: Part, give: Vec<LogDelta<'a>>, max_credit: Option<Window>) -> Self {
         Gossip { part, ..Gossip::reply(None, give, max_credit) }
     }
