@@ -1,6 +1,8 @@
-//! The leave: when a node that leaves may stop (rule E2 in docs/algorithm.md).
+//! Decides when a node that is leaving the cluster may stop (rule E2 in docs/algorithm.md).
 //!
-//! **A leave ends when nodes that stay have the whole log.**
+//! A node announces its leave with a final entry in its log. **The leave is complete when nodes
+//! that stay have that entire log**, and can pass it on. The peers that it asks are its
+//! *witnesses*. A witness has *confirmed* once it is missing nothing, and is not leaving itself.
 //!
 //! ```text
 //! leaving node                                                  witness
@@ -9,9 +11,9 @@
 //!    │  its log up to version 7 has no leave: it stays, and has confirmed
 //! ```
 //!
-//! A witness may leave a moment after it has confirmed. So every leaving node also asks its
-//! witnesses about the logs of the members that left shortly before it. A node that leaves right after
-//! its start knows no witness yet, and waits for its seeds.
+//! A witness may leave a moment after it has confirmed. Every leaving node therefore also makes
+//! sure that its witnesses have the logs of the members that left shortly before it. A node that
+//! leaves right after its start has no members to ask yet, and waits for its seeds.
 //!
 //! [`Leave`] reads a [`Network`], takes replies and the time, and returns the peers to ask. It
 //! sends nothing.
@@ -32,12 +34,14 @@ use crate::tuning::{FOUNDING, LEAVE_ROUND_TRIPS, LEAVE_SILENCE, LONGEST_LEAVE, R
 /// With three copies, a leave survives the crash of two of its witnesses.
 const CONFIRMATIONS_NEEDED: usize = 3;
 
-/// Ask twice as many peers as are needed, so that a few silent ones cause no delay. Not more,
-/// because each may cost a handshake.
-const ASKED_AT_ONCE: usize = 2 * CONFIRMATIONS_NEEDED;
+/// How many peers are asked concurrently.
+///
+/// Twice as many as needed, so that a few unresponsive ones cause no delay, but no more, because
+/// each may cost a handshake.
+const CONCURRENT_REQUESTS: usize = 2 * CONFIRMATIONS_NEEDED;
 
-/// Maximum number of other nodes' logs that a request names. This many fit into the shortest
-/// message.
+/// The maximum number of other nodes' logs in a request. This many fit into a message of the
+/// minimum size limit.
 const MAX_RECENT_LEAVERS: usize = 64;
 
 /// The result of a leave.
@@ -54,37 +58,42 @@ pub struct LeaveOutcome {
     pub needed: usize,
 }
 
-/// What is known of a peer since the leave was announced.
+/// The progress of the leave with one peer.
 #[derive(Clone, Copy, Debug, Default)]
 struct Witness {
-    turn: Turn,
-    /// The run of the peer that has answered. What it has said does not hold for a later one.
+    priority: Priority,
+    /// The incarnation of the peer that has answered. A peer that restarts must confirm again.
     answered_by: Option<Incarnation>,
-    /// Its last answer, or else the first request to it.
+    /// The time of its last answer or, if it has never answered, of the first request to it.
     silent_since: Option<Timestamp>,
     /// The version that the peer's own log had when the peer first replied that it lacks nothing.
-    complete_at: Option<u64>,
+    own_version_when_complete: Option<u64>,
 }
 
-/// The order in which peers are asked.
+/// The order in which peers are asked. Lower values come first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Turn {
+enum Priority {
     /// It has answered since it was last asked.
     Answered,
     #[default]
     NotAsked,
+    /// It has not answered the request that was sent at this time.
     AskedAt(Timestamp),
 }
 
 /// A leave, from its announcement to its outcome.
+///
+/// The outcome never changes once it is set.
 #[derive(Clone, Debug)]
 pub(crate) struct Leave {
+    /// This node's gossip interval.
     interval: Duration,
+    /// When the leave times out, even if it is making progress.
     ends_at: Timestamp,
     announced_at: Timestamp,
-    /// The last answer of a peer that has not confirmed.
+    /// When a peer that had not confirmed last answered, or `announced_at` if none has.
     answered_at: Timestamp,
-    asks_at: Timestamp,
+    next_ask_at: Timestamp,
     witnesses: BTreeMap<NodeId, Witness>,
     /// Members that left shortly before this node, and may have counted on it to pass their logs
     /// on.
@@ -92,9 +101,21 @@ pub(crate) struct Leave {
     outcome: Option<LeaveOutcome>,
 }
 
-/// What a leave does next.
+/// The state of the witnesses at one point in time.
+struct Tally<'a> {
+    /// The number of peers that have confirmed.
+    confirmed: usize,
+    /// The number of confirmations that the confirmed and live peers can give, up to
+    /// [`CONFIRMATIONS_NEEDED`].
+    needed: usize,
+    /// The peers to ask, and to wait for.
+    unconfirmed: Vec<(&'a NodeId, &'a Member)>,
+}
+
+/// What the node should do next for its leave.
 #[derive(Debug)]
 pub(crate) struct Step {
+    /// The peers to which it should send a request now.
     pub(crate) ask: Vec<NodeId>,
     /// When to call [`Leave::poll`] again, unless a message comes first.
     pub(crate) due: Timestamp,
@@ -102,66 +123,81 @@ pub(crate) struct Step {
 
 impl Leave {
     pub(crate) fn new(members: &Members, interval: Duration, now: Timestamp) -> Leave {
-        let mut recent_leavers: Vec<_> = (members.gossiped())
+        let mut recent_leavers: Vec<_> = members
+            .gossiped()
             .filter(|(_, member)| member.has_left() && member.changed_at > now - LONGEST_LEAVE)
             .map(|(node_id, member)| (Reverse(member.changed_at), node_id.clone()))
             .collect();
         recent_leavers.sort_unstable();
         recent_leavers.truncate(MAX_RECENT_LEAVERS);
+
         Leave {
             interval,
             ends_at: now + LONGEST_LEAVE,
             announced_at: now,
             answered_at: now,
-            asks_at: now,
+            next_ask_at: now,
             witnesses: BTreeMap::new(),
             recent_leavers: recent_leavers.into_iter().map(|(_, node_id)| node_id).collect(),
             outcome: None,
         }
     }
 
-    /// The node has become another incarnation, whose log nobody has yet.
+    /// Discards all confirmations, because the leave was announced in a log that no peer has yet.
+    ///
+    /// That happens again if the node changes its incarnation. The overall timeout keeps running.
     pub(crate) fn restart(&mut self, now: Timestamp) {
         self.witnesses.clear();
-        (self.announced_at, self.answered_at, self.asks_at) = (now, now, now);
+        self.announced_at = now;
+        self.answered_at = now;
+        self.next_ask_at = now;
     }
 
     pub(crate) fn outcome(&self) -> Option<LeaveOutcome> {
         self.outcome
     }
 
-    /// The owners of the other logs that a witness must have.
+    /// Returns the owners of the other logs that a witness must have.
     pub(crate) fn recent_leavers(&self) -> &[NodeId] {
         &self.recent_leavers
     }
 
-    /// A peer has replied to any request, or pulls a log. So it is worth asking, and waiting for.
+    /// Records that a peer has replied to any request, or is requesting a large log.
+    ///
+    /// Such a peer is responsive, so it is asked first, and its timeout restarts.
     pub(crate) fn record_answer(&mut self, members: &Members, peer: &str, now: Timestamp) {
         let Some((peer, member)) = members.get_key_value(peer) else {
-            // The first reply of a seed may have no room for its log.
+            // A seed may not be a member yet, because its first reply had no room for its log.
             self.answered_at = now;
             return;
         };
+
         let witness = self.witnesses.entry(peer.clone()).or_default();
         if witness.answered_by != Some(member.incarnation) {
-            witness.complete_at = None;
+            witness.own_version_when_complete = None;
         }
-        witness.turn = Turn::Answered;
+
+        witness.priority = Priority::Answered;
         witness.answered_by = Some(member.incarnation);
         witness.silent_since = Some(now);
+
         if !member.has_left() && !self.has_confirmed(peer, member) {
             self.answered_at = now;
         }
     }
 
-    /// A peer has replied that it lacks nothing of the logs in the request sent at `asked_at`.
-    /// `version` is the version of the peer's own log.
+    /// Records that a peer has all logs that were listed in the request sent at `asked_at`.
+    ///
+    /// `version` is the version of the peer's own log, according to its reply.
     pub(crate) fn record_complete(&mut self, peer: &str, version: u64, asked_at: Timestamp) {
-        if let Some(witness) =
-            self.witnesses.get_mut(peer).filter(|_| asked_at >= self.announced_at)
-        {
+        // An earlier request was about the log of a previous incarnation.
+        if asked_at < self.announced_at {
+            return;
+        }
+
+        if let Some(witness) = self.witnesses.get_mut(peer) {
             // The first version counts, or a peer that writes all the time would never confirm.
-            witness.complete_at.get_or_insert(version);
+            witness.own_version_when_complete.get_or_insert(version);
         }
     }
 
@@ -169,18 +205,21 @@ impl Leave {
         self.witnesses.get(peer).copied().unwrap_or_default()
     }
 
-    /// Whether a peer has the whole log, and was not leaving itself when it replied. Only the
-    /// peer's own log shows the latter, so this node must have that log up to the version in the
-    /// reply.
+    /// Returns whether a peer has the entire log, and was not leaving itself when it replied.
+    ///
+    /// Only the peer's own log shows the latter, so this node must have that log up to the version
+    /// in the reply.
     fn has_confirmed(&self, peer: &NodeId, member: &Member) -> bool {
         let witness = self.witness(peer);
         witness.answered_by == Some(member.incarnation)
-            && witness.complete_at.is_some_and(|version| member.version() >= version)
+            && witness.own_version_when_complete.is_some_and(|version| member.version() >= version)
             && !member.has_left()
     }
 
-    /// Ends the leave, or returns the peers to ask. Waits only for members that `may_answer`, and
-    /// for the seeds if this node `is_joining`. `usual_round_trip` applies to members whose round-trip time is unknown.
+    /// Sets the outcome if the leave is complete or has timed out. Otherwise returns whom to ask.
+    ///
+    /// The leave waits only for members that `may_answer`, and for the seeds if this node
+    /// `is_joining`. `usual_round_trip` is assumed for members without a measured round-trip time.
     pub(crate) fn poll<'a>(
         &mut self,
         network: impl Network<'a>,
@@ -189,71 +228,115 @@ impl Leave {
         usual_round_trip: Duration,
         rng: &mut impl RngExt,
     ) -> Step {
-        let mut step = Step { ask: Vec::new(), due: Timestamp::MAX };
+        let finished = Step { ask: Vec::new(), due: Timestamp::MAX };
         if self.outcome.is_some() {
-            return step;
+            return finished;
         }
+
         let now = network.now();
-        let (confirmed, mut unconfirmed): (Vec<_>, Vec<_>) = (network.members().iter())
-            .filter(|(_, member)| !member.has_left() && network.is_within_reach(member))
-            .partition(|(peer, member)| self.has_confirmed(peer, member));
-        let is_expected = |member: &Member| member.is_live() && may_answer(member);
-        let live = unconfirmed.iter().filter(|(_, member)| is_expected(member)).count();
-        let (confirmed, needed) =
-            (confirmed.len(), (confirmed.len() + live).min(CONFIRMATIONS_NEEDED));
-        // Without any live peer, ask the dead ones: this node may have been cut off until a moment
-        // ago.
-        unconfirmed.retain(|(_, member)| match needed {
-            0 => member.status != NodeStatus::ScheduledForDeletion,
-            _ => is_expected(member),
-        });
-        let awaits_seeds = is_joining && confirmed == 0;
-        let is_waiting = awaits_seeds || !unconfirmed.is_empty();
-        let gives_up_at = self.gives_up_at(confirmed, &unconfirmed, awaits_seeds, usual_round_trip);
-        if confirmed >= CONFIRMATIONS_NEEDED || !is_waiting || now >= gives_up_at {
-            let needed = needed.max(usize::from(is_waiting));
-            self.outcome = Some(LeaveOutcome { confirmed, needed });
-            return step;
+        let tally = self.tally(network, may_answer);
+
+        // The round-trip time to a seed is unknown, so it gets as long as a new node searches for
+        // an existing cluster.
+        let awaits_seeds = is_joining && tally.confirmed == 0;
+        let seed_deadline = awaits_seeds.then(|| self.answered_at + FOUNDING.of(self.interval));
+        let deadline = self.deadline(&tally, seed_deadline, usual_round_trip);
+
+        let is_waiting = awaits_seeds || !tally.unconfirmed.is_empty();
+        if tally.confirmed >= CONFIRMATIONS_NEEDED || !is_waiting || now >= deadline {
+            // A timeout must not look like a success, even if only seeds or dead peers were asked.
+            let needed = if is_waiting { tally.needed.max(1) } else { tally.needed };
+            self.outcome = Some(LeaveOutcome { confirmed: tally.confirmed, needed });
+            return finished;
         }
-        if now >= self.asks_at {
-            step.ask = self.choose(&unconfirmed, rng, now);
-            // The pauses double, from a little more than a round trip to half an interval.
-            let min_pause = (usual_round_trip * 2).max(self.interval / 16);
-            self.asks_at = now + now.since(self.announced_at).max(min_pause).min(self.interval / 2);
+
+        let mut ask = Vec::new();
+        if now >= self.next_ask_at {
+            ask = self.choose(&tally.unconfirmed, rng, now);
+            self.next_ask_at = now + self.backoff(usual_round_trip, now);
         }
-        Step { due: self.asks_at.min(gives_up_at), ..step }
+        Step { ask, due: self.next_ask_at.min(deadline) }
     }
 
-    /// When the `unconfirmed` witnesses and the seeds have been silent for too long, or the leave
-    /// reaches its limit.
-    fn gives_up_at(
+    /// Counts the confirmations, and selects the peers from which more are expected.
+    fn tally<'a>(
         &self,
-        confirmed: usize,
-        unconfirmed: &[(&NodeId, &Member)],
-        awaits_seeds: bool,
+        network: impl Network<'a>,
+        may_answer: impl Fn(&Member) -> bool,
+    ) -> Tally<'a> {
+        let (confirmed, mut unconfirmed): (Vec<_>, Vec<_>) = network
+            .members()
+            .iter()
+            .filter(|(_, member)| !member.has_left() && network.is_within_reach(member))
+            .partition(|(peer, member)| self.has_confirmed(peer, member));
+
+        let is_expected = |member: &Member| member.is_live() && may_answer(member);
+        let expected = unconfirmed.iter().filter(|(_, member)| is_expected(member)).count();
+        let needed = (confirmed.len() + expected).min(CONFIRMATIONS_NEEDED);
+
+        if needed == 0 {
+            // Without any live peer, ask the dead ones, because a partition may just have healed.
+            unconfirmed.retain(|(_, member)| member.status != NodeStatus::ScheduledForDeletion);
+        } else {
+            unconfirmed.retain(|(_, member)| is_expected(member));
+        }
+
+        Tally { confirmed: confirmed.len(), needed, unconfirmed }
+    }
+
+    /// Returns how long to wait before asking again.
+    ///
+    /// Waiting for as long as the leave has already taken doubles the backoff each time, from two
+    /// round trips up to half an interval.
+    fn backoff(&self, usual_round_trip: Duration, now: Timestamp) -> Duration {
+        let min_backoff = (usual_round_trip * 2).max(self.interval / 16);
+        let max_backoff = self.interval / 2;
+        now.since(self.announced_at).max(min_backoff).min(max_backoff)
+    }
+
+    /// Returns when to give up: once all unconfirmed witnesses and the seeds have timed out.
+    fn deadline(
+        &self,
+        tally: &Tally<'_>,
+        seed_deadline: Option<Timestamp>,
         usual_round_trip: Duration,
     ) -> Timestamp {
-        let deadline = |(peer, member): &(&NodeId, &Member)| {
-            let witness = self.witness(peer);
-            let mut round_trip = member.contact.round_trip.smoothed().unwrap_or(usual_round_trip);
-            let mut since = self.answered_at;
-            if confirmed == 0 {
-                // To give up now would lose writes, and its reply may wait behind those of others.
-                round_trip = round_trip.max(usual_round_trip);
-            } else if let Some(silent_since) = witness.silent_since {
-                since = since.min(silent_since);
-            }
-            let due = since + (round_trip * LEAVE_ROUND_TRIPS).max(LEAVE_SILENCE.of(self.interval));
-            // A peer that has answered may be fetching the log, and waiting for a lost packet.
-            if witness.answered_by.is_some() { due + RETRANSMISSION } else { due }
-        };
-        // The path to a seed is unknown, so it has the time in which any cluster is found.
-        let of_seeds = awaits_seeds.then(|| self.answered_at + FOUNDING.of(self.interval));
-        let latest = unconfirmed.iter().map(deadline).chain(of_seeds).max();
+        let witness_deadlines = tally.unconfirmed.iter().map(|(peer, member)| {
+            self.witness_deadline(peer, member, tally.confirmed, usual_round_trip)
+        });
+
+        let latest = witness_deadlines.chain(seed_deadline).max();
         latest.unwrap_or(self.answered_at).min(self.ends_at)
     }
 
-    /// The peers whose turn it is.
+    /// Returns when one witness times out, given that `confirmed` others have confirmed.
+    fn witness_deadline(
+        &self,
+        peer: &NodeId,
+        member: &Member,
+        confirmed: usize,
+        usual_round_trip: Duration,
+    ) -> Timestamp {
+        let witness = self.witness(peer);
+        let mut round_trip = member.contact.round_trip.smoothed().unwrap_or(usual_round_trip);
+        let mut timer_start = self.answered_at;
+
+        if confirmed == 0 {
+            // Giving up now would lose writes. All replies share this node's link, so any answer
+            // restarts the timer, and even a nearby witness gets the usual round-trip time.
+            round_trip = round_trip.max(usual_round_trip);
+        } else if let Some(silent_since) = witness.silent_since {
+            timer_start = timer_start.min(silent_since);
+        }
+
+        let timeout = (round_trip * LEAVE_ROUND_TRIPS).max(LEAVE_SILENCE.of(self.interval));
+        let deadline = timer_start + timeout;
+
+        // A peer that has answered may be fetching the log, and waiting for a lost packet.
+        if witness.answered_by.is_some() { deadline + RETRANSMISSION } else { deadline }
+    }
+
+    /// Picks the next peers by [`Priority`], breaking ties at random, and records them as asked.
     fn choose(
         &mut self,
         unconfirmed: &[(&NodeId, &Member)],
@@ -262,15 +345,17 @@ impl Leave {
     ) -> Vec<NodeId> {
         let mut ranked: Vec<_> = unconfirmed
             .iter()
-            .map(|(peer, _)| (self.witness(peer).turn, rng.random::<u32>(), *peer))
+            .map(|(peer, _)| (self.witness(peer).priority, rng.random::<u32>(), *peer))
             .collect();
         ranked.sort_unstable();
-        ranked.truncate(ASKED_AT_ONCE);
+        ranked.truncate(CONCURRENT_REQUESTS);
+
         for (.., peer) in &ranked {
             let witness = self.witnesses.entry((*peer).clone()).or_default();
-            witness.turn = Turn::AskedAt(now);
+            witness.priority = Priority::AskedAt(now);
             witness.silent_since.get_or_insert(now);
         }
+
         ranked.into_iter().map(|(.., peer)| peer.clone()).collect()
     }
 }
