@@ -1,8 +1,12 @@
-//! The events between two snapshots, all at once or in slices.
+//! Computes the events that lead from one snapshot of the cluster to another.
 //!
-//! Changes of members are found first, which is quick. Changes of one node's keys are found in key
-//! order and reported in the order of their versions, so each slice is sorted, and the slices are
-//! merged at the end.
+//! Changes of membership are found up front, which is quick. A node may have millions of changed
+//! keys, so these are compared lazily, in *slices* of about [`SLICE_ENTRIES`] events. Between two
+//! slices, the caller can yield to other tasks.
+//!
+//! Keys are compared in key order, but must be reported in the order of their writes (*versions*).
+//! This takes a merge sort: each slice produces a sorted *run*, and the runs are merged once all of
+//! the node's keys have been compared.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -10,14 +14,19 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use crate::event::Event;
-use crate::log::{Difference, Key, SLICE_ENTRIES, VersionedValue, is_hidden};
+use crate::id::NodeId;
+use crate::log::{
+    Difference, ForgetRequests, Key, SLICE_ENTRIES, SortedMap, VersionedValue, is_hidden,
+};
 use crate::snapshot::{ClusterStateSnapshot, NodeState, NodeStatus};
 
-/// A key that has not changed is only compared, which costs far less than an event. With this
-/// ratio, the leaves from which a slice of tombstones was swept are one slice of work.
+/// How many key comparisons count as much work as one event.
+///
+/// Freeing a slice of tombstones causes no events, but their neighbours in the map have to be
+/// compared. With this ratio, that is one slice of work too.
 const UNCHANGED_PER_EVENT: usize = 32;
 
-/// The changes between two snapshots.
+/// Returns the changes between two snapshots.
 ///
 /// The cost depends on the changes: parts that both snapshots share are skipped. The keys of
 /// broadcasts are left out, as in [`NodeState::iter_prefix`].
@@ -31,60 +40,68 @@ pub fn diff_prefix(
     after: &ClusterStateSnapshot,
     prefix: &str,
 ) -> Vec<Event> {
-    Changes::with(before, after, Some(prefix.into())).collect()
+    Changes::of_members_and_keys(before, after, Some(prefix.into())).collect()
 }
 
 /// Like [`diff`], but without changes of keys. With large states this is cheaper.
 pub fn diff_members(before: &ClusterStateSnapshot, after: &ClusterStateSnapshot) -> Vec<Event> {
-    Changes::with(before, after, None).collect()
+    Changes::of_members_and_keys(before, after, None).collect()
 }
 
 /// The events between two snapshots, computed as they are read. Not part of the API.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
+    /// What remains to be reported, in order.
     items: VecDeque<Item>,
     /// Only keys with this prefix are reported. With `None`, no keys are.
     prefix: Option<Arc<str>>,
     /// Whether a key must equal the prefix, instead of only starting with it.
     is_exact: bool,
-    /// The work since the last pause, in events.
+    /// The work since [`Changes::poll`] last returned `Pending`, in events.
     work: usize,
 }
 
+/// A finished event, or a comparison that will produce any number of them.
 #[derive(Clone, Debug)]
 enum Item {
     Event(Event),
     KeyDiff(KeyDiff),
 }
 
-/// The changes of one node's keys. If the node has joined or was removed, only one state exists,
-/// and the changes come in key order.
+/// The comparison of one node's keys.
+///
+/// If the node has joined or was removed, only one state exists, and the changes come in key order.
 #[derive(Clone, Debug)]
 struct KeyDiff {
     old: Option<Arc<NodeState>>,
     new: Option<Arc<NodeState>>,
     /// The key at which the next slice starts; `None` when all keys have been compared.
     next: Option<Key>,
-    /// One run per slice: its changes, sorted by their order among the events.
+    /// The unreported changes of each slice, sorted by [`Order`].
     runs: Vec<VecDeque<KeyChange>>,
-    /// A heap for merging the runs: the order of the first change in each, and the index of the
-    /// run.
-    run_fronts: BinaryHeap<Reverse<(u64, usize)>>,
+    /// A min-heap for merging the runs. For each run that is not empty, it has the order of the
+    /// first change, and the index in `runs`.
+    run_fronts: BinaryHeap<Reverse<(Order, usize)>>,
 }
 
-/// A change: its order among the events, the key, and the new value and version unless it is
-/// deleted.
-type KeyChange = (u64, Key, Option<(Arc<str>, u64)>);
+/// A changed key. The value is `None` if the key was deleted or has expired.
+type KeyChange = (Order, Key, Option<ValueAndVersion>);
+
+/// The sort key of a change; see [`KeyDiff::order_of`]. Ties are reported in key order.
+type Order = u64;
+
+type ValueAndVersion = (Arc<str>, u64);
 
 impl Changes {
-    /// What [`diff`] returns.
+    /// Returns the same events as [`diff`].
     pub fn new(before: &ClusterStateSnapshot, after: &ClusterStateSnapshot) -> Changes {
-        Changes::with(before, after, Some(Arc::default()))
+        Changes::of_members_and_keys(before, after, Some(Arc::default()))
     }
 
-    /// Only [`Event::KeySet`] and [`Event::KeyDeleted`], also for the keys of nodes that join or are
-    /// removed. Without `before`, all nodes join.
+    /// Returns only [`Event::KeySet`] and [`Event::KeyDeleted`], for keys that start with `prefix`.
+    ///
+    /// This includes the keys of nodes that join or are removed. Without `before`, all nodes join.
     pub fn of_keys(
         before: Option<&ClusterStateSnapshot>,
         after: &ClusterStateSnapshot,
@@ -138,13 +155,16 @@ impl Changes {
         changes
     }
 
-    fn with(
+    /// Returns all events about members, and those about the keys with `prefix`, if there is one.
+    fn of_members_and_keys(
         before: &ClusterStateSnapshot,
         after: &ClusterStateSnapshot,
         prefix: Option<Arc<str>>,
     ) -> Changes {
         let mut changes = Changes { prefix, ..Changes::default() };
+        // Collected on first use, because that visits every node.
         let mut requests = None;
+
         for Difference { before: old, after: new, .. } in before.nodes_map().diff(after.nodes_map())
         {
             match (old, new) {
@@ -153,14 +173,11 @@ impl Changes {
                 }
                 (Some(old), None) => {
                     let requests = requests.get_or_insert_with(|| after.forget_requests());
-                    let node_id = &old.id().node_id;
-                    // A request can outlast the return of its member, which may then restart.
-                    let has_restarted = after.restarting.get(node_id).is_some();
-                    let request = requests.requested_by(node_id, old.incarnation(), 0);
-                    let forgotten_by = request.filter(|_| !has_restarted).cloned();
+                    let forgotten_by = forgotten_by(old, after, requests);
                     changes.push(Event::Removed { id: old.id().clone(), forgotten_by });
                 }
                 (old, Some(new)) => {
+                    // A new incarnation replaces the old one.
                     if let Some(old) = old {
                         changes.push(Event::Removed { id: old.id().clone(), forgotten_by: None });
                     }
@@ -177,16 +194,23 @@ impl Changes {
         self.items.push_back(Item::Event(event));
     }
 
+    /// Queues the comparison of a node's keys, unless no keys are reported.
     fn push_keys(&mut self, old: Option<&Arc<NodeState>>, new: Option<&Arc<NodeState>>) {
-        if let Some(prefix) = &self.prefix {
-            let (old, new, next) = (old.cloned(), new.cloned(), Some(Key::new(prefix)));
-            let (runs, run_fronts) = Default::default();
-            self.items.push_back(Item::KeyDiff(KeyDiff { old, new, next, runs, run_fronts }));
-        }
+        let Some(prefix) = &self.prefix else { return };
+
+        self.items.push_back(Item::KeyDiff(KeyDiff {
+            old: old.cloned(),
+            new: new.cloned(),
+            next: Some(Key::new(prefix)),
+            runs: Vec::new(),
+            run_fronts: BinaryHeap::new(),
+        }));
     }
 
+    /// Queues the changes between two states of the same incarnation.
     fn push_update(&mut self, old: &Arc<NodeState>, new: &Arc<NodeState>) {
         self.push_keys(Some(old), Some(new));
+
         if old.advertise_addrs() != new.advertise_addrs() {
             let addrs = new.advertise_addrs().clone();
             self.push(Event::AddressesChanged { id: new.id().clone(), addrs });
@@ -194,6 +218,7 @@ impl Changes {
         if !old.has_certificate_of(new) {
             self.push(Event::CertificateChanged { id: new.id().clone() });
         }
+
         self.push_status(old.status(), new);
     }
 
@@ -201,6 +226,7 @@ impl Changes {
         if old == new.status() {
             return;
         }
+
         let id = new.id().clone();
         self.push(match new.status() {
             NodeStatus::Alive => Event::Recovered { id },
@@ -211,35 +237,35 @@ impl Changes {
         });
     }
 
-    /// An estimate of the number of events, before any is read: each new version counts as one.
+    /// Estimates the number of events. Call it before any is read.
     pub fn estimated_len(&self) -> u64 {
-        let version =
-            |state: &Option<Arc<NodeState>>| state.as_ref().map_or(0, |state| state.max_version());
         let len = |item: &Item| match item {
             Item::Event(_) => 1,
-            Item::KeyDiff(KeyDiff { old, new, .. }) => {
-                let entry_counts =
-                    [old, new].into_iter().flatten().map(|state| state.entries_map().len() as u64);
-                version(new).saturating_sub(version(old)).clamp(1, entry_counts.sum::<u64>().max(1))
-            }
+            Item::KeyDiff(keys) => keys.estimated_len(),
         };
         self.items.iter().map(len).sum()
     }
 
-    /// The next event, or `None` at the end. `Pending` after each slice of work: let other tasks
-    /// run, and call it again.
+    /// Returns the next event, or `None` at the end.
+    ///
+    /// Returns `Pending` after each slice of work. No waker is involved: the caller should let
+    /// other tasks run, and then call it again.
     pub fn poll(&mut self) -> Poll<Option<Event>> {
         while self.work < SLICE_ENTRIES {
             let Some(Item::KeyDiff(keys)) = self.items.front_mut() else {
-                let Some(Item::Event(event)) = self.items.pop_front() else {
-                    return Poll::Ready(None);
+                return match self.items.pop_front() {
+                    Some(Item::Event(event)) => Poll::Ready(Some(event)),
+                    _ => Poll::Ready(None),
                 };
-                return Poll::Ready(Some(event));
             };
-            if let Some(event) = keys.pop() {
+
+            let ready = keys.pop();
+            if let Some(event) = ready {
                 self.work += 1;
                 return Poll::Ready(Some(event));
             }
+
+            // No event is ready, so compare another slice, or move on to the next item.
             match keys.next.take() {
                 Some(start) => {
                     let prefix = self.prefix.as_deref().unwrap_or("");
@@ -249,6 +275,7 @@ impl Changes {
                 None => drop(self.items.pop_front()),
             }
         }
+
         self.work = 0;
         Poll::Pending
     }
@@ -257,7 +284,7 @@ impl Changes {
 impl Iterator for Changes {
     type Item = Event;
 
-    /// Works without a pause.
+    /// Returns the next event, however many slices of work that takes.
     fn next(&mut self) -> Option<Event> {
         loop {
             if let Poll::Ready(event) = self.poll() {
@@ -267,67 +294,119 @@ impl Iterator for Changes {
     }
 }
 
+/// Returns the node on whose request a member was `removed`, if any.
+fn forgotten_by(
+    removed: &NodeState,
+    after: &ClusterStateSnapshot,
+    requests: &ForgetRequests<'_>,
+) -> Option<NodeId> {
+    let node_id = &removed.id().node_id;
+
+    // A request can outlast the return of its member. If the member then restarts, it disappears
+    // until its new state has arrived, but not because of that request.
+    if after.restarting.get(node_id).is_some() {
+        return None;
+    }
+
+    // Snapshots have no heartbeats, and every request covers heartbeat 0.
+    requests.requested_by(node_id, removed.incarnation(), 0).cloned()
+}
+
+/// Returns the version of an entry, unless it is absent, deleted or expired.
+fn readable_version(entry: Option<&VersionedValue>) -> Option<u64> {
+    entry.filter(|entry| entry.is_readable()).map(VersionedValue::version)
+}
+
 impl KeyDiff {
-    /// Compares a slice of the keys, and returns the work, in events.
+    /// Estimates the number of events: one per new version, but no more than there are entries.
+    fn estimated_len(&self) -> u64 {
+        let old_version = self.old.as_deref().map_or(0, NodeState::max_version);
+        let new_version = self.new.as_deref().map_or(0, NodeState::max_version);
+
+        let states = self.old.iter().chain(&self.new);
+        let entries: u64 = states.map(|state| state.entries_map().len() as u64).sum();
+
+        new_version.saturating_sub(old_version).clamp(1, entries.max(1))
+    }
+
+    /// Compares a slice of keys from `start` on, and adds its run. Returns the work, in events.
     ///
     /// The comparison stops at the first key that lacks the prefix or exceeds `max_key_len`.
     fn compare(&mut self, start: &Key, prefix: &str, max_key_len: usize) -> usize {
-        let empty = Default::default();
-        let [old, new] = [&self.old, &self.new]
-            .map(|state| state.as_ref().map_or(&empty, |state| state.entries_map()));
-        let watermark = self.old.as_ref().and(self.new.as_ref()).map(|new| new.last_gc_version());
+        let empty = SortedMap::default();
+        let old = self.old.as_deref().map_or(&empty, NodeState::entries_map);
+        let new = self.new.as_deref().map_or(&empty, NodeState::entries_map);
+
         let pairs = old.unshared(new, start.as_str());
         let mut pairs = pairs.take_while(|pair| {
             let key = pair.key.as_bytes();
             key.starts_with(prefix.as_bytes()) && key.len() <= max_key_len
         });
-        let (mut compared, mut run) = (0, Vec::new());
-        while run.len() + compared / UNCHANGED_PER_EVENT < SLICE_ENTRIES
-            && let Some(Difference { key, before, after }) = pairs.next()
-        {
+
+        let mut compared = 0;
+        let mut run = Vec::new();
+        while run.len() + compared / UNCHANGED_PER_EVENT < SLICE_ENTRIES {
+            let Some(Difference { key, before, after }) = pairs.next() else { break };
             compared += 1;
-            let old_version =
-                before.filter(|entry| entry.is_readable()).map(VersionedValue::version);
-            let new_version =
-                after.filter(|entry| entry.is_readable()).map(VersionedValue::version);
-            if old_version == new_version || is_hidden(key.as_str(), prefix) {
+
+            let new_version = readable_version(after);
+            if readable_version(before) == new_version || is_hidden(key.as_str(), prefix) {
                 continue;
             }
-            let order = watermark.map_or(0, |watermark| match after {
-                Some(entry) if new_version.is_some() || entry.is_tombstone() => entry.version(),
-                // The key has expired. The owner's deletion will follow.
-                Some(_) => u64::MAX,
-                // The tombstone has been dropped, so it was at or below the watermark.
-                None => watermark,
-            });
+
+            let order = self.order_of(after);
             let value = after.and_then(VersionedValue::value_arc).cloned();
             run.push((order, key.clone(), value.zip(new_version)));
         }
         let work = run.len() + compared / UNCHANGED_PER_EVENT;
+
         run.sort_by_key(|(order, ..)| *order);
         if let Some((order, ..)) = run.first() {
             self.run_fronts.push(Reverse((*order, self.runs.len())));
             self.runs.push(run.into());
         }
+
         if work >= SLICE_ENTRIES {
             self.next = pairs.next().map(|pair| pair.key.clone());
         }
+
+        // Even a comparison that finds no keys takes some work.
         work + 1
     }
 
-    /// The next event. `None` while a later slice could still contain an earlier one.
+    /// Returns where a change belongs among the events, given the key's entry in the new state.
+    fn order_of(&self, new_entry: Option<&VersionedValue>) -> Order {
+        // With only one state, all changes tie, and stay in key order.
+        let (Some(_), Some(new)) = (&self.old, &self.new) else { return 0 };
+
+        match new_entry {
+            Some(entry) if entry.is_readable() || entry.is_tombstone() => entry.version(),
+            // The key has expired. Its owner will delete it with a version that is still to come.
+            Some(_) => Order::MAX,
+            // The tombstone has been garbage-collected, so its version was at most this one.
+            None => new.last_gc_version(),
+        }
+    }
+
+    /// Takes the next event. Returns `None` while a later slice could still contain an earlier one.
     fn pop(&mut self) -> Option<Event> {
-        if self.next.is_some() && self.old.is_some() && self.new.is_some() {
+        let is_sorted_by_version = self.old.is_some() && self.new.is_some();
+        if is_sorted_by_version && self.next.is_some() {
             return None;
         }
+
         let Reverse((_, index)) = self.run_fronts.pop()?;
         let run = self.runs.get_mut(index)?;
         let (_, key, value) = run.pop_front()?;
         match run.front() {
             Some((order, ..)) => self.run_fronts.push(Reverse((*order, index))),
+            // Free the memory of the finished run, but keep the indexes of the others.
             None => *run = VecDeque::new(),
         }
-        let (id, key) = (self.new.as_ref().or(self.old.as_ref())?.id().clone(), key.to_arc());
+
+        let state = self.new.as_ref().or(self.old.as_ref())?;
+        let id = state.id().clone();
+        let key = key.to_arc();
         Some(match value {
             Some((value, version)) => Event::KeySet { id, key, value, version },
             None => Event::KeyDeleted { id, key },

@@ -291,7 +291,7 @@ pub enum Notice {
 }
 
 impl Notice {
-    /// Whether any peer can cause this as often as it likes.
+    /// Returns whether a peer can trigger this notice at will, and could flood the node with it.
     pub(crate) fn is_caused_by_peer(&self) -> bool {
         matches!(
             self,

@@ -1,4 +1,4 @@
-//! Immutable views of all nodes and their key-values, for readers.
+//! Immutable views of all nodes and their key-value pairs, through which applications read.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -74,7 +74,8 @@ pub struct NodeState {
     pub(crate) addrs: Arc<[SocketAddr]>,
     pub(crate) max_version: u64,
     pub(crate) last_gc_version: u64,
-    /// Includes what readers do not see: tombstones, expired keys, and reserved keys.
+    /// All entries, including those that the application does not see: tombstones, expired keys,
+    /// and keys that are reserved for the protocol.
     #[serde(rename = "key_values", serialize_with = "key_values")]
     pub(crate) entries: SortedMap<VersionedValue>,
     /// Times to live in milliseconds, by version.
@@ -83,6 +84,7 @@ pub struct NodeState {
     /// The number of readable keys, once it has been counted.
     #[serde(skip)]
     pub(crate) key_count: OnceLock<usize>,
+    /// Receives the maps when the state is dropped, so that large ones are freed incrementally.
     #[serde(skip)]
     pub(crate) bin: Bin,
 }
@@ -96,15 +98,6 @@ impl Drop for NodeState {
 
 impl PartialEq for NodeState {
     fn eq(&self, other: &NodeState) -> bool {
-        let same_key_values = || {
-            self.entries.diff(&other.entries).all(|pair| {
-                let seen = |entry: Option<&VersionedValue>| {
-                    let entry = entry.filter(|_| !NodeState::is_reserved(pair.key.as_str()))?;
-                    Some((entry.value_arc()?.clone(), entry.version(), entry.deadline()))
-                };
-                seen(pair.before) == seen(pair.after)
-            })
-        };
         self.id == other.id
             && self.incarnation == other.incarnation
             && self.status == other.status
@@ -112,7 +105,7 @@ impl PartialEq for NodeState {
             && self.addrs == other.addrs
             && self.max_version == other.max_version
             && self.last_gc_version == other.last_gc_version
-            && same_key_values()
+            && self.has_key_values_of(other)
     }
 }
 
@@ -155,7 +148,16 @@ impl NodeState {
         CertificateInfo::decode(self.entries.get(KEY_CERTIFICATE)?.value()?)
     }
 
-    /// Whether both states announce the same certificate and CAs.
+    /// Returns whether both states have the same visible keys, values, versions and deadlines.
+    fn has_key_values_of(&self, other: &NodeState) -> bool {
+        self.entries.diff(&other.entries).all(|pair| {
+            let ours = pair.before.filter(|entry| entry.is_readable());
+            let theirs = pair.after.filter(|entry| entry.is_readable());
+            NodeState::is_reserved(pair.key.as_str()) || ours == theirs
+        })
+    }
+
+    /// Returns whether both states announce the same certificate and CAs.
     pub(crate) fn has_certificate_of(&self, other: &NodeState) -> bool {
         let text = |state: &NodeState| state.entries.get(KEY_CERTIFICATE)?.value_arc().cloned();
         text(self) == text(other)
@@ -182,7 +184,8 @@ impl NodeState {
         (entry.is_readable() && !Self::is_reserved(key)).then_some(entry)
     }
 
-    /// The time to live with which the owner wrote an entry of this state. Not part of the API.
+    /// Returns the time to live with which the owner wrote an entry of this state. Not part of the
+    /// API.
     #[doc(hidden)]
     pub fn ttl_of(&self, entry: &VersionedValue) -> Option<Duration> {
         self.ttls_ms.find(&entry.version()).copied().map(Duration::from_millis)
@@ -203,7 +206,7 @@ impl NodeState {
         self.iter_prefix_from(prefix, prefix)
     }
 
-    /// The rest of [`iter_prefix`](Self::iter_prefix), from the key `start` on.
+    /// Returns the rest of [`iter_prefix`](Self::iter_prefix), from the key `start` on.
     #[doc(hidden)]
     pub fn iter_prefix_from<'a>(
         &'a self,
@@ -215,7 +218,7 @@ impl NodeState {
             .filter(move |(key, _)| !is_hidden(key, prefix))
     }
 
-    /// All readable entries with keys from `start` on.
+    /// Iterates over the entries from `start` on that are not deleted, expired or reserved.
     pub(super) fn readable<'a>(
         entries: &'a SortedMap<VersionedValue>,
         start: &str,
@@ -237,6 +240,7 @@ impl NodeState {
         key_values.map(|(key, value)| key.len() + value.len()).sum()
     }
 
+    /// Returns whether a key holds data of the protocol, rather than of the application.
     pub(crate) fn is_reserved(key: &str) -> bool {
         key.starts_with(RESERVED_PREFIX)
     }
@@ -397,6 +401,7 @@ impl ClusterStateSnapshot {
         self.with_status(NodeStatus::ScheduledForDeletion)
     }
 
+    /// Collects the requests to remove dead members that the nodes have stored in their states.
     pub(crate) fn forget_requests(&self) -> ForgetRequests<'_> {
         ForgetRequests::of(self.nodes().map(|node| (&node.id.node_id, &node.entries)))
     }

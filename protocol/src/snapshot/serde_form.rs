@@ -61,10 +61,12 @@ impl TryFrom<UncheckedNode> for NodeState {
         if node.advertise_addrs.len() > MAX_ADDRS {
             return Err(format!("{id} has more than {MAX_ADDRS} addresses"));
         }
+
         let too_new = node.key_values.iter().find(|(_, entry)| entry.version() > node.max_version);
         if let Some((key, _)) = too_new {
             return Err(format!("{id} has {key:?} in a version above its max_version"));
         }
+
         Ok(NodeState {
             id,
             incarnation: node.incarnation,
@@ -96,16 +98,20 @@ impl TryFrom<UncheckedSnapshot> for ClusterStateSnapshot {
 
     fn try_from(snapshot: UncheckedSnapshot) -> Result<ClusterStateSnapshot, String> {
         let UncheckedSnapshot { cluster_id, self_id, seeds, node_states } = snapshot;
+
         let mut nodes = SortedMap::default();
         for state in node_states {
-            if let Some(duplicate) = nodes.insert(Key::new(&state.id().node_id), state) {
+            let replaced = nodes.insert(Key::new(&state.id().node_id), state);
+            if let Some(duplicate) = replaced {
                 return Err(format!("there are two states of {:?}", duplicate.id().node_id));
             }
         }
-        match nodes.get(&self_id.node_id) {
-            Some(own) if *own.id() == self_id => {}
-            _ => return Err(format!("the state of {self_id}, the node itself, is missing")),
+
+        let has_own_state = nodes.get(&self_id.node_id).is_some_and(|own| *own.id() == self_id);
+        if !has_own_state {
+            return Err(format!("the state of {self_id}, the node itself, is missing"));
         }
+
         Ok(ClusterStateSnapshot {
             cluster_id,
             self_id,
@@ -130,16 +136,18 @@ fn read_key_values<'de, D: Deserializer<'de>>(deserializer: D) -> Result<EntryMa
         fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<EntryMap, A::Error> {
             let mut entries = EntryMap::default();
             while let Some((key, entry)) = map.next_entry::<Arc<str>, VersionedValue>()? {
-                let problem = if NodeState::is_reserved(&key) {
-                    "it belongs to the protocol"
-                } else if !entry.is_readable() {
-                    "it has no value"
-                } else if entries.insert(Key::new(&key), entry).is_some() {
-                    "it occurs twice"
-                } else {
-                    continue;
-                };
-                return Err(A::Error::custom(format!("{key:?}: {problem}")));
+                let invalid = |problem: &str| A::Error::custom(format!("{key:?}: {problem}"));
+                if NodeState::is_reserved(&key) {
+                    return Err(invalid("it belongs to the protocol"));
+                }
+                if !entry.is_readable() {
+                    return Err(invalid("it has no value"));
+                }
+
+                let replaced = entries.insert(Key::new(&key), entry);
+                if replaced.is_some() {
+                    return Err(invalid("it occurs twice"));
+                }
             }
             Ok(entries)
         }
