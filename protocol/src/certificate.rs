@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::log::MAX_RESERVED_VALUE_LEN;
 
-/// Further trust anchors are neither sent nor read. This many still fit the 1,024 bytes that peers
-/// accept for the value of a reserved key.
+/// The maximum number of trusted CAs that are announced or parsed.
+///
+/// This many still fit into the 1,024 bytes that peers accept for the announcement.
 const MAX_TRUST_ANCHORS: usize = 16;
 
 /// The expiry of a node's certificate, and the CAs that the node trusts.
@@ -63,53 +64,65 @@ impl CertificateInfo {
         CertificateInfo { not_after, trust_anchors, issuer }
     }
 
-    /// The value of the reserved key.
+    /// Encodes the announcement, which the node stores under a reserved key of its log.
+    ///
+    /// The first line is `EXPIRY` or `EXPIRY ISSUER`. Each further line is `FINGERPRINT SUBJECT`.
     pub(crate) fn encode(&self) -> String {
-        let since = self.not_after.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let mut text = since.as_secs().to_string();
+        let since_epoch = self.not_after.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let mut text = since_epoch.as_secs().to_string();
         if let Some(issuer) = &self.issuer {
             text.push(' ');
             text.push_str(issuer);
         }
+
+        // The subjects share equally what the rest of the text leaves of the size limit.
         let anchors = || self.trust_anchors.iter().take(MAX_TRUST_ANCHORS);
-        let others = anchors().map(|(fingerprint, _)| fingerprint.len() + 2).sum::<usize>();
-        let room = MAX_RESERVED_VALUE_LEN.saturating_sub(text.len() + others);
-        let share = room / anchors().count().max(1);
+        let separators_len = "\n ".len();
+        let fixed_len: usize =
+            anchors().map(|(fingerprint, _)| fingerprint.len() + separators_len).sum();
+        let room = MAX_RESERVED_VALUE_LEN.saturating_sub(text.len() + fixed_len);
+        let max_subject_len = room / anchors().count().max(1);
+
         for (fingerprint, subject) in anchors() {
             // Writing to a string does not fail.
-            let _ = write!(text, "\n{fingerprint} {}", truncated(subject, share));
+            let _ = write!(text, "\n{fingerprint} {}", truncated(subject, max_subject_len));
         }
         text
     }
 
-    /// `None` if a peer wrote something else.
+    /// Parses a peer's announcement. Returns `None` if it is malformed or has control characters.
     pub(crate) fn decode(text: &str) -> Option<CertificateInfo> {
         let mut lines = text.split('\n');
+
         let first = lines.next().filter(|line| !line.contains(char::is_control))?;
         let (seconds, issuer) = match first.split_once(' ') {
             Some((seconds, issuer)) => (seconds, Some(issuer.to_owned())),
             None => (first, None),
         };
-        let since = Duration::from_secs(seconds.parse().ok()?);
-        let anchor = |line: &str| {
+        let since_epoch = Duration::from_secs(seconds.parse().ok()?);
+
+        let parse_anchor = |line: &str| {
             let (fingerprint, subject) = line.split_once(' ')?;
             let is_clean = !line.contains(char::is_control);
             is_clean.then(|| (fingerprint.to_owned(), subject.to_owned()))
         };
-        let trust_anchors = lines.take(MAX_TRUST_ANCHORS).map(anchor).collect::<Option<_>>()?;
+        let trust_anchors =
+            lines.take(MAX_TRUST_ANCHORS).map(parse_anchor).collect::<Option<_>>()?;
+
         Some(CertificateInfo {
-            not_after: SystemTime::UNIX_EPOCH.checked_add(since)?,
+            not_after: SystemTime::UNIX_EPOCH.checked_add(since_epoch)?,
             trust_anchors,
             issuer,
         })
     }
 }
 
-/// The text, or as many of its characters as fit into `len` bytes.
+/// Returns the longest prefix of whole characters that fits into `len` bytes.
 fn truncated(text: &str, len: usize) -> &str {
     (0..=len.min(text.len())).rev().find_map(|end| text.get(..end)).unwrap_or_default()
 }
 
+/// Serializes a time as whole seconds since 1970.
 mod unix_seconds {
     use serde::de::Error;
     use serde::{Deserializer, Serializer};
@@ -121,8 +134,10 @@ mod unix_seconds {
     }
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<SystemTime, D::Error> {
-        let since = Duration::from_secs(u64::deserialize(from)?);
-        SystemTime::UNIX_EPOCH.checked_add(since).ok_or_else(|| Error::custom("time out of range"))
+        let since_epoch = Duration::from_secs(u64::deserialize(from)?);
+        SystemTime::UNIX_EPOCH
+            .checked_add(since_epoch)
+            .ok_or_else(|| Error::custom("time out of range"))
     }
 }
 
@@ -138,20 +153,24 @@ mod tests {
         let info = CertificateInfo::new(not_after, anchors, Some("3F:2A".to_owned()));
         assert_eq!(info.encode(), "1800000000 3F:2A\n3F:2A CN=old CA\nAA:01 CN=new CA, O=x");
         assert_eq!(CertificateInfo::decode(&info.encode()), Some(info));
+
         let none = CertificateInfo::new(not_after, BTreeMap::new(), None);
         assert_eq!(CertificateInfo::decode("1800000000"), Some(none));
+
         for bad in
             ["", "soon", "1 \u{1b}", "1\nno-subject", "1\nAA \u{1b}[31m", "18446744073709551615"]
         {
             assert_eq!(CertificateInfo::decode(bad), None, "{bad:?}");
         }
-        // Peers accept no longer text.
+
+        // Long subjects are truncated to the size that peers accept.
         let long = |number| (format!("3F:2A:00:00:00:00:00:{number:02}"), "é".repeat(500));
         let long = CertificateInfo::new(not_after, (10..26).map(long).collect(), None);
         assert!(long.encode().len() <= 1_024);
         let read = CertificateInfo::decode(&long.encode()).unwrap();
         assert!(read.trust_anchors.keys().eq(long.trust_anchors.keys()));
         assert!(read.trust_anchors.values().all(|subject| subject.starts_with("éééééééé")));
+
         let many: String = (0..1_000).map(|number| format!("\n{number:04} x")).collect();
         let many = CertificateInfo::decode(&format!("1{many}")).unwrap();
         assert_eq!(many.trust_anchors.len(), MAX_TRUST_ANCHORS);

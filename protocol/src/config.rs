@@ -123,7 +123,7 @@ pub struct Config {
     pub limits: Limits,
     /// Wire versions that the node reads and writes: all that the build supports, except in tests.
     pub(crate) wire_versions: VersionRange,
-    /// The bits of digest hashes that count: all, except in tests of collisions.
+    /// A mask for the hashes in digests. It has all bits set, except in tests of collisions.
     pub(crate) digest_hash_mask: u64,
 }
 
@@ -133,7 +133,7 @@ impl Config {
     /// The maximum gossip interval.
     pub const MAX_INTERVAL: Duration = Duration::from_secs(3600);
 
-    /// The defaults, for a cluster in one data centre or several nearby ones.
+    /// Creates the default configuration, which suits one data centre or several nearby ones.
     pub fn new(cluster_id: impl Into<Arc<str>>, node_id: impl Into<NodeId>) -> Config {
         Config {
             cluster_id: cluster_id.into(),
@@ -164,18 +164,18 @@ impl Config {
         }
     }
 
-    /// Preset for one data centre: the defaults.
+    /// Creates the preset for one data centre, which equals the defaults.
     pub fn lan(cluster_id: impl Into<Arc<str>>, node_id: impl Into<NodeId>) -> Config {
         Config::new(cluster_id, node_id)
     }
 
-    /// Preset across data centres: an interval of 1 s.
+    /// Creates the preset for several data centres, with a gossip interval of 1 s.
     pub fn wan(cluster_id: impl Into<Arc<str>>, node_id: impl Into<NodeId>) -> Config {
         let gossip_interval = Duration::from_secs(1);
         Config { gossip_interval, ..Config::new(cluster_id, node_id) }
     }
 
-    /// Preset for one machine, for tests and demos: an interval of 100 ms.
+    /// Creates the preset for tests and demos on one machine, with a gossip interval of 100 ms.
     pub fn local(cluster_id: impl Into<Arc<str>>, node_id: impl Into<NodeId>) -> Config {
         let gossip_interval = Duration::from_millis(100);
         Config { gossip_interval, ..Config::new(cluster_id, node_id) }
@@ -186,37 +186,54 @@ impl Config {
         liveness::steady_timeout(self.gossip_interval, self.phi_threshold)
     }
 
-    /// The configured [maximum interval](Config#structfield.max_interval), or its default.
+    /// Returns the configured [maximum interval](Config#structfield.max_interval), or its default.
     pub fn max_interval(&self) -> Duration {
         let default = || Duration::from_secs(10).max(self.gossip_interval * 10);
         self.max_interval.unwrap_or_else(default)
     }
 
-    /// The configured [extra time](Config#structfield.shared_silence_grace_period), or its default.
+    /// Returns the configured [extra time](Config#structfield.shared_silence_grace_period), or its
+    /// default.
     pub fn shared_silence_grace_period(&self) -> Duration {
         self.shared_silence_grace_period.unwrap_or(SHARED_SILENCE.of(self.gossip_interval))
     }
 
-    /// The configured [grace period](Config#structfield.dead_node_grace_period), or its default.
+    /// Returns the configured [grace period](Config#structfield.dead_node_grace_period), or its
+    /// default.
     pub fn dead_node_grace_period(&self) -> Duration {
-        let default = || Duration::from_secs(24 * 3600).max(self.least_dead_node_grace_period());
+        let default = || Duration::from_secs(24 * 3600).max(self.min_dead_node_grace_period());
         self.dead_node_grace_period.unwrap_or_else(default)
     }
 
-    /// The age up to which a heartbeat is accepted: half of the grace period. A node that is silent
-    /// for longer is no longer gossiped (rule L6).
+    /// Returns the maximum age of an acceptable heartbeat, which is half of the grace period.
+    ///
+    /// A node that is silent for longer is no longer gossiped (rule L6).
     pub(crate) fn max_heartbeat_age(&self) -> Duration {
         self.dead_node_grace_period() / 2
     }
 
-    /// Long enough for every node to notice a death before it is forgotten.
-    fn least_dead_node_grace_period(&self) -> Duration {
+    /// Returns the minimum grace period, which lets all nodes detect a failure before the removal.
+    fn min_dead_node_grace_period(&self) -> Duration {
         self.expected_detection_time() * 8
     }
 
     /// Validates everything that does not depend on the transport.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error for the first invalid setting.
     pub fn validate(&self) -> Result<(), ConfigError> {
+        self.validate_ids()?;
+        self.validate_generation()?;
+        self.validate_ranges()?;
+        self.validate_periods()?;
+        self.validate_limits()?;
+        self.validate_advertise_addrs()
+    }
+
+    fn validate_ids(&self) -> Result<(), ConfigError> {
         let max_len = NodeId::MAX_LEN;
+
         if self.cluster_id.is_empty() {
             return Err(ConfigError::EmptyClusterId);
         }
@@ -224,6 +241,7 @@ impl Config {
             let len = self.cluster_id.len();
             return Err(ConfigError::ClusterIdTooLong { len, limit: max_len });
         }
+
         if self.node_id.is_empty() {
             return Err(ConfigError::EmptyNodeId);
         }
@@ -233,9 +251,10 @@ impl Config {
         if !NodeId::is_valid(&self.node_id) {
             return Err(ConfigError::NodeIdNotPrintable { node_id: self.node_id.clone() });
         }
-        self.validate_generation()?;
-        self.validate_timing()?;
-        self.validate_limits()?;
+        Ok(())
+    }
+
+    fn validate_advertise_addrs(&self) -> Result<(), ConfigError> {
         for addr in &self.advertise_addrs {
             let ip = addr.ip().to_canonical();
             let reason = if ip.is_unspecified() {
@@ -249,6 +268,7 @@ impl Config {
             };
             return Err(ConfigError::BadAdvertiseAddr { addr: *addr, reason });
         }
+
         if self.advertise_addrs.len() > MAX_ADDRS {
             return Err(ConfigError::TooManyAdvertiseAddrs { count: self.advertise_addrs.len() });
         }
@@ -257,24 +277,20 @@ impl Config {
 
     fn validate_generation(&self) -> Result<(), ConfigError> {
         let generation = self.generation_id.unwrap_or(self.wall_clock_ms);
-        let expected = if generation > MAX_VERSION {
-            "at most 2^62"
-        } else if self.reject_future_generations
-            && is_from_the_future(generation, self.wall_clock_ms)
-        {
-            "a time since 1970 (in s, ms, µs or ns) that is at most a day ahead of the wall \
-             clock, or reject_future_generations must be off on every node"
-        } else {
-            return Ok(());
-        };
-        let value = generation.to_string();
-        Err(ConfigError::OutOfRange { field: "generation_id", value, expected })
+        if generation > MAX_VERSION {
+            return out_of_range("generation_id", generation.to_string(), "at most 2^62");
+        }
+
+        if self.reject_future_generations && is_from_the_future(generation, self.wall_clock_ms) {
+            let expected = "a time since 1970 (in s, ms, µs or ns) that is at most a day ahead of \
+                the wall clock, or reject_future_generations must be off on every node";
+            return out_of_range("generation_id", generation.to_string(), expected);
+        }
+        Ok(())
     }
 
-    fn validate_timing(&self) -> Result<(), ConfigError> {
-        let out_of_range = |field, value: String, expected| {
-            Err(ConfigError::OutOfRange { field, value, expected })
-        };
+    /// Validates the settings for gossip rounds, pushes and failure detection.
+    fn validate_ranges(&self) -> Result<(), ConfigError> {
         let interval = self.gossip_interval;
         if !(Config::MIN_INTERVAL..=Config::MAX_INTERVAL).contains(&interval) {
             let value = format!("{interval:?}");
@@ -283,6 +299,7 @@ impl Config {
         if !(1..=16).contains(&self.fanout) {
             return out_of_range("fanout", self.fanout.to_string(), "between 1 and 16");
         }
+
         if self.push_fanout > 16 {
             return out_of_range("push_fanout", self.push_fanout.to_string(), "at most 16");
         }
@@ -297,39 +314,37 @@ impl Config {
             let value = self.push_bytes_per_second.to_string();
             return out_of_range("push_bytes_per_second", value, "at least 1024");
         }
+
         if !(self.phi_threshold.is_finite() && (1.0..=1_000.0).contains(&self.phi_threshold)) {
             let value = self.phi_threshold.to_string();
             return out_of_range("phi_threshold", value, "between 1 and 1000");
         }
+        Ok(())
+    }
+
+    /// Validates the durations whose bounds follow from the settings in [`Self::validate_ranges`].
+    fn validate_periods(&self) -> Result<(), ConfigError> {
+        let interval = self.gossip_interval;
         let with_interval = format!("a gossip_interval of {interval:?}");
         let with_detection =
             format!("{with_interval} and a phi_threshold of {}", self.phi_threshold);
-        let least = [
-            ("max_interval", self.max_interval(), interval * 2, &with_interval),
-            (
-                "marked_for_deletion_grace_period",
-                self.marked_for_deletion_grace_period,
-                interval,
-                &with_interval,
-            ),
-            (
-                "dead_node_grace_period",
-                self.dead_node_grace_period(),
-                self.least_dead_node_grace_period(),
-                &with_detection,
-            ),
-        ];
-        for (field, value, needed, beside) in least {
-            if value < needed {
-                // Rounded up to milliseconds, for the error message.
-                let millis = needed.as_nanos().div_ceil(1_000_000);
-                let needed = Duration::from_millis(u64::try_from(millis).unwrap_or(u64::MAX));
-                let beside = beside.clone();
-                return Err(ConfigError::TooShort { field, value, needed, beside });
-            }
-        }
-        if let Some(grace) =
-            self.shared_silence_grace_period.filter(|grace| *grace > self.max_heartbeat_age())
+
+        check_min_duration("max_interval", self.max_interval(), interval * 2, &with_interval)?;
+        check_min_duration(
+            "marked_for_deletion_grace_period",
+            self.marked_for_deletion_grace_period,
+            interval,
+            &with_interval,
+        )?;
+        check_min_duration(
+            "dead_node_grace_period",
+            self.dead_node_grace_period(),
+            self.min_dead_node_grace_period(),
+            &with_detection,
+        )?;
+
+        if let Some(grace) = self.shared_silence_grace_period
+            && grace > self.max_heartbeat_age()
         {
             let expected = "at most half of dead_node_grace_period";
             return out_of_range("shared_silence_grace_period", format!("{grace:?}"), expected);
@@ -339,7 +354,7 @@ impl Config {
 
     fn validate_limits(&self) -> Result<(), ConfigError> {
         let limits = &self.limits;
-        let positive = [
+        let minimums = [
             ("limits.max_nodes", limits.max_nodes, 2, "at least 2"),
             ("limits.max_key_len", limits.max_key_len, 1, "at least 1"),
             ("limits.max_value_len", limits.max_value_len, 1, "at least 1"),
@@ -349,24 +364,28 @@ impl Config {
             ("limits.max_train_bytes", limits.max_train_bytes, 16_384, "at least 16384"),
             ("limits.max_decompressed_len", limits.max_decompressed_len, 65_536, "at least 65536"),
         ];
-        for (field, value, least, expected) in positive {
-            if value < least {
-                return Err(ConfigError::OutOfRange { field, value: value.to_string(), expected });
+        for (field, value, min, expected) in minimums {
+            if value < min {
+                return out_of_range(field, value.to_string(), expected);
             }
         }
+
         if limits.max_key_len > MAX_KEY_LEN {
-            return Err(ConfigError::OutOfRange {
-                field: "limits.max_key_len",
-                value: limits.max_key_len.to_string(),
-                expected: "at most 32768",
-            });
+            let value = limits.max_key_len.to_string();
+            return out_of_range("limits.max_key_len", value, "at most 32768");
         }
         Ok(())
     }
 
     /// Validates the configuration against the limits of the transport.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Config::validate`], and also if the transport's messages are too small, or the
+    /// initial key-values are invalid or exceed a limit.
     pub fn validate_with(&self, link: LinkLimits) -> Result<(), ConfigError> {
         self.validate()?;
+
         let preferred = link.preferred_message_len;
         if preferred < LinkLimits::MIN_PREFERRED || link.max_message_len < preferred {
             return Err(ConfigError::LinkTooSmall {
@@ -375,6 +394,7 @@ impl Config {
                 needed: LinkLimits::MIN_PREFERRED,
             });
         }
+
         let max_entry_len = self.__max_entry_len(link);
         for (key, value) in &self.initial_key_values {
             OwnLog::check_entry(&self.limits, max_entry_len, key, value)
@@ -393,10 +413,35 @@ impl Config {
     }
 }
 
-/// The longest key and value, together, that fit into one message from any peer.
+fn out_of_range(
+    field: &'static str,
+    value: String,
+    expected: &'static str,
+) -> Result<(), ConfigError> {
+    Err(ConfigError::OutOfRange { field, value, expected })
+}
+
+/// Rejects a duration below `min`. `derived_from` names the settings from which `min` follows.
+fn check_min_duration(
+    field: &'static str,
+    value: Duration,
+    min: Duration,
+    derived_from: &str,
+) -> Result<(), ConfigError> {
+    if value >= min {
+        return Ok(());
+    }
+
+    // Round up to milliseconds, for the error message.
+    let millis = min.as_nanos().div_ceil(1_000_000);
+    let needed = Duration::from_millis(u64::try_from(millis).unwrap_or(u64::MAX));
+    Err(ConfigError::TooShort { field, value, needed, beside: derived_from.to_owned() })
+}
+
+/// Returns the maximum combined size of a key and a value of `owner` that any peer can relay.
 ///
-/// A peer may lack the owner's credential too. There is room for it in messages that are longer than
-/// a datagram: plain UDP has no credentials.
+/// The entry must fit into one message, possibly together with the owner's credential. Room for
+/// that is only reserved in messages larger than a datagram, because plain UDP has no credentials.
 pub(crate) fn max_entry_len(link: LinkLimits, owner: &NodeId) -> usize {
     let max = link.max_message_len;
     let credential = max.saturating_sub(MAX_PACKED_LEN).min(MAX_CREDENTIAL_LEN);

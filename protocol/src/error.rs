@@ -7,7 +7,9 @@ use thiserror::Error;
 
 use crate::id::NodeId;
 
-/// `Debug` prints the message, which has the remedy: `main` and `unwrap` print errors with it.
+/// Implements `Debug` as `Display`.
+///
+/// `main` and `unwrap` print errors with `Debug`, and should show the message with its remedy.
 macro_rules! debug_is_message {
     ($($error:ty),+) => {$(
         impl fmt::Debug for $error {

@@ -22,7 +22,11 @@ impl Choices for Input<'_> {
 /// Describes the invariant that was violated.
 pub fn run_deltas(bytes: &[u8]) -> Result<(), String> {
     let mut input = Input(bytes);
-    let (copies, keys, faults) = (1 + input.choose(4), 1 + input.choose(40), input.choose(4));
+    let copies = 1 + input.choose(4);
+    let keys = 1 + input.choose(40);
+    // One bit enables forged messages, and the other a second history of the log.
+    let faults = input.choose(4);
+
     let size = Size {
         copies,
         keys,

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// How far ahead of the wall clock a generation may be: a day, in milliseconds. Without a limit, a
-/// node could take a generation that no later start exceeds (rule L3).
-const FUTURE_MS: u64 = 24 * 3600 * 1000;
+/// How far ahead of the wall clock a generation may be: a day, in milliseconds.
+///
+/// Without a limit, a node could take a generation that no later start exceeds (rule L3).
+const MAX_CLOCK_LEAD_MS: u64 = 24 * 3600 * 1000;
 
 /// The name of a node, which is unique in its cluster and stable across restarts.
 ///
@@ -31,7 +32,7 @@ impl NodeId {
         NodeId(name.into())
     }
 
-    /// Whether this text can be a node id.
+    /// Returns whether this text can be a node id.
     pub(crate) fn is_valid(text: &str) -> bool {
         (1..=NodeId::MAX_LEN).contains(&text.len()) && !text.contains(char::is_control)
     }
@@ -162,22 +163,24 @@ impl fmt::Display for ChitchatId {
     }
 }
 
-/// Whether a generation is so far ahead of the wall clock that no later start could supersede it.
-/// Always false if the wall clock is unknown (0).
+/// Returns whether a generation is so far ahead that no later start could supersede it.
+///
+/// This is always false if the wall clock is unknown (0).
 pub(crate) fn is_from_the_future(generation_id: u64, wall_clock_ms: u64) -> bool {
-    wall_clock_ms > 0 && unix_ms(generation_id) > wall_clock_ms.saturating_add(FUTURE_MS)
+    wall_clock_ms > 0 && unix_ms(generation_id) > wall_clock_ms.saturating_add(MAX_CLOCK_LEAD_MS)
 }
 
-/// A generation in milliseconds since 1970. Its magnitude tells its unit: each bound is the year
-/// 5138 in the smaller unit, and 1973 in the larger one.
+/// Converts a generation to milliseconds since 1970, inferring its unit from its magnitude.
 fn unix_ms(generation_id: u64) -> u64 {
-    const SECONDS: u64 = 100_000_000_000;
-    const MILLISECONDS: u64 = SECONDS * 1_000;
-    const MICROSECONDS: u64 = MILLISECONDS * 1_000;
+    // Each limit is the year 5138 in its own unit, and 1973 in the next finer one.
+    const SECONDS_LIMIT: u64 = 100_000_000_000;
+    const MILLISECONDS_LIMIT: u64 = SECONDS_LIMIT * 1_000;
+    const MICROSECONDS_LIMIT: u64 = MILLISECONDS_LIMIT * 1_000;
+
     match generation_id {
-        ..SECONDS => generation_id * 1_000,
-        SECONDS..MILLISECONDS => generation_id,
-        MILLISECONDS..MICROSECONDS => generation_id / 1_000,
-        MICROSECONDS.. => generation_id / 1_000_000,
+        ..SECONDS_LIMIT => generation_id * 1_000,
+        SECONDS_LIMIT..MILLISECONDS_LIMIT => generation_id,
+        MILLISECONDS_LIMIT..MICROSECONDS_LIMIT => generation_id / 1_000,
+        MICROSECONDS_LIMIT.. => generation_id / 1_000_000,
     }
 }

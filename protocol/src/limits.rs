@@ -1,4 +1,4 @@
-//! Limits for everything that peers could make grow.
+//! Limits on the resources that peers can make a node use, and on the sizes of messages.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +11,7 @@ pub(crate) enum Exceeded {
 }
 
 impl Exceeded {
+    /// Returns the name of the setting, for diagnostics.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Keys => "max_keys_per_node",
@@ -84,8 +85,9 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// The link's limits, capped by this node's own. Peers have the same limits, and would reject
-    /// longer messages.
+    /// Returns the transport's limits, capped by this node's own.
+    ///
+    /// Peers are assumed to have the same limits, and would reject larger messages.
     pub(crate) fn usable(&self, link: LinkLimits) -> LinkLimits {
         LinkLimits {
             preferred_message_len: link.preferred_message_len.min(MAX_PACKED_LEN),
@@ -95,8 +97,9 @@ impl Limits {
     }
 }
 
-/// Nodes pack messages up to this length, in bytes, even if the transport prefers longer ones. This
-/// limits how long a recipient is busy with one message.
+/// The size up to which a node fills a message, in bytes, even if the transport prefers more.
+///
+/// This limits how long a recipient is busy with one message.
 pub(crate) const MAX_PACKED_LEN: usize = 64 << 10;
 
 /// The highest `max_key_len`. A message without its values has at most [`MAX_PACKED_LEN`] bytes.
@@ -133,22 +136,24 @@ impl LinkLimits {
         LinkLimits { max_peers, ..self }
     }
 
-    /// Whether the transport has congestion control, which is assumed of every transport with
-    /// connections. Support for long messages does not show it: they may fill a queue that drops
-    /// them.
+    /// Returns whether the transport has congestion control.
+    ///
+    /// This is assumed of every connection-oriented transport, which a limit on peers indicates.
+    /// Support for large messages is no such evidence, because they may just overflow a queue.
     pub(crate) fn paces(&self) -> bool {
         self.max_peers.is_some()
     }
 
-    /// Whether the transport repairs loss itself: it has connections, or carries more than any
-    /// datagram.
+    /// Returns whether the transport retransmits lost data.
+    ///
+    /// This is assumed if it has connections, or supports messages larger than any datagram.
     pub(crate) fn retransmits(&self) -> bool {
         self.paces() || self.max_message_len > usize::from(u16::MAX)
     }
 }
 
 impl Default for LinkLimits {
-    /// UDP without fragmentation, and the longest datagram for large single entries.
+    /// Returns the limits for UDP. Only a message with a single large entry needs IP fragmentation.
     fn default() -> Self {
         LinkLimits::new(1_400, 65_507)
     }

@@ -1,4 +1,4 @@
-//! Where messages come from and go to.
+//! The sources and destinations of messages, as a node exchanges them with its transport.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,13 +8,14 @@ use crate::members::Member;
 use crate::message::Token;
 use crate::wire::{Version, VersionRange};
 
-/// The path of a message, to reply along it.
+/// The route by which a message arrived, and along which a reply can be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Path {
     /// The peer's address as seen by this node.
     pub remote: SocketAddr,
-    /// A handle of the transport, such as the number of a socket or connection. The node only
-    /// returns it.
+    /// An opaque value chosen by the transport, such as the number of a socket or connection.
+    ///
+    /// The node does not interpret it, and passes it back in [`Target::last_path`].
     pub handle: u64,
 }
 
@@ -28,7 +29,7 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// An origin without a verified node id.
+    /// Creates the origin of a message whose sender the transport has not authenticated.
     pub fn unverified(remote: SocketAddr, handle: u64) -> Origin {
         Origin { path: Path { remote, handle }, peer: None }
     }
@@ -39,33 +40,37 @@ impl Origin {
 pub struct Target {
     /// The peer's node id, if it is known.
     pub node_id: Option<NodeId>,
-    /// Its addresses of supported families, in no particular order.
+    /// The peer's addresses in the families that this node supports, in no particular order.
     pub addrs: Arc<[SocketAddr]>,
-    /// The path of the peer's last message, which the transport tries first. So a reply returns
-    /// along the path of its request.
+    /// The path of the peer's last message.
+    ///
+    /// The transport tries it first, so that a reply returns along the path of its request.
     pub last_path: Option<Path>,
 }
 
 impl Target {
-    /// An address without a known node.
+    /// Creates a target for an address whose node id is unknown, such as that of a seed.
     pub(crate) fn addr(addr: SocketAddr) -> Target {
         Target { node_id: None, addrs: Arc::from([addr]), last_path: None }
     }
 }
 
-/// A peer that has proved its address.
+/// A peer whose address has been validated, with everything needed to send it a request.
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
     pub(crate) node_id: NodeId,
     pub(crate) path: Path,
-    /// The token that the peer has issued. This node echoes it to prove its own address (rule P6).
+    /// The token that the peer has issued. This node echoes it to validate its own address
+    /// (rule P6).
     pub(crate) token: Token,
     /// The wire versions that it reads.
     pub(crate) versions: VersionRange,
 }
 
 impl Peer {
-    /// A member at the address that it has last proved; `None` if it cannot be pulled from there.
+    /// Returns a member at its last validated address, as a source for transfers of large logs.
+    ///
+    /// Returns `None` if there is no such address, or the member does not support transfers.
     pub(crate) fn of(node_id: &NodeId, member: &Member) -> Option<Peer> {
         let contact = &member.contact;
         let peer = Peer {
@@ -74,7 +79,8 @@ impl Peer {
             token: contact.token,
             versions: contact.versions?,
         };
-        // Wire version 1 takes a pull for an ordinary request.
+
+        // Wire version 1 would treat the request for a transfer (a *pull*) as ordinary gossip.
         peer.versions.contains(Version::V2 as u8).then_some(peer)
     }
 }

@@ -6,16 +6,15 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// A point on the clock of the driver of a [`Node`](crate::Node).
+/// A point in time on the clock that drives a [`Node`](crate::Node).
 ///
-/// In microseconds, from an origin of the driver's choice. The clock must be monotonic, and should
-/// include time during which the machine is suspended (`CLOCK_BOOTTIME` on Linux). The failure
-/// detector then treats a suspend as a pause of this process, and deadlines that pass during it
-/// take effect.
+/// It counts microseconds from an origin of the driver's choice. The clock must be monotonic, and
+/// should include time during which the machine is suspended (`CLOCK_BOOTTIME` on Linux). The
+/// failure detector then treats a suspend as a pause of this process, and deadlines that pass
+/// during it take effect.
 ///
-/// Signed, because a node can learn of heartbeats from before its own start.
-///
-/// Serialized as this number.
+/// The count is signed, because a node can receive heartbeats from before its own start. A
+/// timestamp is serialized as this number.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -29,29 +28,29 @@ impl Timestamp {
     /// Earlier than any real time, for things that have never happened.
     pub const MIN: Timestamp = Timestamp(i64::MIN);
 
-    /// The time `micros` microseconds after the origin.
+    /// Returns the time `micros` microseconds after the origin.
     pub const fn from_micros(micros: i64) -> Timestamp {
         Timestamp(micros)
     }
 
-    /// The time `millis` milliseconds after the origin.
+    /// Returns the time `millis` milliseconds after the origin.
     pub const fn from_millis(millis: i64) -> Timestamp {
         Timestamp(millis.saturating_mul(1_000))
     }
 
-    /// Microseconds since the origin.
+    /// Returns the number of microseconds since the origin.
     pub const fn as_micros(self) -> i64 {
         self.0
     }
 
-    /// Time from `earlier` to `self`, or zero if `earlier` is later.
+    /// Returns the time from `earlier` to `self`, or zero if `earlier` is later.
     pub fn since(self, earlier: Timestamp) -> Duration {
         let micros = i128::from(self.0) - i128::from(earlier.0);
         Duration::from_micros(u64::try_from(micros.max(0)).unwrap_or(u64::MAX))
     }
 }
 
-/// Microseconds of a duration, saturating.
+/// Converts a duration to microseconds, saturating at the maximum.
 fn micros(duration: Duration) -> i64 {
     i64::try_from(duration.as_micros()).unwrap_or(i64::MAX)
 }
@@ -77,7 +76,7 @@ impl Sub<Duration> for Timestamp {
 /// Converts the driver's clock to wall clock time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WallClock {
-    /// Milliseconds since 1970 at the start; 0 if unknown.
+    /// The Unix time at `start` in milliseconds, or 0 if it is unknown.
     start_ms: u64,
     start: Timestamp,
 }
@@ -87,14 +86,18 @@ impl WallClock {
         WallClock { start_ms, start }
     }
 
-    /// Milliseconds since 1970 at a point in time; 0 if unknown.
+    /// Converts a timestamp to Unix time in milliseconds. Returns 0 if the wall clock is unknown.
     pub(crate) fn ms(self, at: Timestamp) -> u64 {
         if self.start_ms == 0 {
             return 0;
         }
+
         let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-        let (after, before) = (at.since(self.start), self.start.since(at));
-        self.start_ms.saturating_add(millis(after)).saturating_sub(millis(before))
+        if at >= self.start {
+            self.start_ms.saturating_add(millis(at.since(self.start)))
+        } else {
+            self.start_ms.saturating_sub(millis(self.start.since(at)))
+        }
     }
 }
 
