@@ -9,7 +9,7 @@ use crate::time::Timestamp;
 use crate::tuning::{
     BUSY_CHANGES, BUSY_DELAYS, BUSY_HOLD, BUSY_STARTS, CHANGES_PER_DELAY, DELAY_PER_LAG,
     FEW_CHANGES, LIMIT_RECOVERY, LIST_DELAYS, LIST_DELAYS_PER_CHANGE, LOAD_MEMORY,
-    LONGEST_PAUSE_DELAYS, QUEUED_PEERS, QUIET_SHARE,
+    MAX_PAUSE_DELAYS, QUEUED_PEERS, QUIET_SHARE,
 };
 
 /// One delta counts as at most this many changes or entries. Otherwise a single fast writer would
@@ -130,7 +130,7 @@ impl Load {
     /// writers slow down before the whole cluster becomes busy.
     pub(super) fn own_pause(&self, config: &Config) -> Duration {
         let nearness = (self.changes / self.limit - QUIET_SHARE) / (1.0 - QUIET_SHARE);
-        config.push_delay.mul_f64((nearness.min(1.0) * f64::from(LONGEST_PAUSE_DELAYS)).max(1.0))
+        config.push_delay.mul_f64((nearness.min(1.0) * f64::from(MAX_PAUSE_DELAYS)).max(1.0))
     }
 
     pub(super) fn decide(&self, config: &Config, condition: Condition) -> Decision {

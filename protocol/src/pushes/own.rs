@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::config::Config;
 use crate::time::Timestamp;
-use crate::tuning::{LONGEST_PAUSE_DELAYS, OWN_BURST};
+use crate::tuning::{MAX_PAUSE_DELAYS, OWN_BURST};
 
 /// Why a write of this node is not pushed at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl Pacer {
 
     /// Records a push or an offer of `len` bytes, after which the load demands this `pause`.
     pub(super) fn record(&mut self, len: usize, pause: Duration, config: &Config, now: Timestamp) {
-        let longest = config.push_delay * LONGEST_PAUSE_DELAYS;
+        let longest = config.push_delay * MAX_PAUSE_DELAYS;
         let longest = config.max_push_delay.map_or(longest, |max| max.min(longest));
         let cost = Duration::from_secs_f64(len as f64 / config.push_bytes_per_second as f64);
         self.drained_at = self.drained_at.max(now) + cost.min(longest);

@@ -9,8 +9,8 @@ use std::time::Duration;
 use crate::time::Timestamp;
 use crate::transfers::{Arrivals, Settings};
 use crate::tuning::{
-    FIRST_WINDOW, LEAST_PATIENCE, LEAST_REORDERING, LEAST_WINDOW, LONGEST_TRAIN, LOSSY_WINDOW,
-    MAX_ROUND_TRIP, RETRANSMISSION, TRAIN_ROUND_TRIPS, train_time,
+    FIRST_WINDOW, LEAST_PATIENCE, LEAST_WINDOW, LOSSY_WINDOW, MAX_ROUND_TRIP,
+    MAX_TRAIN_TIME_FACTOR, MIN_REORDERING_WAIT, RETRANSMISSION, TRAIN_ROUND_TRIPS, train_time,
 };
 
 /// A window grows by at most this factor. Many links let a short burst pass at any speed.
@@ -82,7 +82,7 @@ impl Pace {
         self.lead_time = if window <= LEAST_WINDOW { took } else { self.lead_time.min(took) };
         self.took = took;
         let target_time = self.lead_time
-            + (self.lead_time * TRAIN_ROUND_TRIPS).clamp(usual, usual * LONGEST_TRAIN);
+            + (self.lead_time * TRAIN_ROUND_TRIPS).clamp(usual, usual * MAX_TRAIN_TIME_FACTOR);
         let fitting = (window as f64 * target_time.div_duration_f64(took).min(GROWTH)) as usize;
         let arrived = train.count().saturating_mul(settings.link.preferred_message_len);
         let max_window = if train.is_exhaustive() {
@@ -120,7 +120,7 @@ impl Settings {
             short_wait + took.max(train_time(self.interval))
         } else if train.has_last() {
             // The missing parts may have been overtaken.
-            round_trip.clamp(LEAST_REORDERING, short_wait / 2)
+            round_trip.clamp(MIN_REORDERING_WAIT, short_wait / 2)
         } else {
             let missed = MISSED_DATAGRAMS * self.link.preferred_message_len;
             let share = (missed as f64 / window.max(1) as f64).min(2.0);

@@ -32,15 +32,15 @@ pub(super) struct Room {
 
 /// Cuts the long values of one log for one reply, and skips the bytes that the reader holds.
 #[derive(Clone, Debug)]
-pub(super) struct Cutter {
+pub(super) struct Splitter {
     held: Held,
     /// The version of the entry that is being cut, and where its next piece begins.
     next: (u64, usize),
 }
 
-impl Cutter {
-    pub(super) fn new(held: Held) -> Cutter {
-        Cutter { held, next: (0, 0) }
+impl Splitter {
+    pub(super) fn new(held: Held) -> Splitter {
+        Splitter { held, next: (0, 0) }
     }
 
     /// Like [`LogToSend::plan`], but the part may be a piece of one value.

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use crate::id::{Incarnation, NodeId};
 use crate::log::{DeltaEntry, DeltaOp, Lease, LogCopy, LogDelta, Progress, VersionedValue};
 use crate::time::Timestamp;
-use crate::tuning::SHORT_LOG;
+use crate::tuning::MAX_GOSSIPED_LEN;
 use crate::wire::size;
 
 /// Adding up the lengths of this many entries takes about a millisecond.
@@ -172,8 +172,9 @@ impl<'a> LogToSend<'a> {
     }
 
     /// Whether the peer lacks more than gossip carries.
-    pub(crate) fn is_long(&self) -> bool {
-        self.copy.bytes() > SHORT_LOG && self.missing_len(SHORT_LOG) > SHORT_LOG
+    pub(crate) fn is_large(&self) -> bool {
+        self.copy.bytes() > MAX_GOSSIPED_LEN
+            && self.missing_len(MAX_GOSSIPED_LEN) > MAX_GOSSIPED_LEN
     }
 
     /// About how many bytes the peer lacks; `usize::MAX` if that is more than `limit`, or more entries

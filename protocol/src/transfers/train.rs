@@ -93,7 +93,7 @@ impl<'a> Train<'a> {
         now: Timestamp,
     ) -> Train<'a> {
         if budget.offers {
-            return Train::pack_short(owners, budget, now);
+            return Train::pack_small_and_offer_large(owners, budget, now);
         }
         let mut train = Train::default();
         let count = owners.len().max(1);
@@ -151,11 +151,15 @@ impl<'a> Train<'a> {
 
     /// Packs short logs one after the other, each in as few parts as possible, and offers the long
     /// ones.
-    fn pack_short(owners: Vec<LogToSend<'a>>, budget: TrainBudget, now: Timestamp) -> Train<'a> {
+    fn pack_small_and_offer_large(
+        owners: Vec<LogToSend<'a>>,
+        budget: TrainBudget,
+        now: Timestamp,
+    ) -> Train<'a> {
         let (mut train, mut packer) = (Train::default(), Packer::new(budget));
         let mut owners = owners.into_iter();
         for owner in owners.by_ref() {
-            let parts = owner.short_parts(budget, now).unwrap_or_else(|| vec![owner.offer()]);
+            let parts = owner.gossip_parts(budget, now).unwrap_or_else(|| vec![owner.offer()]);
             let len: usize = parts.iter().map(|(_, len)| len).sum();
             if parts.iter().any(|(_, len)| *len > budget.single_room) {
                 train.too_large.push((owner.node_id.clone(), owner.copy.version()));
@@ -232,12 +236,12 @@ impl<'a> Packer<'a> {
 
 impl<'a> LogToSend<'a> {
     /// All that the peer lacks, with the length of each part; `None` if that needs a pull.
-    fn short_parts(
+    fn gossip_parts(
         &self,
         budget: TrainBudget,
         now: Timestamp,
     ) -> Option<Vec<(LogDelta<'a>, usize)>> {
-        if self.is_long() {
+        if self.is_large() {
             return None;
         }
         let (mut log, mut parts, mut room) = (self.clone(), Vec::with_capacity(1), budget.room);

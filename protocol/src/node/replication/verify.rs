@@ -17,7 +17,7 @@ use crate::node::{Node, View};
 use crate::tuning::{BAN, PRICE_OF_UNTRUSTED_CREDENTIAL, PRICE_OF_WRONG_SIGNATURE};
 
 /// Members that are verified in one step, which takes a few milliseconds.
-const CHECKED_AT_ONCE: usize = 50;
+const MEMBERS_PER_STEP: usize = 50;
 
 /// Why this node does not believe that the owner has signed a delta.
 #[derive(Debug)]
@@ -170,7 +170,7 @@ impl Node {
     /// Verifies some nodes again after CAs or revocation lists have changed (rule A2).
     pub(in crate::node) fn check_credentials(&mut self) {
         let Some(notary) = self.own.credentials.notary.clone() else { return };
-        for _ in 0..CHECKED_AT_ONCE {
+        for _ in 0..MEMBERS_PER_STEP {
             let Some(node_id) = self.own.credentials.unchecked.pop() else { return };
             let Some((incarnation, credentials)) = self.members.credentials(&node_id) else {
                 continue;

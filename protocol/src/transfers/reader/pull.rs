@@ -7,7 +7,7 @@ use crate::message::{Content, Gossip, Header, Message, PullStep, Window};
 use crate::path::Peer;
 use crate::transfers::Transfer;
 use crate::transfers::reader::status::missing_bytes;
-use crate::tuning::{CREDIT_ROUND_TRIPS, SHORT_LOG};
+use crate::tuning::{CREDIT_ROUND_TRIPS, MAX_GOSSIPED_LEN};
 use crate::wire::{Annex, EncodeOptions, Held, MAX_HELD, Version, size};
 
 /// A message to send to a source.
@@ -57,7 +57,7 @@ impl Pull {
                 break;
             }
             bytes_to_cover =
-                bytes_to_cover.saturating_sub(missing_bytes(member).max(SHORT_LOG as u64));
+                bytes_to_cover.saturating_sub(missing_bytes(member).max(MAX_GOSSIPED_LEN as u64));
             hashes.push(members.hash().short(member.hash(), nonce));
             listed.push(state);
             held.push(extra);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::id::NodeId;
 use crate::time::Timestamp;
-use crate::tuning::{REFERRAL, train_time};
+use crate::tuning::{MAX_REFERRAL_TIME, train_time};
 
 /// Bounds the list of hand-outs, which is searched for each reader. One that is dropped counts as
 /// expired.
@@ -53,7 +53,8 @@ impl HandOuts {
         interval: Duration,
         now: Timestamp,
     ) {
-        let until = now + if is_complete { REFERRAL.of(interval) } else { train_time(interval) };
+        let until =
+            now + if is_complete { MAX_REFERRAL_TIME.of(interval) } else { train_time(interval) };
         let is_known =
             |known: &HandOut| known.version >= version && known.is_complete >= is_complete;
         if self.recent.iter().any(is_known) {

@@ -6,7 +6,7 @@ use crate::limits::Limits;
 use crate::log::OwnLog;
 use crate::message::{Content, Echo, GossipKind, SenderEntry};
 use crate::transfers::PeerView;
-use crate::tuning::REFERRAL;
+use crate::tuning::MAX_REFERRAL_TIME;
 use crate::wire::{DecodeLimits, Held, Packet, Version, VersionRange};
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -101,7 +101,7 @@ impl Fixture {
             window: Window::new(LEAST_CREDIT),
             logs: if is_receipt { Vec::new() } else { self.cursor_at(1) },
             wants_more: false,
-            is_proven: true,
+            is_validated: true,
             is_multiplexed: true,
             round_trip: Duration::from_millis(1),
         }
@@ -176,7 +176,7 @@ fn an_unproved_address_gets_no_entries_and_disturbs_no_stream() {
     let mut fixture = Fixture::new("owner", 100_000);
     fixture.send("a", PULL);
     let mut unproved =
-        |step| fixture.handle(Request { is_proven: false, ..fixture.request("a", step) });
+        |step| fixture.handle(Request { is_validated: false, ..fixture.request("a", step) });
     assert_eq!(unproved(PULL), ["a busy"]);
     assert!(unproved(credit(4)).is_empty());
     assert!(unproved(receipt(4)).is_empty());
@@ -254,6 +254,6 @@ fn an_owner_leaves_its_write_to_the_first_reader_after_a_late_receipt() {
     fixture.now = fixture.now + INTERVAL;
     fixture.send("a", receipt(2));
     assert_eq!(fixture.send("b", PULL), ["b busy"]);
-    fixture.now = Timestamp::ZERO + REFERRAL.of(INTERVAL);
+    fixture.now = Timestamp::ZERO + MAX_REFERRAL_TIME.of(INTERVAL);
     assert_eq!(fixture.send("b", PULL), ["b part", "b last"]);
 }
