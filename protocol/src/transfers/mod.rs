@@ -1,15 +1,19 @@
-//! Transfers: how a long log gets from a peer that has it to one that lacks it (rules T1 to T8).
+//! Moves large amounts of a log from a peer that has them to one that does not (rules T1 to T8).
 //!
-//! Gossip carries short changes, and only offers long ones. The [`Reader`] pulls such a log from one
-//! [`Source`], and tells all other peers not to send it. Both take events and the time, and return
-//! what to send.
+//! A *log* is one node's key-value pairs in the order of its writes, and a *head* is the signed
+//! summary of a log at one version. Gossip carries small changes directly. For a large change, it
+//! carries only the head, as an *offer*. The [`Reader`] then requests (*pulls*) the log from a
+//! single [`Source`], and tells all other peers not to send it. Both are state machines that take
+//! events and the current time, and return the messages to send.
 //!
-//! - **One party paces.** Over a transport with connections, the reader only renews the source's
-//!   credit, and the transport sets the speed. Over datagrams, the reader requests one train at a
-//!   time.
-//! - **A source that delivers keeps the log.** Another one is tried beside it, and takes over only if
-//!   it is much faster.
-//! - **The nearest peer comes first**, and one node of a site fetches for it.
+//! - **Only one layer controls the rate.** On a connection-oriented transport, the reply is a
+//!   *stream*: the transport sets the speed, and the reader only renews the source's *credit*, the
+//!   limit on unacknowledged bytes. On a datagram transport, the reader requests one *train* at a
+//!   time, which is a burst of messages (*parts*) with a size limit (*window*).
+//! - **The reader stays with a source that delivers.** Other peers are measured alongside it, and
+//!   take over only if they are much faster.
+//! - **The nearest peer is preferred**, so a log enters each site, such as a data centre, only
+//!   once.
 //!
 //! ```text
 //! reader                                          source
@@ -45,12 +49,13 @@ pub(crate) use reader::{Arrival, Collected, Incoming, Pull, PulledPart, Reader, 
 pub(crate) use source::{Cursor, Logs, Outgoing, PushedStream, Request, Source};
 pub(crate) use train::{Train, TrainBudget};
 
-/// What the size and the timing of replies depend on.
+/// The configuration that determines the size and timing of replies.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Settings {
     pub(crate) link: LinkLimits,
+    /// The gossip interval.
     pub(crate) interval: Duration,
-    /// Bytes of deltas in the longest train.
+    /// The maximum size of the deltas in one train, in bytes.
     pub(crate) max_train: usize,
 }
 
@@ -59,8 +64,9 @@ impl Settings {
         Settings { link, interval, max_train: limits.max_train_bytes }
     }
 
-    /// The largest credit of a stream, in bytes. By default, that is what the transports queue for
-    /// one peer.
+    /// Returns the maximum credit of a stream, in bytes.
+    ///
+    /// By default, this matches the size of the transports' queue for one peer.
     fn max_credit(&self) -> usize {
         self.max_train.saturating_mul(3)
     }

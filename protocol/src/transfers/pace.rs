@@ -1,7 +1,9 @@
-//! The pace of the trains from one peer: how much to request, and how long to wait (rule P4).
+//! Flow control for trains: how much to request from a peer, and how long to wait (rule P4).
 //!
-//! The next train is requested when the last one has arrived, and is as long as the link carries in
-//! a short time. So nothing is on its way twice, and no queue grows, even if the transport has no
+//! A *train* is a reply that consists of several messages (*parts*), and its *window* is the
+//! maximum size that the request allows. The receiver requests the next train only when the
+//! previous one has ended, and sizes the window so that a train occupies the link only briefly. As
+//! a result, no data is in flight twice and no queue builds up, even if the transport has no
 //! congestion control.
 
 use std::time::Duration;
@@ -13,38 +15,44 @@ use crate::tuning::{
     MAX_TRAIN_TIME_FACTOR, MIN_REORDERING_WAIT, RETRANSMISSION, TRAIN_ROUND_TRIPS, train_time,
 };
 
-/// A window grows by at most this factor. Many links let a short burst pass at any speed.
+/// The maximum factor by which a window grows after one train.
+///
+/// Many links let a small burst pass at any speed, so one measurement may be far too high.
 const GROWTH: f64 = 3.0;
 
-/// After a loss, a window grows by this factor, because it is near the size of a queue.
+/// The growth factor above a window that has caused loss, and is thus near the size of a queue.
 const CAREFUL_GROWTH: f64 = 1.125;
 
-/// A train of datagrams is over after a silence in which this many would have arrived. Random loss
-/// rarely takes that many in a row.
+/// A train of datagrams times out after a silence in which this many would have arrived.
+///
+/// Random loss rarely affects that many in a row.
 const MISSED_DATAGRAMS: usize = 8;
 
 /// After a queue has overflowed, the window is this many eighths of what got through. The margin is
 /// for the gossip that shares the queue.
 const EIGHTHS_AFTER_OVERFLOW: usize = 7;
 
+/// The flow control state for the trains from one peer.
 #[derive(Clone, Debug)]
 pub(crate) struct Pace {
-    /// Bytes of deltas to request.
+    /// The size of the deltas to request next, in bytes. It is never below [`LEAST_WINDOW`].
     pub(crate) window: usize,
     /// The part of a train's duration that does not depend on its length. Unlike a round trip, it
     /// includes the time that the peer needs to prepare and send the first part.
     lead_time: Duration,
     /// The window grows fast up to this size, and carefully beyond it, like TCP's `ssthresh`.
     safe_window: usize,
-    /// The window was measured during an earlier transfer.
+    /// Whether the window was measured during an earlier transfer, and may be out of date.
     is_inherited: bool,
     /// How long the last train took.
     pub(crate) took: Duration,
+    /// When this state was last used, so that it can be discarded once it is stale.
     pub(crate) used_at: Timestamp,
 }
 
 impl Pace {
-    /// If the round trip is unknown, the first train measures it.
+    /// Creates the state for a peer. If its round-trip time is unknown, a minimal first train
+    /// measures it.
     pub(crate) fn new(round_trip: Option<Duration>, now: Timestamp) -> Pace {
         Pace {
             window: if round_trip.is_some() { FIRST_WINDOW } else { LEAST_WINDOW },
@@ -67,44 +75,58 @@ impl Pace {
             self.adapt(train, window, settings);
             self.is_inherited = train.is_exhaustive();
         } else if self.is_inherited && !train.is_complete() {
-            // The link may have slowed down since. Within a transfer, a lost request is more likely.
+            // The link may have slowed down since the last transfer. In the middle of a transfer, a
+            // lost request is the more likely cause, so the window is kept there.
             self.window = self.window.min(FIRST_WINDOW);
         }
+
         if !train.is_complete() && settings.link.retransmits() {
             // The train may still be in a queue, so the next request must add little to it.
             self.window = LEAST_WINDOW;
         }
     }
 
+    /// Moves the window towards the number of bytes that the link delivers in the target time.
     fn adapt(&mut self, train: &Arrivals, window: usize, settings: &Settings) {
-        let (took, usual) = (train.active_at().since(train.started), train_time(settings.interval));
-        // If even the shortest train is slow, the path has become longer.
-        self.lead_time = if window <= LEAST_WINDOW { took } else { self.lead_time.min(took) };
+        let took = train.active_at().since(train.started);
         self.took = took;
-        let target_time = self.lead_time
-            + (self.lead_time * TRAIN_ROUND_TRIPS).clamp(usual, usual * MAX_TRAIN_TIME_FACTOR);
-        let fitting = (window as f64 * target_time.div_duration_f64(took).min(GROWTH)) as usize;
+
+        // The lead time can only rise with a minimal train. If even that is slow, the latency of
+        // the path has increased.
+        self.lead_time = if window <= LEAST_WINDOW { took } else { self.lead_time.min(took) };
+
+        // On a high-latency path, trains must last longer, or the link would be mostly idle.
+        let usual_time = train_time(settings.interval);
+        let sending_time = (self.lead_time * TRAIN_ROUND_TRIPS)
+            .clamp(usual_time, usual_time * MAX_TRAIN_TIME_FACTOR);
+        let target_time = self.lead_time + sending_time;
+        let scale = target_time.div_duration_f64(took).min(GROWTH);
+        let target_window = (window as f64 * scale) as usize;
+
         let arrived = train.count().saturating_mul(settings.link.preferred_message_len);
         let max_window = if train.is_exhaustive() {
+            // The peer ran out of data, so the train may not have filled the window.
             window.max(FIRST_WINDOW)
         } else if train.is_complete() {
             self.safe_window.max((window as f64 * CAREFUL_GROWTH) as usize)
         } else if train.has_last() {
-            // Some loss may be random, and says nothing against a window of moderate size.
+            // Scattered loss may be random, and is no reason to go below a moderate window.
             self.safe_window = (window / 2).max((arrived.saturating_mul(3) / 2).min(LOSSY_WINDOW));
             self.safe_window
         } else {
-            // The end is missing, so a queue was full.
+            // The tail is missing, so a queue has overflowed.
             self.safe_window = arrived.min(window) / 8 * EIGHTHS_AFTER_OVERFLOW;
             self.safe_window
         };
-        self.window = fitting.min(max_window).max(LEAST_WINDOW);
+
+        self.window = target_window.min(max_window).max(LEAST_WINDOW);
     }
 }
 
 impl Settings {
-    /// When to stop waiting for the next part of a train with this window. `took` is the
-    /// duration of the previous train.
+    /// Returns when to stop waiting for the next part of a train.
+    ///
+    /// `window` is the size that was requested, and `took` is the duration of the previous train.
     pub(crate) fn end_of_train(
         &self,
         train: &Arrivals,
@@ -112,22 +134,27 @@ impl Settings {
         round_trip: Duration,
         took: Duration,
     ) -> Timestamp {
-        let (short_wait, took) = ((round_trip * 2).max(LEAST_PATIENCE), took.min(MAX_ROUND_TRIP));
+        let took = took.min(MAX_ROUND_TRIP);
+        let short_wait = (round_trip * 2).max(LEAST_PATIENCE);
         let long_wait = RETRANSMISSION + (round_trip + took) * 2;
-        let patience = if self.link.retransmits() {
+
+        let timeout = if self.link.retransmits() {
             long_wait
         } else if train.is_empty() {
             short_wait + took.max(train_time(self.interval))
         } else if train.has_last() {
-            // The missing parts may have been overtaken.
+            // The missing parts may only have been reordered.
             round_trip.clamp(MIN_REORDERING_WAIT, short_wait / 2)
         } else {
-            let missed = MISSED_DATAGRAMS * self.link.preferred_message_len;
-            let share = (missed as f64 / window.max(1) as f64).min(2.0);
-            short_wait.max(train_time(self.interval).mul_f64(share))
+            let missed_bytes = MISSED_DATAGRAMS * self.link.preferred_message_len;
+            let share_of_train = (missed_bytes as f64 / window.max(1) as f64).min(2.0);
+            short_wait.max(train_time(self.interval).mul_f64(share_of_train))
         };
-        // The second limit keeps a peer from holding a request open by trickling parts.
-        (train.active_at() + patience).min(train.started + patience + long_wait * 2)
+
+        // The overall deadline keeps a peer from holding a request open by trickling parts.
+        let idle_deadline = train.active_at() + timeout;
+        let overall_deadline = train.started + timeout + long_wait * 2;
+        idle_deadline.min(overall_deadline)
     }
 }
 

@@ -1,5 +1,12 @@
-//! Packs deltas of many owners into messages, with fair shares, a byte budget, and cuts between
-//! entries only.
+//! Packs the deltas of many logs into the messages of one gossip exchange (rules P4, P5 and T1).
+//!
+//! The resulting sequence of messages is a *train*. It stays within a byte budget, and splits
+//! deltas only between entries. There are two strategies:
+//!
+//! - If the peer can request (*pull*) large logs separately, it gets each small log in full, and
+//!   only an *offer*, a delta without entries, for each large one.
+//! - Otherwise, the logs share the messages by deficit round robin (Shreedhar and Varghese, 1996),
+//!   so that a single key of one owner does not wait behind the backlog of another.
 
 use std::collections::VecDeque;
 
@@ -9,14 +16,15 @@ use crate::log::LogDelta;
 use crate::time::Timestamp;
 use crate::transfers::{LogToSend, Planned};
 
-/// Minimum share of an owner per turn, in bytes. Below this, repeated headers cost more than
-/// fairness gains.
+/// The minimum share of a log in each turn of the round robin, in bytes.
+///
+/// Below this, the repeated headers would cost more than the fairness is worth.
 const MIN_QUANTUM: usize = 256;
 
-/// How much may be sent.
+/// The size limits of a train, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TrainBudget {
-    /// Bytes of deltas in all messages.
+    /// The maximum size of the deltas in all messages together.
     pub(crate) total: usize,
     /// Room for deltas in the first message, which also has other content.
     pub(crate) first_room: usize,
@@ -24,16 +32,18 @@ pub(crate) struct TrainBudget {
     pub(crate) room: usize,
     /// Room for a single large entry in its own message.
     pub(crate) single_room: usize,
-    /// The first part may exceed `total` up to this length, so that a large entry does not wait for
-    /// ever. For an address that is not proved, this equals `total`.
+    /// The first delta may exceed `total` up to this size, so that a large entry is not starved.
+    /// For an unvalidated address, this equals `total`.
     pub(crate) first_part: usize,
-    /// The peer pulls long logs, so they are only offered (rule T1).
+    /// Whether the peer pulls large logs, so that they only need to be offered (rule T1).
     pub(crate) offers: bool,
 }
 
 impl TrainBudget {
-    /// A budget for messages with this much other content in the first one, and in each further
-    /// one.
+    /// Creates a budget for `total` bytes of deltas.
+    ///
+    /// Other content takes up `first_overhead` bytes of the first message, and `overhead` bytes of
+    /// each further one.
     pub(crate) fn new(
         link: LinkLimits,
         total: usize,
@@ -49,6 +59,12 @@ impl TrainBudget {
             offers: false,
         }
     }
+
+    /// Returns whether `len` more bytes may be added to a train that already has `spent` bytes.
+    fn allows(&self, spent: usize, len: usize) -> bool {
+        let is_allowed_first_part = spent == 0 && len <= self.first_part;
+        spent + len <= self.total || is_allowed_first_part
+    }
 }
 
 /// Deltas for one peer, packed into messages.
@@ -56,153 +72,171 @@ impl TrainBudget {
 pub(crate) struct Train<'a> {
     /// The deltas of each message. The first may be empty, because that message has other content.
     pub(crate) messages: Vec<Vec<LogDelta<'a>>>,
-    /// The budget was used up before everything was sent.
+    /// Whether the budget ran out before everything was sent.
     pub(crate) more: bool,
-    /// Bytes of the deltas.
+    /// The total size of the deltas, in bytes.
     pub(crate) spent: usize,
-    /// Logs that may have more to send, in the order of their turns, with what the peer will have
-    /// of them.
+    /// The logs that may have more to send, in the order in which to continue with them.
     pub(crate) rest: Vec<LogToSend<'a>>,
-    /// Entries that are too large for any message: owner and version.
+    /// The owner and version of each entry that is too large for any message.
     pub(crate) too_large: Vec<(NodeId, u64)>,
 }
 
 impl<'a> Train<'a> {
-    /// Packs the logs, beginning at the one that `rotation` selects. With `budget.offers`, short
-    /// logs go whole and long ones are only offered. Otherwise they share the messages by deficit
-    /// round robin (Shreedhar and Varghese, 1996): every owner gets a share of each turn, so that
-    /// one key of a quiet owner does not wait behind another's backlog. If an owner's next entry
-    /// fits into no message, the owner is skipped.
+    /// Packs logs into a train, starting with the one that `rotation` selects.
+    ///
+    /// A log is skipped if its next entry does not fit in any message.
     pub(crate) fn pack(
-        mut owners: Vec<LogToSend<'a>>,
+        mut logs: Vec<LogToSend<'a>>,
         budget: TrainBudget,
         rotation: usize,
         now: Timestamp,
     ) -> Train<'a> {
-        if !owners.is_empty() {
-            let start = rotation % owners.len();
-            owners.rotate_left(start);
+        if !logs.is_empty() {
+            let start = rotation % logs.len();
+            logs.rotate_left(start);
         }
-        Train::pack_on(urgent_first(owners), budget, now)
+
+        Train::pack_on(urgent_first(logs), budget, now)
     }
 
     /// Continues with the [rest](Train::rest) of an earlier train.
     pub(crate) fn pack_on(
-        owners: Vec<LogToSend<'a>>,
+        logs: Vec<LogToSend<'a>>,
         budget: TrainBudget,
         now: Timestamp,
     ) -> Train<'a> {
         if budget.offers {
-            return Train::pack_small_and_offer_large(owners, budget, now);
+            Train::pack_small_and_offer_large(logs, budget, now)
+        } else {
+            Train::pack_round_robin(logs, budget, now)
         }
-        let mut train = Train::default();
-        let count = owners.len().max(1);
-        let mut queue: VecDeque<(LogToSend<'a>, usize)> =
-            owners.into_iter().map(|owner| (owner, 0)).collect();
-        let quantum = (budget.room / count).max(MIN_QUANTUM);
+    }
 
+    /// Lets the logs take turns, each of which adds a *quantum* of bytes to a log's share.
+    ///
+    /// The share that a log does not use is carried over to its next turn, as its *deficit*.
+    fn pack_round_robin(
+        logs: Vec<LogToSend<'a>>,
+        budget: TrainBudget,
+        now: Timestamp,
+    ) -> Train<'a> {
+        let quantum = (budget.room / logs.len().max(1)).max(MIN_QUANTUM);
+        let mut queue: VecDeque<(LogToSend<'a>, usize)> =
+            logs.into_iter().map(|log| (log, 0)).collect();
+        let mut train = Train::default();
         let mut packer = Packer::new(budget);
-        while let Some((mut owner, deficit)) = queue.pop_front() {
+
+        while let Some((mut log, deficit)) = queue.pop_front() {
             let left = budget.total.saturating_sub(train.spent);
             if left == 0 {
-                queue.push_front((owner, deficit));
-                // Owners stay in the queue until they have nothing left, so check.
-                train.more |=
-                    queue.iter().any(|(owner, _)| owner.has_more(budget.single_room, now));
+                queue.push_front((log, deficit));
+                // A finished log stays in the queue until its next turn, so each one must be
+                // checked.
+                train.more |= queue.iter().any(|(log, _)| log.has_more(budget.single_room, now));
                 break;
             }
-            // The last owner in the queue delays nobody.
+
+            // The last remaining log cannot delay any other.
             let share = if queue.is_empty() { usize::MAX } else { deficit.saturating_add(quantum) };
-            match owner.plan(share.min(packer.room).min(left), now) {
-                Planned::Nothing => {}
+            let (needed, version) = match log.plan(share.min(packer.room).min(left), now) {
+                Planned::Nothing => continue,
                 Planned::Delta { delta, len } => {
                     train.spent += len;
                     packer.push(delta, len);
-                    queue.push_back((owner, share.saturating_sub(len).min(budget.room)));
+                    let deficit = share.saturating_sub(len).min(budget.room);
+                    queue.push_back((log, deficit));
+                    continue;
                 }
-                Planned::TooSmall { needed, version } if needed > budget.single_room => {
-                    train.too_large.push((owner.node_id.clone(), version));
-                }
-                Planned::TooSmall { needed, .. }
-                    if needed > left && (needed > budget.first_part || train.spent > 0) =>
-                {
-                    train.more = true;
-                    train.rest.push(owner);
-                }
-                Planned::TooSmall { needed, .. } if needed > packer.room && !packer.is_fresh() => {
-                    packer.close();
-                    queue.push_front((owner, deficit));
-                }
-                // Each owner that is served gets at least one whole entry. If it exceeds the
-                // preferred length, it gets its own message.
-                Planned::TooSmall { needed, .. } => {
-                    if let Planned::Delta { delta, len } = owner.plan(needed, now) {
-                        train.spent += len;
-                        packer.push(delta, len);
-                        queue.push_back((owner, 0));
-                    }
-                }
+                Planned::TooSmall { needed, version } => (needed, version),
+            };
+
+            // The next entry did not fit. What to do depends on the limit that it exceeds.
+            if needed > budget.single_room {
+                train.too_large.push((log.node_id.clone(), version));
+            } else if !budget.allows(train.spent, needed) {
+                train.more = true;
+                train.rest.push(log);
+            } else if packer.needs_new_message(needed) {
+                packer.close();
+                queue.push_front((log, deficit));
+            } else {
+                // Each turn sends at least one entry, even beyond the log's share. An entry above
+                // the preferred message size gets a message of its own.
+                let Planned::Delta { delta, len } = log.plan(needed, now) else { continue };
+                train.spent += len;
+                packer.push(delta, len);
+                queue.push_back((log, 0));
             }
         }
-        train.rest.extend(queue.into_iter().map(|(owner, _)| owner));
+
+        train.rest.extend(queue.into_iter().map(|(log, _)| log));
         train.messages = packer.finish();
         train
     }
 
-    /// Packs short logs one after the other, each in as few parts as possible, and offers the long
-    /// ones.
+    /// Packs each small log into as few deltas as possible, and an offer for each large one.
     fn pack_small_and_offer_large(
-        owners: Vec<LogToSend<'a>>,
+        logs: Vec<LogToSend<'a>>,
         budget: TrainBudget,
         now: Timestamp,
     ) -> Train<'a> {
-        let (mut train, mut packer) = (Train::default(), Packer::new(budget));
-        let mut owners = owners.into_iter();
-        for owner in owners.by_ref() {
-            let parts = owner.gossip_parts(budget, now).unwrap_or_else(|| vec![owner.offer()]);
-            let len: usize = parts.iter().map(|(_, len)| len).sum();
+        let mut train = Train::default();
+        let mut packer = Packer::new(budget);
+
+        let mut logs = logs.into_iter();
+        for log in logs.by_ref() {
+            let parts = log.gossip_parts(budget, now).unwrap_or_else(|| vec![log.offer()]);
             if parts.iter().any(|(_, len)| *len > budget.single_room) {
-                train.too_large.push((owner.node_id.clone(), owner.copy.version()));
+                train.too_large.push((log.node_id.clone(), log.copy.version()));
                 continue;
             }
-            if train.spent + len > budget.total && (train.spent > 0 || len > budget.first_part) {
+
+            let len: usize = parts.iter().map(|(_, len)| len).sum();
+            if !budget.allows(train.spent, len) {
                 train.more = true;
-                train.rest.push(owner);
+                train.rest.push(log);
                 break;
             }
+
             train.spent += len;
             for (delta, len) in parts {
-                if len > packer.room && !packer.is_fresh() {
+                if packer.needs_new_message(len) {
                     packer.close();
                 }
                 packer.push(delta, len);
             }
         }
-        train.rest.extend(owners);
+
+        train.rest.extend(logs);
         train.messages = packer.finish();
         train
     }
 }
 
-/// Orders urgent and other owners alternately, starting with an urgent one, so that neither kind
-/// has to wait for all of the other.
-fn urgent_first(owners: Vec<LogToSend<'_>>) -> Vec<LogToSend<'_>> {
-    if owners.iter().all(|owner| !owner.urgent) {
-        return owners;
+/// Alternates urgent logs with the others, so that neither kind has to wait for all of the other.
+fn urgent_first(logs: Vec<LogToSend<'_>>) -> Vec<LogToSend<'_>> {
+    if logs.iter().all(|log| !log.urgent) {
+        return logs;
     }
-    let (urgent, others): (Vec<_>, Vec<_>) = owners.into_iter().partition(|owner| owner.urgent);
+
+    let (urgent, others): (Vec<_>, Vec<_>) = logs.into_iter().partition(|log| log.urgent);
     let mut turns: Vec<_> = urgent.into_iter().enumerate().collect();
     turns.extend(others.into_iter().enumerate());
-    // The sort is stable, so the urgent owner comes first in each turn.
+
+    // The sort is stable, so the urgent log comes first in each turn.
     turns.sort_by_key(|(turn, _)| *turn);
-    turns.into_iter().map(|(_, owner)| owner).collect()
+    turns.into_iter().map(|(_, log)| log).collect()
 }
 
 /// Fills one message after the other.
 struct Packer<'a> {
     budget: TrainBudget,
+    /// The messages that are finished.
     messages: Vec<Vec<LogDelta<'a>>>,
+    /// The deltas of the current message.
     open: Vec<LogDelta<'a>>,
+    /// The space left in the current message, in bytes.
     room: usize,
 }
 
@@ -211,9 +245,10 @@ impl<'a> Packer<'a> {
         Packer { budget, messages: Vec::new(), open: Vec::new(), room: budget.first_room }
     }
 
-    /// Whether the current message is empty and has the full room.
-    fn is_fresh(&self) -> bool {
-        self.open.is_empty() && self.room >= self.budget.room
+    /// Returns whether a delta of `len` bytes does not fit, and a new message would have more room.
+    fn needs_new_message(&self, len: usize) -> bool {
+        let is_unused = self.open.is_empty() && self.room >= self.budget.room;
+        len > self.room && !is_unused
     }
 
     fn push(&mut self, delta: LogDelta<'a>, len: usize) {
@@ -221,6 +256,7 @@ impl<'a> Packer<'a> {
         self.room = self.room.saturating_sub(len);
     }
 
+    /// Finishes the current message, and starts the next.
     fn close(&mut self) {
         self.messages.push(std::mem::take(&mut self.open));
         self.room = self.budget.room;
@@ -235,7 +271,9 @@ impl<'a> Packer<'a> {
 }
 
 impl<'a> LogToSend<'a> {
-    /// All that the peer lacks, with the length of each part; `None` if that needs a pull.
+    /// Returns the deltas for everything that the peer is missing, each with its encoded size.
+    ///
+    /// Returns `None` if the peer has to pull the log instead.
     fn gossip_parts(
         &self,
         budget: TrainBudget,
@@ -244,7 +282,10 @@ impl<'a> LogToSend<'a> {
         if self.is_large() {
             return None;
         }
-        let (mut log, mut parts, mut room) = (self.clone(), Vec::with_capacity(1), budget.room);
+
+        let mut log = self.clone();
+        let mut parts = Vec::with_capacity(1);
+        let mut room = budget.room;
         loop {
             match log.plan(room, now) {
                 Planned::Nothing => return Some(parts),
@@ -258,7 +299,7 @@ impl<'a> LogToSend<'a> {
         }
     }
 
-    /// Whether there is anything to send that fits into a message. Plans only the first part.
+    /// Returns whether there is a next delta, and it fits in a message with this much `room`.
     fn has_more(&self, room: usize, now: Timestamp) -> bool {
         match self.clone().plan(MIN_QUANTUM, now) {
             Planned::Nothing => false,
