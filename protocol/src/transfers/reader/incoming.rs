@@ -1,8 +1,10 @@
-//! What the reader keeps in each [`Member`]: the later state of its log that has not become the copy
-//! yet.
+//! The reader's per-member state: a newer state of the member's log that is still arriving.
 //!
-//! It lives in the member, so that it ends with the member's incarnation, and so that a digest needs
-//! no second lookup. Only the reader can open the fields.
+//! This node's *copy* of a log only changes once a newer state is complete. Until then, the
+//! received parts and the peers that can send the rest are tracked here.
+//!
+//! This data is stored in the [`Member`], so that it is dropped with the member's incarnation, and
+//! so that building a digest needs no second lookup. Its fields are private to the reader.
 
 use std::time::Duration;
 
@@ -12,29 +14,31 @@ use crate::members::{Member, Members};
 use crate::time::Timestamp;
 use crate::transfers::Transfer;
 
-/// The reader's state for one member's log. It is empty for most members, so its parts are boxed.
+/// The reader's state for one member's log.
+///
+/// It is empty for most members, so its large fields are boxed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Incoming {
     /// The parts of a later state that have arrived.
     pub(super) fetch: Option<Box<Fetch>>,
-    /// Who sends the rest.
+    /// The peers that can send the rest, and their progress.
     pub(super) transfer: Option<Box<Transfer>>,
     pub(super) mismatches: Option<Box<Mismatches>>,
-    /// The version of a state that exceeds the limits, or 0. Digests claim it as present, so that
-    /// peers stop sending it (rule K6).
+    /// The version of a state that exceeds the limits, or 0. Digests report this version, so that
+    /// peers stop sending the state (rule K6).
     pub(super) oversized: u64,
-    /// The limit that the last such state exceeded.
+    /// The limit that this state exceeds. It is only meaningful while `oversized` is not 0.
     pub(super) exceeded: Option<Exceeded>,
-    /// A delta has had the member's leave, even if it did not continue the copy.
+    /// Whether any delta has contained the member's leave, even one that could not be applied.
     pub(super) ends_with_leave: bool,
 }
 
-/// A time in which no state from any peer has matched its head (rule K5).
+/// A period in which every received state has failed to match its signed hash (rule K5).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Mismatches {
     pub(super) since: Timestamp,
-    /// After this long, the reader fetches the whole log.
-    pub(super) wait: Duration,
+    /// After this long, the reader fetches the entire log again.
+    pub(super) timeout: Duration,
 }
 
 impl Incoming {
@@ -54,23 +58,23 @@ impl Incoming {
         self.ends_with_leave
     }
 
-    /// The limit that the newest known state exceeds, if any.
+    /// Returns the limit that the newest known state exceeds, if any.
     pub(crate) fn exceeded_limit(&self) -> Option<Exceeded> {
-        self.exceeded.filter(|_| self.oversized > 0)
+        if self.oversized > 0 { self.exceeded } else { None }
     }
 
-    /// The bytes of the later state that have arrived.
+    /// Returns how many bytes of the newer state have arrived.
     pub(crate) fn received_bytes(&self) -> usize {
         self.transfer().map_or(0, |transfer| transfer.pieces.bytes())
             + self.fetch().map_or(0, Fetch::bytes)
     }
 
-    /// The bytes of parts that have arrived before their predecessors.
+    /// Returns the size of the parts that have arrived before their predecessors.
     pub(crate) fn early_bytes(&self) -> usize {
         self.fetch().map_or(0, Fetch::early_bytes)
     }
 
-    /// The copy has changed, so a state has matched its head.
+    /// Ends a period of mismatches, because a state has been accepted as the new copy.
     pub(crate) fn record_copy_change(&mut self) {
         self.mismatches = None;
     }
@@ -80,8 +84,9 @@ impl Incoming {
         copy.expire(self.fetch.as_deref_mut(), now);
     }
 
-    /// Drops all that has arrived. Use [`Members::drop_fetch`](crate::members::Members::drop_fetch),
-    /// which also updates the total of early bytes.
+    /// Drops everything that has arrived of the newer state.
+    ///
+    /// Call this through [`Members::drop_fetch`], which also updates the total of early bytes.
     pub(crate) fn drop_parts(&mut self) {
         self.fetch = None;
         if let Some(transfer) = self.transfer_mut() {
@@ -91,14 +96,21 @@ impl Incoming {
 }
 
 impl Members {
+    /// Returns the transfer of an owner's log, if there is one.
+    pub(super) fn transfer(&self, owner: &str) -> Option<&Transfer> {
+        self.get(owner)?.incoming.transfer()
+    }
+
     pub(super) fn transfer_mut(&mut self, owner: &str) -> Option<&mut Transfer> {
         self.get_mut(owner)?.incoming.transfer_mut()
     }
 }
 
 impl Member {
-    /// The version that digests claim. It differs from that of the copy while the log is fetched
-    /// from its start, or exceeds the limits.
+    /// Returns the version of this member's log to report in digests.
+    ///
+    /// It differs from the copy's version while the entire log is being fetched again, or exceeds
+    /// the limits.
     pub(crate) fn version(&self) -> u64 {
         if self.incoming.fetch().is_some_and(Fetch::starts_over) {
             return 0;
@@ -106,12 +118,12 @@ impl Member {
         self.copy.version().max(self.incoming.oversized)
     }
 
-    /// Whether a peer is sending this log.
+    /// Returns whether a peer has been chosen to send this log.
     pub(crate) fn has_source(&self) -> bool {
         self.incoming.transfer().is_some_and(|transfer| transfer.source().is_some())
     }
 
-    /// Whether a later state than the copy is arriving, and a peer other than its `owner` has it.
+    /// Returns whether an update to the copy is arriving, and a peer other than its `owner` has it.
     pub(crate) fn is_relayed(&self, owner: &str, now: Timestamp) -> bool {
         self.incoming.transfer().is_some_and(|transfer| {
             self.has_state()
@@ -120,7 +132,7 @@ impl Member {
         })
     }
 
-    /// Whether the copy or the fetch has the entries of a delta.
+    /// Returns whether the copy or the fetch already has the entries of a delta.
     pub(super) fn has_entries_of(&self, delta: &LogDelta<'_>) -> bool {
         delta.to <= self.version()
             || self.incoming.fetch().is_some_and(|fetch| fetch.contains(delta))

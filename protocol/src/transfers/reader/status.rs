@@ -1,4 +1,4 @@
-//! How far a transfer has come, for the application (rule T6).
+//! Reports the progress of incoming transfers to the application (rule T6).
 
 use std::time::Duration;
 
@@ -30,7 +30,8 @@ pub struct TransferStatus {
 }
 
 impl TransferStatus {
-    /// `None` if this node has all that has been offered of the log.
+    /// Returns the status of a member's transfer, or `None` if this node has the newest offered
+    /// version.
     pub(super) fn of(
         owner: &NodeId,
         member: &Member,
@@ -38,7 +39,11 @@ impl TransferStatus {
         now: Timestamp,
     ) -> Option<TransferStatus> {
         let transfer = member.incoming.transfer()?;
-        (transfer.version() > member.version()).then(|| TransferStatus {
+        if transfer.version() <= member.version() {
+            return None;
+        }
+
+        Some(TransferStatus {
             owner: owner.clone(),
             source: transfer.source().map(|source| source.node_id.clone()),
             received_bytes: member.incoming.received_bytes() as u64,
@@ -49,11 +54,15 @@ impl TransferStatus {
     }
 }
 
-/// A lower bound of the bytes that the transfer of a member's log still needs.
+/// Returns a lower bound on the bytes that the transfer of a member's log still needs.
 pub(super) fn missing_bytes(member: &Member) -> u64 {
     let Some(transfer) = member.incoming.transfer() else { return 0 };
-    let is_whole = member.incoming.fetch().is_some_and(|fetch| fetch.is_whole());
-    let present = if is_whole { 0 } else { member.copy.head().bytes };
-    let growth = transfer.head.bytes.saturating_sub(present);
-    growth.saturating_sub(member.incoming.received_bytes() as u64).max(transfer.pieces.missing())
+
+    let replaces_copy = member.incoming.fetch().is_some_and(|fetch| fetch.is_whole());
+    let reusable = if replaces_copy { 0 } else { member.copy.head().bytes };
+    let growth = transfer.head.bytes.saturating_sub(reusable);
+    let missing_growth = growth.saturating_sub(member.incoming.received_bytes() as u64);
+
+    // An overwritten value need not grow the state, but its size is known once it starts to arrive.
+    missing_growth.max(transfer.pieces.missing())
 }
