@@ -1,4 +1,9 @@
-//! Which readers have just got this node's own writes, and can serve the others (rule T5).
+//! Lets the first reader of a large write distribute it, to spare the owner's uplink (rule T5).
+//!
+//! All nodes request a new write at the same moment, and serving them all would saturate a slow
+//! link. The owner therefore records a *hand-out* for the first reader of each version. For a
+//! limited time, other readers are *referred* to that one: the owner only replies that it is busy,
+//! and they discover the new source through gossip.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -7,34 +12,46 @@ use crate::id::NodeId;
 use crate::time::Timestamp;
 use crate::tuning::{MAX_REFERRAL_TIME, train_time};
 
-/// Bounds the list of hand-outs, which is searched for each reader. One that is dropped counts as
-/// expired.
+/// The maximum number of hand-outs, which bounds the linear search for each reader.
+///
+/// A hand-out that is evicted counts as expired.
 const MAX_HAND_OUTS: usize = 256;
 
-/// A version of this node's own log that has gone to a reader.
+/// Describes a message that carries a part of this node's own log.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct OwnPart {
+    pub(super) version: u64,
+    /// Whether the part completes that state for its reader.
+    pub(super) is_complete: bool,
+}
+
+/// A version of this node's own log that has been sent to a reader.
 #[derive(Debug)]
 struct HandOut {
     version: u64,
     reader: NodeId,
+    /// Whether all of it has been sent.
     is_complete: bool,
-    /// Until then, other readers are told that this node is busy, and pull from that one.
+    /// Until this time, other readers are referred to this one.
     until: Timestamp,
 }
 
-/// Lets a write that is not light leave its owner once. All nodes want it at the same moment, and the
-/// first reader can pass it on.
+/// The recent hand-outs of this node's own log.
 #[derive(Debug, Default)]
 pub(super) struct HandOuts {
-    /// Ascending by version.
+    /// In ascending order of version.
     recent: VecDeque<HandOut>,
 }
 
 impl HandOuts {
-    /// The other peer from which a reader with a copy of this version should get the rest. The
-    /// reader only hears that this node is busy, and finds that peer by gossip.
+    /// Returns the peer that should serve a reader whose copy is at `version`, or `None` if this
+    /// node should.
     pub(super) fn referral(&self, reader: &str, version: u64, now: Timestamp) -> Option<&NodeId> {
         let next = self.recent.iter().find(|hand_out| hand_out.version > version)?;
-        (version > 0 && now < next.until && *next.reader != *reader).then_some(&next.reader)
+
+        // A reader without any copy is a new node, which is always served directly.
+        let is_referred = version > 0 && now < next.until && *next.reader != *reader;
+        is_referred.then_some(&next.reader)
     }
 
     /// Ends the hand-outs to this reader no later than `until`.
@@ -44,28 +61,37 @@ impl HandOuts {
         }
     }
 
-    /// Records that a reader has got a part of this version. `is_complete`: it was the last part.
+    /// Records that a part has been sent to a reader, unless an earlier hand-out covers it.
     pub(super) fn record(
         &mut self,
         reader: &NodeId,
-        version: u64,
-        is_complete: bool,
+        part: OwnPart,
         interval: Duration,
         now: Timestamp,
     ) {
-        let until =
-            now + if is_complete { MAX_REFERRAL_TIME.of(interval) } else { train_time(interval) };
-        let is_known =
-            |known: &HandOut| known.version >= version && known.is_complete >= is_complete;
-        if self.recent.iter().any(is_known) {
+        let OwnPart { version, is_complete } = part;
+        let covers_part =
+            |known: &HandOut| known.version >= version && (known.is_complete || !is_complete);
+        if self.recent.iter().any(covers_part) {
             return;
         }
-        self.recent.retain(|known| known.is_complete || !is_complete);
+
+        // A complete hand-out supersedes all partial ones.
+        if is_complete {
+            self.recent.retain(|known| known.is_complete);
+        }
+
+        let until =
+            now + if is_complete { MAX_REFERRAL_TIME.of(interval) } else { train_time(interval) };
         self.recent.push_back(HandOut { version, reader: reader.clone(), is_complete, until });
-        // The first one stays, and stands for all that have expired.
+
         if self.recent.len() > MAX_HAND_OUTS {
             self.recent.pop_front();
-            self.recent.iter_mut().take(1).for_each(|oldest| oldest.until = Timestamp::MIN);
+            // Lookups for the evicted versions now find the oldest entry, so it must be expired
+            // too.
+            if let Some(oldest) = self.recent.front_mut() {
+                oldest.until = Timestamp::MIN;
+            }
         }
     }
 }
