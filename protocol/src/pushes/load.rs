@@ -1,4 +1,11 @@
-//! How busy the cluster is, and how changes are therefore passed on (rules N3 and N5).
+//! Estimates the cluster's write rate, and chooses how to propagate changes (rules N3 and N5).
+//!
+//! Each *push* of a change costs every node a message, whereas one gossip *exchange* can carry many
+//! changes. When the count of recent changes exceeds a limit, the cluster is *busy*, and the node
+//! batches changes into exchanges instead of pushing them.
+//!
+//! The count also determines how long to delay *lists*, the messages from which neighbours detect
+//! lost pushes. Delays are multiples of the configured `push_delay`.
 
 use std::time::Duration;
 
@@ -16,7 +23,7 @@ use crate::tuning::{
 /// make the whole cluster look busy.
 const MAX_CHANGES_PER_DELTA: u64 = 3;
 
-/// What passes on the changes of other nodes.
+/// How this node propagates the changes of other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
     /// Pushes, and a list after this delay.
@@ -27,7 +34,7 @@ pub(super) enum Mode {
     Rounds,
 }
 
-/// How this node passes changes on.
+/// How this node propagates changes under the current load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Decision {
     pub(super) mode: Mode,
@@ -35,30 +42,36 @@ pub(super) struct Decision {
     pub(super) own_wait: Option<Wait>,
 }
 
-/// What the decision needs to know of this node (rules D12 and P7).
+/// The state of this node that affects a [`Decision`] (rules D12 and P7).
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Condition {
     /// How late its timers have recently fired.
     pub(crate) lag: Duration,
+    /// Whether the lag is so high that the node sheds load.
     pub(crate) is_overloaded: bool,
+    /// Whether the node can reach only a few members (*hubs*), which relay everything else to it.
     pub(crate) is_spoke: bool,
 }
 
-/// Counts up to `counted_at`, with an exponential decay.
+/// Exponentially decaying counts of recent changes.
+///
+/// They are valid as of `counted_at`, so call [`Load::advance`] before recording anything.
 #[derive(Clone, Debug)]
 pub(super) struct Load {
-    /// Never more than the writes, so that exchanges do not outlast the load that has caused them.
+    /// The number of changes. It must never exceed the number of writes, or exchanges would outlast
+    /// the load that caused them.
     changes: f64,
-    /// The entries of those changes. They set only the time between exchanges.
+    /// The number of entries in those changes, which only affects the time between exchanges.
     entries: f64,
-    /// The first states of new members.
+    /// The number of members that have joined or restarted.
     starts: f64,
-    /// The most changes that are pushed: [`BUSY_CHANGES`], or fewer on a slow host.
+    /// The count above which the cluster is busy: [`BUSY_CHANGES`], or as low as [`FEW_CHANGES`] on
+    /// a slow host.
     limit: f64,
     /// When `changes` last exceeded the limit. Cleared after [`BUSY_HOLD`], or as soon as the count
     /// falls to the limit's [`QUIET_SHARE`].
     exceeded_at: Option<Timestamp>,
-    /// The peers whose replies have waited in a queue, since the last reply that has not.
+    /// The distinct peers whose replies were delayed by a queue, since the last reply that was not.
     queued: Vec<NodeId>,
     counted_at: Timestamp,
 }
@@ -76,16 +89,22 @@ impl Load {
         }
     }
 
+    /// Decays the counts and lets the limit recover, for the time since the last call.
     pub(super) fn advance(&mut self, config: &Config, now: Timestamp) {
-        let age = now.since(self.counted_at);
-        let left = (-age.div_duration_f64(config.push_delay * LOAD_MEMORY)).exp();
-        self.changes *= left;
-        self.entries *= left;
-        self.starts *= left;
-        self.limit = (self.limit + age.div_duration_f64(LIMIT_RECOVERY)).min(BUSY_CHANGES);
-        let is_quiet = self.changes <= self.limit * QUIET_SHARE;
-        self.exceeded_at.take_if(|at| is_quiet || now.since(*at) > BUSY_HOLD);
+        let elapsed = now.since(self.counted_at);
         self.counted_at = now;
+
+        let decay = (-elapsed.div_duration_f64(config.push_delay * LOAD_MEMORY)).exp();
+        self.changes *= decay;
+        self.entries *= decay;
+        self.starts *= decay;
+        self.limit = (self.limit + elapsed.div_duration_f64(LIMIT_RECOVERY)).min(BUSY_CHANGES);
+
+        let is_quiet = self.changes <= self.limit * QUIET_SHARE;
+        let has_hold_expired = self.exceeded_at.is_some_and(|at| now.since(at) > BUSY_HOLD);
+        if is_quiet || has_hold_expired {
+            self.exceeded_at = None;
+        }
     }
 
     fn is_busy(&self) -> bool {
@@ -96,12 +115,15 @@ impl Load {
         self.record_delta(1, 1);
     }
 
-    /// Records a delta that spans this many versions. Its entries may be a single batch, so only
-    /// overwritten versions show that it stands for several writes.
+    /// Records a delta that spans this many versions and contains this many entries.
+    ///
+    /// The entries may be a single batch, so only overwritten versions show that the delta stands
+    /// for several writes.
     pub(super) fn record_delta(&mut self, versions: u64, entries: u64) {
         let count = |number: u64| number.clamp(1, MAX_CHANGES_PER_DELTA) as f64;
         self.changes += count(versions / entries.max(1));
         self.entries += count(entries);
+
         if self.changes > self.limit {
             self.exceeded_at = Some(self.counted_at);
         }
@@ -111,14 +133,19 @@ impl Load {
         self.starts += 1.0;
     }
 
-    /// Lowers the limit if this host does not keep up: its timers are late, and messages wait for it.
-    /// Late timers alone may be a coarse clock, and waiting messages alone a full link.
+    /// Records a peer's reply, and lowers the limit if this host cannot keep up with the pushes.
+    ///
+    /// That takes both late timers (`lag`) and queued replies. Late timers alone may be due to a
+    /// coarse clock, and queued replies alone to a saturated link.
     pub(super) fn record_reply(&mut self, peer: &str, was_queued: bool, lag: Duration) {
-        if !was_queued || lag.is_zero() || self.is_busy() || self.changes <= FEW_CHANGES {
+        let is_host_behind = was_queued && !lag.is_zero();
+        let may_be_due_to_pushes = !self.is_busy() && self.changes > FEW_CHANGES;
+        if !is_host_behind || !may_be_due_to_pushes {
             self.queued.clear();
         } else if self.queued.iter().all(|known| **known != *peer) {
             self.queued.push(peer.into());
         }
+
         if self.queued.len() >= QUEUED_PEERS {
             self.limit = (self.changes / 2.0).max(FEW_CHANGES);
             self.exceeded_at = Some(self.counted_at);
@@ -126,38 +153,61 @@ impl Load {
         }
     }
 
-    /// The pause after a push of this node's writes. It grows near the limit, so that a few fast
-    /// writers slow down before the whole cluster becomes busy.
+    /// Returns how long to pause after a push of this node's own writes.
+    ///
+    /// The pause grows near the limit, so that a few fast writers slow down before the whole
+    /// cluster becomes busy.
     pub(super) fn own_pause(&self, config: &Config) -> Duration {
-        let nearness = (self.changes / self.limit - QUIET_SHARE) / (1.0 - QUIET_SHARE);
-        config.push_delay.mul_f64((nearness.min(1.0) * f64::from(MAX_PAUSE_DELAYS)).max(1.0))
+        // This is 0 at the quiet share of the limit, and 1 at the limit itself.
+        let pressure = (self.changes / self.limit - QUIET_SHARE) / (1.0 - QUIET_SHARE);
+        let delays = (pressure.min(1.0) * f64::from(MAX_PAUSE_DELAYS)).max(1.0);
+        config.push_delay.mul_f64(delays)
     }
 
+    /// Chooses between pushes, extra exchanges and the rounds alone.
     pub(super) fn decide(&self, config: &Config, condition: Condition) -> Decision {
-        let own_wait = if condition.is_overloaded || self.is_busy() && self.limit < BUSY_CHANGES {
+        let exceeds_lowered_limit = self.is_busy() && self.limit < BUSY_CHANGES;
+        let own_wait = if condition.is_overloaded || exceeds_lowered_limit {
             Some(Wait::SlowHost)
         } else {
             self.is_busy().then_some(Wait::BusyCluster)
         };
-        // The nodes' trees differ, or a hub's budget may not suffice for all its spokes.
-        let tree_has_gaps =
-            self.starts > BUSY_STARTS || condition.is_spoke && self.changes > FEW_CHANGES;
 
-        let min_delay = config.push_delay;
-        let bounded = |delay: Duration| config.max_push_delay.map_or(delay, |max| max.min(delay));
-        let delays = BUSY_DELAYS + (self.entries + self.starts) / CHANGES_PER_DELAY;
-        let delay = bounded(min_delay.mul_f64(delays) + condition.lag * DELAY_PER_LAG);
-        // Only a low `max_push_delay` gives so short a delay. An exchange costs more than a push,
-        // so it must not be nearly as frequent.
-        if own_wait.is_none() && !tree_has_gaps || delay <= min_delay * 2 {
-            let delays = (self.changes * LIST_DELAYS_PER_CHANGE).min(f64::from(*LIST_DELAYS.end()));
-            let delay = bounded(min_delay.mul_f64(delays)).max(min_delay * *LIST_DELAYS.start());
-            return Decision { mode: Mode::Push(delay), own_wait: None };
+        // In these two cases, pushes would miss some nodes.
+        let member_lists_differ = self.starts > BUSY_STARTS;
+        let may_exceed_hub_budget = condition.is_spoke && self.changes > FEW_CHANGES;
+        let prefers_exchange = own_wait.is_some() || member_lists_differ || may_exceed_hub_budget;
+
+        // An exchange costs more than a push, so it must be much less frequent. Only a low
+        // `max_push_delay` can prevent that.
+        let delay = self.exchange_delay(config, condition.lag);
+        let is_too_frequent = delay <= config.push_delay * 2;
+        if !prefers_exchange || is_too_frequent {
+            return Decision { mode: Mode::Push(self.list_delay(config)), own_wait: None };
         }
+
         let mode =
             if delay < config.gossip_interval { Mode::Exchange(delay) } else { Mode::Rounds };
         Decision { mode, own_wait }
     }
+
+    /// Returns how long to collect changes before an exchange.
+    fn exchange_delay(&self, config: &Config, lag: Duration) -> Duration {
+        let delays = BUSY_DELAYS + (self.entries + self.starts) / CHANGES_PER_DELAY;
+        cap_delay(config.push_delay.mul_f64(delays) + lag * DELAY_PER_LAG, config)
+    }
+
+    /// Returns how long to wait between a push and its list.
+    fn list_delay(&self, config: &Config) -> Duration {
+        let delays = (self.changes * LIST_DELAYS_PER_CHANGE).min(f64::from(*LIST_DELAYS.end()));
+        let min_delay = config.push_delay * *LIST_DELAYS.start();
+        cap_delay(config.push_delay.mul_f64(delays), config).max(min_delay)
+    }
+}
+
+/// Limits a delay to `max_push_delay`, if that is configured.
+pub(super) fn cap_delay(delay: Duration, config: &Config) -> Duration {
+    config.max_push_delay.map_or(delay, |max| max.min(delay))
 }
 
 #[cfg(test)]

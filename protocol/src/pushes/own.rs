@@ -1,31 +1,36 @@
-//! This node's writes before their push, and what they wait for (rule N4).
+//! Throttles the pushes of this node's own writes (rule N4).
+//!
+//! A *push* sends a write to the cluster without waiting for a gossip round. Each node that
+//! forwards it pays from its own *budget*, `push_bytes_per_second`. A fast writer must neither
+//! exhaust those budgets nor put the whole cluster under load, so it pauses after each push. The
+//! writes during a pause share the next push.
 
 use std::time::Duration;
 
 use crate::config::Config;
+use crate::pushes::load::cap_delay;
 use crate::time::Timestamp;
 use crate::tuning::{MAX_PAUSE_DELAYS, OWN_BURST};
 
-/// Why a write of this node is not pushed at once.
+/// Why a write of this node is not pushed immediately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wait {
-    /// This node writes often or much.
+    /// The [`Pacer`] is pausing, because this node's writes are frequent or large.
     Pace,
     /// Pushes have used up `push_bytes_per_second`.
     Budget,
-    /// The cluster writes too often for a push each.
+    /// The cluster's write rate is too high to push each write.
     BusyCluster,
     /// This node lacks the CPU time for pushes.
     SlowHost,
 }
 
-/// Slows down a fast writer, so that it uses up neither the budget of its relays, nor the number of
-/// changes that the cluster pushes. Its writes then travel together.
+/// Determines the pause between two pushes, with a leaky bucket that drains at the budget's rate.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pacer {
     /// When the pause after the last push ends.
     paused_until: Timestamp,
-    /// When the bytes so far would have left at the rate of the budget.
+    /// When all bytes pushed so far would have been sent at the budget's rate.
     drained_at: Timestamp,
 }
 
@@ -34,19 +39,28 @@ impl Pacer {
         Pacer { paused_until: now, drained_at: now }
     }
 
-    /// The earliest time for the next push.
+    /// Returns the earliest time for the next push.
     pub(super) fn ready_at(self) -> Timestamp {
         self.paused_until
     }
 
-    /// Records a push or an offer of `len` bytes, after which the load demands this `pause`.
-    pub(super) fn record(&mut self, len: usize, pause: Duration, config: &Config, now: Timestamp) {
-        let longest = config.push_delay * MAX_PAUSE_DELAYS;
-        let longest = config.max_push_delay.map_or(longest, |max| max.min(longest));
+    /// Starts the pause after a write of `len` bytes has been pushed or offered.
+    ///
+    /// `load_pause` is the pause that the cluster's load calls for, regardless of size.
+    pub(super) fn record(
+        &mut self,
+        len: usize,
+        load_pause: Duration,
+        config: &Config,
+        now: Timestamp,
+    ) {
+        let max_pause = cap_delay(config.push_delay * MAX_PAUSE_DELAYS, config);
+
         let cost = Duration::from_secs_f64(len as f64 / config.push_bytes_per_second as f64);
-        self.drained_at = self.drained_at.max(now) + cost.min(longest);
-        let for_bytes = self.drained_at.since(now).saturating_sub(OWN_BURST);
-        self.paused_until = now + pause.max(for_bytes).min(longest);
+        self.drained_at = self.drained_at.max(now) + cost.min(max_pause);
+
+        let size_pause = self.drained_at.since(now).saturating_sub(OWN_BURST);
+        self.paused_until = now + load_pause.max(size_pause).min(max_pause);
     }
 }
 

@@ -1,15 +1,19 @@
-//! A token bucket for bytes that holds the budget of [`BUDGET_BURST`].
+//! A token bucket that limits the bandwidth used for pushes (rule N4).
 
 use std::time::Duration;
 
 use crate::time::Timestamp;
 use crate::tuning::BUDGET_BURST;
 
-/// A budget in bytes. Starts full.
+/// A budget in bytes that refills at a constant rate.
+///
+/// It starts full, holds at most [`BUDGET_BURST`] worth of that rate, and never goes into debt.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TokenBucket {
+    /// The refill rate, in bytes per second.
     per_second: u64,
-    /// What is left, in millionths of a byte: as many accrue per microsecond as bytes per second.
+    /// The balance in millionths of a byte. In this unit, each microsecond adds exactly
+    /// `per_second`, so frequent updates lose nothing to rounding.
     left_millionths: u128,
     /// When `left_millionths` was last updated.
     updated_at: Timestamp,
@@ -26,26 +30,28 @@ impl TokenBucket {
         }
     }
 
-    /// The bytes that may be spent now.
+    /// Refills the bucket, and returns the number of bytes that may be spent now.
     pub(super) fn left(&mut self, now: Timestamp) -> u64 {
         let per_second = u128::from(self.per_second);
         let gained = now.since(self.updated_at).as_micros().saturating_mul(per_second);
         let left = self.left_millionths.saturating_add(gained);
         self.left_millionths = left.min(per_second * BUDGET_BURST.as_micros());
         self.updated_at = now;
+
         u64::try_from(self.left_millionths / MILLION).unwrap_or(u64::MAX)
     }
 
-    /// The bytes that may be spent now, if the budget of the time `reserve` is to remain.
+    /// Returns the number of bytes that may be spent while keeping `reserve` worth of the rate.
     pub(super) fn spare(&mut self, reserve: Duration, now: Timestamp) -> u64 {
         self.left(now).saturating_sub(self.budget_of(reserve))
     }
 
+    /// Returns the number of bytes that accrue in this time.
     fn budget_of(&self, time: Duration) -> u64 {
         (self.per_second as f64 * time.as_secs_f64()) as u64
     }
 
-    /// When the bucket holds the budget of this time, if nothing is spent until then.
+    /// Returns when the bucket will hold `time` worth of the rate, if nothing is spent until then.
     pub(super) fn holds_at(&mut self, time: Duration, now: Timestamp) -> Timestamp {
         let missing = u128::from(self.budget_of(time).saturating_sub(self.left(now)));
         let micros = (missing * MILLION).div_ceil(u128::from(self.per_second.max(1)));

@@ -1,7 +1,10 @@
 //! The tree along which pushes travel (rule N1), as in Kadcast (Rohrer and Tschorsch, 2019).
 //!
-//! Each node has a *coordinate*. Seen from one node, the others fall into *branches*, by the number
-//! of leading bits that they share with it. The closest ones are its *group*.
+//! Each node has a *coordinate*, which is a hash of its id. From one node's point of view, the
+//! others fall into *branches*, by the number of leading bits that they share with it. The closest
+//! few are its *group*. A node pushes to each member of its group, and to one *relay* in each
+//! branch. A relay at *depth* `d` is then responsible for (*serves*) all nodes that share `d`
+//! leading bits with it.
 //!
 //! ```text
 //! 000… ──► one node of 1…    which serves 1…, from depth 1
@@ -20,7 +23,7 @@ use crate::tuning::GROUP_SIZE;
 /// The depth of a node that serves the whole cluster.
 pub(super) const ROOT: u32 = 0;
 
-/// A node's place in the tree: a hash of its id, which all nodes compute alike.
+/// A node's place in the tree: a hash of its id that is the same on all nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Coordinate(u64);
 
@@ -29,10 +32,12 @@ impl Coordinate {
         Coordinate(fixed_hash(node_id))
     }
 
+    /// Returns the XOR metric, as in Kademlia. It is unrelated to network latency.
     pub(crate) fn distance(self, other: Coordinate) -> u64 {
         self.0 ^ other.0
     }
 
+    /// Returns the length of the common prefix.
     fn shared_bits(self, other: Coordinate) -> u32 {
         self.distance(other).leading_zeros()
     }
@@ -41,10 +46,10 @@ impl Coordinate {
 /// Whether a push can go to a peer.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Candidate<R> {
-    /// It has the change already.
+    /// The peer already has the change.
     Served,
     Unreachable,
-    /// The peer with the lowest rank serves its branch.
+    /// The peer has this rank. The lowest rank in a branch becomes its relay.
     Reachable(R),
 }
 
@@ -53,21 +58,33 @@ pub(super) enum Candidate<R> {
 pub(super) struct Recipients<P> {
     /// Those with the largest branches come first.
     pub(super) peers: Vec<P>,
-    /// No branch and no member of the group is left out.
+    /// Whether every branch and every member of the group is covered.
     pub(super) is_complete: bool,
 }
 
-/// The tree as one node sees it. `peers` are all other live members.
+/// A set of peers that needs only one push: a branch, or a single member of the group.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Subtree {
+    shared_bits: u32,
+    /// For a member of the group, its distance, which distinguishes it from the others.
+    group_member: Option<u64>,
+}
+
+/// The tree from one node's point of view.
 #[derive(Clone, Debug)]
 pub(super) struct Tree<I> {
     pub(super) own: Coordinate,
+    /// An iterator over all other live members, with their coordinates.
     pub(super) peers: I,
 }
 
 impl<P: Copy, I: Iterator<Item = (Coordinate, P)> + Clone> Tree<I> {
-    /// The recipients with which this node serves all that share `depth` bits with it: the best
-    /// member of each branch. If a branch has none, others must find a way to it, so `fanout`
-    /// members of each remaining branch get the push.
+    /// Chooses the recipients through which this node serves all nodes that share `depth` bits with
+    /// it.
+    ///
+    /// Normally, these are the group and the best member of each branch. If any of them is
+    /// unreachable, other nodes have to find a path to it, so `fanout` members of each remaining
+    /// branch are chosen.
     pub(super) fn recipients<R: Ord>(
         &self,
         depth: u32,
@@ -79,56 +96,67 @@ impl<P: Copy, I: Iterator<Item = (Coordinate, P)> + Clone> Tree<I> {
             // The sender is in the group, and has served it.
             return Recipients { peers: Vec::new(), is_complete: true };
         }
-        let mut branches: BTreeMap<_, Vec<_>> = BTreeMap::new();
+
+        // Find the best `fanout` peers of each subtree. An empty list means that it is unreachable.
+        let mut subtrees: BTreeMap<Subtree, Vec<_>> = BTreeMap::new();
         for (coordinate, peer) in self.peers.clone() {
-            let bits = self.own.shared_bits(coordinate);
-            if bits < depth {
+            let shared_bits = self.own.shared_bits(coordinate);
+            if shared_bits < depth {
                 continue;
             }
+
             let distance = self.own.distance(coordinate);
             let ranked = match candidate(peer) {
                 Candidate::Served => continue,
                 Candidate::Unreachable => None,
                 Candidate::Reachable(rank) => Some(((rank, distance), peer)),
             };
-            // Each member of the group is a branch of its own.
-            let branch = (bits, (bits >= group_depth).then_some(distance));
-            let best = branches.entry(branch).or_default();
+
+            let group_member = (shared_bits >= group_depth).then_some(distance);
+            let best = subtrees.entry(Subtree { shared_bits, group_member }).or_default();
             best.extend(ranked);
             best.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
             best.truncate(fanout);
         }
-        let is_complete = branches.values().all(|best| !best.is_empty());
+
+        let is_complete = subtrees.values().all(|best| !best.is_empty());
         let count = if is_complete { 1 } else { fanout };
-        let chosen = branches.into_values().flat_map(|best| best.into_iter().take(count));
+        let chosen = subtrees.into_values().flat_map(|best| best.into_iter().take(count));
         Recipients { peers: chosen.map(|(_, peer)| peer).collect(), is_complete }
     }
 
-    /// All members of the branch whose relay serves it from this depth.
+    /// Returns all members of the branch whose relay is at this depth.
     pub(super) fn branch(self, depth: u32) -> impl Iterator<Item = P> {
         let members = self.peers.filter(move |(peer, _)| depth_after(self.own, *peer) == depth);
         members.map(|(_, peer)| peer)
     }
 
-    /// The reachable peers with the next higher and the next lower coordinate. They form a ring, in
-    /// which each node has two neighbours, and each branch has two edges.
+    /// Returns the reachable peers with the next higher and the next lower coordinate (rule N3).
+    ///
+    /// The coordinates wrap around to form a ring, so each node has two neighbours, and each branch
+    /// can be reached from both ends.
     pub(super) fn neighbours(&self, is_reachable: impl Fn(P) -> bool) -> Vec<P> {
         let reachable = self.peers.clone().filter(|(_, peer)| is_reachable(*peer));
         let ring: Vec<(Coordinate, P)> = reachable.collect();
+
         let offset = |(coordinate, _): &&(Coordinate, P)| coordinate.0.wrapping_sub(self.own.0);
         let next = ring.iter().min_by_key(offset);
-        let previous = ring.iter().max_by_key(offset).filter(|_| ring.len() > 1);
+        let previous = if ring.len() > 1 { ring.iter().max_by_key(offset) } else { None };
         next.into_iter().chain(previous).map(|(_, peer)| *peer).collect()
     }
 
-    /// The fewest bits that at most [`GROUP_SIZE`] nodes, with this one, have in common.
+    /// Returns the length of the shortest prefix that at most [`GROUP_SIZE`] nodes share, including
+    /// this one.
     fn group_depth(&self) -> u32 {
+        // Count the peers by the number of bits that they share with this node.
         let mut sizes = [0; u64::BITS as usize + 1];
         for (coordinate, _) in self.peers.clone() {
             if let Some(size) = sizes.get_mut(self.own.shared_bits(coordinate) as usize) {
                 *size += 1;
             }
         }
+
+        // Exclude the most distant branches until the rest is small enough.
         let mut members = 1 + sizes.iter().sum::<usize>();
         let mut depth = ROOT;
         for size in sizes {
@@ -138,11 +166,12 @@ impl<P: Copy, I: Iterator<Item = (Coordinate, P)> + Clone> Tree<I> {
             members -= size;
             depth += 1;
         }
+
         depth
     }
 }
 
-/// The depth from which a node serves the branch for which it has got a push.
+/// Returns the depth at which `recipient` serves its branch after a push from `sender`.
 pub(super) fn depth_after(sender: Coordinate, recipient: Coordinate) -> u32 {
     sender.shared_bits(recipient) + 1
 }
