@@ -1,9 +1,10 @@
-//! The ledger of work that members have caused (rules K7 and A3).
+//! Rate-limits the expensive work that members can cause (rules K7 and A3).
 //!
-//! Most work costs CPU time in proportion to the bytes received, which the transport limits. But
-//! some short messages cause much work. Such work has a price in [`tuning`](crate::tuning), given
-//! as a duration, which is added to the debt of an account. The debt shrinks as time passes. While
-//! it exceeds the account's limit, the node does no more of that work.
+//! Most work costs CPU time in proportion to the bytes received, which the transport limits.
+//! However, some small messages are expensive to process. Such work has a *price* in
+//! [`tuning`](crate::tuning), expressed as a duration, which is added to the *debt* of an
+//! [`Account`]. Debt is paid off as time passes. While it exceeds the account's limit, the node
+//! does no more of that work.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,8 +16,10 @@ use crate::tuning::{BAN, DEBT_LIMIT_OF_CREDENTIALS, DEBT_LIMIT_OF_LOG};
 /// Beyond this number of accounts, the smallest debt is forgiven.
 const MAX_ACCOUNTS: usize = 8_192;
 
-/// Who pays, and for what. The owner pays for what it has signed, the peer for forgeries, and the
-/// pair if the blame is unclear. An account per peer alone would punish honest relays.
+/// Who is charged, and for which kind of work.
+///
+/// The owner of a log pays for what it has signed, the sending peer for forgeries, and the pair if
+/// either could be responsible. Accounts per peer alone would penalise honest relays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::node) enum Account<Id> {
     /// A log, from any peer.
@@ -32,6 +35,7 @@ pub(in crate::node) enum Account<Id> {
 }
 
 impl Account<&str> {
+    /// Returns the same account with owned node ids.
     fn key(self) -> Account<NodeId> {
         match self {
             Account::Log { owner } => Account::Log { owner: owner.into() },
@@ -46,6 +50,7 @@ impl Account<&str> {
         }
     }
 
+    /// Returns the debt up to which the account's work is still done.
     fn debt_limit(self) -> Duration {
         match self {
             Account::Log { .. } | Account::Relay { .. } => DEBT_LIMIT_OF_LOG,
@@ -55,13 +60,15 @@ impl Account<&str> {
     }
 }
 
-/// When each debt is paid.
+/// The debts of at most [`MAX_ACCOUNTS`] accounts, none of which exceeds [`BAN`].
 #[derive(Clone, Debug, Default)]
 pub(in crate::node) struct Ledger {
+    /// When each account's debt will be paid off. The debt is the time remaining until then.
     paid_at: BTreeMap<Account<NodeId>, Timestamp>,
 }
 
 impl Ledger {
+    /// Adds a price to an account's debt.
     pub(in crate::node) fn charge(
         &mut self,
         account: Account<&str>,
@@ -71,8 +78,10 @@ impl Ledger {
         if price.is_zero() {
             return;
         }
+
         let paid_at = self.paid_at.entry(account.key()).or_insert(now);
         *paid_at = (now.max(*paid_at) + price).min(now + BAN);
+
         if self.paid_at.len() > MAX_ACCOUNTS
             && let Some((smallest, _)) = self.paid_at.iter().min_by_key(|(_, paid_at)| **paid_at)
         {
@@ -80,19 +89,22 @@ impl Ledger {
         }
     }
 
-    /// The time from which an account's debt is within its limit.
+    /// Returns the time from which an account's debt is within its limit.
     fn open_at(&self, account: Account<&str>) -> Timestamp {
+        // This is the common case, and avoids allocating a key.
         if self.paid_at.is_empty() {
             return Timestamp::MIN;
         }
+
         self.paid_at.get(&account.key()).map_or(Timestamp::MIN, |at| *at - account.debt_limit())
     }
 
+    /// Returns whether an account's debt exceeds its limit.
     pub(in crate::node) fn is_in_debt(&self, account: Account<&str>, now: Timestamp) -> bool {
         self.open_at(account) > now
     }
 
-    /// The time from which this node accepts the log of `owner` from `peer` again.
+    /// Returns the time from which this node accepts the log of `owner` from `peer` again.
     pub(in crate::node) fn accepts_log_at(&self, owner: &str, peer: &str) -> Timestamp {
         self.open_at(Account::Log { owner }).max(self.open_at(Account::Relay { owner, peer }))
     }

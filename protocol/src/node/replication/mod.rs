@@ -1,6 +1,13 @@
-//! Replication: how copies of logs follow their owners.
+//! Keeps this node's copies of other nodes' logs up to date.
 //!
-//! Gossip carries short changes. Long ones are only offered, and then [pulled](crate::transfers).
+//! A *log* is one node's key-value pairs in the order of its writes, and a *delta* carries some of
+//! its entries. Gossip carries small changes directly. Large ones are only announced, and then
+//! [transferred](crate::transfers) separately.
+//!
+//! - [`compare`] determines from a peer's digest what each side is missing.
+//! - [`apply`] checks incoming deltas, and admits their owners as members.
+//! - [`verify`] checks credentials and signatures.
+//! - [`ledger`] rate-limits the expensive work that peers can cause.
 
 pub(super) mod apply;
 pub(super) mod compare;

@@ -1,4 +1,12 @@
 //! Verifies the credentials and signatures of other nodes (rules A1 to A4).
+//!
+//! Each delta carries a *head*, a summary of the log that its *owner* has signed. The signing key
+//! is bound to the owner's incarnation by a *credential*, which in turn is signed with the key of
+//! the owner's certificate. A delta can therefore be verified regardless of which peer (the
+//! *reporter*) sent it.
+//!
+//! The transport's [`Notary`] does the cryptography. Without one, nothing is signed or verified.
+//! Failed checks are charged to the [`Ledger`], which limits how many of them a peer can cause.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -16,10 +24,10 @@ use crate::node::timers::Timer;
 use crate::node::{Node, View};
 use crate::tuning::{BAN, PRICE_OF_UNTRUSTED_CREDENTIAL, PRICE_OF_WRONG_SIGNATURE};
 
-/// Members that are verified in one step, which takes a few milliseconds.
+/// The number of members to verify again in one step, which takes a few milliseconds.
 const MEMBERS_PER_STEP: usize = 50;
 
-/// Why this node does not believe that the owner has signed a delta.
+/// Why the owner's signature on a delta could not be verified.
 #[derive(Debug)]
 pub(in crate::node) enum ProofError {
     /// The owner's credential is missing. The next request will fetch it.
@@ -30,20 +38,22 @@ pub(in crate::node) enum ProofError {
     Untrusted(String),
     /// Too many credentials from this peer were not trusted.
     TooMany,
-    /// The signature does not match the credential that is known here. Either the sender lies, or
-    /// the owner has issued two credentials with the same version, and the sender knows the other.
+    /// The delta does not match the credential that is known here. Either the reporter is
+    /// malicious, or the owner has issued two credentials with the same version, and the reporter
+    /// has the other.
     OtherCredential,
-    /// A forged credential, or a wrong signature sent together with its credential. The sender
-    /// should have noticed.
+    /// The credential is forged, or an invalid signature arrived together with its credential. An
+    /// honest reporter would have detected this.
     Forged,
 }
 
 impl<'a> View<'a> {
+    /// Returns the identity that a node's credentials and signatures are bound to.
     pub(in crate::node) fn owner(self, node_id: &'a str, incarnation: Incarnation) -> Owner<'a> {
         Owner { cluster_id: &self.config.cluster_id, node_id, incarnation }
     }
 
-    /// Verifies that the owner has signed a delta. Returns the owner's credential if it is new.
+    /// Verifies that the owner has signed a delta, and returns the owner's credential if it is new.
     pub(in crate::node) fn check_owner(
         self,
         delta: &LogDelta<'_>,
@@ -51,41 +61,47 @@ impl<'a> View<'a> {
         ledger: &Ledger,
     ) -> Result<Option<Arc<Credential>>, ProofError> {
         let Some(notary) = self.own.credentials.notary.clone() else { return Ok(None) };
+        let Some(signature) = &delta.head.signature else { return Err(ProofError::Unsigned) };
+
+        let owner = self.owner(&delta.node_id, delta.incarnation);
         let member = self.members.get(&delta.node_id);
         let member = member.filter(|member| member.incarnation == delta.incarnation);
-        let Some(signature) = &delta.head.signature else { return Err(ProofError::Unsigned) };
         let version = delta.head.credential_version;
         let known = member.and_then(|member| member.credential_at(version));
-        let owner = self.owner(&delta.node_id, delta.incarnation);
-        let (credential, is_new) = match (known, &delta.credential) {
-            (Some(known), Some(bytes)) if **bytes != *known.bytes => {
-                return Err(ProofError::OtherCredential);
+
+        let credential = match (known, &delta.credential) {
+            (Some(known), Some(bytes)) => {
+                if **bytes != *known.bytes {
+                    return Err(ProofError::OtherCredential);
+                }
+                known.clone()
             }
-            (Some(_), None)
-                if ledger.is_in_debt(
-                    Account::Signatures { owner: &delta.node_id, peer: reporter },
-                    self.now,
-                ) =>
-            {
-                return Err(ProofError::OtherCredential);
+            (Some(known), None) => {
+                let account = Account::Signatures { owner: &*delta.node_id, peer: reporter };
+                if ledger.is_in_debt(account, self.now) {
+                    return Err(ProofError::OtherCredential);
+                }
+                known.clone()
             }
-            (Some(known), _) => (known.clone(), false),
             (None, Some(bytes)) => {
                 if ledger.is_in_debt(Account::Credentials { peer: reporter }, self.now) {
                     return Err(ProofError::TooMany);
                 }
                 let key = self.admit_credential(&*notary, &owner, bytes)?;
-                (Arc::new(Credential { version, bytes: Arc::from(&**bytes), key }), true)
+                Arc::new(Credential { version, bytes: Arc::from(&**bytes), key })
             }
             (None, None) => return Err(ProofError::NoCredential),
         };
+
+        // All messages of a transfer repeat the same head, which only has to be verified once.
         let transfer = member.and_then(|member| member.incoming.transfer());
         if transfer.is_some_and(|transfer| transfer.has_verified(&delta.head, &credential)) {
             return Ok(None);
         }
+
         let signed = delta.head.to_sign(&owner, &credential.bytes);
         if notary.verify(&credential.key, &signed, signature) {
-            Ok(is_new.then_some(credential))
+            Ok(known.is_none().then_some(credential))
         } else if delta.credential.is_some() {
             Err(ProofError::Forged)
         } else {
@@ -93,12 +109,15 @@ impl<'a> View<'a> {
         }
     }
 
+    /// Verifies a credential, and returns the key with which its owner signs heads.
     fn admit_credential(
         self,
         notary: &dyn Notary,
         owner: &Owner<'_>,
         credential: &[u8],
     ) -> Result<PublicKey, ProofError> {
+        // A dead node cannot renew its certificate, so expiry is tolerated for as long as it may
+        // stay a member.
         let tolerated = self.config.dead_node_grace_period();
         notary.admit(owner.node_id, &owner.claim(), credential, tolerated).map_err(|error| {
             match error {
@@ -108,27 +127,35 @@ impl<'a> View<'a> {
         })
     }
 
-    /// Whether a report about this node's own id is proved.
+    /// Returns whether a report about this node's own id is backed by a credential and a signed
+    /// head (rule A4).
     pub(in crate::node) fn is_proven(self, report: &SelfReport<'_>) -> bool {
         let Some(notary) = &self.own.credentials.notary else { return true };
         let Some(proof) = &report.proof else { return false };
         let Some(signature) = &proof.head.signature else { return false };
+
+        if proof.head.version < report.version {
+            return false;
+        }
+
         let owner = self.owner(&self.config.node_id, report.incarnation);
+        let Ok(key) = self.admit_credential(&**notary, &owner, &proof.credential) else {
+            return false;
+        };
+
         let signed = proof.head.to_sign(&owner, &proof.credential);
-        proof.head.version >= report.version
-            && self
-                .admit_credential(&**notary, &owner, &proof.credential)
-                .is_ok_and(|key| notary.verify(&key, &signed, signature))
+        notary.verify(&key, &signed, signature)
     }
 }
 
 impl Node {
-    /// Whether to ignore what a peer says about others (rule A3).
+    /// Returns whether a peer has recently sent a forgery, so that its reports about others are
+    /// ignored (rule A3).
     pub(in crate::node) fn is_forger(&self, peer: &str) -> bool {
         self.ledger.is_in_debt(Account::Hearsay { peer }, self.now)
     }
 
-    /// Counts and reports a delta that is not believed.
+    /// Counts and reports a delta of `node_id` that failed verification, and charges its reporter.
     pub(in crate::node) fn distrust(
         &mut self,
         error: ProofError,
@@ -136,6 +163,7 @@ impl Node {
         context: &Context<'_>,
     ) {
         let reporter = NodeId::from(&*context.header.sender.node_id);
+
         match error {
             ProofError::Unsigned if *reporter == *node_id => {
                 self.out.counters.deltas_unsigned += 1;
@@ -159,7 +187,8 @@ impl Node {
                 self.out.notify(Notice::CredentialRejected { node_id, from: reporter, reason });
             }
             ProofError::Forged => {
-                // Every node verifies before it passes anything on, so this peer lies (rule A3).
+                // Honest nodes verify everything before forwarding it, so this peer is malicious
+                // (rule A3).
                 self.out.counters.forgeries += 1;
                 self.ledger.charge(Account::Hearsay { peer: &reporter }, BAN, self.now);
                 self.out.notify(Notice::Liar { peer: reporter, about: NodeId::from(node_id) });
@@ -167,39 +196,47 @@ impl Node {
         }
     }
 
-    /// Verifies some nodes again after CAs or revocation lists have changed (rule A2).
+    /// Verifies the next batch of members after the CAs or revocation lists have changed (rule A2).
+    ///
+    /// Members that are no longer trusted are removed. A timer continues with the next batch.
     pub(in crate::node) fn check_credentials(&mut self) {
         let Some(notary) = self.own.credentials.notary.clone() else { return };
+
         for _ in 0..MEMBERS_PER_STEP {
             let Some(node_id) = self.own.credentials.unchecked.pop() else { return };
             let Some((incarnation, credentials)) = self.members.credentials(&node_id) else {
                 continue;
             };
+
             let owner = self.view().owner(&node_id, incarnation);
-            let untrusted = credentials.iter().find_map(|credential| {
+            let rejection = credentials.iter().find_map(|credential| {
                 match self.view().admit_credential(&*notary, &owner, &credential.bytes) {
                     Err(ProofError::Untrusted(reason)) => Some(reason),
                     _ => None,
                 }
             });
-            if untrusted.is_none() && !credentials.is_empty() {
+            let is_trusted = rejection.is_none() && !credentials.is_empty();
+            if is_trusted {
                 continue;
             }
+
+            // Not even a record of the member may remain. A stolen key may have been used to claim
+            // a later incarnation, which would lock out the real node.
             self.keep_addresses(&node_id);
-            // Not even a record may remain: a thief of the certificate can have claimed a
-            // later incarnation than the real node has.
             let was_member = self.members.erase(&node_id, self.now);
-            if let Some(reason) = untrusted.filter(|_| was_member) {
+            if was_member && let Some(reason) = rejection {
                 self.out.dirty.insert(node_id.clone());
                 self.out.counters.credentials_rejected += 1;
                 self.out.notify(Notice::NoLongerTrusted { node_id, reason });
             }
         }
+
         self.timers.set(Timer::Credentials, self.now);
     }
 }
 
-/// Proves the incarnation to which a credential belongs.
+/// Returns the proof that an incarnation exists and has reached this head, or `None` without a
+/// credential.
 pub(in crate::node) fn proof<'a>(
     credential: Option<&'a [u8]>,
     head: &'a Head,
