@@ -1,4 +1,7 @@
-//! Statistics of one peer's heartbeats: a mean and a variance in 12 bytes.
+//! Running statistics of the time between one member's heartbeats (rule D3).
+//!
+//! The failure detector derives the member's timeout from them. An *outage* is a sample far above
+//! the mean. Its effect is limited, so that it does not delay the detection of the next failure.
 
 use std::time::Duration;
 
@@ -6,17 +9,18 @@ use std::time::Duration;
 /// constant weight; Finch, "Incremental calculation of weighted mean and variance", 2009).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ArrivalStats {
-    /// Seconds.
+    /// In seconds.
     mean: f32,
-    /// Seconds squared.
+    /// In seconds squared.
     variance: f32,
+    /// The number of samples so far, saturating.
     samples: u8,
-    /// Normal samples since the last outage.
+    /// The number of normal samples since the last outage, saturating.
     normal_streak: u8,
 }
 
-/// After this many normal samples, an unusual one is treated as an outage, and not as the peer's
-/// new rhythm.
+/// After this many consecutive normal samples, an unusual one is assumed to be a one-off outage
+/// rather than a lasting change.
 const STEADY_SAMPLES: u8 = 16;
 
 /// The weight of a new sample never falls below this, so that the statistics keep adapting.
@@ -26,8 +30,9 @@ const MIN_WEIGHT: f32 = 1.0 / 32.0;
 const FIRST_WEIGHT_DIVISOR: f32 = 5.0;
 
 impl ArrivalStats {
-    /// Initial estimate for a new peer: two intervals on average. With more, joining nodes would
-    /// show dead ones as alive.
+    /// Returns the initial estimate for a new member, whose mean is two gossip intervals.
+    ///
+    /// With a higher mean, joining nodes would list dead members as alive.
     pub(crate) fn prior(interval: Duration) -> ArrivalStats {
         let interval = interval.as_secs_f32();
         ArrivalStats {
@@ -38,9 +43,10 @@ impl ArrivalStats {
         }
     }
 
-    /// Adds a sample. Early samples have more weight, so that the initial estimate is soon
-    /// replaced. An outage counts as no more than `outage_limit` seconds. Otherwise the next death
-    /// would be detected late. A silence that other members have shared is an outage in any case.
+    /// Adds the time between two heartbeats as a sample.
+    ///
+    /// The sample is capped at `outage_limit` seconds if the member has been steady so far, or if
+    /// other members were silent at the same time (`is_shared`).
     pub(crate) fn sample(&mut self, interval: Duration, outage_limit: f32, is_shared: bool) {
         let interval = interval.as_secs_f32();
         let is_normal = interval <= outage_limit;
@@ -50,6 +56,8 @@ impl ArrivalStats {
             interval
         };
         self.normal_streak = if is_normal { self.normal_streak.saturating_add(1) } else { 0 };
+
+        // Early samples weigh more, so that they soon replace the initial estimate.
         let weight = MIN_WEIGHT.max(1.0 / (f32::from(self.samples) + FIRST_WEIGHT_DIVISOR));
         let difference = interval - self.mean;
         let increment = weight * difference;
@@ -58,12 +66,12 @@ impl ArrivalStats {
         self.samples = self.samples.saturating_add(1);
     }
 
-    /// Seconds.
+    /// Returns the mean, in seconds.
     pub(crate) fn mean(&self) -> f32 {
         self.mean
     }
 
-    /// Seconds.
+    /// Returns the standard deviation, in seconds.
     pub(crate) fn deviation(&self) -> f32 {
         self.variance.max(0.0).sqrt()
     }

@@ -1,4 +1,10 @@
-//! Notices when this node is cut off: it hears from nobody, or loses most of its peers (rule D7).
+//! Detects signs that this node is partitioned from its cluster (rule D7).
+//!
+//! - The node is *deaf* if it has live peers, but receives no messages at all.
+//! - A *mass failure* is the death of at least half of the live peers in a short time.
+//! - An *outage* is a long gap between two messages. Those that follow it may be stale.
+//!
+//! The first two are only reported to the operator, and do not affect any member's status.
 
 use std::time::Duration;
 
@@ -6,23 +12,25 @@ use crate::liveness::Lag;
 use crate::time::Timestamp;
 use crate::tuning::{DEAF_AFTER, Intervals, OUTAGE, QUEUED_AFTER_PAUSE};
 
-/// Fewer deaths are not a mass failure, although in a small cluster they are half of the peers.
+/// The minimum number of deaths in a mass failure, however small the cluster is.
 const MIN_MASS_FAILURE: usize = 3;
 
 /// Deaths within this time count together towards a mass failure.
 const MASS_FAILURE_TIME: Intervals = Intervals(2);
 
-/// What this node has lately heard from its peers as a whole.
+/// Tracks the messages from all peers together, and recent deaths.
 #[derive(Clone, Debug)]
 pub(crate) struct Hearing {
     interval: Duration,
+    /// When the last message arrived from any peer.
     last_heard: Timestamp,
+    /// Deafness has been reported, and no message has arrived since.
     deaf: bool,
-    /// When and how many peers were marked dead, in the last two intervals.
+    /// When peers were marked dead and how many, within the last [`MASS_FAILURE_TIME`].
     deaths: Vec<(Timestamp, usize)>,
     /// The end of the last [`OUTAGE`].
     heard_again_at: Timestamp,
-    /// When the latest request that has a reply was sent.
+    /// When the most recent of all answered requests was sent.
     answered_request: Timestamp,
 }
 
@@ -38,11 +46,12 @@ impl Hearing {
         }
     }
 
-    /// Whether a message may have waited in a connection: an outage has just ended, and no request
-    /// from about then or later has its reply.
+    /// Returns whether an incoming message may have been queued in a connection during an outage.
+    ///
+    /// This holds for a short time after the outage, or until a recent request is answered.
     pub(crate) fn may_be_from_outage(&self, now: Timestamp) -> bool {
-        now < self.heard_again_at + QUEUED_AFTER_PAUSE.of(self.interval)
-            && self.answered_request < self.heard_again_at - OUTAGE.of(self.interval)
+        let has_just_ended = now < self.heard_again_at + QUEUED_AFTER_PAUSE.of(self.interval);
+        has_just_ended && self.answered_request < self.heard_again_at - OUTAGE.of(self.interval)
     }
 
     /// Records the reply to a request that was sent at `requested`.
@@ -50,18 +59,21 @@ impl Hearing {
         self.answered_request = self.answered_request.max(requested);
     }
 
-    /// A message has arrived. Returns how long this node was deaf, if it was.
+    /// Records an incoming message. If this node was deaf, returns for how long.
     pub(crate) fn record_message(&mut self, now: Timestamp) -> Option<Duration> {
-        let ended = std::mem::take(&mut self.deaf).then(|| now.since(self.last_heard));
-        if now.since(self.last_heard) > OUTAGE.of(self.interval) {
+        let silence = now.since(self.last_heard);
+        if silence > OUTAGE.of(self.interval) {
             self.heard_again_at = now;
         }
         self.last_heard = now;
-        ended
+
+        let was_deaf = std::mem::take(&mut self.deaf);
+        was_deaf.then_some(silence)
     }
 
-    /// `count` peers were marked dead, and `live` are left. Returns how many died recently, if that
-    /// is at least half of those that were alive.
+    /// Records that `count` peers were marked dead, leaving `live` peers.
+    ///
+    /// Returns the number of recent deaths if they amount to a mass failure.
     pub(crate) fn record_deaths(
         &mut self,
         count: usize,
@@ -71,6 +83,7 @@ impl Hearing {
         let begin = now - MASS_FAILURE_TIME.of(self.interval);
         self.deaths.retain(|(at, _)| *at >= begin);
         self.deaths.push((now, count));
+
         let recent: usize = self.deaths.iter().map(|(_, count)| count).sum();
         let is_mass_failure = recent >= MIN_MASS_FAILURE && recent >= live;
         if is_mass_failure {
@@ -80,13 +93,17 @@ impl Hearing {
         is_mass_failure.then_some(recent)
     }
 
-    /// Whether this node has just turned deaf: it has at least two live peers, and has received
-    /// nothing for three intervals.
+    /// Checks for deafness, and returns `true` once each time that it begins.
     pub(crate) fn turns_deaf(&mut self, now: Timestamp, live_peers: usize, lag: &Lag) -> bool {
         let paused = lag.paused_between(self.last_heard, now);
         let silence = now.since(self.last_heard).saturating_sub(paused);
-        let turns = !self.deaf && live_peers >= 2 && silence > DEAF_AFTER.of(self.interval);
-        self.deaf |= turns;
-        turns
+
+        // With a single peer, silence more likely means that the peer has failed.
+        let has_become_deaf =
+            !self.deaf && live_peers >= 2 && silence > DEAF_AFTER.of(self.interval);
+        if has_become_deaf {
+            self.deaf = true;
+        }
+        has_become_deaf
     }
 }

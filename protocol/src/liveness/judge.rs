@@ -1,4 +1,9 @@
-//! Finds the suspects, and decides which to probe and which are dead (rules D5, D7 and D10).
+//! Decides which members to probe, and which to mark dead (rules D5, D7 and D10).
+//!
+//! A member's *silence* is the time since its last heartbeat. As that grows, the member is first
+//! *missing*, and then, shortly before its timeout, a *suspect*. A suspect is sent a direct
+//! request, the [`Probe`], and is marked dead if that fails. If other members are missing too, the
+//! network is the likelier cause, so the suspect gets *extra time* beyond its timeout.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,22 +24,21 @@ use crate::tuning::{
     LONGEST_LEAVE, PROBE_TIME_PER_LAG, PROBERS, PROBES_PER_ROUND, REPRIEVE, probe_grace, probe_time,
 };
 
-/// What the rest of the node knows about how its members can be reached.
+/// The network conditions that determine whether and how fast a probe can be answered.
 pub(crate) struct Reachability<'a> {
     /// Whether this node has an address or a path for a member.
     pub(crate) is_within_reach: &'a dyn Fn(&Member) -> bool,
-    /// Many members do not answer (rule P7).
+    /// Many members do not reply to this node, for example because of NAT (rule P7).
     pub(crate) is_restricted: bool,
     /// The transport needs a handshake before the first message to a peer.
     pub(crate) has_connections: bool,
     /// The smoothed round-trip time over all peers.
     pub(crate) round_trip: Duration,
-    /// A number that differs from node to node. Hashed with a suspect's, it decides whether this
-    /// node is among those that probe the suspect.
+    /// A random number per node, which selects the suspects that it probes in a large cluster.
     pub(crate) salt: u64,
 }
 
-/// What the node has to do now.
+/// The actions that the node must take after its members have been evaluated.
 #[derive(Debug)]
 pub(crate) struct Verdict {
     /// Send these members a request.
@@ -42,54 +46,75 @@ pub(crate) struct Verdict {
     /// Mark these members dead.
     pub(crate) dead: Vec<NodeId>,
     pub(crate) notices: Vec<Notice>,
-    /// When to judge again, if no round comes before.
+    /// When to evaluate them again, unless a round starts first.
     pub(crate) next: Timestamp,
 }
 
 impl Liveness {
-    /// Visits all members, and gives each suspect its extra time. Called in each round, and before
-    /// each [`Liveness::judge`].
+    /// Updates the set of suspects and their extra time.
+    ///
+    /// This visits every member. Call it in each round, and before each [`Liveness::judge`].
     pub(crate) fn find_suspects(&mut self, members: &mut Members, now: Timestamp) {
         let lag = &self.lag;
         let detector = &self.detector;
-        let mut late = 0;
-        let mut silent = 0;
-        let mut min_left = f32::INFINITY;
+        let mut missing = 0;
+        let mut missing_without_refusal = 0;
+        let mut min_seconds_left = f32::INFINITY;
         let mut suspects = BTreeMap::new();
+
         for (node_id, member) in members.iter_mut().filter(|(_, member)| member.is_live()) {
-            let (silence_level, left) = member.vitals.silence_level(now, lag, detector);
+            let (silence_level, seconds_left) = member.vitals.silence_level(now, lag, detector);
             if silence_level >= SilenceLevel::Late {
-                late += 1;
-                silent += usize::from(!is_refused(member));
+                missing += 1;
+                missing_without_refusal += usize::from(!is_refused(member));
             }
+
             if silence_level == SilenceLevel::Suspect {
                 let probe = self.suspects.get(node_id).copied().unwrap_or(Probe::Waiting);
                 suspects.insert(node_id.clone(), probe);
             } else {
                 member.vitals.end_extra();
-                min_left = min_left.min(left);
+                min_seconds_left = min_seconds_left.min(seconds_left);
             }
         }
-        self.next_timeout = now + Duration::try_from_secs_f32(min_left).unwrap_or(Duration::MAX);
+
+        self.next_timeout =
+            now + Duration::try_from_secs_f32(min_seconds_left).unwrap_or(Duration::MAX);
         self.suspects = suspects;
-        let for_refused = extra_time(self.max_extra, late, members.live());
-        let for_silent = extra_time(self.max_extra, silent, members.live());
+        self.grant_extra_time(members, missing, missing_without_refusal, now);
+    }
+
+    /// Extends each suspect's timeout according to the number of missing members (rule D7).
+    fn grant_extra_time(
+        &self,
+        members: &mut Members,
+        missing: usize,
+        missing_without_refusal: usize,
+        now: Timestamp,
+    ) {
+        // A host that reports a closed port is reachable, so it earns silent members no time.
+        let for_refused = extra_time(self.max_extra, missing, members.live());
+        let for_silent = extra_time(self.max_extra, missing_without_refusal, members.live());
+
         for node_id in self.suspects.keys() {
             let Some(member) = members.get_mut(node_id) else { continue };
-            // A member that refuses is not silent any more: from then on, it has its plain timeout.
-            let extra = match member.check.as_deref().and_then(Check::refuses_since) {
+            let mut extra = match member.check.as_deref().and_then(Check::refuses_since) {
+                // The extra time ends at most one timeout after the refusals began.
                 Some(began_at) => {
                     for_refused.min(began_at.since(member.vitals.last_heartbeat_at()))
                 }
                 None => for_silent,
             };
-            // The verdict also waits for a member's last writes, which may end with its leave.
-            let for_log = if member.is_relayed(node_id, now) { LONGEST_LEAVE } else { extra };
-            member.vitals.extend(extra.max(for_log), now, lag, detector);
+
+            // Wait for the member's last writes, which may show that it left (rule D5).
+            if member.is_relayed(node_id, now) {
+                extra = extra.max(LONGEST_LEAVE);
+            }
+            member.vitals.extend(extra, now, &self.lag, &self.detector);
         }
     }
 
-    /// Advances the probe of each suspect.
+    /// Advances the probe of each suspect, and returns the resulting actions.
     pub(crate) fn judge(
         &mut self,
         members: &Members,
@@ -103,60 +128,83 @@ impl Liveness {
             notices: Vec::new(),
             next: self.next_timeout - self.lead(reachability),
         };
+
         let mut suspects: Vec<_> =
             self.suspects.iter().map(|(id, probe)| (id.clone(), *probe)).collect();
-        // If the budget is too small for all, each node probes other ones.
+        // If the budget does not cover all suspects, different nodes should probe different ones.
         suspects.shuffle(rng);
+
         let grace = probe_grace(self.detector.interval);
         for (node_id, before) in suspects {
             let Some(member) = members.get(&node_id) else { continue };
             debug_assert!(member.is_live(), "the suspect {node_id} is {:?}", member.status);
             let suspect = self.probe_inputs(member, members.live(), reachability, now);
-            let node = node_id.as_str();
-            let silence = suspect.silence;
-            let extra = member.vitals.extra();
-            let timeout = member.vitals.timeout(&self.detector);
-            if silence + grace > timeout && self.hearing.turns_deaf(now, members.live(), &self.lag)
-            {
-                verdict.notices.push(Notice::Deaf);
+
+            let is_timing_out = suspect.silence + grace > member.vitals.timeout(&self.detector);
+            if is_timing_out {
+                let has_become_deaf = self.hearing.turns_deaf(now, members.live(), &self.lag);
+                if has_become_deaf {
+                    verdict.notices.push(Notice::Deaf);
+                }
             }
-            let mut probe = before.next(&suspect);
-            if matches!(probe, Probe::Queued { .. })
-                && self.budget > 0
-                && !probe.has_failed(&suspect)
-            {
-                self.budget -= 1;
-                probe = probe.sent(Duration::ZERO, &suspect);
-                verdict.probes.push(node_id.clone());
-            }
-            if probe.has_failed(&suspect) {
-                tracing::debug!(?node, ?silence, ?timeout, ?extra, ?probe, "suspect is dead");
-                self.suspects.remove(&node_id);
-                verdict.dead.push(node_id);
-                continue;
-            }
-            if std::mem::discriminant(&probe) != std::mem::discriminant(&before) {
-                tracing::debug!(?node, ?silence, ?timeout, ?extra, ?probe, "probe of a suspect");
-            }
-            // The extra time shrinks as soon as the others are heard again.
-            let longest = if extra.is_zero() { Duration::MAX } else { grace };
-            verdict.next = verdict.next.min(now + probe.time_left(&suspect).min(longest));
-            self.suspects.insert(node_id, probe);
+
+            self.judge_suspect(node_id, member, before, &suspect, &mut verdict, now);
         }
-        // A pass visits all members and all suspects. So the more suspects there are, the longer
-        // their deadlines are collected for the next one.
-        let others = self.suspects.len().saturating_sub(1).min(PROBES_PER_ROUND);
-        let pause = grace.mul_f64(others as f64 / PROBES_PER_ROUND as f64);
+
+        // Each evaluation visits all members, so the more suspects there are, the more of their
+        // deadlines are batched.
+        let other_suspects = self.suspects.len().saturating_sub(1).min(PROBES_PER_ROUND);
+        let pause = grace.mul_f64(other_suspects as f64 / PROBES_PER_ROUND as f64);
         // A probe fails only after its limit, so wake up just past it.
         verdict.next = verdict.next.max(now + pause) + Duration::from_micros(1);
+
         debug_assert!(verdict.dead.len() + self.suspects.len() <= members.live(), "stale suspects");
         let live = members.live().saturating_sub(verdict.dead.len());
-        if !verdict.dead.is_empty()
-            && let Some(failed) = self.hearing.record_deaths(verdict.dead.len(), live, now)
-        {
-            verdict.notices.push(Notice::MassFailure { failed, live });
+        if !verdict.dead.is_empty() {
+            let mass_failure = self.hearing.record_deaths(verdict.dead.len(), live, now);
+            if let Some(failed) = mass_failure {
+                verdict.notices.push(Notice::MassFailure { failed, live });
+            }
         }
         verdict
+    }
+
+    /// Advances one suspect's probe from the state `before`, and adds the outcome to `verdict`.
+    fn judge_suspect(
+        &mut self,
+        node_id: NodeId,
+        member: &Member,
+        before: Probe,
+        suspect: &Suspect,
+        verdict: &mut Verdict,
+        now: Timestamp,
+    ) {
+        let mut probe = before.next(suspect);
+        let is_due = matches!(probe, Probe::Queued { .. }) && !probe.has_failed(suspect);
+        if is_due && self.budget > 0 {
+            self.budget -= 1;
+            probe = probe.sent(Duration::ZERO, suspect);
+            verdict.probes.push(node_id.clone());
+        }
+
+        let node = node_id.as_str();
+        let silence = suspect.silence;
+        let extra = member.vitals.extra();
+        let timeout = member.vitals.timeout(&self.detector);
+        if probe.has_failed(suspect) {
+            tracing::debug!(?node, ?silence, ?timeout, ?extra, ?probe, "suspect is dead");
+            self.suspects.remove(&node_id);
+            verdict.dead.push(node_id);
+            return;
+        }
+        if std::mem::discriminant(&probe) != std::mem::discriminant(&before) {
+            tracing::debug!(?node, ?silence, ?timeout, ?extra, ?probe, "probe of a suspect");
+        }
+
+        // Extra time shrinks when the other missing members return, so it needs frequent checks.
+        let max_wait = if extra.is_zero() { Duration::MAX } else { suspect.grace };
+        verdict.next = verdict.next.min(now + probe.time_left(suspect).min(max_wait));
+        self.suspects.insert(node_id, probe);
     }
 
     /// Collects the inputs for a suspect's probe. `live` is the number of live members.
@@ -173,16 +221,22 @@ impl Liveness {
         let timeout = vitals.timeout(detector);
         let detour = vitals.detour(detector);
         let reprieve = timeout.mul_f32(REPRIEVE);
+
+        // Only a sample of a large cluster probes a suspect, so that it is not flooded.
         let draw = mix(reachability.salt ^ member.incarnation.boot) % live.max(1) as u64;
         let is_drawn = draw <= (PROBERS * self.suspects.len()) as u64;
-        // Where many members cannot be reached, the silence of one proves nothing. Nor does the
-        // silence of a member that was never heard directly, and whose heartbeats may now come
-        // through a slower member (rule D11).
-        let is_unreachable = !reach.is_connected(now)
-            && (reachability.is_restricted || !detour.is_zero() && !reach.was_heard());
+
+        // An unanswered probe proves nothing if many members are unreachable. The same goes for a
+        // member that has never sent a direct message, if its heartbeats may now be relayed by a
+        // member with a longer gossip interval (rule D11).
+        let may_use_slow_relay = !detour.is_zero() && !reach.was_heard();
+        let is_unreachable =
+            !reach.is_connected(now) && (reachability.is_restricted || may_use_slow_relay);
+
         let lead = self.lead(reachability);
         let needs_handshake = reachability.has_connections && !reach.is_connected(now);
         let reply_time = if needs_handshake { probe_time(reachability.round_trip) } else { lead };
+
         Suspect {
             silence: vitals.silence(now, &self.lag),
             tolerated: vitals.tolerated(detector),
@@ -196,8 +250,10 @@ impl Liveness {
         }
     }
 
-    /// How long before its deadline a suspect is probed: at most one interval, and less with a low
-    /// threshold, so that a probe is never due before the member is a suspect.
+    /// Returns how long before its deadline a suspect is probed.
+    ///
+    /// This is at most one interval. It shrinks with a low phi threshold, so that a probe is never
+    /// due before the member is a suspect.
     fn lead(&self, reachability: &Reachability<'_>) -> Duration {
         let max_lead = self.detector.interval.mul_f32(self.detector.threshold_ratio().min(1.0));
         probe_time(reachability.round_trip).min(max_lead)

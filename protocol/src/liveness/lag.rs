@@ -1,11 +1,14 @@
-//! The one measure of this node's own slowness: how late its timers fire (rules D6 and D12).
+//! Detects that this process is paused or short of CPU time (rules D6 and D12).
+//!
+//! A slow node must not mistake its own delays for the failure of its peers. Its only signal is the
+//! *overrun* of its timers, the time by which they fire late:
 //!
 //! ```text
-//! ▁▁▁█▁▁▁▁   one late timer is a *pause*: its length is subtracted from every silence
-//! ▃▅▂█▃▆▄▅   lasting lateness is *lag*: waits grow with it, and above a limit the node is *overloaded*
+//! ▁▁▁█▁▁▁▁   one overrun is a pause: it does not count towards any member's timeout
+//! ▃▅▂█▃▆▄▅   sustained overruns are lag: timeouts grow, and above a limit the node is overloaded
 //! ```
 //!
-//! Other code asks [`Lag`], and has no threshold of its own.
+//! All thresholds for these conditions are in [`Lag`], so that the rest of the node agrees on them.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -14,17 +17,18 @@ use std::time::Duration;
 use crate::time::Timestamp;
 use crate::tuning::{HURRY_PAUSE, OUTAGE, PUNCTUAL, QUEUED_AFTER_PAUSE, tolerated_lateness};
 
-/// Bounds the memory of a process that keeps pausing. An older pause is forgotten, and counts as
-/// silence of the peers again.
+/// The number of pauses that are stored, which bounds memory. Older ones count towards the members'
+/// timeouts again.
 const MAX_PAUSES: usize = 8;
 
-/// The lag follows from this many timers. An idle node has one per round.
+/// The number of timers over which the lag is averaged. An idle node has one per round.
 const SAMPLES: usize = 8;
 
 /// The pauses and the lag of this process.
 #[derive(Clone, Debug)]
 pub(crate) struct Lag {
     interval: Duration,
+    /// When the node last handled an input.
     last_tick: Timestamp,
     /// Recent pauses. Disjoint and ascending.
     pauses: VecDeque<Range<Timestamp>>,
@@ -32,25 +36,28 @@ pub(crate) struct Lag {
     queued: Option<QueuedMessages>,
     /// The end of the last pause that was as long as an [`OUTAGE`].
     resumed_at: Timestamp,
-    /// Whether the next round asks many peers at once; see [`Lag::take_hurry`].
+    /// The next round should contact many peers; see [`Lag::take_hurry`].
     hurries: bool,
+    /// The earliest time at which a pause may trigger another such round.
     may_hurry_at: Timestamp,
-    /// How late the last timers were, newest first.
+    /// The overruns of the last timers, newest first.
     samples: [Duration; SAMPLES],
     sampled_at: Timestamp,
+    /// The mean of `samples`, excluding the largest.
     lasting: Duration,
 }
 
 /// Messages that were queued during a pause of this process. They look younger than they are.
 #[derive(Clone, Copy, Debug)]
 struct QueuedMessages {
-    /// The end of the pause. The reply to a later request cannot be among them.
+    /// The end of the pause. The reply to a request sent after it cannot have been queued.
     since: Timestamp,
+    /// When the queue is assumed to be drained, even without such a reply.
     until: Timestamp,
-    /// No message was queued for longer than this.
+    /// The maximum time for which a message can have been queued.
     longest: Duration,
-    /// A pause that begins later does not take `longest` over. A process that keeps pausing would
-    /// otherwise add its longest pause ever to all ages.
+    /// A pause that begins before this time inherits `longest`. Without this limit, a process that
+    /// keeps pausing would add its longest pause ever to all heartbeat ages.
     longest_until: Timestamp,
 }
 
@@ -70,30 +77,35 @@ impl Lag {
         }
     }
 
-    /// When to call [`Lag::tick`] at the latest. Rounds and messages usually come sooner.
+    /// Returns the deadline for the next [`Lag::tick`]. Rounds and messages usually come sooner.
     pub(crate) fn next_tick(&self) -> Timestamp {
-        // So every gap of more than one interval counts as a pause (rule D6).
+        // This makes every gap of more than one interval count as a pause (rule D6).
         self.last_tick + (self.interval - tolerated_lateness(self.interval))
     }
 
-    /// Called with every input. Returns the time since the last one if this process was paused:
-    /// the tick, or a round that was `due`, is late by more than a quarter of the interval.
+    /// Records an input, and returns the time since the previous one if this process was paused.
+    ///
+    /// It was paused if this tick, or the round that was `due`, has an overrun of more than a
+    /// quarter of the interval.
     pub(crate) fn tick(&mut self, due: Timestamp, now: Timestamp) -> Option<Duration> {
-        let late = now.since(due.clamp(self.last_tick, self.next_tick()));
+        let overrun = now.since(due.clamp(self.last_tick, self.next_tick()));
         let gap = now.since(self.last_tick);
         let from = self.last_tick;
         self.last_tick = now;
-        if late <= tolerated_lateness(self.interval) {
+        if overrun <= tolerated_lateness(self.interval) {
             return None;
         }
+
         self.record_pause(from..now);
+
         let until = now + QUEUED_AFTER_PAUSE.of(self.interval);
-        let longer =
-            self.queued.filter(|queued| from < queued.longest_until && queued.longest > gap);
-        self.queued = Some(match longer {
-            Some(longer) => QueuedMessages { since: now, until, ..longer },
-            None => QueuedMessages { since: now, until, longest: gap, longest_until: until },
+        self.queued = Some(match self.queued {
+            Some(earlier) if from < earlier.longest_until && earlier.longest > gap => {
+                QueuedMessages { since: now, until, ..earlier }
+            }
+            _ => QueuedMessages { since: now, until, longest: gap, longest_until: until },
         });
+
         if gap > OUTAGE.of(self.interval) {
             self.resumed_at = now;
             if now >= self.may_hurry_at {
@@ -104,14 +116,13 @@ impl Lag {
         Some(gap)
     }
 
-    /// Corrects a heartbeat `age` from a message: adds the time for which the message may have been
-    /// queued during a pause of this process.
+    /// Adds to a heartbeat's `age` the time for which its message may have been queued in a pause.
     pub(crate) fn add_queue_time(&self, age: Duration, now: Timestamp) -> Duration {
         let queued = self.queued.filter(|queued| now < queued.until);
         age.saturating_add(queued.map_or(Duration::ZERO, |queued| queued.longest))
     }
 
-    /// Whether a message may have been queued during a long pause of this process.
+    /// Returns whether a message may have been queued during a long pause of this process.
     pub(crate) fn may_be_from_pause(&self, now: Timestamp) -> bool {
         now < self.resumed_at + QUEUED_AFTER_PAUSE.of(self.interval)
     }
@@ -125,8 +136,9 @@ impl Lag {
         }
     }
 
-    /// Whether this round must reach many peers at once: after a long pause, they are about to mark
-    /// this node dead.
+    /// Returns whether this round must contact many peers concurrently, and clears that request.
+    ///
+    /// After a long pause, the peers are about to mark this node dead.
     pub(crate) fn take_hurry(&mut self) -> bool {
         std::mem::take(&mut self.hurries)
     }
@@ -134,32 +146,37 @@ impl Lag {
     /// Records a timer that was `due`, and has fired now.
     pub(crate) fn record_timer(&mut self, due: Timestamp, now: Timestamp) {
         // The cap keeps two long pauses from counting as overload.
-        let late = now.since(due).min(self.interval / 2).saturating_sub(PUNCTUAL);
+        let overrun = now.since(due).min(self.interval / 2).saturating_sub(PUNCTUAL);
         if due < self.sampled_at {
-            // It has waited together with the previous timer.
-            self.samples[0] = self.samples[0].max(late);
+            // The same delay held up the previous timer, so it only counts once.
+            self.samples[0] = self.samples[0].max(overrun);
         } else {
             self.samples.rotate_right(1);
-            self.samples[0] = late;
+            self.samples[0] = overrun;
         }
         self.sampled_at = now;
+
         let worst = self.samples.into_iter().max().unwrap_or_default();
         let others = self.samples.into_iter().sum::<Duration>() - worst;
         self.lasting = others / (SAMPLES as u32 - 1);
     }
 
-    /// The lag: the mean lateness of the last timers, without the worst. So one pause adds nothing.
+    /// Returns the lag: the mean overrun of the last timers.
+    ///
+    /// The worst one is excluded, so that a single pause adds nothing.
     pub(crate) fn lasting(&self) -> Duration {
         self.lasting
     }
 
-    /// Whether this node lacks the CPU time for what it already does: its lag is that of a process
-    /// in which one pause follows another, so that a timer waits for half a pause on average.
+    /// Returns whether this node has too little CPU time for its current work.
+    ///
+    /// The threshold corresponds to back-to-back pauses, in which a timer waits for half a pause on
+    /// average.
     pub(crate) fn is_overloaded(&self) -> bool {
         self.lasting > tolerated_lateness(self.interval) / 2
     }
 
-    /// Remembers a pause. If it begins where the previous pause ended, the two are merged.
+    /// Stores a pause, merging it with the previous one if they are adjacent.
     fn record_pause(&mut self, pause: Range<Timestamp>) {
         let last = self.pauses.back_mut();
         debug_assert!(last.as_ref().is_none_or(|last| last.end <= pause.start), "pauses overlap");
@@ -167,19 +184,21 @@ impl Lag {
             Some(last) if last.end == pause.start => last.end = pause.end,
             _ => self.pauses.push_back(pause),
         }
+
         if self.pauses.len() > MAX_PAUSES {
             self.pauses.pop_front();
         }
     }
 
-    /// How long this process has been running since a point in time. That also excludes a pause
-    /// which the next [tick](Lag::tick) has yet to record.
+    /// Returns the time since `since`, excluding pauses.
+    ///
+    /// This also excludes a pause that the next [tick](Lag::tick) has yet to record.
     pub(crate) fn awake_since(&self, since: Timestamp, now: Timestamp) -> Duration {
         let until = now.min(self.last_tick + self.interval);
         until.since(since).saturating_sub(self.paused_between(since, until))
     }
 
-    /// How long this process was paused between two points in time.
+    /// Returns how long this process was paused between two points in time.
     pub(crate) fn paused_between(&self, from: Timestamp, to: Timestamp) -> Duration {
         let later = self.pauses.iter().rev().take_while(|pause| pause.end > from);
         later.map(|pause| pause.end.min(to).since(pause.start.max(from))).sum()

@@ -1,45 +1,51 @@
-//! The probe: before a suspect is marked dead, this node asks the suspect itself (rule D10).
+//! The *probe*: a direct request that is sent to a member before it is marked dead (rule D10).
+//!
+//! A *suspect* is a live member whose *silence*, the time since its last heartbeat, has almost
+//! reached its timeout. Each suspect has one probe, which goes through these states:
 //!
 //! ```text
 //! Waiting ──┬──► Queued ──► Sent ─────┬──► Unreachable ──► dead
 //!           └─────────────► Skipped ──┴──────────────────► dead
 //! ```
 //!
-//! A newer heartbeat or more extra time leads back to `Waiting` from any state. All times here are
-//! lengths of the suspect's silence, so they stand still while this process is paused.
+//! A newer heartbeat or an extended timeout resets any state to `Waiting`. All deadlines are
+//! expressed as a length of silence, so they do not approach while this process is paused.
 
 use std::time::Duration;
 
-/// The state of a suspect's probe. The suspect is dead when its silence exceeds `limit`.
+/// The state of a suspect's probe.
+///
+/// The probe fails when the silence exceeds both `limit` and [`Suspect::tolerated`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Probe {
     /// It is too early for the probe.
     Waiting,
     /// The probe is due, and is sent as soon as a round's budget allows.
     Queued { limit: Duration },
-    /// The suspect has been asked, and has time to reply.
+    /// The probe has been sent, and the reply is outstanding.
     Sent { limit: Duration },
-    /// The probe is left to other nodes: this one has no address, or is not in the sample.
+    /// The probe is left to other nodes, because this one has no address or was not selected.
     Skipped { limit: Duration },
-    /// There was no reply, but none was to be expected. Only hearsay can save the suspect.
+    /// There was no reply, but none was expected. A relayed heartbeat may still arrive.
     Unreachable { limit: Duration },
 }
 
-/// What decides the next state of a probe.
+/// The inputs that determine the next state of a suspect's probe.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Suspect {
+    /// The time since its last heartbeat, excluding pauses of this process.
     pub(super) silence: Duration,
-    /// Its timeout, and the extra time of a shared silence.
+    /// Its timeout, including any extension because other members are silent too (rule D7).
     pub(super) tolerated: Duration,
     /// The probe is due this long before the end of `tolerated`.
     pub(super) lead: Duration,
     /// How long the reply may take. With a long handshake or overload, that is more than `lead`.
     pub(super) reply_time: Duration,
-    /// The reply may come this much later still.
+    /// A margin on top of `reply_time`, in case the suspect's host is busy.
     pub(super) grace: Duration,
-    /// How long past `tolerated` the suspect stays alive while its probe has not been sent.
+    /// The maximum time by which a queued or slow probe can extend `tolerated`.
     pub(super) reprieve: Duration,
-    /// How long ago it got a request, if that is recent enough to count as the start of the probe.
+    /// The time since the last request to it, if that is recent enough to start the reply timeout.
     pub(super) asked: Option<Duration>,
     /// Whether this node is one of those that probe it.
     pub(super) is_prober: bool,
@@ -49,7 +55,7 @@ pub(super) struct Suspect {
 }
 
 impl Suspect {
-    /// The silence by which a request that was sent `ago` must have its reply.
+    /// Returns the silence at which the reply to a request that was sent `ago` is overdue.
     fn reply_limit(&self, ago: Duration) -> Duration {
         let reply_by =
             self.silence.saturating_sub(ago).saturating_add(self.reply_time + self.grace);
@@ -58,6 +64,7 @@ impl Suspect {
 }
 
 impl Probe {
+    /// Returns the probe's deadline, or `None` if the probe is not due yet.
     pub(super) fn limit(self) -> Option<Duration> {
         match self {
             Probe::Waiting => None,
@@ -68,40 +75,45 @@ impl Probe {
         }
     }
 
+    /// Returns whether both the probe's deadline and the suspect's timeout have passed.
     pub(super) fn has_failed(self, suspect: &Suspect) -> bool {
         self.limit().is_some_and(|limit| suspect.silence > limit.max(suspect.tolerated))
     }
 
-    /// The state after time has passed.
+    /// Returns the state for the current inputs. The caller sends a probe that is `Queued`.
     pub(super) fn next(self, suspect: &Suspect) -> Probe {
         let Suspect { silence, tolerated, lead, grace, reprieve, .. } = *suspect;
+        let is_too_early = silence.saturating_add(lead) < tolerated;
+
         let probe = match (self, suspect.asked) {
-            _ if silence.saturating_add(lead) < tolerated => Probe::Waiting,
-            // An outage may have lost a recent request, so that only shortens the wait.
+            _ if is_too_early => Probe::Waiting,
+            // A recent request shortens the wait. It cannot replace the probe, because it may have
+            // been dropped in an outage.
             (Probe::Waiting, asked) if suspect.is_prober => {
                 let latest = tolerated.saturating_add(reprieve);
                 Probe::Queued { limit: asked.map_or(latest, |ago| suspect.reply_limit(ago)) }
             }
             (Probe::Waiting | Probe::Queued { .. }, Some(ago)) => self.sent(ago, suspect),
             (Probe::Waiting, None) => {
-                // The probes of others take longer than their lead on a long or overloaded path.
+                // Allow for the other nodes' probes, which take longer than `lead` on a slow path.
                 let late = suspect.reply_time.saturating_sub(lead).min(reprieve);
                 Probe::Skipped { limit: tolerated.saturating_add(late + grace) }
             }
             _ => self,
         };
+
         match suspect.hearsay_limit {
             Some(limit) if probe.has_failed(suspect) => Probe::Unreachable { limit },
             _ => probe,
         }
     }
 
-    /// The state after a request to the suspect. `ago` is the time since it was sent.
+    /// Returns the state after a request that was sent `ago`. This never extends the deadline.
     pub(super) fn sent(self, ago: Duration, suspect: &Suspect) -> Probe {
         Probe::Sent { limit: suspect.reply_limit(ago).min(self.limit().unwrap_or(Duration::MAX)) }
     }
 
-    /// How long until the state changes, unless something happens before.
+    /// Returns the time until the probe is due or fails, provided that the inputs do not change.
     pub(super) fn time_left(self, suspect: &Suspect) -> Duration {
         let end = match self.limit() {
             Some(limit) => limit.max(suspect.tolerated),

@@ -1,4 +1,4 @@
-//! What a message says about the heartbeat of a node.
+//! A heartbeat as reported in a message, and how far its reporter is trusted.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::log::LogDelta;
 pub(crate) struct HeartbeatReport {
     pub(crate) incarnation: Incarnation,
     pub(crate) heartbeat: u64,
-    /// `None` if unknown.
+    /// The time since the node emitted this heartbeat, if known.
     pub(crate) age: Option<Duration>,
 }
 
@@ -21,22 +21,23 @@ impl From<&LogDelta<'_>> for HeartbeatReport {
     }
 }
 
-/// Who reports a member's heartbeat, which decides how far it is believed (rule D2).
+/// The origin of a member's heartbeat, in order of increasing trust (rule D2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reporter {
     /// Another node. It can raise the heartbeat only by [`MAX_LEAP`](super::MAX_LEAP).
     Relay,
-    /// A sender with the member's name.
+    /// A sender that claims to be the member, but whose address is not validated (rule P6).
     Unproven,
-    /// The member, from a proved address. Its heartbeat needs no margin for the wrap of cells.
+    /// The member itself, at a validated address. Its heartbeat cannot have been decoded wrongly
+    /// from a digest, so it needs only the minimum margin to count as newer (rule P12).
     Owner,
-    /// The member, with its certificate, in a message that is not late. Its heartbeat also replaces
-    /// one that others have overstated, or have made too old.
+    /// The member itself, authenticated by its certificate, in a message that was not delayed. Its
+    /// heartbeat also replaces one whose number or age other nodes have overstated.
     CertifiedOwner,
 }
 
 impl Reporter {
-    /// The reporter of what `sender` says about `node_id`, without any proof.
+    /// Classifies an unvalidated `sender` that reports the heartbeat of `node_id`.
     pub(crate) fn of(node_id: &str, sender: &str) -> Reporter {
         if node_id == sender { Reporter::Unproven } else { Reporter::Relay }
     }

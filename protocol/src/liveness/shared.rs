@@ -1,20 +1,26 @@
-//! A lone silence is a crash, and a shared one is probably the network (rule D7).
+//! Extends timeouts when several members are silent at the same time (rule D7).
+//!
+//! A member is *missing* if its heartbeat is overdue. A single missing member has probably crashed,
+//! whereas several suggest a network problem, which may be over soon.
 
 use std::time::Duration;
 
-/// A suspect gets the full extra time when one in this many nodes is late.
+/// The full extension applies when one in this many nodes is missing.
 const FULL_EXTRA_ONE_IN: usize = 4;
 
-/// The extra time of a suspect. `late` is the number of `live` members that are late, including the
-/// suspect. The result grows linearly from zero, if it is late alone, to `max_extra`.
-pub(crate) fn extra_time(max_extra: Duration, late: usize, live: usize) -> Duration {
-    debug_assert!(late <= live, "{late} of {live} live members are late");
-    let late_for_full = (live + 1).div_ceil(FULL_EXTRA_ONE_IN).max(2);
-    let others = late.saturating_sub(1);
-    if others + 1 >= late_for_full {
+/// Returns the time that is added to a missing member's timeout.
+///
+/// `missing` counts the missing ones among the `live` members, including this one. The result grows
+/// linearly from zero, if no other member is missing, to `max_extra`.
+pub(crate) fn extra_time(max_extra: Duration, missing: usize, live: usize) -> Duration {
+    debug_assert!(missing <= live, "{missing} of {live} live members are missing");
+
+    let missing_for_max = (live + 1).div_ceil(FULL_EXTRA_ONE_IN).max(2);
+    let others = missing.saturating_sub(1);
+    if others + 1 >= missing_for_max {
         max_extra
     } else {
-        max_extra.mul_f64(others as f64 / (late_for_full - 1) as f64)
+        max_extra.mul_f64(others as f64 / (missing_for_max - 1) as f64)
     }
 }
 

@@ -22,7 +22,7 @@ fn detector() -> Detector {
     settled(8.0)
 }
 
-/// A detector that has seen a calm network for a minute.
+/// Returns a detector that has seen a calm network for a minute.
 fn settled(phi_threshold: f64) -> Detector {
     let mut detector = Detector::new(INTERVAL, phi_threshold, Duration::from_secs(10));
     let lag = Lag::new(INTERVAL, at(0));
@@ -42,7 +42,7 @@ fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// A peer that sent a heartbeat every interval for a minute, and the time of the last one.
+/// Returns a peer that sent a heartbeat every interval for a minute, and the time of the last one.
 fn calm_peer(lag: &Lag) -> (Vitals, Timestamp) {
     let mut vitals = Vitals::new(1, at(0), &detector());
     for beat in 1..=120 {
@@ -58,7 +58,7 @@ fn calm_peer(lag: &Lag) -> (Vitals, Timestamp) {
     (vitals, at(60_000))
 }
 
-/// Whether the peer is still live.
+/// Returns whether the peer is still live.
 fn is_live(vitals: &Vitals, now: Timestamp, lag: &Lag) -> bool {
     vitals.silence(now, lag) <= vitals.tolerated(&detector())
 }
@@ -103,7 +103,7 @@ fn one_outage_hardly_delays_the_notice_of_the_next_death() {
     }
 }
 
-/// Otherwise it would not count as late in the next outage.
+/// Otherwise it would not count as missing in the next outage.
 #[test]
 fn a_shared_silence_teaches_little_about_a_new_member() {
     let lag = Lag::new(INTERVAL, at(0));
@@ -119,7 +119,8 @@ fn a_shared_silence_teaches_little_about_a_new_member() {
 fn the_wait_is_proportional_to_the_threshold() {
     let lag = Lag::new(INTERVAL, at(0));
     let (vitals, _) = calm_peer(&lag);
-    let (single, double) = (vitals.timeout(&detector()), vitals.timeout(&settled(16.0)));
+    let single = vitals.timeout(&detector());
+    let double = vitals.timeout(&settled(16.0));
     assert!((double.as_secs_f64() / single.as_secs_f64() - 2.0).abs() < 1e-6);
 }
 
@@ -194,8 +195,10 @@ fn what_this_process_slept_through_revives_nobody() {
 fn no_message_makes_a_live_node_older() {
     let lag = Lag::new(INTERVAL, at(0));
     let (mut vitals, last) = calm_peer(&lag);
-    // A liar claims that the next heartbeat is old. That must not hide the real one.
-    let (now, hour, next) = (at(61_000), millis(3_600_000), vitals.heartbeat() + 1);
+    // A peer falsely claims that the next heartbeat is old. That must not hide the real one.
+    let now = at(61_000);
+    let hour = millis(3_600_000);
+    let next = vitals.heartbeat() + 1;
     assert!(!vitals.record(next, hour, Unproven, now, &lag, &mut detector()));
     assert_eq!(vitals.last_heartbeat_at(), last);
     assert!(vitals.record(next, millis(100), Unproven, now, &lag, &mut detector()));
@@ -292,7 +295,8 @@ fn sleep_is_no_pause_but_a_late_round_is() {
 
 #[test]
 fn a_member_that_keeps_stalling_gains_time_only_for_itself() {
-    let (mut detector, lag) = (detector(), Lag::new(INTERVAL, at(0)));
+    let mut detector = detector();
+    let lag = Lag::new(INTERVAL, at(0));
     let mut stalling = Vitals::new(1, at(0), &detector);
     let other = Vitals::new(1, at(0), &detector);
     let usual = other.timeout(&detector);
@@ -310,8 +314,8 @@ fn a_member_that_keeps_stalling_gains_time_only_for_itself() {
 #[test]
 fn about_128_of_a_thousand_nodes_probe_a_suspect() {
     let config = Config::lan("cluster", "node");
-    let (liveness, mut members) =
-        (Liveness::new(&config, at(0)), Members::new(MemberHash::new(1, u64::MAX)));
+    let mut liveness = Liveness::new(&config, at(0));
+    let mut members = Members::new(MemberHash::new(1, u64::MAX));
     let timeout = steady_timeout(INTERVAL, config.phi_threshold);
     let now = at(0) + timeout;
     for boot in 0..1_000 {
@@ -320,7 +324,7 @@ fn about_128_of_a_thousand_nodes_probe_a_suspect() {
             liveness.new_member(Incarnation { generation_id: 1, boot }, 1, millis(0), heard_at);
         members.insert(format!("{boot:03}").into(), member);
     }
-    let mut liveness = liveness;
+
     liveness.find_suspects(&mut members, now);
     let probes = |salt| {
         let network = Reachability {

@@ -1,4 +1,11 @@
-//! The check of one member: is its port closed?
+//! A *check* determines whether one member's port is closed (rules R1 to R3).
+//!
+//! A *refusal* is a host's report that a port is closed, such as an ICMP "port unreachable". It can
+//! be forged, so it is only a [`Hint`] that starts a check. The node then sends requests to the
+//! member, which is *refused* if it does not reply and all of its addresses refuse.
+//!
+//! The node reports that result in its digests, either as an *accusation* (the member is dead) or,
+//! if its evidence is weaker, as a *doubt*. A refused member is marked dead once a peer accuses it.
 //!
 //! ```text
 //! hint ──► Asking ──► Refused ──► dead
@@ -13,11 +20,12 @@ use crate::liveness::Vitals;
 use crate::time::Timestamp;
 use crate::tuning::DISPROVED;
 
-/// A refusal counts after this many unanswered requests, so that a forged one needs two losses.
+/// The number of unanswered requests before a member is refused. A forged refusal therefore only
+/// succeeds if two requests or replies are also lost.
 const MIN_REQUESTS: u8 = 2;
 
-/// Without a refusal, a check ends after this many requests. Hosts limit their ICMP messages, so the
-/// first may get none.
+/// The number of requests after which a check gives up if they are not refused. Hosts rate-limit
+/// ICMP, so the first request may get no response.
 const MAX_REQUESTS: u8 = 3;
 
 /// A member has this many round trips to answer, which leaves room for a handshake or a loss.
@@ -26,53 +34,61 @@ const ROUND_TRIPS_TO_ANSWER: u32 = 3;
 /// A reason to check a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Hint {
-    /// The transport says that nobody listens at this address.
+    /// The transport reports that the port at this address is closed.
     Refusal(SocketAddr),
-    /// A connection to it broke, or a peer doubts that it lives.
+    /// A connection to the member broke, or a peer reports that it may be dead.
     Doubt,
-    /// A peer calls it not alive.
+    /// A peer reports the member as dead.
     Accusation,
 }
 
+/// The state of one member's check.
 #[derive(Clone, Debug)]
 pub(crate) enum Check {
+    /// Requests are being sent to the member.
     Asking(Evidence, Requests),
+    /// All addresses have refused. This state remains after the member is marked dead.
     Refused(Evidence, Refusal),
-    /// The member has turned out to be alive, so hints about it count for nothing.
-    Ignored {
-        until: Timestamp,
-    },
+    /// The member turned out to be alive, so hints are ignored. With [`Timestamp::MAX`], the period
+    /// only starts at its next reply (rule R3).
+    Ignored { until: Timestamp },
 }
 
-/// What speaks for and against the member, besides the refusals.
+/// The observations other than refusals, which are kept when a check repeats its requests.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Evidence {
+    /// When the check began.
     began_at: Timestamp,
-    /// The last message of the member since then. It may have been overtaken by a refusal.
+    /// When a message last arrived from the member during the check. That does not prove that it is
+    /// alive, because a refusal may have overtaken the message.
     heard_at: Timestamp,
+    /// A peer has reported the member as dead.
     is_accused: bool,
 }
 
+/// The requests that a check has sent, and their results.
 #[derive(Clone, Debug)]
 pub(crate) struct Requests {
     /// The member's addresses that have refused.
     refused: Vec<SocketAddr>,
-    /// One more of them has refused since the last request.
+    /// Another address has refused since the last request.
     has_progressed: bool,
     count: u8,
+    /// When the last request was sent.
     sent_at: Timestamp,
 }
 
+/// The finding that all of a member's addresses refuse.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Refusal {
     at: Timestamp,
-    /// The highest heartbeat that can be reported of a member that had crashed by then.
+    /// The highest heartbeat that peers can report if the member had crashed by `at`.
     last_heartbeat: u64,
-    /// This node's requests call the member not alive. Otherwise they only doubt that it lives.
+    /// This node's digests carry an accusation, rather than a doubt.
     accuses: bool,
 }
 
-/// What a check needs to know of its member.
+/// The facts about a member that determine the next step of its check.
 pub(super) struct Inputs<'a> {
     pub(super) vitals: &'a Vitals,
     /// The member's gossip interval, or this node's if that is unknown.
@@ -83,29 +99,32 @@ pub(super) struct Inputs<'a> {
     pub(super) pause: Duration,
     /// How long one reply may take on the member's path.
     pub(super) patience: Duration,
-    /// How long after the start of the check, or the member's last message, this node may be the first
-    /// to accuse it. Never, unless it has lately heard the member: it may only have met a gateway that
-    /// refuses strangers.
+    /// The delay before this node accuses the member without confirmation from a peer. It runs from
+    /// the start of the check, or from the member's last message.
+    ///
+    /// `None` if the member has sent no direct message recently. The refusals may then come from a
+    /// gateway that rejects unknown senders.
     pub(super) accuse_after: Option<Duration>,
-    /// A later state of its log is on its way, which may end with its leave.
+    /// More of its log is being received, which may show that it left gracefully.
     pub(super) is_log_arriving: bool,
     /// No other member could confirm a refusal.
     pub(super) is_only_peer: bool,
 }
 
-/// What the node has to do about a member.
+/// The next action or result of a check.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Nothing until then, or until the next hint.
+    /// Wait until this time, or until the next hint.
     Wait(Timestamp),
-    /// Send it a request, at one of these addresses.
+    /// Send the member a request at one of these addresses.
     Ask(Vec<SocketAddr>),
     /// All its addresses have refused.
     Refused,
-    /// This node has begun to call it not alive.
+    /// This node's digests now report the member as dead.
     Accuse,
+    /// Mark the member dead.
     Dead,
-    /// Neither a reply nor enough refusals have come, so the timeout decides.
+    /// The check was inconclusive, so detection falls back to the heartbeat timeout.
     GiveUp,
 }
 
@@ -115,7 +134,8 @@ impl Check {
         Check::Asking(evidence, Requests::NONE)
     }
 
-    /// The cell of a live member in this node's requests, in place of its `usual` one.
+    /// Returns the digest cell to send for a live member: an accusation, a doubt or the `usual`
+    /// one.
     pub(crate) fn cell(&self, usual: Cell) -> Cell {
         match self {
             Check::Refused(_, Refusal { accuses: true, .. }) => Cell::NotAlive,
@@ -124,7 +144,7 @@ impl Check {
         }
     }
 
-    /// When the check began, if all addresses have refused.
+    /// Returns when the check began, if all addresses have refused.
     pub(in crate::liveness) fn refuses_since(&self) -> Option<Timestamp> {
         match self {
             Check::Refused(evidence, _) => Some(evidence.began_at),
@@ -132,7 +152,7 @@ impl Check {
         }
     }
 
-    /// Records a hint. True if the next [`Step`] may have changed.
+    /// Records a hint, and returns whether the next [`Step`] may have changed.
     pub(super) fn record_hint(&mut self, hint: Hint, interval: Duration, now: Timestamp) -> bool {
         match (&mut *self, hint) {
             (Check::Asking(_, requests), Hint::Refusal(addr))
@@ -141,6 +161,7 @@ impl Check {
                 requests.refused.push(addr);
                 requests.has_progressed = true;
             }
+            // The refusal is too old to rely on, so confirm it before acting on the accusation.
             (Check::Refused(evidence, refusal), Hint::Accusation)
                 if !evidence.is_accused && now.since(refusal.at) > interval =>
             {
@@ -157,16 +178,18 @@ impl Check {
         true
     }
 
-    /// Tests a refusal that may be out of date: the port may have opened since, or a gateway, or
-    /// this host's own firewall.
+    /// Repeats the requests of a refused member, because the result may be outdated.
+    ///
+    /// The port, a gateway or the local firewall may have opened in the meantime.
     pub(super) fn ask_again(&mut self) {
         if let Check::Refused(evidence, _) = self {
             *self = Check::Asking(*evidence, Requests::NONE);
         }
     }
 
-    /// A message has come from the member itself. If it is a reply, its request was sent at
-    /// `requested_at`. Only the reply to a request of the check is known to be later than a refusal.
+    /// Records a direct message from the member, which may prove that it is alive (rule R3).
+    ///
+    /// For a reply, `requested_at` is when its request was sent.
     pub(super) fn record_message(
         &mut self,
         requested_at: Option<Timestamp>,
@@ -175,6 +198,7 @@ impl Check {
     ) {
         let disproved_until = now + DISPROVED.of(interval);
         let until = match self {
+            // Only a reply to a request sent during the check is certainly newer than a refusal.
             Check::Asking(evidence, _) | Check::Refused(evidence, _)
                 if requested_at.is_none_or(|at| at < evidence.began_at) =>
             {
@@ -182,6 +206,7 @@ impl Check {
                 return;
             }
             Check::Asking(_, requests) if requests.refused.is_empty() => now + interval,
+            // The refusal may have been forged, so limit how often an attacker can try again.
             Check::Asking(..) | Check::Refused(..) => disproved_until,
             Check::Ignored { until } if requested_at.is_some() => disproved_until.min(*until),
             Check::Ignored { .. } => return,
@@ -189,9 +214,10 @@ impl Check {
         *self = Check::Ignored { until };
     }
 
-    /// A newer heartbeat of the member has been recorded. The last ones of a crashed process are
-    /// still spreading, and look younger if a message was late. So both its number and its age must
-    /// show that it is later than the refusal.
+    /// Ends the check if the member's latest heartbeat was emitted after the refusal (rule R3).
+    ///
+    /// Both its number and its age must show this, because the last heartbeats of a crashed process
+    /// keep circulating, and look younger in a delayed message.
     pub(in crate::liveness) fn record_heartbeat(&mut self, vitals: &Vitals, interval: Duration) {
         if let Check::Refused(_, refusal) = self
             && vitals.heartbeat() > refusal.last_heartbeat
@@ -201,7 +227,9 @@ impl Check {
         }
     }
 
-    /// Advances the check of a live member. Call it again until it says to wait, or ends.
+    /// Advances the check of a live member.
+    ///
+    /// Call this repeatedly until it returns [`Step::Wait`], [`Step::Dead`] or [`Step::GiveUp`].
     pub(super) fn step(&mut self, inputs: &Inputs<'_>, interval: Duration, now: Timestamp) -> Step {
         match self {
             Check::Asking(evidence, requests) => {
@@ -221,26 +249,30 @@ impl Requests {
     const NONE: Requests =
         Requests { refused: Vec::new(), has_progressed: false, count: 0, sent_at: Timestamp::MIN };
 
+    /// Decides whether to send another request, to wait, or to conclude (rule R1).
     fn step(&mut self, inputs: &Inputs<'_>, interval: Duration, now: Timestamp) -> Step {
-        let mut left = inputs.addrs.clone();
-        left.retain(|addr| !self.refused.contains(addr));
-        let have_all_refused = left.is_empty() && !inputs.addrs.is_empty();
+        let mut remaining = inputs.addrs.clone();
+        remaining.retain(|addr| !self.refused.contains(addr));
+        let have_all_refused = remaining.is_empty() && !inputs.addrs.is_empty();
         let is_refusing = have_all_refused || self.has_progressed;
-        // Hosts limit their ICMP messages, so a repetition after silence waits longer.
+
+        // Hosts rate-limit ICMP, so wait longer after a request that got no response at all.
         let pause = if is_refusing { inputs.pause } else { inputs.pause + interval / 2 };
         if now < self.sent_at + pause {
             return Step::Wait(self.sent_at + pause);
         }
+
         if have_all_refused && self.count >= MIN_REQUESTS {
             return Step::Refused;
         }
         if !is_refusing && self.count >= MAX_REQUESTS {
             return Step::GiveUp;
         }
+
         self.count = self.count.saturating_add(1);
         self.sent_at = now;
         self.has_progressed = false;
-        Step::Ask(if have_all_refused { inputs.addrs.clone() } else { left })
+        Step::Ask(if have_all_refused { inputs.addrs.clone() } else { remaining })
     }
 }
 
@@ -248,14 +280,18 @@ impl Refusal {
     fn new(inputs: &Inputs<'_>, now: Timestamp) -> Refusal {
         let silence = now.since(inputs.vitals.last_heartbeat_at());
         let missed = silence.div_duration_f64(inputs.heartbeat_interval).ceil() as u64;
-        // The cell of a very late message can be misread by one wrap.
+
+        // Digests carry heartbeats modulo `HEARTBEAT_WRAP`, so one in a long-delayed message can be
+        // decoded too high by that amount.
         let margin = missed.saturating_add(HEARTBEAT_WRAP.into());
         let last_heartbeat = inputs.vitals.heartbeat().saturating_add(margin);
         Refusal { at: now, last_heartbeat, accuses: false }
     }
 
-    /// Rule R2: the member has had its time, nothing of it is still arriving, and another node says
-    /// the same.
+    /// Decides whether to accuse a refused member, and whether it is dead (rule R2).
+    ///
+    /// It is dead once it has had time to reply, none of its data is still arriving, and another
+    /// node confirms the refusal.
     fn judge(
         &mut self,
         evidence: &Evidence,
@@ -263,21 +299,32 @@ impl Refusal {
         interval: Duration,
         now: Timestamp,
     ) -> Step {
-        if inputs.is_log_arriving || now < evidence.heard_at + interval {
+        let is_still_sending = now < evidence.heard_at + interval;
+        if inputs.is_log_arriving || is_still_sending {
             return Step::Wait(now + inputs.pause);
         }
-        // The requests may have waited for the connection over which the member was heard.
+
+        // The requests may have been queued until the connection that carried the member's last
+        // message was established.
         let asked_at = evidence.began_at.max(evidence.heard_at);
         let accuse_at = inputs.accuse_after.map_or(Timestamp::MAX, |wait| asked_at + wait);
-        // The peers that were told get one pause too, to offer what they have of its log.
-        let due = (evidence.began_at + inputs.patience * ROUND_TRIPS_TO_ANSWER)
-            .max(self.at + inputs.pause);
-        let is_confirmed = evidence.is_accused || self.accuses && inputs.is_only_peer;
-        let is_dead = is_confirmed && now >= due;
-        if (is_dead || now >= accuse_at) && !std::mem::replace(&mut self.accuses, true) {
+
+        let reply_deadline = evidence.began_at + inputs.patience * ROUND_TRIPS_TO_ANSWER;
+        // The notified peers need time to offer what they have of the member's log.
+        let offer_deadline = self.at + inputs.pause;
+        let deadline = reply_deadline.max(offer_deadline);
+
+        let is_confirmed = evidence.is_accused || (self.accuses && inputs.is_only_peer);
+        let is_dead = is_confirmed && now >= deadline;
+        if !self.accuses && (is_dead || now >= accuse_at) {
+            self.accuses = true;
             return Step::Accuse;
         }
-        let next = [due, accuse_at].into_iter().filter(|at| *at > now).min();
-        if is_dead { Step::Dead } else { Step::Wait(next.unwrap_or(Timestamp::MAX)) }
+        if is_dead {
+            return Step::Dead;
+        }
+
+        let next = [deadline, accuse_at].into_iter().filter(|at| *at > now).min();
+        Step::Wait(next.unwrap_or(Timestamp::MAX))
     }
 }

@@ -1,9 +1,10 @@
-//! A refusal is evidence, and silence is not (rules R1 to R3).
+//! Detects crashes from closed ports, without waiting for a timeout (rules R1 to R3).
 //!
-//! The host of a crashed process answers at once that nobody listens. But such an answer can be
-//! forged, come from a firewall, or follow a clean leave. So **a member that refuses is dead when it
-//! has had the time to answer that its own path needs, another node says the same, and nothing of it
-//! is still arriving.** A peer's word alone only makes this node ask.
+//! The host of a crashed process immediately reports that its port is closed. Such a *refusal* can
+//! also be forged, come from a firewall, or follow a graceful leave. It is therefore only a
+//! [`Hint`], which starts a [`Check`]: a few requests to the member. If these are refused too,
+//! **the member is dead once it has had time to reply, a peer also reports it as dead (*accuses*
+//! it), and none of its data is still arriving.** An accusation alone only starts a check.
 //!
 //! ```text
 //! A ── requests ──► X: "nobody listens"     A: X is refused, and "not alive" in A's digests
@@ -11,8 +12,8 @@
 //! B ── requests ──► X: "nobody listens"     B: refused, and accused by A: dead. B tells six peers
 //! ```
 //!
-//! [`Refusals`] keeps a [`Check`] in each member that it has a reason to ask. It takes hints,
-//! messages and the time, and returns [`Actions`].
+//! Each check is stored in its member. This module takes hints, messages and the time, and returns
+//! [`Actions`].
 
 mod check;
 mod notify;
@@ -34,12 +35,13 @@ pub(crate) use check::{Check, Hint};
 use check::{Inputs, Step};
 use notify::Notifications;
 
-/// Whether all addresses of a member have refused, and nothing has shown since that it is alive.
+/// Returns whether all addresses of a member have refused, and nothing has shown since that it is
+/// alive.
 pub(crate) fn is_refused(member: &Member) -> bool {
     matches!(member.check.as_deref(), Some(Check::Refused(..)))
 }
 
-/// What the rest of the node knows about the paths to its members.
+/// The addresses and the latency that checks use for their requests.
 pub(crate) struct Paths<'a> {
     /// The advertised addresses of a member to which this node can send.
     pub(crate) usable_addrs: &'a dyn Fn(&Member) -> Vec<SocketAddr>,
@@ -47,13 +49,14 @@ pub(crate) struct Paths<'a> {
     pub(crate) round_trip: Duration,
 }
 
-/// What the node has to do now.
+/// The actions that the node must take after advancing its checks.
 #[derive(Debug)]
 pub(crate) struct Actions {
-    /// Send each of these members a short request, at one of its addresses here.
+    /// Send each of these members a small request, at one of the given addresses.
     pub(crate) ask: Vec<(NodeId, Vec<SocketAddr>)>,
     /// These members have just refused, so their transfers need other sources.
     pub(crate) refused: Vec<NodeId>,
+    /// Mark these members dead.
     pub(crate) dead: Vec<NodeId>,
     /// This node's digests have changed. Pass some random peers to [`Liveness::peers_to_notify`].
     pub(crate) has_news: bool,
@@ -64,9 +67,11 @@ pub(crate) struct Actions {
 /// The checks of one node, and the peers that it notifies of their results.
 #[derive(Clone, Debug)]
 pub(super) struct Refusals {
+    /// The setting `detect_closed_ports`.
     is_on: bool,
     interval: Duration,
-    /// The live members that are being asked, or are refused. Almost always none.
+    /// The members whose checks need polling. Almost always empty. Outdated entries are dropped by
+    /// the next poll.
     open: BTreeSet<NodeId>,
     /// How many more checks this round allows.
     checks_left: usize,
@@ -91,7 +96,9 @@ impl Refusals {
 }
 
 impl Liveness {
-    /// Records a hint about a member. True if [`Liveness::poll_checks`] is due.
+    /// Records a hint about a member, and starts a check if appropriate.
+    ///
+    /// Returns whether [`Liveness::poll_checks`] is due.
     pub(crate) fn record_hint(
         &mut self,
         node_id: &NodeId,
@@ -105,9 +112,15 @@ impl Liveness {
         if !refusals.is_on || !member.is_live() || is_elsewhere {
             return false;
         }
-        member.check.take_if(|check| matches!(**check, Check::Ignored { until } if until <= now));
-        // Where many members cannot be reached, a refusal from one that was not recently heard
-        // directly is no surprise (rule P7).
+
+        if let Some(Check::Ignored { until }) = member.check.as_deref()
+            && *until <= now
+        {
+            member.check = None;
+        }
+
+        // If many members are unreachable (`is_restricted`), refusals are normal for those that
+        // have not sent a direct message recently (rule P7).
         let may_answer = !is_restricted || member.contact.reach.is_connected(now);
         let begins = member.check.is_none() && may_answer && refusals.checks_left > 0;
         if begins {
@@ -115,11 +128,15 @@ impl Liveness {
             refusals.open.insert(node_id.clone());
             member.check = Some(Box::new(Check::new(now)));
         }
-        let check = member.check.as_deref_mut();
-        check.is_some_and(|check| check.record_hint(hint, refusals.interval, now)) || begins
+
+        let Some(check) = member.check.as_deref_mut() else { return false };
+        let has_changed = check.record_hint(hint, refusals.interval, now);
+        has_changed || begins
     }
 
-    /// Takes the hints from the cells of a `peer`'s request. True if [`Liveness::poll_checks`] is due.
+    /// Records the accusations and doubts in the digest of a `peer`'s request.
+    ///
+    /// Returns whether [`Liveness::poll_checks`] is due.
     pub(crate) fn record_cells(
         &mut self,
         peer: &NodeId,
@@ -129,29 +146,37 @@ impl Liveness {
         is_restricted: bool,
         now: Timestamp,
     ) -> bool {
+        // A reply cannot carry this node's own findings, so the peer may need a request in return.
         let mut is_due = self.refusals.notifications.queue(peer, now);
+
         for (position, cell) in (0_u32..).zip(&digest.heartbeats.cells) {
-            if (*cell == Cell::NotAlive || cell.is_doubted())
-                && !layout.is_sender(position)
-                && let Some(place) = layout.place(position)
-                && let Some(index) = members.index_at(layout.set(), place)
-                && let Some((node_id, member)) = members.nth_mut(index)
-                && member.is_live()
-            {
-                // A peer that has more of the member's log, or is fetching more, may mean its leave.
-                let listed = digest.versions.listed.iter().find(|log| log.position == position);
-                let knows_more = listed
-                    .is_some_and(|log| log.version > member.version() || log.progress.is_some());
-                let accuses = *cell == Cell::NotAlive && !knows_more;
-                let hint = if accuses { Hint::Accusation } else { Hint::Doubt };
-                is_due |= self.record_hint(node_id, member, hint, is_restricted, now);
+            let is_hint = *cell == Cell::NotAlive || cell.is_doubted();
+            if !is_hint || layout.is_sender(position) {
+                continue;
             }
+            let Some(place) = layout.place(position) else { continue };
+            let Some(index) = members.index_at(layout.set(), place) else { continue };
+            let Some((node_id, member)) = members.nth_mut(index) else { continue };
+            if !member.is_live() {
+                continue;
+            }
+
+            // `NotAlive` also covers members that have left. A peer that has more of the member's
+            // log, or is fetching more, may have seen a leave that this node has not.
+            let listed = digest.versions.listed.iter().find(|log| log.position == position);
+            let is_peer_ahead =
+                listed.is_some_and(|log| log.version > member.version() || log.progress.is_some());
+            let accuses = *cell == Cell::NotAlive && !is_peer_ahead;
+
+            let hint = if accuses { Hint::Accusation } else { Hint::Doubt };
+            is_due |= self.record_hint(node_id, member, hint, is_restricted, now);
         }
         is_due
     }
 
-    /// A message has come from a member's proved address. If it is a reply, its request was sent at
-    /// `requested_at`. Returns the status that the member must have now.
+    /// Records a message from a member's validated address, and returns the status to assign to it.
+    ///
+    /// For a reply, `requested_at` is when its request was sent.
     pub(crate) fn record_answer(
         &self,
         member: &mut Member,
@@ -165,10 +190,11 @@ impl Liveness {
                 check.ask_again();
             }
         }
+
         if was_refused && self.is_recent(member, now) { NodeStatus::Alive } else { member.status }
     }
 
-    /// Advances all open checks.
+    /// Advances all open checks, and returns the resulting actions.
     pub(crate) fn poll_checks(
         &mut self,
         members: &mut Members,
@@ -184,21 +210,25 @@ impl Liveness {
         };
         let is_only_peer = members.live() == 1;
         let interval = self.refusals.interval;
+
+        // Each check is taken out of its member, and put back if it is still needed.
         for node_id in std::mem::take(&mut self.refusals.open) {
             let Some(member) = members.get_mut(&node_id) else { continue };
             let Some(mut check) = member.check.take() else { continue };
             let is_asking = matches!(*check, Check::Asking(..));
             if !member.is_live() || matches!(*check, Check::Ignored { .. }) {
+                // Cancel the requests, but keep a result: it governs the member's revival.
                 member.check = (!is_asking).then_some(check);
                 continue;
             }
+
             let inputs = self.check_inputs(&node_id, member, paths, is_only_peer, now);
             member.check = loop {
                 match check.step(&inputs, interval, now) {
                     Step::Ask(addrs) => actions.ask.push((node_id.clone(), addrs)),
                     Step::Refused => {
                         tracing::debug!(node = ?node_id, "a member's port is closed");
-                        // The limit is for checks that find nothing.
+                        // Only checks that find no closed port count towards the limit.
                         self.refusals.checks_left += 1;
                         actions.refused.push(node_id.clone());
                         actions.has_news = true;
@@ -217,12 +247,14 @@ impl Liveness {
                 }
             };
         }
+
         if actions.has_news {
             self.refusals.notifications.record_change(interval, now);
         }
         actions
     }
 
+    /// Collects the addresses and timeouts for a member's check.
     fn check_inputs<'a>(
         &self,
         node_id: &str,
@@ -233,15 +265,22 @@ impl Liveness {
     ) -> Inputs<'a> {
         let contact = &member.contact;
         let mut addrs = (paths.usable_addrs)(member);
-        // A member that was last heard from elsewhere is behind a gateway, or has moved. Refusals
-        // at its announced addresses then say nothing.
-        let heard_at = contact.path.map(|path| path.remote).filter(|addr| !addrs.contains(addr));
-        addrs.extend(heard_at);
-        // A member's first sample has a handshake in it, often at a busy start. It would stay in the
-        // smoothed time for long, and for good if the two no longer gossip.
+
+        // If the member's last message came from another address, it has moved or is behind a
+        // gateway. Refusals at its advertised addresses alone then prove nothing.
+        if let Some(path) = contact.path
+            && !addrs.contains(&path.remote)
+        {
+            addrs.push(path.remote);
+        }
+
+        // Prefer the latest round trip if it is lower. The first sample includes a handshake, often
+        // during a busy start, and inflates the average for as long as few samples follow.
         let is_connected = contact.reach.is_connected(now);
         let round_trip = contact.round_trip;
-        let measured = round_trip.smoothed().min(round_trip.latest()).filter(|_| is_connected);
+        let measured =
+            if is_connected { round_trip.smoothed().min(round_trip.latest()) } else { None };
+
         let slack = LEAST_PATIENCE + self.lag.lasting();
         Inputs {
             vitals: &member.vitals,
@@ -255,7 +294,10 @@ impl Liveness {
         }
     }
 
-    /// The peers to send a request now, among them those of the `drawn` ones that do not refuse.
+    /// Returns the peers that should now be sent a request with this node's findings.
+    ///
+    /// These are the peers that are already queued, and the randomly `drawn` ones that are not
+    /// refused themselves.
     pub(crate) fn peers_to_notify(
         &mut self,
         drawn: &[&NodeId],

@@ -1,7 +1,7 @@
-//! Which peers hear at once that a check has changed this node's digests.
+//! Chooses the peers to notify when this node finds that a member's port is closed (rule R2).
 //!
-//! Only a request can call a member not alive. So a few random peers get one, and for a while so
-//! does each peer that sends one itself.
+//! The finding is part of this node's digests, but only in requests. The node therefore sends a
+//! request to a few random peers, and for a while also to each peer from which it receives one.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,11 +10,14 @@ use crate::id::NodeId;
 use crate::time::Timestamp;
 use crate::tuning::{NOTIFIED_PER_ROUND, NOTIFYING};
 
+/// The peers to notify of the latest finding. Each is notified at most once per finding.
 #[derive(Clone, Debug)]
 pub(super) struct Notifications {
+    /// When the latest finding stops being announced.
     until: Timestamp,
     /// The peers that have been notified of the latest change, and those that are about to be.
     notified: BTreeSet<NodeId>,
+    /// The peers whose requests have not been sent yet.
     queued: Vec<NodeId>,
     /// How many more peers may be notified in this round.
     left: usize,
@@ -30,23 +33,29 @@ impl Notifications {
         }
     }
 
+    /// Resets the limit. An overloaded node leaves notifications to its rounds (rule D12).
     pub(super) fn start_round(&mut self, is_overloaded: bool) {
         self.left = if is_overloaded { 0 } else { NOTIFIED_PER_ROUND };
     }
 
+    /// Starts announcing a new finding, also to peers that were notified of the previous one.
     pub(super) fn record_change(&mut self, interval: Duration, now: Timestamp) {
         self.until = now + NOTIFYING.of(interval);
         self.notified.clear();
     }
 
-    /// Queues a peer, unless it has been notified of the latest change. True if it was queued.
+    /// Queues a peer if it still needs a notification, and returns whether it did.
     pub(super) fn queue(&mut self, peer: &NodeId, now: Timestamp) -> bool {
-        let is_due = now < self.until && self.left > 0 && self.notified.insert(peer.clone());
-        if is_due {
+        if now >= self.until || self.left == 0 {
+            return false;
+        }
+
+        let is_new = self.notified.insert(peer.clone());
+        if is_new {
             self.left -= 1;
             self.queued.push(peer.clone());
         }
-        is_due
+        is_new
     }
 
     pub(super) fn take_queued(&mut self) -> Vec<NodeId> {
