@@ -1,4 +1,8 @@
 //! A cache of the member set, so that a digest does not sort and hash all members again.
+//!
+//! The *member set* consists of this node and all members that it gossips about, sorted by id (rule
+//! P10). A member's *place* in the set differs from its *index* in the member list, which omits
+//! this node and includes members that are no longer gossiped.
 
 use std::sync::Arc;
 
@@ -16,10 +20,11 @@ pub(super) struct CurrentSet {
     indices: Vec<u32>,
 }
 
+/// The placeholder for this node, which is not in the member list.
 const OWN_INDEX: u32 = u32::MAX;
 
 impl CurrentSet {
-    /// The set of this node and the gossiped ones of `nodes`, which are sorted by id.
+    /// Builds the set from the member list `nodes`, which must be sorted by id.
     pub(super) fn new(
         nodes: &[(NodeId, Member)],
         hash: &MemberHash,
@@ -32,6 +37,8 @@ impl CurrentSet {
             members.push(SetMember { node_id: node_id.clone(), incarnation, hash });
             indices.push(index);
         };
+
+        // Merge this node into the sorted list. Its hash is taken when it is added.
         let mut own_hash = Some(hash.member(own_id, &own));
         for (index, (node_id, member)) in (0..OWN_INDEX).zip(nodes) {
             if !member.is_gossiped() {
@@ -47,10 +54,11 @@ impl CurrentSet {
         if let Some(hash) = own_hash {
             add(OWN_INDEX, own_id, own, hash);
         }
+
         CurrentSet { own, set: Arc::new(MemberSet::new(members, hash)), indices }
     }
 
-    /// The index of the member at a place, unless it is this node.
+    /// Returns the index of the member at a place, unless it is this node.
     pub(super) fn index(&self, place: usize) -> Option<usize> {
         let index = *self.indices.get(place)?;
         if index == OWN_INDEX { None } else { usize::try_from(index).ok() }

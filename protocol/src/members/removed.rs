@@ -8,36 +8,39 @@ use crate::log::Head;
 use crate::members::Credential;
 use crate::time::Timestamp;
 
-/// A removed node.
+/// The record of a removed node.
 #[derive(Clone, Debug)]
 pub(crate) struct Removed {
     /// Earlier incarnations are ignored.
     pub(crate) incarnation: Incarnation,
     /// Heartbeats up to this one are ignored.
     pub(crate) heartbeat: u64,
-    /// When the node had emitted that, as far as known.
+    /// The estimated time at which that heartbeat was emitted.
     pub(crate) last_heartbeat_at: Timestamp,
     pub(crate) removed_at: Timestamp,
     /// Earlier states of its log are rejected ([`Member::least`](super::Member)).
     pub(crate) least: LeastState,
 }
 
-/// The last state that this node had of a removed node's log, if members have credentials.
+/// The last state that this node had of a removed node's log. Peers cannot restore an earlier one.
+///
+/// It is only recorded if credentials are in use. The default, version 0, allows any state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LeastState {
     pub(crate) version: u64,
-    /// When it arrived. Its entries were written before.
+    /// When the state arrived, which bounds the remaining TTLs of its entries.
     pub(crate) arrived_at: Timestamp,
     /// The signed head and its credential. If the node returns with an earlier state or incarnation,
     /// this proves to it that it has had a later one.
     pub(crate) proof: Option<Arc<(Arc<Credential>, Head)>>,
 }
 
-/// All removed nodes that are remembered.
+/// The records of all removed nodes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RemovedNodes {
     nodes: BTreeMap<NodeId, Removed>,
-    /// Oldest first. May contain outdated entries.
+    /// The time of each removal, oldest first. Every record has an entry. An entry is outdated if
+    /// its node no longer has a record with that time.
     order: VecDeque<(Timestamp, NodeId)>,
 }
 
@@ -57,6 +60,7 @@ impl RemovedNodes {
     pub(super) fn add(&mut self, node_id: NodeId, removed: Removed) {
         self.order.push_back((removed.removed_at, node_id.clone()));
         self.nodes.insert(node_id, removed);
+
         // Nodes that keep coming and going leave outdated entries. Removing them visits every
         // entry, so wait until they are the majority.
         if self.order.len() > 2 * self.nodes.len() + 64 {
@@ -70,19 +74,24 @@ impl RemovedNodes {
         self.nodes.remove(node_id);
     }
 
-    /// Forgets the oldest records while there are more than `limit`. Also forgets those removed
-    /// before `expired`, while there are more than half of `limit`. Returns how many were forgotten
-    /// although they were removed at `expired` or later.
+    /// Drops the oldest records, and returns how many of them had not expired yet.
+    ///
+    /// At most `limit` records are kept. Those from before `expired` are dropped until half of
+    /// `limit` is left.
     pub(crate) fn trim(&mut self, limit: usize, expired: Timestamp) -> u64 {
         let mut forgotten = 0;
         while let Some((at, node_id)) = self.order.front() {
-            if self.nodes.get(node_id).is_some_and(|removed| removed.removed_at == *at) {
-                if self.nodes.len() > limit {
-                    forgotten += u64::from(*at >= expired);
-                } else if *at >= expired || self.nodes.len() * 2 <= limit {
-                    // A record costs little, and may help even after the grace period.
+            let is_current =
+                self.nodes.get(node_id).is_some_and(|removed| removed.removed_at == *at);
+            if is_current {
+                let has_expired = *at < expired;
+                // A record costs little, and may help even after it has expired.
+                let max_records = if has_expired { limit / 2 } else { limit };
+                if self.nodes.len() <= max_records {
                     break;
                 }
+
+                forgotten += u64::from(!has_expired);
                 self.nodes.remove(node_id);
             }
             self.order.pop_front();

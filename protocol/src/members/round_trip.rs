@@ -8,11 +8,11 @@ use std::time::Duration;
 use crate::time::Timestamp;
 use crate::tuning::{CONGESTION_MEMORY, FIRST_ROUND_TRIP, LONG_QUEUE, MAX_ROUND_TRIP, probe_time};
 
-/// With each sample, the minimum may rise by an eighth and by this, so that it follows a
-/// member that has moved away.
+/// With each sample, the minimum may rise by an eighth plus this amount, so that it adapts when a
+/// path becomes longer.
 const DRIFT: Duration = Duration::from_micros(100);
 
-/// All estimates are `None` before the first sample.
+/// The round-trip estimates for one peer, which are `None` until the first sample.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RoundTrip {
     latest: Option<Duration>,
@@ -25,32 +25,34 @@ impl RoundTrip {
     pub(crate) const UNKNOWN: RoundTrip =
         RoundTrip { latest: None, smoothed: None, min: None, congested_until: Timestamp::MIN };
 
-    /// The latest sample, which shows how responsive the peer is right now.
+    /// Returns the latest sample, which shows how responsive the peer is right now.
     pub(crate) fn latest(&self) -> Option<Duration> {
         self.latest
     }
 
-    /// The moving average, including queues. Timeouts are based on it.
+    /// Returns the moving average, including queues. Timeouts are based on it.
     pub(crate) fn smoothed(&self) -> Option<Duration> {
         self.smoothed
     }
 
-    /// The minimum, which excludes queues. It alone decides how *near* a peer is.
+    /// Returns the minimum, which excludes queues. It alone decides how *near* a peer is.
     pub(crate) fn distance(&self) -> Option<Duration> {
         self.min
     }
 
-    /// Whether a reply has recently waited in a long queue.
+    /// Returns whether a reply has recently waited in a long queue.
     pub(crate) fn is_congested(&self, now: Timestamp) -> bool {
         now < self.congested_until
     }
 
-    /// Records a time that is at least one round trip.
+    /// Records an upper bound on the round-trip time, which can only lower the minimum.
     pub(crate) fn record_bound(&mut self, time: Duration) {
         self.min = Some(self.min.map_or(time, |min| min.min(time)));
     }
 
-    /// Records the time from a request to its reply. True if either has waited in a long queue.
+    /// Records the time from a request to its reply, and returns whether it indicates congestion.
+    ///
+    /// Unless the peer `was_connected`, the time may include a handshake.
     pub(crate) fn record_exchange(
         &mut self,
         time: Duration,
@@ -61,6 +63,7 @@ impl RoundTrip {
         self.latest = Some(time);
         self.smoothed = Some(smooth(self.smoothed, time));
         self.min = Some(time.min(min + min / 8 + DRIFT));
+
         // Leave room for jitter, or for a handshake.
         let usual = if was_connected { min + min / 2 } else { probe_time(min) };
         let queue = time.saturating_sub(usual).min(MAX_ROUND_TRIP);
@@ -75,9 +78,12 @@ impl RoundTrip {
 /// Updates a moving average of round trips. A new sample has the weight 1/8, as in TCP.
 pub(crate) fn smooth(before: Option<Duration>, sample: Duration) -> Duration {
     let sample = sample.min(MAX_ROUND_TRIP);
+    let Some(before) = before else { return sample };
+
     // Cap the sample: one late reply is more likely from a peer that has paused than from a longer
     // path.
-    before.map_or(sample, |before| (before * 7 + sample.min(before * 3 + FIRST_ROUND_TRIP)) / 8)
+    let capped = sample.min(before * 3 + FIRST_ROUND_TRIP);
+    (before * 7 + capped) / 8
 }
 
 #[cfg(test)]

@@ -1,4 +1,7 @@
 //! A read-only view of the node, for code that builds digests, deltas and replies.
+//!
+//! Such code can neither modify the node nor send anything. [`Node::split`] lends the view together
+//! with the state machines that make decisions from it.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -12,7 +15,7 @@ use crate::id::{Incarnation, NodeId};
 use crate::leave::Leave;
 use crate::limits::LinkLimits;
 use crate::liveness::Liveness;
-use crate::members::{LeastState, Member, Members};
+use crate::members::{LeastState, Member, Members, Removed};
 use crate::message::{Header, SelfReport, SenderEntry};
 use crate::node::own::OwnNode;
 use crate::node::replication::verify::proof;
@@ -23,8 +26,7 @@ use crate::pushes::Pushes;
 use crate::time::Timestamp;
 use crate::transfers::{LogToSend, PeerView, PendingLog, Source};
 
-/// What this node knows about itself and the other members. Digests, deltas and replies are made
-/// from it.
+/// Read-only access to this node's own state and to its members.
 #[derive(Clone, Copy)]
 pub(super) struct View<'a> {
     pub(super) config: &'a Config,
@@ -35,7 +37,7 @@ pub(super) struct View<'a> {
 }
 
 impl<'a> View<'a> {
-    /// The header of a message from this node.
+    /// Builds a message header. `echo` repeats a nonce from the peer, or is 0 if there is none.
     pub(super) fn header(self, nonce: u64, echo: u64) -> Header<'a> {
         Header {
             cluster_id_hash: self.own.cluster_id_hash,
@@ -57,7 +59,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The header of a reply.
+    /// Builds the header of a reply, whose nonce is a token for the peer's address (rule P6).
     pub(super) fn reply_header(
         self,
         origin: &Origin,
@@ -68,49 +70,62 @@ impl<'a> View<'a> {
         Header { your_addr: Some(origin.path.remote), about_you, ..self.header(token, echo) }
     }
 
-    /// A report for the sender about its own node id, if this node knows a later incarnation,
-    /// version or heartbeat than the sender has stated (rule L4). Without this, a restart with a
-    /// lower generation would stay invisible forever.
+    /// Returns a report for a sender that is behind what this node holds for its id (rule L4).
+    ///
+    /// That is the case if this node has a later incarnation, version or heartbeat. Without the
+    /// report, a node that restarts with a lower generation would stay invisible forever.
     pub(super) fn report_on(self, sender: &SenderEntry<'_>) -> Option<SelfReport<'a>> {
-        let report = if *sender.node_id == *self.config.node_id {
-            SelfReport {
+        let report = self.latest_known(&sender.node_id)?;
+        let has_later_state =
+            (report.incarnation, report.version) > (sender.incarnation, sender.version);
+        if has_later_state {
+            return Some(report);
+        }
+
+        // Heartbeats are not signed, so this report needs no proof.
+        let has_later_heartbeat =
+            report.incarnation == sender.incarnation && report.heartbeat > sender.heartbeat;
+        has_later_heartbeat.then_some(SelfReport { proof: None, ..report })
+    }
+
+    /// Describes the latest known state for an id: this node's, a member's or a removed node's.
+    fn latest_known(self, node_id: &str) -> Option<SelfReport<'a>> {
+        if *node_id == *self.config.node_id {
+            return Some(SelfReport {
                 incarnation: self.own.identity.incarnation,
                 heartbeat: self.own.identity.heartbeat,
                 age: Some(self.own.identity.age(self.now)),
                 version: self.own.log.state().version(),
                 proof: proof(self.own.credentials.own.as_deref(), self.own.log.state().head()),
-            }
-        } else if let Some(member) = self.members.get(&sender.node_id) {
-            let (heartbeat, age) = (member.vitals.heartbeat(), Some(self.age_of(member)));
-            if member.copy.version() < member.least.version {
-                report_of_removed(member.incarnation, heartbeat, age, &member.least)
-            } else {
-                SelfReport {
-                    incarnation: member.incarnation,
-                    heartbeat,
-                    age,
-                    version: member.copy.version(),
-                    proof: proof(
-                        member.credential().map(|credential| &*credential.bytes),
-                        member.copy.head(),
-                    ),
-                }
-            }
-        } else {
-            let removed = self.members.removed.get(&sender.node_id)?;
-            report_of_removed(removed.incarnation, removed.heartbeat, None, &removed.least)
-        };
-        let is_later = (report.incarnation, report.version) > (sender.incarnation, sender.version);
-        if is_later {
-            Some(report)
-        } else {
-            let is_more =
-                report.incarnation == sender.incarnation && report.heartbeat > sender.heartbeat;
-            is_more.then_some(SelfReport { proof: None, ..report })
+            });
         }
+
+        let Some(member) = self.members.get(node_id) else {
+            let Removed { incarnation, heartbeat, least, .. } =
+                self.members.removed.get(node_id)?;
+            return Some(report_of_removed(*incarnation, *heartbeat, None, least));
+        };
+
+        let heartbeat = member.vitals.heartbeat();
+        let age = Some(self.age_of(member));
+        if member.copy.version() < member.least.version {
+            // The member has returned after a removal, but its former state has not.
+            return Some(report_of_removed(member.incarnation, heartbeat, age, &member.least));
+        }
+
+        let credential = member.credential().map(|credential| &*credential.bytes);
+        Some(SelfReport {
+            incarnation: member.incarnation,
+            heartbeat,
+            age,
+            version: member.copy.version(),
+            proof: proof(credential, member.copy.head()),
+        })
     }
 
-    /// A member's log, prepared for a `peer`; `None` if the peer lacks nothing of it.
+    /// Prepares a member's log for sending, unless the `peer` is up to date or it is not gossiped.
+    ///
+    /// An `urgent` log gets priority in the reply (rule P5).
     pub(super) fn to_send(
         self,
         node_id: &'a NodeId,
@@ -130,11 +145,12 @@ impl<'a> View<'a> {
         })
     }
 
-    /// This node's own log, prepared for a `peer`. `None` if the peer lacks nothing of it, or while
-    /// this node is an observer.
+    /// Prepares this node's log for sending, unless the `peer` is up to date or this node is an
+    /// [observer](OwnNode::is_observer). The log must have been [sealed](OwnNode::seal).
     pub(super) fn own_to_send(self, peer: PeerView) -> Option<LogToSend<'a>> {
         let copy = self.own.log.state();
         debug_assert_eq!(copy.version(), self.own.log.version(), "the own log is not sealed");
+
         (!self.own.is_observer() && peer.is_behind(copy)).then(|| LogToSend {
             node_id: &self.config.node_id,
             incarnation: self.own.identity.incarnation,
@@ -147,27 +163,32 @@ impl<'a> View<'a> {
         })
     }
 
-    /// What the peer still lacks of a log, if its owner has the same incarnation as before.
+    /// Prepares the rest of a partly sent log, unless its owner has restarted in the meantime.
     pub(super) fn still_to_send(self, log: &PendingLog) -> Option<LogToSend<'a>> {
         if log.node_id == self.config.node_id {
             let own = self.own_to_send(log.peer)?;
             return (own.incarnation == log.incarnation).then_some(own);
         }
+
         let (node_id, member) = self.members.get_key_value(&log.node_id)?;
-        let is_same = member.incarnation == log.incarnation;
-        is_same.then(|| self.to_send(node_id, member, log.peer, false)).flatten()
+        if member.incarnation != log.incarnation {
+            return None;
+        }
+        self.to_send(node_id, member, log.peer, false)
     }
 
-    /// The age of a member's latest heartbeat.
+    /// Returns the age of a member's latest heartbeat.
     pub(super) fn age_of(self, member: &Member) -> Duration {
         self.now.since(member.vitals.last_heartbeat_at())
     }
 
+    /// Returns a member's heartbeat in full, to be listed at `position` in a digest.
     pub(super) fn heartbeat_of(self, position: u32, member: &Member) -> Heartbeat {
         let heartbeat = member.vitals.heartbeat();
         Heartbeat { position, heartbeat, age: Some(self.age_of(member)) }
     }
 
+    /// Returns a member's heartbeat in the compact form that digests normally use (rule P12).
     pub(super) fn cell_of(self, member: &Member) -> Cell {
         if !member.is_live() {
             return Cell::NotAlive;
@@ -175,12 +196,13 @@ impl<'a> View<'a> {
         cell_of(member.vitals.heartbeat(), self.age_of(member), self.config.gossip_interval)
     }
 
-    /// Whether there is room for a new node that only others have named (rule L8).
+    /// Returns whether a member can be added without evicting another (rule L8).
     pub(super) fn has_room(self) -> bool {
         self.members.len() + 1 < self.config.limits.max_nodes
     }
 
-    /// Whether a node would be admitted that introduces itself.
+    /// Returns whether a node that introduces itself would be admitted, if necessary by an
+    /// eviction.
     pub(super) fn may_join(self, node_id: &str) -> bool {
         self.has_room()
             || self.members.get(node_id).is_some()
@@ -188,7 +210,7 @@ impl<'a> View<'a> {
     }
 }
 
-/// What a removed node should know about itself: the last state that this node had of it.
+/// Builds a report from the last state that this node had of a member before removing it.
 fn report_of_removed<'a>(
     incarnation: Incarnation,
     heartbeat: u64,
@@ -201,7 +223,7 @@ fn report_of_removed<'a>(
     SelfReport { incarnation, heartbeat, age, version, proof }
 }
 
-/// The parts of a node that decide something from a [`View`].
+/// The state machines that can be borrowed together with a [`View`].
 pub(super) struct Machines<'a> {
     pub(super) liveness: &'a mut Liveness,
     pub(super) partners: &'a mut Partners,
@@ -216,15 +238,22 @@ pub(super) struct Machines<'a> {
 impl Node {
     /// Borrows the view together with the machines that read it.
     pub(super) fn split(&mut self) -> (View<'_>, Machines<'_>) {
-        let Node {
-            config, link, now, own, members, liveness, partners, source, seeds, rng, ..
-        } = self;
+        let Node { config, link, now, own, members, .. } = self;
         let view = View { config, link: *link, now: *now, own, members };
-        let (leave, catch_up, pushes) = (self.leaving.as_mut(), &self.catch_up, &mut self.pushes);
-        (view, Machines { liveness, partners, pushes, source, leave, seeds, catch_up, rng })
+        let machines = Machines {
+            liveness: &mut self.liveness,
+            partners: &mut self.partners,
+            pushes: &mut self.pushes,
+            source: &mut self.source,
+            leave: self.leaving.as_mut(),
+            seeds: &self.seeds,
+            catch_up: &self.catch_up,
+            rng: &mut self.rng,
+        };
+        (view, machines)
     }
 
-    /// Everything that digests, deltas and replies are made from.
+    /// Returns a read-only view of this node.
     pub(super) fn view(&self) -> View<'_> {
         let Node { config, link, now, own, members, .. } = self;
         View { config, link: *link, now: *now, own, members }
