@@ -1,14 +1,14 @@
-//! Which peers to gossip with when the transport cannot hold connections with all of them (rule
-//! P8).
+//! The *active set*: the peers to gossip with when the transport cannot keep a connection to every
+//! member (rule P8).
 //!
 //! Each node draws its set at random. Together the sets form a random graph of out-degree `k`,
 //! which is almost surely connected unless `k` is very small. The sets also keep changing, so that
 //! no group stays isolated by bad luck.
 //!
 //! The set is chosen by rendezvous hashing. It has *seats*, each with a random number, and a seat
-//! goes to the live peer whose hash with that number is highest. So the set is a random sample of
-//! the live peers at any time. After a partition, the peers that come back get their former seats
-//! at once.
+//! goes to the live peer whose hash with that number is highest. The set is therefore always a
+//! random sample of the live peers, and peers that return after a partition regain their seats
+//! immediately.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -25,28 +25,31 @@ use crate::tuning::{END_OF_START, LONGEST_START, SEAT_ROTATION};
 pub(crate) struct ActiveSet {
     /// The random number of each seat, oldest first.
     seats: VecDeque<u64>,
+    /// When the oldest seat was last replaced, or `None` if no peers have been chosen.
     rotated_at: Option<Timestamp>,
     /// The peers that hold the seats.
     chosen: Vec<NodeId>,
     /// The number of live peers when `chosen` was computed.
     live_count: usize,
+    /// `None` until the first member is discovered.
     discovery: Option<Discovery>,
 }
 
-/// The time in which a new node learns of the others.
+/// The startup period, during which a node keeps discovering members.
 #[derive(Clone, Copy, Debug)]
 struct Discovery {
+    /// Each new member postpones this, up to `latest_end`.
     end: Timestamp,
     latest_end: Timestamp,
 }
 
 impl ActiveSet {
-    /// Empties the set: there is room for connections with all peers.
+    /// Empties the set, for when the transport has room for all peers.
     pub(crate) fn clear(&mut self) {
         *self = ActiveSet { discovery: self.discovery, ..ActiveSet::default() };
     }
 
-    /// A new member has arrived.
+    /// Records the discovery of a member, which starts or extends the startup period.
     pub(crate) fn record_newcomer(&mut self, interval: Duration, now: Timestamp) {
         let discovery = self
             .discovery
@@ -56,21 +59,22 @@ impl ActiveSet {
         }
     }
 
-    /// Whether members have kept arriving since the first. Most seats will then change hands again,
-    /// so their peers are not worth a handshake yet.
+    /// Returns whether the startup period is in progress.
+    ///
+    /// Most seats will then be reassigned, so their peers are not worth a handshake yet.
     pub(crate) fn is_provisional(&self, now: Timestamp) -> bool {
         self.discovery.is_some_and(|discovery| now < discovery.end)
     }
 
-    /// The peers that hold the seats, unless they have to be chosen again: a seat is due for
-    /// rotation, or the number of live peers has changed. Choosing takes much longer, because it
-    /// compares all peers.
+    /// Returns the cached result of [`ActiveSet::choose`], which is expensive.
+    ///
+    /// Returns `None` if a seat is due for rotation, or the number of `live` peers has changed.
     pub(crate) fn chosen(&self, live: usize, now: Timestamp) -> Option<&[NodeId]> {
         let is_current = self.rotated_at.is_some_and(|at| now.since(at) < SEAT_ROTATION);
         (is_current && self.live_count == live).then_some(&self.chosen)
     }
 
-    /// Gives `size` seats to `reachable` peers. `live` is the number of all live peers.
+    /// Assigns `size` seats to `reachable` peers, and returns those. `live` counts all live peers.
     pub(crate) fn choose<'a>(
         &mut self,
         reachable: Vec<&'a NodeId>,
@@ -79,7 +83,8 @@ impl ActiveSet {
         now: Timestamp,
         rng: &mut impl RngExt,
     ) -> Vec<&'a NodeId> {
-        if now.since(*self.rotated_at.get_or_insert(now)) >= SEAT_ROTATION {
+        let rotated_at = *self.rotated_at.get_or_insert(now);
+        if now.since(rotated_at) >= SEAT_ROTATION {
             self.rotated_at = Some(now);
             self.seats.pop_front();
         }
@@ -87,13 +92,18 @@ impl ActiveSet {
         while self.seats.len() < size {
             self.seats.push_back(rng.random());
         }
+
         let mut free: Vec<(u64, &NodeId)> =
             reachable.into_iter().map(|peer| (fixed_hash(peer), peer)).collect();
         let mut chosen = Vec::with_capacity(size);
         for seat in &self.seats {
-            let best = (0..free.len()).max_by_key(|peer| mix(free[*peer].0 ^ seat));
-            chosen.extend(best.map(|peer| free.swap_remove(peer).1));
+            let best = free.iter().enumerate().max_by_key(|(_, (hash, _))| mix(hash ^ seat));
+            if let Some((index, _)) = best {
+                let (_, peer) = free.swap_remove(index);
+                chosen.push(peer);
+            }
         }
+
         self.chosen = chosen.iter().copied().cloned().collect();
         self.live_count = live;
         chosen
@@ -129,13 +139,14 @@ mod tests {
                 let now = Timestamp::ZERO + Duration::from_secs(seconds);
                 names(&set.choose(all.iter().collect(), 16, all.len(), now, &mut rng))
             };
-            let (mut last, mut changes) = (at(0), 0);
+            let mut last = at(0);
+            let mut changes = 0;
             assert_eq!(last.len(), 16, "seed {seed}");
             for second in 1..1_200 {
                 let next = at(second);
                 assert_eq!(next.len(), 16, "seed {seed}");
                 let changed = next.difference(&last).count();
-                // The same peer may get the new slot, but rarely.
+                // The same peer may get the new seat, but rarely.
                 assert!(changed <= usize::from(second % 60 == 0), "seed {seed}, {second} s");
                 changes += changed;
                 last = next;

@@ -1,4 +1,7 @@
-//! The members that can be partners now, and ways to pick some of them.
+//! Queries on the member list that select peers to gossip with.
+//!
+//! A member is *eligible* if it is alive, has a usable address, and is not *resting*, that is,
+//! temporarily excluded because it failed to reply (rule P7).
 
 use std::cmp::Reverse;
 use std::net::SocketAddr;
@@ -12,10 +15,11 @@ use crate::members::{Member, Members};
 use crate::partners::Network;
 use crate::time::Timestamp;
 
-/// How many random members to try per peer that is needed, before visiting all. Some are
-/// unreachable or already chosen.
+/// The number of random draws per needed peer before falling back to a scan of all members. A draw
+/// fails if its member is ineligible or already chosen.
 const DRAWS_PER_PEER: usize = 8;
 
+/// The members at one point in time.
 #[derive(Clone, Copy)]
 pub(super) struct Peers<'a, N> {
     network: N,
@@ -33,22 +37,24 @@ impl<'a, N: Network<'a>> Peers<'a, N> {
         self.members.iter().filter(move |(_, member)| is_wanted(member)).map(|(node_id, _)| node_id)
     }
 
-    /// Whether a member may be drawn.
+    /// Returns whether a member may be drawn.
     pub(super) fn is_eligible(self, member: &Member) -> bool {
         member.is_live()
             && !member.contact.reach.is_resting(self.interval, self.now)
             && self.network.is_within_reach(member)
     }
 
+    /// Returns whether a peer has been in direct contact, and has no overdue reply.
     pub(super) fn answers(self, peer: &str) -> bool {
         self.members.get(peer).is_some_and(|member| member.contact.reach.answers(self.now))
     }
 
+    /// Returns whether a reply from a peer is outstanding, but not yet overdue.
     pub(super) fn is_awaited(self, peer: &str) -> bool {
         self.members.get(peer).is_some_and(|member| member.contact.reach.is_awaited(self.now))
     }
 
-    /// Whether a live member advertises this address.
+    /// Returns whether a live member advertises this address.
     pub(super) fn has_live_at(self, addr: &SocketAddr) -> bool {
         self.all(|member| member.is_live() && member.contact.is_at(addr)).next().is_some()
     }
@@ -57,7 +63,7 @@ impl<'a, N: Network<'a>> Peers<'a, N> {
         self.all(move |member| self.is_eligible(member))
     }
 
-    /// The peers with which a connection is open, or is being opened.
+    /// Returns the peers with which a connection is open, or is being opened.
     pub(super) fn connected(self) -> impl Iterator<Item = &'a NodeId> {
         self.all(move |member| {
             let reach = &member.contact.reach;
@@ -68,8 +74,9 @@ impl<'a, N: Network<'a>> Peers<'a, N> {
         })
     }
 
-    /// The members that may only be cut off, also those that are no longer gossiped, each with the
-    /// time since its last heartbeat.
+    /// Returns the dead members that are worth retrying, each with the age of its last heartbeat.
+    ///
+    /// This includes those that are no longer gossiped, because they too may only be partitioned.
     pub(super) fn dead(self) -> impl Iterator<Item = (&'a NodeId, Duration)> {
         let dead = self.members.iter().filter(move |(_, member)| {
             !member.is_live() && !member.has_left() && self.network.is_within_reach(member)
@@ -79,7 +86,9 @@ impl<'a, N: Network<'a>> Peers<'a, N> {
         })
     }
 
-    /// Up to `count` eligible peers in random order. Visits only a few members, if most are eligible.
+    /// Returns up to `count` eligible peers in random order.
+    ///
+    /// If most members are eligible, this only visits a few of them.
     pub(super) fn sample(self, count: usize, rng: &mut impl RngExt) -> Vec<&'a NodeId> {
         let mut drawn = Vec::with_capacity(count);
         let draws = if self.members.len() > 0 { count * DRAWS_PER_PEER } else { 0 };
@@ -87,14 +96,14 @@ impl<'a, N: Network<'a>> Peers<'a, N> {
             if drawn.len() == count {
                 return drawn;
             }
-            let Some((node_id, member)) = self.members.nth(rng.random_range(0..self.members.len()))
-            else {
-                break;
-            };
+
+            let index = rng.random_range(0..self.members.len());
+            let Some((node_id, member)) = self.members.nth(index) else { break };
             if !drawn.contains(&node_id) && self.is_eligible(member) {
                 drawn.push(node_id);
             }
         }
+
         if drawn.len() < count {
             drawn = self.eligible().sample(rng, count);
             drawn.shuffle(rng);
@@ -102,23 +111,28 @@ impl<'a, N: Network<'a>> Peers<'a, N> {
         drawn
     }
 
-    /// The peers whose digests brought the latest heartbeats of the members that `is_relayed`
-    /// selects. The peer that brought the most comes first.
+    /// Returns the eligible peers that delivered the latest heartbeats of live members.
+    ///
+    /// Only members that match `is_relayed` count. The peer that delivered the most comes first.
     pub(super) fn relays(
         self,
         is_relayed: impl Fn(&Member) -> bool,
     ) -> impl Iterator<Item = &'a NodeId> {
+        // Each member stores the tag, a short hash, of the peer that delivered its heartbeat.
         let members = self.members.iter().map(|(_, member)| member);
         let mut tags: Vec<u32> = members
             .filter(|member| member.is_live() && is_relayed(member))
             .filter_map(|member| member.relay)
             .collect();
         tags.sort_unstable();
-        let runs =
-            tags.chunk_by(u32::eq).filter_map(|run| Some((Reverse(run.len()), *run.first()?)));
-        let mut runs: Vec<_> = runs.collect();
-        runs.sort_unstable();
-        runs.into_iter().filter_map(move |(_, tag)| {
+
+        let mut by_count: Vec<_> = tags
+            .chunk_by(u32::eq)
+            .filter_map(|same| Some((Reverse(same.len()), *same.first()?)))
+            .collect();
+        by_count.sort_unstable();
+
+        by_count.into_iter().filter_map(move |(_, tag)| {
             let mut members = self.members.iter();
             let (node_id, relay) =
                 members.find(|(_, member)| self.members.tag(member.hash()) == tag)?;
@@ -126,8 +140,10 @@ impl<'a, N: Network<'a>> Peers<'a, N> {
         })
     }
 
-    /// Up to `count` peers that have answered, preferring those without misses, then connected
-    /// ones, then those that were `drawn`.
+    /// Returns up to `count` live peers that have been in direct contact with this node.
+    ///
+    /// It prefers those with the fewest missed replies, then connected ones, and then the `drawn`
+    /// ones. Ties are broken at random.
     pub(super) fn answering(
         self,
         drawn: &[&'a NodeId],
@@ -139,6 +155,7 @@ impl<'a, N: Network<'a>> Peers<'a, N> {
                 && member.contact.reach.was_heard()
                 && self.network.is_within_reach(member)
         });
+
         let mut ranked: Vec<_> = heard
             .map(|(node_id, member)| {
                 let reach = &member.contact.reach;
@@ -150,6 +167,7 @@ impl<'a, N: Network<'a>> Peers<'a, N> {
                 (rank, rng.random::<u32>(), node_id)
             })
             .collect();
+
         ranked.sort_unstable();
         ranked.into_iter().take(count).map(|(.., node_id)| node_id).collect()
     }

@@ -1,5 +1,8 @@
-//! Whether a member answers this node (rule P7). An address says nothing about that: a NAT or a
-//! firewall may be in between.
+//! Tracks whether a member replies to this node (rule P7).
+//!
+//! Having its address is no guarantee, because a NAT or a firewall may be in the way. An attempt
+//! that gets no reply in time is a *miss*. After misses, the member *rests*: it is not chosen as a
+//! gossip partner, for a period that grows exponentially.
 
 use std::time::Duration;
 
@@ -9,16 +12,19 @@ use crate::tuning::{CONNECTION_LIFETIME, FIRST_REST, LONGEST_REST};
 /// Each further miss makes the rest this many times as long.
 const REST_GROWTH: u32 = 4;
 
-/// What this node has heard from a member directly, as opposed to what it has heard of it.
+/// The history of direct contact with one member. Relayed heartbeats do not count.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reach {
-    /// The last reply, or request from a proved address.
+    /// When it last sent a reply, or a request from a validated address.
     heard_at: Timestamp,
+    /// When this node last sent it a request.
     asked_at: Timestamp,
-    /// Tries since it was last heard. Requests until `due_at` belong to the same try.
+    /// The number of attempts since `heard_at`. All requests before `due_at` count as one.
     tries: u8,
+    /// When the latest attempt times out.
     due_at: Timestamp,
-    /// It was first asked before it had been heard, so nothing said whether it would answer.
+    /// This node contacted it before receiving anything from it, which makes it an unbiased sample
+    /// of the members' reachability.
     pub(super) is_sample: bool,
 }
 
@@ -31,21 +37,23 @@ impl Reach {
         is_sample: false,
     };
 
-    /// A request has been sent, whose reply should come within `patience`.
+    /// Records a request whose reply is expected within `patience`.
     pub(crate) fn record_request(&mut self, patience: Duration, now: Timestamp) {
         if self.tries == 0 || now >= self.due_at {
-            (self.tries, self.due_at) = (self.tries.saturating_add(1), now + patience);
+            self.tries = self.tries.saturating_add(1);
+            self.due_at = now + patience;
         }
         self.asked_at = now;
         self.is_sample |= !self.was_heard();
     }
 
+    /// Records a direct message from the member, which ends its rest.
     pub(crate) fn record_heard(&mut self, now: Timestamp) {
-        (self.heard_at, self.tries) = (now, 0);
+        self.heard_at = now;
+        self.tries = 0;
     }
 
-    /// Forgets the misses of a member that is alive again. It was down, so they say nothing about
-    /// the network.
+    /// Clears the misses of a member that is alive again, since the network did not cause them.
     pub(crate) fn reset_misses(&mut self) {
         self.tries = 0;
     }
@@ -54,37 +62,38 @@ impl Reach {
         self.asked_at
     }
 
+    /// Returns whether the member has ever sent a direct message.
     pub(crate) fn was_heard(&self) -> bool {
         self.heard_at > Timestamp::MIN
     }
 
-    /// Whether a connection, or the mapping of a NAT, is probably still there.
+    /// Returns whether a connection or NAT mapping to the member is probably still open.
     pub(crate) fn is_connected(&self, now: Timestamp) -> bool {
         self.heard_at > now - CONNECTION_LIFETIME
     }
 
-    /// The tries in a row whose replies are overdue.
+    /// Returns the number of consecutive attempts that have timed out.
     pub(crate) fn misses(&self, now: Timestamp) -> u8 {
         self.tries.saturating_sub(u8::from(now < self.due_at))
     }
 
-    /// Whether a reply is outstanding, and not overdue.
+    /// Returns whether a reply is outstanding, and not overdue.
     pub(crate) fn is_awaited(&self, now: Timestamp) -> bool {
         self.tries > 0 && now < self.due_at
     }
 
+    /// Returns whether the member has been in direct contact, and has missed no reply since.
     pub(crate) fn answers(&self, now: Timestamp) -> bool {
         self.was_heard() && self.misses(now) == 0
     }
 
-    /// Whether the member *rests*: it has missed replies, and is not drawn as a partner for a
-    /// while. A member that has answered before may miss one try without resting.
+    /// Returns whether the member is temporarily excluded from selection because it missed replies.
     pub(crate) fn is_resting(&self, interval: Duration, now: Timestamp) -> bool {
-        let Some(excess) = self.misses(now).checked_sub(1 + u8::from(self.was_heard())) else {
-            return false;
-        };
-        let rest =
-            FIRST_REST.of(interval).saturating_mul(REST_GROWTH.saturating_pow(excess.into()));
+        let misses_to_rest = if self.was_heard() { 2 } else { 1 };
+        let Some(excess) = self.misses(now).checked_sub(misses_to_rest) else { return false };
+
+        let growth = REST_GROWTH.saturating_pow(excess.into());
+        let rest = FIRST_REST.of(interval).saturating_mul(growth);
         now.since(self.asked_at) < rest.min(LONGEST_REST.of(interval))
     }
 }

@@ -1,9 +1,10 @@
-//! How often to try peers that are gone (rule P2).
+//! Limits how often dead members are contacted (rule P2).
 //!
-//! A dead member may only be cut off, so it is tried until it is removed. But each try may be a
-//! handshake that is repeated for seconds, and the longer a member is silent, the less a few more
-//! seconds matter. So it has a *pause* that grows with its silence. The live nodes together try it
-//! about once per pause, and one node makes at most one try per shortest pause.
+//! A dead member may only be partitioned, so it is retried until it is removed. However, each
+//! attempt may be a handshake that is retransmitted for seconds, and the longer a member has been
+//! silent, the less a few more seconds matter. Each member therefore has a *backoff* that grows
+//! with its silence. The live nodes collectively try it about once per backoff, and a single node
+//! makes at most one attempt within the shortest backoff.
 
 use std::time::Duration;
 
@@ -12,17 +13,18 @@ use rand::seq::IndexedRandom;
 
 use crate::tuning::retry_pause;
 
-/// Spreads the tries of one node evenly. A random draw in each round would leave long gaps.
+/// Spaces one node's attempts evenly. A random draw in each round would leave long gaps.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Retries {
-    /// The fraction of the next try that has been earned. It begins at random, so that nodes which
-    /// have lost the same peers take turns.
+    /// The progress towards the next attempt, from 0 to 1. It starts at a random value, so that
+    /// nodes which have lost the same peers take turns.
     earned: Option<f64>,
 }
 
 impl Retries {
-    /// Called in each round, with the peers that are gone and the time since each was last heard of.
-    /// Returns the one to try now, if any.
+    /// Returns the peer to retry in this round, if any. Call this once per round.
+    ///
+    /// `gone` lists the candidates, each with the time for which it has been silent.
     pub(crate) fn choose<'a, T>(
         &mut self,
         gone: &'a [(T, Duration)],
@@ -31,10 +33,13 @@ impl Retries {
         rng: &mut impl RngExt,
     ) -> Option<&'a T> {
         let earned = self.earned.get_or_insert(rng.random());
+
+        // Compute this node's share of the cluster's attempts per round.
         let per_round = |silence| interval.div_duration_f64(retry_pause(silence, interval));
         let rates = gone.iter().map(|(_, silence)| per_round(*silence));
         let highest = rates.clone().reduce(f64::max)?;
         let share = rates.sum::<f64>() / (live_count + 1) as f64;
+
         *earned += share.min(highest);
         if *earned < 1.0 {
             return None;
@@ -54,10 +59,11 @@ mod tests {
 
     const INTERVAL: Duration = Duration::from_millis(500);
 
-    /// How often each of the peers is tried in 6,000 rounds, by the seconds of its silence.
+    /// Returns how often each of the peers is tried in 6,000 rounds, by the seconds of its silence.
     fn tries<const N: usize>(silences: [u64; N], live_count: usize) -> [usize; N] {
         let gone: Vec<_> = silences.into_iter().map(Duration::from_secs).enumerate().collect();
-        let (mut retries, mut rng) = (Retries::default(), StdRng::seed_from_u64(1));
+        let mut retries = Retries::default();
+        let mut rng = StdRng::seed_from_u64(1);
         let mut tries = [0; N];
         for _ in 0..6_000 {
             if let Some(peer) = retries.choose(&gone, live_count, INTERVAL, &mut rng) {

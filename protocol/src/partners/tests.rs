@@ -1,3 +1,5 @@
+//! Tests of the choice of peers for rounds and pushes.
+
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
@@ -24,11 +26,11 @@ impl<'a> Network<'a> for (&'a Members, u64) {
     }
 }
 
-/// Forty live members, named by their `boot`. The even ones have answered.
+/// Returns forty live members, named by their `boot`. The even ones have answered.
 fn cluster(max_peers: Option<usize>) -> (Partners, Members) {
     let config = Config::lan("cluster", "node");
-    let (liveness, mut members) =
-        (Liveness::new(&config, NOW), Members::new(MemberHash::new(1, u64::MAX)));
+    let liveness = Liveness::new(&config, NOW);
+    let mut members = Members::new(MemberHash::new(1, u64::MAX));
     for boot in 0..40 {
         let mut member =
             liveness.new_member(Incarnation { generation_id: 1, boot }, 1, Duration::ZERO, NOW);
@@ -46,7 +48,7 @@ fn plan<'a>(
     mode: Mode,
     catch_up_seed: Option<&'a NodeId>,
 ) -> Plan {
-    let seeds = vec![(([192, 0, 2, 1], 7_280).into(), false)];
+    let seeds = vec![SeedAddr { addr: ([192, 0, 2, 1], 7_280).into(), is_live: false }];
     partners.plan(
         network,
         RoundInputs { mode, catch_up_seed, seeds },
@@ -99,6 +101,7 @@ fn only_a_slow_seed_is_spared_the_pushes_of_starts_and_it_still_gets_writes() {
         let round_trip = &mut members.get_mut(slow).unwrap().contact.round_trip;
         round_trip.record_exchange(Duration::from_secs(1), true, NOW);
     }
+
     let get_push = |may_dial| {
         ["0", "2", "4"].map(|peer| {
             partners.rank_for_push((&members, 0), members.get(peer).unwrap(), may_dial).is_some()
