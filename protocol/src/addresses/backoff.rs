@@ -1,11 +1,11 @@
-//! The pause between two tests.
+//! Exponential backoff for *tests*: requests that find out whether an address works (rule P9).
 
 use std::time::Duration;
 
 use crate::time::Timestamp;
 use crate::tuning::Intervals;
 
-/// Counts tests without a reply. The pause after each is twice as long as the one before.
+/// Counts unanswered tests. The wait is two gossip intervals after the first, and then doubles.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Backoff {
     tests: u32,
@@ -17,10 +17,10 @@ impl Backoff {
         self.tests
     }
 
-    /// Whether the pause is over, if it is at most `longest`.
-    pub(super) fn is_due(&self, longest: Intervals, interval: Duration, now: Timestamp) -> bool {
-        let pause = Intervals(2_u32.saturating_pow(self.tests).min(longest.0)).of(interval);
-        self.tested_at.is_none_or(|at| now.since(at) >= pause)
+    /// Returns whether the next test is due, with the wait capped at `max`.
+    pub(super) fn is_due(&self, max: Intervals, interval: Duration, now: Timestamp) -> bool {
+        let wait = Intervals(2_u32.saturating_pow(self.tests).min(max.0)).of(interval);
+        self.tested_at.is_none_or(|at| now.since(at) >= wait)
     }
 
     pub(super) fn record_test(&mut self, now: Timestamp) {

@@ -1,10 +1,11 @@
-//! Brings the second address family of a host into use.
+//! Brings the second address family of a dual-stack host into use (rule P9).
 //!
-//! Only a reply proves an address, and none comes over a family that nobody dials.
-//! So a node without a reply over a family *offers* its host's address as a candidate, and *tests*
-//! the family with a request to another member's address or candidate. The reply brings the vote.
-//! A candidate gets no other traffic, so one that is behind NAT delays nothing. It stays on offer,
-//! and tests become rare but never end, so a family that is repaired comes into use.
+//! A node only advertises an address once a reply has shown that it works, but no reply arrives
+//! over a family that nobody dials. Such a node therefore *offers* its host's address as a
+//! *candidate*, and *tests* the family with a request to another member's address or candidate.
+//!
+//! A candidate gets no other traffic, so it causes no delays if it is unreachable. It stays on
+//! offer, and tests become rare but never stop, so a family that is repaired later comes into use.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -14,13 +15,15 @@ use rand::seq::IteratorRandom;
 use serde::{Deserialize, Serialize};
 
 use crate::addresses::network::{is_private, is_routable};
-use crate::addresses::{AddressInputs, Addresses, Backoff};
+use crate::addresses::{AddressInputs, Addresses, Backoff, IpFamily};
 use crate::liveness::Lag;
+use crate::members::Members;
 use crate::time::Timestamp;
 use crate::tuning::Intervals;
 
-/// The pause between tests doubles up to this while the node has no address for other hosts.
+/// The maximum backoff between tests while the node only advertises a loopback address.
 const LONGEST_LOOPBACK_PAUSE: Intervals = Intervals(32);
+
 /// A family without traffic is tested this often. A test may cost a handshake.
 const RETEST_AFTER: Intervals = Intervals(1_200);
 
@@ -44,151 +47,189 @@ pub struct FamilyStatus {
     pub masqueraded_as: Option<SocketAddr>,
 }
 
-/// What this node knows about one family.
+/// The results of using and testing one address family.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Family {
+pub(super) struct FamilyState {
+    /// The host's address in this family on the cluster's network.
     host: Option<IpAddr>,
     replied_at: Option<Timestamp>,
-    /// Another host has replied since this one got its address.
+    /// Another host has replied over this family since `host` last changed.
     is_confirmed: bool,
+    /// Testing has started, so `host` is a candidate until it is confirmed.
     is_offered: bool,
     backoff: Backoff,
 }
 
-impl Family {
+impl FamilyState {
     pub(super) fn record_reply(&mut self, from: SocketAddr, now: Timestamp) {
         self.replied_at = Some(now);
         if !from.ip().is_loopback() {
-            (self.is_confirmed, self.backoff) = (true, Backoff::default());
+            self.is_confirmed = true;
+            self.backoff = Backoff::default();
         }
     }
 
-    /// Starts anew if the host's address has changed.
+    /// Sets the host's address. A new one has to be confirmed again.
     fn set_host(&mut self, host: Option<IpAddr>) {
         if self.host != host {
-            *self = Family { host, replied_at: self.replied_at, ..Family::default() };
+            *self = FamilyState { host, replied_at: self.replied_at, ..FamilyState::default() };
         }
     }
 
-    /// The address to offer now.
+    /// Returns the address to offer now.
     fn candidate(&self) -> Option<IpAddr> {
-        self.host.filter(|_| self.is_offered && !self.is_confirmed)
+        if self.is_offered && !self.is_confirmed { self.host } else { None }
     }
 
-    /// Whether a test is due, if the pause between tests is at most `longest`.
-    fn is_due(&self, longest: Intervals, interval: Duration, now: Timestamp) -> bool {
+    /// Returns whether the family needs a test now.
+    fn is_due(&self, max_backoff: Intervals, interval: Duration, now: Timestamp) -> bool {
         let is_fresh = self.replied_at.is_some_and(|at| now.since(at) < RETEST_AFTER.of(interval));
-        !(self.is_confirmed && is_fresh) && self.backoff.is_due(longest, interval, now)
+        let is_working = self.is_confirmed && is_fresh;
+        !is_working && self.backoff.is_due(max_backoff, interval, now)
     }
 }
 
 impl Addresses {
-    fn family(&self, ipv4: bool) -> &Family {
-        if ipv4 { &self.ipv4 } else { &self.ipv6 }
+    fn state(&self, family: IpFamily) -> &FamilyState {
+        match family {
+            IpFamily::V4 => &self.ipv4,
+            IpFamily::V6 => &self.ipv6,
+        }
     }
 
-    pub(super) fn family_mut(&mut self, ipv4: bool) -> &mut Family {
-        if ipv4 { &mut self.ipv4 } else { &mut self.ipv6 }
+    pub(super) fn state_mut(&mut self, family: IpFamily) -> &mut FamilyState {
+        match family {
+            IpFamily::V4 => &mut self.ipv4,
+            IpFamily::V6 => &mut self.ipv6,
+        }
     }
 
-    /// `None` without a socket of that family.
+    /// Returns the status of a family, or `None` if this node has no socket for it.
     pub(crate) fn family_status(
         &self,
-        ipv4: bool,
+        family: IpFamily,
         lag: &Lag,
         now: Timestamp,
     ) -> Option<FamilyStatus> {
-        let family = self.family(ipv4);
-        let voted = self.votes.winner(ipv4, &self.advertised);
-        self.has_socket(ipv4).then(|| FamilyStatus {
-            host_ip: family.host,
-            since_reply: family.replied_at.map(|at| lag.awake_since(at, now)),
-            unanswered_tests: family.backoff.tests(),
+        let state = self.state(family);
+        let voted = self.votes.winner(family, &self.advertised);
+        self.has_socket(family).then(|| FamilyStatus {
+            host_ip: state.host,
+            since_reply: state.replied_at.map(|at| lag.awake_since(at, now)),
+            unanswered_tests: state.backoff.tests(),
             masqueraded_as: voted.filter(|addr| self.votes.is_masqueraded(*addr)),
         })
     }
 
-    /// The addresses that peers should test.
+    /// Returns the addresses that peers should test.
     pub(crate) fn candidates(&self) -> Vec<SocketAddr> {
-        let candidate = |ipv4| {
-            let ip = self.family(ipv4).candidate()?;
-            Some(SocketAddr::new(ip, self.wildcard(ipv4)?.port()))
+        let candidate = |family| {
+            let ip = self.state(family).candidate()?;
+            Some(SocketAddr::new(ip, self.wildcard(family)?.port()))
         };
-        let candidates = [true, false].into_iter().filter_map(candidate);
+        let candidates = IpFamily::ALL.into_iter().filter_map(candidate);
         candidates.filter(|addr| !self.advertised.contains(addr)).collect()
     }
 
-    /// Gives each family the host's address on the cluster's network, or that of its socket.
+    /// Updates each family's host address, after the interfaces or their addresses have changed.
     pub(super) fn follow_host(&mut self) {
-        for ipv4 in [true, false] {
+        for family in IpFamily::ALL {
             let sockets =
-                || self.bound.iter().map(SocketAddr::ip).filter(|ip| ip.is_ipv4() == ipv4);
+                || self.bound.iter().map(SocketAddr::ip).filter(|ip| family.includes(*ip));
             let host = if self.bound.is_empty() || sockets().any(|ip| ip.is_unspecified()) {
-                self.network.host_addr(ipv4)
+                self.network.host_addr(family)
             } else {
                 sockets().find(|ip| is_routable(*ip) && self.network.host_has(*ip))
             };
-            self.family_mut(ipv4).set_host(host);
+            self.state_mut(family).set_host(host);
         }
     }
 
-    /// The address to test while only loopback has replied: that of a member elsewhere, whose reply
-    /// brings a better vote. A cluster on loopback has none, and stays there.
+    /// Returns a remote member's address to test, for a node that only has replies over loopback.
+    ///
+    /// The reply yields an address that other hosts can use. A cluster that runs entirely on
+    /// loopback has no such member, and stays there.
     pub(super) fn test_beyond_loopback(
         &mut self,
-        ipv4: bool,
+        family: IpFamily,
         AddressInputs { members, now, .. }: AddressInputs<'_>,
         rng: &mut impl RngExt,
     ) -> Option<SocketAddr> {
-        let needs_address = self.wildcard(ipv4).is_some()
+        let needs_address = self.wildcard(family).is_some()
             && self.advertised.iter().any(|addr| addr.ip().is_loopback());
-        if !needs_address || !self.family(ipv4).is_due(LONGEST_LOOPBACK_PAUSE, self.interval, now) {
+        let is_due = self.state(family).is_due(LONGEST_LOOPBACK_PAUSE, self.interval, now);
+        if !needs_address || !is_due {
             return None;
         }
+
         let addr = members
             .iter()
             .filter(|(_, member)| member.is_live())
             .flat_map(|(_, member)| self.usable(member.contact.addrs()).to_vec())
-            .filter(|addr| addr.is_ipv4() == ipv4 && !addr.ip().is_loopback())
+            .filter(|addr| family.includes(addr.ip()) && !addr.ip().is_loopback())
             .choose(rng)?;
-        self.family_mut(ipv4).backoff.record_test(now);
+
+        self.state_mut(family).backoff.record_test(now);
         Some(addr)
     }
 
     /// Offers the candidate of a family, and returns the address to test, if a test is due.
     pub(super) fn test_family(
         &mut self,
-        ipv4: bool,
+        family: IpFamily,
         AddressInputs { members, now, .. }: AddressInputs<'_>,
         rng: &mut impl RngExt,
     ) -> Option<SocketAddr> {
-        self.family_mut(ipv4).is_offered = true;
-        let family = self.family(ipv4);
-        let host = family.host.filter(|_| family.is_due(RETEST_AFTER, self.interval, now))?;
-        // Every other test is left to chance, because the best choice may be the broken one.
-        let takes_best = family.backoff.tests().is_multiple_of(2);
-        let mut chosen = None;
+        self.state_mut(family).is_offered = true;
+        if !self.state(family).is_due(RETEST_AFTER, self.interval, now) {
+            return None;
+        }
+
+        let addr = self.choose_test_addr(family, members, rng, now)?;
+        self.state_mut(family).backoff.record_test(now);
+        Some(addr)
+    }
+
+    /// Chooses the address or candidate of a live member with which to test a family.
+    ///
+    /// It prefers responsive members, and then advertised addresses. Every second test is entirely
+    /// random instead, because the preferred address may be the broken one.
+    fn choose_test_addr(
+        &self,
+        family: IpFamily,
+        members: &Members,
+        rng: &mut impl RngExt,
+        now: Timestamp,
+    ) -> Option<SocketAddr> {
+        let state = self.state(family);
+        let host = state.host?;
+        let has_preference = state.backoff.tests().is_multiple_of(2);
+        // Seen from a public address, a private one probably belongs to an unrelated host.
+        let is_plausible = |addr: &&SocketAddr| is_private(host) || !is_private(addr.ip());
+
+        let mut best = None;
         for (_, member) in members.iter().filter(|(_, member)| member.is_live()) {
             let contact = &member.contact;
-            let advertised = contact.addrs().iter();
-            // Seen from a public address, a private one is probably a stranger's.
-            let is_plausible = |addr: &&SocketAddr| is_private(host) || !is_private(addr.ip());
-            let candidates = contact.candidates.iter().filter(is_plausible);
-            let all =
-                advertised.map(|addr| (addr, true)).chain(candidates.map(|addr| (addr, false)));
-            for (addr, is_advertised) in all.filter(|(addr, _)| addr.is_ipv4() == ipv4) {
-                if addr.ip() != host && !addr.ip().is_loopback() && self.can_use(addr) {
-                    let merit = takes_best.then(|| (contact.reach.answers(now), is_advertised));
-                    let choice = Some((merit, rng.random::<u32>(), *addr));
-                    // The route comes last, because it may cost system calls.
-                    if choice > chosen && self.network.leads_to(*addr) != Some(false) {
-                        chosen = choice;
-                    }
+            let advertised = contact.addrs().iter().map(|addr| (addr, true));
+            let candidates =
+                contact.candidates.iter().filter(is_plausible).map(|addr| (addr, false));
+
+            for (addr, is_advertised) in advertised.chain(candidates) {
+                let is_remote = addr.ip() != host && !addr.ip().is_loopback();
+                if !family.includes(addr.ip()) || !is_remote || !self.can_use(addr) {
+                    continue;
+                }
+
+                let preference =
+                    has_preference.then(|| (contact.reach.answers(now), is_advertised));
+                let tie_breaker: u32 = rng.random();
+                let choice = Some((preference, tie_breaker, *addr));
+                // Check the route last, because that may take system calls.
+                if choice > best && self.network.leads_to(*addr) != Some(false) {
+                    best = choice;
                 }
             }
         }
-        let (.., addr) = chosen?;
-        self.family_mut(ipv4).backoff.record_test(now);
-        Some(addr)
+        best.map(|(.., addr)| addr)
     }
 }

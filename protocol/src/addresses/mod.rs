@@ -1,13 +1,17 @@
-//! Addresses: which to advertise, and which of a member's to use (rule P9 in docs/algorithm.md).
+//! Decides which addresses to advertise, and which of a member's addresses to use (rule P9 in
+//! docs/algorithm.md).
 //!
-//! - **The seeds choose the network** (`network.rs`): the interfaces through which they reply.
-//! - **The route to the cluster names the address** (`votes.rs`). Peers overrule it only if they
-//!   see an address that the host does not have, as behind NAT.
-//! - **Paths follow the network** (`paths.rs`), and **a second family is tested** before it is used
-//!   (`families.rs`). A *test* is a request to a single address.
+//! A node that listens on `0.0.0.0` or `[::]` has to find out which of its host's addresses its
+//! peers can reach:
 //!
-//! [`Addresses`] takes replies, the host's routes and the time. It returns what to advertise and
-//! what to test. It sends nothing, and writes nothing to the log.
+//! - The interfaces through which the seeds reply form *the cluster's network* (`network.rs`).
+//! - Each reply is a *vote* for the source address of the route to that peer (`votes.rs`). The peer
+//!   overrules the route only if it observes an address that the host does not have, as behind NAT.
+//! - A *test* is a request to a single address. Tests move traffic onto the cluster's network
+//!   (`paths.rs`), and check a second address family before it is used (`families.rs`).
+//!
+//! [`Addresses`] takes replies, the host's routes and the time, and returns what to advertise and
+//! what to test. It neither sends messages nor writes to the log.
 
 mod backoff;
 mod families;
@@ -31,18 +35,36 @@ use crate::time::Timestamp;
 use crate::tuning::VOTE_LIFETIME;
 
 pub(crate) use backoff::Backoff;
-use families::Family;
+use families::FamilyState;
 pub use families::FamilyStatus;
 pub use network::{HostAddr, Routes};
 use network::{HostNetwork, is_private};
 pub(crate) use paths::assign_zone;
 use votes::{Vote, Votes};
 
-/// Number of addresses that are remembered as leading back here. A replayed request can add one, so
-/// the list needs a bound.
+/// The maximum number of looping addresses that are stored. A replayed request can add one.
 const MAX_LOOPS: usize = 32;
 
-/// What this node knows of its own addresses, and of the routes to its peers.
+/// An address family.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum IpFamily {
+    V4,
+    V6,
+}
+
+impl IpFamily {
+    pub(crate) const ALL: [IpFamily; 2] = [IpFamily::V4, IpFamily::V6];
+
+    fn of(ip: IpAddr) -> IpFamily {
+        if ip.is_ipv4() { IpFamily::V4 } else { IpFamily::V6 }
+    }
+
+    fn includes(self, ip: IpAddr) -> bool {
+        IpFamily::of(ip) == self
+    }
+}
+
+/// This node's own addresses, and the routes to its peers.
 #[derive(Clone, Debug)]
 pub(crate) struct Addresses {
     interval: Duration,
@@ -50,32 +72,35 @@ pub(crate) struct Addresses {
     configured: Vec<SocketAddr>,
     /// The addresses of the sockets.
     bound: Vec<SocketAddr>,
+    /// The latest result of [`Addresses::derive`].
     advertised: Vec<SocketAddr>,
     network: HostNetwork,
     votes: Votes,
-    /// Addresses at which our own messages came back, and when to forget that.
+    /// The addresses that have looped this node's requests back to it, each with its expiry.
     loops: VecDeque<(SocketAddr, Timestamp)>,
-    ipv4: Family,
-    ipv6: Family,
-    /// A peer has replied from another address than loopback.
+    ipv4: FamilyState,
+    ipv6: FamilyState,
+    /// A peer has replied from an address other than loopback.
     has_remote_peers: bool,
-    /// Addresses on the cluster's network, of members whose messages take another one.
+    /// Addresses on the cluster's network that are due for a test, because their members' messages
+    /// arrive over another network.
     untested: BTreeSet<SocketAddr>,
 }
 
-/// What the machine reads of its node.
+/// The inputs from the rest of the node.
 #[derive(Clone, Copy)]
 pub(crate) struct AddressInputs<'a> {
-    /// Ascending.
+    /// The seed addresses, sorted.
     pub(crate) seeds: &'a [SocketAddr],
     pub(crate) members: &'a Members,
     pub(crate) now: Timestamp,
 }
 
-/// What a reply says about addresses.
+/// The addresses involved in a reply to this node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reply<'a> {
     pub(crate) peer: &'a str,
+    /// The reply's source address.
     pub(crate) from: SocketAddr,
     /// The request's destination, if that was a single address rather than a member.
     pub(crate) sent_to: Option<SocketAddr>,
@@ -83,6 +108,31 @@ pub(crate) struct Reply<'a> {
     pub(crate) seen: SocketAddr,
     /// The request may have left from a port at which this node does not listen.
     pub(crate) has_temporary_port: bool,
+}
+
+/// The evidence on which a vote is based.
+#[derive(Clone, Copy)]
+enum VoteBasis {
+    /// The host's own address on the path to the peer.
+    Local,
+    /// An address that the peer observes, and that the host does not have.
+    Observed,
+    /// The same within a private network, where peers can probably dial the route's `source`.
+    Masqueraded { source: IpAddr },
+}
+
+impl VoteBasis {
+    /// Explains to the operator why a `peer`'s reply made this node advertise `addr`.
+    fn explain(self, peer: &str, addr: SocketAddr) -> String {
+        match self {
+            VoteBasis::Local => format!("the host reaches {peer} from {}", addr.ip()),
+            VoteBasis::Observed => format!("{peer} sees this node at {addr}"),
+            VoteBasis::Masqueraded { source } => format!(
+                "{peer} sees this node at {addr}, which this host does not have; if peers can \
+                 dial the host directly, set `listen` to {source}"
+            ),
+        }
+    }
 }
 
 impl Addresses {
@@ -95,8 +145,8 @@ impl Addresses {
             network: HostNetwork::default(),
             votes: Votes::default(),
             loops: VecDeque::new(),
-            ipv4: Family::default(),
-            ipv6: Family::default(),
+            ipv4: FamilyState::default(),
+            ipv6: FamilyState::default(),
             has_remote_peers: false,
             untested: BTreeSet::new(),
         };
@@ -104,7 +154,7 @@ impl Addresses {
         addresses
     }
 
-    /// The addresses to advertise.
+    /// Returns the addresses to advertise.
     pub(crate) fn advertised(&self) -> &[SocketAddr] {
         &self.advertised
     }
@@ -124,76 +174,99 @@ impl Addresses {
         reply: Reply<'_>,
         inputs: AddressInputs<'_>,
     ) -> Option<String> {
-        let (peer, from, seen) = (reply.peer, canonical(reply.from), canonical(reply.seen));
         let route = self.network.local_addr_for(reply.from);
-        if route.is_some_and(|local| self.network.record_route(reply, local, inputs.seeds)) {
-            self.choose_interfaces(inputs.seeds);
+        if let Some(local) = route {
+            let has_changed = self.network.record_route(reply, local, inputs.seeds);
+            if has_changed {
+                self.choose_interfaces(inputs.seeds);
+            }
         }
-        self.family_mut(from.is_ipv4()).record_reply(from, inputs.now);
+
+        let from = canonical(reply.from);
+        self.state_mut(IpFamily::of(from.ip())).record_reply(from, inputs.now);
         self.has_remote_peers |= !from.ip().is_loopback();
 
+        let (vote, basis) = self.vote_of(reply, route, inputs.now)?;
+        let addr = vote.addr;
+        self.votes.record(vote, VOTE_LIFETIME.of(self.interval), &self.network, inputs.members);
+
+        let has_changed = self.update();
+        has_changed.then(|| basis.explain(reply.peer, addr))
+    }
+
+    /// Returns a reply's vote, given the local address of the `route` to its sender.
+    ///
+    /// Returns `None` if the reply yields no address, or no socket needs one of that family.
+    fn vote_of(
+        &self,
+        reply: Reply<'_>,
+        route: Option<HostAddr>,
+        now: Timestamp,
+    ) -> Option<(Vote, VoteBasis)> {
+        let from = canonical(reply.from);
+        let seen = canonical(reply.seen);
         let seen_here = self.network.find(seen.ip());
-        // Behind a proxy on this host, a reply comes from loopback and shows no route.
-        let local = route.or(seen_here);
-        let own_port = self.wildcard(seen.is_ipv4()).map(SocketAddr::port);
-        let port = own_port.filter(|_| reply.has_temporary_port).unwrap_or(seen.port());
+        let seen_port = match self.wildcard(IpFamily::of(seen.ip())) {
+            Some(socket) if reply.has_temporary_port => socket.port(),
+            _ => seen.port(),
+        };
+
         // A peer sees its own proxy if it reports the address at which this node reaches that peer,
         // or if it reports loopback from another host.
-        let sees_proxy = (seen.ip(), port) == (from.ip(), from.port())
-            || seen.ip().is_loopback() && !from.ip().is_loopback();
+        let sees_itself = seen.ip() == from.ip() && seen_port == from.port();
+        let sees_proxy = sees_itself || (seen.ip().is_loopback() && !from.ip().is_loopback());
         // Behind NAT64, a peer sees the translator's address, which belongs to the other family.
         // The reply has confirmed the family that was dialled, so the vote must go to that one.
         let sees_translator = route.is_some() && seen.is_ipv4() != from.is_ipv4();
         let peer_overrules =
             seen_here.is_none() && !sees_proxy && !sees_translator && !seen.ip().is_unspecified();
+
+        // Behind a proxy on this host, a reply comes from loopback and shows no route.
+        let local = route.or(seen_here);
         let ip = if peer_overrules { seen.ip() } else { local?.ip };
-        let mut addr = SocketAddr::new(ip, self.wildcard(ip.is_ipv4())?.port());
-        if peer_overrules {
-            addr.set_port(port);
-        }
-        let is_masqueraded = peer_overrules && route.is_some() && is_private(from.ip());
-        let vote = Vote { voter: peer.into(), addr, local, is_masqueraded, at: inputs.now };
-        self.votes.record(vote, VOTE_LIFETIME.of(self.interval), &self.network, inputs.members);
-        self.update().then(|| {
-            if let Some(HostAddr { ip: source, .. }) = route.filter(|_| is_masqueraded) {
-                format!(
-                    "{peer} sees this node at {addr}, which this host does not have; if peers can \
-                     dial the host directly, set `listen` to {source}"
-                )
-            } else if peer_overrules {
-                format!("{peer} sees this node at {addr}")
-            } else {
-                format!("the host reaches {peer} from {ip}")
-            }
-        })
+        let socket = self.wildcard(IpFamily::of(ip))?;
+        let port = if peer_overrules { seen_port } else { socket.port() };
+        let addr = SocketAddr::new(ip, port);
+
+        let basis = match route {
+            _ if !peer_overrules => VoteBasis::Local,
+            Some(source) if is_private(from.ip()) => VoteBasis::Masqueraded { source: source.ip },
+            _ => VoteBasis::Observed,
+        };
+        let is_masqueraded = matches!(basis, VoteBasis::Masqueraded { .. });
+        Some((Vote { voter: reply.peer.into(), addr, local, is_masqueraded, at: now }, basis))
     }
 
-    /// Forgets the routes to former seeds and to members that are not alive. True if the advertised
-    /// addresses have changed.
+    /// Drops outdated routes, and returns whether the advertised addresses changed.
     pub(crate) fn review(&mut self, inputs: AddressInputs<'_>) -> bool {
-        if self.network.forget_routes(inputs) {
+        let has_dropped_routes = self.network.forget_routes(inputs);
+        if has_dropped_routes {
             self.choose_interfaces(inputs.seeds);
         }
         self.update()
     }
 
-    /// The addresses to test now. The first call also starts to offer candidates.
+    /// Returns the addresses that are due for a test, and records them as tested.
+    ///
+    /// This also starts offering the host's unconfirmed addresses for peers to test.
     pub(crate) fn take_tests(
         &mut self,
         inputs: AddressInputs<'_>,
         rng: &mut impl RngExt,
     ) -> BTreeSet<SocketAddr> {
         let mut tests = std::mem::take(&mut self.untested);
-        for ipv4 in [true, false] {
-            tests.extend(if self.has_remote_peers {
-                self.test_family(ipv4, inputs, rng)
+        for family in IpFamily::ALL {
+            let test = if self.has_remote_peers {
+                self.test_family(family, inputs, rng)
             } else {
-                self.test_beyond_loopback(ipv4, inputs, rng)
-            });
+                self.test_beyond_loopback(family, inputs, rng)
+            };
+            tests.extend(test);
         }
         tests
     }
 
+    /// Determines the cluster's network again, and the host's addresses on it.
     fn choose_interfaces(&mut self, seeds: &[SocketAddr]) {
         let named = [&*self.configured, &*self.bound, seeds];
         self.network
@@ -201,7 +274,7 @@ impl Addresses {
         self.follow_host();
     }
 
-    /// Derives the advertised addresses again. True if they have changed.
+    /// Recomputes the advertised addresses, and returns whether they changed.
     fn update(&mut self) -> bool {
         self.votes.keep_best(&self.network);
         let derived = self.derive();
@@ -210,49 +283,55 @@ impl Addresses {
         has_changed
     }
 
-    /// Configured addresses are used as they are. Otherwise: specific bound addresses, and for each
-    /// unspecified one the address with the most votes. Loopback addresses mean nothing to other
-    /// hosts, so they are used only if there is nothing else.
+    /// Computes the addresses to advertise.
+    ///
+    /// Unless they are configured, each socket contributes the address to which it is bound or, if
+    /// that is a wildcard, the one with the most votes.
     fn derive(&self) -> Vec<SocketAddr> {
         if !self.configured.is_empty() {
             return self.configured.clone();
         }
+
         let specific = self.bound.iter().filter(|addr| !addr.ip().is_unspecified()).copied();
-        let voted = [true, false].map(|ipv4| self.votes.winner(ipv4, &self.advertised));
+        let voted = IpFamily::ALL.map(|family| self.votes.winner(family, &self.advertised));
         let mut addrs: Vec<SocketAddr> = specific.chain(voted.into_iter().flatten()).collect();
+
+        // Loopback addresses are useless to other hosts, so they are only a last resort.
         if addrs.iter().any(|addr| !addr.ip().is_loopback()) {
             addrs.retain(|addr| !addr.ip().is_loopback());
         }
+
         addrs.sort_unstable();
         addrs.dedup();
         addrs.truncate(MAX_ADDRS);
         addrs
     }
 
-    /// The socket on the unspecified address of a family, for which an address has to be found.
-    /// `None` if addresses are configured.
-    fn wildcard(&self, ipv4: bool) -> Option<&SocketAddr> {
-        let is_wildcard =
-            |bound: &&SocketAddr| bound.ip().is_unspecified() && bound.is_ipv4() == ipv4;
-        self.bound.iter().find(is_wildcard).filter(|_| self.configured.is_empty())
+    /// Returns the socket on `0.0.0.0` or `[::]`, if an address has to be discovered for it.
+    fn wildcard(&self, family: IpFamily) -> Option<&SocketAddr> {
+        if !self.configured.is_empty() {
+            return None;
+        }
+        self.bound.iter().find(|bound| bound.ip().is_unspecified() && family.includes(bound.ip()))
     }
 
-    /// Whether a message to this address would come back to this node.
+    /// Returns whether a message to this address would come back to this node.
     pub(crate) fn is_own(&self, addr: &SocketAddr) -> bool {
         let addr = canonical(*addr);
-        // One vote is not enough: a liar could name another node's address, and this node would
-        // then never send to it.
-        let is_confirmed = || self.configured.contains(&addr) || self.votes.count(addr) > 1;
-        self.advertised.contains(&addr) && is_confirmed()
-            || self.loops.iter().any(|(other, _)| *other == addr)
-            || self.bound.contains(&addr) && !addr.ip().is_unspecified()
+        // One vote is not enough: a malicious peer could report another node's address, to which
+        // this node would then never send.
+        let is_confirmed = self.advertised.contains(&addr)
+            && (self.configured.contains(&addr) || self.votes.count(addr) > 1);
+        let has_looped = self.loops.iter().any(|(other, _)| *other == addr);
+        let is_bound = self.bound.contains(&addr) && !addr.ip().is_unspecified();
+        is_confirmed || has_looped || is_bound
     }
 
-    /// Whether this seed address probably means this node: it is a loopback address with this
-    /// node's port, while the node listens only on other addresses. Some systems resolve the host's
-    /// own name to a loopback address, such as 127.0.1.1 on Debian.
+    /// Returns whether a seed address was probably meant to be this node, but does not reach it.
     ///
-    /// Another process of this host could listen there. So the node goes on to send requests to it.
+    /// That is a loopback address with this node's port, while the node only listens elsewhere.
+    /// Some systems resolve the host's own name to one, such as 127.0.1.1 on Debian. Another
+    /// process could be listening there, so the node still sends requests to it.
     pub(crate) fn means_this_host(&self, addr: &SocketAddr) -> bool {
         let is_here = |ip: IpAddr| ip.is_loopback() || ip.is_unspecified();
         canonical(*addr).ip().is_loopback()
@@ -260,17 +339,17 @@ impl Addresses {
             && !self.bound.iter().any(|bound| is_here(bound.ip()))
     }
 
-    /// Whether this is an address of this host, with a port at which this node listens on all
-    /// addresses.
+    /// Returns whether this is an address of this host, with a port at which this node listens on
+    /// all addresses.
     pub(crate) fn is_own_socket(&self, addr: SocketAddr) -> bool {
         let ip = canonical(addr).ip();
         let listens =
             |bound: &SocketAddr| bound.ip().is_unspecified() && bound.port() == addr.port();
-        (ip.is_loopback() || ip.is_unspecified() || self.network.host_has(ip))
-            && self.bound.iter().any(listens)
+        let is_this_host = ip.is_loopback() || ip.is_unspecified() || self.network.host_has(ip);
+        is_this_host && self.bound.iter().any(listens)
     }
 
-    /// A message to this address has come back, so it counts as this node's own `until` a time.
+    /// Records that a request to `addr` looped back, so that the address is avoided `until` then.
     pub(crate) fn learn_loop(&mut self, addr: SocketAddr, until: Timestamp) {
         if !self.is_own(&addr) {
             self.loops.push_back((canonical(addr), until));
@@ -280,8 +359,10 @@ impl Addresses {
         }
     }
 
-    /// Forgets old loops. The message may have been replayed by an attacker, or the address may
-    /// lead elsewhere now. A node that ignored its only seed forever would stay alone.
+    /// Drops the loops that have expired.
+    ///
+    /// The request may have been replayed by an attacker, or the address may lead elsewhere now. A
+    /// node that ignored its only seed forever would never join.
     pub(crate) fn forget_loops(&mut self, now: Timestamp) {
         self.loops.retain(|(_, until)| now < *until);
     }

@@ -13,7 +13,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use crate::addresses::{AddressInputs, Reply};
+use crate::addresses::{AddressInputs, IpFamily, Reply};
 use crate::id::NodeId;
 use crate::log::canonical;
 use crate::members::Member;
@@ -39,10 +39,11 @@ impl HostAddr {
     }
 }
 
-/// The routes of a host, for [`Node::set_routes`](crate::Node::set_routes). The methods must not
-/// block.
+/// Access to a host's routing table, for [`Node::set_routes`](crate::Node::set_routes).
+///
+/// The node calls these methods while it handles its inputs, so they must not block.
 pub trait Routes: fmt::Debug + Send + Sync {
-    /// The address from which the host would send to `peer` now; `None` without a route.
+    /// Returns the address from which the host would send to `peer`, or `None` without a route.
     fn source_for(&self, peer: SocketAddr) -> Option<HostAddr>;
 
     /// Like [`Routes::source_for`], but the result may be a few seconds old. The node calls this
@@ -74,18 +75,22 @@ impl HostNetwork {
         self.routes = Some(routes);
     }
 
+    /// Replaces the host's addresses, and drops the routes to seeds over interfaces that are gone.
     pub(super) fn set_host_addrs(&mut self, addrs: &[HostAddr]) {
         self.host_addrs = addrs.to_vec();
         self.seeds.retain(|_, local| addrs.iter().any(|host| host.interface == local.interface));
     }
 
-    /// The local address of the route to a peer on another address than loopback.
+    /// Returns the local address of the route to a peer, unless the peer is on loopback.
     pub(super) fn local_addr_for(&self, peer: SocketAddr) -> Option<HostAddr> {
-        self.routes.as_ref().filter(|_| !canonical(peer).ip().is_loopback())?.source_for(peer)
+        if canonical(peer).ip().is_loopback() {
+            return None;
+        }
+        self.routes.as_ref()?.source_for(peer)
     }
 
-    /// Records the `local` address of the route to a peer that has replied. True if the interfaces
-    /// have to be [chosen](Self::choose) again.
+    /// Records the `local` address of the route to a peer that has replied, and returns whether the
+    /// interfaces have to be [chosen](Self::choose) again.
     ///
     /// Only a reply proves a route: while a VPN is down, its addresses take the default route.
     pub(super) fn record_route(
@@ -98,19 +103,27 @@ impl HostNetwork {
         if !self.host_addrs.contains(&local) {
             self.host_addrs.push(local);
         }
+
         let has_replied = |seed: &&SocketAddr| {
             Some(**seed) == reply.sent_to || canonical(**seed) == canonical(reply.from)
         };
         let seed = seeds.iter().find(has_replied);
+
         // For a seed, record the route to its seed address: the reply may have used an older
         // connection on another network.
-        match seed.and_then(|seed| Some((*seed, self.local_addr_for(*seed)?))) {
-            Some((seed, local)) => self.seeds.insert(seed, local) != Some(local),
-            None => self.members.insert(reply.peer.into(), local) != Some(local),
+        if let Some(seed) = seed
+            && let Some(local) = self.local_addr_for(*seed)
+        {
+            let previous = self.seeds.insert(*seed, local);
+            return previous != Some(local);
         }
+
+        let previous = self.members.insert(reply.peer.into(), local);
+        previous != Some(local)
     }
 
-    /// Forgets the routes to former seeds and to members that are not alive. True if there were any.
+    /// Drops the routes to former seeds and to members that are not alive, and returns whether
+    /// there were any.
     pub(super) fn forget_routes(&mut self, inputs: AddressInputs<'_>) -> bool {
         let before = self.seeds.len() + self.members.len();
         self.seeds.retain(|addr, _| inputs.seeds.binary_search(addr).is_ok());
@@ -118,8 +131,9 @@ impl HostNetwork {
         self.seeds.len() + self.members.len() < before
     }
 
-    /// The host's address that a peer has `seen`. A temporary IPv6 address counts as the stable one
-    /// in the same /64.
+    /// Returns the host's address that a peer has `seen`.
+    ///
+    /// A temporary IPv6 address counts as the stable one in the same /64.
     pub(super) fn find(&self, seen: IpAddr) -> Option<HostAddr> {
         let is_seen = |host: &&HostAddr| match (host.ip, seen) {
             (IpAddr::V6(own), IpAddr::V6(seen)) if host.has_temporaries => {
@@ -134,19 +148,19 @@ impl HostNetwork {
         self.host_addrs.iter().any(|host| host.ip == ip)
     }
 
-    /// Whether this address is on one of the cluster's interfaces.
+    /// Returns whether this address is on one of the cluster's interfaces.
     pub(super) fn contains(&self, host: &HostAddr) -> bool {
         self.routes.is_none()
             || self.cluster_addrs.iter().any(|local| local.interface == host.interface)
     }
 
-    /// Whether any interface is known to lead to the cluster.
+    /// Returns whether any interface is known to lead to the cluster.
     pub(super) fn is_known(&self) -> bool {
         !self.cluster_addrs.is_empty()
     }
 
-    /// Whether messages to a peer leave through one of the cluster's interfaces. `None` if there is
-    /// no route, or if routes are unknown.
+    /// Returns whether messages to a peer leave through one of the cluster's interfaces, or `None`
+    /// if there is no route, or if routes are unknown.
     pub(super) fn leads_to(&self, peer: SocketAddr) -> Option<bool> {
         let routes = self.routes.as_ref()?;
         if !self.is_known() {
@@ -156,16 +170,19 @@ impl HostNetwork {
         routes.cached_source_for(peer).map(|local| self.contains(&local))
     }
 
-    /// The host's IPv4 or IPv6 address on the cluster's interfaces. An interface may have several
-    /// prefixes, so an address that is known to lead to the cluster is preferred.
-    pub(super) fn host_addr(&self, ipv4: bool) -> Option<IpAddr> {
+    /// Returns the host's IPv4 or IPv6 address on the cluster's interfaces.
+    ///
+    /// An interface may have several prefixes, so an address that is known to lead to the cluster
+    /// is preferred.
+    pub(super) fn host_addr(&self, family: IpFamily) -> Option<IpAddr> {
         let is_eligible = |host: &&HostAddr| {
-            host.ip.is_ipv4() == ipv4
-                && (self.routes.is_none() || is_routable(host.ip) && self.contains(host))
+            let is_on_network = is_routable(host.ip) && self.contains(host);
+            family.includes(host.ip) && (self.routes.is_none() || is_on_network)
         };
-        let is_unproved =
+        let is_unconfirmed =
             |host: &&HostAddr| self.cluster_addrs.iter().all(|other| other.ip != host.ip);
-        self.host_addrs.iter().filter(is_eligible).min_by_key(is_unproved).map(|host| host.ip)
+
+        self.host_addrs.iter().filter(is_eligible).min_by_key(is_unconfirmed).map(|host| host.ip)
     }
 
     /// Chooses the cluster's interfaces. `is_configured` is true for addresses in the
@@ -174,8 +191,11 @@ impl HostNetwork {
         if self.routes.is_none() {
             return;
         }
+
         let configured = self.host_addrs.iter().filter(|host| is_configured(host.ip));
         let mut chosen: Vec<HostAddr> = configured.chain(self.seeds.values()).copied().collect();
+
+        // The routes to members are only a fallback.
         let is_external = |local: &HostAddr| !local.is_local_bridge;
         if chosen.iter().any(is_external) {
             self.members.clear();
@@ -185,10 +205,12 @@ impl HostNetwork {
                 chosen.push(*local);
             }
         }
+
         // Other hosts cannot reach a bridge, so it counts only for a cluster within this host.
         if chosen.iter().any(is_external) {
             chosen.retain(is_external);
         }
+
         // A node that has lost all its peers keeps its previous interfaces.
         if !chosen.is_empty() {
             self.cluster_addrs = chosen;
@@ -196,8 +218,8 @@ impl HostNetwork {
     }
 }
 
-/// Whether the address is private, so that other networks may use it too (RFC 1918, RFC 6598,
-/// RFC 4193).
+/// Returns whether the address is private, so that other networks may use it too (RFC 1918, RFC
+/// 6598, RFC 4193).
 pub(super) fn is_private(ip: IpAddr) -> bool {
     match ip {
         // 0x6440_0000 is 100.64.0.0/10, the range for carrier-grade NAT.
@@ -206,7 +228,7 @@ pub(super) fn is_private(ip: IpAddr) -> bool {
     }
 }
 
-/// Whether hosts on other links could reach this address.
+/// Returns whether hosts on other links could reach this address.
 pub(super) fn is_routable(ip: IpAddr) -> bool {
     let is_link_local = match ip {
         IpAddr::V4(ip) => ip.is_link_local(),

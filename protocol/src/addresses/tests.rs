@@ -1,3 +1,5 @@
+//! Tests of address discovery, on a host with a public interface and a VPN.
+
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
@@ -37,6 +39,7 @@ impl Routes for Host {
     }
 }
 
+/// The [`Addresses`] under test, and its inputs.
 struct Stage {
     addresses: Addresses,
     seeds: Vec<SocketAddr>,
@@ -63,7 +66,7 @@ impl Stage {
         stage
     }
 
-    /// A node whose seed has moved from the public network to the VPN.
+    /// Returns a node whose seed has moved from the public network to the VPN.
     fn moved() -> Stage {
         let mut stage = Stage::new();
         stage.reply(PUBLIC_SEED, "192.0.2.1:7280");
@@ -73,16 +76,21 @@ impl Stage {
         stage
     }
 
-    /// Returns the advertised addresses.
+    /// Records a reply whose sender observed this node at `seen`; returns the advertised addresses.
     fn reply(&mut self, from: &str, seen: &str) -> Vec<SocketAddr> {
-        let (peer, from, seen) = (from, addr(from), addr(seen));
-        let reply = Reply { peer, from, sent_to: None, seen, has_temporary_port: false };
+        let reply = Reply {
+            peer: from,
+            from: addr(from),
+            sent_to: None,
+            seen: addr(seen),
+            has_temporary_port: false,
+        };
         let inputs = AddressInputs { seeds: &self.seeds, members: &self.members, now: self.now };
         self.addresses.record_reply(reply, inputs);
         self.addresses.advertised().to_vec()
     }
 
-    /// Returns the address of the member's path.
+    /// Records a member's message, and returns the address of the path that is then in use.
     fn message(&mut self, contact: &mut Contact, from: &str) -> SocketAddr {
         self.addresses.record_path(contact, Path { remote: addr(from), handle: 0 }, self.now);
         contact.path.unwrap().remote
@@ -96,7 +104,7 @@ impl Stage {
         self.members.insert(at.into(), member);
     }
 
-    /// Returns the tests.
+    /// Advances the time by one interval, and returns the addresses that are due for a test.
     fn pass_interval(&mut self) -> Vec<SocketAddr> {
         self.now = self.now + self.addresses.interval;
         let inputs = AddressInputs { seeds: &self.seeds, members: &self.members, now: self.now };
@@ -182,6 +190,7 @@ fn loopback_is_advertised_only_until_another_host_replies() {
     let mut stage = Stage::new();
     let reply_locally = |stage: &mut Stage| stage.reply("127.0.0.1:7281", "127.0.0.1:7280");
     assert_eq!(reply_locally(&mut stage), [addr("127.0.0.1:7280")]);
+
     stage.reply(PUBLIC_SEED, "192.0.2.1:7280");
     // Not even if the host loses its addresses.
     stage.addresses.set_host_addrs(&[], &stage.seeds);
@@ -199,8 +208,11 @@ fn replies_over_the_former_network_do_not_move_a_node_back() {
 
 #[test]
 fn a_detour_stays_until_the_member_answers_on_the_network_and_then_does_not_return() {
-    let (public, vpn) = ("192.0.2.2:7280", "100.64.0.2:7280");
-    let (mut stage, mut member) = (Stage::moved(), member_at(&[vpn]));
+    let public = "192.0.2.2:7280";
+    let vpn = "100.64.0.2:7280";
+    let mut stage = Stage::moved();
+    let mut member = member_at(&[vpn]);
+
     let mut tested_in = Vec::new();
     for interval in 0..100 {
         assert_eq!(stage.message(&mut member, public), addr(public));
@@ -220,7 +232,8 @@ fn a_detour_stays_until_the_member_answers_on_the_network_and_then_does_not_retu
 
 #[test]
 fn a_member_without_an_address_on_the_network_keeps_its_path_and_is_not_tested() {
-    let (mut stage, mut member) = (Stage::moved(), member_at(&["192.0.2.2:7280"]));
+    let mut stage = Stage::moved();
+    let mut member = member_at(&["192.0.2.2:7280"]);
     assert_eq!(stage.message(&mut member, "203.0.113.2:9"), addr("203.0.113.2:9"));
     assert_eq!(stage.pass_interval(), []);
 }
@@ -253,12 +266,15 @@ fn a_source_that_is_rewritten_within_a_private_network_is_reported_with_its_reme
             seen: addr("10.9.9.9:7280"),
             has_temporary_port: false,
         };
+
         let inputs = AddressInputs { seeds: &stage.seeds, members: &stage.members, now: stage.now };
         let reason = stage.addresses.record_reply(reply, inputs).unwrap();
         assert_eq!(reason.contains("set `listen` to 100.64.0.1"), is_reported, "{reason}");
+
         let lag = Lag::new(stage.addresses.interval, stage.now);
         let status =
-            serde_json::to_value(stage.addresses.family_status(true, &lag, stage.now)).unwrap();
+            serde_json::to_value(stage.addresses.family_status(IpFamily::V4, &lag, stage.now))
+                .unwrap();
         assert_eq!(status["masqueraded_as"] == "10.9.9.9:7280", is_reported);
     }
 }

@@ -1,13 +1,14 @@
 //! Chooses the advertised address of a socket on `0.0.0.0` or `[::]`.
 //!
-//! Each reply is a *vote*: for the local address of the route to that peer, or for the address at
-//! which the peer sees this node if the host does not have it. Routes to different peers may have
-//! different local addresses, and a peer may lie, so the majority decides.
+//! Each reply is a *vote*: for the local address of the route to that peer or, if the peer observes
+//! an address that the host does not have, for that one. Routes to different peers may differ, and
+//! a peer may be malicious, so the majority decides (rule P9).
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use crate::addresses::IpFamily;
 use crate::addresses::network::{HostAddr, HostNetwork};
 use crate::id::NodeId;
 use crate::log::is_link_local;
@@ -18,6 +19,7 @@ use crate::time::Timestamp;
 /// outvote the rest. With many, a new address would take longer to win.
 const MAX_VOTES: usize = 16;
 
+/// One peer's evidence that this node is reachable at `addr`.
 #[derive(Clone, Debug)]
 pub(super) struct Vote {
     pub(super) voter: NodeId,
@@ -30,13 +32,14 @@ pub(super) struct Vote {
     pub(super) at: Timestamp,
 }
 
-/// How much a vote says about the way to the cluster, least first. Only the best kind counts.
+/// How relevant a vote is, from least to most. Only the votes with the highest merit count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Merit {
     Loopback,
-    /// The host has lost the local address since.
+    /// The host no longer has the vote's local address.
     Outdated,
     OtherInterface,
+    /// The vote arrived on an interface that leads to the cluster, or its interface is unknown.
     ClusterInterface,
 }
 
@@ -51,14 +54,16 @@ impl Vote {
     }
 }
 
-/// The latest vote of each peer and family, newest last.
+/// The latest vote of each peer and family, newest last. There are at most [`MAX_VOTES`] per
+/// family.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Votes(VecDeque<Vote>);
 
 impl Votes {
-    /// Records a vote, unless there are better ones. Votes for other addresses are dropped if they
-    /// are older than `max_age` or come from members that are not alive: otherwise a new address
-    /// would not get a majority for a long time.
+    /// Records a vote, unless there are votes with a higher [`Merit`].
+    ///
+    /// Conflicting votes are dropped if they are older than `max_age`, or come from members that
+    /// are not alive. Otherwise a new address would take a long time to get a majority.
     pub(super) fn record(
         &mut self,
         vote: Vote,
@@ -69,14 +74,16 @@ impl Votes {
         if self.best_merit(network) > Some(vote.merit(network)) {
             return;
         }
-        let ipv4 = vote.addr.is_ipv4();
-        let is_of_family = |other: &Vote| other.addr.is_ipv4() == ipv4;
+
+        let family = IpFamily::of(vote.addr.ip());
+        let is_of_family = |other: &Vote| family.includes(other.addr.ip());
         self.0.retain(|earlier| {
             let is_current = vote.at.since(earlier.at) <= max_age
                 && members.get(&earlier.voter).is_some_and(Member::is_live);
             let stays = earlier.voter != vote.voter && (earlier.addr == vote.addr || is_current);
             stays || !is_of_family(earlier)
         });
+
         self.0.push_back(vote);
         if self.0.iter().filter(|vote| is_of_family(vote)).count() > MAX_VOTES
             && let Some(oldest) = self.0.iter().position(is_of_family)
@@ -85,7 +92,7 @@ impl Votes {
         }
     }
 
-    /// Drops the votes that are worse than others, of whichever family.
+    /// Keeps only the votes with the highest [`Merit`] across both families.
     pub(super) fn keep_best(&mut self, network: &HostNetwork) {
         let best = self.best_merit(network);
         self.0.retain(|vote| Some(vote.merit(network)) == best);
@@ -103,10 +110,11 @@ impl Votes {
         self.0.iter().any(|vote| vote.addr == addr && vote.is_masqueraded)
     }
 
-    /// The address of a family with the most votes. Others are preferred to link-local ones, and a
-    /// `current` one wins a tie.
-    pub(super) fn winner(&self, ipv4: bool, current: &[SocketAddr]) -> Option<SocketAddr> {
-        let addrs = self.0.iter().map(|vote| vote.addr).filter(|addr| addr.is_ipv4() == ipv4);
+    /// Returns the address with the most votes in a family.
+    ///
+    /// A link-local address is only a last resort, and a `current` address wins a tie.
+    pub(super) fn winner(&self, family: IpFamily, current: &[SocketAddr]) -> Option<SocketAddr> {
+        let addrs = self.0.iter().map(|vote| vote.addr).filter(|addr| family.includes(addr.ip()));
         addrs.max_by_key(|addr| {
             (!is_link_local(addr), self.count(*addr), current.contains(addr), *addr)
         })

@@ -1,4 +1,7 @@
-//! Passes replies, routes and rounds to [`Addresses`], and announces what it decides.
+//! Connects address discovery to the node (rule P9).
+//!
+//! [`Addresses`] decides which addresses to advertise, and which to *test* with a request. This
+//! module passes it replies and routes, sends the tests, and writes the result to this node's log.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -6,7 +9,7 @@ use std::sync::Arc;
 use rand::rngs::StdRng;
 
 use crate::addresses::{
-    AddressInputs, Addresses, FamilyStatus, HostAddr, Reply, Routes, assign_zone,
+    AddressInputs, Addresses, FamilyStatus, HostAddr, IpFamily, Reply, Routes, assign_zone,
 };
 use crate::event::Notice;
 use crate::log::{KEY_ADDRS, decode_addrs, encode_addrs, encode_candidates};
@@ -19,32 +22,40 @@ use crate::time::Timestamp;
 const CHECK_EVERY: u64 = 4;
 
 impl Node {
-    /// Sets the host's current addresses, the preferred one of each family first. They let a node
-    /// that listens on `0.0.0.0` and `[::]` advertise both families, even if its seeds use only
-    /// one. Without them, it advertises only the families over which peers happen to reply.
+    /// Sets the host's current addresses, with the preferred one of each family first.
+    ///
+    /// Call this at startup, and whenever they change. It lets a node that listens on `0.0.0.0` and
+    /// `[::]` advertise both families, even if its seeds use only one. Otherwise the node only
+    /// advertises the families over which peers happen to reply.
     pub fn set_host_addrs(&mut self, addrs: &[HostAddr]) {
         self.own.addresses.set_host_addrs(addrs, &self.seeds.addrs);
     }
 
-    /// Lets the node look up the host's routes. It then uses only the interfaces that reach its
-    /// cluster, and advertises the source of the route to it. Without routes, it advertises what its
-    /// peers see. [`Node::set_host_addrs`] must list every address that `routes` can return.
+    /// Gives the node access to the host's routing table.
+    ///
+    /// The node then keeps to the interfaces that reach its cluster, and advertises the source
+    /// address of its routes there. Without routes, it advertises the address that its peers
+    /// observe. [`Node::set_host_addrs`] must list every address that `routes` can return.
     pub fn set_routes(&mut self, routes: Arc<dyn Routes>) {
         self.own.addresses.set_routes(routes);
     }
 
-    /// The status of IPv4 and of IPv6; `None` without a socket of that family.
+    /// Returns this node's reachability over IPv4 and over IPv6, in that order.
+    ///
+    /// An element is `None` if the node has no socket of that family.
     pub fn families(&self, now: Timestamp) -> [Option<FamilyStatus>; 2] {
-        [true, false].map(|ipv4| self.own.addresses.family_status(ipv4, &self.liveness.lag, now))
+        IpFamily::ALL
+            .map(|family| self.own.addresses.family_status(family, &self.liveness.lag, now))
     }
 
+    /// Borrows [`Addresses`] together with its inputs.
     fn split_for_addresses(&mut self) -> (&mut Addresses, AddressInputs<'_>, &mut StdRng) {
         let inputs =
             AddressInputs { seeds: &self.seeds.addrs, members: &self.members, now: self.now };
         (&mut self.own.addresses, inputs, &mut self.rng)
     }
 
-    /// Handles the addresses of a reply: see [`Reply`].
+    /// Records a reply as evidence of this node's address. The arguments are those of a [`Reply`].
     pub(in crate::node) fn record_own_address(
         &mut self,
         peer: &str,
@@ -54,15 +65,17 @@ impl Node {
     ) {
         let has_temporary_port = self.may_see_temporary_port(peer);
         let reply = Reply { peer, from, sent_to, seen, has_temporary_port };
+
         let (addresses, inputs, _) = self.split_for_addresses();
         if let Some(reason) = addresses.record_reply(reply, inputs) {
             self.report_addrs(reason);
         }
     }
 
-    /// Records the zone of the address `from` which a message came.
+    /// Applies the IPv6 zone of a message's source address to link-local members (rule P15).
     pub(in crate::node) fn record_zone(&mut self, proven_sender: Option<&str>, from: SocketAddr) {
-        self.out.dirty.extend(assign_zone(&mut self.members, proven_sender, from));
+        let changed = assign_zone(&mut self.members, proven_sender, from);
+        self.out.dirty.extend(changed);
     }
 
     /// Follows the host's routes, and sends the tests that are due. Called in each round.
@@ -70,10 +83,13 @@ impl Node {
         if !self.out.counters.rounds.is_multiple_of(CHECK_EVERY) {
             return;
         }
+
         let (addresses, inputs, _) = self.split_for_addresses();
-        if addresses.review(inputs) {
+        let has_changed = addresses.review(inputs);
+        if has_changed {
             self.report_addrs("the interfaces that reach the cluster have changed".to_owned());
         }
+
         // New connections would disturb a join or a leave.
         if self.has_caught_up() && self.leaving.is_none() {
             let (addresses, inputs, rng) = self.split_for_addresses();
@@ -93,13 +109,14 @@ impl Node {
         self.announce_addrs();
     }
 
-    /// Writes the advertised addresses and the candidates to the log, if they have changed.
+    /// Writes the advertised addresses, and those that peers should test, to the log if changed.
     fn announce_addrs(&mut self) {
         let mut text = encode_addrs(self.own.addresses.advertised());
         encode_candidates(&mut text, &self.own.addresses.candidates());
         if self.own.log.state().get(KEY_ADDRS).and_then(|entry| entry.value()) == Some(&text) {
             return;
         }
+
         let before = self.own.log.version();
         self.own.log.set_reserved(KEY_ADDRS, &text, self.now);
         self.out.dirty.insert(self.config.node_id.clone());
