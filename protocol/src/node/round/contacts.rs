@@ -1,5 +1,7 @@
-//! Addresses that belong neither to members nor to seeds: those that the application supplies while
-//! the node runs, and those of members that are no longer trusted.
+//! Gossips with addresses that belong neither to members nor to seeds.
+//!
+//! These are the addresses passed to [`Node::contact`], and those of members that were removed
+//! because their certificates are no longer trusted (rule A2).
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -13,15 +15,25 @@ use crate::partners::Retries;
 use crate::time::Timestamp;
 use crate::tuning::CONTACT_LIFETIME;
 
+/// The addresses of both kinds.
 #[derive(Debug, Default)]
 pub(in crate::node) struct Contacts {
-    /// The addresses that were contacted recently.
+    /// The addresses that were recently passed to [`Node::contact`].
     recent: BTreeMap<SocketAddr, Contact>,
-    /// Where the members were that a reload has removed, and when it did (rule A2).
-    untrusted: BTreeMap<NodeId, (Arc<[SocketAddr]>, Timestamp)>,
+    /// The members that were removed when the CAs or revocation lists changed.
+    untrusted: BTreeMap<NodeId, Untrusted>,
+    /// Limits how often the untrusted members are contacted.
     retries: Retries,
 }
 
+/// Where to look for a removed member, which may return with new credentials.
+#[derive(Debug)]
+struct Untrusted {
+    addrs: Arc<[SocketAddr]>,
+    removed_at: Timestamp,
+}
+
+/// The latest request to an address, and the node that last replied there.
 #[derive(Debug)]
 struct Contact {
     requested_at: Timestamp,
@@ -29,7 +41,7 @@ struct Contact {
 }
 
 impl Contacts {
-    /// A peer has replied to a request that was sent to this address.
+    /// Records a peer's reply to a request that was sent to `addr`.
     pub(in crate::node) fn record_reply(&mut self, addr: SocketAddr, peer: &str, now: Timestamp) {
         if let Some(contact) = self.recent.get_mut(&addr) {
             contact.last_reply = Some((peer.into(), now));
@@ -38,65 +50,78 @@ impl Contacts {
 }
 
 impl Node {
-    /// Starts one exchange with the node at this address, which does not become a seed.
+    /// Starts one exchange with the node at `addr`, without making it a seed.
+    ///
+    /// A lost request is not retried, so repeat the call until [`Node::responder_at`] reports a
+    /// reply. Nothing is sent to an address of this node, or of a family that it cannot use.
     pub fn contact(&mut self, addr: SocketAddr, now: Timestamp) {
         self.advance(now);
+
         let kept = CONTACT_LIFETIME.of(self.config.gossip_interval);
         let last_reply = self.contacts.recent.remove(&addr).and_then(|contact| contact.last_reply);
         self.contacts.recent.retain(|_, contact| now.since(contact.requested_at) <= kept);
         self.contacts.recent.insert(addr, Contact { requested_at: now, last_reply });
+
         if self.own.addresses.can_use(&addr) {
             self.gossip_with(Target::addr(addr), Purpose::Round);
         }
     }
 
-    /// The node that has replied to [`Node::contact`] at this address, at or after `since`. For an
-    /// address of this node, its own id.
+    /// Returns the node that replied to [`Node::contact`] at `addr`, at or after `since`.
+    ///
+    /// Replies are kept for at least ten gossip intervals after the last call to `contact`. For an
+    /// address of this node, this returns its own id.
     pub fn responder_at(&self, addr: SocketAddr, since: Timestamp) -> Option<&NodeId> {
         if self.own.addresses.is_own(&addr) {
             return Some(&self.config.node_id);
         }
+
         let (node_id, replied_at) = self.contacts.recent.get(&addr)?.last_reply.as_ref()?;
         (*replied_at >= since).then_some(node_id)
     }
 
-    /// Keeps the addresses of a member that is about to be removed as untrusted. If all nodes get
-    /// new credentials at once, nothing else may be left by which they can find each other.
+    /// Stores the addresses of a member that is about to be removed as untrusted.
+    ///
+    /// If all nodes get new credentials at the same time, they may have no other way to reconnect.
     pub(in crate::node) fn keep_addresses(&mut self, node_id: &NodeId) {
-        if let Some(member) =
-            self.members.get(node_id).filter(|member| member.has_state() && !member.has_left())
-            && self.contacts.untrusted.len() < self.config.limits.max_nodes
-        {
-            let addrs = member.contact.addrs().clone();
-            self.contacts.untrusted.insert(node_id.clone(), (addrs, self.now));
+        let Some(member) = self.members.get(node_id) else { return };
+        let has_room = self.contacts.untrusted.len() < self.config.limits.max_nodes;
+        if has_room && member.has_state() && !member.has_left() {
+            let untrusted =
+                Untrusted { addrs: member.contact.addrs().clone(), removed_at: self.now };
+            self.contacts.untrusted.insert(node_id.clone(), untrusted);
         }
     }
 
-    /// Called in each round. Tries the kept addresses as often and as long as those of dead members.
+    /// Contacts untrusted members as often and for as long as dead ones. Called in each round.
     pub(in crate::node) fn revisit_untrusted(&mut self) {
         let grace = self.config.dead_node_grace_period();
         let untrusted = &mut self.contacts.untrusted;
-        untrusted.retain(|node_id, (_, since)| {
-            self.now.since(*since) < grace
-                && !self.members.get(node_id).is_some_and(Member::has_state)
+        untrusted.retain(|node_id, removed| {
+            let has_returned = self.members.get(node_id).is_some_and(Member::has_state);
+            !has_returned && self.now.since(removed.removed_at) < grace
         });
         if untrusted.is_empty() {
             return;
         }
+
         let mut gone = Vec::new();
-        for (addrs, since) in untrusted.values() {
+        for Untrusted { addrs, removed_at } in untrusted.values() {
             let usable = addrs.iter().filter(|addr| self.own.addresses.can_use(addr));
-            gone.extend(usable.map(|addr| (*addr, self.now.since(*since))));
+            gone.extend(usable.map(|addr| (*addr, self.now.since(*removed_at))));
         }
-        let (live_count, interval) = (self.members.live(), self.config.gossip_interval);
-        if let Some(addr) = self.contacts.retries.choose(&gone, live_count, interval, &mut self.rng)
-        {
+
+        let interval = self.config.gossip_interval;
+        let chosen =
+            self.contacts.retries.choose(&gone, self.members.live(), interval, &mut self.rng);
+        if let Some(addr) = chosen {
             self.gossip_with(Target::addr(*addr), Purpose::Round);
         }
     }
 
-    /// Replaces the names of the seeds in the configuration and in [`Node::snapshot`]. Pass their
-    /// addresses to [`Node::set_seed_addrs`].
+    /// Replaces the seed names in [`Node::config`] and [`Node::snapshot`].
+    ///
+    /// The node does not resolve names, so also pass their addresses to [`Node::set_seed_addrs`].
     pub fn set_seed_names(&mut self, seeds: Vec<String>) {
         self.published.seeds = seeds.as_slice().into();
         self.config.seeds = seeds;

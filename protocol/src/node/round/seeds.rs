@@ -1,4 +1,7 @@
 //! Seeds: the addresses at which this node looks for its cluster.
+//!
+//! A seed address does not always belong to one other node. It may be stale, be a load balancer
+//! (`search.rs`), or loop back to this node (`loops.rs`).
 
 mod loops;
 mod search;
@@ -12,13 +15,12 @@ use crate::node::round::seeds::loops::Trials;
 use crate::node::round::seeds::search::SeedSearch;
 use crate::node::{Node, View};
 
-/// The seeds, and what they have replied.
+/// The seed addresses, and the nodes that they have led to.
 #[derive(Clone, Debug, Default)]
 pub(in crate::node) struct Seeds {
-    /// Ascending.
+    /// Sorted, and without duplicates.
     pub(in crate::node) addrs: Vec<SocketAddr>,
-    /// The seed addresses that have replied since the start, and the node that last replied at
-    /// each.
+    /// The node that last replied at each address. Every key is in `addrs`.
     pub(in crate::node) replied: BTreeMap<SocketAddr, NodeId>,
     /// The addresses for which the catch-up does not wait.
     pub(in crate::node) optional: BTreeSet<SocketAddr>,
@@ -27,16 +29,19 @@ pub(in crate::node) struct Seeds {
 }
 
 impl Seeds {
+    /// Replaces the addresses, and drops the results for those that are no longer seeds.
     pub(in crate::node) fn set(&mut self, mut addrs: Vec<SocketAddr>) {
         addrs.sort_unstable();
         addrs.dedup();
-        self.replied.retain(|addr, _| addrs.binary_search(addr).is_ok());
-        self.search.retain(|addr| addrs.binary_search(addr).is_ok());
-        self.trials.retain(|addr| addrs.binary_search(addr).is_ok());
+
+        let is_seed = |addr: &SocketAddr| addrs.binary_search(addr).is_ok();
+        self.replied.retain(|addr, _| is_seed(addr));
+        self.search.retain(is_seed);
+        self.trials.retain(is_seed);
         self.addrs = addrs;
     }
 
-    /// A peer has replied to a request that was sent to this address.
+    /// Records a peer's reply to a request that was sent to `addr`, if that is a seed address.
     pub(in crate::node) fn record_reply(&mut self, addr: SocketAddr, peer: &str) {
         if self.addrs.binary_search(&addr).is_ok() {
             self.replied.insert(addr, NodeId::from(peer));
@@ -44,7 +49,8 @@ impl Seeds {
         }
     }
 
-    /// Whether an address has led back to this node, but may still turn out to lead to others.
+    /// Returns whether an address has led back to this node, but may still turn out to lead to
+    /// others.
     pub(in crate::node) fn has_open_trial(&self) -> bool {
         self.trials.open().next().is_some()
     }
@@ -53,14 +59,15 @@ impl Seeds {
         self.replied.contains_key(addr) || self.search.is_unanswered(addr)
     }
 
-    /// Whether this peer has replied at a seed address.
+    /// Returns whether this peer has replied at a seed address.
     pub(in crate::node) fn is_seed(&self, peer: &str) -> bool {
         self.replied.values().any(|seed| **seed == *peer)
     }
 
-    /// Whether a live node has replied at this address, and has not moved. What members say about
-    /// their addresses is not enough: a liar could claim those of all seeds, and so keep two halves
-    /// of a cluster apart.
+    /// Returns whether a live member has replied at this address, and has not moved since.
+    ///
+    /// Advertising the address is not enough: a malicious member could advertise those of all
+    /// seeds, and so keep a partition from healing.
     pub(in crate::node) fn is_live(&self, addr: &SocketAddr, members: &Members) -> bool {
         let peer = self.replied.get(addr).and_then(|peer| members.get(peer));
         peer.is_some_and(|member| {
@@ -70,12 +77,12 @@ impl Seeds {
 }
 
 impl View<'_> {
-    /// The seed addresses to which this node can send.
+    /// Returns the seed addresses to which this node can send.
     pub(in crate::node) fn usable_seeds(self, seeds: &Seeds) -> impl Iterator<Item = SocketAddr> {
         seeds.addrs.iter().copied().filter(move |seed| self.own.addresses.can_use(seed))
     }
 
-    /// The seed addresses at which another node may be.
+    /// Returns the seed addresses at which another node may be.
     pub(in crate::node) fn other_seeds(self, seeds: &Seeds) -> impl Iterator<Item = &SocketAddr> {
         let own = &self.own.addresses;
         seeds.addrs.iter().filter(move |addr| {
@@ -88,8 +95,11 @@ impl View<'_> {
 }
 
 impl Node {
-    /// Whether all seed addresses are this node's own. If an address of another host leads back to
-    /// this node, it may be a load balancer, so it counts only after further requests.
+    /// Returns whether all seed addresses lead to this node, so that it has no cluster to join.
+    ///
+    /// This is also the case if no [seed addresses](Node::set_seed_addrs) are set. An address of
+    /// another host that loops back to this node may be a load balancer, so it only counts after
+    /// further requests have found no other node there.
     pub fn is_its_only_seed(&self) -> bool {
         self.view().other_seeds(&self.seeds).next().is_none() && !self.seeds.has_open_trial()
     }

@@ -1,8 +1,9 @@
-//! Seed addresses that lead back to this node (rule P14).
+//! Handles seed addresses that loop back to this node (rule P14).
 //!
 //! If such an address belongs to another host, it may be this node's public address, or a load
-//! balancer that has running members behind it too. So it gets a *trial*: a quick series of requests,
-//! each over a new connection. Until that ends, the node does not count as its own only seed.
+//! balancer with other members behind it. To find out, the node runs a *trial*: a quick series of
+//! requests, each over a new connection. It is looking for an *elder*, a member that started long
+//! before it. Until the trial ends, the node does not count as its own only seed.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,12 +18,15 @@ use crate::node::{Node, Target};
 use crate::time::Timestamp;
 use crate::tuning::LOOP_LIFETIME;
 
-/// A first node waits for its trial, so a long gossip interval must not prolong that.
+/// The cap on [`trial_time`]. A cluster's first node waits for its trial, which a long gossip
+/// interval should not prolong.
 const MAX_TRIAL: Duration = Duration::from_millis(750);
+
 /// The mean number of requests in a trial on a fast network. A balancer that chooses at random
 /// between two backends sends that many to the same one in one of 65,536 cases.
 const REQUESTS_PER_TRIAL: u32 = 16;
 
+/// The state of one address's trial.
 #[derive(Clone, Copy, Debug)]
 enum Trial {
     /// It ends when a request that was sent after `until` is answered or comes back. Time alone does
@@ -46,35 +50,45 @@ impl Trials {
         matches!(self.0.get(addr), Some(Trial::Open { .. }))
     }
 
+    /// Returns the addresses whose trials are in progress.
     pub(super) fn open(&self) -> impl Iterator<Item = SocketAddr> {
         self.0.keys().copied().filter(|addr| self.is_open(addr))
     }
 }
 
-/// A trial ends between two rounds, so that the second one can bootstrap a cluster.
+/// Returns the duration of a trial. It ends between two rounds, so that the later one can bootstrap
+/// a cluster.
 fn trial_time(config: &Config) -> Duration {
     (config.gossip_interval * 3 / 2).min(MAX_TRIAL)
 }
 
 impl Node {
-    /// A request that this node sent to `addr` at `asked_at` has come back.
+    /// Records that this node received its own request, which it sent to `addr` at `asked_at`.
+    ///
+    /// The address is then avoided for a while, except by its trial (rule P7).
     pub(in crate::node) fn record_loop(&mut self, addr: SocketAddr, asked_at: Timestamp) {
         let mut lifetime = LOOP_LIFETIME.of(self.config.gossip_interval);
-        if self.seeds.addrs.contains(&addr) && !self.own.addresses.is_own_socket(addr) {
+        let may_be_balancer =
+            self.seeds.addrs.contains(&addr) && !self.own.addresses.is_own_socket(addr);
+        if may_be_balancer {
             if !self.is_synced() {
                 let until = self.now + trial_time(&self.config);
                 self.seeds.trials.0.entry(addr).or_insert(Trial::Open { until });
             }
+
             self.seeds.search.record_loop(addr, &self.config.node_id);
             self.continue_trial(addr, asked_at);
-            // A round-robin balancer could send nodes that retry in a fixed order to themselves for
-            // ever.
+
+            // Add jitter, because a round-robin balancer could keep routing nodes to themselves if
+            // they retried in a fixed order.
             lifetime = self.rng.random_range(lifetime / 2..=lifetime);
         }
         self.own.addresses.learn_loop(addr, self.now + lifetime);
     }
 
-    /// A request that this node sent to `addr` at `asked_at` has reached a node, perhaps this one.
+    /// Schedules the next request of an address's trial, or ends the trial.
+    ///
+    /// Call this when the request sent at `asked_at` has reached any node, including this one.
     pub(in crate::node) fn continue_trial(&mut self, addr: SocketAddr, asked_at: Timestamp) {
         let Some(trial) = self.seeds.trials.0.get_mut(&addr) else { return };
         if matches!(*trial, Trial::Open { until } if asked_at < until) {
@@ -93,24 +107,27 @@ impl Node {
                 self.seeds.trials.0.insert(addr, Trial::Ended);
                 continue;
             }
+
             self.gossip_with(Target::addr(addr), Purpose::Round);
-            // The request may be lost.
+            // Retry if the request is lost.
             self.timers.set(Timer::Trial, self.now + self.config.gossip_interval);
         }
     }
 
-    /// Whether the member that last replied at a seed address is an elder; `None` if there is none.
+    /// Returns whether the member that last replied at a seed address is an elder, or `None` if
+    /// there is none.
     fn has_led_to_elder(&self, addr: &SocketAddr) -> Option<bool> {
         let member = self.members.get(self.seeds.replied.get(addr)?)?;
         Some(self.catch_up.is_elder(member))
     }
 
-    /// Whether trials have shown that all seeds lead only to this node, and to nodes that have
-    /// started with it.
+    /// Returns whether trials have shown that all seeds lead only to this node, and to nodes that
+    /// have started with it.
     pub(in crate::node) fn have_trials_found_no_elder(&self) -> bool {
         let trials = &self.seeds.trials;
         let has_led_to_new_node =
             |addr| trials.0.contains_key(addr) && self.has_led_to_elder(addr) == Some(false);
+
         !trials.0.is_empty()
             && !self.seeds.has_open_trial()
             && self.view().other_seeds(&self.seeds).all(has_led_to_new_node)
