@@ -1,5 +1,12 @@
-//! Drafts of the digests in requests: cuts a range of members so that each digest fits into a
-//! message, and then adds the hashes.
+//! Builds the digests for requests (rules P3 and P10 to P13).
+//!
+//! A *digest* summarises what this node holds for a range of members. Each member has a *cell* with
+//! its compressed heartbeat. Log versions are hashed in buckets, and only *listed* explicitly where
+//! they are likely to differ. A member's *place* is its index in the sorted member set, and its
+//! *position* is its index in one digest.
+//!
+//! The range is first split into *drafts* that each fit in a message. The hashes are added
+//! afterwards, because they are salted with that message's nonce.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -16,15 +23,16 @@ use crate::node::View;
 use crate::tuning::{LONGEST_LEAVE, VERSION_LISTED};
 use crate::wire::size;
 
-/// What a digest says about one member.
+/// One member's contribution to a digest.
 struct MemberDigest {
     cell: Cell,
     heartbeat: u64,
     version: u64,
+    /// Set if its version is listed explicitly. The position is assigned when it is added.
     listed: Option<LogState>,
 }
 
-/// A digest about consecutive members, to which one member is added at a time.
+/// A digest of consecutive members that is under construction, and has no hashes yet.
 pub(in crate::node) struct DigestDraft<'a> {
     /// The first node id of the range that the digest covers.
     pub(in crate::node) start: &'a str,
@@ -36,13 +44,14 @@ pub(in crate::node) struct DigestDraft<'a> {
     all_versions: Vec<u64>,
     /// Positions and heartbeats of the members that are not alive, for their hash.
     not_alive: Vec<(u32, u64)>,
-    /// Length of all cells, in bits.
+    /// The encoded size of all cells, in bits.
     cell_bits: usize,
+    /// The encoded size of the listed versions, in bytes.
     listed_len: usize,
 }
 
 impl<'a> DigestDraft<'a> {
-    /// An empty draft that begins with the first of these places, and has memory for all.
+    /// Creates an empty draft that starts at the first of `places`, with capacity for all of them.
     fn new(start: &'a str, places: Range<usize>) -> DigestDraft<'a> {
         let cells = Vec::with_capacity(places.len());
         DigestDraft {
@@ -57,17 +66,17 @@ impl<'a> DigestDraft<'a> {
         }
     }
 
-    /// Number of members.
+    /// Returns the number of members.
     fn count(&self) -> usize {
         self.heartbeats.cells.len()
     }
 
-    /// The places of the members.
+    /// Returns the places of the members.
     pub(in crate::node) fn places(&self) -> Range<usize> {
         self.first..self.first + self.count()
     }
 
-    /// Length in bytes if this member is added.
+    /// Returns the encoded size in bytes that the draft would have with this member.
     fn len_with(&self, member: &MemberDigest, by_hashes: bool) -> usize {
         let cell_bits = self.cell_bits + size::cell(&member.cell);
         let listed = member.listed.as_ref().map_or(0, size::log_state);
@@ -79,6 +88,7 @@ impl<'a> DigestDraft<'a> {
         self.cell_bits += size::cell(&member.cell);
         self.heartbeats.cells.push(member.cell);
         self.all_versions.push(member.version);
+
         if let Some(listed) = member.listed {
             self.listed_len += size::log_state(&listed);
             self.versions.listed.push(LogState { position, ..listed });
@@ -90,7 +100,9 @@ impl<'a> DigestDraft<'a> {
 }
 
 impl View<'_> {
-    /// Cuts a range of members into digests that fit into requests with this header.
+    /// Splits the members from `start` to `end` into drafts that fit in requests with this header.
+    ///
+    /// `peer` is the recipient. With `by_hashes`, each member also needs room for a hash of its id.
     pub(in crate::node) fn draft_digests<'s>(
         self,
         set: &'s Arc<MemberSet>,
@@ -107,6 +119,7 @@ impl View<'_> {
                 size::message_overhead(header) + size::digest_overhead(start.len(), end_len);
             self.link.preferred_message_len.saturating_sub(overhead)
         };
+
         let places = set.range(start, end);
         let peer = peer.and_then(|peer| set.place_of(peer));
         let mut drafts = Vec::new();
@@ -118,11 +131,11 @@ impl View<'_> {
                 Some(member) => self.member_digest(member, peer == Some(place)),
                 None => self.own_digest(),
             };
-            if draft.count() > 0 && draft.len_with(&member, by_hashes) > draft_room {
-                drafts.push(std::mem::replace(
-                    &mut draft,
-                    DigestDraft::new(&set_member.node_id, place..places.end),
-                ));
+
+            let is_full = draft.count() > 0 && draft.len_with(&member, by_hashes) > draft_room;
+            if is_full {
+                drafts.push(draft);
+                draft = DigestDraft::new(&set_member.node_id, place..places.end);
                 draft_room = room(&set_member.node_id);
             }
             draft.add(member);
@@ -131,12 +144,16 @@ impl View<'_> {
         drafts
     }
 
+    /// Summarises a member. Its version is listed if its log has changed recently, is being
+    /// transferred, or belongs to the recipient (`is_peer`).
     fn member_digest(self, member: &Member, is_peer: bool) -> MemberDigest {
-        // Without the version, a peer that lacks a leave would take the cell for an accusation.
+        // List a leave for longer. Without the version, a peer that has missed the leave would read
+        // the cell as a report that the member has crashed (rule R2).
         let for_leave = if member.has_left() { LONGEST_LEAVE } else { Duration::ZERO };
         let since = self.now - VERSION_LISTED.of(self.config.gossip_interval).max(for_leave);
         let lists_log =
             member.changed_at >= since || is_peer || member.incoming.transfer().is_some();
+
         let cell = self.cell_of(member);
         MemberDigest {
             cell: member.check.as_ref().map_or(cell, |check| check.cell(cell)),
@@ -146,7 +163,7 @@ impl View<'_> {
         }
     }
 
-    /// This node itself. The version of its log is never listed, because the header has it.
+    /// Summarises this node. Its version is never listed, because it is in the header.
     fn own_digest(self) -> MemberDigest {
         let heartbeat = self.own.identity.heartbeat;
         let age = self.own.identity.age(self.now);
@@ -154,6 +171,7 @@ impl View<'_> {
         MemberDigest { cell, heartbeat, version: self.own.log.version(), listed: None }
     }
 
+    /// Identifies the members of a digest, either by a hash of each or by their places in the set.
     pub(in crate::node) fn digest_scope<'s>(
         self,
         set: &MemberSet,
@@ -173,12 +191,14 @@ impl View<'_> {
                 hashes,
             };
         }
+
         let to_u32 = |index: usize| u32::try_from(index).unwrap_or(u32::MAX);
-        let (first, count) = (to_u32(places.start), to_u32(places.len()));
+        let first = to_u32(places.start);
+        let count = to_u32(places.len());
         Scope::Set { fingerprint: hash.fingerprint(set.hash(), nonce), first, count }
     }
 
-    /// Adds the hashes to a draft.
+    /// Completes a draft by adding the hashes, which are salted with `nonce`.
     pub(in crate::node) fn finish_digest<'s>(
         self,
         draft: DigestDraft<'_>,
@@ -188,14 +208,19 @@ impl View<'_> {
         let hash = self.members.hash();
         let bucket = |versions: &[u64]| {
             let mut bucket = hash.versions(nonce);
-            versions.iter().for_each(|version| bucket.add(*version));
+            for version in versions {
+                bucket.add(*version);
+            }
             bucket.finish()
         };
+
         let DigestDraft { mut heartbeats, mut versions, all_versions, not_alive, .. } = draft;
         versions.hashes = all_versions.chunks(BUCKET).map(bucket).collect();
         if !not_alive.is_empty() {
             let mut hash = hash.heartbeats(nonce);
-            not_alive.iter().for_each(|(position, heartbeat)| hash.add(*position, *heartbeat));
+            for (position, heartbeat) in not_alive {
+                hash.add(position, heartbeat);
+            }
             heartbeats.not_alive = hash.finish();
         }
         Digest { scope, heartbeats, versions }

@@ -1,31 +1,34 @@
-//! Remembers which peers have been reported for their wire versions (rule W4).
+//! Ensures that a peer without a common wire version is only reported once (rule W4).
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 
-/// Number of reported addresses that are remembered. Anyone can send from any number of them.
+/// The maximum number of stored addresses. An attacker can send from any number of them.
 const MAX_REPORTED: usize = 1_024;
 
 /// Reported addresses of peers without a common wire version.
 #[derive(Debug, Default)]
 pub(in crate::node) struct Incompatible {
     reported: BTreeSet<SocketAddr>,
-    /// Oldest first.
+    /// The same addresses as in `reported`, oldest first.
     order: VecDeque<SocketAddr>,
 }
 
 impl Incompatible {
-    /// True if this address has not been reported, or has been forgotten since.
+    /// Marks an address as reported, and returns whether it was not marked already.
     pub(in crate::node) fn report(&mut self, addr: SocketAddr) -> bool {
-        if !self.reported.insert(addr) {
+        let is_new = self.reported.insert(addr);
+        if !is_new {
             return false;
         }
+
         self.order.push_back(addr);
         if self.order.len() > MAX_REPORTED
             && let Some(oldest) = self.order.pop_front()
         {
             self.reported.remove(&oldest);
         }
+        debug_assert_eq!(self.reported.len(), self.order.len());
         true
     }
 
@@ -34,7 +37,7 @@ impl Incompatible {
         self.reported.len().max(self.order.len())
     }
 
-    /// The peer at this address now shares a version. A later one may not.
+    /// Unmarks an address whose peer is compatible now, so that a later mismatch is reported again.
     pub(in crate::node) fn forget(&mut self, addr: &SocketAddr) {
         if self.reported.remove(addr) {
             self.order.retain(|reported| reported != addr);

@@ -1,4 +1,9 @@
-//! Open requests, and the trains of messages that reply to them.
+//! Tracks this node's outstanding requests and their replies (rules P1 and P4).
+//!
+//! An *exchange* consists of a request, a reply and an optional follow-up. A request is identified
+//! by a random *nonce*, and specifies a *window*: the number of bytes that it accepts. The reply
+//! may be a *train* of several messages (*parts*). If the peer has more than fits, this node sends
+//! a *continuation*, whose window follows the *pace* that the peer's link has sustained so far.
 
 pub(super) mod draft;
 pub(super) mod incompatible;
@@ -28,22 +33,24 @@ use crate::tuning::{
 use pending::Table;
 pub(crate) use pending::{Pending, Purpose, RequestOptions};
 
-/// How often an unanswered request is repeated, if it is repeated at all. Repetitions carry gossip
-/// through heavy loss, but each is wasted on a dead peer, and the next round asks again anyway.
+/// The maximum number of retries, for the kinds of request that are retried at all.
+///
+/// Retries get gossip through heavy loss, but are wasted on a dead peer, and the next round sends a
+/// new request anyway.
 const MAX_ATTEMPTS: u8 = 3;
 
-/// A *continuation* is a request for the gossip that an earlier message had no room for. At most
-/// this many peers get one at the same time. More would send the same logs. With only one, a peer
-/// whose reply never ends would block all others.
+/// The maximum number of peers with an outstanding continuation.
+///
+/// More peers would send the same logs. With only one, an endless reply would block all others.
 const MAX_CONTINUING_PEERS: usize = 2;
 
 /// What to do after a part of a reply has arrived, or the wait for one has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
     Nothing,
-    /// There was no reply, and the request is sent again.
+    /// Retry the request, because there was no reply.
     Repeat,
-    /// The reply was of use, and the peer has more.
+    /// Send a continuation, because the reply was useful and the peer has more.
     Continue,
 }
 
@@ -51,7 +58,7 @@ pub(crate) enum Next {
 #[derive(Clone, Debug)]
 pub(crate) struct Exchanges {
     table: Table,
-    /// Maximum number of requests that are remembered.
+    /// The maximum size of `table`, which is at least 1.
     max_pending: usize,
     settings: Settings,
     /// The smoothed round-trip time over all peers; `None` before the first reply. Used for peers
@@ -72,17 +79,20 @@ impl Exchanges {
         }
     }
 
-    /// How many bytes of deltas gossip accepts in reply. Few while a continuation is open, so that
-    /// the same logs do not arrive twice.
+    /// Returns the window of an ordinary request, in bytes.
+    ///
+    /// It is small while a continuation is outstanding, so that the same logs do not arrive twice.
     pub(crate) fn gossip_window(&self) -> usize {
-        let has_no_continuation = self.paces.is_empty()
-            || !self.table.open().any(|(_, pending)| pending.is_continuation());
-        if has_no_continuation { GOSSIP_WINDOW } else { LEAST_WINDOW / 2 }
-            .min(self.settings.max_train)
+        // Every continuation has a pace, so the table rarely needs to be scanned.
+        let has_continuation = !self.paces.is_empty()
+            && self.table.open().any(|(_, pending)| pending.is_continuation());
+        let window = if has_continuation { LEAST_WINDOW / 2 } else { GOSSIP_WINDOW };
+        window.min(self.settings.max_train)
     }
 
-    /// Whether a request to this target has no reply yet. Requests that are repeated on a timer do
-    /// not count.
+    /// Returns whether a request to this target has no reply yet.
+    ///
+    /// Requests that are repeated on a timer do not count.
     pub(crate) fn awaits(&self, target: &Target) -> bool {
         self.table.open().any(|(_, pending)| {
             pending.waits_without_timer()
@@ -91,8 +101,7 @@ impl Exchanges {
         })
     }
 
-    /// How many bytes of deltas to request as the next train of a peer. `round_trip` is the one to
-    /// that peer.
+    /// Returns the window for a peer's next train, in bytes, and starts tracking its pace.
     pub(crate) fn train_window(
         &mut self,
         peer: &NodeId,
@@ -104,8 +113,9 @@ impl Exchanges {
         pace.window.min(self.settings.max_train)
     }
 
-    /// Whether to ask a peer now for the rest of its gossip about the range of node ids that begins
-    /// at `start`. If such a request is open already, the next one is sent after its reply.
+    /// Returns whether a peer may be sent a continuation for the range that begins at `start`.
+    ///
+    /// If one is already outstanding, it is marked so that the next one follows its reply.
     pub(crate) fn admit_continuation(&mut self, peer: &NodeId, start: &str) -> bool {
         let mut others = Vec::new();
         for pending in self.table.open_mut().filter(|pending| pending.is_continuation()) {
@@ -121,11 +131,12 @@ impl Exchanges {
         others.len() < MAX_CONTINUING_PEERS
     }
 
-    /// Number of requests that are remembered.
+    /// Returns the number of stored requests, including ended ones.
     pub(crate) fn pending_len(&self) -> usize {
         self.table.len()
     }
 
+    /// Stores a new request, and evicts an old one if the table is full.
     pub(crate) fn open(&mut self, nonce: u64, pending: Pending) {
         while self.table.len() >= self.max_pending {
             self.table.forget_one();
@@ -133,25 +144,27 @@ impl Exchanges {
         self.table.insert(nonce, pending);
     }
 
+    /// Returns a request, even if it has ended.
     pub(crate) fn get(&self, nonce: u64) -> Option<&Pending> {
         self.table.get(nonce)
     }
 
-    /// An open request without a reply.
+    /// Returns a request if it is open, and no part of its reply has arrived.
     pub(crate) fn get_without_reply(&self, nonce: u64) -> Option<&Pending> {
         self.table.get_open(nonce).filter(|pending| pending.has_no_reply())
     }
 
-    /// The members of the request, for the first part of the reply.
+    /// Takes the members that a request covered. Only the first part of its reply needs them.
     pub(crate) fn take_layout(&mut self, nonce: u64) -> Option<Layout> {
         self.table.get_mut(nonce)?.layout.take()
     }
 
+    /// Ends a request without a retry or a continuation.
     pub(crate) fn finish(&mut self, nonce: u64, now: Timestamp) {
         self.table.end(nonce, now);
     }
 
-    /// Records a part of a reply.
+    /// Records a part of a reply. `progressed` indicates that a continuation would be worthwhile.
     pub(crate) fn record(
         &mut self,
         nonce: u64,
@@ -168,13 +181,15 @@ impl Exchanges {
                 None => self.cluster_round_trip = Some(smooth(self.cluster_round_trip, sample)),
             }
         }
+
         pending.responder = Some(peer);
         pending.reply.record(part, 0, progressed, now);
-        // If parts are missing, they may only be late: see `due`.
+        // Missing parts may only be reordered, so they are awaited until `due`.
         if pending.reply.is_complete() { self.conclude(nonce, now) } else { Next::Nothing }
     }
 
-    /// The train has ended or stalled: adapts the pace, and decides what to do next.
+    /// Ends a request whose reply is complete or timed out, updates the pace, and decides what
+    /// next.
     fn conclude(&mut self, nonce: u64, now: Timestamp) -> Next {
         let Some(pending) = self.table.end(nonce, now) else { return Next::Nothing };
         let reply = &pending.reply;
@@ -182,6 +197,7 @@ impl Exchanges {
             pace.used_at = now;
             pace.record_train(reply, pending.options.window.bytes(), &self.settings);
         }
+
         match pending.purpose {
             Purpose::More { attempt } | Purpose::Urgent { attempt } if pending.has_no_reply() => {
                 if attempt < MAX_ATTEMPTS {
@@ -197,40 +213,44 @@ impl Exchanges {
         }
     }
 
-    /// The `known` round-trip time to a peer, or else the average over all peers.
+    /// Returns the `known` round-trip time to a peer, or else the average over all peers.
     pub(crate) fn round_trip_to(&self, known: Option<Duration>) -> Duration {
         known.or(self.cluster_round_trip).unwrap_or(FIRST_ROUND_TRIP)
     }
 
-    /// When to stop waiting for the reply to a request, or for its next part.
+    /// Returns the deadline for the reply to a request, or for its next part.
     fn due(&self, pending: &Pending) -> Timestamp {
         if pending.waits_without_timer() {
             return Timestamp::MAX;
         }
+
         let round_trip = self.round_trip_to(pending.round_trip);
         if let Purpose::Urgent { attempt } = pending.purpose
             && pending.has_no_reply()
         {
-            let patience = (round_trip * 2).max(LEAST_PATIENCE) * (2 << attempt.saturating_sub(1));
+            let backoff = 2 << attempt.saturating_sub(1);
+            let patience = (round_trip * 2).max(LEAST_PATIENCE) * backoff;
             return pending.reply.started + patience;
         }
+
         let pace = pending.paced_peer().and_then(|peer| self.paces.get(peer));
         let took = pace.map_or(Duration::ZERO, |pace| pace.took);
         self.settings.end_of_train(&pending.reply, pending.options.window.bytes(), round_trip, took)
     }
 
-    /// When to check this request next.
+    /// Returns the deadline of a request, or [`Timestamp::MAX`] if it has none.
     pub(crate) fn due_of(&self, nonce: u64) -> Timestamp {
         self.table.get_open(nonce).map_or(Timestamp::MAX, |pending| self.due(pending))
     }
 
-    /// When to call [`Exchanges::take_due`] next. Visits all open requests.
+    /// Returns when to call [`Exchanges::take_due`] next. This visits all open requests.
     pub(crate) fn next_due(&self) -> Timestamp {
         self.table.open().map(|(_, pending)| self.due(pending)).min().unwrap_or(Timestamp::MAX)
     }
 
-    /// Ends stalled exchanges, and returns their nonces with what follows. Late replies are still
-    /// used: to discard and repeat them would keep busy nodes busy.
+    /// Ends the requests that have timed out, and returns the nonce and next action of each.
+    ///
+    /// Late replies are still used, because discarding them would add to the load of a busy node.
     pub(crate) fn take_due(&mut self, now: Timestamp) -> Vec<(u64, Next)> {
         let due = self.table.open().filter(|(_, pending)| self.due(pending) <= now);
         let due: Vec<u64> = due.map(|(nonce, _)| nonce).collect();

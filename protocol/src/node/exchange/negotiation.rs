@@ -1,4 +1,7 @@
-//! Handles peers that cannot read what this node writes, or the other way round (rules W2 to W4).
+//! Negotiates the wire version with peers that run another release (rules W2 to W4).
+//!
+//! A node answers a message that it cannot read with `Unsupported`, which lists its versions. The
+//! sender then retries in a common version. If there is none, the peer is reported to the operator.
 
 use std::net::SocketAddr;
 
@@ -20,6 +23,7 @@ impl Outputs {
         ours: VersionRange,
     ) {
         self.counters.no_common_version += 1;
+
         // A member may already have been reported by its address, before its name was known.
         let mut is_new = addrs.is_empty();
         for addr in addrs {
@@ -33,23 +37,24 @@ impl Outputs {
 }
 
 impl Node {
-    /// Responds to a message in an unknown version. Nobody responds to the response (rule W3).
+    /// Answers a message in an unknown version with `Unsupported`, which gets no answer (rule W3).
     pub(in crate::node) fn reject_version(&mut self, origin: &Origin, bytes: &[u8]) {
         let Ok(envelope) = Envelope::parse(bytes) else { return };
         if envelope.cluster_id_hash != self.own.cluster_id_hash {
             return;
         }
+
         let Ok(theirs) = envelope.versions() else { return };
         let ours = self.config.wire_versions;
         if ours.newest_common(theirs).is_none() {
             self.out.report_incompatible(origin.peer.clone(), &[origin.path.remote], theirs, ours);
         }
+
         let response = wire::unsupported(ours, self.own.cluster_id_hash, envelope.nonce);
         self.transmit(None, self.view().reply_to(origin), response);
     }
 
-    /// A peer could not read a request. It is repeated once in a version that the peer reads (rule
-    /// W2).
+    /// Handles an `Unsupported` by retrying the request once, in a common version (rule W2).
     pub(in crate::node) fn handle_unsupported(
         &mut self,
         origin: &Origin,
@@ -58,12 +63,17 @@ impl Node {
         let nonce = frame.echo();
         let pending = self.exchanges.get_without_reply(nonce).ok_or(Dropped::Unsolicited)?;
         let recipient = pending.target.node_id.clone();
-        if origin.peer.is_some() && recipient.is_some() && origin.peer != recipient {
+        let is_from_other_node =
+            origin.peer.is_some() && recipient.is_some() && origin.peer != recipient;
+        if is_from_other_node {
             return Err(Dropped::Unsolicited);
         }
+
         let pending = pending.clone();
         self.exchanges.finish(nonce, self.now);
-        let (theirs, ours) = (frame.peer_range(), self.config.wire_versions);
+
+        let theirs = frame.peer_range();
+        let ours = self.config.wire_versions;
         let Some(version) = ours.newest_common(theirs) else {
             self.out.report_incompatible(origin.peer.clone(), &[origin.path.remote], theirs, ours);
             return Ok(());
@@ -72,8 +82,9 @@ impl Node {
         if pending.options.is_renegotiated || pending.options.version == version {
             return Err(Dropped::Malformed);
         }
-        // The range is not remembered, because `Unsupported` does not name an incarnation. The
-        // reply will.
+
+        // Do not store the peer's range yet. It belongs to one incarnation, which `Unsupported`
+        // does not identify, but the reply will.
         self.out.counters.renegotiated += 1;
         let options =
             self.request_options(pending.target.node_id.as_deref(), pending.options.token);
@@ -81,8 +92,9 @@ impl Node {
         Ok(())
     }
 
-    /// A member may announce through others that it shares no version with this node. It is left to
-    /// those others (rule W4), and reported once.
+    /// Reports a member once if its log shows that it shares no wire version with this node.
+    ///
+    /// Its writes keep arriving through nodes that share a version with both (rule W4).
     pub(in crate::node) fn report_versions_of(&mut self, node_id: &str) {
         let Some(member) = self.members.get(node_id) else { return };
         let Some(theirs) = member.contact.versions else { return };
@@ -92,6 +104,7 @@ impl Node {
         {
             return;
         }
+
         let addrs = member.contact.addrs().clone();
         if let Some(member) = self.members.get_mut(node_id) {
             member.contact.reported_versions = true;

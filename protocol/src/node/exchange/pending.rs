@@ -1,4 +1,7 @@
-//! Open requests and their replies.
+//! The table of the requests that this node has sent, by nonce.
+//!
+//! A request is *open* until its reply is complete or times out. It has then *ended*, but is kept
+//! for a while so that a late reply can still be used (rule P1).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -14,43 +17,43 @@ use crate::wire::Version;
 /// Why an exchange was opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// Ordinary gossip, which is not repeated: in a round, but also a probe, a request to a seed,
-    /// or the exchange that replaces a push.
+    /// Ordinary gossip, which is not retried. Besides rounds, this covers probes, requests to
+    /// seeds, and the exchanges that replace pushes.
     Round,
-    /// Gossip while a member is about to be marked dead. Repeated if there is no reply.
+    /// Gossip while a member is about to be marked dead. Retried if there is no reply (rule D9).
     Urgent {
-        /// Number of repetitions so far.
+        /// The number of retries so far.
         attempt: u8,
     },
-    /// Requests some logs.
+    /// A request for specific logs.
     Logs,
-    /// Fetches what a reply did not contain. Repeated if there is no reply.
+    /// A *continuation*, which fetches what did not fit in a reply. Retried if there is no reply.
     More {
-        /// Number of repetitions so far.
+        /// The number of retries so far.
         attempt: u8,
     },
     /// Announces that this node leaves.
     Leave,
 }
 
-/// How to write a request, and how much to request.
+/// How a request is encoded, and how much it asks for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RequestOptions {
     pub(crate) version: Version,
-    /// The request is repeated because the peer could not read the first one. It is not repeated
-    /// again, or a peer that rejects every version would cause an endless loop.
+    /// This is a retry in another wire version. There is only one, or a peer that rejects every
+    /// version would cause an endless loop.
     pub(crate) is_renegotiated: bool,
-    /// The request identifies members by hashes, which every peer can read. Otherwise by their
-    /// places in a member set that the peer should have as well.
+    /// Members are identified by hashes, rather than by their places in a member set that the peer
+    /// must have too (rule P10).
     pub(crate) by_hashes: bool,
-    /// The last token of the peer.
+    /// The peer's latest token, which validates this node's address (rule P6).
     pub(crate) token: Token,
     /// Bytes of deltas that the peer may send in reply (rule P4).
     pub(crate) window: Window,
 }
 
 impl RequestOptions {
-    /// The options of each of `count` requests that share the window.
+    /// Returns the options of each of `count` requests that share the window.
     pub(super) fn shared_by(self, count: usize) -> RequestOptions {
         RequestOptions { window: self.window.share(count), ..self }
     }
@@ -62,39 +65,39 @@ pub(crate) struct Pending {
     pub(crate) target: Target,
     pub(crate) purpose: Purpose,
     pub(crate) options: RequestOptions,
-    /// The range of node ids in the request.
+    /// The range of node ids that the request covers. `end` is exclusive, and `None` if unbounded.
     pub(crate) start: String,
     pub(crate) end: Option<String>,
-    /// The members of the request, until the reply arrives.
+    /// Maps the positions in the reply's digest to members. Taken when that digest arrives.
     pub(crate) layout: Option<Layout>,
     /// Smoothed round-trip time to the peer, if known.
     pub(crate) round_trip: Option<Duration>,
-    /// The responder, its path, and its token.
+    /// The node that is replying, or `None` until the first part arrives.
     pub(crate) responder: Option<Peer>,
+    /// When the request was sent, and which parts of the reply have arrived.
     pub(crate) reply: Arrivals,
-    /// Another message of the peer has brought logs since this was sent. So the reply may only repeat
-    /// them, although the peer has more.
+    /// Another message from the peer has delivered logs since this was sent. The reply may only
+    /// repeat those, so a lack of progress does not mean that the peer has nothing new.
     pub(super) has_newer_logs: bool,
 }
 
 impl Pending {
-    /// The peer whose pace has set the window, if this requests a train.
+    /// Returns the recipient if this is a continuation, whose window adapts to that peer's link.
     pub(crate) fn paced_peer(&self) -> Option<&NodeId> {
-        self.target.node_id.as_ref().filter(|_| self.is_continuation())
+        if self.is_continuation() { self.target.node_id.as_ref() } else { None }
     }
 
-    /// Whether this asks for the gossip that an earlier message had no room for.
+    /// Returns whether this asks for the gossip that an earlier message had no room for.
     pub(super) fn is_continuation(&self) -> bool {
         matches!(self.purpose, Purpose::More { .. })
     }
 
-    /// Whether no part of the reply has arrived.
+    /// Returns whether no part of the reply has arrived.
     pub(super) fn has_no_reply(&self) -> bool {
         self.responder.is_none()
     }
 
-    /// Whether the request has no reply yet, and needs no timer: it is not repeated if the reply
-    /// never comes.
+    /// Returns whether the request is unanswered, and has no timeout because it is never retried.
     pub(super) fn waits_without_timer(&self) -> bool {
         self.has_no_reply()
             && matches!(self.purpose, Purpose::Round | Purpose::Logs | Purpose::Leave)
@@ -129,7 +132,7 @@ impl Pending {
 pub(super) struct Table {
     open: BTreeMap<u64, Pending>,
     ended: BTreeMap<u64, Pending>,
-    /// When each request ended, earliest first.
+    /// The end time and nonce of each request in `ended`, earliest first.
     order: VecDeque<(Timestamp, u64)>,
 }
 
@@ -166,13 +169,14 @@ impl Table {
         self.open.values_mut()
     }
 
-    /// Ends a request.
+    /// Ends a request and returns it, or returns `None` if it is not open.
     pub(super) fn end(&mut self, nonce: u64, now: Timestamp) -> Option<&Pending> {
         let mut pending = self.open.remove(&nonce)?;
         if !pending.has_no_reply() {
             // The member list takes memory, and is no longer needed.
             pending.layout = None;
         }
+
         self.order.push_back((now, nonce));
         Some(self.ended.entry(nonce).or_insert(pending))
     }
@@ -187,12 +191,11 @@ impl Table {
         }
     }
 
-    /// Forgets one request: the one that ended first, or if none has ended, the one that has waited
-    /// longest.
+    /// Evicts the request that ended first or, if all are open, the one that was idle for longest.
     pub(super) fn forget_one(&mut self) {
         if self.order.is_empty() {
-            let longest = self.open.iter().min_by_key(|(_, pending)| pending.reply.active_at());
-            if let Some(nonce) = longest.map(|(nonce, _)| *nonce) {
+            let idlest = self.open.iter().min_by_key(|(_, pending)| pending.reply.active_at());
+            if let Some((&nonce, _)) = idlest {
                 self.open.remove(&nonce);
             }
         } else {
@@ -200,6 +203,7 @@ impl Table {
         }
     }
 
+    /// Drops the request that ended first.
     fn forget_first(&mut self) {
         if let Some((_, nonce)) = self.order.pop_front() {
             self.ended.remove(&nonce);

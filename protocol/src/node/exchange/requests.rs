@@ -1,5 +1,8 @@
-//! Requests: creates them, with a digest of all members or of some. Repeats urgent
-//! requests that get no reply, and sends further ones while there is more to fetch.
+//! Creates, sends and retries requests (rules P1, P3 and P4).
+//!
+//! A request carries a *digest* of what this node holds, either for a range of node ids or for
+//! specific logs, and the peer replies with what is missing. Its *window* limits the size of that
+//! reply. If the peer has more, this node sends a *continuation* for the rest.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +43,9 @@ pub(in crate::node) struct RequestedLog {
 }
 
 impl RequestedLog {
-    /// The digest that names these logs, whose hashes are mixed with `nonce`, and its members.
+    /// Builds the digest that requests these logs, and the layout for reading the reply.
+    ///
+    /// `nonce` must be the one with which their hashes were salted.
     pub(in crate::node) fn digest(
         logs: &[RequestedLog],
         set: &Arc<MemberSet>,
@@ -55,7 +60,7 @@ impl RequestedLog {
 }
 
 impl View<'_> {
-    /// What to request of a member's log after a message with this nonce.
+    /// Describes a member's log for a request, with a hash that is salted with `nonce`.
     pub(in crate::node) fn requested_log(
         self,
         set: &MemberSet,
@@ -68,8 +73,9 @@ impl View<'_> {
         Some(RequestedLog { hash, place, log: member.log_state(0) })
     }
 
-    /// Creates requests about consecutive members, each within the preferred length. The version of
-    /// the `peer`'s own log is listed, so that it can reply with what it has written since.
+    /// Encodes the requests for a range of members, each within the preferred message size.
+    ///
+    /// The version of the `peer`'s own log is listed, so that it can reply with its newer writes.
     fn encode_range_requests(
         self,
         set: &Arc<MemberSet>,
@@ -82,24 +88,27 @@ impl View<'_> {
         let by_hashes = options.by_hashes;
         let mut header = self.header(0, options.token.echo());
         if !by_hashes && !self.own.is_observer() {
+            // The peer has the same member set, so a place is enough to identify the sender.
             let own = set.place_of(&self.config.node_id);
             header.sender.place = own.and_then(|place| u32::try_from(place).ok());
         }
+
         let drafts = self.draft_digests(set, start, end, peer, &header, by_hashes);
         let options = options.shared_by(drafts.len());
         let next_starts = drafts.iter().skip(1).map(|next| Some(next.start));
         let ends: Vec<Option<&str>> = next_starts.chain([end]).collect();
+
         let encode = |(draft, end): (DigestDraft<'_>, Option<&str>)| {
             let nonce = rng.random();
-            let (start, places) = (draft.start, draft.places());
+            let start = draft.start;
+            let places = draft.places();
             let scope = self.digest_scope(set, places.clone(), by_hashes, nonce, start, end);
             let have = self.finish_digest(draft, scope, nonce);
             let layout = Layout::run(Arc::clone(set), places, None);
-            let (start, end) = (start.to_owned(), end.map(str::to_owned));
             Request {
                 nonce,
-                start,
-                end,
+                start: start.to_owned(),
+                end: end.map(str::to_owned),
                 layout,
                 bytes: encode_request(&header, nonce, have, options),
             }
@@ -107,8 +116,9 @@ impl View<'_> {
         drafts.into_iter().zip(ends).map(encode).collect()
     }
 
-    /// Creates requests for some logs, of at most `limit` bytes in all. The hashes are mixed with
-    /// `nonce`.
+    /// Encodes requests for specific logs, of at most `limit` bytes in total.
+    ///
+    /// `nonce` is the salt of the logs' hashes. Each request gets a nonce of its own.
     fn encode_log_requests(
         self,
         set: &Arc<MemberSet>,
@@ -121,6 +131,7 @@ impl View<'_> {
         let header = self.header(0, options.token.echo());
         let groups = self.group_logs(logs, &header, limit);
         let options = options.shared_by(groups.len());
+
         let encode = |group: &[RequestedLog]| {
             let (have, layout) = RequestedLog::digest(group, set, nonce);
             let nonce = rng.random();
@@ -140,21 +151,27 @@ impl View<'_> {
     ) -> Vec<&'l [RequestedLog]> {
         let overhead = size::message_overhead(header) + size::digest_base(&Digest::default());
         let len_of = |requested: &RequestedLog| size::hashed_log_state(&requested.log);
+
         let mut groups = Vec::new();
-        let (mut rest, mut left) = (logs, limit);
+        let mut rest = logs;
+        let mut left = limit;
         while !rest.is_empty() {
-            let mut len = overhead;
             let room = self.link.preferred_message_len.min(left);
-            let fits = |requested: &&RequestedLog| {
-                len += len_of(requested);
-                len <= room
-            };
-            let count = rest.iter().take_while(fits).count();
+            let mut len = overhead;
+            let mut count = 0;
+            for log_len in rest.iter().map(len_of) {
+                if len + log_len > room {
+                    break;
+                }
+                len += log_len;
+                count += 1;
+            }
             if count == 0 {
                 break;
             }
+
             let (group, others) = rest.split_at(count);
-            left = left.saturating_sub(overhead + group.iter().map(len_of).sum::<usize>());
+            left = left.saturating_sub(len);
             groups.push(group);
             rest = others;
         }
@@ -176,12 +193,12 @@ fn encode_request(
 }
 
 impl Node {
-    /// The current member set.
+    /// Returns the sorted set of this node and all gossiped members (rule P10).
     pub(in crate::node) fn member_set(&mut self) -> Arc<MemberSet> {
         self.members.set(&self.config.node_id, self.own.identity.incarnation)
     }
 
-    /// The options of a request to a peer that has sent this token.
+    /// Returns the options of a request to a peer that has sent this token.
     pub(in crate::node) fn request_options(
         &self,
         peer: Option<&str>,
@@ -197,7 +214,7 @@ impl Node {
         }
     }
 
-    /// The options of a request for the next train of a peer.
+    /// Returns the options of a continuation, whose window adapts to the peer's link.
     fn train_options(&mut self, peer: &Peer) -> RequestOptions {
         let round_trip = self.members.measured_round_trip(&peer.node_id);
         let window = Window::new(self.exchanges.train_window(&peer.node_id, round_trip, self.now));
@@ -205,16 +222,17 @@ impl Node {
         RequestOptions { window, version, ..self.request_options(None, peer.token) }
     }
 
-    /// Sends a peer what this node holds of all members.
+    /// Starts an exchange that covers all members.
     pub(in crate::node) fn gossip_with(&mut self, target: Target, purpose: Purpose) {
         let options =
             self.request_options(target.node_id.as_deref(), self.view().token_of(&target));
+
         let window = if self.exchanges.awaits(&target) && !self.are_requests_lost(&target) {
-            // The previous request has no reply yet, and that may bring the same logs.
+            // The reply to the previous request is outstanding, and may carry the same logs.
             Window::CLOSED
         } else if !self.has_caught_up() {
-            // A node that is catching up lacks much, and every peer would send the same logs. They
-            // follow in trains instead.
+            // A joining node is missing a lot, and every peer would send the same logs. Leave them
+            // to continuations, which only go to a few peers.
             Window::new(options.window.bytes().min(LEAST_WINDOW))
         } else {
             options.window
@@ -222,8 +240,7 @@ impl Node {
         self.open_exchange(target, purpose, "", None, RequestOptions { window, ..options });
     }
 
-    /// Sends what this node holds of a range of members, in as many requests as needed. Each gets
-    /// its own reply.
+    /// Starts an exchange for a range of members, with as many requests as its digest needs.
     fn open_exchange(
         &mut self,
         target: Target,
@@ -239,15 +256,15 @@ impl Node {
         self.request(&target, purpose, options, requests);
     }
 
-    /// Sends a request about the same range of node ids again. Requests about single members have
-    /// no range, and become requests about all.
+    /// Sends a new request for the same range. A request for specific logs becomes one for all.
     pub(in crate::node) fn repeat(&mut self, request: Pending, options: RequestOptions) {
         let Pending { target, purpose, start, end, .. } = request;
         self.open_exchange(target, purpose, &start, end.as_deref(), options);
     }
 
-    /// Requests logs from a peer, using at most `limit` bytes. The hashes are mixed with `nonce`.
-    /// Returns the bytes used, and the number of logs that fitted.
+    /// Requests specific logs, whose hashes are salted with `nonce`, in at most `limit` bytes.
+    ///
+    /// Returns the number of bytes sent, and the number of logs that fitted.
     pub(in crate::node) fn request_logs(
         &mut self,
         target: &Target,
@@ -260,13 +277,14 @@ impl Node {
         let options = RequestOptions { by_hashes: true, ..options };
         let mut rng = self.rng.fork();
         let requests = self.view().encode_log_requests(set, nonce, logs, options, limit, &mut rng);
+
         let spent = requests.iter().map(|request| request.bytes.len()).sum();
         let count = requests.iter().map(|request| request.layout.len()).sum();
         self.request(target, Purpose::Logs, options, requests);
         (spent, count)
     }
 
-    /// Sends a member the shortest request: that for its own log.
+    /// Requests a member's own log from it, which is the smallest request that gets a reply.
     pub(in crate::node) fn request_own_log(&mut self, node_id: &str, target: &Target) {
         let set = self.member_set();
         let nonce = self.rng.random();
@@ -284,12 +302,13 @@ impl Node {
             reach.asked_at() <= self.now - MEASURE_PAUSE.of(interval)
                 && !reach.is_resting(interval, self.now)
         });
+
         if is_due && let Some(target) = self.view().target(node_id) {
             self.request_own_log(node_id, &target);
         }
     }
 
-    /// Sends requests and remembers them. They share the window.
+    /// Sends requests that share one window, and stores them until their replies arrive.
     fn request(
         &mut self,
         target: &Target,
@@ -303,6 +322,7 @@ impl Node {
         if let Some(peer) = &target.node_id {
             self.record_request(peer);
         }
+
         for Request { nonce, start, end, layout, bytes } in requests {
             let mut pending =
                 Pending::new(target.clone(), purpose, options, start, end, layout, self.now);
@@ -313,7 +333,7 @@ impl Node {
         }
     }
 
-    /// A member has been sent a request, and should reply.
+    /// Records that a member was sent a request, to track whether it is responsive (rule P7).
     pub(in crate::node) fn record_request(&mut self, peer: &str) {
         let Some(member) = self.members.get_mut(peer) else { return };
         let round_trip = self.exchanges.round_trip_to(member.contact.round_trip.smoothed());
@@ -322,16 +342,17 @@ impl Node {
         member.contact.reach.record_request(patience, self.now);
     }
 
-    /// The measured round-trip time to a peer, or else the average over all peers.
+    /// Returns the measured round-trip time to a peer, or else the average over all peers.
     pub(in crate::node) fn expected_round_trip(&self, peer: &str) -> Duration {
         self.exchanges.round_trip_to(self.members.measured_round_trip(peer))
     }
 
-    /// Asks a peer for the gossip that its last message had no room for.
+    /// Sends a continuation for this range, unless too many are outstanding.
     pub(in crate::node) fn request_more(&mut self, peer: &Peer, start: &str, end: Option<&str>) {
         if self.exchanges.admit_continuation(&peer.node_id, start) {
             self.out.counters.pulls += 1;
-            let (target, options) = (self.view().target_of(peer), self.train_options(peer));
+            let target = self.view().target_of(peer);
+            let options = self.train_options(peer);
             self.open_exchange(target, Purpose::More { attempt: 0 }, start, end, options);
         }
     }
@@ -341,7 +362,7 @@ impl Node {
         self.timers.lower(Timer::Exchange, self.exchanges.due_of(nonce));
     }
 
-    /// Continues replies that were incomplete, and repeats lost requests.
+    /// Handles timeouts: continues incomplete replies, and retries lost requests.
     pub(in crate::node) fn continue_exchanges(&mut self) {
         for (nonce, next) in self.exchanges.take_due(self.now) {
             self.continue_exchange(nonce, next);
@@ -349,9 +370,13 @@ impl Node {
         self.timers.lower(Timer::Exchange, self.exchanges.next_due());
     }
 
+    /// Sends the continuation or retry that follows an ended request, if any.
     pub(in crate::node) fn continue_exchange(&mut self, nonce: u64, next: Next) {
-        let ended = self.exchanges.get(nonce).filter(|_| next != Next::Nothing);
-        let Some(mut request) = ended.cloned() else { return };
+        if next == Next::Nothing {
+            return;
+        }
+
+        let Some(mut request) = self.exchanges.get(nonce).cloned() else { return };
         match (next, &request.responder, &mut request.purpose) {
             (Next::Continue, Some(peer), _) => {
                 self.request_more(peer, &request.start, request.end.as_deref());
@@ -362,7 +387,7 @@ impl Node {
                 *attempt += 1;
                 let RequestOptions { token, window, .. } = request.options;
                 let options = self.request_options(request.target.node_id.as_deref(), token);
-                // The first reply may still be on its way.
+                // Halve the window, because the first reply may still arrive.
                 self.repeat(request, RequestOptions { window: window.share(2), ..options });
             }
             _ => {}

@@ -1,7 +1,11 @@
-//! Responds to a received message: replies to a request, and after a reply sends and requests what
-//! is still missing on either side.
+//! Responds to requests and replies (rules P1, P3 and P6).
+//!
+//! A request carries a *digest* of what its sender holds, and a [`Layout`] maps the positions in
+//! that digest to members. The *reply* contains the differences, and the log entries that fit in
+//! the request's *window*. After a reply, this node sends a *follow-up* with what the responder is
+//! missing, and requests what it is still missing itself.
 
-use crate::digest::{Digest, Heartbeats, Layout, LogState, Scope, SetMember, Versions};
+use crate::digest::{Digest, Heartbeats, Layout, LogState, Scope, Versions};
 use crate::log::Progress;
 use crate::message::{Content, Header, Message, Token, Window};
 use crate::node::exchange::requests::RequestedLog;
@@ -13,12 +17,13 @@ use crate::node::{Node, Origin, View};
 use crate::transfers::LogToSend;
 use crate::wire::{EncodeOptions, size};
 
-/// An unproved address receives at most this many times the bytes that it has sent.
+/// The amplification limit: an unvalidated address gets at most this many times what it has sent.
 pub(in crate::node) const REFLECTION_FACTOR: usize = 3;
 
 impl View<'_> {
-    /// Finds the logs of which a responder has more than this node: those that the reply has shown,
-    /// and its own if it has written since, unless more parts of the reply follow.
+    /// Returns the logs to request after a reply.
+    ///
+    /// These are the `lacking` ones, and the responder's own if it is ahead and sends nothing more.
     fn missing_after_reply(
         self,
         context: &Context<'_>,
@@ -26,7 +31,8 @@ impl View<'_> {
         lacking: Vec<LogState>,
     ) -> Vec<RequestedLog> {
         let Context { header, gossip, .. } = *context;
-        let (set, hash) = (layout.set(), self.members.hash());
+        let set = layout.set();
+        let hash = self.members.hash();
         let mut requested: Vec<RequestedLog> = lacking
             .into_iter()
             .filter_map(|log| {
@@ -35,6 +41,7 @@ impl View<'_> {
                 Some(RequestedLog { hash, place: u32::try_from(place).ok(), log })
             })
             .collect();
+
         let sender = &header.sender;
         let is_over = gossip.part.last && !gossip.part.more;
         let is_behind = self.members.get(&sender.node_id).is_some_and(|member| {
@@ -42,6 +49,7 @@ impl View<'_> {
                 && member.version() < sender.version
                 && !member.has_source()
         });
+
         if is_over
             && is_behind
             && let Some(log) = self.requested_log(set, &sender.node_id, header.nonce)
@@ -55,8 +63,7 @@ impl View<'_> {
 }
 
 impl Node {
-    /// Responds to a message with a single one, including what this node knows about the sender's
-    /// own id.
+    /// Responds with a single message, which includes any report about the sender's id (rule L4).
     pub(in crate::node) fn send_back(
         &mut self,
         origin: &Origin,
@@ -70,7 +77,10 @@ impl Node {
         self.transmit(Some(&header.sender.node_id), self.view().reply_to(origin), bytes);
     }
 
-    /// Replies to a request with the differences, and with what the requester lacks.
+    /// Replies to a request with the differences, and with the entries that the peer is missing.
+    ///
+    /// `heartbeats` are those that are newer here. With a `conflict` about this node's id, its own
+    /// log is withheld (rule C4).
     pub(in crate::node) fn reply(
         &mut self,
         context: &Context<'_>,
@@ -84,41 +94,52 @@ impl Node {
         let peer = &*header.sender.node_id;
         let report = self.view().report_on(&header.sender);
         let mut reply_header = self.view().reply_header(origin, header.nonce, report);
-        let (mut logs, mut have, mut cut) = (Vec::new(), None, false);
+
+        let mut logs = Vec::new();
+        let mut have = None;
+        let mut is_truncated = false;
         if let (Some(layout), Some(theirs)) = (&layout, &gossip.have) {
             reply_header.sender.place = self.view().own_place(theirs, layout.set());
             let comparison = self.view().compare_logs(layout, theirs, header, conflict);
             logs = comparison.to_send;
+
             let count = u32::try_from(layout.len()).unwrap_or(u32::MAX);
             let scope = Scope::AsRequested { count, same_set: layout.same_set };
             let versions = Versions { hashes: Vec::new(), listed: comparison.ours };
             let mut digest = Digest { scope, heartbeats, versions };
+
             let preferred = self.link.preferred_message_len;
             let room = limit.unwrap_or(usize::MAX).min(preferred);
             let room = room.saturating_sub(size::message_overhead(&reply_header));
-            cut = shorten_to_fit(&mut digest, room, self.rounds.rotation);
+            is_truncated = shorten_to_fit(&mut digest, room, self.rounds.rotation);
             have = Some(digest);
         }
-        if cut && limit.is_some() {
+
+        if is_truncated && limit.is_some() {
             // If there was no room for the digest, there is none for deltas.
             logs.clear();
         }
-        cut |= self.hold_back_stale_members(&mut logs);
+        is_truncated |= self.hold_back_stale_members(&mut logs);
+
         let role = Role::Reply(Some(Window::new(self.exchanges.gossip_window())));
         let version = self.view().version_towards(header.versions);
         let mut reply = Outgoing::new(role, reply_header, version, logs, self.granted(window));
         let offers = reply.offers && context.pulls();
         if offers && window.is_closed() {
-            cut |= !reply.logs.is_empty();
+            // A closed window admits no deltas, not even offers.
+            is_truncated |= !reply.logs.is_empty();
             reply.logs.clear();
         }
-        let outgoing = Outgoing { offers, have, is_cut: cut, limit, ..reply };
+
+        let outgoing = Outgoing { offers, have, is_cut: is_truncated, limit, ..reply };
         let encoded = self.encode(peer, outgoing);
         self.send(&header.sender.node_id, &self.view().reply_to(origin), encoded);
     }
 
-    /// Removes the logs from which a peer would first learn of a live member, and take it for dead.
-    /// They follow with its next heartbeat, or after its timeout (rule D6). True if there were any.
+    /// Removes the logs of members that a peer would wrongly list as dead on discovering them.
+    ///
+    /// Their heartbeats are only old because this process was paused. Each log follows with the
+    /// next heartbeat, or after the member's timeout (rule D6). Returns whether any was removed.
     fn hold_back_stale_members(&self, logs: &mut Vec<LogToSend<'_>>) -> bool {
         let count = logs.len();
         let is_stale = |member| self.liveness.is_stale_after_pause(member, self.now);
@@ -128,8 +149,9 @@ impl Node {
         logs.len() < count
     }
 
-    /// After a reply: sends what the responder lacks within its `window`, and requests what this
-    /// node lacks. True if there was any of either.
+    /// Sends and requests what is still missing after a reply, and returns whether the logs differ.
+    ///
+    /// `window` is the number of bytes that the responder accepts.
     pub(in crate::node) fn follow_up(
         &mut self,
         context: &Context<'_>,
@@ -141,19 +163,15 @@ impl Node {
         let Context { origin, header, gossip, .. } = *context;
         let (Some(layout), Some(theirs)) = (layout, &gossip.have) else { return false };
         self.record_listed_states(header, &layout, theirs);
+
         let version = self.view().version_towards(header.versions);
         let comparison = self.view().compare_logs(&layout, theirs, header, conflict);
         let mut logs = comparison.to_send;
         self.hold_back_stale_members(&mut logs);
         let mut lacking = comparison.ours;
-        lacking.retain(|ours| {
-            let listed = &theirs.versions.listed;
-            let index = listed.binary_search_by_key(&ours.position, |state| state.position);
-            let theirs = index.ok().and_then(|index| listed.get(index));
-            ours.progress.as_deref() != Some(&Progress::ELSEWHERE)
-                && theirs.is_none_or(|theirs| theirs.version > ours.version)
-        });
+        lacking.retain(|ours| should_request(ours, &theirs.versions.listed));
         let differ = !lacking.is_empty() || !logs.is_empty();
+
         if !logs.is_empty() {
             let own_header = self.view().reply_header(origin, header.nonce, None);
             let peer = &*header.sender.node_id;
@@ -163,29 +181,20 @@ impl Node {
             let encoded = self.encode(peer, Outgoing { offers, ..follow_up });
             self.send(peer, &self.view().reply_to(origin), encoded);
         }
+
         let mut requested = self.view().missing_after_reply(context, &layout, lacking);
-        requested.retain(|log| {
-            let place = log.place.and_then(|place| usize::try_from(place).ok());
-            let owner = place.and_then(|place| layout.set().get(place));
-            // Skip logs whose signature from this peer was wrong: they would come with the same one
-            // again.
-            let sender = &*header.sender.node_id;
-            let is_blocked = |owner: &SetMember| {
-                self.ledger.is_in_debt(
-                    Account::Signatures { owner: &owner.node_id, peer: sender },
-                    self.now,
-                )
-            };
-            !owner.is_some_and(is_blocked)
-        });
-        // A peer may list versions that it does not send, or that this node does not accept yet. If
-        // a request for logs brought nothing, the next round tries again, and not the next message.
+        requested
+            .retain(|log| !self.has_sent_wrong_signature(&header.sender.node_id, log, &layout));
+
+        // A peer may list versions that it does not send, or that this node does not accept yet. To
+        // avoid a loop, a fruitless request for logs is only repeated in the next round.
         let request = self.exchanges.get(header.echo);
         let brought_nothing =
             request.is_some_and(|request| request.purpose == Purpose::Logs) && !progressed;
         if requested.is_empty() || brought_nothing {
             return differ;
         }
+
         let target = self.view().target_of(&context.peer());
         // The set may have changed since the request.
         let options = RequestOptions {
@@ -196,7 +205,19 @@ impl Node {
         true
     }
 
-    /// Records a part of a reply, and continues if there is more to fetch.
+    /// Returns whether a peer recently sent this log with an invalid signature (rule K7).
+    ///
+    /// Requesting the log again would only yield the same signature.
+    fn has_sent_wrong_signature(&self, peer: &str, log: &RequestedLog, layout: &Layout) -> bool {
+        let place = log.place.and_then(|place| usize::try_from(place).ok());
+        let Some(owner) = place.and_then(|place| layout.set().get(place)) else { return false };
+        self.ledger.is_in_debt(Account::Signatures { owner: &owner.node_id, peer }, self.now)
+    }
+
+    /// Records a part of a reply, and continues the exchange or the round as needed.
+    ///
+    /// `progressed` means that the part contained new data, and `differ` that the logs still
+    /// differ.
     pub(in crate::node) fn record_reply(
         &mut self,
         context: &Context<'_>,
@@ -204,16 +225,19 @@ impl Node {
         differ: bool,
     ) {
         let Context { header, gossip, .. } = *context;
-        let (sender, nonce) = (&*header.sender.node_id, header.echo);
+        let sender = &*header.sender.node_id;
+        let nonce = header.echo;
         let Some(pending) = self.exchanges.get(nonce) else { return };
-        // A peer that rejects this node replies without a digest, and such a reply says nothing of
-        // what the peer has. Reading a digest takes the layout from the request.
+
+        // Reading a reply's digest takes the layout from the request. A peer that rejects this node
+        // sends no digest, so its reply does not show what it holds.
         let has_digest = pending.layout.is_none();
-        // The reply was cut short because the request had no token, or a closed window. The next
-        // request lacks that limit, so it is worth sending even if this reply brought nothing.
+        // The reply was truncated because the request had no token, or a closed window. The next
+        // request has no such limit, so it is worth sending even if this reply was empty.
         let can_send_more = gossip.part.more
             && (pending.options.token == Token::NONE || pending.options.window.is_closed())
             && !matches!(pending.purpose, Purpose::More { .. } | Purpose::Leave);
+
         let peer = context.peer();
         let differ = differ || progressed;
         let progressed = progressed || can_send_more;
@@ -223,20 +247,23 @@ impl Node {
         if has_digest {
             self.record_range(nonce, sender);
         }
+
         if gossip.part.last {
-            // A joining node asks its seed first, and has to meet other sources too (rule T2).
+            // A joining node contacts its seed first, but needs other sources too (rule T2).
             let seeks_sources = !self.has_caught_up() && !self.reader.owners().is_empty();
-            // A seed that has just started too may have the same logs, but cannot vouch (rule P14).
+            // A seed that has also just started may have the same logs, but cannot confirm that
+            // they are complete (rule P14).
             let seeks_voucher = gossip.part.more && self.catch_up.awaits_elder();
-            let goes_on = differ || seeks_sources || seeks_voucher;
-            if self.partners.record_reply(sender, goes_on, &mut self.rng) {
+            let continues_round = differ || seeks_sources || seeks_voucher;
+
+            let has_ended_turn = self.partners.record_reply(sender, continues_round, &mut self.rng);
+            if has_ended_turn {
                 self.open_next();
             }
         }
     }
 
-    /// The responder has another member set. Repeats the request with hashes, which any node can
-    /// read.
+    /// Repeats a request with a hash of each member, because the peer has another set (rule P10).
     pub(in crate::node) fn repeat_with_hashes(
         &mut self,
         nonce: u64,
@@ -250,6 +277,7 @@ impl Node {
         if pending.options.by_hashes {
             return Err(Dropped::Malformed);
         }
+
         self.members.sets_agree = false;
         let options = self.request_options(pending.target.node_id.as_deref(), token);
         self.repeat(pending, options);
@@ -257,8 +285,18 @@ impl Node {
     }
 }
 
-/// Shortens the lists of a reply to fit, starting at a different element each time. True if
-/// something was omitted.
+/// Returns whether to request a log that differs, given the versions that the peer has `listed`.
+fn should_request(ours: &LogState, listed: &[LogState]) -> bool {
+    let index = listed.binary_search_by_key(&ours.position, |state| state.position);
+    let theirs = index.ok().and_then(|index| listed.get(index));
+
+    let is_being_pulled = ours.progress.as_deref() == Some(&Progress::ELSEWHERE);
+    !is_being_pulled && theirs.is_none_or(|theirs| theirs.version > ours.version)
+}
+
+/// Truncates a digest's lists to fit in `room` bytes, and returns whether anything was omitted.
+///
+/// `rotation` selects the first element to keep, so that none is omitted every time.
 fn shorten_to_fit(digest: &mut Digest<'_>, room: usize, rotation: usize) -> bool {
     let mut left = room.saturating_sub(size::digest_base(digest));
     let mut cut = keep_fitting(&mut digest.heartbeats.listed, rotation, &mut left, size::heartbeat);
@@ -266,19 +304,22 @@ fn shorten_to_fit(digest: &mut Digest<'_>, room: usize, rotation: usize) -> bool
     cut
 }
 
-/// Keeps the elements of a list that fit, starting at `start` and wrapping around. True if some
-/// were omitted.
+/// Keeps the elements that fit in `left` bytes, starting at `start` and wrapping around.
+///
+/// Subtracts their size from `left`, and returns whether any element was omitted.
 fn keep_fitting<T>(
     list: &mut Vec<T>,
     start: usize,
     left: &mut usize,
     len: impl Fn(&T) -> usize,
 ) -> bool {
-    let count = list.len();
-    if list.iter().map(&len).sum::<usize>() <= *left {
-        *left -= list.iter().map(&len).sum::<usize>();
+    let total: usize = list.iter().map(&len).sum();
+    if total <= *left {
+        *left -= total;
         return false;
     }
+
+    let count = list.len();
     let mut kept = vec![false; count];
     for index in (0..count).map(|offset| (start + offset) % count) {
         let (Some(item), Some(kept)) = (list.get(index), kept.get_mut(index)) else { break };
@@ -286,6 +327,7 @@ fn keep_fitting<T>(
         *left = rest;
         *kept = true;
     }
+
     let mut kept = kept.into_iter();
     list.retain(|_| kept.next().unwrap_or(false));
     true

@@ -1,8 +1,8 @@
-//! Packs a digest, and the logs that a peer lacks, into messages.
+//! Packs a digest, and the logs that a peer is missing, into messages (rule P4).
 //!
-//! Planning and encoding a long reply takes milliseconds, during which the node could do nothing
-//! else. So only the first slice is created at once, and the next when its messages have been
-//! taken: see [`Node::poll_transmit`].
+//! A reply of several messages is a *train*, and each message is a *part*. Encoding a large train
+//! takes milliseconds, which would block the node. Only its first *slice* of parts is therefore
+//! encoded immediately, and each further one when [`Node::poll_transmit`] has drained the queue.
 
 use std::net::SocketAddr;
 
@@ -15,11 +15,11 @@ use crate::transfers::{LogToSend, PendingLog, Train, TrainBudget};
 use crate::tuning::BYTES_PER_STEP;
 use crate::wire::{EncodeOptions, Version, size};
 
-/// Maximum number of unfinished trains, of which a peer gets one at a time. Further ones end after
-/// their first slice, and the peers ask again.
+/// The maximum number of unfinished trains. Beyond it, or if the peer already has one, a train ends
+/// after its first slice, and the peer requests the rest.
 const MAX_PENDING_TRAINS: usize = 64;
 
-/// The kind of the messages to send, and what this node accepts in return.
+/// The kind of message to send, with the number of bytes that this node accepts in return.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::node) enum Role {
     Request(Window),
@@ -29,7 +29,7 @@ pub(in crate::node) enum Role {
 }
 
 impl Role {
-    /// The role of the messages after the first, which ask for nothing.
+    /// Returns the role of the messages after the first, which ask for nothing.
     fn of_rest(self) -> Role {
         match self {
             Role::Reply(_) => Role::Reply(None),
@@ -38,27 +38,28 @@ impl Role {
     }
 }
 
-/// The content of a message, or of several.
+/// The content to encode, which may take several messages.
 pub(in crate::node) struct Outgoing<'a> {
     pub(in crate::node) header: Header<'a>,
     pub(in crate::node) version: Version,
     pub(in crate::node) role: Role,
+    /// The digest, which goes into the first message.
     pub(in crate::node) have: Option<Digest<'a>>,
     pub(in crate::node) logs: Vec<LogToSend<'a>>,
-    /// Long logs are only offered (rule T1).
+    /// Large logs are only announced, so that the peer can pull them from one source (rule T1).
     pub(in crate::node) offers: bool,
     /// Something that the peer lacks was left out of the digest or the logs.
     pub(in crate::node) is_cut: bool,
     /// Maximum bytes of deltas.
     pub(in crate::node) budget: usize,
-    /// Maximum bytes of all messages together, for an unproved address.
+    /// The maximum size of all messages together, if the address is not validated (rule P6).
     pub(in crate::node) limit: Option<usize>,
-    /// Index of the first message among the parts of a reply. Above 0, this continues a long reply.
+    /// Index of the first message among the parts of a reply. Above 0, this continues a train.
     pub(in crate::node) next_part: usize,
 }
 
 impl<'a> Outgoing<'a> {
-    /// Messages with these logs, and without a digest.
+    /// Creates content that consists of up to `budget` bytes of these logs, without a digest.
     pub(in crate::node) fn new(
         role: Role,
         header: Header<'a>,
@@ -81,14 +82,15 @@ impl<'a> Outgoing<'a> {
     }
 }
 
-/// Encoded messages, the rest of a long reply, and entries that fit into no message.
+/// The result of encoding one slice.
 pub(in crate::node) struct Encoded {
     messages: Vec<Vec<u8>>,
     rest: Option<PendingTrain>,
+    /// The owner and version of each entry that does not fit in any message.
     too_large: Vec<(NodeId, u64)>,
 }
 
-/// The rest of a long reply, or of a long follow-up.
+/// The part of a train that has not been encoded yet.
 #[derive(Clone, Debug)]
 pub(in crate::node) struct PendingTrain {
     role: Role,
@@ -107,31 +109,46 @@ pub(in crate::node) struct PendingTrain {
 }
 
 impl Node {
-    /// How many of the requested bytes a peer gets.
+    /// Returns how many bytes of a requested window this node is willing to send.
     pub(in crate::node) fn granted(&self, window: Window) -> usize {
         window.bytes().min(self.config.limits.max_train_bytes)
     }
 
-    /// Packs the content for a peer into as many messages as needed.
-    pub(in crate::node) fn encode(&self, peer: &str, outgoing: Outgoing<'_>) -> Encoded {
-        let Outgoing { header, version, role, mut have, logs, is_cut, .. } = outgoing;
-        let Outgoing { budget, limit, next_part, offers, .. } = outgoing;
-        // The report about the recipient is sent only once. So is this node's place, because the
-        // recipient forgets the member set after the first part.
-        let sender = SenderEntry { place: None, ..header.sender.clone() };
-        let bare = Header { sender, about_you: None, ..header.clone() };
-        let overhead = size::message_overhead(&bare);
-        let first = size::message_overhead(&header) + have.as_ref().map_or(0, size::digest);
-        let min_slice = self.link.preferred_message_len;
-        let slice = budget.min(BYTES_PER_STEP.max(min_slice));
+    /// Returns the room for deltas in the next slice. `bare` is the header after the first message.
+    fn slice_budget(&self, outgoing: &Outgoing<'_>, bare: &Header<'_>) -> TrainBudget {
+        let Outgoing { budget, limit, offers, .. } = *outgoing;
+        let overhead = size::message_overhead(bare);
+        let digest_len = outgoing.have.as_ref().map_or(0, size::digest);
+        let first_overhead = size::message_overhead(&outgoing.header) + digest_len;
+
+        let slice = budget.min(BYTES_PER_STEP.max(self.link.preferred_message_len));
         let mut train_budget =
-            TrainBudget { offers, ..TrainBudget::new(self.link, slice, first, overhead) };
+            TrainBudget { offers, ..TrainBudget::new(self.link, slice, first_overhead, overhead) };
         if let Some(limit) = limit {
-            // Only one message: the limit leaves no room for further headers.
-            let rest = limit.saturating_sub(first);
+            // Send only one message, because the limit leaves no room for further headers.
+            let rest = limit.saturating_sub(first_overhead);
             train_budget.total = rest.min(budget).min(train_budget.first_room);
             train_budget.first_part = train_budget.total;
         }
+        train_budget
+    }
+
+    /// Returns whether an unfinished train can be queued for this peer.
+    fn has_room_for_train(&self, peer: &str) -> bool {
+        self.out.trains.len() < MAX_PENDING_TRAINS
+            && self.out.trains.iter().all(|(other, ..)| **other != *peer)
+    }
+
+    /// Encodes one slice of the content for a peer. Pass the result to [`Node::send`].
+    pub(in crate::node) fn encode(&self, peer: &str, outgoing: Outgoing<'_>) -> Encoded {
+        // Only the first message carries the report about the recipient. The same goes for this
+        // node's place, because the recipient drops the request's member set after that message.
+        let sender = SenderEntry { place: None, ..outgoing.header.sender.clone() };
+        let bare = Header { sender, about_you: None, ..outgoing.header.clone() };
+        let mut train_budget = self.slice_budget(&outgoing, &bare);
+        let Outgoing { header, version, role, mut have, logs, is_cut, .. } = outgoing;
+        let Outgoing { budget, limit, next_part, offers, .. } = outgoing;
+
         let mut train = if next_part == 0 {
             Train::pack(logs, train_budget, self.rounds.rotation, self.now)
         } else {
@@ -139,18 +156,16 @@ impl Node {
             Train::pack_on(logs, train_budget, self.now)
         };
         if train.messages.is_empty() {
-            // The first message has the digest, and a later one says that there is no more.
+            // Even without deltas, a message has to carry the digest or end the train.
             train.messages.push(Vec::new());
         }
         let count = train.messages.len();
+
         let left = if limit.is_none() { budget.saturating_sub(train.spent) } else { 0 };
         // A smaller slice would consist mostly of headers. If nothing was sent, the next entry
         // exceeds what is left.
-        let continues = train.more
-            && train.spent > 0
-            && left >= min_slice
-            && self.out.trains.len() < MAX_PENDING_TRAINS
-            && self.out.trains.iter().all(|(other, ..)| **other != *peer);
+        let is_worth_continuing = train.spent > 0 && left >= self.link.preferred_message_len;
+        let continues = train.more && is_worth_continuing && self.has_room_for_train(peer);
         let rest = continues.then(|| PendingTrain {
             role: role.of_rest(),
             offers,
@@ -162,20 +177,25 @@ impl Node {
             left,
             next_part: next_part + count,
         });
+
         // A node that is not synced cannot tell whether the requester lacks anything, so it always
         // says that there is more (rule P14).
-        let more = train.more || is_cut || matches!(role, Role::Reply(_)) && !self.vouches();
-        let mut full = Some(header);
+        let more = train.more || is_cut || (matches!(role, Role::Reply(_)) && !self.vouches());
+
+        let mut first_header = Some(header);
+
         let encode = |(index, give): (usize, Vec<_>)| {
             let last = !continues && index + 1 == count;
             let part = part(next_part + index, last, more);
-            let gossip = match if index == 0 { role } else { role.of_rest() } {
+            let role = if index == 0 { role } else { role.of_rest() };
+            let gossip = match role {
                 Role::Request(window) => Gossip::request(have.take(), give, window),
                 Role::Reply(window) => Gossip::reply(have.take(), give, window),
                 Role::Push => Gossip::push(have.take(), give),
             };
             let gossip = Gossip { part, ..gossip };
-            let header = full.take().unwrap_or_else(|| bare.clone());
+
+            let header = first_header.take().unwrap_or_else(|| bare.clone());
             Message { header, content: Content::Gossip(gossip) }
                 .encode_with(&EncodeOptions::in_version(version))
         };
@@ -183,16 +203,19 @@ impl Node {
         Encoded { messages, rest, too_large: train.too_large }
     }
 
+    /// Queues the encoded messages, and any rest of their train.
     pub(in crate::node) fn send(&mut self, peer: &str, target: &Target, encoded: Encoded) {
         for bytes in encoded.messages {
             self.transmit(Some(peer), target.clone(), bytes);
         }
-        // At the end of the queue, so that all peers get their share.
-        self.out.trains.extend(encoded.rest.map(|rest| (peer.into(), target.clone(), rest)));
+        if let Some(rest) = encoded.rest {
+            // Trains are served round-robin, so that all peers get their share.
+            self.out.trains.push_back((peer.into(), target.clone(), rest));
+        }
         self.report_too_large(encoded.too_large);
     }
 
-    /// Counts entries that fit into no message, given by owner and version.
+    /// Counts entries that do not fit in any message, and reports the first one ever.
     pub(in crate::node) fn report_too_large(&mut self, entries: Vec<(NodeId, u64)>) {
         for (node_id, version) in entries {
             self.out.counters.entries_too_large += 1;
@@ -206,6 +229,7 @@ impl Node {
     /// Sends the next slice of the reply whose turn it is.
     pub(in crate::node) fn continue_reply(&mut self) {
         let Some((peer, target, reply)) = self.out.trains.pop_front() else { return };
+
         let view = self.view();
         let header = Header { your_addr: reply.remote, ..view.header(reply.token, reply.echo) };
         let logs = reply.logs.iter().filter_map(|log| view.still_to_send(log)).collect();
@@ -214,11 +238,13 @@ impl Node {
             next_part: reply.next_part,
             ..Outgoing::new(reply.role, header, reply.version, logs, reply.left)
         };
+
         let encoded = self.encode(&peer, outgoing);
         self.send(&peer, &target, encoded);
     }
 }
 
+/// Describes a message's place in its train. Only the `last` part indicates that there is `more`.
 fn part(index: usize, last: bool, more: bool) -> Part {
     Part { index: u32::try_from(index).unwrap_or(u32::MAX), last, more: more && last }
 }

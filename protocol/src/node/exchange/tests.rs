@@ -1,3 +1,5 @@
+//! Tests of the timeouts and retries of requests.
+
 use std::net::SocketAddr;
 
 use super::*;
@@ -37,6 +39,7 @@ fn request(exchanges: &mut Exchanges, nonce: u64, name: &str, purpose: Purpose) 
         token: Token::NONE,
         window: Window::new(window),
     };
+
     let set = MemberSet::new(Vec::new(), &MemberHash::new(1, u64::MAX));
     let layout = Layout::list(std::sync::Arc::new(set), Vec::new());
     exchanges
@@ -55,6 +58,7 @@ fn an_urgent_request_is_repeated_later_each_time_and_a_late_reply_is_still_used(
         request(&mut exchanges, 1, "peer", Purpose::Urgent { attempt });
         assert_eq!(exchanges.take_due(at(wait - 1)), []);
         assert_eq!(exchanges.take_due(at(wait)), [(1, next)]);
+
         assert!(exchanges.get(1).is_some());
         exchanges.forget_old(at(wait) + REQUEST_LIFETIME.of(INTERVAL));
         assert!(exchanges.get(1).is_none(), "not for ever");
@@ -78,6 +82,7 @@ fn a_reply_without_end_is_ended_and_takes_nothing_from_other_peers() {
     request(&mut exchanges, 1, "endless", Purpose::More { attempt: 0 });
     assert!(!exchanges.admit_continuation(&"endless".into(), ""));
     assert!(exchanges.admit_continuation(&"other".into(), ""));
+
     let ended = (0..1_000).find(|&index| {
         let now = at(i64::from(index) * 15);
         exchanges.record(1, peer("endless"), Part { index, last: false, more: true }, true, now);

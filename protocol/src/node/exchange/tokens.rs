@@ -1,4 +1,7 @@
-//! Tokens: a peer that returns one has proved its address (rule P6).
+//! Address validation, which limits amplification attacks with spoofed addresses (rule P6).
+//!
+//! Each reply carries a *token*: a keyed hash of the peer's address and the current minute
+//! (*epoch*). A peer that echoes it has shown that it receives messages at that address.
 
 use std::hash::Hasher;
 use std::net::IpAddr;
@@ -8,9 +11,10 @@ use siphasher::sip::SipHasher13;
 use crate::node::Origin;
 use crate::time::Timestamp;
 
-/// How long a token is valid, at least, in microseconds. A peer whose token has expired must prove
-/// its address again, so this spans many rounds. With much more, a host that has lost an address
-/// could still direct long replies there.
+/// The minimum lifetime of a token, in microseconds.
+///
+/// It spans many rounds, because a peer whose token has expired must be validated again. If it were
+/// much longer, a host that has lost an address could still direct large replies there.
 const EPOCH_MICROS: i64 = 60 * 1_000_000;
 
 /// Issues and checks tokens. Nothing is stored for them, so a flood of requests costs no memory.
@@ -24,19 +28,21 @@ impl Tokens {
         Tokens { keys: (key, other_key) }
     }
 
-    /// A token that only a recipient at this address can know.
+    /// Returns the current token for a peer.
     pub(in crate::node) fn issue(&self, origin: &Origin, now: Timestamp) -> u64 {
         self.of_epoch(origin, epoch(now))
     }
 
-    /// Whether this is a token for the peer's address, from this epoch or the one before.
+    /// Returns whether this is a token for the peer's address, from this epoch or the one before.
     pub(in crate::node) fn is_valid(&self, origin: &Origin, token: u64, now: Timestamp) -> bool {
         let epoch = epoch(now);
         token == self.of_epoch(origin, epoch) || token == self.of_epoch(origin, epoch - 1)
     }
 
-    /// The token of an epoch. For a verified peer it depends on the node id instead of the address,
-    /// because the next message may come over another connection.
+    /// Returns the token of an epoch.
+    ///
+    /// For an authenticated peer it depends on the node id instead of the address, because the next
+    /// message may come over another connection.
     fn of_epoch(&self, origin: &Origin, epoch: i64) -> u64 {
         let mut hasher = SipHasher13::new_with_keys(self.keys.0, self.keys.1);
         if let Some(peer) = &origin.peer {
@@ -51,6 +57,7 @@ impl Tokens {
             hasher.write_u16(remote.port());
         }
         hasher.write_i64(epoch);
+
         // Never 0, which stands for "no token".
         hasher.finish() | 1
     }
