@@ -1,4 +1,8 @@
-//! Compares the heartbeats in a digest with those that this node knows (rules P12 and P13).
+//! Compares the heartbeats in a peer's digest with this node's (rules P12 and P13).
+//!
+//! A digest holds a heartbeat either in a *cell*, which has only its low bits and a rough age, or
+//! *listed* in full. Members that are not alive share one hash instead. A member's *position* is
+//! its index in the digest, and its *place* is its index in the sorted member set.
 
 use std::time::Duration;
 
@@ -10,12 +14,12 @@ use crate::members::Member;
 use crate::message::Header;
 use crate::node::View;
 
-/// Compares the heartbeats that a peer knows with those that this node knows.
+/// The inputs and results of comparing one digest.
 pub(in crate::node) struct HeartbeatComparison<'a> {
     view: View<'a>,
     liveness: &'a Liveness,
     header: &'a Header<'a>,
-    /// The members of the peer's digest.
+    /// Maps the digest's positions to places.
     layout: &'a Layout,
     /// This node's place in the member set.
     own_place: Option<usize>,
@@ -23,22 +27,23 @@ pub(in crate::node) struct HeartbeatComparison<'a> {
     delay: Duration,
     /// The digest took much longer than `delay`, so the ages in its cells are too low.
     is_late: bool,
-    /// What the sender does not know yet.
+    /// The heartbeats that are newer here, for the reply.
     pub(in crate::node) ours: Heartbeats,
-    /// What this node does not know yet, by place in the member set.
+    /// The heartbeats that are newer in the digest, each with its member's place.
     pub(in crate::node) newer: Vec<(usize, HeartbeatReport)>,
-    /// This node's own heartbeat as the sender knows it.
+    /// This node's own heartbeat, if the digest lists it.
     pub(in crate::node) own: Option<Heartbeat>,
-    /// What this node knows of members that neither of the two considers alive.
+    /// This node's heartbeats for the members that neither side considers alive.
     not_alive: Vec<Heartbeat>,
-    /// Hash of the heartbeats of members that the sender does not consider alive, as this node
-    /// knows them.
+    /// The hash of this node's heartbeats for the members that the sender considers not alive.
     not_alive_hash: HeartbeatHash,
 }
 
 impl<'a> View<'a> {
-    /// Compares the heartbeats of a digest, which was on its way for about as long as `delay`
-    /// unless it `is_late`, with the known ones.
+    /// Compares the heartbeats of a digest with the known ones, without recording any.
+    ///
+    /// `delay` is the estimated transit time, and `is_late` means that the real one was much
+    /// longer.
     pub(in crate::node) fn compare_heartbeats(
         self,
         layout: &'a Layout,
@@ -62,6 +67,7 @@ impl<'a> View<'a> {
             not_alive: Vec::new(),
             not_alive_hash: self.members.hash().heartbeats(header.nonce),
         };
+
         let theirs = &digest.heartbeats;
         let cells = (0_u32..).zip(theirs.cells.iter().copied());
         for (position, cell) in cells.chain(theirs.newer.iter().copied()) {
@@ -70,6 +76,8 @@ impl<'a> View<'a> {
         for heartbeat in &theirs.listed {
             comparison.compare_listed(heartbeat);
         }
+
+        // A different hash does not show which heartbeat differs, so reply with all of them.
         if !comparison.not_alive.is_empty()
             && comparison.not_alive_hash.finish() != theirs.not_alive
         {
@@ -84,10 +92,12 @@ impl<'a> View<'a> {
 impl HeartbeatComparison<'_> {
     fn compare_cell(&mut self, position: u32, cell: Cell) {
         let place = self.layout.place(position);
-        // Each of the two nodes knows its own heartbeat best.
-        if self.layout.is_sender(position) || place.is_some() && place == self.own_place {
+        // The sender's heartbeat is in the header, and this node's cannot be newer in a cell.
+        let is_own = place.is_some() && place == self.own_place;
+        if self.layout.is_sender(position) || is_own {
             return;
         }
+
         let view = self.view;
         let set = self.layout.set();
         let known = place.and_then(|place| Some((place, view.members.at(set, place)?)));
@@ -109,7 +119,7 @@ impl HeartbeatComparison<'_> {
         }
     }
 
-    /// Compares the heartbeat and the age in the cell of a live member with what is known of it.
+    /// Decodes the cell of a member that the sender considers alive, and compares it.
     fn compare_live(
         &mut self,
         position: u32,
@@ -121,6 +131,7 @@ impl HeartbeatComparison<'_> {
         let view = self.view;
         let age = cell_age(age, self.header.gossip_interval);
         let age = age.start.saturating_add(self.delay)..age.end.saturating_add(self.delay);
+
         let known = member.vitals.heartbeat();
         let known_age = view.age_of(member);
         match read(heartbeat, &age, known, known_age, self.liveness.interval_of(member)) {
@@ -139,6 +150,7 @@ impl HeartbeatComparison<'_> {
         }
     }
 
+    /// Compares a heartbeat that the digest lists in full.
     fn compare_listed(&mut self, theirs: &Heartbeat) {
         let view = self.view;
         let set = self.layout.set();
@@ -147,11 +159,14 @@ impl HeartbeatComparison<'_> {
             self.own = Some(*theirs);
             return;
         }
+
         let Some(member) = view.members.at(set, place) else { return };
         let known = member.vitals.heartbeat();
         let incarnation = member.incarnation;
-        // Of members that are not alive, all nodes must agree on the highest (rule P13).
-        if theirs.heartbeat > known && !(self.is_late && member.is_live()) {
+        // Even a delayed digest counts for a member that is not alive, because all nodes must agree
+        // on its highest heartbeat (rule P13).
+        let is_unreliable = self.is_late && member.is_live();
+        if theirs.heartbeat > known && !is_unreliable {
             let age = theirs.age.map(|age| age.saturating_add(self.delay));
             let report = HeartbeatReport { incarnation, heartbeat: theirs.heartbeat, age };
             self.newer.push((place, report));

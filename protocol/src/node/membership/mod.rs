@@ -1,5 +1,6 @@
-//! Membership: what messages say about members, and the status of each until it is removed.
-//! [`crate::liveness`] decides who is alive.
+//! Maintains the member list: records heartbeats, applies changes of status, and removes members.
+//!
+//! The decision whether a member is alive is made by [`crate::liveness`].
 
 pub(super) mod compare;
 pub(super) mod deaths;

@@ -1,5 +1,8 @@
-//! Passes refusals and the cells of peers to the [checks](crate::liveness::Check), and sends what
-//! they return (rules R1 to R3).
+//! Connects the detection of closed ports to the node (rules R1 to R3).
+//!
+//! A *refusal* is a host's report that a port is closed. Like a broken connection or a peer's
+//! report that a member is dead, it is only a [`Hint`]. It starts a
+//! [check](crate::liveness::Check), whose requests this module sends, and whose result it applies.
 
 use std::net::SocketAddr;
 
@@ -16,37 +19,46 @@ use crate::time::Timestamp;
 use crate::tuning::NOTIFIED_AT_ONCE;
 
 impl Node {
-    /// Handles a host's answer that nobody listens at `addr`, where a message for the member
-    /// `node_id` was sent: an ICMP "port unreachable", or a refused connection. Do not call it for
-    /// the same answer from a router, or for any other failure. The answer may be forged, so the node
-    /// checks it.
+    /// Reports that a message for the member `node_id` found the port at `addr` closed.
+    ///
+    /// Call this for a refused connection, or an ICMP "port unreachable" from the destination host.
+    /// Do not call it for the same error from a router, or for any other failure.
+    ///
+    /// The report may be forged, so the node verifies it with requests of its own. It can then mark
+    /// a crashed member dead without waiting for a timeout, unless
+    /// [`detect_closed_ports`](crate::Config::detect_closed_ports) is off.
     pub fn handle_refusal(&mut self, node_id: &str, addr: SocketAddr, now: Timestamp) {
         self.advance(now);
         self.record_hint(node_id, Hint::Refusal(addr));
     }
 
-    /// Handles a broken connection to the member `node_id`. That proves nothing, but this node
-    /// checks the member at once.
+    /// Reports that a connection to the member `node_id` broke.
+    ///
+    /// This alone never marks the member dead, but makes the node check immediately whether its
+    /// port is closed; see [`Node::handle_refusal`].
     pub fn handle_connection_loss(&mut self, node_id: &str, now: Timestamp) {
         self.advance(now);
         self.record_hint(node_id, Hint::Doubt);
     }
 
+    /// Passes a hint from the transport to the member's check.
     fn record_hint(&mut self, node_id: &str, hint: Hint) {
-        // A member that has left needs no check: its end is expected.
+        // A member that has left is expected to stop, but its transfers need another source.
         if self.members.get(node_id).is_some_and(Member::has_left) {
-            return self.replace_source(&NodeId::from(node_id));
+            self.replace_source(&NodeId::from(node_id));
+            return;
         }
+
         let Node { members, liveness, partners, now, .. } = self;
-        if let Some((node_id, member)) =
-            members.index(node_id).and_then(|index| members.nth_mut(index))
-            && liveness.record_hint(node_id, member, hint, partners.is_restricted(), *now)
-        {
+        let Some(index) = members.index(node_id) else { return };
+        let Some((node_id, member)) = members.nth_mut(index) else { return };
+        let is_due = liveness.record_hint(node_id, member, hint, partners.is_restricted(), *now);
+        if is_due {
             self.timers.lower(Timer::Refusals, self.now);
         }
     }
 
-    /// Takes the hints from the cells of a member's request.
+    /// Records which members a peer's request reports as dead or possibly dead.
     pub(in crate::node) fn record_hints(
         &mut self,
         layout: &Layout,
@@ -58,32 +70,37 @@ impl Node {
         if digest.heartbeats.cells.is_empty() || sender.incarnation != header.sender.incarnation {
             return;
         }
+
         let peer = peer.clone();
         let is_restricted = partners.is_restricted();
-        if liveness.record_cells(&peer, layout, digest, members, is_restricted, *now) {
+        let is_due = liveness.record_cells(&peer, layout, digest, members, is_restricted, *now);
+        if is_due {
             self.timers.lower(Timer::Refusals, self.now);
         }
     }
 
-    /// Passes a message from a proved address to the check of its sender, if there is one.
+    /// Passes a message from a validated address to the check of its sender, if there is one.
     pub(in crate::node) fn record_answer(&mut self, header: &Header<'_>, is_reply: bool) {
         let node_id = &*header.sender.node_id;
         let Some(member) = self.members.get_mut(node_id) else { return };
         if member.check.is_none() || member.incarnation != header.sender.incarnation {
             return;
         }
-        let request = self.exchanges.get(header.echo).filter(|_| is_reply);
+
+        let request = if is_reply { self.exchanges.get(header.echo) } else { None };
         let requested_at = request.map(|request| request.reply.started);
         if is_refused(member) {
             self.timers.lower(Timer::Refusals, self.now);
         }
+
         let status = self.liveness.record_answer(member, requested_at, self.now);
-        if self.members.set_status(node_id, status) {
+        let has_changed = self.members.set_status(node_id, status);
+        if has_changed {
             self.out.dirty.insert(NodeId::from(node_id));
         }
     }
 
-    /// Advances all open checks, and tells peers what they have found.
+    /// Advances all open checks, and notifies peers of their results.
     pub(in crate::node) fn check_refusals(&mut self) {
         let usable_addrs =
             |member: &Member| self.own.addresses.usable(member.contact.addrs()).to_vec();
@@ -91,17 +108,29 @@ impl Node {
             Paths { usable_addrs: &usable_addrs, round_trip: self.exchanges.round_trip_to(None) };
         let actions = self.liveness.poll_checks(&mut self.members, &paths, self.now);
         self.timers.lower(Timer::Refusals, actions.due);
-        actions.ask.iter().for_each(|(node_id, addrs)| self.ask_briefly(node_id, addrs));
-        actions.refused.iter().for_each(|node_id| self.replace_source(node_id));
-        actions.dead.into_iter().for_each(|node_id| self.mark_dead(node_id));
+
+        for (node_id, addrs) in &actions.ask {
+            self.ask_briefly(node_id, addrs);
+        }
+        for node_id in &actions.refused {
+            self.replace_source(node_id);
+        }
+        for node_id in actions.dead {
+            self.mark_dead(node_id);
+        }
+
         let (view, Machines { liveness, partners, rng, .. }) = self.split();
-        let drawn = actions.has_news.then(|| partners.between_rounds(view, NOTIFIED_AT_ONCE, rng));
-        for peer in liveness.peers_to_notify(&drawn.unwrap_or_default(), view.members, view.now) {
+        let drawn = if actions.has_news {
+            partners.between_rounds(view, NOTIFIED_AT_ONCE, rng)
+        } else {
+            Vec::new()
+        };
+        for peer in liveness.peers_to_notify(&drawn, view.members, view.now) {
             self.ask(&peer, Purpose::Round);
         }
     }
 
-    /// Sends a member the shortest request, for its own log, at one of these addresses.
+    /// Sends a member the smallest possible request, using only these addresses.
     fn ask_briefly(&mut self, node_id: &str, addrs: &[SocketAddr]) {
         let Some(usual) = self.view().target(node_id) else { return };
         let target = Target {
@@ -109,6 +138,7 @@ impl Node {
             last_path: usual.last_path.filter(|path| addrs.contains(&path.remote)),
             node_id: usual.node_id,
         };
+
         if target.last_path.is_some() || !target.addrs.is_empty() {
             self.request_own_log(node_id, &target);
         }

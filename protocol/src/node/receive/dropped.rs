@@ -1,4 +1,4 @@
-//! Why a message is dropped. Each reason is counted and logged here.
+//! The reasons for dropping an incoming message, and how each is counted and logged.
 
 use crate::error::DecodeError;
 use crate::message::Rejection;
@@ -12,11 +12,11 @@ pub(in crate::node) enum Dropped {
     /// The message contradicts itself, or the request that it replies to.
     Malformed,
     OtherCluster,
-    /// The transport has not verified the sender, or under another name.
+    /// The transport has not authenticated the sender, or has done so under another name.
     WrongIdentity,
     /// This node's own message has come back.
     Own,
-    /// A reply to no request, or from another node than was asked.
+    /// A reply that matches no request, or does not come from the request's recipient.
     Unsolicited,
     /// The first part of this reply has been handled already.
     Duplicate,
@@ -24,6 +24,7 @@ pub(in crate::node) enum Dropped {
     OtherMemberSet,
     /// A later incarnation of the sender is known, or it has been silent for too long (rule L4).
     OutdatedSender,
+    /// This node does not admit the sender, and has told it why.
     RejectedSender(Rejection),
     /// A push from a node that is not known to be alive (rule N1).
     PushOfStranger,
@@ -36,9 +37,12 @@ impl From<DecodeError> for Dropped {
 }
 
 impl Dropped {
+    /// Logs the dropped message, and increments the counter for its reason.
     pub(in crate::node) fn record(self, origin: &Origin, counters: &mut Counters) {
-        let (from, peer) = (origin.path.remote, origin.peer.as_deref());
+        let from = origin.path.remote;
+        let peer = origin.peer.as_deref();
         tracing::debug!(%from, ?peer, reason = ?self, "dropped a message");
+
         let counter = match self {
             Dropped::Unreadable(DecodeError::UnsupportedVersion { .. }) => {
                 &mut counters.rejected_version
@@ -50,7 +54,7 @@ impl Dropped {
             Dropped::Unsolicited => &mut counters.rejected_unsolicited,
             Dropped::RejectedSender(Rejection::TooManyNodes) => &mut counters.rejected_nodes,
             Dropped::PushOfStranger => &mut counters.rejected_pushes,
-            // These are no fault, or have been counted with the sender's heartbeat.
+            // These are normal, or were already counted when the sender was classified.
             Dropped::Duplicate
             | Dropped::OtherMemberSet
             | Dropped::OutdatedSender
