@@ -11,7 +11,7 @@ use crate::digest::{BUCKET, Cell, Digest, Heartbeats, Scope, Versions};
 use crate::id::Incarnation;
 use crate::test_size::quick_or_full;
 
-/// The number of messages of this kind.
+/// Returns the number of messages of this kind.
 fn count(net: &Net, kind: Sort) -> usize {
     net.sent.iter().filter(|sent| sent.is(kind)).count()
 }
@@ -22,7 +22,8 @@ fn nobody_is_ahead(net: &Net) -> Result<(), String> {
         for owner in &net.hosts {
             let Some(node) = &owner.node else { continue };
             let Some(member) = observer.members.get(&owner.node_id) else { continue };
-            let (heard, own) = (member.vitals.heartbeat(), node.own.identity.heartbeat);
+            let heard = member.vitals.heartbeat();
+            let own = node.own.identity.heartbeat;
             if member.incarnation == node.own.identity.incarnation && heard > own {
                 return Err(format!(
                     "{} has heartbeat {heard} of {}, which is at {own}",
@@ -34,8 +35,9 @@ fn nobody_is_ahead(net: &Net) -> Result<(), String> {
     Ok(())
 }
 
-/// Random restarts, writes, deletions and message loss. Returns the number of rounds after which a
-/// node had a heartbeat that its owner has not reached.
+/// Injects random restarts, writes, deletions and message loss.
+///
+/// Returns the number of rounds after which a node had a heartbeat that its owner has not reached.
 fn disturb(net: &mut Net, seed: u64, rounds: u32) -> usize {
     let mut rng = StdRng::seed_from_u64(seed);
     let hosts = net.hosts.len();
@@ -57,10 +59,12 @@ fn disturb(net: &mut Net, seed: u64, rounds: u32) -> usize {
                 net.write(host, &format!("key-{}", rng.random_range(0..5)), Some(&value));
             }
         }
+
         net.run_for(INTERVAL / 2);
         net.check_copies();
         ahead += usize::from(nobody_is_ahead(net).is_err());
     }
+
     net.loss = 0.0;
     ahead
 }
@@ -71,11 +75,13 @@ fn a_quiet_cluster_exchanges_digests_and_nothing_else() {
     net.expect_within(10, "agreement", Net::is_converged);
     net.run_for(INTERVAL * 20);
     net.sent.clear();
+
     let in_doubt =
         |net: &Net| -> u64 { (0..8).map(|host| net.node(host).counters().rounds_in_doubt).sum() };
     let before = in_doubt(&net);
     net.run_for(INTERVAL * 40);
     let in_doubt = usize::try_from(in_doubt(&net) - before).unwrap();
+
     let questions = count(&net, Sort::Request);
     let expected = 8 * 40 + 3 * in_doubt;
     assert_eq!(
@@ -99,6 +105,7 @@ fn a_newcomer_makes_sets_differ_and_they_agree_again() {
     net.expect_within(10, "agreement of seven", Net::is_converged);
     net.run_for(INTERVAL * 10);
     assert!(net.hosts[..7].iter().all(|host| host.node.as_ref().unwrap().members.sets_agree));
+
     net.start(7, range(1, 2));
     let differ = |net: &Net| {
         net.hosts[..7].iter().any(|host| !host.node.as_ref().unwrap().members.sets_agree)
@@ -109,6 +116,7 @@ fn a_newcomer_makes_sets_differ_and_they_agree_again() {
         differed |= differ(&net);
     }
     assert!(differed, "the sets never differed: nothing was tested");
+
     net.expect_within(10, "agreement of eight", Net::is_converged);
     net.run_for(INTERVAL * 5);
     assert!(!differ(&net));
@@ -120,7 +128,9 @@ fn no_more_unknown_members_are_requested_than_a_node_may_know() {
     let mut net = Net::with(4, &[range(1, 2); 3]);
     net.settle();
     let [host, peer, ..] = &mut net.hosts[..] else { panic!() };
-    let (node, peer) = (host.node.as_mut().unwrap(), peer.node.as_ref().unwrap());
+    let node = host.node.as_mut().unwrap();
+    let peer = peer.node.as_ref().unwrap();
+
     let count = 100_000;
     let hashes = (0..count).collect();
     let cells = vec![Cell::Live { heartbeat: 0, age: 0 }; count as usize];
@@ -129,6 +139,7 @@ fn no_more_unknown_members_are_requested_than_a_node_may_know() {
         heartbeats: Heartbeats { cells, ..Heartbeats::default() },
         versions: Versions { hashes: vec![0; count as usize / BUCKET], listed: Vec::new() },
     };
+
     let header = peer.view().header(1, 0);
     let set = node.member_set();
     let layout = node.view().layout_of(set, &header, &digest).unwrap();
@@ -170,6 +181,7 @@ fn hashes_that_collide_delay_and_do_no_lasting_harm() {
                 net.run_for(INTERVAL / 10);
             }
         }
+
         disturb(&mut net, seed, 120);
         net.expect_within(80, &format!("agreement with seed {seed}"), Net::is_converged);
         let healed = |net: &Net| nobody_is_ahead(net).is_ok();
@@ -185,11 +197,13 @@ fn a_heartbeat_that_was_not_is_found_by_its_owner_and_surpassed() {
         net.expect_within(10, "agreement", Net::is_converged);
         net.run_for(INTERVAL * 20);
         assert_eq!(nobody_is_ahead(&net), Ok(()));
-        // Nobody believes it right after a real one.
+
+        // A forged heartbeat is ignored directly after a real one, so repeat it until it sticks.
         while nobody_is_ahead(&net).is_ok() {
             net.run_for(INTERVAL / 10);
             net.pretend(1, 3, net.node(3).own.identity.heartbeat + ahead);
         }
+
         let healed = |net: &Net| nobody_is_ahead(net).is_ok();
         net.expect_within(20, &format!("{ahead} ahead, and surpassed"), healed);
         net.expect_within(1, "all see all", Net::is_converged);
@@ -228,6 +242,7 @@ fn member_sets_with_the_same_fingerprint_separate_nobody() {
     net.hash_mask = 0xFF_FFFF;
     (0..4).for_each(|host| net.start(host, range(1, 2)));
     net.settle();
+
     const NONCE: u64 = 0;
     let mut with = |host, name: &str, boot| {
         let node = net.node_mut(host);
@@ -242,11 +257,13 @@ fn member_sets_with_the_same_fingerprint_separate_nobody() {
     for host in 0..3 {
         with(host, "a", boot);
     }
+
     for _ in 0..4_000 {
         // The member can also claim to have the same set as node-3.
         net.node_mut(3).members.sets_agree = true;
         net.run_for(INTERVAL / 100);
     }
+
     for host in 0..3 {
         let member = net.node(host).members.get("node-3").unwrap();
         assert!(member.is_live(), "node-{host}");

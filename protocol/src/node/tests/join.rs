@@ -17,6 +17,7 @@ fn a_join_continues_when_replies_overtake_each_other() {
             net.write(host, "key", Some(&"x".repeat(600)));
         }
         net.settle();
+
         net.verified = true;
         net.start(NEW, range(1, 2));
         let addrs = [net.hosts[0].addr, net.hosts[NEW].addr];
@@ -32,12 +33,14 @@ fn a_join_continues_when_replies_overtake_each_other() {
             in_flight
                 .extend(std::iter::from_fn(|| node.poll_transmit()).map(|sent| (0, sent.bytes)));
         }
+
         let mut rng = StdRng::seed_from_u64(seed);
         while !in_flight.is_empty() {
             let (to, bytes) = in_flight.swap_remove(rng.random_range(0..in_flight.len()));
             let replies = net.inject(to, addrs[usize::from(to == 0)], &bytes);
             in_flight.extend(replies.into_iter().map(|bytes| (NEW - to, bytes)));
         }
+
         let nodes = net.node(NEW).snapshot().live_nodes();
         assert_eq!(nodes.filter(|node| node.get("key").is_some()).count(), NEW, "seed {seed}");
     }

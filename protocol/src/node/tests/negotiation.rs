@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::net::{Net, Sent, Sort, range};
 use crate::wire::VersionRange;
 
-/// The number of messages between two nodes in versions 1 and 2.
+/// Returns the number of messages between two nodes in versions 1 and 2.
 fn counts(net: &Net, a: usize, b: usize) -> (usize, usize) {
     let between = |version| {
         let in_version = |sent: &&Sent| {
@@ -28,8 +28,10 @@ fn each_pair_talks_in_the_newest_version_that_both_have() {
     }
     net.expect_within(10, "agreement", Net::is_converged);
     net.run_for(Duration::from_secs(5));
+
     net.sent.clear();
     net.run_for(Duration::from_secs(30));
+
     for host in [1, 2] {
         let (first, second) = counts(&net, 0, host);
         assert!(first > 20 && second == 0, "{first} and {second} with node {host}");
@@ -72,9 +74,10 @@ fn a_peer_that_reads_only_later_versions_is_asked_again_in_one_of_them() {
     net.expect_within(4, "agreement", Net::is_converged);
     net.run_for(Duration::from_secs(30));
     assert!(net.is_converged());
+
     // Once the peer's versions are known, nothing is rejected any more.
-    let (renegotiated, rejected) =
-        (net.node(0).counters().renegotiated, net.node(1).counters().rejected_version);
+    let renegotiated = net.node(0).counters().renegotiated;
+    let rejected = net.node(1).counters().rejected_version;
     assert!((1..=4).contains(&renegotiated), "{renegotiated} questions again");
     assert_eq!(renegotiated, rejected);
     assert_eq!(net.node(0).counters().no_common_version, 0);
@@ -86,10 +89,12 @@ fn a_peer_that_came_back_with_another_build_is_written_to_as_it_reads_now() {
     for (before, after) in [(range(1, 2), range(1, 1)), (range(1, 1), range(2, 2))] {
         let mut net = Net::with(5, &[range(1, 2), before]);
         net.expect_within(10, "agreement", Net::is_converged);
+
         net.start(1, after);
         net.write(1, "key", Some("value"));
         net.expect_within(10, "agreement again", Net::is_converged);
         net.run_for(Duration::from_secs(5));
+
         net.sent.clear();
         net.run_for(Duration::from_secs(10));
         let (first, second) = counts(&net, 0, 1);

@@ -1,4 +1,4 @@
-//! A few nodes and their network, in virtual time and from one seed.
+//! A small simulated cluster, which runs in virtual time and is reproducible from a random seed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ use crate::wire::{DecodeLimits, Envelope, Frame, Kind, VersionRange};
 
 pub(super) const INTERVAL: Duration = Duration::from_millis(500);
 
-/// The versions `oldest` to `newest`.
+/// Returns the versions `oldest` to `newest`.
 pub(super) fn range(oldest: u8, newest: u8) -> VersionRange {
     VersionRange::new(oldest, newest).unwrap()
 }
@@ -32,6 +32,7 @@ pub(super) struct Host {
     pub(super) notices: Vec<Notice>,
     /// Keys written since the node's start. `None` means deleted.
     pub(super) written: BTreeMap<String, Option<String>>,
+    /// The number of starts, which serves as the generation.
     runs: u64,
 }
 
@@ -81,12 +82,13 @@ impl Sent {
         self.sort == sort
     }
 
-    /// Whether it was sent between these two, in either direction.
+    /// Returns whether it was sent between these two, in either direction.
     pub(super) fn is_between(&self, a: usize, b: usize) -> bool {
         (self.from, self.to) == (a, b) || (self.from, self.to) == (b, a)
     }
 }
 
+/// The hosts, which are identified by their index, and the network between them.
 pub(super) struct Net {
     pub(super) now: Timestamp,
     pub(super) hosts: Vec<Host>,
@@ -102,6 +104,7 @@ pub(super) struct Net {
     pub(super) verified: bool,
     rng: StdRng,
     sequence: u64,
+    /// The recipient, source address and bytes of each message, by arrival time and `sequence`.
     in_flight: BTreeMap<(Timestamp, u64), (usize, SocketAddr, Vec<u8>)>,
 }
 
@@ -129,8 +132,7 @@ impl Net {
         }
     }
 
-    /// Creates one host per range, each with a node. All have the first as seed, which has the
-    /// second.
+    /// Starts one node per range of wire versions. The first two are the seeds.
     pub(super) fn with(seed: u64, ranges: &[VersionRange]) -> Net {
         let mut net = Net::new(seed, ranges.len());
         for (host, versions) in ranges.iter().enumerate() {
@@ -144,15 +146,18 @@ impl Net {
         let seeds = vec![self.hosts[0].addr, self.hosts[1].addr];
         let machine = &mut self.hosts[host];
         machine.runs += 1;
+
         let mut config = Config::new("versions", machine.node_id.as_str());
         config.gossip_interval = self.interval;
         config.generation_id = Some(machine.runs);
         config.advertise_addrs = vec![machine.addr];
         config.wire_versions = versions;
         config.digest_hash_mask = self.hash_mask;
+
         let seed = self.rng.random();
         let mut node = Node::new(config, LinkLimits::default(), seed, self.now).unwrap();
         node.set_seed_addrs(seeds);
+
         machine.node = Some(node);
         machine.notices.clear();
         machine.written.clear();
@@ -191,7 +196,7 @@ impl Net {
         self.drain(host);
     }
 
-    /// Makes a node believe that another has just sent this heartbeat.
+    /// Records a forged heartbeat of `other` at the node of `host`.
     pub(super) fn pretend(&mut self, host: usize, other: usize, heartbeat: u64) {
         let node_id = self.hosts[other].node_id.clone();
         let incarnation = self.node(other).incarnation();
@@ -206,7 +211,8 @@ impl Net {
 
     /// Delivers a message to a node from any address, and returns its replies.
     pub(super) fn inject(&mut self, host: usize, from: SocketAddr, bytes: &[u8]) -> Vec<Vec<u8>> {
-        let (now, origin) = (self.now, self.origin(from));
+        let now = self.now;
+        let origin = self.origin(from);
         let node = self.hosts[host].node.as_mut().unwrap();
         node.handle_message(&origin, bytes, now);
         let answers =
@@ -258,6 +264,7 @@ impl Net {
         }
     }
 
+    /// Delivers the messages that have arrived, and runs the timers that are due.
     fn step(&mut self) {
         let now = self.now;
         while let Some(entry) = self.in_flight.first_entry().filter(|entry| entry.key().0 <= now) {
@@ -268,6 +275,7 @@ impl Net {
                 self.drain(to);
             }
         }
+
         for host in 0..self.hosts.len() {
             if let Some(node) =
                 self.hosts[host].node.as_mut().filter(|node| node.poll_timeout() <= now)
@@ -278,6 +286,7 @@ impl Net {
         }
     }
 
+    /// Collects a node's outputs, and puts its messages in flight.
     fn drain(&mut self, host: usize) {
         let Host { node: Some(node), notices, addr: from, .. } = &mut self.hosts[host] else {
             return;
@@ -285,6 +294,7 @@ impl Net {
         let messages: Vec<_> = std::iter::from_fn(|| node.poll_transmit()).collect();
         notices.extend(std::iter::from_fn(|| node.poll_notice()));
         node.publish();
+
         let from = *from;
         for message in messages {
             let reply = message.target.last_path.map(|path| path.remote);
@@ -292,19 +302,22 @@ impl Net {
             let Some(to) = self.hosts.iter().position(|host| Some(host.addr) == addr) else {
                 continue;
             };
+
             let envelope = Envelope::parse(&message.bytes).unwrap();
-            let (sort, len) = (Sort::of(&message.bytes), message.bytes.len());
+            let sort = Sort::of(&message.bytes);
+            let len = message.bytes.len();
             self.sent.push(Sent { from: host, to, envelope, sort, len });
             if self.rng.random_bool(self.loss) {
                 continue;
             }
+
             let delay = Duration::from_micros(self.rng.random_range(200..5_000));
             self.sequence += 1;
             self.in_flight.insert((self.now + delay, self.sequence), (to, from, message.bytes));
         }
     }
 
-    /// Whether all running nodes see each other as live and have exactly the written keys.
+    /// Returns whether all running nodes see each other as live and have exactly the written keys.
     pub(super) fn is_converged(&self) -> bool {
         let running = || self.hosts.iter().filter(|host| host.node.is_some());
         let expected: BTreeSet<_> = running().map(|host| (&*host.node_id, host.runs)).collect();
@@ -323,7 +336,8 @@ impl Net {
         }
     }
 
-    /// A host's notices about unsupported versions, with the peer, its address and its versions.
+    /// Returns a host's notices about unsupported versions, with the peer, its address and its
+    /// versions.
     pub(super) fn version_notices(
         &self,
         host: usize,

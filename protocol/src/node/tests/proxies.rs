@@ -8,9 +8,11 @@ use crate::time::Timestamp;
 fn a_peer_whose_address_leads_back_here_is_reached_by_its_return_path() {
     let mut net = Net::with(1, &[range(1, 2); 2]);
     net.settle();
+
     let proxy = net.hosts[1].addr;
     net.node_mut(0).own.addresses.learn_loop(proxy, Timestamp::MAX);
     net.run_for(INTERVAL * 40);
+
     net.sent.clear();
     net.run_for(INTERVAL * 4);
     assert!(net.sent.iter().any(|sent| sent.from == 0 && sent.is(Sort::Request)));

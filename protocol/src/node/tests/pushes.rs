@@ -9,7 +9,7 @@ use super::net::{INTERVAL, Net, Sent, Sort, range};
 /// By then, a push has spread, including the digests that find nodes it has missed.
 const SOON: Duration = Duration::from_millis(150);
 
-/// An idle cluster that has converged.
+/// Returns an idle cluster that has converged.
 fn settled(seed: u64, hosts: usize) -> Net {
     let mut net = Net::with(seed, &vec![range(1, 2); hosts]);
     net.settle();
@@ -23,7 +23,7 @@ fn pushes(net: &Net) -> impl Iterator<Item = &Sent> {
     net.sent.iter().filter(|sent| sent.is(Sort::Push))
 }
 
-/// The number of nodes that have this value of the first node's key.
+/// Returns the number of nodes that have this value of the first node's key.
 fn having(net: &Net, key: &str, value: &str) -> usize {
     let running = net.hosts.iter().filter_map(|host| host.node.as_ref());
     let state = |node: &crate::Node| {
@@ -57,6 +57,7 @@ fn a_write_reaches_all_long_before_the_next_round() {
             })
             .sum()
     };
+
     let mut net = settled(1, 40);
     let before = rejected(&net);
     let reached = reached_soon(&mut net, 20);
@@ -64,15 +65,16 @@ fn a_write_reaches_all_long_before_the_next_round() {
     assert_eq!(rejected(&net), before, "what comes back to its owner is no offence");
 }
 
-/// The average number of nodes, out of 40, that know a new node within `soon` of its start.
+/// Returns the average number of nodes, out of 40, that know a new node within `soon` of its start.
 fn knowing_a_newcomer(loss: f64, soon: Duration) -> f64 {
     let mut reached = 0;
     for seed in 0..8 {
         let mut net = Net::new(seed, 41);
         (0..40).for_each(|host| net.start(host, range(1, 2)));
         net.settle();
-        // The start counts as load (rule N5), and the cluster is founded after six intervals (P14).
+        // The start counts as load (rule N5), and bootstrapping takes six intervals (rule P14).
         net.run_for(INTERVAL * 8);
+
         net.loss = loss;
         net.start(40, range(1, 2));
         net.run_for(soon);
@@ -132,6 +134,7 @@ fn a_quiet_cluster_tells_nothing_and_one_write_costs_a_few_messages_of_each() {
     let mut net = settled(5, 30);
     net.run_for(INTERVAL * 20);
     assert_eq!(pushes(&net).count(), 0);
+
     net.write(0, "key", Some("value"));
     net.run_for(INTERVAL * 20);
     let sent = pushes(&net).count();
@@ -148,12 +151,14 @@ fn no_node_spends_more_on_pushes_than_it_may() {
         node.config.max_push_delay = Some(node.config.push_delay);
         node.pushes = crate::pushes::Pushes::new(&node.config, net.now);
     }
+
     let text = "x".repeat(100);
     for number in 0..seconds * 100 {
         let host = usize::try_from(number % 15).unwrap();
         net.write(host, &format!("key-{}", number % 40), Some(&format!("{number} {text}")));
         net.run_for(Duration::from_millis(10));
     }
+
     for host in 0..15 {
         let of_host = net.sent.iter().filter(|sent| sent.from == host && sent.is(Sort::Push));
         let spent: usize = of_host.map(|sent| sent.len).sum();
@@ -162,6 +167,7 @@ fn no_node_spends_more_on_pushes_than_it_may() {
         assert!(spent <= allowed, "{spent} of {allowed}");
         assert!(spent > allowed / 2, "{spent} of {allowed}");
     }
+
     // Own writes wait for the budget, so only nodes that serve a branch must withhold pushes.
     assert!((0..15).any(|host| net.node(host).counters().pushes_withheld > 0));
     net.expect_within(20, "all is everywhere", Net::is_converged);
@@ -179,6 +185,7 @@ fn a_push_of_an_unknown_or_dead_node_is_rejected() {
     };
     let is_push = |bytes: &Vec<u8>| Sort::of(bytes) == Sort::Push;
     let push = push.into_iter().find(is_push).expect("a push");
+
     net.stop(3);
     net.expect_within(40, "it is dead", |net| {
         net.hosts[..3].iter().all(|host| host.node.as_ref().unwrap().members.live() == 2)
@@ -186,6 +193,7 @@ fn a_push_of_an_unknown_or_dead_node_is_rejected() {
     let from = net.hosts[3].addr;
     net.inject(1, from, &push);
     assert_eq!(net.node(1).counters().rejected_pushes, 1);
+
     net.stop(2);
     net.start(2, range(1, 2));
     net.inject(2, from, &push);
@@ -222,6 +230,7 @@ fn storms_end_in_the_same_state_with_pushes() {
                 net.start(5, range(1, 2));
             }
         }
+
         net.loss = 0.0;
         net.expect_within(40, &format!("all agree, seed {seed}"), Net::is_converged);
     }
@@ -234,11 +243,13 @@ fn a_large_state_is_left_to_rounds_and_single_writes_do_not_wait_behind_it() {
         net.write(1, &format!("key-{number}"), Some("a value of some length"));
     }
     net.run_for(Duration::from_millis(100));
+
     net.write(0, "key", Some("single"));
     net.run_for(SOON);
     assert!(having(&net, "key", "single") > 18);
     let spent: usize = pushes(&net).filter(|sent| sent.from == 1).map(|sent| sent.len).sum();
     assert!(spent < 50_000, "{spent} of 200,000");
+
     net.expect_within(20, "all is everywhere", Net::is_converged);
     net.run_for(INTERVAL * 4);
     net.sent.clear();

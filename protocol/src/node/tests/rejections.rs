@@ -24,15 +24,17 @@ fn two_nodes_without_a_common_version_are_told_of_it_once_and_stay_quiet() {
         assert!(counters.no_common_version > 100, "{counters:?}");
         assert_eq!(counters.rejected_version, count(&net, Sort::Unsupported, host) as u64);
         assert_eq!(counters.renegotiated, 0);
+
         // Each sends requests like a node that knows no peers: in every round, and four times as
         // often in between. Each request is rejected once.
-        let (asked, rejected) =
-            (count(&net, Sort::Request, host), count(&net, Sort::Unsupported, other));
+        let asked = count(&net, Sort::Request, host);
+        let rejected = count(&net, Sort::Unsupported, other);
         assert!(asked <= 5 * 240 + 8, "{asked} questions");
         // A few are in transit.
         assert!(asked - 4 <= rejected && rejected <= asked, "{rejected} rejections of {asked}");
         assert_eq!(net.node(host).snapshot().nodes().count(), 1);
     }
+
     let others = |sent: &&Sent| !sent.is(Sort::Request) && !sent.is(Sort::Unsupported);
     assert_eq!(net.sent.iter().filter(others).count(), 0);
 }
@@ -46,6 +48,7 @@ fn nodes_without_a_common_version_find_each_other_once_one_is_upgraded() {
         net.stop(upgraded);
         net.start(upgraded, to);
         net.expect_within(4, &format!("agreement with node {upgraded} at {to}"), Net::is_converged);
+
         // A notice is repeated for another peer that arrives later.
         assert_eq!(net.version_notices(1 - upgraded).len(), 1);
         let other = net.node(1 - upgraded).config().wire_versions;
@@ -68,20 +71,24 @@ fn a_node_that_has_a_version_in_common_with_both_passes_on_what_they_write() {
         net.write(host, "key", Some(&format!("of {host}")));
     }
     net.expect_within(10, "agreement", Net::is_converged);
+
     net.write(2, "key", None);
     net.write(3, "other", Some("later"));
     net.run_for(Duration::from_secs(60));
     assert!(net.is_converged());
+
     // They communicate only through the node in the middle, and each has reported the incompatible
     // peer once.
     assert_eq!(net.sent.iter().filter(|sent| sent.is_between(2, 3)).count(), 0);
     for (host, other) in [(2, 3), (3, 2)] {
-        let (peer, addr) = (Some(&*net.hosts[other].node_id), Some(net.hosts[other].addr));
+        let peer = Some(&*net.hosts[other].node_id);
+        let addr = Some(net.hosts[other].addr);
         let theirs = net.node(other).config().wire_versions;
         assert_eq!(net.version_notices(host), [(peer, addr, theirs)]);
         assert_eq!(net.node(host).counters().no_common_version, 1);
     }
     assert!(net.version_notices(1).is_empty());
+
     // Nor do they try to reach each other when one is dead, as nodes usually do.
     net.sent.clear();
     net.stop(3);
@@ -106,14 +113,17 @@ fn a_peer_that_denies_every_version_is_asked_twice_and_no_more() {
     let [again] = &*again else { panic!("{} messages", again.len()) };
     let again = Envelope::parse(again).unwrap();
     assert_eq!((again.kind, again.version), (Kind::Gossip as u8, 2));
+
     // Neither a second nor a third time for the same request.
     assert!(net.inject(0, nowhere, &deny(asked.nonce, 2, 2)).is_empty());
     assert!(net.inject(0, nowhere, &deny(again.nonce, 1, 1)).is_empty());
+
     // Neither for a rejection of a version that it claims to support, nor for an unsolicited one.
     net.run_for(INTERVAL * 2);
     let asked = net.sent.iter().rfind(|sent| sent.to == 1).unwrap().envelope;
     assert!(net.inject(0, nowhere, &deny(asked.nonce, 1, 1)).is_empty());
     assert!(net.inject(0, nowhere, &deny(7, 2, 2)).is_empty());
+
     let counters = net.node(0).counters();
     assert_eq!((counters.renegotiated, counters.rejected_unsolicited), (1, 2));
     assert_eq!(counters.rejected_malformed, 2);
@@ -139,6 +149,7 @@ fn strangers_of_later_versions_cost_bounded_memory_and_are_answered_in_their_clu
         bytes[3] = Kind::Gossip as u8;
         bytes
     };
+
     let ours = from_the_future(cluster_id_hash("versions"));
     for index in 0..5_000u32 {
         let from = SocketAddr::from((index.to_be_bytes(), 1));
@@ -147,6 +158,7 @@ fn strangers_of_later_versions_cost_bounded_memory_and_are_answered_in_their_clu
         assert!(answer.len() <= ours.len());
         assert_eq!(Envelope::parse(answer).unwrap().kind, Kind::Unsupported as u8);
     }
+
     assert!(net.node(0).out.incompatible.len() <= 1_024);
     assert!(net.inject(0, ELSEWHERE.into(), &from_the_future(1)).is_empty());
     assert_eq!(net.node(0).counters().no_common_version, 5_000);
@@ -166,6 +178,7 @@ fn only_version_2_has_an_annex() {
             &crate::wire::EncodeOptions::in_version(version),
         )
     };
+
     assert_eq!(encode(Version::V1), message.encode());
     let mut bytes = encode(Version::V2);
     assert_eq!(Message::decode(&bytes, &limits).as_ref(), Ok(&message));

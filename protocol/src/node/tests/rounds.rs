@@ -8,17 +8,19 @@ use crate::time::Timestamp;
 use crate::tuning::EXPLORATION;
 use crate::wire::Envelope;
 
-/// The number of requests that a node wants to send in an ordinary round.
+/// Drains a node's messages, and returns the number of ordinary requests to members.
 fn questions(node: &mut Node) -> usize {
     requests(node, |purpose| purpose == Purpose::Round)
 }
 
+/// Drains a node's messages, and returns the number of requests to members whose purpose `counts`.
 fn requests(node: &mut Node, counts: impl Fn(Purpose) -> bool) -> usize {
     let messages: Vec<Transmit> = std::iter::from_fn(|| node.poll_transmit()).collect();
     let purpose = |transmit: &Transmit| {
         let nonce = Envelope::parse(&transmit.bytes).unwrap().nonce;
         node.exchanges.get(nonce).map(|pending| pending.purpose)
     };
+
     // Seeds are asked again at random times.
     messages
         .iter()
@@ -28,11 +30,12 @@ fn requests(node: &mut Node, counts: impl Fn(Purpose) -> bool) -> usize {
         .count()
 }
 
-/// A node in a cluster that has converged, at the start of its next round.
+/// Returns a node in a cluster that has converged, at the start of its next round.
 fn in_round(net: &mut Net) -> (&mut Node, Timestamp) {
     net.settle();
     // Until the last round has its replies.
     net.run_for(EXPLORATION.of(INTERVAL) + INTERVAL / 2);
+
     let node = net.node_mut(0);
     let rounds = node.counters().rounds;
     loop {
@@ -51,6 +54,7 @@ fn a_peer_that_does_not_answer_holds_up_the_others_for_a_tenth_of_an_interval() 
     let (node, now) = in_round(&mut net);
     assert_eq!(node.counters().rounds_in_doubt, 0, "an ordinary round");
     assert_eq!(questions(node), 1);
+
     node.handle_timeout(now + INTERVAL / 11);
     assert_eq!(questions(node), 0);
     node.handle_timeout(now + INTERVAL / 10);
@@ -67,6 +71,7 @@ fn all_are_asked_within_half_an_interval_however_many_they_are() {
     let node = net.node_mut(0);
     node.config.fanout = 16;
     node.partners = Partners::new(&node.config, None);
+
     let (node, now) = in_round(&mut net);
     let mut asked = questions(node);
     while node.poll_timeout() <= now + INTERVAL / 2 {
@@ -92,10 +97,12 @@ fn a_node_that_has_left_goes_on_with_its_rounds_but_not_with_its_heartbeat() {
     let mut net = Net::with(3, &[range(1, 2); 8]);
     let (node, now) = in_round(&mut net);
     assert_eq!(questions(node), 1);
+
     let rounds = node.counters().rounds;
     node.leave(now);
     (1..4).for_each(|later| node.handle_timeout(now + INTERVAL * later));
     assert!(node.leave_outcome().is_some(), "nobody answers");
+
     let heartbeat = node.own.identity.heartbeat;
     (4..10).for_each(|later| node.handle_timeout(now + INTERVAL * later));
     assert_eq!(node.counters().rounds, rounds + 9);
@@ -110,6 +117,7 @@ fn what_is_heard_of_one_peer_is_told_to_the_next() {
         net.node_mut(host).config.push_fanout = 0;
     }
     net.expect_within(40, "all see all", Net::is_converged);
+
     let mut rounds = 0;
     for number in 0..20_u32 {
         net.run_for(INTERVAL * 3);
@@ -119,6 +127,7 @@ fn what_is_heard_of_one_peer_is_told_to_the_next() {
         while !begun(&net) {
             net.run_for(INTERVAL / 100);
         }
+
         // It sends requests to all three. Only those before the request to the writer may lack the
         // write.
         net.run_for(INTERVAL / 5);
@@ -135,12 +144,14 @@ fn what_is_heard_of_one_peer_is_told_to_the_next() {
 fn two_more_peers_are_asked_until_they_reply_before_a_member_is_marked_dead() {
     let mut net = Net::with(5, &[range(1, 2); 20]);
     let (node, _) = in_round(&mut net);
+
     // Nothing arrives from now on.
     while node.counters().rounds_in_doubt == 0 {
         questions(node);
         node.handle_timeout(node.poll_timeout());
     }
     assert_eq!(node.members.live(), 19);
+
     let rounds = node.counters().rounds;
     let mut urgent = 0;
     while node.counters().rounds == rounds {
@@ -150,7 +161,7 @@ fn two_more_peers_are_asked_until_they_reply_before_a_member_is_marked_dead() {
     assert_eq!(urgent, 2 * 4, "each is repeated three times");
 }
 
-/// Without rule D9 there would be 21.
+/// Without rule D9, there would be 21 false positives.
 #[test]
 fn when_half_of_all_messages_are_suddenly_lost_nearly_all_members_stay_alive() {
     let mut deaths = 0;
@@ -180,6 +191,7 @@ fn a_node_whose_rounds_are_always_late_asks_less_instead_of_more() {
         assert!(round < 3 || asked == 1, "{asked} requests in round {round}");
     }
     assert!(node.liveness.lag.is_overloaded());
+
     let peer = node.members.nth(0).unwrap().0.clone();
     node.ask(&peer, Purpose::Urgent { attempt: 0 });
     let is_urgent = |purpose| matches!(purpose, Purpose::Urgent { .. });
@@ -187,6 +199,7 @@ fn a_node_whose_rounds_are_always_late_asks_less_instead_of_more() {
     now = now + INTERVAL * 3 / 2;
     node.handle_timeout(now);
     assert_eq!(requests(node, is_urgent), 0, "it is not repeated");
+
     while node.poll_timeout() < now + INTERVAL * 8 {
         node.handle_timeout(node.poll_timeout());
     }

@@ -33,6 +33,7 @@ fn upgrade(net: &mut Net, to: VersionRange, time: &mut usize) {
             *time += 1;
             net.run_for(INTERVAL / 2);
         }
+
         let what = format!("agreement after node {host} went to {to}");
         net.expect_within(30, &what, Net::is_converged);
         for (id, host) in net.hosts.iter().enumerate() {

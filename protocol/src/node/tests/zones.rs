@@ -9,7 +9,7 @@ fn link_local(host: usize, zone: u32) -> SocketAddr {
     format!("[fe80::{}%{zone}]:7280", host + 1).parse().unwrap()
 }
 
-/// Six hosts in zone 2. All but the last run a node.
+/// Returns six hosts in zone 2. All but the last run a node.
 fn settled(seed: u64) -> Net {
     let mut net = Net::new(seed, 6);
     (0..6).for_each(|host| net.hosts[host].addr = link_local(host, 2));
