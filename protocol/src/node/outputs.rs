@@ -1,4 +1,4 @@
-//! What leaves the node: messages, notices and counters.
+//! The queues and counters that hold a node's outputs until the driver collects them.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -9,10 +9,10 @@ use crate::node::exchange::send::PendingTrain;
 use crate::node::stats::Counters;
 use crate::path::Target;
 
-/// Maximum number of notices that wait to be fetched.
+/// The maximum number of queued notices.
 const MAX_NOTICES: usize = 1_024;
 
-/// A message to send.
+/// A message to send, as returned by [`Node::poll_transmit`](crate::Node::poll_transmit).
 #[derive(Clone, Debug)]
 pub struct Transmit {
     /// Where to send it.
@@ -21,13 +21,14 @@ pub struct Transmit {
     pub bytes: Vec<u8>,
 }
 
-/// What the driver has not fetched yet.
+/// The outputs that the driver has not collected yet.
 #[derive(Debug, Default)]
 pub(super) struct Outputs {
     pub(super) transmits: VecDeque<Transmit>,
-    /// Gossip replies and follow-ups that are not completely in `transmits` yet, and their targets.
-    /// Replies to pulls wait in the [`Source`](crate::transfers::Source) instead: they need a slot,
-    /// and may stop until their reader sends credit. These never wait for the peer.
+    /// Large gossip replies and follow-ups that are not fully encoded yet, at most one per peer.
+    ///
+    /// These never wait for their recipient. Replies to pulls do, because they need a slot and
+    /// credit, so they are queued in the [`Source`](crate::transfers::Source) instead.
     pub(super) trains: VecDeque<(NodeId, Target, PendingTrain)>,
     pub(super) notices: VecDeque<Notice>,
     pub(super) counters: Counters,
@@ -38,12 +39,14 @@ pub(super) struct Outputs {
 }
 
 impl Outputs {
+    /// Queues a message, and counts it.
     pub(super) fn transmit(&mut self, target: Target, bytes: Vec<u8>) {
         self.counters.messages_sent += 1;
         self.counters.bytes_sent += bytes.len() as u64;
         self.transmits.push_back(Transmit { target, bytes });
     }
 
+    /// Queues a notice, or drops it if the queue is full.
     pub(super) fn notify(&mut self, notice: Notice) {
         // Half of the room is reserved for notices that peers cannot cause at will.
         let limit = if notice.is_caused_by_peer() { MAX_NOTICES / 2 } else { MAX_NOTICES };

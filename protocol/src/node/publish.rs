@@ -1,4 +1,7 @@
-//! Publishes snapshots for readers, and hides the expired keys of members from them.
+//! Publishes immutable snapshots of the cluster for the application (rules E1 and E3).
+//!
+//! Code that changes a node's state marks that node as *dirty*. Publishing rebuilds only the dirty
+//! nodes, after hiding their expired keys, and shares the rest with the previous snapshot.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -8,22 +11,24 @@ use crate::certificate::CertificateInfo;
 use crate::config::Config;
 use crate::id::{ChitchatId, NodeId};
 use crate::log::{Bin, InitialEntry, KEY_ADDRS, KEY_CERTIFICATE, KEY_PROTOCOL, Key, encode_addrs};
+use crate::members::Member;
 use crate::node::timers::Timer;
 use crate::node::{Node, View};
 use crate::snapshot::{ClusterStateSnapshot, NodeState, NodeStatus};
 use crate::time::Timestamp;
 
-/// The initial reserved keys.
+/// Returns the protocol's own entries, with which the log of each incarnation starts.
 pub(crate) fn reserved_entries(addresses: &Addresses, config: &Config) -> Vec<InitialEntry> {
     let versions = config.wire_versions.to_string();
     let addrs = encode_addrs(addresses.advertised());
     let certificate = config.certificate.as_ref().map(CertificateInfo::encode);
+
     let always = [(KEY_PROTOCOL, versions), (KEY_ADDRS, addrs)];
     let entries = always.into_iter().chain(certificate.map(|text| (KEY_CERTIFICATE, text)));
     entries.map(|(key, value)| (key.into(), value.into(), None)).collect()
 }
 
-/// The configured key-values. If a key occurs twice, the last one counts.
+/// Returns the configured key-value pairs. If a key occurs twice, the last one counts.
 pub(crate) fn initial_entries(config: &Config) -> Vec<InitialEntry> {
     let unique: std::collections::BTreeMap<&str, &str> =
         config.initial_key_values.iter().map(|(key, value)| (&**key, &**value)).collect();
@@ -31,7 +36,9 @@ pub(crate) fn initial_entries(config: &Config) -> Vec<InitialEntry> {
 }
 
 impl View<'_> {
-    /// A node as readers see it; `None` if they do not see it. `old` is what they saw before.
+    /// Builds a node's state for the next snapshot, or returns `None` if it is not to be listed.
+    ///
+    /// `old` is its state in the previous snapshot, and `is_leaving` refers to this node.
     fn node_state(
         self,
         node_id: &NodeId,
@@ -39,75 +46,94 @@ impl View<'_> {
         old: Option<&Arc<NodeState>>,
         bin: Bin,
     ) -> Option<NodeState> {
-        let (own, now) = (self.own, self.now);
-        let (mut state, appeared) = if *node_id == self.config.node_id {
-            let status = if is_leaving {
-                NodeStatus::Left
-            } else if own.identity.is_yielding() {
-                NodeStatus::Duplicate
-            } else {
-                NodeStatus::Alive
-            };
-            let incarnation = own.identity.incarnation;
-            let state = NodeState {
-                id: ChitchatId::new(node_id.clone(), incarnation.generation_id),
-                incarnation,
-                status,
-                status_since_ms: 0,
-                addrs: own.addresses.advertised().into(),
-                max_version: own.log.version(),
-                last_gc_version: own.log.watermark(),
-                entries: own.log.state().map().clone(),
-                ttls_ms: own.log.state().store().ttls_ms().clone(),
-                key_count: OnceLock::new(),
-                bin,
-            };
-            (state, now)
+        let (mut state, first_status_at) = if *node_id == self.config.node_id {
+            (self.own_state(is_leaving, bin), self.now)
         } else {
             let member = self.members.get(node_id).filter(|member| member.is_shown())?;
-            let head = member.copy.head();
-            let state = NodeState {
-                id: ChitchatId::new(node_id.clone(), member.incarnation.generation_id),
-                incarnation: member.incarnation,
-                status: member.status,
-                status_since_ms: 0,
-                addrs: member.contact.addrs().clone(),
-                max_version: head.version,
-                last_gc_version: head.watermark,
-                entries: member.copy.map().clone(),
-                ttls_ms: member.copy.store().ttls_ms().clone(),
-                key_count: OnceLock::new(),
-                bin,
-            };
-            (state, if member.is_live() { now } else { member.vitals.last_heartbeat_at() })
+            let since = if member.is_live() { self.now } else { member.vitals.last_heartbeat_at() };
+            (member_state(node_id, member, bin), since)
         };
+
         state.status_since_ms = match old.filter(|old| old.incarnation == state.incarnation) {
             Some(old) if old.status == state.status => old.status_since_ms,
-            Some(_) => own.wall_clock.ms(now),
-            // Readers did not see the node before.
-            None => own.wall_clock.ms(appeared),
+            Some(_) => self.own.wall_clock.ms(self.now),
+            // This incarnation was not in the previous snapshot.
+            None => self.own.wall_clock.ms(first_status_at),
         };
         Some(state)
+    }
+
+    /// Builds this node's own state, except for `status_since_ms`.
+    fn own_state(self, is_leaving: bool, bin: Bin) -> NodeState {
+        let own = self.own;
+        let status = if is_leaving {
+            NodeStatus::Left
+        } else if own.identity.is_yielding() {
+            NodeStatus::Duplicate
+        } else {
+            NodeStatus::Alive
+        };
+
+        let incarnation = own.identity.incarnation;
+        NodeState {
+            id: ChitchatId::new(self.config.node_id.clone(), incarnation.generation_id),
+            incarnation,
+            status,
+            status_since_ms: 0,
+            addrs: own.addresses.advertised().into(),
+            max_version: own.log.version(),
+            last_gc_version: own.log.watermark(),
+            entries: own.log.state().map().clone(),
+            ttls_ms: own.log.state().store().ttls_ms().clone(),
+            key_count: OnceLock::new(),
+            bin,
+        }
+    }
+}
+
+/// Builds a member's state, except for `status_since_ms`.
+fn member_state(node_id: &NodeId, member: &Member, bin: Bin) -> NodeState {
+    let head = member.copy.head();
+    NodeState {
+        id: ChitchatId::new(node_id.clone(), member.incarnation.generation_id),
+        incarnation: member.incarnation,
+        status: member.status,
+        status_since_ms: 0,
+        addrs: member.contact.addrs().clone(),
+        max_version: head.version,
+        last_gc_version: head.watermark,
+        entries: member.copy.map().clone(),
+        ttls_ms: member.copy.store().ttls_ms().clone(),
+        key_count: OnceLock::new(),
+        bin,
     }
 }
 
 impl Node {
-    /// The snapshot of the last [`Node::publish`].
+    /// Returns the cluster's state as of the last [`Node::publish`] or [`Node::publish_own`].
+    ///
+    /// Cloning a snapshot is cheap, and the clone is unaffected by later changes.
     pub fn snapshot(&self) -> &ClusterStateSnapshot {
         &self.published
     }
 
-    /// Updates the snapshot, and returns it if it changed. The cost depends only on the changes.
+    /// Updates the [snapshot](Node::snapshot), and returns it if it changed.
     ///
-    /// To see what happened between two snapshots, use [`diff`](crate::diff).
+    /// Call this after every call that modifies the node. It also updates [`Node::has_caught_up`]
+    /// and [`Node::is_synced`]. Its cost depends on what changed, not on the size of the state.
+    ///
+    /// To get the events between two snapshots, use [`diff`](crate::diff).
     pub fn publish(&mut self) -> Option<&ClusterStateSnapshot> {
         let mut dirty = std::mem::take(&mut self.out.dirty);
         dirty.retain(|node_id| {
             let is_ready = self.hide_expired(node_id);
-            self.out.dirty.extend((!is_ready).then(|| node_id.clone()));
+            if !is_ready {
+                self.out.dirty.insert(node_id.clone());
+            }
             is_ready
         });
-        // A state that is held back may be one that this node is catching up with.
+
+        // Do not report a join while a state that it waited for may be missing from the snapshot.
         if self.out.dirty.is_empty() {
             self.review_catch_up();
         }
@@ -127,8 +153,9 @@ impl Node {
         self.timers.set(Timer::Expiry, next);
     }
 
-    /// Hides a slice of a member's expired keys. False if more are left: its state is published when
-    /// the next steps have hidden them all (rule E1).
+    /// Hides a slice of a member's expired keys, and returns whether all of them are now hidden.
+    ///
+    /// Its state must not be published until they are (rule E1).
     fn hide_expired(&mut self, node_id: &str) -> bool {
         let Some(member) = self.members.get_mut(node_id) else { return true };
         if member.copy.store().has_due(self.now) {
@@ -137,24 +164,29 @@ impl Node {
         !member.copy.store().has_due(self.now)
     }
 
-    /// Like [`Node::publish`], but only for this node's own state. For use after a write, which
-    /// should not pay for changes of other nodes.
+    /// Like [`Node::publish`], but only updates this node's own state.
+    ///
+    /// Use it to make a write visible without the cost of publishing other nodes' changes.
     pub fn publish_own(&mut self) -> Option<&ClusterStateSnapshot> {
         let own = self.out.dirty.take(&self.config.node_id);
         self.publish_nodes(own.into_iter().collect())
     }
 
+    /// Updates these nodes in the snapshot, and returns it if it changed.
     fn publish_nodes(&mut self, nodes: BTreeSet<NodeId>) -> Option<&ClusterStateSnapshot> {
         let mut changed = false;
         for node_id in nodes {
             let old = self.published.nodes.get(&node_id);
             let state =
                 self.view().node_state(&node_id, self.leaving.is_some(), old, self.trash.bin());
+
+            // A member that was listed, but has no state to show now, has restarted.
             if state.is_some() || self.members.get(&node_id).is_none() {
                 self.published.restarting.remove(&node_id);
             } else if old.is_some() {
                 self.published.restarting.insert(Key::new(&node_id), ());
             }
+
             match state {
                 Some(state) if old.is_some_and(|old| is_same(old, &state)) => {}
                 Some(state) => {
@@ -164,6 +196,7 @@ impl Node {
                 None => changed |= self.published.nodes.remove(&node_id).is_some(),
             }
         }
+
         let id = self.id();
         if self.published.self_id != id {
             self.published.self_id = id;
@@ -173,7 +206,7 @@ impl Node {
     }
 }
 
-/// Compares two states at the cost of their difference: shared maps are skipped.
+/// Returns whether two states are equal, without visiting the entries that they share.
 fn is_same(old: &NodeState, new: &NodeState) -> bool {
     old.incarnation == new.incarnation
         && old.status == new.status

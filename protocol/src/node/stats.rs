@@ -1,4 +1,4 @@
-//! What operators can learn from a node: what it did, how much it stores, and how its peers fare.
+//! Statistics for monitoring: a node's counters, its memory usage, and the health of its peers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -143,18 +143,20 @@ impl Counters {
     }
 }
 
-/// How much a node stores now. Each part is limited by [`Limits`](crate::Limits), except unsent
-/// messages, which follow from the others.
+/// The amount of data that a node currently stores, as returned by [`Node::footprint`].
+///
+/// Each value is bounded by [`Limits`](crate::Limits), except for the unsent messages, which depend
+/// on the others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Footprint {
     /// Nodes, including this one.
     pub nodes: usize,
-    /// Removed nodes that are remembered.
+    /// Records of removed nodes.
     pub removed: usize,
-    /// Entries of the node with the most, including tombstones.
+    /// The largest number of entries of any one node, including tombstones.
     pub most_entries: usize,
-    /// Bytes of the entries of the node with the most.
+    /// The largest total size of any one node's entries, in bytes.
     pub most_bytes: usize,
     /// Bytes of log parts that arrived before their predecessors.
     pub early_bytes: usize,
@@ -167,35 +169,39 @@ pub struct Footprint {
 }
 
 impl Node {
-    /// How late this node's timers have lately fired, on average, up to half a gossip interval. A
-    /// single pause does not count. With lag, the node takes longer to mark a member dead.
+    /// Returns the average time by which this node's recent deadlines were handled late.
+    ///
+    /// A single pause does not count, and the result is at most half a gossip interval. The higher
+    /// the lag, the longer the node waits before marking a member dead.
     pub fn lag(&self) -> Duration {
         self.liveness.lag.lasting()
     }
 
-    /// Whether the [lag](Node::lag) is so high that the node gossips less, to save CPU time.
+    /// Returns whether the node is gossiping less to save CPU time.
+    ///
+    /// This is the case while its [lag](Node::lag) exceeds an eighth of the gossip interval.
     pub fn is_overloaded(&self) -> bool {
         self.liveness.lag.is_overloaded()
     }
 
-    /// How much the node stores now. Visits every member.
+    /// Returns the amount of data that the node currently stores.
+    ///
+    /// This takes time in proportion to the number of members.
     pub fn footprint(&self) -> Footprint {
         let own = self.own.log.state();
-        let copies = || {
-            let sizes = |(_, member): (_, &Member)| {
-                let (copy, fetch) = (&member.copy, member.incoming.fetch());
-                (
-                    copy.len() + fetch.map_or(0, |fetch| fetch.len()),
-                    copy.bytes() + member.incoming.received_bytes(),
-                )
-            };
-            self.members.iter().map(sizes).chain([(own.len(), own.bytes())])
-        };
+        let mut most_entries = own.len();
+        let mut most_bytes = own.bytes();
+        for (_, member) in self.members.iter() {
+            let fetched_entries = member.incoming.fetch().map_or(0, |fetch| fetch.len());
+            most_entries = most_entries.max(member.copy.len() + fetched_entries);
+            most_bytes = most_bytes.max(member.copy.bytes() + member.incoming.received_bytes());
+        }
+
         Footprint {
             nodes: self.members.len() + 1,
             removed: self.members.removed.len(),
-            most_entries: copies().map(|(entries, _)| entries).max().unwrap_or_default(),
-            most_bytes: copies().map(|(_, bytes)| bytes).max().unwrap_or_default(),
+            most_entries,
+            most_bytes,
             early_bytes: self.members.early_bytes(),
             pending: self.exchanges.pending_len(),
             unsent: self.out.transmits.len() + self.out.trains.len() + self.source.unsent(),
@@ -243,12 +249,16 @@ pub struct NodeHealth {
 }
 
 impl Node {
-    /// What this node knows about another one; `None` if that is unknown.
+    /// Returns the failure detector's state and the traffic statistics for one member.
+    ///
+    /// Returns `None` for an unknown node, and for this node itself.
     pub fn node_health(&self, node_id: &str, now: Timestamp) -> Option<NodeHealth> {
         Some(self.health_of(node_id, self.members.get(node_id)?, now))
     }
 
-    /// What this node knows about all others.
+    /// Returns the [health](Node::node_health) of every member, by node id.
+    ///
+    /// This includes members that are not in the snapshot yet.
     pub fn health(&self, now: Timestamp) -> BTreeMap<NodeId, NodeHealth> {
         let health = |(node_id, member): (&NodeId, _)| {
             (node_id.clone(), self.health_of(node_id, member, now))
@@ -257,7 +267,7 @@ impl Node {
     }
 
     fn health_of(&self, node_id: &str, member: &Member, now: Timestamp) -> NodeHealth {
-        let (vitals, contact) = (&member.vitals, &member.contact);
+        let Member { vitals, contact, .. } = member;
         let (phi, tolerated_silence) = self.liveness.suspicion(node_id, member, now);
         NodeHealth {
             phi,

@@ -1,4 +1,8 @@
-//! This node's notary, and the credential that it issues (rule A1).
+//! Obtains this node's credential (rule A1).
+//!
+//! A *credential* binds the key that signs this node's log to its certificate and its current
+//! incarnation. The node hands the driver a *claim* to be signed, and the driver has the [`Notary`]
+//! issue the credential for it.
 
 use std::sync::Arc;
 
@@ -21,7 +25,7 @@ pub(in crate::node) struct Credentials {
     pub(in crate::node) unchecked: Vec<NodeId>,
 }
 
-/// Whether the notary should issue a credential.
+/// When to request a new credential from the driver.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Wanted {
     #[default]
@@ -32,19 +36,19 @@ enum Wanted {
 }
 
 impl Credentials {
-    /// Whether members need credentials.
+    /// Returns whether members need credentials.
     pub(in crate::node) fn is_on(&self) -> bool {
         self.notary.is_some()
     }
 
-    /// Tries again to get a credential, once per round.
+    /// Requests a credential again if the last attempt failed. Called in each round.
     pub(in crate::node) fn retry(&mut self) {
         if self.wanted == Wanted::NextRound {
             self.wanted = Wanted::Now;
         }
     }
 
-    /// The incarnation has changed, so it needs a new credential.
+    /// Discards the credential and requests a new one, because the incarnation has changed.
     pub(in crate::node) fn drop_own(&mut self) {
         self.own = None;
         if self.notary.is_some() {
@@ -54,11 +58,13 @@ impl Credentials {
 }
 
 impl Node {
-    /// Makes this node sign its log, and believe only signed ones. Call it before anything else,
-    /// and again when the notary's certificate, CAs or revocation lists have changed. All members
-    /// are then verified again, and removed if they are no longer trusted.
+    /// Makes this node sign its state, and accept only signed states from authenticated peers.
     ///
-    /// After this and every other call, see [`Node::poll_claim`].
+    /// Call this directly after [`Node::new`], and again whenever the notary's certificate, CAs or
+    /// revocation lists change. All members are then verified again, and removed if they are no
+    /// longer trusted.
+    ///
+    /// From now on, the driver must also call [`Node::poll_claim`] when it collects the outputs.
     pub fn set_notary(&mut self, notary: Arc<dyn Notary>, now: Timestamp) {
         self.advance(now);
         self.own.credentials.notary = Some(notary);
@@ -67,19 +73,28 @@ impl Node {
         self.timers.set(Timer::Credentials, now);
     }
 
-    /// Returns a claim for which this node needs a credential, once. Pass it to [`Notary::issue`],
-    /// and the result to [`Node::set_credential`]. Until then, a new incarnation only observes the
-    /// cluster.
+    /// Returns a claim if this node needs a new credential. Each request is returned only once.
+    ///
+    /// Pass the claim to [`Notary::issue`], and the result to [`Node::set_credential`]. Until its
+    /// current incarnation has a credential, the node reads the cluster's state, but does not
+    /// announce itself.
+    ///
+    /// A credential is needed after [`Node::set_notary`], after a change of generation, and after a
+    /// failed attempt. Without a notary, this always returns `None`.
     pub fn poll_claim(&mut self) -> Option<Vec<u8>> {
         if self.own.credentials.wanted != Wanted::Now {
             return None;
         }
+
         self.own.credentials.wanted = Wanted::No;
         Some(self.view().owner(&self.config.node_id, self.own.identity.incarnation).claim())
     }
 
-    /// Sets the result of [`Notary::issue`]. After an error, the node asks for a credential again
-    /// in the next round.
+    /// Supplies the result of [`Notary::issue`] for a claim from [`Node::poll_claim`].
+    ///
+    /// An error is reported as [`Notice::NoCredential`], and the node requests a credential again
+    /// in its next round. The call is ignored if the generation has changed since the claim was
+    /// made.
     pub fn set_credential(
         &mut self,
         claim: &[u8],
@@ -91,6 +106,7 @@ impl Node {
             // The incarnation has changed since, and has its own claim.
             return;
         }
+
         match issued {
             Ok(credential) => {
                 self.own.credentials.own = Some(credential.into());

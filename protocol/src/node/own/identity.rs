@@ -1,5 +1,10 @@
-//! This node's incarnation, and what to do when peers know another one (rules C1 to C4).
+//! This node's incarnation and heartbeat, and the rules for conflicts about them (C1 to C4).
+//!
+//! An *incarnation* is one run of a node, ordered by its *generation*. Peers keep only the highest
+//! one for each id. If they report one above this node's, the node either *bumps* its generation to
+//! supersede an earlier run, or *yields* to a process that is still running.
 
+use std::cmp::Ordering;
 use std::time::Duration;
 
 use crate::digest::HEARTBEAT_WRAP;
@@ -33,7 +38,9 @@ pub(crate) struct Identity {
     emitted_at: Timestamp,
     started: Timestamp,
     interval: Duration,
+    /// Set while another process uses this node's id. The heartbeat does not advance meanwhile.
     yielding: Option<Yielding>,
+    /// When the generation last changed.
     bumped_at: Option<Timestamp>,
 }
 
@@ -42,21 +49,21 @@ pub(crate) struct Identity {
 struct Yielding {
     other: Incarnation,
     heartbeat: u64,
+    /// When that heartbeat was emitted.
     advanced_at: Timestamp,
 }
 
-/// What follows from a report about this node's own id.
+/// The action to take after a report about this node's own id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reaction {
-    /// The report contains nothing new, or only a later heartbeat: from before a restart with the
-    /// same incarnation, or a forged one. This node's heartbeat is at least that high now.
+    /// There is no conflict. If the report had a higher heartbeat, because it was forged or an
+    /// earlier run had the same incarnation, this node's heartbeat has been raised to match.
     Agrees,
     /// This node must take a generation above the given one.
     Bump(u64),
-    /// Another process uses this node's id.
+    /// Another process uses this node's id, and this node has just yielded to it.
     Yield,
-    /// Nothing to do now: this node waits for the other process to stop, or has just taken another
-    /// generation.
+    /// There is a conflict, but this node is already yielding, or has just changed its generation.
     Wait,
 }
 
@@ -73,17 +80,17 @@ impl Identity {
         }
     }
 
-    /// Whether this node has stopped announcing itself.
+    /// Returns whether this node has stopped announcing itself.
     pub(crate) fn is_yielding(&self) -> bool {
         self.yielding.is_some()
     }
 
-    /// The other process that uses this node's id.
+    /// Returns the other process that uses this node's id.
     pub(crate) fn yields_to(&self) -> Option<Incarnation> {
         self.yielding.map(|yielding| yielding.other)
     }
 
-    /// Time since the heartbeat was last raised.
+    /// Returns the time since the heartbeat was last incremented.
     pub(crate) fn age(&self, now: Timestamp) -> Duration {
         now.since(self.emitted_at)
     }
@@ -96,30 +103,43 @@ impl Identity {
         }
     }
 
-    /// Decides what to do about a report on this node's own id. It never changes key-values.
+    /// Evaluates a report about this node's own id, which may raise the heartbeat or start a yield.
     pub(crate) fn judge(
         &mut self,
         report: &SelfReport<'_>,
         own_version: u64,
         now: Timestamp,
     ) -> Reaction {
-        if report.incarnation < self.incarnation {
-            return Reaction::Agrees;
+        match report.incarnation.cmp(&self.incarnation) {
+            Ordering::Less => Reaction::Agrees,
+            Ordering::Equal => self.judge_same_incarnation(report, own_version, now),
+            Ordering::Greater => self.judge_higher_incarnation(report, now),
         }
-        if report.incarnation == self.incarnation {
-            let is_foreign = report.version > own_version || report.heartbeat >= MAX_OWN_HEARTBEAT;
-            if is_foreign {
-                return self.bump_above(report.incarnation, now);
-            }
-            if report.heartbeat > self.heartbeat {
-                // Raise the heartbeat by a multiple of the modulus, so that its remainder, which
-                // cells carry, changes only in rounds. Otherwise a liar could make successive
-                // heartbeats look the same.
-                let distance = report.heartbeat - self.heartbeat;
-                self.heartbeat += distance.next_multiple_of(HEARTBEAT_WRAP.into());
-            }
-            return Reaction::Agrees;
+    }
+
+    /// Evaluates a report about the current incarnation (rule C2).
+    fn judge_same_incarnation(
+        &mut self,
+        report: &SelfReport<'_>,
+        own_version: u64,
+        now: Timestamp,
+    ) -> Reaction {
+        let is_foreign = report.version > own_version || report.heartbeat >= MAX_OWN_HEARTBEAT;
+        if is_foreign {
+            return self.bump_above(report.incarnation, now);
         }
+
+        if report.heartbeat > self.heartbeat {
+            // Digests carry the heartbeat modulo `HEARTBEAT_WRAP`, so preserve that remainder.
+            // Otherwise a malicious member could make successive heartbeats look the same.
+            let distance = report.heartbeat - self.heartbeat;
+            self.heartbeat += distance.next_multiple_of(HEARTBEAT_WRAP.into());
+        }
+        Reaction::Agrees
+    }
+
+    /// Evaluates a report about an earlier run (rule C1) or another running process (rule C3).
+    fn judge_higher_incarnation(&mut self, report: &SelfReport<'_>, now: Timestamp) -> Reaction {
         let emitted = report.age.map(|age| now - age);
         if let Some(yielding) = &mut self.yielding {
             let seen = (yielding.other, yielding.heartbeat);
@@ -130,6 +150,7 @@ impl Identity {
             }
             return Reaction::Wait;
         }
+
         match emitted {
             Some(emitted) if emitted >= self.started + EARLIER_RUN.of(self.interval) => {
                 self.yielding = Some(Yielding {
@@ -150,25 +171,26 @@ impl Identity {
         if other.generation_id >= MAX_VERSION {
             return Reaction::Agrees;
         }
+
         match self.bumped_at {
             Some(last) if now.since(last) < BUMP_PAUSE.of(self.interval) => Reaction::Wait,
             _ => Reaction::Bump(other.generation_id),
         }
     }
 
-    /// When the other process counts as stopped.
+    /// Returns when the other process counts as stopped, or [`Timestamp::MAX`] if there is none.
     pub(crate) fn yield_ends(&self) -> Timestamp {
         self.yielding.map_or(Timestamp::MAX, |yielding| {
             yielding.advanced_at + OTHER_PROCESS_TIMEOUT.of(self.interval)
         })
     }
 
-    /// The first generation above both this node's and `generation_id`.
+    /// Returns the first generation above both this node's and `generation_id`.
     pub(crate) fn generation_above(&self, generation_id: u64) -> u64 {
         generation_id.max(self.incarnation.generation_id).saturating_add(1).min(MAX_VERSION)
     }
 
-    /// Takes another incarnation.
+    /// Switches to a new incarnation, which ends any yield.
     pub(crate) fn bump(&mut self, generation_id: u64, boot: u64, now: Timestamp) {
         self.incarnation = Incarnation { generation_id, boot };
         self.heartbeat = 1;

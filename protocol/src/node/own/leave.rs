@@ -1,4 +1,7 @@
-//! Connects the [leave](crate::leave) to the node: sends its requests, and passes replies to it.
+//! Sends the messages of a graceful [leave](crate::leave), and records the replies (rule E2).
+//!
+//! A leaving node writes a reserved key to its log. It then sends the tail of the log to a few
+//! peers, its *witnesses*, until enough of them confirm that they have all of it.
 
 use rand::RngExt;
 
@@ -19,10 +22,18 @@ use crate::time::Timestamp;
 use crate::transfers::PeerView;
 
 impl Node {
-    /// Announces that this node leaves. Keep driving it until [`Node::leave_outcome`] returns a
-    /// result: when three peers that stay have all its writes, when the others have been silent for
-    /// two intervals and some round trips (six if it has not caught up), or after 15 s. For as long as you drive it, it still sees
-    /// the others. Final for this incarnation.
+    /// Starts a graceful leave, so that peers list this node as left rather than dead.
+    ///
+    /// Keep driving the node until [`Node::leave_outcome`] returns `Some`. That happens when:
+    ///
+    /// - three peers that stay in the cluster, or all if there are fewer, have all of its writes;
+    /// - the remaining peers have been silent for two gossip intervals and a few round trips, or
+    ///   for six intervals if the node has not [caught up](Node::has_caught_up); or
+    /// - 15 s have passed.
+    ///
+    /// A leave cannot be undone, and further calls have no effect. Writes now fail with
+    /// [`WriteError::Left`](crate::WriteError::Left), but the node still receives the state of the
+    /// others for as long as you drive it.
     pub fn leave(&mut self, now: Timestamp) {
         self.advance(now);
         if self.leaving.is_none() {
@@ -31,12 +42,14 @@ impl Node {
         }
     }
 
-    /// The result of the leave; `None` while it is in progress.
+    /// Returns the result of [`Node::leave`], or `None` if no leave has finished.
+    ///
+    /// Once there is a result, you can drop the node.
     pub fn leave_outcome(&self) -> Option<LeaveOutcome> {
         self.leaving.as_ref()?.outcome()
     }
 
-    /// If this node leaves, writes that under the current incarnation, and asks the first witnesses.
+    /// If this node is leaving, announces that under its current incarnation.
     pub(in crate::node) fn announce_leave(&mut self) {
         let Some(leave) = &mut self.leaving else { return };
         leave.restart(self.now);
@@ -46,46 +59,61 @@ impl Node {
         self.push_leave();
     }
 
-    /// Sends the last entry of this node's log to all peers that have lately heard it. Only they can
-    /// take its closed port for a crash (rule R2), and a long write may keep the log from them.
+    /// Pushes the log's last entry, the leave, to all peers that were recently in direct contact.
+    ///
+    /// Only they can mistake this node's closed port for a crash (rule R2), and a large write may
+    /// keep them from receiving the entire log in time.
     fn push_leave(&mut self) {
         let view = self.view();
         let before_leave = PeerView::at(self.own.log.version().saturating_sub(1));
         let push = |peer: &NodeId| {
-            let (target, end) = (view.target(peer)?, view.own_to_send(before_leave)?);
-            let (version, len) = (view.version_for(Some(peer)), self.link.preferred_message_len);
-            let push = Outgoing::new(Role::Push, view.header(0, 0), version, vec![end], len);
+            let target = view.target(peer)?;
+            let tail = view.own_to_send(before_leave)?;
+            let version = view.version_for(Some(peer));
+            let budget = self.link.preferred_message_len;
+            let push = Outgoing::new(Role::Push, view.header(0, 0), version, vec![tail], budget);
             Some((peer.clone(), target, self.encode(peer, push)))
         };
+
         let connected = (self.members.iter())
             .filter(|(_, member)| member.is_live() && member.contact.reach.is_connected(self.now));
         let pushes: Vec<_> = connected.filter_map(|(peer, _)| push(peer)).collect();
-        pushes.into_iter().for_each(|(peer, target, encoded)| self.send(&peer, &target, encoded));
+        for (peer, target, encoded) in pushes {
+            self.send(&peer, &target, encoded);
+        }
     }
 
     /// Ends the leave, or asks the witnesses that are due.
     pub(in crate::node) fn continue_leave(&mut self) {
         let usual_round_trip = self.exchanges.round_trip_to(None);
-        // A join that has waited long ends with any reply, even one without room for the seed's log.
-        let knows_nobody = self.members.len() == 0 && !self.is_synced();
-        let is_joining = (!self.has_caught_up() || knows_nobody) && self.has_other_seeds();
+        // A join that has timed out ends with any reply, even one without room for the seed's log.
+        let has_no_members_yet = self.members.len() == 0 && !self.is_synced();
+        let is_joining = (!self.has_caught_up() || has_no_members_yet) && self.has_other_seeds();
+
         let (view, Machines { leave: Some(leave), partners, rng, .. }) = self.split() else {
             return;
         };
         let may_answer = |member: &Member| partners.may_answer(member);
         let step = leave.poll(view, may_answer, is_joining, usual_round_trip, rng);
         self.timers.set(Timer::Leave, step.due);
+
         self.own.seal(&self.config);
-        step.ask.iter().for_each(|peer| self.ask_witness(peer));
+        for peer in &step.ask {
+            self.ask_witness(peer);
+        }
     }
 
-    /// Sends the end of this node's log to a peer that probably has the rest. Asks what it lacks
-    /// afterwards, also of the logs of members that have just left, and requests its own log.
+    /// Sends a witness the tail of this node's log, in a request for what it is still missing.
     fn ask_witness(&mut self, peer: &NodeId) {
-        let (set, nonce) = (self.member_set(), self.rng.random());
+        let set = self.member_set();
+        let nonce = self.rng.random();
         let view = self.view();
         let (Some(target), Some(leave)) = (view.target(peer), &self.leaving) else { return };
-        let (own_id, hash) = (&self.config.node_id, self.members.hash());
+
+        // The digest names this node's log, those of members that have just left, and the witness's
+        // own, which shows whether it is leaving too.
+        let own_id = &self.config.node_id;
+        let hash = self.members.hash();
         let version = self.own.log.version();
         let own = RequestedLog {
             hash: hash.short(hash.member(own_id, &self.own.identity.incarnation), nonce),
@@ -103,44 +131,56 @@ impl Node {
         let token = view.token_of(&target);
         let options = RequestOptions { by_hashes: true, ..self.request_options(Some(peer), token) };
         let since = self.pushes.own_waiting_since().unwrap_or(version.saturating_sub(1));
-        let end = view.own_to_send(PeerView::at(since)).into_iter().collect();
-        let one_message = self.link.preferred_message_len;
-        let (role, header) = (Role::Request(options.window), view.header(nonce, token.echo()));
-        let request = Outgoing::new(role, header, options.version, end, one_message);
+        let tail = view.own_to_send(PeerView::at(since)).into_iter().collect();
+        let budget = self.link.preferred_message_len;
+        let role = Role::Request(options.window);
+        let header = view.header(nonce, token.echo());
+        let request = Outgoing::new(role, header, options.version, tail, budget);
         let encoded = self.encode(peer, Outgoing { have: Some(have), ..request });
-        let (start, end) = (String::new(), None);
-        let pending =
-            Pending::new(target.clone(), Purpose::Leave, options, start, end, layout, self.now);
+
+        let pending = Pending::new(
+            target.clone(),
+            Purpose::Leave,
+            options,
+            String::new(),
+            None,
+            layout,
+            self.now,
+        );
         self.exchanges.open(nonce, pending);
         self.watch_exchange(nonce);
         self.send(peer, &target, encoded);
     }
 
-    /// Tells the leave what a message shows of its sender.
+    /// During a leave, records whether a message shows that its sender is responsive or up to date.
     pub(in crate::node) fn record_witness(&mut self, context: &Context<'_>) {
         let Context { header, gossip, kind, proven, .. } = *context;
         let Some(leave) = self.leaving.as_mut().filter(|leave| leave.outcome().is_none()) else {
             return;
         };
-        let (peer, reply) = (&header.sender, gossip.have.as_ref().filter(|_| kind.is_reply()));
-        // An observer sends nothing of its log, so no peer lacks anything, and none has its leave.
+        // An observer does not send its log, so a reply that asks for nothing is no confirmation.
         if self.own.is_observer() {
             return;
         }
-        if reply.is_some() || proven && matches!(kind, GossipKind::Pull { .. }) {
+
+        let peer = &header.sender;
+        let reply = if kind.is_reply() { gossip.have.as_ref() } else { None };
+        let is_pulling = proven && matches!(kind, GossipKind::Pull { .. });
+        if reply.is_some() || is_pulling {
             leave.record_answer(&self.members, &peer.node_id, self.now);
         }
+
         // A reply lists the logs of which the responder has less.
-        if reply.is_some_and(|digest| digest.versions.listed.is_empty())
-            && self
-                .members
-                .get(&peer.node_id)
-                .is_some_and(|known| known.incarnation == peer.incarnation)
+        let is_up_to_date = reply.is_some_and(|digest| digest.versions.listed.is_empty());
+        if is_up_to_date
+            && let Some(member) = self.members.get(&peer.node_id)
+            && member.incarnation == peer.incarnation
             && let Some(request) = self.exchanges.get(header.echo)
             && request.purpose == Purpose::Leave
         {
             leave.record_complete(&peer.node_id, peer.version, request.reply.started);
         }
+
         self.continue_leave();
     }
 }

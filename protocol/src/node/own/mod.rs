@@ -1,4 +1,4 @@
-//! This node itself: its incarnation, its log, and what proves them.
+//! This node's own identity and state: its incarnation, log, credential and addresses.
 
 mod addresses;
 pub(super) mod conflict;
@@ -22,10 +22,11 @@ use crate::node::publish;
 use crate::time::{Timestamp, WallClock};
 use crate::wire;
 
-/// This node, as its members know it.
+/// The data that this node owns, as opposed to its copies of other nodes' data.
 #[derive(Debug)]
 pub(super) struct OwnNode {
     pub(super) cluster_id_hash: u64,
+    /// Validates the addresses of peers (rule P6).
     pub(super) tokens: Tokens,
     pub(super) wall_clock: WallClock,
     pub(super) identity: Identity,
@@ -44,9 +45,11 @@ impl OwnNode {
     ) -> OwnNode {
         let generation_id = config.generation_id.unwrap_or(config.wall_clock_ms);
         let incarnation = Incarnation { generation_id, boot: rng.random() };
+
         let addresses = Addresses::new(config);
         let reserved = publish::reserved_entries(&addresses, config);
         let entries = reserved.into_iter().chain(publish::initial_entries(config));
+
         OwnNode {
             cluster_id_hash: wire::cluster_id_hash(&config.cluster_id),
             tokens: Tokens::new(rng.random(), rng.random()),
@@ -58,20 +61,24 @@ impl OwnNode {
         }
     }
 
-    /// Whether this node only observes: another process uses its id, or it has no credential yet.
+    /// Returns whether this node reads the cluster's state without announcing itself.
+    ///
+    /// That is the case while another process uses its id, or it is waiting for a credential.
     pub(super) fn is_observer(&self) -> bool {
         let Credentials { notary, own, .. } = &self.credentials;
-        self.identity.is_yielding() || notary.is_some() && own.is_none()
+        let needs_credential = notary.is_some() && own.is_none();
+        self.identity.is_yielding() || needs_credential
     }
 
-    /// Takes another incarnation, with all current keys.
+    /// Switches to a new incarnation, whose log starts with all current keys.
     pub(super) fn bump(&mut self, generation_id: u64, boot: u64, config: &Config, now: Timestamp) {
         self.identity.bump(generation_id, boot, now);
         self.credentials.drop_own();
         self.log.restart(publish::reserved_entries(&self.addresses, config), now);
     }
 
-    /// Creates a signed head for the current state. Called before anything of it is sent.
+    /// Creates the signed summary (*head*) of the log. Call this before sending any of it (rule
+    /// O3).
     pub(super) fn seal(&mut self, config: &Config) {
         let owner = Owner {
             cluster_id: &config.cluster_id,

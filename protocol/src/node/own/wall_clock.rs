@@ -9,14 +9,19 @@ use crate::node::Node;
 use crate::time::{Timestamp, WallClock};
 
 impl Node {
-    /// Sets the wall clock, in milliseconds since 1970. Call it from time to time: the clock at the
-    /// start may have been wrong, and nodes reject generations that lie in their future. A node
-    /// that took such a generation from its clock replaces it.
+    /// Updates the wall clock: `wall_clock_ms` is the Unix time in milliseconds at the time `now`.
+    ///
+    /// Call this periodically, because the system clock may have been corrected since the start.
+    /// Nodes reject generations that are more than a day in their future. If this node derived such
+    /// a generation from a wrong clock, it picks a new one once it has no live peer, or a peer
+    /// rejects it.
     pub fn set_wall_clock(&mut self, wall_clock_ms: u64, now: Timestamp) {
         self.own.wall_clock = WallClock::new(wall_clock_ms, now);
-        if !self.is_ahead_of_clock(self.config.wall_clock_ms) {
+        let was_ahead_at_start = self.is_ahead_of_clock(self.config.wall_clock_ms);
+        if !was_ahead_at_start {
             return;
         }
+
         self.advance(now);
         self.remove_future_members();
         if self.members.live() == 0 {
@@ -24,7 +29,7 @@ impl Node {
         }
     }
 
-    /// Whether a generation is so far ahead of the wall clock that it is rejected.
+    /// Returns whether a generation is so far ahead of the wall clock that it is rejected.
     pub(in crate::node) fn is_ahead_of_clock(&self, generation_id: u64) -> bool {
         self.config.reject_future_generations
             && is_from_the_future(generation_id, self.own.wall_clock.ms(self.now))
@@ -45,6 +50,7 @@ impl Node {
             !member.is_live() && self.is_ahead_of_clock(member.incarnation.generation_id)
         });
         let future: Vec<NodeId> = future.map(|(node_id, _)| node_id.clone()).collect();
+
         for node_id in future {
             self.members.remove(&node_id, self.now);
             self.members.removed.remove(&node_id);

@@ -1,4 +1,4 @@
-//! Writes to this node's own keys.
+//! Reads and writes this node's own key-value pairs.
 
 use std::time::Duration;
 
@@ -10,7 +10,20 @@ use crate::node::timers::Timer;
 use crate::time::Timestamp;
 
 impl Node {
-    /// Sets a key of this node. Returns the version of the write, or `None` if nothing changed.
+    /// Sets one of this node's keys, and removes any time to live that it had.
+    ///
+    /// Returns the version of the write, or `None` if nothing changed. Like all writes, it is
+    /// visible to [`Node::get`] immediately, and in the snapshot after the next [`Node::publish`]
+    /// or [`Node::publish_own`]. It reaches peers as you continue to drive the node.
+    ///
+    /// # Errors
+    ///
+    /// The state is unchanged after any of these errors:
+    ///
+    /// - [`WriteError::EmptyKey`] or [`WriteError::ReservedKey`] if the key is invalid.
+    /// - [`WriteError::KeyTooLong`] or [`WriteError::ValueTooLong`] if the entry is too large.
+    /// - [`WriteError::TooManyKeys`] or [`WriteError::StateTooLarge`] if the state is full.
+    /// - [`WriteError::Left`] after [`Node::leave`].
     pub fn set(
         &mut self,
         key: &str,
@@ -20,8 +33,14 @@ impl Node {
         self.write(now, |own, now| own.set(key, value, None, now))
     }
 
-    /// Sets a key that expires on all nodes after `ttl`, even if this node crashes. Setting it
-    /// again renews it with a new version, even if the value is the same.
+    /// Sets a key that expires on all nodes after `ttl`, even if this node crashes.
+    ///
+    /// Returns the version of the write, like [`Node::set`]. Setting the key again renews it with a
+    /// new version, even if the value is the same.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`WriteError::ZeroTtl`] if `ttl` is zero, or any error of [`Node::set`].
     pub fn set_with_ttl(
         &mut self,
         key: &str,
@@ -32,13 +51,26 @@ impl Node {
         self.write(now, |own, now| own.set(key, value, Some(ttl), now))
     }
 
-    /// Deletes a key of this node. Returns the version of the deletion, or `None` if the key was
-    /// not set.
+    /// Deletes one of this node's keys.
+    ///
+    /// Returns the version of the deletion, or `None` if the key was not set.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`WriteError::ReservedKey`] if the key starts with a NUL character, and
+    /// [`WriteError::Left`] after [`Node::leave`].
     pub fn delete(&mut self, key: &str, now: Timestamp) -> Result<Option<u64>, WriteError> {
         self.write(now, |own, now| own.delete(key, now))
     }
 
-    /// Sets or replaces the time to live of an existing key.
+    /// Sets or replaces the time to live of an existing key, and keeps its value.
+    ///
+    /// Returns the version of the write, like [`Node::set`].
+    ///
+    /// # Errors
+    ///
+    /// Returns [`WriteError::NoSuchKey`] if the key is not set or has expired,
+    /// [`WriteError::ZeroTtl`] if `ttl` is zero, or any error of [`Node::delete`].
     pub fn delete_after_ttl(
         &mut self,
         key: &str,
@@ -48,9 +80,13 @@ impl Node {
         self.write(now, |own, now| own.delete_after_ttl(key, ttl, now))
     }
 
-    /// Sets several keys of this node, or none if one is rejected. If a key occurs twice, the last
-    /// entry counts. Returns the number of changes, in which a repeated or an expired key may count
-    /// more than once.
+    /// Sets several keys atomically. If a key occurs twice, its last value wins.
+    ///
+    /// Returns the number of changes, in which a repeated or expired key may count more than once.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Node::set`] if any entry is rejected, and then changes nothing.
     pub fn set_many(
         &mut self,
         entries: &[(String, String)],
@@ -59,15 +95,24 @@ impl Node {
         self.write(now, |own, now| own.write_all(Writes::Many(entries), now))
     }
 
-    /// Applies all writes of a batch, or none if one is rejected. Returns the number of keys that
-    /// changed.
+    /// Applies a batch of writes atomically, and returns the number of keys that changed.
+    ///
+    /// # Errors
+    ///
+    /// Fails like the corresponding single write if any is rejected, and then changes nothing.
     pub fn apply_batch(&mut self, batch: &Batch, now: Timestamp) -> Result<u64, WriteError> {
         self.write(now, |own, now| own.write_all(Writes::Batch(batch), now))
     }
 
-    /// Replaces all keys that start with `prefix` with these. Other keys with the prefix are
-    /// deleted, and unchanged ones keep their version. Nothing changes if an entry is rejected.
-    /// Returns the number of changes.
+    /// Atomically replaces all keys that start with `prefix`, and returns the number of changes.
+    ///
+    /// Keys with the prefix that are not in `entries` are deleted. Unchanged keys keep their
+    /// version.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`WriteError::OutsidePrefix`] if a key does not start with `prefix`, or any error of
+    /// [`Node::set`]. Nothing changes in either case.
     pub fn replace_prefix(
         &mut self,
         prefix: &str,
@@ -88,22 +133,28 @@ impl Node {
         self.write(now, |own, now| own.commit(draft, now))
     }
 
-    /// Announces when this node's certificate expires and which CAs it trusts, after its
-    /// credentials were replaced. The initial ones go into
-    /// [`Config::certificate`](crate::Config::certificate).
+    /// Announces when this node's certificate expires, and which CAs it trusts.
+    ///
+    /// Call this after reloading credentials; the initial values belong in
+    /// [`Config::certificate`](crate::Config::certificate). It only informs other nodes. To change
+    /// what this node signs with and trusts, use [`Node::set_notary`].
     pub fn set_certificate(&mut self, certificate: CertificateInfo, now: Timestamp) {
         let text = certificate.encode();
         self.config.certificate = Some(certificate);
-        // Reserved keys are never rejected.
+
+        // This only fails if the node is leaving, because no limit applies to this key.
         let _: Result<_, WriteError> =
             self.write(now, |own, now| Ok(own.set_reserved(KEY_CERTIFICATE, &text, now)));
     }
 
-    /// The entry of one of this node's keys; `None` if it is not set or has expired.
+    /// Returns the entry for one of this node's keys, or `None` if it is not set or has expired.
+    ///
+    /// Unlike [`Node::snapshot`], this includes writes that have not been published yet.
     pub fn get(&self, key: &str) -> Option<&VersionedValue> {
         self.own.log.state().get(key).filter(|entry| entry.is_readable())
     }
 
+    /// Applies `write` to this node's log, and schedules any change to be published and pushed.
     pub(in crate::node) fn write<T, E: From<WriteError>>(
         &mut self,
         now: Timestamp,
@@ -114,6 +165,7 @@ impl Node {
         if self.leaving.is_some() {
             return Err(WriteError::Left.into());
         }
+
         let before = self.own.log.version();
         let result = write(&mut self.own.log, self.now)?;
         if self.own.log.version() != before {
@@ -124,18 +176,20 @@ impl Node {
         Ok(result)
     }
 
+    /// Sets the timer for the next [`Node::update_own_log`].
     pub(in crate::node) fn update_own_timer(&mut self) {
         let due = self.own.log.next_deadline(self.config.marked_for_deletion_grace_period);
         self.timers.set(Timer::Own, due);
     }
 
-    /// Deletes expired keys of this node, and moves the watermark.
+    /// Deletes this node's expired keys, and garbage-collects its tombstones (rules E1 and G1).
     pub(in crate::node) fn update_own_log(&mut self) {
         let grace = self.config.marked_for_deletion_grace_period;
         let before = self.own.log.version();
         let expired = self.own.log.expire(self.now);
         let collected = self.own.log.collect_garbage(self.now, grace);
-        // Readers get no state in which only some of the expired keys are gone.
+
+        // Keys expire in slices, and the state is only published after the last one.
         if (expired || collected) && !self.own.log.state().store().has_due(self.now) {
             self.out.dirty.insert(self.config.node_id.clone());
         }
