@@ -22,7 +22,7 @@ use crate::time::Timestamp;
 use crate::tuning::Intervals;
 
 /// The maximum backoff between tests while the node only advertises a loopback address.
-const LONGEST_LOOPBACK_PAUSE: Intervals = Intervals(32);
+const MAX_LOOPBACK_BACKOFF: Intervals = Intervals(32);
 
 /// A family without traffic is tested this often. A test may cost a handshake.
 const RETEST_AFTER: Intervals = Intervals(1_200);
@@ -132,7 +132,7 @@ impl Addresses {
     }
 
     /// Updates each family's host address, after the interfaces or their addresses have changed.
-    pub(super) fn follow_host(&mut self) {
+    pub(super) fn update_host_addrs(&mut self) {
         for family in IpFamily::ALL {
             let sockets =
                 || self.bound.iter().map(SocketAddr::ip).filter(|ip| family.includes(*ip));
@@ -157,7 +157,7 @@ impl Addresses {
     ) -> Option<SocketAddr> {
         let needs_address = self.wildcard(family).is_some()
             && self.advertised.iter().any(|addr| addr.ip().is_loopback());
-        let is_due = self.state(family).is_due(LONGEST_LOOPBACK_PAUSE, self.interval, now);
+        let is_due = self.state(family).is_due(MAX_LOOPBACK_BACKOFF, self.interval, now);
         if !needs_address || !is_due {
             return None;
         }

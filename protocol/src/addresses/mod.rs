@@ -271,7 +271,7 @@ impl Addresses {
         let named = [&*self.configured, &*self.bound, seeds];
         self.network
             .choose(|ip| named.into_iter().flatten().any(|addr| canonical(*addr).ip() == ip));
-        self.follow_host();
+        self.update_host_addrs();
     }
 
     /// Recomputes the advertised addresses, and returns whether they changed.
@@ -350,7 +350,7 @@ impl Addresses {
     }
 
     /// Records that a request to `addr` looped back, so that the address is avoided `until` then.
-    pub(crate) fn learn_loop(&mut self, addr: SocketAddr, until: Timestamp) {
+    pub(crate) fn record_loop(&mut self, addr: SocketAddr, until: Timestamp) {
         if !self.is_own(&addr) {
             self.loops.push_back((canonical(addr), until));
         }

@@ -9,8 +9,8 @@
 //! message over another interface ──► test the member's address on the network ──► reply
 //! ```
 //!
-//! The path of that reply replaces the old one, and so does its connection in the transport. Without
-//! a reply, the old path stays.
+//! The path of that reply replaces the old one, and so does its connection in the transport.
+//! Without a reply, the old path stays.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::tuning::{Intervals, PATH_LIFETIME};
 
 /// The maximum backoff between the tests of a member. Each may cost a handshake, but until one
 /// succeeds, gossip uses the wrong network.
-const LONGEST_PAUSE: Intervals = Intervals(32);
+const MAX_BACKOFF: Intervals = Intervals(32);
 
 impl Addresses {
     /// Returns whether there is a socket for this address family.
@@ -79,7 +79,7 @@ impl Addresses {
             }
 
             let backoff = contact.detour.get_or_insert_default();
-            if backoff.is_due(LONGEST_PAUSE, self.interval, now) {
+            if backoff.is_due(MAX_BACKOFF, self.interval, now) {
                 let next = backoff.tests() as usize % better.len();
                 self.untested.extend(better.get(next));
                 backoff.record_test(now);
@@ -110,11 +110,11 @@ impl Addresses {
 /// Assigns the IPv6 zone of a message's source address to members, and returns those that changed.
 ///
 /// A zone is the number of a local interface, so link-local addresses are gossiped without one
-/// (rule P15). The sender gets the zone if its address is validated (`proven_sender`). So does
+/// (rule P15). The sender gets the zone if its address is validated (`validated_sender`). So does
 /// every member that has none yet, because this message may be the push that introduced it.
 pub(crate) fn assign_zone(
     members: &mut Members,
-    proven_sender: Option<&str>,
+    validated_sender: Option<&str>,
     from: SocketAddr,
 ) -> Vec<NodeId> {
     let zone = match from {
@@ -125,7 +125,7 @@ pub(crate) fn assign_zone(
     let mut changed = Vec::new();
     for (node_id, member) in members.iter_mut() {
         let former = member.contact.zone();
-        if former != zone && (former == 0 || proven_sender == Some(&**node_id)) {
+        if former != zone && (former == 0 || validated_sender == Some(&**node_id)) {
             member.contact.set_zone(zone);
             changed.push(node_id.clone());
         }

@@ -40,18 +40,18 @@ impl Routes for Host {
 }
 
 /// The [`Addresses`] under test, and its inputs.
-struct Stage {
+struct Fixture {
     addresses: Addresses,
     seeds: Vec<SocketAddr>,
     members: Members,
     now: Timestamp,
 }
 
-impl Stage {
-    fn without_routes() -> Stage {
+impl Fixture {
+    fn without_routes() -> Fixture {
         let mut config = Config::new("cluster", "node");
         config.bound_addrs = vec![addr("0.0.0.0:7280")];
-        Stage {
+        Fixture {
             addresses: Addresses::new(&config),
             seeds: vec![addr(PUBLIC_SEED)],
             members: Members::new(MemberHash::new(0, u64::MAX)),
@@ -59,21 +59,21 @@ impl Stage {
         }
     }
 
-    fn new() -> Stage {
-        let mut stage = Stage::without_routes();
-        stage.addresses.set_routes(Arc::new(Host));
-        stage.addresses.set_host_addrs(&Host::addrs(), &stage.seeds);
-        stage
+    fn new() -> Fixture {
+        let mut fixture = Fixture::without_routes();
+        fixture.addresses.set_routes(Arc::new(Host));
+        fixture.addresses.set_host_addrs(&Host::addrs(), &fixture.seeds);
+        fixture
     }
 
     /// Returns a node whose seed has moved from the public network to the VPN.
-    fn moved() -> Stage {
-        let mut stage = Stage::new();
-        stage.reply(PUBLIC_SEED, "192.0.2.1:7280");
-        stage.seeds = vec![addr(VPN_SEED)];
-        stage.pass_interval();
-        stage.reply(VPN_SEED, "100.64.0.1:7280");
-        stage
+    fn moved() -> Fixture {
+        let mut fixture = Fixture::new();
+        fixture.reply(PUBLIC_SEED, "192.0.2.1:7280");
+        fixture.seeds = vec![addr(VPN_SEED)];
+        fixture.pass_interval();
+        fixture.reply(VPN_SEED, "100.64.0.1:7280");
+        fixture
     }
 
     /// Records a reply whose sender observed this node at `seen`; returns the advertised addresses.
@@ -129,21 +129,21 @@ fn peers_overrule_the_route_only_with_an_address_that_the_host_lacks() {
         ("127.0.0.6:7280", "192.0.2.1:7280"),
         ("203.0.113.5:40000", "203.0.113.5:40000"),
     ] {
-        assert_eq!(Stage::new().reply(PUBLIC_SEED, seen), [addr(advertised)], "{seen}");
+        assert_eq!(Fixture::new().reply(PUBLIC_SEED, seen), [addr(advertised)], "{seen}");
     }
 }
 
 #[test]
 fn the_address_of_a_proxy_in_front_of_the_peer_is_not_advertised() {
-    assert_eq!(Stage::new().reply(PUBLIC_SEED, PUBLIC_SEED), [addr("192.0.2.1:7280")]);
-    assert_eq!(Stage::without_routes().reply(PUBLIC_SEED, PUBLIC_SEED), []);
+    assert_eq!(Fixture::new().reply(PUBLIC_SEED, PUBLIC_SEED), [addr("192.0.2.1:7280")]);
+    assert_eq!(Fixture::without_routes().reply(PUBLIC_SEED, PUBLIC_SEED), []);
     // Two nodes behind the same NAT differ in their ports.
-    assert_eq!(Stage::new().reply(PUBLIC_SEED, "192.0.2.9:7281"), [addr("192.0.2.9:7281")]);
+    assert_eq!(Fixture::new().reply(PUBLIC_SEED, "192.0.2.9:7281"), [addr("192.0.2.9:7281")]);
 }
 
 #[test]
 fn a_proxy_that_connects_over_another_family_does_not_hide_the_route() {
-    assert_eq!(Stage::new().reply(PUBLIC_SEED, "[::1]:7280"), [addr("192.0.2.1:7280")]);
+    assert_eq!(Fixture::new().reply(PUBLIC_SEED, "[::1]:7280"), [addr("192.0.2.1:7280")]);
 }
 
 #[test]
@@ -166,43 +166,43 @@ fn a_translator_between_the_families_does_not_hide_the_route() {
         let source = host_addr(source, 1);
         let mut config = Config::new("cluster", "node");
         config.bound_addrs = bound.iter().copied().map(addr).collect();
-        let mut stage = Stage {
+        let mut fixture = Fixture {
             addresses: Addresses::new(&config),
             seeds: vec![addr(seed)],
-            ..Stage::without_routes()
+            ..Fixture::without_routes()
         };
-        stage.addresses.set_routes(Arc::new(SingleRoute(source)));
-        stage.addresses.set_host_addrs(&[source], &stage.seeds);
+        fixture.addresses.set_routes(Arc::new(SingleRoute(source)));
+        fixture.addresses.set_host_addrs(&[source], &fixture.seeds);
 
-        assert_eq!(stage.reply(seed, seen), [SocketAddr::new(source.ip, 7280)], "{bound:?}");
+        assert_eq!(fixture.reply(seed, seen), [SocketAddr::new(source.ip, 7280)], "{bound:?}");
     }
 }
 
 #[test]
 fn without_routes_peers_decide_but_no_other_host_makes_a_node_advertise_loopback() {
-    let mut stage = Stage::without_routes();
-    assert_eq!(stage.reply(PUBLIC_SEED, "127.0.0.6:7280"), []);
-    assert_eq!(stage.reply(PUBLIC_SEED, "192.0.2.100:7280"), [addr("192.0.2.100:7280")]);
+    let mut fixture = Fixture::without_routes();
+    assert_eq!(fixture.reply(PUBLIC_SEED, "127.0.0.6:7280"), []);
+    assert_eq!(fixture.reply(PUBLIC_SEED, "192.0.2.100:7280"), [addr("192.0.2.100:7280")]);
 }
 
 #[test]
 fn loopback_is_advertised_only_until_another_host_replies() {
-    let mut stage = Stage::new();
-    let reply_locally = |stage: &mut Stage| stage.reply("127.0.0.1:7281", "127.0.0.1:7280");
-    assert_eq!(reply_locally(&mut stage), [addr("127.0.0.1:7280")]);
+    let mut fixture = Fixture::new();
+    let reply_locally = |fixture: &mut Fixture| fixture.reply("127.0.0.1:7281", "127.0.0.1:7280");
+    assert_eq!(reply_locally(&mut fixture), [addr("127.0.0.1:7280")]);
 
-    stage.reply(PUBLIC_SEED, "192.0.2.1:7280");
+    fixture.reply(PUBLIC_SEED, "192.0.2.1:7280");
     // Not even if the host loses its addresses.
-    stage.addresses.set_host_addrs(&[], &stage.seeds);
-    stage.pass_interval();
-    assert_eq!(reply_locally(&mut stage), [addr("192.0.2.1:7280")]);
+    fixture.addresses.set_host_addrs(&[], &fixture.seeds);
+    fixture.pass_interval();
+    assert_eq!(reply_locally(&mut fixture), [addr("192.0.2.1:7280")]);
 }
 
 #[test]
 fn replies_over_the_former_network_do_not_move_a_node_back() {
-    let mut stage = Stage::moved();
+    let mut fixture = Fixture::moved();
     for peer in ["192.0.2.2:7280", "192.0.2.3:7280"] {
-        assert_eq!(stage.reply(peer, "192.0.2.1:7280"), [addr("100.64.0.1:7280")]);
+        assert_eq!(fixture.reply(peer, "192.0.2.1:7280"), [addr("100.64.0.1:7280")]);
     }
 }
 
@@ -210,55 +210,55 @@ fn replies_over_the_former_network_do_not_move_a_node_back() {
 fn a_detour_stays_until_the_member_answers_on_the_network_and_then_does_not_return() {
     let public = "192.0.2.2:7280";
     let vpn = "100.64.0.2:7280";
-    let mut stage = Stage::moved();
+    let mut fixture = Fixture::moved();
     let mut member = member_at(&[vpn]);
 
     let mut tested_in = Vec::new();
     for interval in 0..100 {
-        assert_eq!(stage.message(&mut member, public), addr(public));
-        match stage.pass_interval()[..] {
+        assert_eq!(fixture.message(&mut member, public), addr(public));
+        match fixture.pass_interval()[..] {
             [] => {}
             [tested] if tested == addr(vpn) => tested_in.push(interval),
             ref others => panic!("{others:?}"),
         }
     }
     assert_eq!(tested_in, [0, 2, 6, 14, 30, 62, 94]);
-    assert!(stage.addresses.avoids_detour(&member, addr(vpn)));
+    assert!(fixture.addresses.avoids_detour(&member, addr(vpn)));
 
-    assert_eq!(stage.message(&mut member, vpn), addr(vpn));
-    assert_eq!(stage.message(&mut member, public), addr(vpn));
-    assert!(!stage.addresses.avoids_detour(&member, addr(vpn)));
+    assert_eq!(fixture.message(&mut member, vpn), addr(vpn));
+    assert_eq!(fixture.message(&mut member, public), addr(vpn));
+    assert!(!fixture.addresses.avoids_detour(&member, addr(vpn)));
 }
 
 #[test]
 fn a_member_without_an_address_on_the_network_keeps_its_path_and_is_not_tested() {
-    let mut stage = Stage::moved();
+    let mut fixture = Fixture::moved();
     let mut member = member_at(&["192.0.2.2:7280"]);
-    assert_eq!(stage.message(&mut member, "203.0.113.2:9"), addr("203.0.113.2:9"));
-    assert_eq!(stage.pass_interval(), []);
+    assert_eq!(fixture.message(&mut member, "203.0.113.2:9"), addr("203.0.113.2:9"));
+    assert_eq!(fixture.pass_interval(), []);
 }
 
 #[test]
 fn a_node_that_advertises_loopback_asks_a_member_on_another_host() {
-    let mut stage = Stage::new();
-    stage.add_member("127.0.0.1:7281");
-    stage.reply("127.0.0.1:7281", "127.0.0.1:7280");
-    assert_eq!(stage.pass_interval(), [], "a cluster on loopback stays there");
+    let mut fixture = Fixture::new();
+    fixture.add_member("127.0.0.1:7281");
+    fixture.reply("127.0.0.1:7281", "127.0.0.1:7280");
+    assert_eq!(fixture.pass_interval(), [], "a cluster on loopback stays there");
 
     let remote = "192.0.2.2:7280";
-    stage.add_member(remote);
-    assert_eq!(stage.pass_interval(), [addr(remote)]);
-    let repeated = (0..100).flat_map(|_| stage.pass_interval()).count();
+    fixture.add_member(remote);
+    assert_eq!(fixture.pass_interval(), [addr(remote)]);
+    let repeated = (0..100).flat_map(|_| fixture.pass_interval()).count();
     assert!((3..10).contains(&repeated), "{repeated}");
 
-    assert_eq!(stage.reply(remote, "192.0.2.1:7280"), [addr("192.0.2.1:7280")]);
-    assert_eq!((0..100).flat_map(|_| stage.pass_interval()).count(), 0);
+    assert_eq!(fixture.reply(remote, "192.0.2.1:7280"), [addr("192.0.2.1:7280")]);
+    assert_eq!((0..100).flat_map(|_| fixture.pass_interval()).count(), 0);
 }
 
 #[test]
 fn a_source_that_is_rewritten_within_a_private_network_is_reported_with_its_remedy() {
     for (from, is_reported) in [(VPN_SEED, true), (PUBLIC_SEED, false)] {
-        let mut stage = Stage::new();
+        let mut fixture = Fixture::new();
         let reply = Reply {
             peer: "seed",
             from: addr(from),
@@ -267,13 +267,14 @@ fn a_source_that_is_rewritten_within_a_private_network_is_reported_with_its_reme
             has_temporary_port: false,
         };
 
-        let inputs = AddressInputs { seeds: &stage.seeds, members: &stage.members, now: stage.now };
-        let reason = stage.addresses.record_reply(reply, inputs).unwrap();
+        let inputs =
+            AddressInputs { seeds: &fixture.seeds, members: &fixture.members, now: fixture.now };
+        let reason = fixture.addresses.record_reply(reply, inputs).unwrap();
         assert_eq!(reason.contains("set `listen` to 100.64.0.1"), is_reported, "{reason}");
 
-        let lag = Lag::new(stage.addresses.interval, stage.now);
+        let lag = Lag::new(fixture.addresses.interval, fixture.now);
         let status =
-            serde_json::to_value(stage.addresses.family_status(IpFamily::V4, &lag, stage.now))
+            serde_json::to_value(fixture.addresses.family_status(IpFamily::V4, &lag, fixture.now))
                 .unwrap();
         assert_eq!(status["masqueraded_as"] == "10.9.9.9:7280", is_reported);
     }

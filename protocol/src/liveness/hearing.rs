@@ -23,13 +23,13 @@ const MASS_FAILURE_TIME: Intervals = Intervals(2);
 pub(crate) struct Hearing {
     interval: Duration,
     /// When the last message arrived from any peer.
-    last_heard: Timestamp,
+    last_message_at: Timestamp,
     /// Deafness has been reported, and no message has arrived since.
     deaf: bool,
     /// When peers were marked dead and how many, within the last [`MASS_FAILURE_TIME`].
     deaths: Vec<(Timestamp, usize)>,
     /// The end of the last [`OUTAGE`].
-    heard_again_at: Timestamp,
+    outage_ended_at: Timestamp,
     /// When the most recent of all answered requests was sent.
     answered_request: Timestamp,
 }
@@ -38,10 +38,10 @@ impl Hearing {
     pub(crate) fn new(interval: Duration, now: Timestamp) -> Hearing {
         Hearing {
             interval,
-            last_heard: now,
+            last_message_at: now,
             deaf: false,
             deaths: Vec::new(),
-            heard_again_at: Timestamp::MIN,
+            outage_ended_at: Timestamp::MIN,
             answered_request: Timestamp::MIN,
         }
     }
@@ -50,8 +50,8 @@ impl Hearing {
     ///
     /// This holds for a short time after the outage, or until a recent request is answered.
     pub(crate) fn may_be_from_outage(&self, now: Timestamp) -> bool {
-        let has_just_ended = now < self.heard_again_at + QUEUED_AFTER_PAUSE.of(self.interval);
-        has_just_ended && self.answered_request < self.heard_again_at - OUTAGE.of(self.interval)
+        let has_just_ended = now < self.outage_ended_at + QUEUED_AFTER_PAUSE.of(self.interval);
+        has_just_ended && self.answered_request < self.outage_ended_at - OUTAGE.of(self.interval)
     }
 
     /// Records the reply to a request that was sent at `requested`.
@@ -61,11 +61,11 @@ impl Hearing {
 
     /// Records an incoming message. If this node was deaf, returns for how long.
     pub(crate) fn record_message(&mut self, now: Timestamp) -> Option<Duration> {
-        let silence = now.since(self.last_heard);
+        let silence = now.since(self.last_message_at);
         if silence > OUTAGE.of(self.interval) {
-            self.heard_again_at = now;
+            self.outage_ended_at = now;
         }
-        self.last_heard = now;
+        self.last_message_at = now;
 
         let was_deaf = std::mem::take(&mut self.deaf);
         was_deaf.then_some(silence)
@@ -94,9 +94,9 @@ impl Hearing {
     }
 
     /// Checks for deafness, and returns `true` once each time that it begins.
-    pub(crate) fn turns_deaf(&mut self, now: Timestamp, live_peers: usize, lag: &Lag) -> bool {
-        let paused = lag.paused_between(self.last_heard, now);
-        let silence = now.since(self.last_heard).saturating_sub(paused);
+    pub(crate) fn detect_deafness(&mut self, now: Timestamp, live_peers: usize, lag: &Lag) -> bool {
+        let paused = lag.paused_between(self.last_message_at, now);
+        let silence = now.since(self.last_message_at).saturating_sub(paused);
 
         // With a single peer, silence more likely means that the peer has failed.
         let has_become_deaf =

@@ -64,7 +64,7 @@ impl Liveness {
 
         for (node_id, member) in members.iter_mut().filter(|(_, member)| member.is_live()) {
             let (silence_level, seconds_left) = member.vitals.silence_level(now, lag, detector);
-            if silence_level >= SilenceLevel::Late {
+            if silence_level >= SilenceLevel::Missing {
                 missing += 1;
                 missing_without_refusal += usize::from(!is_refused(member));
             }
@@ -98,7 +98,7 @@ impl Liveness {
 
         for node_id in self.suspects.keys() {
             let Some(member) = members.get_mut(node_id) else { continue };
-            let mut extra = match member.check.as_deref().and_then(Check::refuses_since) {
+            let mut extra = match member.check.as_deref().and_then(Check::refused_since) {
                 // The extra time ends at most one timeout after the refusals began.
                 Some(began_at) => {
                     for_refused.min(began_at.since(member.vitals.last_heartbeat_at()))
@@ -142,7 +142,7 @@ impl Liveness {
 
             let is_timing_out = suspect.silence + grace > member.vitals.timeout(&self.detector);
             if is_timing_out {
-                let has_become_deaf = self.hearing.turns_deaf(now, members.live(), &self.lag);
+                let has_become_deaf = self.hearing.detect_deafness(now, members.live(), &self.lag);
                 if has_become_deaf {
                     verdict.notices.push(Notice::Deaf);
                 }
@@ -220,7 +220,7 @@ impl Liveness {
         let detector = &self.detector;
         let timeout = vitals.timeout(detector);
         let detour = vitals.detour(detector);
-        let reprieve = timeout.mul_f32(REPRIEVE);
+        let max_extension = timeout.mul_f32(REPRIEVE);
 
         // Only a sample of a large cluster probes a suspect, so that it is not flooded.
         let draw = mix(reachability.salt ^ member.incarnation.boot) % live.max(1) as u64;
@@ -243,10 +243,10 @@ impl Liveness {
             lead,
             reply_time: reply_time + self.lag.lasting() * PROBE_TIME_PER_LAG,
             grace: probe_grace(detector.interval),
-            reprieve,
+            max_extension,
             asked: Some(now.since(reach.asked_at())).filter(|ago| *ago < detector.interval),
             is_prober: is_drawn && (reachability.is_within_reach)(member),
-            hearsay_limit: is_unreachable.then(|| timeout + reprieve + detour * 2),
+            unreachable_limit: is_unreachable.then(|| timeout + max_extension + detour * 2),
         }
     }
 

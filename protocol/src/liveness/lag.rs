@@ -36,10 +36,10 @@ pub(crate) struct Lag {
     queued: Option<QueuedMessages>,
     /// The end of the last pause that was as long as an [`OUTAGE`].
     resumed_at: Timestamp,
-    /// The next round should contact many peers; see [`Lag::take_hurry`].
-    hurries: bool,
+    /// The next round should contact many peers; see [`Lag::take_resume_burst`].
+    wants_resume_burst: bool,
     /// The earliest time at which a pause may trigger another such round.
-    may_hurry_at: Timestamp,
+    next_burst_at: Timestamp,
     /// The overruns of the last timers, newest first.
     samples: [Duration; SAMPLES],
     sampled_at: Timestamp,
@@ -55,10 +55,10 @@ struct QueuedMessages {
     /// When the queue is assumed to be drained, even without such a reply.
     until: Timestamp,
     /// The maximum time for which a message can have been queued.
-    longest: Duration,
-    /// A pause that begins before this time inherits `longest`. Without this limit, a process that
+    max_wait: Duration,
+    /// A pause that begins before this time inherits `max_wait`. Without this limit, a process that
     /// keeps pausing would add its longest pause ever to all heartbeat ages.
-    longest_until: Timestamp,
+    max_wait_until: Timestamp,
 }
 
 impl Lag {
@@ -69,8 +69,8 @@ impl Lag {
             pauses: VecDeque::new(),
             queued: None,
             resumed_at: Timestamp::MIN,
-            hurries: false,
-            may_hurry_at: now,
+            wants_resume_burst: false,
+            next_burst_at: now,
             samples: [Duration::ZERO; SAMPLES],
             sampled_at: now,
             lasting: Duration::ZERO,
@@ -100,17 +100,17 @@ impl Lag {
 
         let until = now + QUEUED_AFTER_PAUSE.of(self.interval);
         self.queued = Some(match self.queued {
-            Some(earlier) if from < earlier.longest_until && earlier.longest > gap => {
+            Some(earlier) if from < earlier.max_wait_until && earlier.max_wait > gap => {
                 QueuedMessages { since: now, until, ..earlier }
             }
-            _ => QueuedMessages { since: now, until, longest: gap, longest_until: until },
+            _ => QueuedMessages { since: now, until, max_wait: gap, max_wait_until: until },
         });
 
         if gap > OUTAGE.of(self.interval) {
             self.resumed_at = now;
-            if now >= self.may_hurry_at {
-                self.hurries = true;
-                self.may_hurry_at = now + HURRY_PAUSE.of(self.interval);
+            if now >= self.next_burst_at {
+                self.wants_resume_burst = true;
+                self.next_burst_at = now + HURRY_PAUSE.of(self.interval);
             }
         }
         Some(gap)
@@ -119,7 +119,7 @@ impl Lag {
     /// Adds to a heartbeat's `age` the time for which its message may have been queued in a pause.
     pub(crate) fn add_queue_time(&self, age: Duration, now: Timestamp) -> Duration {
         let queued = self.queued.filter(|queued| now < queued.until);
-        age.saturating_add(queued.map_or(Duration::ZERO, |queued| queued.longest))
+        age.saturating_add(queued.map_or(Duration::ZERO, |queued| queued.max_wait))
     }
 
     /// Returns whether a message may have been queued during a long pause of this process.
@@ -139,8 +139,8 @@ impl Lag {
     /// Returns whether this round must contact many peers concurrently, and clears that request.
     ///
     /// After a long pause, the peers are about to mark this node dead.
-    pub(crate) fn take_hurry(&mut self) -> bool {
-        std::mem::take(&mut self.hurries)
+    pub(crate) fn take_resume_burst(&mut self) -> bool {
+        std::mem::take(&mut self.wants_resume_burst)
     }
 
     /// Records a timer that was `due`, and has fired now.

@@ -44,14 +44,14 @@ pub(super) struct Suspect {
     /// A margin on top of `reply_time`, in case the suspect's host is busy.
     pub(super) grace: Duration,
     /// The maximum time by which a queued or slow probe can extend `tolerated`.
-    pub(super) reprieve: Duration,
+    pub(super) max_extension: Duration,
     /// The time since the last request to it, if that is recent enough to start the reply timeout.
     pub(super) asked: Option<Duration>,
     /// Whether this node is one of those that probe it.
     pub(super) is_prober: bool,
     /// Set if no reply is to be expected: the silence to tolerate instead, so that the suspect's
     /// heartbeats can arrive through other nodes.
-    pub(super) hearsay_limit: Option<Duration>,
+    pub(super) unreachable_limit: Option<Duration>,
 }
 
 impl Suspect {
@@ -59,7 +59,7 @@ impl Suspect {
     fn reply_limit(&self, ago: Duration) -> Duration {
         let reply_by =
             self.silence.saturating_sub(ago).saturating_add(self.reply_time + self.grace);
-        reply_by.min(self.tolerated.saturating_add(self.reprieve))
+        reply_by.min(self.tolerated.saturating_add(self.max_extension))
     }
 }
 
@@ -82,7 +82,7 @@ impl Probe {
 
     /// Returns the state for the current inputs. The caller sends a probe that is `Queued`.
     pub(super) fn next(self, suspect: &Suspect) -> Probe {
-        let Suspect { silence, tolerated, lead, grace, reprieve, .. } = *suspect;
+        let Suspect { silence, tolerated, lead, grace, max_extension, .. } = *suspect;
         let is_too_early = silence.saturating_add(lead) < tolerated;
 
         let probe = match (self, suspect.asked) {
@@ -90,19 +90,19 @@ impl Probe {
             // A recent request shortens the wait. It cannot replace the probe, because it may have
             // been dropped in an outage.
             (Probe::Waiting, asked) if suspect.is_prober => {
-                let latest = tolerated.saturating_add(reprieve);
+                let latest = tolerated.saturating_add(max_extension);
                 Probe::Queued { limit: asked.map_or(latest, |ago| suspect.reply_limit(ago)) }
             }
             (Probe::Waiting | Probe::Queued { .. }, Some(ago)) => self.sent(ago, suspect),
             (Probe::Waiting, None) => {
                 // Allow for the other nodes' probes, which take longer than `lead` on a slow path.
-                let late = suspect.reply_time.saturating_sub(lead).min(reprieve);
+                let late = suspect.reply_time.saturating_sub(lead).min(max_extension);
                 Probe::Skipped { limit: tolerated.saturating_add(late + grace) }
             }
             _ => self,
         };
 
-        match suspect.hearsay_limit {
+        match suspect.unreachable_limit {
             Some(limit) if probe.has_failed(suspect) => Probe::Unreachable { limit },
             _ => probe,
         }
@@ -138,10 +138,10 @@ mod tests {
             lead: ms(200),
             reply_time: ms(200),
             grace: ms(100),
-            reprieve: ms(1_800),
+            max_extension: ms(1_800),
             asked: None,
             is_prober: true,
-            hearsay_limit: None,
+            unreachable_limit: None,
         }
     }
 
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reply_to_a_probe_has_the_time_of_a_long_path_up_to_the_reprieve() {
+    fn a_slow_path_extends_the_probe_up_to_a_limit() {
         for (reply_time, limit) in [(1_500, 4_400), (8_000, 4_800)] {
             let suspect = Suspect { reply_time: ms(reply_time), ..after(2_800) };
             assert_eq!(
@@ -187,8 +187,8 @@ mod tests {
     }
 
     #[test]
-    fn a_suspect_that_cannot_be_asked_has_the_time_that_hearsay_needs() {
-        let behind_nat = |silence| Suspect { hearsay_limit: Some(ms(4_800)), ..after(silence) };
+    fn an_unreachable_suspect_gets_time_for_relayed_heartbeats() {
+        let behind_nat = |silence| Suspect { unreachable_limit: Some(ms(4_800)), ..after(silence) };
         let skipped = Probe::Waiting.next(&Suspect { is_prober: false, ..behind_nat(2_800) });
         assert_eq!(skipped, Probe::Skipped { limit: ms(3_100) });
         for probe in [skipped, Probe::Waiting.sent(Duration::ZERO, &after(2_800))] {

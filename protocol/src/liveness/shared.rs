@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_gets_nothing_and_a_quarter_of_the_cluster_everything() {
+    fn extra_time_grows_until_a_quarter_is_missing() {
         let max_extra = Duration::from_secs(24);
         for live in 1..100 {
             assert_eq!(extra_time(max_extra, 1, live), Duration::ZERO);

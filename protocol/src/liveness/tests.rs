@@ -64,7 +64,7 @@ fn is_live(vitals: &Vitals, now: Timestamp, lag: &Lag) -> bool {
 }
 
 #[test]
-fn a_calm_peer_is_dead_after_about_five_intervals() {
+fn a_steady_peer_times_out_after_about_five_intervals() {
     let lag = Lag::new(INTERVAL, at(0));
     let (vitals, last) = calm_peer(&lag);
     let timeout = vitals.timeout(&detector());
@@ -89,7 +89,7 @@ fn a_peer_is_a_suspect_before_it_is_dead_but_not_while_its_silence_is_usual() {
 }
 
 #[test]
-fn one_outage_hardly_delays_the_notice_of_the_next_death() {
+fn one_outage_barely_extends_the_timeout() {
     let lag = Lag::new(INTERVAL, at(0));
     for outage in [5_000, 12_000, 60_000] {
         let (mut vitals, _) = calm_peer(&lag);
@@ -105,14 +105,14 @@ fn one_outage_hardly_delays_the_notice_of_the_next_death() {
 
 /// Otherwise it would not count as missing in the next outage.
 #[test]
-fn a_shared_silence_teaches_little_about_a_new_member() {
+fn a_shared_silence_is_capped_even_for_a_new_member() {
     let lag = Lag::new(INTERVAL, at(0));
     let mut vitals = Vitals::new(1, at(0), &detector());
     vitals.record(2, millis(0), Unproven, at(500), &lag, &mut detector());
     vitals.extend(millis(7_000), at(2_500), &lag, &detector());
     assert!(vitals.record(20, millis(0), Unproven, at(9_500), &lag, &mut detector()));
     assert_eq!(vitals.extra(), Duration::ZERO);
-    assert!(vitals.silence_level(at(12_500), &lag, &detector()).0 >= SilenceLevel::Late);
+    assert!(vitals.silence_level(at(12_500), &lag, &detector()).0 >= SilenceLevel::Missing);
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn a_peer_heard_irregularly_is_given_more_time() {
 }
 
 #[test]
-fn an_equal_heartbeat_with_another_age_says_nothing() {
+fn the_age_of_a_known_heartbeat_is_ignored() {
     let lag = Lag::new(INTERVAL, at(0));
     let (mut vitals, last) = calm_peer(&lag);
     let heartbeat = vitals.heartbeat();
@@ -177,7 +177,7 @@ fn a_stale_increment_of_a_dead_node_is_no_sign_of_life() {
 }
 
 #[test]
-fn what_this_process_slept_through_revives_nobody() {
+fn a_local_pause_does_not_revive_dead_members() {
     let mut lag = Lag::new(INTERVAL, at(0));
     let (mut vitals, last) = calm_peer(&lag);
     lag.tick(Timestamp::MAX, last);
@@ -212,7 +212,7 @@ fn a_forged_heartbeat_at_the_end_of_the_range_is_rejected() {
 }
 
 #[test]
-fn own_pauses_are_forgiven_once() {
+fn a_local_pause_is_counted_once() {
     let mut lag = Lag::new(INTERVAL, at(0));
     assert_eq!(lag.tick(Timestamp::MAX, at(50)), None);
     assert_eq!(lag.tick(Timestamp::MAX, at(5_050)), Some(millis(5_000)));
@@ -252,16 +252,16 @@ fn deafness_is_reported_once_and_so_is_its_end() {
     let lag = Lag::new(INTERVAL, at(0));
     let mut hearing = Hearing::new(INTERVAL, at(0));
     assert_eq!(hearing.record_message(at(1_000)), None);
-    assert!(!hearing.turns_deaf(at(2_400), 5, &lag));
-    assert!(!hearing.turns_deaf(at(2_600), 1, &lag), "one silent peer is no deafness");
-    assert!(hearing.turns_deaf(at(2_600), 2, &lag));
-    assert!(!hearing.turns_deaf(at(2_700), 2, &lag));
+    assert!(!hearing.detect_deafness(at(2_400), 5, &lag));
+    assert!(!hearing.detect_deafness(at(2_600), 1, &lag), "one silent peer is no deafness");
+    assert!(hearing.detect_deafness(at(2_600), 2, &lag));
+    assert!(!hearing.detect_deafness(at(2_700), 2, &lag));
     assert_eq!(hearing.record_message(at(7_600)), Some(millis(6_600)));
     assert_eq!(hearing.record_message(at(7_700)), None);
 }
 
 #[test]
-fn when_the_share_falls_a_member_keeps_as_much_time_again_as_it_has_been_overdue() {
+fn extra_time_shrinks_to_twice_the_overdue_time() {
     let lag = Lag::new(INTERVAL, at(0));
     for (overdue, kept) in [(0, 0), (250, 500), (2_000, 4_000), (5_000, 7_000)] {
         let (mut vitals, last) = calm_peer(&lag);
@@ -276,7 +276,7 @@ fn when_the_share_falls_a_member_keeps_as_much_time_again_as_it_has_been_overdue
 }
 
 #[test]
-fn half_of_the_peers_dead_within_two_intervals_is_told_once() {
+fn a_mass_failure_is_reported_once() {
     let mut hearing = Hearing::new(INTERVAL, at(0));
     assert_eq!(hearing.record_deaths(2, 8, at(1_000)), None);
     assert_eq!(hearing.record_deaths(2, 6, at(1_400)), None);
@@ -373,7 +373,7 @@ fn one_pause_is_no_lag_however_many_timers_it_delays() {
 }
 
 #[test]
-fn lasting_lateness_is_overload_until_the_timers_are_punctual_again() {
+fn overload_lasts_as_long_as_timers_overrun() {
     let mut lag = Lag::new(INTERVAL, at(0));
     for round in 1..=8 {
         lag.record_timer(at(round * 500), at(round * 500 + 102));

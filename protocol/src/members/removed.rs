@@ -19,19 +19,19 @@ pub(crate) struct Removed {
     pub(crate) last_heartbeat_at: Timestamp,
     pub(crate) removed_at: Timestamp,
     /// Earlier states of its log are rejected ([`Member::least`](super::Member)).
-    pub(crate) least: LeastState,
+    pub(crate) least: MinState,
 }
 
 /// The last state that this node had of a removed node's log. Peers cannot restore an earlier one.
 ///
 /// It is only recorded if credentials are in use. The default, version 0, allows any state.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LeastState {
+pub(crate) struct MinState {
     pub(crate) version: u64,
     /// When the state arrived, which bounds the remaining TTLs of its entries.
     pub(crate) arrived_at: Timestamp,
-    /// The signed head and its credential. If the node returns with an earlier state or incarnation,
-    /// this proves to it that it has had a later one.
+    /// The signed head and its credential. If the node returns with an earlier state or
+    /// incarnation, this proves to it that it has had a later one.
     pub(crate) proof: Option<Arc<(Arc<Credential>, Head)>>,
 }
 

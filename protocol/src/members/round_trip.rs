@@ -93,7 +93,7 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     #[test]
-    fn a_queue_is_no_distance_but_a_lasting_delay_becomes_one() {
+    fn only_a_sustained_delay_raises_the_distance() {
         let now = Timestamp::ZERO;
         let mut round_trip = RoundTrip::UNKNOWN;
         assert!(!round_trip.record_exchange(MS, true, now));

@@ -49,7 +49,7 @@ impl View<'_> {
         let (mut state, first_status_at) = if *node_id == self.config.node_id {
             (self.own_state(is_leaving, bin), self.now)
         } else {
-            let member = self.members.get(node_id).filter(|member| member.is_shown())?;
+            let member = self.members.get(node_id).filter(|member| member.is_visible())?;
             let since = if member.is_live() { self.now } else { member.vitals.last_heartbeat_at() };
             (member_state(node_id, member, bin), since)
         };

@@ -15,7 +15,7 @@ use crate::id::{Incarnation, NodeId};
 use crate::leave::Leave;
 use crate::limits::LinkLimits;
 use crate::liveness::Liveness;
-use crate::members::{LeastState, Member, Members, Removed};
+use crate::members::{Member, Members, MinState, Removed};
 use crate::message::{Header, SelfReport, SenderEntry};
 use crate::node::own::OwnNode;
 use crate::node::replication::verify::proof;
@@ -215,7 +215,7 @@ fn report_of_removed<'a>(
     incarnation: Incarnation,
     heartbeat: u64,
     age: Option<Duration>,
-    least: &'a LeastState,
+    least: &'a MinState,
 ) -> SelfReport<'a> {
     let last = least.proof.as_deref();
     let version = last.map_or(0, |(_, head)| head.version);

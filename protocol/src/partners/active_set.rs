@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_dead_are_replaced_at_once_and_nobody_else_and_take_their_slots_when_they_return() {
+    fn dead_peers_lose_their_seats_until_they_return() {
         let all = ids(0..100);
         let mut rng = StdRng::seed_from_u64(2);
         let mut set = ActiveSet::default();
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_larger_than_what_lives_is_all_of_it() {
+    fn a_set_with_spare_seats_has_all_live_peers() {
         let all = ids(0..5);
         let mut rng = StdRng::seed_from_u64(3);
         let mut set = ActiveSet::default();

@@ -37,11 +37,11 @@ impl Reach {
         is_sample: false,
     };
 
-    /// Records a request whose reply is expected within `patience`.
-    pub(crate) fn record_request(&mut self, patience: Duration, now: Timestamp) {
+    /// Records a request whose reply is expected within `timeout`.
+    pub(crate) fn record_request(&mut self, timeout: Duration, now: Timestamp) {
         if self.tries == 0 || now >= self.due_at {
             self.tries = self.tries.saturating_add(1);
-            self.due_at = now + patience;
+            self.due_at = now + timeout;
         }
         self.asked_at = now;
         self.is_sample |= !self.was_heard();

@@ -40,8 +40,8 @@ const PEERS_WHILE_SEARCHING: usize = 2;
 /// an unusable address.
 const OUT_OF_REACH_ONE_IN: usize = 10;
 
-/// An overloaded node opens one exchange per round (rule D12). In one round out of this many, that may
-/// go to a seed or to a member that may not answer. Otherwise the node would never try those.
+/// An overloaded node opens one exchange per round (rule D12). In one round out of this many, that
+/// may go to a seed or to a member that may not answer. Otherwise the node would never try those.
 const OVERLOADED_OTHER_ONE_IN: u32 = 8;
 
 /// The inputs from the rest of the node for planning a round.
@@ -259,7 +259,7 @@ impl Partners {
     /// Returns how long to wait for the current peer's reply, or `None` if no other peer follows.
     ///
     /// `round_trip` applies to that peer, and `usual_round_trip` is the average over all peers.
-    pub(crate) fn patience(
+    pub(crate) fn turn_timeout(
         &self,
         round_trip: Duration,
         usual_round_trip: Duration,

@@ -89,8 +89,8 @@ fn a_peer_that_stalls_holds_up_a_round_for_three_usual_round_trips_at_most() {
     let (mut partners, members) = cluster(None);
     plan(&mut partners, (&members, 0), Mode::Normal, None);
     let [usual, stalling] = [100, 2_000].map(Duration::from_millis);
-    assert_eq!(partners.patience(usual, usual), Some(usual * 3 / 2));
-    assert_eq!(partners.patience(stalling, usual), Some(usual * 3));
+    assert_eq!(partners.turn_timeout(usual, usual), Some(usual * 3 / 2));
+    assert_eq!(partners.turn_timeout(stalling, usual), Some(usual * 3));
 }
 
 #[test]

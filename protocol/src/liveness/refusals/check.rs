@@ -98,7 +98,7 @@ pub(super) struct Inputs<'a> {
     /// How long to wait after a request that is refused.
     pub(super) pause: Duration,
     /// How long one reply may take on the member's path.
-    pub(super) patience: Duration,
+    pub(super) reply_timeout: Duration,
     /// The delay before this node accuses the member without confirmation from a peer. It runs from
     /// the start of the check, or from the member's last message.
     ///
@@ -145,7 +145,7 @@ impl Check {
     }
 
     /// Returns when the check began, if all addresses have refused.
-    pub(in crate::liveness) fn refuses_since(&self) -> Option<Timestamp> {
+    pub(in crate::liveness) fn refused_since(&self) -> Option<Timestamp> {
         match self {
             Check::Refused(evidence, _) => Some(evidence.began_at),
             _ => None,
@@ -309,7 +309,7 @@ impl Refusal {
         let asked_at = evidence.began_at.max(evidence.heard_at);
         let accuse_at = inputs.accuse_after.map_or(Timestamp::MAX, |wait| asked_at + wait);
 
-        let reply_deadline = evidence.began_at + inputs.patience * ROUND_TRIPS_TO_ANSWER;
+        let reply_deadline = evidence.began_at + inputs.reply_timeout * ROUND_TRIPS_TO_ANSWER;
         // The notified peers need time to offer what they have of the member's log.
         let offer_deadline = self.at + inputs.pause;
         let deadline = reply_deadline.max(offer_deadline);

@@ -59,7 +59,7 @@ pub(crate) struct Actions {
     /// Mark these members dead.
     pub(crate) dead: Vec<NodeId>,
     /// This node's digests have changed. Pass some random peers to [`Liveness::peers_to_notify`].
-    pub(crate) has_news: bool,
+    pub(crate) has_new_findings: bool,
     /// When to poll again, unless a hint comes first.
     pub(crate) due: Timestamp,
 }
@@ -68,7 +68,7 @@ pub(crate) struct Actions {
 #[derive(Clone, Debug)]
 pub(super) struct Refusals {
     /// The setting `detect_closed_ports`.
-    is_on: bool,
+    is_enabled: bool,
     interval: Duration,
     /// The members whose checks need polling. Almost always empty. Outdated entries are dropped by
     /// the next poll.
@@ -81,7 +81,7 @@ pub(super) struct Refusals {
 impl Refusals {
     pub(super) fn new(config: &Config) -> Refusals {
         Refusals {
-            is_on: config.detect_closed_ports,
+            is_enabled: config.detect_closed_ports,
             interval: config.gossip_interval,
             open: BTreeSet::new(),
             checks_left: CHECKS_PER_ROUND,
@@ -109,7 +109,7 @@ impl Liveness {
     ) -> bool {
         let refusals = &mut self.refusals;
         let is_elsewhere = matches!(hint, Hint::Refusal(addr) if !member.contact.is_at(&addr));
-        if !refusals.is_on || !member.is_live() || is_elsewhere {
+        if !refusals.is_enabled || !member.is_live() || is_elsewhere {
             return false;
         }
 
@@ -205,7 +205,7 @@ impl Liveness {
             ask: Vec::new(),
             refused: Vec::new(),
             dead: Vec::new(),
-            has_news: false,
+            has_new_findings: false,
             due: Timestamp::MAX,
         };
         let is_only_peer = members.live() == 1;
@@ -231,9 +231,9 @@ impl Liveness {
                         // Only checks that find no closed port count towards the limit.
                         self.refusals.checks_left += 1;
                         actions.refused.push(node_id.clone());
-                        actions.has_news = true;
+                        actions.has_new_findings = true;
                     }
-                    Step::Accuse => actions.has_news = true,
+                    Step::Accuse => actions.has_new_findings = true,
                     Step::Wait(due) => {
                         actions.due = actions.due.min(due);
                         self.refusals.open.insert(node_id);
@@ -248,7 +248,7 @@ impl Liveness {
             };
         }
 
-        if actions.has_news {
+        if actions.has_new_findings {
             self.refusals.notifications.record_change(interval, now);
         }
         actions
@@ -287,7 +287,7 @@ impl Liveness {
             heartbeat_interval: contact.interval.unwrap_or(self.refusals.interval),
             addrs,
             pause: slack + measured.unwrap_or(paths.round_trip),
-            patience: slack + measured.unwrap_or(paths.round_trip.max(FIRST_ROUND_TRIP)),
+            reply_timeout: slack + measured.unwrap_or(paths.round_trip.max(FIRST_ROUND_TRIP)),
             accuse_after: is_connected.then(|| slack + measured.unwrap_or(MAX_ROUND_TRIP)),
             is_log_arriving: member.incoming.ends_with_leave() || member.is_relayed(node_id, now),
             is_only_peer,

@@ -37,7 +37,7 @@ pub(crate) use pending::{Pending, Purpose, RequestOptions};
 ///
 /// Retries get gossip through heavy loss, but are wasted on a dead peer, and the next round sends a
 /// new request anyway.
-const MAX_ATTEMPTS: u8 = 3;
+const MAX_RETRIES: u8 = 3;
 
 /// The maximum number of peers with an outstanding continuation.
 ///
@@ -200,7 +200,7 @@ impl Exchanges {
 
         match pending.purpose {
             Purpose::More { attempt } | Purpose::Urgent { attempt } if pending.has_no_reply() => {
-                if attempt < MAX_ATTEMPTS {
+                if attempt < MAX_RETRIES {
                     Next::Repeat
                 } else {
                     Next::Nothing
@@ -229,8 +229,8 @@ impl Exchanges {
             && pending.has_no_reply()
         {
             let backoff = 2 << attempt.saturating_sub(1);
-            let patience = (round_trip * 2).max(LEAST_PATIENCE) * backoff;
-            return pending.reply.started + patience;
+            let timeout = (round_trip * 2).max(LEAST_PATIENCE) * backoff;
+            return pending.reply.started + timeout;
         }
 
         let pace = pending.paced_peer().and_then(|peer| self.paces.get(peer));

@@ -33,7 +33,7 @@ impl View<'_> {
     /// Returns a target that only uses a member's validated path.
     ///
     /// Its advertised addresses could belong to a victim at which it wants to direct traffic.
-    pub(in crate::node) fn proved_target(self, node_id: &str) -> Option<Target> {
+    pub(in crate::node) fn validated_target(self, node_id: &str) -> Option<Target> {
         let (node_id, member) = self.members.get_key_value(node_id)?;
         if !self.may_share_version(member) {
             return None;

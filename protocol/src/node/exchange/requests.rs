@@ -338,8 +338,8 @@ impl Node {
         let Some(member) = self.members.get_mut(peer) else { return };
         let round_trip = self.exchanges.round_trip_to(member.contact.round_trip.smoothed());
         // Four round trips leave room for a handshake before the exchange.
-        let patience = self.config.gossip_interval / 2 + round_trip * 4;
-        member.contact.reach.record_request(patience, self.now);
+        let timeout = self.config.gossip_interval / 2 + round_trip * 4;
+        member.contact.reach.record_request(timeout, self.now);
     }
 
     /// Returns the measured round-trip time to a peer, or else the average over all peers.

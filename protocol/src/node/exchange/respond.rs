@@ -64,7 +64,7 @@ impl View<'_> {
 
 impl Node {
     /// Responds with a single message, which includes any report about the sender's id (rule L4).
-    pub(in crate::node) fn send_back(
+    pub(in crate::node) fn respond_once(
         &mut self,
         origin: &Origin,
         header: &Header<'_>,
@@ -131,7 +131,7 @@ impl Node {
             reply.logs.clear();
         }
 
-        let outgoing = Outgoing { offers, have, is_cut: is_truncated, limit, ..reply };
+        let outgoing = Outgoing { offers, have, is_truncated, limit, ..reply };
         let encoded = self.encode(peer, outgoing);
         self.send(&header.sender.node_id, &self.view().reply_to(origin), encoded);
     }
@@ -258,7 +258,7 @@ impl Node {
 
             let has_ended_turn = self.partners.record_reply(sender, continues_round, &mut self.rng);
             if has_ended_turn {
-                self.open_next();
+                self.ask_next_partner();
             }
         }
     }

@@ -49,7 +49,7 @@ pub(in crate::node) struct Outgoing<'a> {
     /// Large logs are only announced, so that the peer can pull them from one source (rule T1).
     pub(in crate::node) offers: bool,
     /// Something that the peer lacks was left out of the digest or the logs.
-    pub(in crate::node) is_cut: bool,
+    pub(in crate::node) is_truncated: bool,
     /// Maximum bytes of deltas.
     pub(in crate::node) budget: usize,
     /// The maximum size of all messages together, if the address is not validated (rule P6).
@@ -74,7 +74,7 @@ impl<'a> Outgoing<'a> {
             have: None,
             logs,
             offers: version >= Version::V2,
-            is_cut: false,
+            is_truncated: false,
             budget,
             limit: None,
             next_part: 0,
@@ -146,7 +146,7 @@ impl Node {
         let sender = SenderEntry { place: None, ..outgoing.header.sender.clone() };
         let bare = Header { sender, about_you: None, ..outgoing.header.clone() };
         let mut train_budget = self.slice_budget(&outgoing, &bare);
-        let Outgoing { header, version, role, mut have, logs, is_cut, .. } = outgoing;
+        let Outgoing { header, version, role, mut have, logs, is_truncated, .. } = outgoing;
         let Outgoing { budget, limit, next_part, offers, .. } = outgoing;
 
         let mut train = if next_part == 0 {
@@ -180,7 +180,8 @@ impl Node {
 
         // A node that is not synced cannot tell whether the requester lacks anything, so it always
         // says that there is more (rule P14).
-        let more = train.more || is_cut || (matches!(role, Role::Reply(_)) && !self.vouches());
+        let more =
+            train.more || is_truncated || (matches!(role, Role::Reply(_)) && !self.vouches());
 
         let mut first_header = Some(header);
 

@@ -26,7 +26,7 @@ pub(in crate::node) struct HeartbeatComparison<'a> {
     /// The estimated time for which the digest was in transit.
     delay: Duration,
     /// The digest took much longer than `delay`, so the ages in its cells are too low.
-    is_late: bool,
+    is_delayed: bool,
     /// The heartbeats that are newer here, for the reply.
     pub(in crate::node) ours: Heartbeats,
     /// The heartbeats that are newer in the digest, each with its member's place.
@@ -42,7 +42,7 @@ pub(in crate::node) struct HeartbeatComparison<'a> {
 impl<'a> View<'a> {
     /// Compares the heartbeats of a digest with the known ones, without recording any.
     ///
-    /// `delay` is the estimated transit time, and `is_late` means that the real one was much
+    /// `delay` is the estimated transit time, and `is_delayed` means that the real one was much
     /// longer.
     pub(in crate::node) fn compare_heartbeats(
         self,
@@ -50,7 +50,7 @@ impl<'a> View<'a> {
         digest: &Digest<'_>,
         header: &'a Header<'a>,
         delay: Duration,
-        is_late: bool,
+        is_delayed: bool,
         liveness: &'a Liveness,
     ) -> HeartbeatComparison<'a> {
         let mut comparison = HeartbeatComparison {
@@ -60,7 +60,7 @@ impl<'a> View<'a> {
             layout,
             own_place: layout.set().place_of(&self.config.node_id),
             delay,
-            is_late,
+            is_delayed,
             ours: Heartbeats::default(),
             newer: Vec::new(),
             own: None,
@@ -141,7 +141,7 @@ impl HeartbeatComparison<'_> {
                 Cell::NotAlive => self.ours.listed.push(view.heartbeat_of(position, member)),
             },
             // The age is wrong, so this may be an older heartbeat that looks later.
-            Reading::Newer(..) if self.is_late => {}
+            Reading::Newer(..) if self.is_delayed => {}
             Reading::Newer(heartbeat, age) => {
                 let incarnation = member.incarnation;
                 let report = HeartbeatReport { incarnation, heartbeat, age: Some(age) };
@@ -165,7 +165,7 @@ impl HeartbeatComparison<'_> {
         let incarnation = member.incarnation;
         // Even a delayed digest counts for a member that is not alive, because all nodes must agree
         // on its highest heartbeat (rule P13).
-        let is_unreliable = self.is_late && member.is_live();
+        let is_unreliable = self.is_delayed && member.is_live();
         if theirs.heartbeat > known && !is_unreliable {
             let age = theirs.age.map(|age| age.saturating_add(self.delay));
             let report = HeartbeatReport { incarnation, heartbeat: theirs.heartbeat, age };

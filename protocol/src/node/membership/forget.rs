@@ -19,7 +19,7 @@ use crate::tuning::Intervals;
 
 /// A request covers this many heartbeats beyond the last one known here, because other nodes may
 /// have received a few more before the node died.
-const MAX_UNHEARD: u64 = 16;
+const HEARTBEAT_MARGIN: u64 = 16;
 
 /// A request lives at least this long, so that it reaches every node even if the dead one's grace
 /// period is nearly over.
@@ -75,7 +75,7 @@ impl Node {
             return Err(ForgetError::Alive { node_id: node_id.into() });
         }
 
-        let heartbeat = member.vitals.heartbeat().saturating_add(MAX_UNHEARD);
+        let heartbeat = member.vitals.heartbeat().saturating_add(HEARTBEAT_MARGIN);
         let request = ForgetRequest { incarnation: member.incarnation, heartbeat };
         let kept_until = member.vitals.last_heartbeat_at() + self.config.dead_node_grace_period();
         let ttl = kept_until.since(now).max(MIN_REQUEST_LIFETIME.of(self.config.gossip_interval));

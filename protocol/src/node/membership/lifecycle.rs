@@ -68,8 +68,8 @@ impl Node {
         }
 
         // Peers would keep sending a log that exceeds the limits if digests omitted it.
-        let must_be_listed =
-            member.incoming.exceeded_limit().is_some() && (member.is_live() || member.is_passed_on);
+        let must_be_listed = member.incoming.exceeded_limit().is_some()
+            && (member.is_live() || member.was_forwarded);
         let is_arriving =
             member.incoming.transfer().is_some_and(|transfer| !transfer.is_abandoned(self.now));
         !must_be_listed && !is_arriving

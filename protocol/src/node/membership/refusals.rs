@@ -110,7 +110,7 @@ impl Node {
         self.timers.lower(Timer::Refusals, actions.due);
 
         for (node_id, addrs) in &actions.ask {
-            self.ask_briefly(node_id, addrs);
+            self.send_check_request(node_id, addrs);
         }
         for node_id in &actions.refused {
             self.replace_source(node_id);
@@ -120,7 +120,7 @@ impl Node {
         }
 
         let (view, Machines { liveness, partners, rng, .. }) = self.split();
-        let drawn = if actions.has_news {
+        let drawn = if actions.has_new_findings {
             partners.between_rounds(view, NOTIFIED_AT_ONCE, rng)
         } else {
             Vec::new()
@@ -131,7 +131,7 @@ impl Node {
     }
 
     /// Sends a member the smallest possible request, using only these addresses.
-    fn ask_briefly(&mut self, node_id: &str, addrs: &[SocketAddr]) {
+    fn send_check_request(&mut self, node_id: &str, addrs: &[SocketAddr]) {
         let Some(usual) = self.view().target(node_id) else { return };
         let target = Target {
             addrs: usual.addrs.iter().copied().filter(|addr| addrs.contains(addr)).collect(),

@@ -73,8 +73,12 @@ impl Node {
     }
 
     /// Applies the IPv6 zone of a message's source address to link-local members (rule P15).
-    pub(in crate::node) fn record_zone(&mut self, proven_sender: Option<&str>, from: SocketAddr) {
-        let changed = assign_zone(&mut self.members, proven_sender, from);
+    pub(in crate::node) fn record_zone(
+        &mut self,
+        validated_sender: Option<&str>,
+        from: SocketAddr,
+    ) {
+        let changed = assign_zone(&mut self.members, validated_sender, from);
         self.out.dirty.extend(changed);
     }
 

@@ -24,7 +24,7 @@ const EARLIER_RUN: Intervals = Intervals(2);
 
 /// Minimum time between two new generations, because every peer then fetches this node's state
 /// again.
-const BUMP_PAUSE: Intervals = Intervals(2);
+const MIN_BUMP_INTERVAL: Intervals = Intervals(2);
 
 /// Another process with this node's id counts as stopped when its heartbeat is this old (rule C3).
 const OTHER_PROCESS_TIMEOUT: Intervals = Intervals(10);
@@ -166,14 +166,14 @@ impl Identity {
     }
 
     /// Decides to take a generation above `other`, unless the last one was taken within
-    /// [`BUMP_PAUSE`]. Ignores the highest possible generation, which no honest process has.
+    /// [`MIN_BUMP_INTERVAL`]. Ignores the highest possible generation, which no honest process has.
     fn bump_above(&self, other: Incarnation, now: Timestamp) -> Reaction {
         if other.generation_id >= MAX_VERSION {
             return Reaction::Agrees;
         }
 
         match self.bumped_at {
-            Some(last) if now.since(last) < BUMP_PAUSE.of(self.interval) => Reaction::Wait,
+            Some(last) if now.since(last) < MIN_BUMP_INTERVAL.of(self.interval) => Reaction::Wait,
             _ => Reaction::Bump(other.generation_id),
         }
     }

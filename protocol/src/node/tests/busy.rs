@@ -3,7 +3,7 @@
 use super::net::{INTERVAL, Net, range};
 
 #[test]
-fn nodes_that_are_held_up_all_the_time_come_together_and_stay_so() {
+fn constantly_paused_nodes_converge() {
     for (seed, gap) in [(1, INTERVAL / 2), (2, INTERVAL), (3, INTERVAL * 2)] {
         let mut net = Net::with(seed, &[range(1, 2); 8]);
         net.write(0, "key", Some("value"));

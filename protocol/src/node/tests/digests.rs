@@ -82,15 +82,15 @@ fn a_quiet_cluster_exchanges_digests_and_nothing_else() {
     net.run_for(INTERVAL * 40);
     let in_doubt = usize::try_from(in_doubt(&net) - before).unwrap();
 
-    let questions = count(&net, Sort::Request);
+    let requests = count(&net, Sort::Request);
     let expected = 8 * 40 + 3 * in_doubt;
     assert_eq!(
-        questions, expected,
+        requests, expected,
         "one in each round, and in doubt two more and the silent member"
     );
     assert!(in_doubt < 8 * 40 / 20, "{in_doubt} rounds in doubt");
-    assert_eq!(count(&net, Sort::Reply), questions);
-    let others = net.sent.len() - 2 * questions;
+    assert_eq!(count(&net, Sort::Reply), requests);
+    let others = net.sent.len() - 2 * requests;
     assert_eq!(others, 0, "{others} other messages");
 }
 
@@ -160,7 +160,7 @@ fn what_was_written_spreads_without_being_asked_for_in_full() {
 }
 
 #[test]
-fn in_the_worst_of_times_nobody_hears_of_a_heartbeat_that_was_not() {
+fn no_heartbeat_is_decoded_too_high_under_faults() {
     for seed in 0..quick_or_full(3, 12) {
         let mut net = Net::with(seed, &[range(1, 2); 6]);
         assert_eq!(disturb(&mut net, seed, 120), 0, "seed {seed}");
@@ -190,7 +190,7 @@ fn hashes_that_collide_delay_and_do_no_lasting_harm() {
 }
 
 #[test]
-fn a_heartbeat_that_was_not_is_found_by_its_owner_and_surpassed() {
+fn an_owner_overtakes_a_forged_heartbeat() {
     // As after a forgery, or a collision of 64-bit hashes.
     for (seed, ahead) in [(1, 1), (2, 3), (3, 17), (6, 1_001), (7, 1_001), (5, 1_022)] {
         let mut net = Net::with(seed, &[range(1, 2); 6]);
@@ -201,7 +201,7 @@ fn a_heartbeat_that_was_not_is_found_by_its_owner_and_surpassed() {
         // A forged heartbeat is ignored directly after a real one, so repeat it until it sticks.
         while nobody_is_ahead(&net).is_ok() {
             net.run_for(INTERVAL / 10);
-            net.pretend(1, 3, net.node(3).own.identity.heartbeat + ahead);
+            net.forge_heartbeat(1, 3, net.node(3).own.identity.heartbeat + ahead);
         }
 
         let healed = |net: &Net| nobody_is_ahead(net).is_ok();
@@ -222,7 +222,7 @@ fn a_cluster_of_both_versions_agrees_whatever_happens() {
 }
 
 #[test]
-fn a_cluster_that_was_cut_in_two_for_long_is_one_again() {
+fn a_cluster_recovers_from_a_long_outage() {
     let mut net = Net::with(7, &[range(1, 2); 6]);
     net.expect_within(10, "agreement", Net::is_converged);
     net.loss = 1.0;

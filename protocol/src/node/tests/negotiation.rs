@@ -53,7 +53,7 @@ fn every_message_says_what_its_sender_reads() {
 }
 
 #[test]
-fn what_a_node_reads_is_known_from_its_namespace_before_its_first_message() {
+fn wire_versions_come_from_the_log_before_the_first_message() {
     // The last two have only the first as seed, and learn of each other through it.
     let mut net = Net::new(3, 4);
     net.start(0, range(1, 1));
@@ -85,7 +85,7 @@ fn a_peer_that_reads_only_later_versions_is_asked_again_in_one_of_them() {
 }
 
 #[test]
-fn a_peer_that_came_back_with_another_build_is_written_to_as_it_reads_now() {
+fn the_version_is_chosen_again_after_a_restart() {
     for (before, after) in [(range(1, 2), range(1, 1)), (range(1, 1), range(2, 2))] {
         let mut net = Net::with(5, &[range(1, 2), before]);
         net.expect_within(10, "agreement", Net::is_converged);

@@ -197,7 +197,7 @@ impl Net {
     }
 
     /// Records a forged heartbeat of `other` at the node of `host`.
-    pub(super) fn pretend(&mut self, host: usize, other: usize, heartbeat: u64) {
+    pub(super) fn forge_heartbeat(&mut self, host: usize, other: usize, heartbeat: u64) {
         let node_id = self.hosts[other].node_id.clone();
         let incarnation = self.node(other).incarnation();
         let age = Some(Duration::ZERO);

@@ -10,7 +10,7 @@ fn a_peer_whose_address_leads_back_here_is_reached_by_its_return_path() {
     net.settle();
 
     let proxy = net.hosts[1].addr;
-    net.node_mut(0).own.addresses.learn_loop(proxy, Timestamp::MAX);
+    net.node_mut(0).own.addresses.record_loop(proxy, Timestamp::MAX);
     net.run_for(INTERVAL * 40);
 
     net.sent.clear();

@@ -121,7 +121,7 @@ fn without_pushes_a_write_waits_for_rounds_and_comes() {
 }
 
 #[test]
-fn what_rounds_have_taught_is_not_passed_on() {
+fn changes_from_rounds_are_not_pushed() {
     let mut net = settled(4, 20);
     net.node_mut(0).config.push_fanout = 0;
     net.write(0, "key", Some("value"));
@@ -130,7 +130,7 @@ fn what_rounds_have_taught_is_not_passed_on() {
 }
 
 #[test]
-fn a_quiet_cluster_tells_nothing_and_one_write_costs_a_few_messages_of_each() {
+fn only_writes_cause_pushes_and_each_causes_few() {
     let mut net = settled(5, 30);
     net.run_for(INTERVAL * 20);
     assert_eq!(pushes(&net).count(), 0);

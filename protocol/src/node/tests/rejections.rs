@@ -141,7 +141,7 @@ fn a_rejection_is_never_answered() {
 }
 
 #[test]
-fn strangers_of_later_versions_cost_bounded_memory_and_are_answered_in_their_cluster_only() {
+fn unknown_versions_use_bounded_memory_and_are_only_answered_within_the_cluster() {
     let mut net = Net::new(6, 2);
     net.start(0, range(1, 2));
     let from_the_future = |cluster| {

@@ -9,7 +9,7 @@ use crate::tuning::EXPLORATION;
 use crate::wire::Envelope;
 
 /// Drains a node's messages, and returns the number of ordinary requests to members.
-fn questions(node: &mut Node) -> usize {
+fn round_requests(node: &mut Node) -> usize {
     requests(node, |purpose| purpose == Purpose::Round)
 }
 
@@ -53,16 +53,16 @@ fn a_peer_that_does_not_answer_holds_up_the_others_for_a_tenth_of_an_interval() 
     let mut net = Net::with(2, &[range(1, 2); 8]);
     let (node, now) = in_round(&mut net);
     assert_eq!(node.counters().rounds_in_doubt, 0, "an ordinary round");
-    assert_eq!(questions(node), 1);
+    assert_eq!(round_requests(node), 1);
 
     node.handle_timeout(now + INTERVAL / 11);
-    assert_eq!(questions(node), 0);
+    assert_eq!(round_requests(node), 0);
     node.handle_timeout(now + INTERVAL / 10);
-    assert_eq!(questions(node), 1);
+    assert_eq!(round_requests(node), 1);
     node.handle_timeout(now + INTERVAL / 5);
-    assert_eq!(questions(node), 1, "the third and last");
+    assert_eq!(round_requests(node), 1, "the third and last");
     node.handle_timeout(now + INTERVAL / 2);
-    assert_eq!(questions(node), 0);
+    assert_eq!(round_requests(node), 0);
 }
 
 #[test]
@@ -73,10 +73,10 @@ fn all_are_asked_within_half_an_interval_however_many_they_are() {
     node.partners = Partners::new(&node.config, None);
 
     let (node, now) = in_round(&mut net);
-    let mut asked = questions(node);
+    let mut asked = round_requests(node);
     while node.poll_timeout() <= now + INTERVAL / 2 {
         node.handle_timeout(node.poll_timeout());
-        asked += questions(node);
+        asked += round_requests(node);
     }
     assert_eq!(asked, 16);
 }
@@ -85,18 +85,18 @@ fn all_are_asked_within_half_an_interval_however_many_they_are() {
 fn after_a_long_pause_a_node_asks_many_peers_at_once_but_not_again_and_again() {
     let mut net = Net::with(4, &[range(1, 2); 20]);
     let (node, now) = in_round(&mut net);
-    questions(node);
+    round_requests(node);
     node.handle_timeout(now + INTERVAL * 5);
-    assert!(questions(node) >= 16);
+    assert!(round_requests(node) >= 16);
     node.handle_timeout(now + INTERVAL * 10);
-    assert!(questions(node) <= 3);
+    assert!(round_requests(node) <= 3);
 }
 
 #[test]
 fn a_node_that_has_left_goes_on_with_its_rounds_but_not_with_its_heartbeat() {
     let mut net = Net::with(3, &[range(1, 2); 8]);
     let (node, now) = in_round(&mut net);
-    assert_eq!(questions(node), 1);
+    assert_eq!(round_requests(node), 1);
 
     let rounds = node.counters().rounds;
     node.leave(now);
@@ -111,7 +111,7 @@ fn a_node_that_has_left_goes_on_with_its_rounds_but_not_with_its_heartbeat() {
 
 /// Without pushes: what one peer sends, the next one receives immediately.
 #[test]
-fn what_is_heard_of_one_peer_is_told_to_the_next() {
+fn a_round_forwards_changes_to_its_next_peer() {
     let mut net = Net::with(4, &[range(1, 2); 4]);
     for host in 0..4 {
         net.node_mut(host).config.push_fanout = 0;
@@ -147,7 +147,7 @@ fn two_more_peers_are_asked_until_they_reply_before_a_member_is_marked_dead() {
 
     // Nothing arrives from now on.
     while node.counters().rounds_in_doubt == 0 {
-        questions(node);
+        round_requests(node);
         node.handle_timeout(node.poll_timeout());
     }
     assert_eq!(node.members.live(), 19);

@@ -29,8 +29,8 @@ const REQUESTS_PER_TRIAL: u32 = 16;
 /// The state of one address's trial.
 #[derive(Clone, Copy, Debug)]
 enum Trial {
-    /// It ends when a request that was sent after `until` is answered or comes back. Time alone does
-    /// not end it, because a dead backend can hold up a request for seconds.
+    /// It ends when a request that was sent after `until` is answered or comes back. Time alone
+    /// does not end it, because a dead backend can hold up a request for seconds.
     Open {
         until: Timestamp,
     },
@@ -83,7 +83,7 @@ impl Node {
             // they retried in a fixed order.
             lifetime = self.rng.random_range(lifetime / 2..=lifetime);
         }
-        self.own.addresses.learn_loop(addr, self.now + lifetime);
+        self.own.addresses.record_loop(addr, self.now + lifetime);
     }
 
     /// Schedules the next request of an address's trial, or ends the trial.
