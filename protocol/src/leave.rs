@@ -29,7 +29,9 @@ use crate::members::{Member, Members};
 use crate::partners::Network;
 use crate::snapshot::NodeStatus;
 use crate::time::Timestamp;
-use crate::tuning::{FOUNDING, LEAVE_ROUND_TRIPS, LEAVE_SILENCE, LONGEST_LEAVE, RETRANSMISSION};
+use crate::tuning::{
+    BOOTSTRAP_WAIT, LEAVE_ROUND_TRIPS, LEAVE_SILENCE, MAX_LEAVE_TIME, RETRANSMISSION_TIMEOUT,
+};
 
 /// With three copies, a leave survives the crash of two of its witnesses.
 const CONFIRMATIONS_NEEDED: usize = 3;
@@ -125,7 +127,7 @@ impl Leave {
     pub(crate) fn new(members: &Members, interval: Duration, now: Timestamp) -> Leave {
         let mut recent_leavers: Vec<_> = members
             .gossiped()
-            .filter(|(_, member)| member.has_left() && member.changed_at > now - LONGEST_LEAVE)
+            .filter(|(_, member)| member.has_left() && member.changed_at > now - MAX_LEAVE_TIME)
             .map(|(node_id, member)| (Reverse(member.changed_at), node_id.clone()))
             .collect();
         recent_leavers.sort_unstable();
@@ -133,7 +135,7 @@ impl Leave {
 
         Leave {
             interval,
-            ends_at: now + LONGEST_LEAVE,
+            ends_at: now + MAX_LEAVE_TIME,
             announced_at: now,
             answered_at: now,
             next_ask_at: now,
@@ -239,7 +241,8 @@ impl Leave {
         // The round-trip time to a seed is unknown, so it gets as long as a new node searches for
         // an existing cluster.
         let awaits_seeds = is_joining && tally.confirmed == 0;
-        let seed_deadline = awaits_seeds.then(|| self.answered_at + FOUNDING.of(self.interval));
+        let seed_deadline =
+            awaits_seeds.then(|| self.answered_at + BOOTSTRAP_WAIT.of(self.interval));
         let deadline = self.deadline(&tally, seed_deadline, usual_round_trip);
 
         let is_waiting = awaits_seeds || !tally.unconfirmed.is_empty();
@@ -333,7 +336,7 @@ impl Leave {
         let deadline = timer_start + timeout;
 
         // A peer that has answered may be fetching the log, and waiting for a lost packet.
-        if witness.answered_by.is_some() { deadline + RETRANSMISSION } else { deadline }
+        if witness.answered_by.is_some() { deadline + RETRANSMISSION_TIMEOUT } else { deadline }
     }
 
     /// Picks the next peers by [`Priority`], breaking ties at random, and records them as asked.

@@ -21,7 +21,8 @@ use crate::liveness::{Check, Liveness, is_refused};
 use crate::members::{Member, Members};
 use crate::time::Timestamp;
 use crate::tuning::{
-    LONGEST_LEAVE, PROBE_TIME_PER_LAG, PROBERS, PROBES_PER_ROUND, REPRIEVE, probe_grace, probe_time,
+    MAX_LEAVE_TIME, PROBE_TIME_PER_LAG, PROBERS, PROBES_PER_ROUND, UNPROBED_EXTRA_TIME,
+    probe_grace, probe_time,
 };
 
 /// The network conditions that determine whether and how fast a probe can be answered.
@@ -108,7 +109,7 @@ impl Liveness {
 
             // Wait for the member's last writes, which may show that it left (rule D5).
             if member.is_relayed(node_id, now) {
-                extra = extra.max(LONGEST_LEAVE);
+                extra = extra.max(MAX_LEAVE_TIME);
             }
             member.vitals.extend(extra, now, &self.lag, &self.detector);
         }
@@ -220,7 +221,7 @@ impl Liveness {
         let detector = &self.detector;
         let timeout = vitals.timeout(detector);
         let detour = vitals.detour(detector);
-        let max_extension = timeout.mul_f32(REPRIEVE);
+        let max_extension = timeout.mul_f32(UNPROBED_EXTRA_TIME);
 
         // Only a sample of a large cluster probes a suspect, so that it is not flooded.
         let draw = mix(reachability.salt ^ member.incarnation.boot) % live.max(1) as u64;

@@ -15,7 +15,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use crate::time::Timestamp;
-use crate::tuning::{HURRY_PAUSE, OUTAGE, PUNCTUAL, QUEUED_AFTER_PAUSE, tolerated_lateness};
+use crate::tuning::{
+    OUTAGE, QUEUED_AFTER_PAUSE, RESUME_BURST_COOLDOWN, TIMER_SLACK, tolerated_overrun,
+};
 
 /// The number of pauses that are stored, which bounds memory. Older ones count towards the members'
 /// timeouts again.
@@ -80,7 +82,7 @@ impl Lag {
     /// Returns the deadline for the next [`Lag::tick`]. Rounds and messages usually come sooner.
     pub(crate) fn next_tick(&self) -> Timestamp {
         // This makes every gap of more than one interval count as a pause (rule D6).
-        self.last_tick + (self.interval - tolerated_lateness(self.interval))
+        self.last_tick + (self.interval - tolerated_overrun(self.interval))
     }
 
     /// Records an input, and returns the time since the previous one if this process was paused.
@@ -92,7 +94,7 @@ impl Lag {
         let gap = now.since(self.last_tick);
         let from = self.last_tick;
         self.last_tick = now;
-        if overrun <= tolerated_lateness(self.interval) {
+        if overrun <= tolerated_overrun(self.interval) {
             return None;
         }
 
@@ -110,7 +112,7 @@ impl Lag {
             self.resumed_at = now;
             if now >= self.next_burst_at {
                 self.wants_resume_burst = true;
-                self.next_burst_at = now + HURRY_PAUSE.of(self.interval);
+                self.next_burst_at = now + RESUME_BURST_COOLDOWN.of(self.interval);
             }
         }
         Some(gap)
@@ -146,7 +148,7 @@ impl Lag {
     /// Records a timer that was `due`, and has fired now.
     pub(crate) fn record_timer(&mut self, due: Timestamp, now: Timestamp) {
         // The cap keeps two long pauses from counting as overload.
-        let overrun = now.since(due).min(self.interval / 2).saturating_sub(PUNCTUAL);
+        let overrun = now.since(due).min(self.interval / 2).saturating_sub(TIMER_SLACK);
         if due < self.sampled_at {
             // The same delay held up the previous timer, so it only counts once.
             self.samples[0] = self.samples[0].max(overrun);
@@ -173,7 +175,7 @@ impl Lag {
     /// The threshold corresponds to back-to-back pauses, in which a timer waits for half a pause on
     /// average.
     pub(crate) fn is_overloaded(&self) -> bool {
-        self.lasting > tolerated_lateness(self.interval) / 2
+        self.lasting > tolerated_overrun(self.interval) / 2
     }
 
     /// Stores a pause, merging it with the previous one if they are adjacent.

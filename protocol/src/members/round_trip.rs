@@ -6,7 +6,9 @@
 use std::time::Duration;
 
 use crate::time::Timestamp;
-use crate::tuning::{CONGESTION_MEMORY, FIRST_ROUND_TRIP, LONG_QUEUE, MAX_ROUND_TRIP, probe_time};
+use crate::tuning::{
+    CONGESTION_MEMORY, INITIAL_ROUND_TRIP, LONG_QUEUE, MAX_ROUND_TRIP, probe_time,
+};
 
 /// With each sample, the minimum may rise by an eighth plus this amount, so that it adapts when a
 /// path becomes longer.
@@ -82,7 +84,7 @@ pub(crate) fn smooth(before: Option<Duration>, sample: Duration) -> Duration {
 
     // Cap the sample: one late reply is more likely from a peer that has paused than from a longer
     // path.
-    let capped = sample.min(before * 3 + FIRST_ROUND_TRIP);
+    let capped = sample.min(before * 3 + INITIAL_ROUND_TRIP);
     (before * 7 + capped) / 8
 }
 

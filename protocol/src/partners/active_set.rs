@@ -18,7 +18,7 @@ use rand::RngExt;
 use crate::digest::{fixed_hash, mix};
 use crate::id::NodeId;
 use crate::time::Timestamp;
-use crate::tuning::{END_OF_START, LONGEST_START, SEAT_ROTATION};
+use crate::tuning::{ACTIVE_SET_ROTATION, MAX_STARTUP_TIME, STARTUP_QUIET_TIME};
 
 /// A slowly changing set of live peers.
 #[derive(Clone, Debug, Default)]
@@ -53,9 +53,9 @@ impl ActiveSet {
     pub(crate) fn record_newcomer(&mut self, interval: Duration, now: Timestamp) {
         let discovery = self
             .discovery
-            .get_or_insert(Discovery { end: now, latest_end: now + LONGEST_START.of(interval) });
+            .get_or_insert(Discovery { end: now, latest_end: now + MAX_STARTUP_TIME.of(interval) });
         if now <= discovery.end {
-            discovery.end = (now + END_OF_START.of(interval)).min(discovery.latest_end);
+            discovery.end = (now + STARTUP_QUIET_TIME.of(interval)).min(discovery.latest_end);
         }
     }
 
@@ -70,7 +70,7 @@ impl ActiveSet {
     ///
     /// Returns `None` if a seat is due for rotation, or the number of `live` peers has changed.
     pub(crate) fn chosen(&self, live: usize, now: Timestamp) -> Option<&[NodeId]> {
-        let is_current = self.rotated_at.is_some_and(|at| now.since(at) < SEAT_ROTATION);
+        let is_current = self.rotated_at.is_some_and(|at| now.since(at) < ACTIVE_SET_ROTATION);
         (is_current && self.live_count == live).then_some(&self.chosen)
     }
 
@@ -84,7 +84,7 @@ impl ActiveSet {
         rng: &mut impl RngExt,
     ) -> Vec<&'a NodeId> {
         let rotated_at = *self.rotated_at.get_or_insert(now);
-        if now.since(rotated_at) >= SEAT_ROTATION {
+        if now.since(rotated_at) >= ACTIVE_SET_ROTATION {
             self.rotated_at = Some(now);
             self.seats.pop_front();
         }
@@ -164,7 +164,7 @@ mod tests {
             names(&set.choose(all.iter().collect(), 8, all.len(), Timestamp::ZERO, &mut rng));
         let mut seen = BTreeSet::new();
         for step in 1..=8 {
-            let now = Timestamp::ZERO + SEAT_ROTATION * step;
+            let now = Timestamp::ZERO + ACTIVE_SET_ROTATION * step;
             seen = names(&set.choose(all.iter().collect(), 8, all.len(), now, &mut rng));
         }
         // A replaced member may be drawn again, but rarely.
@@ -195,7 +195,7 @@ mod tests {
         let mut rng = StdRng::seed_from_u64(3);
         let mut set = ActiveSet::default();
         for step in 0..10 {
-            let now = Timestamp::ZERO + SEAT_ROTATION * step;
+            let now = Timestamp::ZERO + ACTIVE_SET_ROTATION * step;
             assert_eq!(set.choose(all.iter().collect(), 16, all.len(), now, &mut rng).len(), 5);
         }
     }

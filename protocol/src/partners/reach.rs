@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use crate::time::Timestamp;
-use crate::tuning::{CONNECTION_LIFETIME, FIRST_REST, LONGEST_REST};
+use crate::tuning::{CONNECTION_LIFETIME, INITIAL_REST, MAX_REST};
 
 /// Each further miss makes the rest this many times as long.
 const REST_GROWTH: u32 = 4;
@@ -93,7 +93,7 @@ impl Reach {
         let Some(excess) = self.misses(now).checked_sub(misses_to_rest) else { return false };
 
         let growth = REST_GROWTH.saturating_pow(excess.into());
-        let rest = FIRST_REST.of(interval).saturating_mul(growth);
-        now.since(self.asked_at) < rest.min(LONGEST_REST.of(interval))
+        let rest = INITIAL_REST.of(interval).saturating_mul(growth);
+        now.since(self.asked_at) < rest.min(MAX_REST.of(interval))
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 
-use crate::tuning::retry_pause;
+use crate::tuning::retry_backoff;
 
 /// Spaces one node's attempts evenly. A random draw in each round would leave long gaps.
 #[derive(Clone, Debug, Default)]
@@ -35,7 +35,7 @@ impl Retries {
         let earned = self.earned.get_or_insert(rng.random());
 
         // Compute this node's share of the cluster's attempts per round.
-        let per_round = |silence| interval.div_duration_f64(retry_pause(silence, interval));
+        let per_round = |silence| interval.div_duration_f64(retry_backoff(silence, interval));
         let rates = gone.iter().map(|(_, silence)| per_round(*silence));
         let highest = rates.clone().reduce(f64::max)?;
         let share = rates.sum::<f64>() / (live_count + 1) as f64;

@@ -17,7 +17,7 @@ use crate::members::Member;
 use crate::partners::census::Census;
 use crate::partners::peers::Peers;
 use crate::partners::{Network, Partners};
-use crate::tuning::{EXPLORATION, QUEUE_PATIENCE};
+use crate::tuning::{EXPLORATION, PEER_TIMEOUT_DIVISOR};
 
 /// The minimum probability per round of contacting a seed that belongs to no live member. It never
 /// decreases, so that the sides of a partition merge even after they have removed each other.
@@ -269,7 +269,7 @@ impl Partners {
         }
 
         // With `2 * fanout`, a round on a short path asks all its peers within half an interval.
-        let part = u32::try_from(QUEUE_PATIENCE.max(2 * self.fanout)).unwrap_or(u32::MAX);
+        let part = u32::try_from(PEER_TIMEOUT_DIVISOR.max(2 * self.fanout)).unwrap_or(u32::MAX);
         // One peer that keeps stalling must not cost whole rounds.
         let round_trip = round_trip.min(usual_round_trip * 2);
         // Wait longer than one round trip, or a punctual reply would come too late.

@@ -7,7 +7,7 @@ use crate::id::NodeId;
 use crate::members::{Member, Members};
 use crate::partners::peers::Peers;
 use crate::partners::{Network, Partners};
-use crate::tuning::{FIRST_REST, tolerated_lateness};
+use crate::tuning::{INITIAL_REST, tolerated_overrun};
 
 /// The maximum number of seeds that are spared. With more, they share the load anyway.
 const MAX_SEEDS: usize = 16;
@@ -38,7 +38,7 @@ impl Partners {
 
     /// Returns whether a member's latest reply was slow.
     fn was_slow(&self, member: &Member) -> bool {
-        member.contact.round_trip.latest() > Some(tolerated_lateness(self.interval))
+        member.contact.round_trip.latest() > Some(tolerated_overrun(self.interval))
     }
 
     /// Returns whether a peer is a seed that is not drawn for a while, because it replied slowly.
@@ -53,6 +53,6 @@ impl Partners {
 
         let Some(seed) = peers.members.get(peer) else { return false };
         let since_request = peers.now.since(seed.contact.reach.asked_at());
-        self.was_slow(seed) && since_request < FIRST_REST.of(self.interval)
+        self.was_slow(seed) && since_request < INITIAL_REST.of(self.interval)
     }
 }

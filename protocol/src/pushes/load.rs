@@ -214,7 +214,7 @@ pub(super) fn cap_delay(delay: Duration, config: &Config) -> Duration {
 mod tests {
     use super::*;
 
-    const PUNCTUAL: Duration = Duration::ZERO;
+    const NO_LAG: Duration = Duration::ZERO;
 
     fn config() -> Config {
         Config::lan("cluster", "node")
@@ -242,9 +242,9 @@ mod tests {
         let fastest = Mode::Push(config.push_delay * *LIST_DELAYS.start());
         let mut load = Load::new(Timestamp::ZERO);
         load.record_delta(10_000, 10_000);
-        assert_eq!(mode(&load, &config, PUNCTUAL), fastest, "one batch");
+        assert_eq!(mode(&load, &config, NO_LAG), fastest, "one batch");
         (0..100).for_each(|_| load.record_change());
-        assert!(matches!(mode(&load, &config, PUNCTUAL), Mode::Exchange(_)));
+        assert!(matches!(mode(&load, &config, NO_LAG), Mode::Exchange(_)));
         let late = Duration::from_millis(45);
         assert_eq!(mode(&load, &config, late), Mode::Rounds);
         let mut later = load.clone();
@@ -265,7 +265,7 @@ mod tests {
     fn many_starts_are_exchanged_and_do_not_hold_up_own_writes() {
         let mut load = Load::new(Timestamp::ZERO);
         (0..100).for_each(|_| load.record_start());
-        assert!(matches!(mode(&load, &config(), PUNCTUAL), Mode::Exchange(_)));
+        assert!(matches!(mode(&load, &config(), NO_LAG), Mode::Exchange(_)));
         assert_eq!(load.decide(&config(), Condition::default()).own_wait, None);
     }
 
@@ -287,7 +287,7 @@ mod tests {
             peers.into_iter().for_each(|peer| load.record_reply(peer, true, lag));
             load
         };
-        assert!(!after_replies(["a", "b", "c"], PUNCTUAL).is_busy(), "a full link");
+        assert!(!after_replies(["a", "b", "c"], NO_LAG).is_busy(), "a full link");
         assert!(!after_replies(["a", "a", "a"], late).is_busy(), "a peer that has paused");
         let mut load = after_replies(["a", "b", "c"], late);
         assert_eq!(load.decide(&config(), Condition::default()).own_wait, Some(Wait::SlowHost));

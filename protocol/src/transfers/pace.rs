@@ -11,8 +11,8 @@ use std::time::Duration;
 use crate::time::Timestamp;
 use crate::transfers::{Arrivals, Settings};
 use crate::tuning::{
-    FIRST_WINDOW, LEAST_PATIENCE, LEAST_WINDOW, LOSSY_WINDOW, MAX_ROUND_TRIP,
-    MAX_TRAIN_TIME_FACTOR, MIN_REORDERING_WAIT, RETRANSMISSION, TRAIN_ROUND_TRIPS, train_time,
+    INITIAL_WINDOW, LOSSY_WINDOW, MAX_ROUND_TRIP, MAX_TRAIN_TIME_FACTOR, MIN_REORDERING_WAIT,
+    MIN_REPLY_TIMEOUT, MIN_WINDOW, RETRANSMISSION_TIMEOUT, TRAIN_ROUND_TRIPS, train_time,
 };
 
 /// The maximum factor by which a window grows after one train.
@@ -35,7 +35,7 @@ const EIGHTHS_AFTER_OVERFLOW: usize = 7;
 /// The flow control state for the trains from one peer.
 #[derive(Clone, Debug)]
 pub(crate) struct Pace {
-    /// The size of the deltas to request next, in bytes. It is never below [`LEAST_WINDOW`].
+    /// The size of the deltas to request next, in bytes. It is never below [`MIN_WINDOW`].
     pub(crate) window: usize,
     /// The part of a train's duration that does not depend on its length. Unlike a round trip, it
     /// includes the time that the peer needs to prepare and send the first part.
@@ -55,7 +55,7 @@ impl Pace {
     /// measures it.
     pub(crate) fn new(round_trip: Option<Duration>, now: Timestamp) -> Pace {
         Pace {
-            window: if round_trip.is_some() { FIRST_WINDOW } else { LEAST_WINDOW },
+            window: if round_trip.is_some() { INITIAL_WINDOW } else { MIN_WINDOW },
             lead_time: round_trip.unwrap_or_default(),
             safe_window: usize::MAX,
             is_inherited: false,
@@ -77,12 +77,12 @@ impl Pace {
         } else if self.is_inherited && !train.is_complete() {
             // The link may have slowed down since the last transfer. In the middle of a transfer, a
             // lost request is the more likely cause, so the window is kept there.
-            self.window = self.window.min(FIRST_WINDOW);
+            self.window = self.window.min(INITIAL_WINDOW);
         }
 
         if !train.is_complete() && settings.link.retransmits() {
             // The train may still be in a queue, so the next request must add little to it.
-            self.window = LEAST_WINDOW;
+            self.window = MIN_WINDOW;
         }
     }
 
@@ -93,7 +93,7 @@ impl Pace {
 
         // The lead time can only rise with a minimal train. If even that is slow, the latency of
         // the path has increased.
-        self.lead_time = if window <= LEAST_WINDOW { took } else { self.lead_time.min(took) };
+        self.lead_time = if window <= MIN_WINDOW { took } else { self.lead_time.min(took) };
 
         // On a high-latency path, trains must last longer, or the link would be mostly idle.
         let usual_time = train_time(settings.interval);
@@ -106,7 +106,7 @@ impl Pace {
         let arrived = train.count().saturating_mul(settings.link.preferred_message_len);
         let max_window = if train.is_exhaustive() {
             // The peer ran out of data, so the train may not have filled the window.
-            window.max(FIRST_WINDOW)
+            window.max(INITIAL_WINDOW)
         } else if train.is_complete() {
             self.safe_window.max((window as f64 * CAREFUL_GROWTH) as usize)
         } else if train.has_last() {
@@ -119,7 +119,7 @@ impl Pace {
             self.safe_window
         };
 
-        self.window = target_window.min(max_window).max(LEAST_WINDOW);
+        self.window = target_window.min(max_window).max(MIN_WINDOW);
     }
 }
 
@@ -135,8 +135,8 @@ impl Settings {
         took: Duration,
     ) -> Timestamp {
         let took = took.min(MAX_ROUND_TRIP);
-        let short_wait = (round_trip * 2).max(LEAST_PATIENCE);
-        let long_wait = RETRANSMISSION + (round_trip + took) * 2;
+        let short_wait = (round_trip * 2).max(MIN_REPLY_TIMEOUT);
+        let long_wait = RETRANSMISSION_TIMEOUT + (round_trip + took) * 2;
 
         let timeout = if self.link.retransmits() {
             long_wait

@@ -18,7 +18,7 @@ use std::time::Duration;
 use crate::digest::{Cell, HEARTBEAT_WRAP};
 use crate::liveness::Vitals;
 use crate::time::Timestamp;
-use crate::tuning::DISPROVED;
+use crate::tuning::FALSE_REFUSAL_COOLDOWN;
 
 /// The number of unanswered requests before a member is refused. A forged refusal therefore only
 /// succeeds if two requests or replies are also lost.
@@ -196,7 +196,7 @@ impl Check {
         interval: Duration,
         now: Timestamp,
     ) {
-        let disproved_until = now + DISPROVED.of(interval);
+        let disproved_until = now + FALSE_REFUSAL_COOLDOWN.of(interval);
         let until = match self {
             // Only a reply to a request sent during the check is certainly newer than a refusal.
             Check::Asking(evidence, _) | Check::Refused(evidence, _)

@@ -29,7 +29,7 @@ use crate::liveness::Liveness;
 use crate::members::{Member, Members};
 use crate::snapshot::NodeStatus;
 use crate::time::Timestamp;
-use crate::tuning::{CHECKS_PER_ROUND, FIRST_ROUND_TRIP, LEAST_PATIENCE, MAX_ROUND_TRIP};
+use crate::tuning::{CHECKS_PER_ROUND, INITIAL_ROUND_TRIP, MAX_ROUND_TRIP, MIN_REPLY_TIMEOUT};
 
 pub(crate) use check::{Check, Hint};
 use check::{Inputs, Step};
@@ -281,13 +281,13 @@ impl Liveness {
         let measured =
             if is_connected { round_trip.smoothed().min(round_trip.latest()) } else { None };
 
-        let slack = LEAST_PATIENCE + self.lag.lasting();
+        let slack = MIN_REPLY_TIMEOUT + self.lag.lasting();
         Inputs {
             vitals: &member.vitals,
             heartbeat_interval: contact.interval.unwrap_or(self.refusals.interval),
             addrs,
             pause: slack + measured.unwrap_or(paths.round_trip),
-            reply_timeout: slack + measured.unwrap_or(paths.round_trip.max(FIRST_ROUND_TRIP)),
+            reply_timeout: slack + measured.unwrap_or(paths.round_trip.max(INITIAL_ROUND_TRIP)),
             accuse_after: is_connected.then(|| slack + measured.unwrap_or(MAX_ROUND_TRIP)),
             is_log_arriving: member.incoming.ends_with_leave() || member.is_relayed(node_id, now),
             is_only_peer,

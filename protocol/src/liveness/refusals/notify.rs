@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::id::NodeId;
 use crate::time::Timestamp;
-use crate::tuning::{NOTIFIED_PER_ROUND, NOTIFYING};
+use crate::tuning::{NOTIFICATION_PERIOD, NOTIFIED_PER_ROUND};
 
 /// The peers to notify of the latest finding. Each is notified at most once per finding.
 #[derive(Clone, Debug)]
@@ -40,7 +40,7 @@ impl Notifications {
 
     /// Starts announcing a new finding, also to peers that were notified of the previous one.
     pub(super) fn record_change(&mut self, interval: Duration, now: Timestamp) {
-        self.until = now + NOTIFYING.of(interval);
+        self.until = now + NOTIFICATION_PERIOD.of(interval);
         self.notified.clear();
     }
 

@@ -20,7 +20,7 @@ use crate::id::NodeId;
 use crate::members::Member;
 use crate::message::Header;
 use crate::node::View;
-use crate::tuning::{LONGEST_LEAVE, VERSION_LISTED};
+use crate::tuning::{MAX_LEAVE_TIME, VERSION_LISTED};
 use crate::wire::size;
 
 /// One member's contribution to a digest.
@@ -149,7 +149,7 @@ impl View<'_> {
     fn member_digest(self, member: &Member, is_peer: bool) -> MemberDigest {
         // List a leave for longer. Without the version, a peer that has missed the leave would read
         // the cell as a report that the member has crashed (rule R2).
-        let for_leave = if member.has_left() { LONGEST_LEAVE } else { Duration::ZERO };
+        let for_leave = if member.has_left() { MAX_LEAVE_TIME } else { Duration::ZERO };
         let since = self.now - VERSION_LISTED.of(self.config.gossip_interval).max(for_leave);
         let lists_log =
             member.changed_at >= since || is_peer || member.incoming.transfer().is_some();

@@ -27,7 +27,7 @@ use crate::path::{Peer, Target};
 use crate::time::Timestamp;
 use crate::transfers::{Pace, Settings};
 use crate::tuning::{
-    FIRST_ROUND_TRIP, GOSSIP_WINDOW, LEAST_PATIENCE, LEAST_WINDOW, REQUEST_LIFETIME,
+    GOSSIP_WINDOW, INITIAL_ROUND_TRIP, MIN_REPLY_TIMEOUT, MIN_WINDOW, REQUEST_LIFETIME,
 };
 
 use pending::Table;
@@ -86,7 +86,7 @@ impl Exchanges {
         // Every continuation has a pace, so the table rarely needs to be scanned.
         let has_continuation = !self.paces.is_empty()
             && self.table.open().any(|(_, pending)| pending.is_continuation());
-        let window = if has_continuation { LEAST_WINDOW / 2 } else { GOSSIP_WINDOW };
+        let window = if has_continuation { MIN_WINDOW / 2 } else { GOSSIP_WINDOW };
         window.min(self.settings.max_train)
     }
 
@@ -215,7 +215,7 @@ impl Exchanges {
 
     /// Returns the `known` round-trip time to a peer, or else the average over all peers.
     pub(crate) fn round_trip_to(&self, known: Option<Duration>) -> Duration {
-        known.or(self.cluster_round_trip).unwrap_or(FIRST_ROUND_TRIP)
+        known.or(self.cluster_round_trip).unwrap_or(INITIAL_ROUND_TRIP)
     }
 
     /// Returns the deadline for the reply to a request, or for its next part.
@@ -229,7 +229,7 @@ impl Exchanges {
             && pending.has_no_reply()
         {
             let backoff = 2 << attempt.saturating_sub(1);
-            let timeout = (round_trip * 2).max(LEAST_PATIENCE) * backoff;
+            let timeout = (round_trip * 2).max(MIN_REPLY_TIMEOUT) * backoff;
             return pending.reply.started + timeout;
         }
 

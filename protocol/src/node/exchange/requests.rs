@@ -16,7 +16,7 @@ use crate::node::exchange::{Next, Pending, Purpose, RequestOptions};
 use crate::node::timers::Timer;
 use crate::node::{Node, Target, View};
 use crate::path::Peer;
-use crate::tuning::{LEAST_WINDOW, MEASURE_PAUSE};
+use crate::tuning::{MEASUREMENT_COOLDOWN, MIN_WINDOW};
 use crate::wire::{EncodeOptions, size};
 
 /// An encoded request.
@@ -233,7 +233,7 @@ impl Node {
         } else if !self.has_caught_up() {
             // A joining node is missing a lot, and every peer would send the same logs. Leave them
             // to continuations, which only go to a few peers.
-            Window::new(options.window.bytes().min(LEAST_WINDOW))
+            Window::new(options.window.bytes().min(MIN_WINDOW))
         } else {
             options.window
         };
@@ -299,7 +299,7 @@ impl Node {
         let interval = self.config.gossip_interval;
         let is_due = self.members.get(node_id).is_some_and(|member| {
             let reach = &member.contact.reach;
-            reach.asked_at() <= self.now - MEASURE_PAUSE.of(interval)
+            reach.asked_at() <= self.now - MEASUREMENT_COOLDOWN.of(interval)
                 && !reach.is_resting(interval, self.now)
         });
 

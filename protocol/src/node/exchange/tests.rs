@@ -7,7 +7,7 @@ use crate::digest::{Layout, MemberHash, MemberSet};
 use crate::limits::LinkLimits;
 use crate::message::{Token, Window};
 use crate::path::{Path, Target};
-use crate::tuning::FIRST_WINDOW;
+use crate::tuning::INITIAL_WINDOW;
 use crate::wire::{Version, VersionRange};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -73,7 +73,7 @@ fn a_transport_that_retransmits_gets_the_time_for_it() {
     exchanges.record(1, peer("peer"), Part { index: 1, last: true, more: true }, true, at(1));
     assert_eq!(exchanges.take_due(at(1_000)), []);
     assert_eq!(exchanges.take_due(at(2_000)), [(1, Next::Continue)]);
-    assert_eq!(window(&mut exchanges, "peer"), LEAST_WINDOW);
+    assert_eq!(window(&mut exchanges, "peer"), MIN_WINDOW);
 }
 
 #[test]
@@ -89,6 +89,6 @@ fn a_reply_without_end_is_ended_and_takes_nothing_from_other_peers() {
         !exchanges.take_due(now).is_empty()
     });
     assert!(ended.is_some_and(|index| index > 100), "{ended:?}");
-    assert_eq!(window(&mut exchanges, "endless"), LEAST_WINDOW);
-    assert_eq!(window(&mut exchanges, "other"), FIRST_WINDOW);
+    assert_eq!(window(&mut exchanges, "endless"), MIN_WINDOW);
+    assert_eq!(window(&mut exchanges, "other"), INITIAL_WINDOW);
 }

@@ -16,7 +16,7 @@ use crate::node::timers::Timer;
 use crate::node::view::Machines;
 use crate::node::{Node, Target};
 use crate::time::Timestamp;
-use crate::tuning::NOTIFIED_AT_ONCE;
+use crate::tuning::NOTIFICATION_FANOUT;
 
 impl Node {
     /// Reports that a message for the member `node_id` found the port at `addr` closed.
@@ -121,7 +121,7 @@ impl Node {
 
         let (view, Machines { liveness, partners, rng, .. }) = self.split();
         let drawn = if actions.has_new_findings {
-            partners.between_rounds(view, NOTIFIED_AT_ONCE, rng)
+            partners.between_rounds(view, NOTIFICATION_FANOUT, rng)
         } else {
             Vec::new()
         };

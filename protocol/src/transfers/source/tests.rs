@@ -98,7 +98,7 @@ impl Fixture {
             token: 1,
             nonce: 1,
             step,
-            window: Window::new(LEAST_CREDIT),
+            window: Window::new(MIN_CREDIT),
             logs: if is_receipt { Vec::new() } else { self.cursor_at(1) },
             wants_more: false,
             is_validated: true,

@@ -1,7 +1,7 @@
 //! What receipts, and their absence, allow a source to send (rules T5 and T8).
 
 use super::*;
-use crate::tuning::{FIRST_WINDOW, MAX_PUSHED, PERMIT_LIFETIME};
+use crate::tuning::{INITIAL_WINDOW, MAX_PUSHED, PERMIT_LIFETIME};
 
 const LEN: usize = 100_000;
 const FAR: Duration = Duration::from_millis(50);
@@ -62,7 +62,7 @@ fn over_tcp_or_a_short_path_a_push_sends_no_more_than_a_pull_would() {
     let over_tcp = pushed_after(FAR, |receipt| receipt.is_multiplexed = false);
     let nearby = pushed_after(Duration::ZERO, |receipt| receipt.round_trip = FAR / 50);
     for len in [over_tcp, nearby] {
-        assert!((1..=LEAST_CREDIT).contains(&len), "{len}");
+        assert!((1..=MIN_CREDIT).contains(&len), "{len}");
     }
 }
 
@@ -82,7 +82,7 @@ fn the_unconfirmed_bytes_of_all_pushes_are_bounded() {
     let readers: Vec<String> = (0..20).map(|reader| reader.to_string()).collect();
     readers.iter().for_each(|reader| fixture.deliver(reader, FAR, |_| {}));
     let total: usize = readers.iter().map(|reader| fixture.push(reader)).sum();
-    assert!((MAX_PUSHED..MAX_PUSHED + 20 * FIRST_WINDOW).contains(&total), "{total}");
+    assert!((MAX_PUSHED..MAX_PUSHED + 20 * INITIAL_WINDOW).contains(&total), "{total}");
 }
 
 #[test]
