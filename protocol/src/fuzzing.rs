@@ -32,7 +32,7 @@ pub fn run_deltas(bytes: &[u8]) -> Result<(), String> {
         keys,
         steps: 256,
         rooms: &[190, 230, 400, 2_000],
-        lies: faults % 2 == 1,
+        forgeries: faults % 2 == 1,
         forks: faults / 2 == 1,
         backlogs: false,
     };

@@ -140,7 +140,7 @@ impl LinkLimits {
     ///
     /// This is assumed of every connection-oriented transport, which a limit on peers indicates.
     /// Support for large messages is no such evidence, because they may just overflow a queue.
-    pub(crate) fn paces(&self) -> bool {
+    pub(crate) fn has_congestion_control(&self) -> bool {
         self.max_peers.is_some()
     }
 
@@ -148,7 +148,7 @@ impl LinkLimits {
     ///
     /// This is assumed if it has connections, or supports messages larger than any datagram.
     pub(crate) fn retransmits(&self) -> bool {
-        self.paces() || self.max_message_len > usize::from(u16::MAX)
+        self.has_congestion_control() || self.max_message_len > usize::from(u16::MAX)
     }
 }
 

@@ -4,7 +4,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use super::*;
-use crate::digest::MemberHash;
+use crate::digest::MemberHasher;
 use crate::id::Incarnation;
 use crate::liveness::Lag;
 use crate::liveness::Liveness;
@@ -54,7 +54,7 @@ impl Fixture {
         Fixture {
             addresses: Addresses::new(&config),
             seeds: vec![addr(PUBLIC_SEED)],
-            members: Members::new(MemberHash::new(0, u64::MAX)),
+            members: Members::new(MemberHasher::new(0, u64::MAX)),
             now: Timestamp::from_millis(0),
         }
     }

@@ -34,16 +34,16 @@ impl FullHash {
 
 /// Computes hashes of members and of member sets.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct MemberHash {
+pub(crate) struct MemberHasher {
     /// The hash of the cluster id.
     cluster: u64,
     /// Applied to all hashes in messages. It has all bits set, except in tests of collisions.
     mask: u64,
 }
 
-impl MemberHash {
-    pub(crate) fn new(cluster_id_hash: u64, mask: u64) -> MemberHash {
-        MemberHash { cluster: cluster_id_hash, mask }
+impl MemberHasher {
+    pub(crate) fn new(cluster_id_hash: u64, mask: u64) -> MemberHasher {
+        MemberHasher { cluster: cluster_id_hash, mask }
     }
 
     /// Hashes a member's node id and incarnation.
@@ -145,7 +145,7 @@ pub(crate) fn mix(value: u64) -> u64 {
 mod tests {
     use super::*;
 
-    const HASH: MemberHash = MemberHash { cluster: 7, mask: u64::MAX };
+    const HASH: MemberHasher = MemberHasher { cluster: 7, mask: u64::MAX };
 
     #[test]
     fn a_set_is_told_from_one_in_which_two_members_changed_places() {
@@ -182,7 +182,7 @@ mod tests {
     /// The expected values were computed by another program, written from docs/wire-format.md.
     #[test]
     fn the_hashes_are_the_same_for_ever() {
-        let hash = MemberHash::new(crate::wire::cluster_id_hash("golden"), u64::MAX);
+        let hash = MemberHasher::new(crate::wire::cluster_id_hash("golden"), u64::MAX);
         let run = |generation_id, boot| Incarnation { generation_id, boot };
         let first = hash.member("node-1", &run(1_760_000_000_000, 0x0123_4567_89AB_CDEF));
         let second = hash.member("node-2", &run(1_760_000_000_001, 2));

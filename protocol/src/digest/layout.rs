@@ -17,7 +17,7 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::digest::{FullHash, MemberHash, MemberSet, SetMember};
+use crate::digest::{FullHash, MemberHasher, MemberSet, SetMember};
 
 /// A mapping from the positions in one digest to the places in a member set of this node.
 #[derive(Clone, Debug)]
@@ -28,7 +28,7 @@ pub(crate) struct Layout {
     sender: Option<u32>,
     /// Whether both nodes have the same member set.
     pub(crate) same_set: bool,
-    /// The places of the members that [`Layout::find`] searched for, but the digest does not list.
+    /// The places of the members that [`Layout::from_hashes`] searched for, but the digest does not list.
     pub(crate) missing: Vec<usize>,
 }
 
@@ -58,11 +58,11 @@ impl Layout {
     ///
     /// Only the members at the places in `range` are considered. `sender` is the full hash of the
     /// digest's sender.
-    pub(crate) fn find(
+    pub(crate) fn from_hashes(
         set: Arc<MemberSet>,
         range: Range<usize>,
         hashes: &[u32],
-        hash: MemberHash,
+        hash: MemberHasher,
         nonce: u64,
         sender: FullHash,
     ) -> Layout {

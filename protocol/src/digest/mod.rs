@@ -25,7 +25,7 @@ mod layout;
 mod set;
 
 pub(crate) use cell::{Reading, apparent_distance, cell_age, cell_of, is_later, read};
-pub(crate) use hash::{FullHash, HeartbeatHash, MemberHash, fixed_hash, mix};
+pub(crate) use hash::{FullHash, HeartbeatHash, MemberHasher, fixed_hash, mix};
 pub(crate) use layout::Layout;
 pub(crate) use set::{MemberSet, SetMember};
 
@@ -52,7 +52,7 @@ pub fn short_hash(
     node_id: &str,
     incarnation: &Incarnation,
 ) -> u32 {
-    let hash = MemberHash::new(cluster_id_hash, u64::MAX);
+    let hash = MemberHasher::new(cluster_id_hash, u64::MAX);
     hash.short(hash.member(node_id, incarnation), nonce)
 }
 

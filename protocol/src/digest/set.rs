@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use crate::digest::{FullHash, MemberHash};
+use crate::digest::{FullHash, MemberHasher};
 use crate::id::{Incarnation, NodeId};
 
 /// This node and all members that it gossips about, sorted by id.
@@ -23,13 +23,13 @@ pub(crate) struct MemberSet {
 pub(crate) struct SetMember {
     pub(crate) node_id: NodeId,
     pub(crate) incarnation: Incarnation,
-    /// See [`MemberHash::member`].
+    /// See [`MemberHasher::member`].
     pub(crate) hash: FullHash,
 }
 
 impl MemberSet {
     /// Creates a set from members that are sorted by node id.
-    pub(crate) fn new(members: Vec<SetMember>, hash: &MemberHash) -> MemberSet {
+    pub(crate) fn new(members: Vec<SetMember>, hash: &MemberHasher) -> MemberSet {
         MemberSet { hash: hash.set(members.iter().map(|member| member.hash)), members }
     }
 

@@ -143,7 +143,8 @@ impl Liveness {
 
             let is_timing_out = suspect.silence + grace > member.vitals.timeout(&self.detector);
             if is_timing_out {
-                let has_become_deaf = self.hearing.detect_deafness(now, members.live(), &self.lag);
+                let has_become_deaf =
+                    self.connectivity.detect_deafness(now, members.live(), &self.lag);
                 if has_become_deaf {
                     verdict.notices.push(Notice::Deaf);
                 }
@@ -162,7 +163,7 @@ impl Liveness {
         debug_assert!(verdict.dead.len() + self.suspects.len() <= members.live(), "stale suspects");
         let live = members.live().saturating_sub(verdict.dead.len());
         if !verdict.dead.is_empty() {
-            let mass_failure = self.hearing.record_deaths(verdict.dead.len(), live, now);
+            let mass_failure = self.connectivity.record_deaths(verdict.dead.len(), live, now);
             if let Some(failed) = mass_failure {
                 verdict.notices.push(Notice::MassFailure { failed, live });
             }
@@ -242,7 +243,7 @@ impl Liveness {
             silence: vitals.silence(now, &self.lag),
             tolerated: vitals.tolerated(detector),
             lead,
-            reply_time: reply_time + self.lag.lasting() * PROBE_TIME_PER_LAG,
+            reply_time: reply_time + self.lag.mean_overrun() * PROBE_TIME_PER_LAG,
             grace: probe_grace(detector.interval),
             max_extension,
             asked: Some(now.since(reach.asked_at())).filter(|ago| *ago < detector.interval),

@@ -46,7 +46,7 @@ pub(crate) struct Lag {
     samples: [Duration; SAMPLES],
     sampled_at: Timestamp,
     /// The mean of `samples`, excluding the largest.
-    lasting: Duration,
+    mean_overrun: Duration,
 }
 
 /// Messages that were queued during a pause of this process. They look younger than they are.
@@ -75,7 +75,7 @@ impl Lag {
             next_burst_at: now,
             samples: [Duration::ZERO; SAMPLES],
             sampled_at: now,
-            lasting: Duration::ZERO,
+            mean_overrun: Duration::ZERO,
         }
     }
 
@@ -160,14 +160,14 @@ impl Lag {
 
         let worst = self.samples.into_iter().max().unwrap_or_default();
         let others = self.samples.into_iter().sum::<Duration>() - worst;
-        self.lasting = others / (SAMPLES as u32 - 1);
+        self.mean_overrun = others / (SAMPLES as u32 - 1);
     }
 
     /// Returns the lag: the mean overrun of the last timers.
     ///
     /// The worst one is excluded, so that a single pause adds nothing.
-    pub(crate) fn lasting(&self) -> Duration {
-        self.lasting
+    pub(crate) fn mean_overrun(&self) -> Duration {
+        self.mean_overrun
     }
 
     /// Returns whether this node has too little CPU time for its current work.
@@ -175,7 +175,7 @@ impl Lag {
     /// The threshold corresponds to back-to-back pauses, in which a timer waits for half a pause on
     /// average.
     pub(crate) fn is_overloaded(&self) -> bool {
-        self.lasting > tolerated_overrun(self.interval) / 2
+        self.mean_overrun > tolerated_overrun(self.interval) / 2
     }
 
     /// Stores a pause, merging it with the previous one if they are adjacent.

@@ -6,12 +6,12 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use super::Reporter::Unproven;
-use super::hearing::Hearing;
+use super::connectivity::Connectivity;
 use super::lag::Lag;
 use super::vitals::{Detector, SilenceLevel, Vitals, steady_timeout};
 use super::{Liveness, Reachability};
 use crate::config::Config;
-use crate::digest::MemberHash;
+use crate::digest::MemberHasher;
 use crate::id::Incarnation;
 use crate::members::Members;
 use crate::time::Timestamp;
@@ -250,14 +250,14 @@ fn only_the_last_pauses_are_remembered() {
 #[test]
 fn deafness_is_reported_once_and_so_is_its_end() {
     let lag = Lag::new(INTERVAL, at(0));
-    let mut hearing = Hearing::new(INTERVAL, at(0));
-    assert_eq!(hearing.record_message(at(1_000)), None);
-    assert!(!hearing.detect_deafness(at(2_400), 5, &lag));
-    assert!(!hearing.detect_deafness(at(2_600), 1, &lag), "one silent peer is no deafness");
-    assert!(hearing.detect_deafness(at(2_600), 2, &lag));
-    assert!(!hearing.detect_deafness(at(2_700), 2, &lag));
-    assert_eq!(hearing.record_message(at(7_600)), Some(millis(6_600)));
-    assert_eq!(hearing.record_message(at(7_700)), None);
+    let mut connectivity = Connectivity::new(INTERVAL, at(0));
+    assert_eq!(connectivity.record_message(at(1_000)), None);
+    assert!(!connectivity.detect_deafness(at(2_400), 5, &lag));
+    assert!(!connectivity.detect_deafness(at(2_600), 1, &lag), "one silent peer is no deafness");
+    assert!(connectivity.detect_deafness(at(2_600), 2, &lag));
+    assert!(!connectivity.detect_deafness(at(2_700), 2, &lag));
+    assert_eq!(connectivity.record_message(at(7_600)), Some(millis(6_600)));
+    assert_eq!(connectivity.record_message(at(7_700)), None);
 }
 
 #[test]
@@ -277,12 +277,12 @@ fn extra_time_shrinks_to_twice_the_overdue_time() {
 
 #[test]
 fn a_mass_failure_is_reported_once() {
-    let mut hearing = Hearing::new(INTERVAL, at(0));
-    assert_eq!(hearing.record_deaths(2, 8, at(1_000)), None);
-    assert_eq!(hearing.record_deaths(2, 6, at(1_400)), None);
-    assert_eq!(hearing.record_deaths(1, 5, at(1_600)), Some(5));
-    assert_eq!(hearing.record_deaths(1, 4, at(1_700)), None);
-    assert_eq!(hearing.record_deaths(2, 2, at(5_000)), None, "two are no mass");
+    let mut connectivity = Connectivity::new(INTERVAL, at(0));
+    assert_eq!(connectivity.record_deaths(2, 8, at(1_000)), None);
+    assert_eq!(connectivity.record_deaths(2, 6, at(1_400)), None);
+    assert_eq!(connectivity.record_deaths(1, 5, at(1_600)), Some(5));
+    assert_eq!(connectivity.record_deaths(1, 4, at(1_700)), None);
+    assert_eq!(connectivity.record_deaths(2, 2, at(5_000)), None, "two are no mass");
 }
 
 #[test]
@@ -315,7 +315,7 @@ fn a_member_that_keeps_stalling_gains_time_only_for_itself() {
 fn about_128_of_a_thousand_nodes_probe_a_suspect() {
     let config = Config::lan("cluster", "node");
     let mut liveness = Liveness::new(&config, at(0));
-    let mut members = Members::new(MemberHash::new(1, u64::MAX));
+    let mut members = Members::new(MemberHasher::new(1, u64::MAX));
     let timeout = steady_timeout(INTERVAL, config.phi_threshold);
     let now = at(0) + timeout;
     for boot in 0..1_000 {
@@ -369,7 +369,7 @@ fn one_pause_is_no_lag_however_many_timers_it_delays() {
     let mut lag = Lag::new(INTERVAL, at(0));
     lag.record_timer(at(500), at(9_000));
     lag.record_timer(at(20), at(9_001));
-    assert_eq!(lag.lasting(), Duration::ZERO);
+    assert_eq!(lag.mean_overrun(), Duration::ZERO);
 }
 
 #[test]
@@ -378,10 +378,10 @@ fn overload_lasts_as_long_as_timers_overrun() {
     for round in 1..=8 {
         lag.record_timer(at(round * 500), at(round * 500 + 102));
     }
-    assert_eq!(lag.lasting(), millis(100));
+    assert_eq!(lag.mean_overrun(), millis(100));
     assert!(lag.is_overloaded());
     for round in 9..=16 {
         lag.record_timer(at(round * 500), at(round * 500 + 1));
     }
-    assert_eq!(lag.lasting(), Duration::ZERO);
+    assert_eq!(lag.mean_overrun(), Duration::ZERO);
 }

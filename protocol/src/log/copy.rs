@@ -7,8 +7,8 @@
 //!
 //! Deltas arrive in two ways:
 //!
-//! - A *push* is unsolicited, and must lead to the new state by itself ([`LogCopy::take_pushed`]).
-//! - A *part* belongs to a reply, which may span many messages ([`LogCopy::take`]). The caller
+//! - A *push* is unsolicited, and must lead to the new state by itself ([`LogCopy::apply_push`]).
+//! - A *part* belongs to a reply, which may span many messages ([`LogCopy::apply_part`]). The caller
 //!   keeps the fetch between them.
 //!
 //! To avoid stalling the node, long-running work is done one bounded
@@ -55,7 +55,7 @@ pub(super) struct LeaseLimit {
 
 /// How a delta was applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Taken {
+pub(crate) enum Applied {
     /// The copy is now the state of the delta's head.
     Advanced,
     /// The delta was added to a state that is being fetched.
@@ -168,7 +168,7 @@ impl LogCopy {
     /// Returns the head and the entries above version `from`, to send them after the log changes.
     ///
     /// Returns `None` if there are more than `max_entries` of them.
-    pub(crate) fn rest(&self, from: u64, max_entries: usize) -> Option<LogCopy> {
+    pub(crate) fn tail_after(&self, from: u64, max_entries: usize) -> Option<LogCopy> {
         let entries = Box::new(self.entries.entries_above(from, max_entries)?);
         Some(LogCopy {
             entries,
@@ -203,13 +203,13 @@ impl LogCopy {
     /// Applies an unsolicited delta, if it is enough to reach the state of its head (rule K3).
     ///
     /// `running` is the fetch in progress, if any. It is cancelled if the push makes it obsolete.
-    pub(crate) fn take_pushed(
+    pub(crate) fn apply_push(
         &mut self,
         running: &mut Option<Box<Fetch>>,
         delta: &LogDelta<'_>,
         limits: &Limits,
         now: Timestamp,
-    ) -> Result<Taken, DropReason> {
+    ) -> Result<Applied, DropReason> {
         self.check_is_newer(delta)?;
         if !delta.is_last() {
             return Err(DropReason::Gap);
@@ -225,7 +225,7 @@ impl LogCopy {
         if let Some(fetch) = running {
             // A fetch of a later state must continue. Otherwise a malicious member could keep
             // cancelling it by pushing old states one by one.
-            let is_obsolete = fetch.starts_over() || fetch.newest() <= self.version();
+            let is_obsolete = fetch.starts_over() || fetch.newest_version() <= self.version();
             if is_obsolete {
                 *running = None;
             } else {
@@ -236,13 +236,13 @@ impl LogCopy {
     }
 
     /// Adds a requested part to `fetch`, and updates the copy if that completes it (rule K4).
-    pub(crate) fn take(
+    pub(crate) fn apply_part(
         &mut self,
         fetch: &mut Option<Box<Fetch>>,
         delta: &LogDelta<'_>,
         limits: &Limits,
         now: Timestamp,
-    ) -> Result<Taken, DropReason> {
+    ) -> Result<Applied, DropReason> {
         self.check_is_newer(delta)?;
         let added = self.stage(fetch, delta, limits, now);
         self.advance(fetch, added, limits, now)
@@ -250,12 +250,12 @@ impl LogCopy {
 
     /// Merges a slice of the buffered parts that are [ready](Fetch::has_backlog), and updates the
     /// copy if that completes the fetch.
-    pub(crate) fn take_backlog(
+    pub(crate) fn apply_backlog(
         &mut self,
         fetch: &mut Option<Box<Fetch>>,
         limits: &Limits,
         now: Timestamp,
-    ) -> Result<Taken, DropReason> {
+    ) -> Result<Applied, DropReason> {
         self.advance(fetch, Ok(0), limits, now)
     }
 
@@ -287,7 +287,7 @@ impl LogCopy {
         added: Result<usize, DropReason>,
         limits: &Limits,
         now: Timestamp,
-    ) -> Result<Taken, DropReason> {
+    ) -> Result<Applied, DropReason> {
         let running = fetch.as_mut().ok_or(DropReason::Stale)?;
 
         let merged = added.and_then(|added| running.merge_backlog(self, added, limits, now));
@@ -303,7 +303,7 @@ impl LogCopy {
         // because its buffered parts belong to a later state.
         let is_overtaken = running.head.version <= self.version;
         if !running.is_complete() || is_overtaken {
-            return Ok(Taken::Staged);
+            return Ok(Applied::Staged);
         }
 
         let outcome = self.finish(running);
@@ -324,7 +324,7 @@ impl LogCopy {
     }
 
     /// Replaces the copy with the state of a complete fetch, if that state matches its head.
-    fn finish(&mut self, fetch: &mut Fetch) -> Result<Taken, DropReason> {
+    fn finish(&mut self, fetch: &mut Fetch) -> Result<Applied, DropReason> {
         debug_assert!(fetch.is_complete());
         let Fetch { head, next, is_whole, .. } = fetch;
 
@@ -353,7 +353,7 @@ impl LogCopy {
         self.lease_limit = None;
         *self.entries = std::mem::take(&mut fetch.next);
         self.set_head(std::mem::take(&mut fetch.head));
-        Ok(Taken::Advanced)
+        Ok(Applied::Advanced)
     }
 
     /// Checks that the indexes are consistent, and that the state matches the head.

@@ -87,7 +87,7 @@ const EARLY_OVERHEAD: usize = 64 << 10;
 ///
 /// Digests are built often, so they must stay cheap. The limit is rarely reached, because there are
 /// seldom more early parts than one reply has.
-pub(super) const MAX_NAMED: usize = 1_000;
+pub(super) const MAX_REPORTED_EARLY_PARTS: usize = 1_000;
 
 /// How much of a state has arrived so far. Digests contain this, so that a peer can resume there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -430,7 +430,7 @@ impl Fetch {
 
     /// Returns the version ranges `(from, to]` of the early parts in order, joining adjacent ones.
     pub(crate) fn early_ranges(&self) -> impl Iterator<Item = (u64, u64)> {
-        let mut parts = self.early.deltas().take(MAX_NAMED).peekable();
+        let mut parts = self.early.deltas().take(MAX_REPORTED_EARLY_PARTS).peekable();
         std::iter::from_fn(move || {
             let LogDelta { from, mut to, .. } = *parts.next()?;
             while let Some(next) = parts.next_if(|next| next.from <= to) {
@@ -452,12 +452,12 @@ impl Fetch {
     }
 
     /// Returns the version of the newest state of which a part has arrived.
-    pub(crate) fn newest(&self) -> u64 {
+    pub(crate) fn newest_version(&self) -> u64 {
         self.newest_version
     }
 
     /// Returns the version up to which all entries have been merged.
-    pub(crate) fn to(&self) -> u64 {
+    pub(crate) fn merged_to(&self) -> u64 {
         self.merged_to
     }
 

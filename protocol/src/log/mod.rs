@@ -9,8 +9,8 @@
 //! application sees the old copy until the new state is complete.
 //!
 //! ```text
-//! OwnLog ── seal ──► LogCopy ── LogToSend::plan ──► LogDelta ──► LogCopy::take ──► LogCopy of a peer
-//!  set, delete        head, entries                  a part        (Fetch)
+//! OwnLog ── seal ──► LogCopy ── LogToSend::plan ──► LogDelta ──► LogCopy::apply_part ──► LogCopy
+//!  set, delete        head, entries                  a part        (Fetch)                 of a peer
 //! ```
 
 mod batch;
@@ -31,7 +31,7 @@ mod store;
 mod tests;
 
 pub use batch::Batch;
-pub(crate) use copy::{DropReason, LogCopy, Taken};
+pub(crate) use copy::{Applied, DropReason, LogCopy};
 pub use delta::{DeltaEntry, DeltaOp, Lease, LogDelta};
 pub(crate) use fetch::Fetch;
 pub use fetch::Progress;

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use crate::id::{Incarnation, NodeId};
 use crate::limits::Limits;
-use crate::log::{DropReason, Fetch, Head, LogCopy, LogDelta, OwnLog, SLICE_ENTRIES, Taken};
+use crate::log::{Applied, DropReason, Fetch, Head, LogCopy, LogDelta, OwnLog, SLICE_ENTRIES};
 use crate::time::Timestamp;
 use crate::transfers::{LogToSend, PeerView, Planned};
 
@@ -38,7 +38,7 @@ pub(crate) struct Size {
     /// The size limits from which a sender chooses for its deltas, in bytes.
     pub(crate) rooms: &'static [usize],
     /// Whether messages may be tampered with in transit.
-    pub(crate) lies: bool,
+    pub(crate) forgeries: bool,
     /// Whether the owner may begin a second history of its log, as a machine does that is restored
     /// from an image.
     pub(crate) forks: bool,
@@ -166,7 +166,7 @@ impl<C: Choices> World<'_, C> {
             Action::MergeBacklog => {
                 let to = self.choices.choose(self.size.copies);
                 let now = self.now;
-                self.change(to, |copy, fetch| copy.take_backlog(fetch, &Limits::default(), now))?;
+                self.change(to, |copy, fetch| copy.apply_backlog(fetch, &Limits::default(), now))?;
             }
         }
         Ok(())
@@ -271,7 +271,7 @@ impl<C: Choices> World<'_, C> {
     /// Applies a delta to its recipient's copy, possibly after tampering with it.
     fn deliver(&mut self, message: SentDelta) -> Result<(), String> {
         let SentDelta { to, mut delta, kind } = message;
-        if self.size.lies && self.choices.choose(4) == 0 {
+        if self.size.forgeries && self.choices.choose(4) == 0 {
             match self.choices.choose(3) {
                 0 => drop(delta.entries.pop()),
                 1 => drop(delta.kept.pop()),
@@ -284,12 +284,12 @@ impl<C: Choices> World<'_, C> {
         let fills_step = self.size.backlogs && self.choices.choose(2) == 0;
         let changed = self.change(to, |copy, fetch| {
             if kind == DeltaKind::Pushed {
-                copy.take_pushed(fetch, &delta, &limits, now)
+                copy.apply_push(fetch, &delta, &limits, now)
             } else if fills_step && delta.head.version > copy.version() {
                 let added = copy.stage(fetch, &delta, &limits, now);
                 copy.advance(fetch, added.map(|_| SLICE_ENTRIES), &limits, now)
             } else {
-                copy.take(fetch, &delta, &limits, now)
+                copy.apply_part(fetch, &delta, &limits, now)
             }
         });
         changed.map_err(|error| format!("{error}: {delta:?}"))
@@ -299,18 +299,18 @@ impl<C: Choices> World<'_, C> {
     fn change(
         &mut self,
         to: usize,
-        change: impl FnOnce(&mut LogCopy, &mut Option<Box<Fetch>>) -> Result<Taken, DropReason>,
+        change: impl FnOnce(&mut LogCopy, &mut Option<Box<Fetch>>) -> Result<Applied, DropReason>,
     ) -> Result<(), String> {
         let Some((copy, fetch)) = self.copies.get_mut(to) else { return Ok(()) };
         let before = copy.version();
-        let taken = change(copy, fetch);
+        let result = change(copy, fetch);
 
-        let advanced = taken == Ok(Taken::Advanced);
-        if taken == Err(DropReason::Mismatch) && !self.size.lies && self.fork.is_none() {
-            return Err(format!("{taken:?} between honest nodes"));
+        let advanced = result == Ok(Applied::Advanced);
+        if result == Err(DropReason::Mismatch) && !self.size.forgeries && self.fork.is_none() {
+            return Err(format!("{result:?} between honest nodes"));
         }
         if advanced != (copy.version() > before) {
-            return Err(format!("{taken:?}, from {before} to {}", copy.version()));
+            return Err(format!("{result:?}, from {before} to {}", copy.version()));
         }
 
         copy.check_state()?;
@@ -323,7 +323,7 @@ impl<C: Choices> World<'_, C> {
 
     /// Stops injecting faults, and checks that every copy converges to the owner's state.
     fn settle(&mut self) -> Result<(), String> {
-        self.size.lies = false;
+        self.size.forgeries = false;
         self.size.backlogs = false;
         self.size.forks = false;
 

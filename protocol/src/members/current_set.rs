@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use crate::digest::{MemberHash, MemberSet, SetMember};
+use crate::digest::{MemberHasher, MemberSet, SetMember};
 use crate::id::{Incarnation, NodeId};
 use crate::members::Member;
 
@@ -27,7 +27,7 @@ impl CurrentSet {
     /// Builds the set from the member list `nodes`, which must be sorted by id.
     pub(super) fn new(
         nodes: &[(NodeId, Member)],
-        hash: &MemberHash,
+        hash: &MemberHasher,
         own_id: &NodeId,
         own: Incarnation,
     ) -> CurrentSet {

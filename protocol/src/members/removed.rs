@@ -18,8 +18,8 @@ pub(crate) struct Removed {
     /// The estimated time at which that heartbeat was emitted.
     pub(crate) last_heartbeat_at: Timestamp,
     pub(crate) removed_at: Timestamp,
-    /// Earlier states of its log are rejected ([`Member::least`](super::Member)).
-    pub(crate) least: MinState,
+    /// Earlier states of its log are rejected ([`Member::min_state`](super::Member)).
+    pub(crate) min_state: MinState,
 }
 
 /// The last state that this node had of a removed node's log. Peers cannot restore an earlier one.

@@ -174,7 +174,7 @@ impl Node {
     /// A single pause does not count, and the result is at most half a gossip interval. The higher
     /// the lag, the longer the node waits before marking a member dead.
     pub fn lag(&self) -> Duration {
-        self.liveness.lag.lasting()
+        self.liveness.lag.mean_overrun()
     }
 
     /// Returns whether the node is gossiping less to save CPU time.

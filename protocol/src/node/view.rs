@@ -101,16 +101,16 @@ impl<'a> View<'a> {
         }
 
         let Some(member) = self.members.get(node_id) else {
-            let Removed { incarnation, heartbeat, least, .. } =
+            let Removed { incarnation, heartbeat, min_state, .. } =
                 self.members.removed.get(node_id)?;
-            return Some(report_of_removed(*incarnation, *heartbeat, None, least));
+            return Some(report_of_removed(*incarnation, *heartbeat, None, min_state));
         };
 
         let heartbeat = member.vitals.heartbeat();
         let age = Some(self.age_of(member));
-        if member.copy.version() < member.least.version {
+        if member.copy.version() < member.min_state.version {
             // The member has returned after a removal, but its former state has not.
-            return Some(report_of_removed(member.incarnation, heartbeat, age, &member.least));
+            return Some(report_of_removed(member.incarnation, heartbeat, age, &member.min_state));
         }
 
         let credential = member.credential().map(|credential| &*credential.bytes);
@@ -215,9 +215,9 @@ fn report_of_removed<'a>(
     incarnation: Incarnation,
     heartbeat: u64,
     age: Option<Duration>,
-    least: &'a MinState,
+    min_state: &'a MinState,
 ) -> SelfReport<'a> {
-    let last = least.proof.as_deref();
+    let last = min_state.proof.as_deref();
     let version = last.map_or(0, |(_, head)| head.version);
     let proof = last.and_then(|(credential, head)| proof(Some(&credential.bytes), head));
     SelfReport { incarnation, heartbeat, age, version, proof }

@@ -48,7 +48,7 @@ impl Reach {
     }
 
     /// Records a direct message from the member, which ends its rest.
-    pub(crate) fn record_heard(&mut self, now: Timestamp) {
+    pub(crate) fn record_message(&mut self, now: Timestamp) {
         self.heard_at = now;
         self.tries = 0;
     }

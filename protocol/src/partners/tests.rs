@@ -5,7 +5,7 @@ use rand::rngs::StdRng;
 
 use super::round::Plan;
 use super::*;
-use crate::digest::MemberHash;
+use crate::digest::MemberHasher;
 use crate::id::Incarnation;
 use crate::liveness::{Liveness, Mode};
 
@@ -30,12 +30,12 @@ impl<'a> Network<'a> for (&'a Members, u64) {
 fn cluster(max_peers: Option<usize>) -> (Partners, Members) {
     let config = Config::lan("cluster", "node");
     let liveness = Liveness::new(&config, NOW);
-    let mut members = Members::new(MemberHash::new(1, u64::MAX));
+    let mut members = Members::new(MemberHasher::new(1, u64::MAX));
     for boot in 0..40 {
         let mut member =
             liveness.new_member(Incarnation { generation_id: 1, boot }, 1, Duration::ZERO, NOW);
         if boot % 2 == 0 {
-            member.contact.reach.record_heard(NOW);
+            member.contact.reach.record_message(NOW);
         }
         members.insert(boot.to_string().into(), member);
     }

@@ -45,7 +45,7 @@ pub(crate) struct Pace {
     /// Whether the window was measured during an earlier transfer, and may be out of date.
     is_inherited: bool,
     /// How long the last train took.
-    pub(crate) took: Duration,
+    pub(crate) last_train_time: Duration,
     /// When this state was last used, so that it can be discarded once it is stale.
     pub(crate) used_at: Timestamp,
 }
@@ -59,7 +59,7 @@ impl Pace {
             lead_time: round_trip.unwrap_or_default(),
             safe_window: usize::MAX,
             is_inherited: false,
-            took: Duration::ZERO,
+            last_train_time: Duration::ZERO,
             used_at: now,
         }
     }
@@ -88,19 +88,19 @@ impl Pace {
 
     /// Moves the window towards the number of bytes that the link delivers in the target time.
     fn adapt(&mut self, train: &Arrivals, window: usize, settings: &Settings) {
-        let took = train.active_at().since(train.started);
-        self.took = took;
+        let elapsed = train.active_at().since(train.started);
+        self.last_train_time = elapsed;
 
         // The lead time can only rise with a minimal train. If even that is slow, the latency of
         // the path has increased.
-        self.lead_time = if window <= MIN_WINDOW { took } else { self.lead_time.min(took) };
+        self.lead_time = if window <= MIN_WINDOW { elapsed } else { self.lead_time.min(elapsed) };
 
         // On a high-latency path, trains must last longer, or the link would be mostly idle.
         let usual_time = train_time(settings.interval);
         let sending_time = (self.lead_time * TRAIN_ROUND_TRIPS)
             .clamp(usual_time, usual_time * MAX_TRAIN_TIME_FACTOR);
         let target_time = self.lead_time + sending_time;
-        let scale = target_time.div_duration_f64(took).min(GROWTH);
+        let scale = target_time.div_duration_f64(elapsed).min(GROWTH);
         let target_window = (window as f64 * scale) as usize;
 
         let arrived = train.count().saturating_mul(settings.link.preferred_message_len);
@@ -126,22 +126,22 @@ impl Pace {
 impl Settings {
     /// Returns when to stop waiting for the next part of a train.
     ///
-    /// `window` is the size that was requested, and `took` is the duration of the previous train.
-    pub(crate) fn end_of_train(
+    /// `window` is the size that was requested, and `last_train_time` is the duration of the previous train.
+    pub(crate) fn train_deadline(
         &self,
         train: &Arrivals,
         window: usize,
         round_trip: Duration,
-        took: Duration,
+        last_train_time: Duration,
     ) -> Timestamp {
-        let took = took.min(MAX_ROUND_TRIP);
+        let last_train_time = last_train_time.min(MAX_ROUND_TRIP);
         let short_wait = (round_trip * 2).max(MIN_REPLY_TIMEOUT);
-        let long_wait = RETRANSMISSION_TIMEOUT + (round_trip + took) * 2;
+        let long_wait = RETRANSMISSION_TIMEOUT + (round_trip + last_train_time) * 2;
 
         let timeout = if self.link.retransmits() {
             long_wait
         } else if train.is_empty() {
-            short_wait + took.max(train_time(self.interval))
+            short_wait + last_train_time.max(train_time(self.interval))
         } else if train.has_last() {
             // The missing parts may only have been reordered.
             round_trip.clamp(MIN_REORDERING_WAIT, short_wait / 2)

@@ -97,11 +97,11 @@ impl<'a> Train<'a> {
             logs.rotate_left(start);
         }
 
-        Train::pack_on(urgent_first(logs), budget, now)
+        Train::resume(urgent_first(logs), budget, now)
     }
 
     /// Continues with the [rest](Train::rest) of an earlier train.
-    pub(crate) fn pack_on(
+    pub(crate) fn resume(
         logs: Vec<LogToSend<'a>>,
         budget: TrainBudget,
         now: Timestamp,

@@ -281,7 +281,7 @@ impl Liveness {
         let measured =
             if is_connected { round_trip.smoothed().min(round_trip.latest()) } else { None };
 
-        let slack = MIN_REPLY_TIMEOUT + self.lag.lasting();
+        let slack = MIN_REPLY_TIMEOUT + self.lag.mean_overrun();
         Inputs {
             vitals: &member.vitals,
             heartbeat_interval: contact.interval.unwrap_or(self.refusals.interval),

@@ -6,10 +6,10 @@ use rand::{RngExt, SeedableRng};
 
 use crate::id::Incarnation;
 use crate::limits::Limits;
-use crate::log::fetch::{Fetch, MAX_NAMED};
+use crate::log::fetch::{Fetch, MAX_REPORTED_EARLY_PARTS};
 use crate::log::model::{Choices, Size, run};
 use crate::log::{
-    DeltaEntry, DeltaOp, DropReason, Head, Lease, LogCopy, LogDelta, SLICE_ENTRIES, Taken,
+    Applied, DeltaEntry, DeltaOp, DropReason, Head, Lease, LogCopy, LogDelta, SLICE_ENTRIES,
 };
 use crate::test_size::quick_or_full;
 use crate::time::Timestamp;
@@ -54,7 +54,7 @@ impl Every {
     }
 }
 
-fn try_at_random(lies: bool, forks: bool) {
+fn try_at_random(forgeries: bool, forks: bool) {
     let schedules = std::env::var("CHITCHAT_SCHEDULES").ok().and_then(|count| count.parse().ok());
     for seed in 0..schedules.unwrap_or(quick_or_full(100, 1_000)) {
         let mut choices = Random(StdRng::seed_from_u64(seed));
@@ -63,7 +63,7 @@ fn try_at_random(lies: bool, forks: bool) {
             keys: [3, 12, 60][choices.choose(3)],
             steps: 300,
             rooms: &[190, 230, 400, 2_000],
-            lies,
+            forgeries,
             forks,
             backlogs: seed % 2 == 1,
         };
@@ -95,7 +95,7 @@ fn no_schedule_of_a_few_steps_makes_anything_else_of_a_copy() {
             keys,
             steps,
             rooms: &[190, 2_000],
-            lies: false,
+            forgeries: false,
             forks: false,
             backlogs: false,
         };
@@ -139,12 +139,18 @@ fn an_expired_key_does_not_return_with_a_whole_state() {
     let mut copy = LogCopy::new();
     let begin = Timestamp::ZERO;
     let first = whole(1, 0, vec![set("k", 1, Some(1_000))]);
-    assert_eq!(copy.take(&mut None, &first, &Limits::default(), begin), Ok(Taken::Advanced));
+    assert_eq!(
+        copy.apply_part(&mut None, &first, &Limits::default(), begin),
+        Ok(Applied::Advanced)
+    );
     let later = Timestamp::from_millis(1_500);
     assert!(copy.expire(None, later));
     // The copy has missed a deletion at version 2, so it is replaced.
     let second = whole(3, 2, vec![set("k", 1, Some(8_000)), set("other", 3, None)]);
-    assert_eq!(copy.take(&mut None, &second, &Limits::default(), later), Ok(Taken::Advanced));
+    assert_eq!(
+        copy.apply_part(&mut None, &second, &Limits::default(), later),
+        Ok(Applied::Advanced)
+    );
     assert_eq!(copy.get("k").map(|entry| entry.value()), Some(None));
     assert!(copy.get("other").is_some_and(|entry| entry.is_readable()));
 }
@@ -161,11 +167,11 @@ fn a_log_that_grows_all_the_time_is_fetched_although_a_part_came_early() {
         delta
     };
     let (mut copy, mut fetch) = (LogCopy::new(), None);
-    let mut take = |delta| copy.take(&mut fetch, &delta, &Limits::default(), Timestamp::ZERO);
-    assert_eq!(take(part(2, 4, 4)), Ok(Taken::Staged));
+    let mut take = |delta| copy.apply_part(&mut fetch, &delta, &Limits::default(), Timestamp::ZERO);
+    assert_eq!(take(part(2, 4, 4)), Ok(Applied::Staged));
     // The sender knows what has arrived early, and leaves it out.
-    assert_eq!(take(part(0, 2, 5)), Ok(Taken::Staged));
-    assert_eq!(take(part(4, 5, 5)), Ok(Taken::Advanced));
+    assert_eq!(take(part(0, 2, 5)), Ok(Applied::Staged));
+    assert_eq!(take(part(4, 5, 5)), Ok(Applied::Advanced));
 }
 
 /// Every member can keep them. With the next move of the watermark, deletions would be missing
@@ -181,11 +187,12 @@ fn parts_of_an_old_state_do_not_make_a_fetch_start_again() {
     };
     for [first, second] in [[(0, 1), (1, 2)], [(1, 2), (0, 1)]] {
         let (mut copy, mut fetch) = (LogCopy::new(), None);
-        let mut take = |delta| copy.take(&mut fetch, &delta, &Limits::default(), Timestamp::ZERO);
-        assert_eq!(take(part(first, 20, 7)), Ok(Taken::Staged));
+        let mut take =
+            |delta| copy.apply_part(&mut fetch, &delta, &Limits::default(), Timestamp::ZERO);
+        assert_eq!(take(part(first, 20, 7)), Ok(Applied::Staged));
         assert_eq!(take(part(second, 8, 6)), Err(DropReason::Stale));
-        assert_eq!(take(part(second, 20, 7)), Ok(Taken::Staged));
-        assert_eq!(take(part((2, 21), 21, 9)), Ok(Taken::Advanced));
+        assert_eq!(take(part(second, 20, 7)), Ok(Applied::Staged));
+        assert_eq!(take(part((2, 21), 21, 9)), Ok(Applied::Advanced));
     }
 }
 
@@ -207,8 +214,8 @@ fn old_entries_are_counted() {
     entries[1].op = DeltaOp::Delete;
     let now = Timestamp::ZERO;
     assert_eq!(
-        copy.take_pushed(&mut None, &whole(3, 0, entries.clone()), &Limits::default(), now),
-        Ok(Taken::Advanced)
+        copy.apply_push(&mut None, &whole(3, 0, entries.clone()), &Limits::default(), now),
+        Ok(Applied::Advanced)
     );
     assert_eq!(copy.take_old_entries(), 0);
     // The watermark is above the copy, so the other entries are listed as kept.
@@ -217,18 +224,18 @@ fn old_entries_are_counted() {
     (next.kept, next.entries) = (vec![1, 3], vec![set("d", 5, None)]);
     let mut unknown = next.clone();
     unknown.kept = vec![1, 4];
-    assert!(copy.take_pushed(&mut None, &unknown, &Limits::default(), now).is_err());
+    assert!(copy.apply_push(&mut None, &unknown, &Limits::default(), now).is_err());
     assert_eq!(copy.take_old_entries(), 2);
-    assert_eq!(copy.take_pushed(&mut None, &next, &Limits::default(), now), Ok(Taken::Advanced));
+    assert_eq!(copy.apply_push(&mut None, &next, &Limits::default(), now), Ok(Applied::Advanced));
     assert_eq!(copy.take_old_entries(), 2);
     // A tombstone is dropped.
     let mut copy = LogCopy::new();
     assert_eq!(
-        copy.take_pushed(&mut None, &whole(3, 0, entries), &Limits::default(), now),
-        Ok(Taken::Advanced)
+        copy.apply_push(&mut None, &whole(3, 0, entries), &Limits::default(), now),
+        Ok(Applied::Advanced)
     );
     let later = LogDelta { from: 3, entries: vec![set("d", 4, None)], ..whole(4, 2, state) };
-    copy.take_pushed(&mut None, &later, &Limits::default(), now)
+    copy.apply_push(&mut None, &later, &Limits::default(), now)
         .expect_err("it is not the state of this head");
     assert_eq!(copy.take_old_entries(), 2, "it, and the new entry in vain");
 }
@@ -240,28 +247,29 @@ fn deleted_keys_that_come_with_a_whole_state_are_not_counted() {
     let mut first = LogDelta { to: 2, ..state.clone() };
     first.entries = vec![DeltaEntry { op: DeltaOp::Delete, ..set("b", 1, None) }];
     let (mut copy, mut fetch, now) = (LogCopy::new(), None, Timestamp::ZERO);
-    assert_eq!(copy.take(&mut fetch, &first, &Limits::default(), now), Ok(Taken::Staged));
+    assert_eq!(copy.apply_part(&mut fetch, &first, &Limits::default(), now), Ok(Applied::Staged));
     let rest = LogDelta { from: 2, ..state };
-    assert_eq!(copy.take(&mut fetch, &rest, &Limits::default(), now), Ok(Taken::Advanced));
+    assert_eq!(copy.apply_part(&mut fetch, &rest, &Limits::default(), now), Ok(Applied::Advanced));
     assert_eq!(copy.take_old_entries(), 0);
 }
 
 /// Every message to a peer names them. There can be thousands.
 #[test]
 fn a_digest_looks_at_a_limited_number_of_early_parts() {
-    let count = 2 * MAX_NAMED as u64;
+    let count = 2 * MAX_REPORTED_EARLY_PARTS as u64;
     let entries = (1..=count + 2).map(|version| set("a", version, None));
     let mut state = whole(count + 2, 0, entries.collect());
     state.head.bytes = 1 << 30;
     let mut fetch = None;
-    for entry in &state.entries[1..=2 * MAX_NAMED] {
+    for entry in &state.entries[1..=2 * MAX_REPORTED_EARLY_PARTS] {
         let (from, to) = (entry.version - 1, entry.version);
         let part = LogDelta { from, to, entries: vec![entry.clone()], ..state.clone() };
-        let taken = LogCopy::new().take(&mut fetch, &part, &Limits::default(), Timestamp::ZERO);
-        assert_eq!(taken, Ok(Taken::Staged));
+        let taken =
+            LogCopy::new().apply_part(&mut fetch, &part, &Limits::default(), Timestamp::ZERO);
+        assert_eq!(taken, Ok(Applied::Staged));
     }
     let progress = fetch.expect("parts").progress();
-    assert_eq!(progress.early, Some((1, 1 + MAX_NAMED as u64)));
+    assert_eq!(progress.early, Some((1, 1 + MAX_REPORTED_EARLY_PARTS as u64)));
 }
 
 #[test]
@@ -280,18 +288,19 @@ fn parts_in_any_order_are_merged_in_slices_and_none_is_asked_for_again() {
         missing.shuffle(&mut rng);
         let (mut copy, mut fetch) = (LogCopy::new(), None::<Box<Fetch>>);
         while copy.version() == 0 {
-            let before = fetch.as_ref().map_or(0, |fetch| fetch.to());
+            let before = fetch.as_ref().map_or(0, |fetch| fetch.merged_to());
             let has_backlog = fetch.as_ref().is_some_and(|fetch| fetch.has_backlog());
             if has_backlog && (missing.is_empty() || rng.random()) {
-                copy.take_backlog(&mut fetch, &limits, now).unwrap();
+                copy.apply_backlog(&mut fetch, &limits, now).unwrap();
             } else {
                 let (from, to) = missing.pop().unwrap();
                 let entries = state.entries[from as usize..to as usize].to_vec();
                 let part = LogDelta { from, to, entries, ..state.clone() };
-                copy.take(&mut fetch, &part, &limits, now).unwrap();
+                copy.apply_part(&mut fetch, &part, &limits, now).unwrap();
             }
-            let (merged, named) =
-                fetch.as_ref().map_or((last, last), |fetch| (fetch.to(), fetch.progress().to));
+            let (merged, named) = fetch
+                .as_ref()
+                .map_or((last, last), |fetch| (fetch.merged_to(), fetch.progress().to));
             assert!(merged - before <= SLICE_ENTRIES as u64, "seed {seed}");
             assert!(merged > before || !has_backlog, "seed {seed}");
             assert_eq!(named, missing.iter().map(|(from, _)| *from).min().unwrap_or(last));
@@ -314,12 +323,12 @@ fn a_backlog_does_not_bring_back_a_state_that_a_push_has_overtaken() {
     let (mut copy, mut fetch) = (LogCopy::new(), None);
     let (old, pushed, newest) = (first + 1, first + 2, first + 3);
     for part in [part(first, old, old), part(pushed, newest, newest), part(0, first, old)] {
-        assert_eq!(copy.take(&mut fetch, &part, &limits, now), Ok(Taken::Staged));
+        assert_eq!(copy.apply_part(&mut fetch, &part, &limits, now), Ok(Applied::Staged));
     }
-    copy.take_pushed(&mut fetch, &part(0, pushed, pushed), &limits, now).unwrap();
-    assert_eq!(copy.take_backlog(&mut fetch, &limits, now), Ok(Taken::Staged));
+    copy.apply_push(&mut fetch, &part(0, pushed, pushed), &limits, now).unwrap();
+    assert_eq!(copy.apply_backlog(&mut fetch, &limits, now), Ok(Applied::Staged));
     assert_eq!(copy.version(), pushed);
-    copy.take(&mut fetch, &part(old, pushed, newest), &limits, now).unwrap();
+    copy.apply_part(&mut fetch, &part(old, pushed, newest), &limits, now).unwrap();
     assert_eq!(copy.version(), newest);
 }
 
@@ -327,15 +336,19 @@ fn a_backlog_does_not_bring_back_a_state_that_a_push_has_overtaken() {
 fn a_key_that_expires_during_a_fetch_does_not_return_with_it() {
     let (mut copy, mut fetch, limits) = (LogCopy::new(), None, Limits::default());
     let state = [set("k", 1, Some(1_000)), set("a", 2, None), set("b", 3, None)];
-    copy.take(&mut fetch, &whole(1, 0, state[..1].to_vec()), &limits, Timestamp::ZERO).unwrap();
+    copy.apply_part(&mut fetch, &whole(1, 0, state[..1].to_vec()), &limits, Timestamp::ZERO)
+        .unwrap();
     let part = |to: u64| {
         let entries = vec![state[to as usize - 1].clone()];
         LogDelta { from: to - 1, to, entries, ..whole(3, 0, state.to_vec()) }
     };
-    assert_eq!(copy.take(&mut fetch, &part(2), &limits, Timestamp::ZERO), Ok(Taken::Staged));
+    assert_eq!(
+        copy.apply_part(&mut fetch, &part(2), &limits, Timestamp::ZERO),
+        Ok(Applied::Staged)
+    );
     let later = Timestamp::from_millis(1_500);
     assert!(copy.expire(fetch.as_deref_mut(), later));
-    assert_eq!(copy.take(&mut fetch, &part(3), &limits, later), Ok(Taken::Advanced));
+    assert_eq!(copy.apply_part(&mut fetch, &part(3), &limits, later), Ok(Applied::Advanced));
     assert_eq!(copy.get("k").map(|entry| entry.value()), Some(None));
 }
 
@@ -351,7 +364,7 @@ fn limited_leases_end_as_their_parts_arrive_so_the_last_part_leaves_no_work() {
     let state = whole(old + 1, 0, (1..=old + 1).map(renewed).collect());
     for (from, to) in [(0, old), (old, old + 1)] {
         let entries = state.entries[from as usize..to as usize].to_vec();
-        copy.take(&mut fetch, &LogDelta { from, to, entries, ..state.clone() }, &limits, now)
+        copy.apply_part(&mut fetch, &LogDelta { from, to, entries, ..state.clone() }, &limits, now)
             .unwrap();
     }
     copy.check_state().unwrap();
@@ -367,9 +380,12 @@ fn the_time_to_live_of_an_early_part_runs_from_its_arrival() {
         let entries = state[from as usize..to as usize].to_vec();
         LogDelta { from, to, entries, ..whole(3, 0, state.to_vec()) }
     };
-    assert_eq!(copy.take(&mut fetch, &part(1, 3), &limits, Timestamp::ZERO), Ok(Taken::Staged));
+    assert_eq!(
+        copy.apply_part(&mut fetch, &part(1, 3), &limits, Timestamp::ZERO),
+        Ok(Applied::Staged)
+    );
     let later = Timestamp::from_millis(2_000);
-    assert_eq!(copy.take(&mut fetch, &part(0, 1), &limits, later), Ok(Taken::Advanced));
+    assert_eq!(copy.apply_part(&mut fetch, &part(0, 1), &limits, later), Ok(Applied::Advanced));
     assert_eq!(copy.get("ended").map(|entry| entry.value()), Some(None));
     assert_eq!(copy.next_deadline(), Some(Timestamp::from_millis(5_000)));
 }

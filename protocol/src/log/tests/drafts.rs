@@ -41,7 +41,7 @@ fn follow(own: &mut OwnLog, copy: &mut LogCopy) {
     };
     let mut fetch = None;
     while let Planned::Delta { delta, .. } = log.plan(8_000, NOW) {
-        copy.take(&mut fetch, &delta, &Limits::default(), NOW).unwrap();
+        copy.apply_part(&mut fetch, &delta, &Limits::default(), NOW).unwrap();
     }
     assert_eq!(copy.head(), log.copy.head());
 }

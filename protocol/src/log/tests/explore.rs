@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use crate::id::{Incarnation, NodeId};
 use crate::limits::Limits;
-use crate::log::{Fetch, LogCopy, LogDelta, OwnLog, Taken};
+use crate::log::{Applied, Fetch, LogCopy, LogDelta, OwnLog};
 use crate::time::Timestamp;
 use crate::transfers::{LogToSend, PeerView, Planned};
 
@@ -206,19 +206,19 @@ impl Explorer {
         for asked in [false, true] {
             let (Receiver { mut copy, mut fetch }, part) =
                 (world.receivers[receiver].clone(), &world.parts[part]);
-            let to = fetch.as_ref().map_or(copy.version(), |fetch| fetch.to());
+            let to = fetch.as_ref().map_or(copy.version(), |fetch| fetch.merged_to());
             if asked && !self.bounds.early && part.from > to {
                 continue;
             }
             self.counts.deliveries += 1;
             let before = copy.version();
             let taken = if asked {
-                copy.take(&mut fetch, part, &Limits::default(), Timestamp::ZERO)
+                copy.apply_part(&mut fetch, part, &Limits::default(), Timestamp::ZERO)
             } else {
-                copy.take_pushed(&mut fetch, part, &Limits::default(), Timestamp::ZERO)
+                copy.apply_push(&mut fetch, part, &Limits::default(), Timestamp::ZERO)
             };
             assert_ne!(taken, Err(crate::log::DropReason::Mismatch), "{part:?}");
-            if taken == Ok(Taken::Advanced) {
+            if taken == Ok(Applied::Advanced) {
                 assert!(copy.version() > before);
                 self.check(world, &copy);
             } else {
@@ -249,7 +249,7 @@ impl Explorer {
         for _ in 0..1 + usize::from(self.bounds.early) {
             let mut log = self.log(newest, receiver.view());
             while let Planned::Delta { delta, .. } = log.plan(10_000, Timestamp::ZERO) {
-                _ = receiver.copy.take(
+                _ = receiver.copy.apply_part(
                     &mut receiver.fetch,
                     &delta,
                     &Limits::default(),

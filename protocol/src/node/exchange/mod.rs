@@ -234,8 +234,13 @@ impl Exchanges {
         }
 
         let pace = pending.paced_peer().and_then(|peer| self.paces.get(peer));
-        let took = pace.map_or(Duration::ZERO, |pace| pace.took);
-        self.settings.end_of_train(&pending.reply, pending.options.window.bytes(), round_trip, took)
+        let last_train_time = pace.map_or(Duration::ZERO, |pace| pace.last_train_time);
+        self.settings.train_deadline(
+            &pending.reply,
+            pending.options.window.bytes(),
+            round_trip,
+            last_train_time,
+        )
     }
 
     /// Returns the deadline of a request, or [`Timestamp::MAX`] if it has none.

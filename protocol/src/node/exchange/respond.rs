@@ -89,8 +89,8 @@ impl Node {
         window: Window,
         conflict: bool,
     ) {
-        let Context { origin, header, gossip, len, proven, .. } = *context;
-        let limit = if proven { None } else { Some(REFLECTION_FACTOR * len) };
+        let Context { origin, header, gossip, len, is_validated, .. } = *context;
+        let limit = if is_validated { None } else { Some(REFLECTION_FACTOR * len) };
         let peer = &*header.sender.node_id;
         let report = self.view().report_on(&header.sender);
         let mut reply_header = self.view().reply_header(origin, header.nonce, report);
@@ -124,7 +124,7 @@ impl Node {
         let role = Role::Reply(Some(Window::new(self.exchanges.gossip_window())));
         let version = self.view().version_towards(header.versions);
         let mut reply = Outgoing::new(role, reply_header, version, logs, self.granted(window));
-        let offers = reply.offers && context.pulls();
+        let offers = reply.offers && context.may_pull();
         if offers && window.is_closed() {
             // A closed window admits no deltas, not even offers.
             is_truncated |= !reply.logs.is_empty();
@@ -177,7 +177,7 @@ impl Node {
             let peer = &*header.sender.node_id;
             let follow_up =
                 Outgoing::new(Role::Push, own_header, version, logs, self.granted(window));
-            let offers = follow_up.offers && context.pulls();
+            let offers = follow_up.offers && context.may_pull();
             let encoded = self.encode(peer, Outgoing { offers, ..follow_up });
             self.send(peer, &self.view().reply_to(origin), encoded);
         }

@@ -153,7 +153,7 @@ impl Node {
             Train::pack(logs, train_budget, self.rounds.rotation, self.now)
         } else {
             train_budget.first_part = budget;
-            Train::pack_on(logs, train_budget, self.now)
+            Train::resume(logs, train_budget, self.now)
         };
         if train.messages.is_empty() {
             // Even without deltas, a message has to carry the digest or end the train.

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use super::*;
-use crate::digest::{Layout, MemberHash, MemberSet};
+use crate::digest::{Layout, MemberHasher, MemberSet};
 use crate::limits::LinkLimits;
 use crate::message::{Token, Window};
 use crate::path::{Path, Target};
@@ -40,7 +40,7 @@ fn request(exchanges: &mut Exchanges, nonce: u64, name: &str, purpose: Purpose) 
         window: Window::new(window),
     };
 
-    let set = MemberSet::new(Vec::new(), &MemberHash::new(1, u64::MAX));
+    let set = MemberSet::new(Vec::new(), &MemberHasher::new(1, u64::MAX));
     let layout = Layout::list(std::sync::Arc::new(set), Vec::new());
     exchanges
         .open(nonce, Pending::new(target, purpose, options, String::new(), None, layout, at(0)));

@@ -39,7 +39,9 @@ impl Node {
         }
 
         let mut report = SelfReport { proof: None, ..*report };
-        if self.own.credentials.is_on() && report.incarnation == self.own.identity.incarnation {
+        if self.own.credentials.are_required()
+            && report.incarnation == self.own.identity.incarnation
+        {
             // Peers cap relayed heartbeats in the same way. A report therefore cannot exhaust the
             // counter, which would force this node to bump its generation.
             report.heartbeat = report.heartbeat.min(self.own.identity.heartbeat + MAX_LEAP);
@@ -70,7 +72,7 @@ impl Node {
     /// Otherwise any member could make this node announce all its keys again.
     fn verify_self_report(&mut self, report: &SelfReport<'_>, peer: &str) -> bool {
         let own = &self.own.identity;
-        if !self.own.credentials.is_on() || report.incarnation < own.incarnation {
+        if !self.own.credentials.are_required() || report.incarnation < own.incarnation {
             return true;
         }
         if report.incarnation == own.incarnation && report.version <= self.own.log.version() {

@@ -37,7 +37,7 @@ enum Wanted {
 
 impl Credentials {
     /// Returns whether members need credentials.
-    pub(in crate::node) fn is_on(&self) -> bool {
+    pub(in crate::node) fn are_required(&self) -> bool {
         self.notary.is_some()
     }
 

@@ -154,7 +154,7 @@ impl Node {
 
     /// During a leave, records whether a message shows that its sender is responsive or up to date.
     pub(in crate::node) fn record_witness(&mut self, context: &Context<'_>) {
-        let Context { header, gossip, kind, proven, .. } = *context;
+        let Context { header, gossip, kind, is_validated, .. } = *context;
         let Some(leave) = self.leaving.as_mut().filter(|leave| leave.outcome().is_none()) else {
             return;
         };
@@ -165,7 +165,7 @@ impl Node {
 
         let peer = &header.sender;
         let reply = if kind.is_reply() { gossip.have.as_ref() } else { None };
-        let is_pulling = proven && matches!(kind, GossipKind::Pull { .. });
+        let is_pulling = is_validated && matches!(kind, GossipKind::Pull { .. });
         if reply.is_some() || is_pulling {
             leave.record_answer(&self.members, &peer.node_id, self.now);
         }

@@ -189,11 +189,11 @@ impl<'a> View<'a> {
             }
             Scope::Range { start, end, hashes } => {
                 let range = set.range(start, end.as_deref());
-                Some(Layout::find(set, range, hashes, hash, header.nonce, sender_hash()))
+                Some(Layout::from_hashes(set, range, hashes, hash, header.nonce, sender_hash()))
             }
             Scope::Hashes { nonce, hashes } => {
                 let all = 0..set.len();
-                let mut layout = Layout::find(set, all, hashes, hash, *nonce, sender_hash());
+                let mut layout = Layout::from_hashes(set, all, hashes, hash, *nonce, sender_hash());
                 // Such a digest covers only some members, so the others may still be known to the
                 // peer.
                 layout.missing.clear();

@@ -124,10 +124,14 @@ mod tests {
         let (mut ledger, now, second) =
             (Ledger::default(), Timestamp::ZERO, Duration::from_secs(1));
         ledger.charge(Account::Log { owner: "a" }, DEBT_LIMIT_OF_LOG, now);
-        ledger.charge(Account::Relay { owner: "a", peer: "liar" }, DEBT_LIMIT_OF_LOG + second, now);
+        ledger.charge(
+            Account::Relay { owner: "a", peer: "forger" },
+            DEBT_LIMIT_OF_LOG + second,
+            now,
+        );
         assert_eq!(ledger.accepts_log_at("a", "honest"), now);
-        assert_eq!(ledger.accepts_log_at("a", "liar"), now + second);
-        assert!(ledger.accepts_log_at("b", "liar") < now);
+        assert_eq!(ledger.accepts_log_at("a", "forger"), now + second);
+        assert!(ledger.accepts_log_at("b", "forger") < now);
         ledger.charge(Account::Log { owner: "a" }, BAN * 9, now);
         assert_eq!(ledger.accepts_log_at("a", "honest"), now + BAN - DEBT_LIMIT_OF_LOG);
         ledger.settle(now + BAN);
@@ -137,11 +141,11 @@ mod tests {
     #[test]
     fn many_small_debts_do_not_lift_a_ban() {
         let (mut ledger, now) = (Ledger::default(), Timestamp::ZERO);
-        ledger.charge(Account::Hearsay { peer: "liar" }, BAN, now);
+        ledger.charge(Account::Hearsay { peer: "forger" }, BAN, now);
         for owner in 0..MAX_ACCOUNTS + 10 {
             ledger.charge(Account::Log { owner: &owner.to_string() }, DEBT_LIMIT_OF_LOG, now);
         }
         assert_eq!(ledger.paid_at.len(), MAX_ACCOUNTS);
-        assert!(ledger.is_in_debt(Account::Hearsay { peer: "liar" }, now));
+        assert!(ledger.is_in_debt(Account::Hearsay { peer: "forger" }, now));
     }
 }

@@ -37,7 +37,7 @@ pub(super) struct Pin {
 impl Pin {
     fn new(log: &LogToSend<'_>) -> Pin {
         let from = log.peer.start(log.copy).to;
-        let tail = log.copy.rest(from, MAX_TAIL_ENTRIES);
+        let tail = log.copy.tail_after(from, MAX_TAIL_ENTRIES);
 
         Pin {
             owner: log.node_id.clone(),

@@ -3,7 +3,7 @@ use rand::rngs::StdRng;
 
 use super::*;
 use crate::config::Config;
-use crate::digest::MemberHash;
+use crate::digest::MemberHasher;
 use crate::id::Incarnation;
 use crate::limits::LinkLimits;
 use crate::liveness::Liveness;
@@ -35,7 +35,7 @@ impl Fixture {
         let now = Timestamp::ZERO;
         let config = Config::lan("cluster", own_id);
         let liveness = Liveness::new(&config, now);
-        let mut members = Members::new(MemberHash::new(1, u64::MAX));
+        let mut members = Members::new(MemberHasher::new(1, u64::MAX));
         for id in site().into_iter().filter(|id| *id != own_id).chain([OWNER]) {
             let incarnation = Incarnation { generation_id: 1, boot: 1 };
             let mut member = liveness.new_member(incarnation, 1, Duration::ZERO, now);

@@ -20,7 +20,7 @@ const MASS_FAILURE_TIME: Intervals = Intervals(2);
 
 /// Tracks the messages from all peers together, and recent deaths.
 #[derive(Clone, Debug)]
-pub(crate) struct Hearing {
+pub(crate) struct Connectivity {
     interval: Duration,
     /// When the last message arrived from any peer.
     last_message_at: Timestamp,
@@ -34,9 +34,9 @@ pub(crate) struct Hearing {
     answered_request: Timestamp,
 }
 
-impl Hearing {
-    pub(crate) fn new(interval: Duration, now: Timestamp) -> Hearing {
-        Hearing {
+impl Connectivity {
+    pub(crate) fn new(interval: Duration, now: Timestamp) -> Connectivity {
+        Connectivity {
             interval,
             last_message_at: now,
             deaf: false,
