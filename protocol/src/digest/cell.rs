@@ -32,7 +32,7 @@ pub(crate) enum Reading {
     /// The cell shows no difference.
     Same,
     /// The cell's heartbeat is newer. The fields are its reconstructed number and age.
-    Newer(u64, Duration),
+    Newer { heartbeat: u64, age: Duration },
 }
 
 impl Cell {
@@ -98,7 +98,7 @@ pub(crate) fn read(
         // The true heartbeat may be higher by a multiple of the modulus. That does no harm, because
         // both give the same cells.
         let newer = known + u64::from(ahead);
-        Reading::Newer(newer, estimate_age(age, ahead, known_age, interval))
+        Reading::Newer { heartbeat: newer, age: estimate_age(age, ahead, known_age, interval) }
     } else if is_later(behind, age.start, known_age, interval) {
         Reading::Older
     } else {
@@ -172,7 +172,7 @@ mod tests {
                     Reading::Older => sent < known,
                     Reading::Same => sent == known,
                     // Low by a multiple of eight, or exact.
-                    Reading::Newer(read, _) => {
+                    Reading::Newer { heartbeat: read, .. } => {
                         known < *read && *read <= sent && (sent - read) % 8 == 0
                     }
                 };
@@ -193,7 +193,9 @@ mod tests {
                     };
 
                     let cell = cell_of(sent, age(sent), T);
-                    if let Reading::Newer(read, _) = read_cell(cell, known, age(known)) {
+                    if let Reading::Newer { heartbeat: read, .. } =
+                        read_cell(cell, known, age(known))
+                    {
                         assert!(read <= sent, "{sent} was read as {read}, beside {known}");
                     }
                 }
@@ -215,7 +217,9 @@ mod tests {
         for (known_age, age) in [(700, 200), (1_100, 600), (1_040, 560)] {
             let known_age = Duration::from_millis(known_age);
             let age = Duration::from_millis(age);
-            let Reading::Newer(8, read) = read_cell(cell_of(8, age, T), 7, known_age) else {
+            let Reading::Newer { heartbeat: 8, age: read } =
+                read_cell(cell_of(8, age, T), 7, known_age)
+            else {
                 panic!("{age:?}");
             };
             assert!(read.abs_diff(age) <= Duration::from_millis(20), "{read:?}, {age:?}");
@@ -223,7 +227,7 @@ mod tests {
 
         // A node that was paused: its next heartbeat came late.
         let late = cell_of(8, T, T);
-        assert_eq!(read_cell(late, 7, T * 20), Reading::Newer(8, T * 3 / 2));
+        assert_eq!(read_cell(late, 7, T * 20), Reading::Newer { heartbeat: 8, age: T * 3 / 2 });
     }
 
     #[test]
@@ -245,7 +249,7 @@ mod tests {
             let age = T * tenths / 10;
             for known_age in (0..80).map(|error| age + T * error / 10) {
                 let reading = read_cell(cell_of(40 + ahead, age, T), 40, known_age);
-                let is_younger = matches!(reading, Reading::Newer(_, read) if read < age);
+                let is_younger = matches!(reading, Reading::Newer { age: read, .. } if read < age);
                 assert!(!is_younger, "{age:?} beside {known_age:?}: {reading:?}");
             }
         }

@@ -47,7 +47,7 @@ pub(crate) use plan::{LogToSend, PeerView, PendingLog, Planned};
 pub use reader::TransferStatus;
 pub(crate) use reader::{Arrival, Collected, Incoming, Pull, PulledPart, Reader, Transfer};
 pub(crate) use source::{Cursor, Logs, Outgoing, PushedStream, Request, Source};
-pub(crate) use train::{Train, TrainBudget};
+pub(crate) use train::{OversizedEntry, Train, TrainBudget};
 
 /// The configuration that determines the size and timing of replies.
 #[derive(Clone, Copy, Debug)]

@@ -67,6 +67,13 @@ impl TrainBudget {
     }
 }
 
+/// Identifies an entry that is too large for any message.
+#[derive(Debug)]
+pub(crate) struct OversizedEntry {
+    pub(crate) owner: NodeId,
+    pub(crate) version: u64,
+}
+
 /// Deltas for one peer, packed into messages.
 #[derive(Debug, Default)]
 pub(crate) struct Train<'a> {
@@ -78,8 +85,8 @@ pub(crate) struct Train<'a> {
     pub(crate) spent: usize,
     /// The logs that may have more to send, in the order in which to continue with them.
     pub(crate) rest: Vec<LogToSend<'a>>,
-    /// The owner and version of each entry that is too large for any message.
-    pub(crate) too_large: Vec<(NodeId, u64)>,
+    /// The entries that were skipped because of their size.
+    pub(crate) too_large: Vec<OversizedEntry>,
 }
 
 impl<'a> Train<'a> {
@@ -153,7 +160,7 @@ impl<'a> Train<'a> {
 
             // The next entry did not fit. What to do depends on the limit that it exceeds.
             if needed > budget.single_room {
-                train.too_large.push((log.node_id.clone(), version));
+                train.too_large.push(OversizedEntry { owner: log.node_id.clone(), version });
             } else if !budget.allows(train.spent, needed) {
                 train.more = true;
                 train.rest.push(log);
@@ -188,7 +195,10 @@ impl<'a> Train<'a> {
         for log in logs.by_ref() {
             let parts = log.gossip_parts(budget, now).unwrap_or_else(|| vec![log.offer()]);
             if parts.iter().any(|(_, len)| *len > budget.single_room) {
-                train.too_large.push((log.node_id.clone(), log.copy.version()));
+                train.too_large.push(OversizedEntry {
+                    owner: log.node_id.clone(),
+                    version: log.copy.version(),
+                });
                 continue;
             }
 

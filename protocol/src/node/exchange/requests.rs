@@ -31,6 +31,14 @@ struct Request {
     bytes: Vec<u8>,
 }
 
+/// What [`Node::request_logs`] has sent.
+pub(in crate::node) struct SentRequests {
+    /// The total size of the requests.
+    pub(in crate::node) bytes: usize,
+    /// The number of logs that fitted into the size limit.
+    pub(in crate::node) logs: usize,
+}
+
 /// A log to request. Its owner may be unknown.
 #[derive(Clone, Debug)]
 pub(in crate::node) struct RequestedLog {
@@ -263,8 +271,6 @@ impl Node {
     }
 
     /// Requests specific logs, whose hashes are salted with `nonce`, in at most `limit` bytes.
-    ///
-    /// Returns the number of bytes sent, and the number of logs that fitted.
     pub(in crate::node) fn request_logs(
         &mut self,
         target: &Target,
@@ -273,15 +279,17 @@ impl Node {
         logs: &[RequestedLog],
         options: RequestOptions,
         limit: usize,
-    ) -> (usize, usize) {
+    ) -> SentRequests {
         let options = RequestOptions { by_hashes: true, ..options };
         let mut rng = self.rng.fork();
         let requests = self.view().encode_log_requests(set, nonce, logs, options, limit, &mut rng);
 
-        let spent = requests.iter().map(|request| request.bytes.len()).sum();
-        let count = requests.iter().map(|request| request.layout.len()).sum();
+        let sent = SentRequests {
+            bytes: requests.iter().map(|request| request.bytes.len()).sum(),
+            logs: requests.iter().map(|request| request.layout.len()).sum(),
+        };
         self.request(target, Purpose::Logs, options, requests);
-        (spent, count)
+        sent
     }
 
     /// Requests a member's own log from it, which is the smallest request that gets a reply.

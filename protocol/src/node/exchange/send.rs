@@ -8,10 +8,9 @@ use std::net::SocketAddr;
 
 use crate::digest::Digest;
 use crate::event::Notice;
-use crate::id::NodeId;
 use crate::message::{Content, Gossip, Header, Message, Part, SenderEntry, Window};
 use crate::node::{Node, Target};
-use crate::transfers::{LogToSend, PendingLog, Train, TrainBudget};
+use crate::transfers::{LogToSend, OversizedEntry, PendingLog, Train, TrainBudget};
 use crate::tuning::BYTES_PER_STEP;
 use crate::wire::{EncodeOptions, Version, size};
 
@@ -87,7 +86,7 @@ pub(in crate::node) struct Encoded {
     messages: Vec<Vec<u8>>,
     rest: Option<PendingTrain>,
     /// The owner and version of each entry that does not fit in any message.
-    too_large: Vec<(NodeId, u64)>,
+    too_large: Vec<OversizedEntry>,
 }
 
 /// The part of a train that has not been encoded yet.
@@ -217,11 +216,11 @@ impl Node {
     }
 
     /// Counts entries that do not fit in any message, and reports the first one ever.
-    pub(in crate::node) fn report_too_large(&mut self, entries: Vec<(NodeId, u64)>) {
-        for (node_id, version) in entries {
+    pub(in crate::node) fn report_too_large(&mut self, entries: Vec<OversizedEntry>) {
+        for OversizedEntry { owner, version } in entries {
             self.out.counters.entries_too_large += 1;
             if self.out.counters.entries_too_large == 1 {
-                let id = self.members.public_id(&node_id);
+                let id = self.members.public_id(&owner);
                 self.out.notify(Notice::EntryTooLarge { id, version });
             }
         }

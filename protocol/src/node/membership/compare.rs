@@ -141,8 +141,8 @@ impl HeartbeatComparison<'_> {
                 Cell::NotAlive => self.ours.listed.push(view.heartbeat_of(position, member)),
             },
             // The age is wrong, so this may be an older heartbeat that looks later.
-            Reading::Newer(..) if self.is_delayed => {}
-            Reading::Newer(heartbeat, age) => {
+            Reading::Newer { .. } if self.is_delayed => {}
+            Reading::Newer { heartbeat, age } => {
                 let incarnation = member.incarnation;
                 let report = HeartbeatReport { incarnation, heartbeat, age: Some(age) };
                 self.newer.push((place, report));

@@ -101,15 +101,13 @@ impl Node {
         self.out.dirty.insert(node_id);
     }
 
-    /// Evicts a member if that is necessary to admit a new one, and returns whether there is room.
-    ///
-    /// Only a live node that introduces itself can evict another (rule L8). `is_hearsay` means that
-    /// a third node introduced it.
-    pub(in crate::node) fn make_room(&mut self, is_hearsay: bool, is_live: bool) -> bool {
+    /// Returns whether there is room for a new member, after evicting another if that is necessary
+    /// and allowed (rule L8).
+    pub(in crate::node) fn make_room(&mut self, may_evict: bool) -> bool {
         if self.view().has_room() {
             return true;
         }
-        if is_hearsay || !is_live {
+        if !may_evict {
             return false;
         }
 
