@@ -21,7 +21,7 @@ use crate::digest::{Cell, HEARTBEAT_WRAP, MAX_CELL_AGE};
 const NARROW_CODES: u8 = 22;
 
 /// Each later code covers this many intervals. A heartbeat of that age needs little precision,
-/// because peers nearly always know a later one.
+/// because peers nearly always have a later one.
 const WIDE_CODE_INTERVALS: u8 = 3;
 
 /// How a cell compares with the heartbeat that its recipient already has.

@@ -28,7 +28,8 @@ pub(crate) struct Layout {
     sender: Option<u32>,
     /// Whether both nodes have the same member set.
     pub(crate) same_set: bool,
-    /// The places of the members that [`Layout::from_hashes`] searched for, but the digest does not list.
+    /// The places of the members that [`Layout::from_hashes`] searched for, but the digest does not
+    /// list.
     pub(crate) missing: Vec<usize>,
 }
 

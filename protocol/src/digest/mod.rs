@@ -102,7 +102,7 @@ pub enum Scope<'a> {
     Hashes {
         /// The nonce that the hashes are mixed with.
         ///
-        /// It may be that of an earlier message: a reply repeats hashes that it does not know.
+        /// It may be that of an earlier message: a reply repeats hashes that it cannot resolve.
         nonce: u64,
         /// The hashes, in any order.
         hashes: Vec<u32>,
@@ -149,7 +149,7 @@ pub struct Heartbeats {
     pub cells: Vec<Cell>,
     /// Hash of the heartbeats of all members with [`Cell::NotAlive`]; 0 if there are none.
     pub not_alive: u32,
-    /// In a reply: members for which the responder knows a later heartbeat. Ascending by position.
+    /// In a reply: members for which the responder has a later heartbeat. Ascending by position.
     pub newer: Vec<(u32, Cell)>,
     /// In a reply: full heartbeats of members that one of the two nodes does not consider alive.
     ///
@@ -180,7 +180,7 @@ pub enum Cell {
 pub struct Heartbeat {
     /// Position of the member.
     pub position: u32,
-    /// The latest heartbeat that the sender knows.
+    /// The latest heartbeat that the sender has.
     pub heartbeat: u64,
     /// Time since the owner emitted it; `None` if unknown.
     pub age: Option<Duration>,
@@ -200,7 +200,7 @@ pub struct Versions {
 pub struct LogState {
     /// Position of the member.
     pub position: u32,
-    /// The version of the sender's replica of the log, or 0 if it has none.
+    /// The version of the sender's copy of the log, or 0 if it has none.
     pub version: u64,
     /// How much of a later state the sender has received, if one is arriving.
     ///

@@ -183,7 +183,7 @@ fn a_local_pause_does_not_revive_dead_members() {
     lag.tick(Timestamp::MAX, last);
     let now = last + millis(1_800_000);
     lag.tick(Timestamp::MAX, now);
-    // The rest of the cluster was awake, and knows that this heartbeat is old.
+    // The rest of the cluster was awake, and reports that this heartbeat is old.
     vitals.record(vitals.heartbeat() + 1, millis(1_799_500), Unproven, now, &lag, &mut detector());
     assert!(is_live(&vitals, now, &lag), "who was live is given the time");
     assert!(!vitals.is_recent(now, &detector()), "who was dead stays dead");

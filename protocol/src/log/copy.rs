@@ -8,8 +8,8 @@
 //! Deltas arrive in two ways:
 //!
 //! - A *push* is unsolicited, and must lead to the new state by itself ([`LogCopy::apply_push`]).
-//! - A *part* belongs to a reply, which may span many messages ([`LogCopy::apply_part`]). The caller
-//!   keeps the fetch between them.
+//! - A *part* belongs to a reply, which may span many messages ([`LogCopy::apply_part`]). The
+//!   caller keeps the fetch between them.
 //!
 //! To avoid stalling the node, long-running work is done one bounded
 //! [slice](crate::log::SLICE_ENTRIES) at a time.

@@ -34,7 +34,7 @@ pub struct LogDelta<'a> {
     pub node_id: Cow<'a, str>,
     /// The owner's incarnation. Logs of different incarnations are never mixed.
     pub incarnation: Incarnation,
-    /// The owner's latest heartbeat, as far as the sender knows.
+    /// The latest heartbeat of the owner that the sender has.
     pub heartbeat: u64,
     /// Time since the owner emitted that heartbeat; `None` if unknown.
     pub age: Option<Duration>,

@@ -10,7 +10,7 @@
 //!
 //! ```text
 //! OwnLog ── seal ──► LogCopy ── LogToSend::plan ──► LogDelta ──► LogCopy::apply_part ──► LogCopy
-//!  set, delete        head, entries                  a part        (Fetch)                 of a peer
+//!  set, delete        head, entries                  a part        (Fetch)             of a peer
 //! ```
 
 mod batch;

@@ -126,7 +126,8 @@ impl Pace {
 impl Settings {
     /// Returns when to stop waiting for the next part of a train.
     ///
-    /// `window` is the size that was requested, and `last_train_time` is the duration of the previous train.
+    /// `window` is the size that was requested, and `last_train_time` is the duration of the
+    /// previous train.
     pub(crate) fn train_deadline(
         &self,
         train: &Arrivals,

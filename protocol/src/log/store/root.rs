@@ -1,6 +1,6 @@
 //! The root of a state: a hash that identifies its set of entries.
 //!
-//! The owner of a log signs the root, so that other nodes can verify their replicas (rule O2). The
+//! The owner of a log signs the root, so that other nodes can verify their copies (rule O2). The
 //! "Logs" section of `docs/wire-format.md` specifies the computation.
 //!
 //! For a small state, it is the hash of the list of entries. For a large one, it is computed from a

@@ -1,7 +1,7 @@
 //! Frees large states incrementally, in *slices* of [`SLICE_ENTRIES`] entries.
 //!
 //! Freeing a million entries takes a third of a second, which would stall the node. The last
-//! reference to a state can be held by a replica of a log, by an unfinished transfer, or by a
+//! reference to a state can be held by a copy of a log, by an unfinished transfer, or by a
 //! snapshot on any thread. Each of them therefore has a [`Bin`], into which it drops its maps. All
 //! bins lead to the node's [`Trash`], which the node empties between other work.
 

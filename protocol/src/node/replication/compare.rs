@@ -24,7 +24,7 @@ pub(in crate::node) struct LogComparison<'a> {
     layout: &'a Layout,
     /// This node's place in the member set.
     own_place: Option<usize>,
-    /// Whether there is room for members that this node does not know.
+    /// Whether there is room for new members.
     has_room: bool,
     /// Whether there is a conflict about this node's id, so that nothing of its own log is sent
     /// (rule C4).

@@ -122,7 +122,7 @@ fn a_newcomer_makes_sets_differ_and_they_agree_again() {
     assert!(!differ(&net));
 }
 
-/// A short message can have millions of hashes, because they may be compressed.
+/// A small message can have millions of hashes, because they may be compressed.
 #[test]
 fn no_more_unknown_members_are_requested_than_a_node_may_know() {
     let mut net = Net::with(4, &[range(1, 2); 3]);

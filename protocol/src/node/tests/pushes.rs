@@ -65,7 +65,7 @@ fn a_write_reaches_all_long_before_the_next_round() {
     assert_eq!(rejected(&net), before, "what comes back to its owner is no offence");
 }
 
-/// Returns the average number of nodes, out of 40, that know a new node within `soon` of its start.
+/// Returns the average number of nodes, out of 40, that list a new node within `soon` of its start.
 fn knowing_a_newcomer(loss: f64, soon: Duration) -> f64 {
     let mut reached = 0;
     for seed in 0..8 {

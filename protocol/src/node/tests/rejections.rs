@@ -1,4 +1,4 @@
-//! Nodes without a common version (rules W3 and W4), and peers that lie about versions.
+//! Nodes without a common version (rules W3 and W4), and peers that report false versions.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -25,7 +25,7 @@ fn two_nodes_without_a_common_version_are_told_of_it_once_and_stay_quiet() {
         assert_eq!(counters.rejected_version, count(&net, Sort::Unsupported, host) as u64);
         assert_eq!(counters.renegotiated, 0);
 
-        // Each sends requests like a node that knows no peers: in every round, and four times as
+        // Each sends requests like a node that has no peers: in every round, and four times as
         // often in between. Each request is rejected once.
         let asked = count(&net, Sort::Request, host);
         let rejected = count(&net, Sort::Unsupported, other);
