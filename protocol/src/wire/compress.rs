@@ -120,6 +120,7 @@ fn max_plain_len(message_len: usize) -> usize {
 }
 
 #[cfg(test)]
+#[allow(clippy::indexing_slicing, clippy::unwrap_used)]
 mod tests {
     use rand::rngs::StdRng;
     use rand::{RngExt, SeedableRng};
