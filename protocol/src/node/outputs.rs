@@ -1,4 +1,6 @@
 //! The queues and counters that hold a node's outputs until the driver collects them.
+//!
+//! The *driver* is the code that connects the node to a network and a clock.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -25,10 +27,11 @@ pub struct Transmit {
 #[derive(Debug, Default)]
 pub(super) struct Outputs {
     pub(super) transmits: VecDeque<Transmit>,
-    /// Large gossip replies and follow-ups that are not fully encoded yet, at most one per peer.
+    /// Gossip that takes several messages (a *train*) and is not fully encoded yet, at most one per
+    /// peer.
     ///
-    /// These never wait for their recipient. Replies to pulls do, because they need a slot and
-    /// credit, so they are queued in the [`Source`](crate::transfers::Source) instead.
+    /// These never wait for their recipient. Transfers of large logs are subject to flow control,
+    /// so they are queued in the [`Source`](crate::transfers::Source) instead.
     pub(super) trains: VecDeque<(NodeId, Target, PendingTrain)>,
     pub(super) notices: VecDeque<Notice>,
     pub(super) counters: Counters,

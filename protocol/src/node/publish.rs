@@ -2,6 +2,10 @@
 //!
 //! Code that changes a node's state marks that node as *dirty*. Publishing rebuilds only the dirty
 //! nodes, after hiding their expired keys, and shares the rest with the previous snapshot.
+//!
+//! Expired keys are hidden in *slices*, batches of bounded size, so that no call takes long. For
+//! the same reason, each state has a [`Bin`], through which its data is freed incrementally. An
+//! *incarnation* is one run of a node. The numbered rules are in `docs/algorithm.md`.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -124,6 +128,7 @@ impl Node {
     ///
     /// To get the events between two snapshots, use [`diff`](crate::diff).
     pub fn publish(&mut self) -> Option<&ClusterStateSnapshot> {
+        // A node with expired keys still to hide stays dirty, and is published by a later call.
         let mut dirty = std::mem::take(&mut self.out.dirty);
         dirty.retain(|node_id| {
             let is_ready = self.hide_expired(node_id);

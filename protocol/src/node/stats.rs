@@ -1,4 +1,8 @@
 //! Statistics for monitoring: a node's counters, its memory usage, and the health of its peers.
+//!
+//! A *delta* carries changes to the key-value pairs of one node, their *owner*. A *push* sends a
+//! change between gossip rounds, and a *pull* requests a large one. The *notary* signs and verifies
+//! *heads*, the summaries of an owner's state, and a *credential* certifies the signing key.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

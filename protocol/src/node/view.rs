@@ -2,6 +2,12 @@
 //!
 //! Such code can neither modify the node nor send anything. [`Node::split`] lends the view together
 //! with the state machines that make decisions from it.
+//!
+//! A *log* is one node's key-value pairs in the order of its writes. A *digest* summarises the log
+//! versions and heartbeats that a node has, and a *delta* carries a log's entries. An *incarnation*
+//! is one run of a node. A *proof* shows that an incarnation has reached a version: it consists of
+//! the signed summary of its log (the *head*), and the *credential* that certifies the signing key.
+//! The numbered rules are in `docs/algorithm.md`.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -109,7 +115,8 @@ impl<'a> View<'a> {
         let heartbeat = member.vitals.heartbeat();
         let age = Some(self.age_of(member));
         if member.copy.version() < member.min_state.version {
-            // The member has returned after a removal, but its former state has not.
+            // The member was removed and has returned, but its copy is still behind the version
+            // that this node had before the removal (`min_state`). Report that version.
             return Some(report_of_removed(member.incarnation, heartbeat, age, &member.min_state));
         }
 
@@ -123,9 +130,11 @@ impl<'a> View<'a> {
         })
     }
 
-    /// Prepares a member's log for sending, unless the `peer` is up to date or it is not gossiped.
+    /// Prepares a member's log for sending to a peer, where `peer` describes what that peer has.
     ///
-    /// An `urgent` log gets priority in the reply (rule P5).
+    /// Returns `None` if the peer is up to date, or if the member is excluded from gossip, for
+    /// example because it is about to be deleted. An `urgent` log gets priority in the reply (rule
+    /// P5).
     pub(super) fn to_send(
         self,
         node_id: &'a NodeId,
@@ -198,6 +207,7 @@ impl<'a> View<'a> {
 
     /// Returns whether a member can be added without evicting another (rule L8).
     pub(super) fn has_room(self) -> bool {
+        // The limit includes this node, which is not in `members`.
         self.members.len() + 1 < self.config.limits.max_nodes
     }
 

@@ -1,7 +1,15 @@
-//! The table of the requests that this node has sent, by nonce.
+//! Tracks the requests that this node has sent, so that replies can be matched to them.
+//!
+//! An *exchange* starts with a request that carries a random *nonce* and a *digest*, a summary of
+//! the versions that this node has of each member's key-value *log*. The reply echoes the nonce,
+//! and may consist of several messages (*parts*).
 //!
 //! A request is *open* until its reply is complete or times out. It has then *ended*, but is kept
-//! for a while so that a late reply can still be used (rule P1).
+//! for a while so that a late reply can still be used (rule P1 in `docs/algorithm.md`).
+//!
+//! The wait for the first part only has a timeout if the request would be retried. Any other
+//! unanswered request stays open until [`Table::forget_until`] drops it because of its age, which
+//! is checked in each gossip round.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -17,8 +25,11 @@ use crate::wire::Version;
 /// Why an exchange was opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// Ordinary gossip, which is not retried. Besides rounds, this covers probes, requests to
-    /// seeds, and the exchanges that replace pushes.
+    /// Ordinary gossip, which is not retried.
+    ///
+    /// Besides the periodic rounds, this covers probes and requests to seeds. It also covers the
+    /// extra gossip with which a busy node spreads writes in batches, instead of sending
+    /// (*pushing*) each one immediately (rule N5).
     Round,
     /// Gossip while a member is about to be marked dead. Retried if there is no reply (rule D9).
     Urgent {
@@ -68,7 +79,10 @@ pub(crate) struct Pending {
     /// The range of node ids that the request covers. `end` is exclusive, and `None` if unbounded.
     pub(crate) start: String,
     pub(crate) end: Option<String>,
-    /// Maps the positions in the reply's digest to members. Taken when that digest arrives.
+    /// Maps the positions in the reply's digest to members.
+    ///
+    /// It is needed only once, so it becomes `None` when that digest is processed, or when an
+    /// answered request ends.
     pub(crate) layout: Option<Layout>,
     /// Smoothed round-trip time to the peer, if known.
     pub(crate) round_trip: Option<Duration>,
@@ -76,8 +90,10 @@ pub(crate) struct Pending {
     pub(crate) responder: Option<Peer>,
     /// When the request was sent, and which parts of the reply have arrived.
     pub(crate) reply: Arrivals,
-    /// Another message from the peer has delivered logs since this was sent. The reply may only
-    /// repeat those, so a lack of progress does not mean that the peer has nothing new.
+    /// Whether another message from the peer has delivered logs since this request was sent.
+    ///
+    /// Normally, only a reply that brings new data gets a continuation. This reply may just repeat
+    /// those logs while the peer still has more, so it qualifies even if it is all duplicates.
     pub(super) has_newer_logs: bool,
 }
 
@@ -103,6 +119,7 @@ impl Pending {
             && matches!(self.purpose, Purpose::Round | Purpose::Logs | Purpose::Leave)
     }
 
+    /// Creates the record of a request that is sent at `now`.
     pub(crate) fn new(
         target: Target,
         purpose: Purpose,
@@ -173,7 +190,8 @@ impl Table {
     pub(super) fn end(&mut self, nonce: u64, now: Timestamp) -> Option<&Pending> {
         let mut pending = self.open.remove(&nonce)?;
         if !pending.has_no_reply() {
-            // The member list takes memory, and is no longer needed.
+            // The reply has begun, so the layout has served its purpose and can be freed. An
+            // unanswered request keeps it, to decode a late reply.
             pending.layout = None;
         }
 

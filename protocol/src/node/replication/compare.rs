@@ -7,6 +7,10 @@
 //!
 //! Only some versions are *listed* explicitly. The others are covered by one hash for each *bucket*
 //! of [`BUCKET`] consecutive positions.
+//!
+//! A *log* is one node's key-value pairs, and its *version* grows with each write. A *digest*
+//! summarises the versions that its sender has. This node requests a log by reporting its own,
+//! lower version of it. The numbered rules are in `docs/algorithm.md`.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -26,8 +30,8 @@ pub(in crate::node) struct LogComparison<'a> {
     own_place: Option<usize>,
     /// Whether there is room for new members.
     has_room: bool,
-    /// Whether there is a conflict about this node's id, so that nothing of its own log is sent
-    /// (rule C4).
+    /// Whether another process may be using this node's id. If so, nothing of this node's own log
+    /// is sent (rule C4).
     conflict: bool,
     /// The logs in which the peer is behind.
     pub(in crate::node) to_send: Vec<LogToSend<'a>>,
@@ -178,6 +182,7 @@ impl<'a> View<'a> {
         let sender_hash = || hash.member(&sender.node_id, &sender.incarnation);
 
         match &digest.scope {
+            // Consecutive members of a set that both nodes must have, as the fingerprint checks.
             Scope::Set { fingerprint, first, count } => {
                 let first = usize::try_from(*first).ok()?;
                 let end = first.checked_add(usize::try_from(*count).ok()?)?;
@@ -187,6 +192,7 @@ impl<'a> View<'a> {
                 let sender = set.place_of(&sender.node_id);
                 Some(Layout::run(set, first..end, sender))
             }
+            // All of the peer's members in a range of node ids, each identified by a hash.
             Scope::Range { start, end, hashes } => {
                 let range = set.range(start, end.as_deref());
                 Some(Layout::from_hashes(set, range, hashes, hash, header.nonce, sender_hash()))
@@ -239,6 +245,7 @@ impl<'a> View<'a> {
     /// Returns this node's version of the sender's own log, if the sender has written more.
     fn missing_of_sender(self, position: u32, header: &Header<'_>) -> Option<LogState> {
         let sender = &header.sender;
+        // An observer reads the cluster's state, but publishes no log.
         if header.observer {
             return None;
         }

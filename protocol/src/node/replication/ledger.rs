@@ -5,6 +5,10 @@
 //! [`tuning`](crate::tuning), expressed as a duration, which is added to the *debt* of an
 //! [`Account`]. Debt is paid off as time passes. While it exceeds the account's limit, the node
 //! does no more of that work.
+//!
+//! A *log* is the key-value pairs of one node, its *owner*, and any *peer* may relay it. The owner
+//! signs a summary of it (the *head*) with a key that its *credential* certifies. The numbered
+//! rules are in `docs/algorithm.md`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,15 +26,17 @@ const MAX_ACCOUNTS: usize = 8_192;
 /// either could be responsible. Accounts per peer alone would penalise honest relays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::node) enum Account<Id> {
-    /// A log, from any peer.
+    /// Valid updates and restarts of an owner. Excess debt postpones its log from every peer.
     Log { owner: Id },
-    /// A log from one peer.
+    /// Work that the owner or the peer may have caused. Excess debt postpones the log from this
+    /// peer only.
     Relay { owner: Id, peer: Id },
-    /// Heads of a log that one peer sends without their credential.
+    /// Heads that do not match the owner's known credential. During any debt, this peer's heads of
+    /// the log are only verified if they come with their credential.
     Signatures { owner: Id, peer: Id },
-    /// New credentials from a peer.
+    /// Untrusted credentials. During excess debt, no new credential from this peer is verified.
     Credentials { peer: Id },
-    /// Everything that a peer says about others.
+    /// Forgeries. During any debt, what this peer reports about other nodes is ignored.
     Hearsay { peer: Id },
 }
 

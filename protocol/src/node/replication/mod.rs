@@ -8,6 +8,8 @@
 //! - [`apply`] checks incoming deltas, and admits their owners as members.
 //! - [`verify`] checks credentials and signatures.
 //! - [`ledger`] rate-limits the expensive work that peers can cause.
+//!
+//! The numbered rules that these modules cite are in `docs/algorithm.md`.
 
 pub(super) mod apply;
 pub(super) mod compare;

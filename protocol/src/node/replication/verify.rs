@@ -7,6 +7,9 @@
 //!
 //! The transport's [`Notary`] does the cryptography. Without one, nothing is signed or verified.
 //! Failed checks are charged to the [`Ledger`], which limits how many of them a peer can cause.
+//!
+//! A *log* is one node's key-value pairs, a *delta* carries some of its entries, and an
+//! *incarnation* is one run of a node. The numbered rules are in `docs/algorithm.md`.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -69,6 +72,9 @@ impl<'a> View<'a> {
         let version = delta.head.credential_version;
         let known = member.and_then(|member| member.credential_at(version));
 
+        // Choose the credential to verify with: the stored one, or else the one in the delta. A
+        // reporter that is in debt has failed this check recently, and is rejected without the cost
+        // of another one.
         let credential = match (known, &delta.credential) {
             (Some(known), Some(bytes)) => {
                 if **bytes != *known.bytes {
