@@ -40,6 +40,7 @@ mod sizes;
 mod slow_links;
 mod spoofing;
 mod stale_seeds;
+mod stale_ttls;
 mod storm;
 mod topologies;
 mod transfer;
