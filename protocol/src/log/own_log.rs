@@ -187,7 +187,7 @@ impl OwnLog {
         }
 
         let len = key.len() + value.len();
-        let limit = max_entry_len.min(key.len() + limits.max_value_len);
+        let limit = max_entry_len.min(key.len().saturating_add(limits.max_value_len));
         if len > limit {
             return Err(WriteError::ValueTooLong { len, limit });
         }

@@ -114,6 +114,15 @@ fn numbers_out_of_their_range_are_named() {
 }
 
 #[test]
+fn the_largest_limit_for_values_does_not_overflow() {
+    let mut config = Config::new("cluster", "node");
+    config.limits.max_value_len = usize::MAX;
+    let mut node = Node::new(config, LinkLimits::default(), 1, Timestamp::ZERO).unwrap();
+
+    assert!(node.set("key", "value", Timestamp::ZERO).unwrap().is_some());
+}
+
+#[test]
 fn initial_key_values_are_checked_like_writes() {
     let error = rejected(|config| {
         config.initial_key_values = vec![("big".into(), "x".repeat(70_000))];
