@@ -99,3 +99,23 @@ impl fmt::Debug for KnownChains {
         f.debug_struct("KnownChains").finish_non_exhaustive()
     }
 }
+
+#[cfg(all(test, feature = "aws-lc-rs"))]
+mod tests {
+    use super::*;
+    use crate::provider::hashing_suite;
+
+    #[test]
+    fn the_chain_cache_is_bounded() {
+        let suite = hashing_suite(&rustls::crypto::aws_lc_rs::default_provider()).unwrap();
+        let cache = KnownChains::new(suite.common.hash_provider);
+
+        for index in 0..=MAX_KNOWN {
+            let chain = [CertificateDer::from(index.to_le_bytes().to_vec())];
+            let accept = || Ok(SystemTime::now());
+            cache.get_or_verify(chain.iter(), PeerRole::Dialler, UnixTime::now(), accept).unwrap();
+        }
+
+        assert!((1..=MAX_KNOWN).contains(&cache.verdicts.lock().unwrap().len()));
+    }
+}

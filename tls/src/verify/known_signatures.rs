@@ -177,4 +177,19 @@ mod tests {
         assert!(verify(b"l", b"message", b"message"));
         assert_eq!(INNER.0.load(Relaxed), 5);
     }
+
+    #[test]
+    fn the_signature_cache_is_bounded() {
+        static INNER: Counting = Counting(AtomicUsize::new(0));
+        static ALL: [&dyn SignatureVerificationAlgorithm; 1] = [&INNER];
+        let mut provider = rustls::crypto::aws_lc_rs::default_provider();
+        provider.signature_verification_algorithms.all = &ALL;
+        let algorithms = Algorithms::new(&provider);
+
+        for key in (0..=MAX_KNOWN).chain([0]) {
+            algorithms.all()[0].verify_signature(&key.to_le_bytes(), b"same", b"same").unwrap();
+        }
+
+        assert_eq!(INNER.0.load(Relaxed), MAX_KNOWN + 2, "the first signature was evicted");
+    }
 }

@@ -257,3 +257,23 @@ fn an_owner_leaves_its_write_to_the_first_reader_after_a_late_receipt() {
     fixture.now = Timestamp::ZERO + MAX_REFERRAL_TIME.of(INTERVAL);
     assert_eq!(fixture.send("b", PULL), ["b part", "b last"]);
 }
+
+#[test]
+fn a_reader_pins_the_old_states_of_at_most_four_owners() {
+    let fixture = Fixture::new("owner", 10);
+    let pending = fixture.cursor_at(1).remove(0).log;
+    let mut owners = ["a", "b", "c", "d", "e", "f"].map(NodeId::from);
+    let mut pins = Pins::default();
+
+    // Each pull pins the first log that it names.
+    for pulls in 1..=owners.len() {
+        owners.rotate_left(1);
+        let wanted = owners.iter().map(|node_id| LogToSend {
+            node_id,
+            ..Logs::still_to_send(&fixture.log, &pending).unwrap()
+        });
+        pins.update(wanted.clone(), fixture.now);
+
+        assert_eq!(wanted.filter(|log| pins.of(log).is_some()).count(), pulls.min(4));
+    }
+}
