@@ -453,7 +453,11 @@ async fn a_flood_is_held_up_and_those_beside_it_are_not() {
         for _ in 0..1_000 {
             put_message(&mut frames, b"f");
         }
-        while flood.stream.write_all(&frames).await.is_ok() {}
+        // Without the limit, an endless flood would never let the clock advance.
+        for _ in 0..200 {
+            flood.stream.write_all(&frames).await.unwrap();
+        }
+        std::future::pending::<()>().await;
     });
     let begin = Instant::now();
     let mut floods = 0_u64;

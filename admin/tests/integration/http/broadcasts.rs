@@ -36,7 +36,8 @@ async fn a_broadcast_reaches_a_client_of_another_node_in_both_forms() {
 async fn a_server_that_hides_keys_neither_shows_nor_sends_broadcasts() {
     let [a, _b] = cluster().await;
     let app = router(a);
-    assert_eq!(error(&app, "GET", "/v1/broadcasts/t").await.0, StatusCode::FORBIDDEN);
+    let (status, _) = soon("a rejection", error(&app, "GET", "/v1/broadcasts/t")).await;
+    assert_eq!(status, StatusCode::FORBIDDEN);
     assert_eq!(ask(&app, "POST", "/v1/broadcasts/t", "").await.0, StatusCode::METHOD_NOT_ALLOWED);
 }
 
