@@ -9,7 +9,7 @@ use std::time::Duration;
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat::{ChitchatConfig, ChitchatHandle, Limits};
 use chitchat_protocol::{Batch, Config, Draft, LinkLimits, Node, Origin, Timestamp, Writes};
-use chitchat_test_support::size::quick_or_full;
+use chitchat_test_support::size::{quick_or_full, skips_in_quick_run};
 use chitchat_test_support::text::incompressible;
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 use tokio::time::sleep;
@@ -122,8 +122,12 @@ fn longest_step(keys: usize, reverses: bool) -> usize {
 
 #[test]
 fn the_work_of_a_step_grows_neither_with_the_state_nor_with_the_parts_that_wait() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-    let factor = quick_or_full(3, 6);
+    let factor = 6;
     let small = longest_step(8_000, false);
     for reverses in [false, true] {
         let large = longest_step(8_000 * factor, reverses);

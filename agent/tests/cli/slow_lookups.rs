@@ -4,6 +4,7 @@
 use std::process::Command;
 use std::time::Duration;
 
+use chitchat_test_support::size::skips_in_quick_run;
 use rustix::fs::{CWD, Mode, mkfifoat};
 use serde_json::Value;
 
@@ -15,6 +16,10 @@ const DELAY: Duration = Duration::from_secs(33);
 
 #[test]
 fn commands_use_an_answer_however_late_it_comes_and_doctor_reports_the_wait() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let seed = Agent::start("seed", &[]);
     let name = seed.addr().replace("127.0.0.1", "localhost");
     let http = seed.started["http"].as_str().expect("an address");

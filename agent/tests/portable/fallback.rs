@@ -1,6 +1,6 @@
 //! Blocks UDP on the demo's page, alone and together with the other faults.
 
-use chitchat_test_support::size::is_full_run;
+use chitchat_test_support::size::skips_in_quick_run;
 
 use crate::demo::TOLERATE_STALLS;
 use crate::visit::{ALL, Visit};
@@ -10,15 +10,16 @@ const LINKS: usize = 15;
 /// In one visit, because each takes a browser and six processes.
 #[tokio::test]
 async fn the_cluster_runs_on_tcp_while_udp_is_blocked() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let Some(visit) = Visit::start_with(&[TOLERATE_STALLS]).await else { return };
     let demo_page: String = visit.run("return location.href").await;
     let live_page = format!("{}/operator", visit.demo.url);
     the_links_switch_and_no_node_is_marked_dead(&visit).await;
-    // These take a minute at this gossip interval. Other tests inject the same faults over QUIC.
-    if is_full_run() {
-        a_split_separates_the_sides(&visit).await;
-        each_fault_of_a_node_is_detected(&visit).await;
-    }
+    a_split_separates_the_sides(&visit).await;
+    each_fault_of_a_node_is_detected(&visit).await;
     the_untrusted_node_is_rejected(&visit).await;
     // No node has found a way around the relays.
     visit.until_count(".link.tcp", LINKS).await;

@@ -1,5 +1,7 @@
 //! Performs each action of the demo's page in a headless Chromium.
 
+use chitchat_test_support::size::skips_in_quick_run;
+
 use crate::visit::{ALL, Visit};
 use crate::webdriver::ENTER;
 
@@ -8,6 +10,10 @@ const DOWN: &str = "\u{E015}";
 
 #[tokio::test]
 async fn writes_spread_differ_across_a_split_and_agree_after_it() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let Some(visit) = Visit::start().await else { return };
     visit.until_count(".bad, .warning, .down, .dot", 0).await;
     let layout = visit.layout().await;
@@ -63,6 +69,10 @@ async fn writes_spread_differ_across_a_split_and_agree_after_it() {
 
 #[tokio::test]
 async fn on_a_phone_each_fault_looks_different_and_nothing_moves() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let Some(visit) = Visit::start().await else { return };
     visit.show("dark", 390, 844).await;
     visit.reduce_motion().await;

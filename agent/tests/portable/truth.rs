@@ -2,7 +2,7 @@
 
 use std::net::{SocketAddr, UdpSocket};
 
-use chitchat_test_support::size::quick_or_full;
+use chitchat_test_support::size::skips_in_quick_run;
 use serde_json::json;
 
 use crate::visit::{ALL, Visit};
@@ -10,6 +10,10 @@ use crate::visit::{ALL, Visit};
 /// In one visit, because each takes a browser and six processes.
 #[tokio::test]
 async fn the_page_shows_nothing_false() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let Some(visit) = Visit::start().await else { return };
     all_fits_a_small_laptop(&visit).await;
     the_transport_and_the_addresses_are_named(&visit).await;
@@ -45,7 +49,7 @@ async fn a_restart_keeps_the_delay(visit: &Visit) {
     visit.write("node-1", "first").await;
     visit.until_text("#caption", "reached all 5 other nodes").await;
     let delay = visit.text("#disc-node-3 .state").await;
-    for _ in 0..quick_or_full(1, 2) {
+    for _ in 0..2 {
         visit.press("Kill", "node-3").await;
         visit.until_text("#caption", "5 nodes see it as dead").await;
         visit.press("Restart", "node-3").await;

@@ -7,6 +7,7 @@ use chitchat_compat::native::{quic::QuicTransport, tls::TlsConfig};
 use chitchat_compat::transport::Bridge;
 use chitchat_compat::{ChitchatHandle, spawn_chitchat};
 use chitchat_original as original;
+use chitchat_test_support::size::skips_in_quick_run;
 use chitchat_transport::conformance::host::has_many_loopback_addresses;
 
 use crate::bridge::free_addr;
@@ -261,6 +262,10 @@ async fn keys_with_a_time_to_live_outlast_the_move_to_bridges() {
 
 #[tokio::test]
 async fn keys_with_a_time_to_live_outlast_a_rollback_and_a_second_move() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     if !has_many_loopback_addresses() {
         return;
     }

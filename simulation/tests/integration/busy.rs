@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::{Config, LinkLimits};
-use chitchat_simulation::{Sim, first_cases, quick_or_full};
+use chitchat_simulation::{Sim, first_cases, skips_in_quick_run};
 
 /// Bytes per node and second, and the mean time until all have a write.
 fn costs(count: usize, period: Duration, change: impl Fn(&mut Config)) -> (u64, Duration) {
@@ -43,7 +43,11 @@ fn under_any_load_pushes_are_faster_than_rounds_and_cost_little_more() {
 
 #[test]
 fn with_a_bounded_delay_a_busy_cluster_is_as_fast_as_a_quiet_one() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let bound = |config: &mut Config| config.max_push_delay = Some(config.push_delay);
-    let (_, delay) = costs(quick_or_full(20, 30), Duration::from_millis(500), bound);
+    let (_, delay) = costs(30, Duration::from_millis(500), bound);
     assert!(delay < Duration::from_millis(120), "{delay:?}");
 }

@@ -29,7 +29,11 @@ fn requests(tap: &[Captured]) -> BTreeMap<SocketAddr, BTreeSet<SocketAddr>> {
 
 #[test]
 fn many_nodes_with_room_for_thirty_two_peers_each_are_one_cluster() {
-    let count = quick_or_full(60, 300);
+    if skips_in_quick_run() {
+        return;
+    }
+
+    let count = 300;
     // Rule P8: 16 peers at a time, of which one changes every minute.
     let mut sim = Sim::cluster_with(1, count, link(32), |config| {
         // With 60 rounds per minute and one request per round, a node contacts nearly all of its
@@ -68,8 +72,12 @@ fn many_nodes_with_room_for_thirty_two_peers_each_are_one_cluster() {
 
 #[test]
 fn with_few_partners_nobody_dies_falsely_after_partitions_and_restarts() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     // Set CHITCHAT_SIM_NODES=300 for a larger cluster.
-    let count = chosen_nodes().unwrap_or(quick_or_full(30, 100));
+    let count = chosen_nodes().unwrap_or(100);
     let mut sim = cluster(4, count, 16);
     sim.expect_within(12, "all see all", Sim::all_see_all);
     let begin = sim.now();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::{LinkLimits, NodeStatus};
-use chitchat_simulation::{Sim, quick_or_full};
+use chitchat_simulation::{Sim, skips_in_quick_run};
 
 #[test]
 fn three_nodes_find_each_other_and_agree() {
@@ -44,7 +44,11 @@ fn a_hundred_nodes_see_each_other_soon_after_a_common_start() {
 
 #[test]
 fn small_messages_carry_a_large_cluster() {
-    let count = quick_or_full(150, 500);
+    if skips_in_quick_run() {
+        return;
+    }
+
+    let count = 500;
     let link = LinkLimits::new(1_200, 1_200);
     let mut sim = Sim::cluster_with(4, count, link, |config| {
         config.gossip_interval = Duration::from_secs(1);

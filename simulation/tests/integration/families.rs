@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use chitchat_protocol::{Event, HostAddr, LinkLimits, NodeState, NodeStatus};
-use chitchat_simulation::{HostId, Sim, fixed_seeds, for_seeds, quick_or_full};
+use chitchat_simulation::{HostId, Sim, fixed_seeds, for_seeds, quick_or_full, skips_in_quick_run};
 
 /// Has both families in clusters of three.
 const A: HostId = 0;
@@ -151,6 +151,10 @@ fn in_a_mixed_cluster_no_message_goes_where_it_cannot_arrive() {
 /// Any member can announce an address that nobody can use.
 #[test]
 fn a_single_member_out_of_reach_does_not_make_all_others_ask_more_peers() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let mut stacks = vec![Stack::V4; 60];
     stacks[0] = Stack::Dual;
     stacks.push(Stack::V6);

@@ -140,6 +140,10 @@ fn a_state_crosses_a_long_link_as_fast_as_a_plain_download() {
 
 #[test]
 fn any_state_crosses_any_long_link_at_about_its_rate() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     for_seeds(16, |seed| Case::random(seed).check(seed, 1.25));
 }
 

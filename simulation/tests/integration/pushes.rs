@@ -260,6 +260,10 @@ fn a_push_that_leaves_a_gap_is_passed_on_when_that_is_filled() {
 
 #[test]
 fn during_a_rollout_views_differ_and_writes_still_beat_the_rounds() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     for_seeds(4, |seed| {
         let mut sim = settled(seed, 30, seed % 2 == 0);
         let mut of_others = Vec::new();
@@ -281,6 +285,10 @@ fn during_a_rollout_views_differ_and_writes_still_beat_the_rounds() {
 
 #[test]
 fn starts_and_leaves_open_no_connections_along_the_tree() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let mut sim = settled(6, 60, true);
     // After its seats have been drawn, a node dials one of them per minute.
     sim.run_rounds(40);

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use chitchat_test_support::size::skips_in_quick_run;
 use chitchat_tests::net::{LinkProfile, TcpRelay, UdpRelay};
 use rand::distr::{Alphanumeric, SampleString};
 use rand::{SeedableRng, rngs::StdRng};
@@ -125,6 +126,10 @@ fn long_values_pass_a_tunnel_that_drops_long_packets() {
 
 #[test]
 fn a_node_that_cannot_receive_through_a_tunnel_names_the_mtu() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     for (transport, mtu, field, named) in
         [("quic", 1_200, "lost", 1_228), ("udp", 1_300, "works", 1_280)]
     {

@@ -12,7 +12,7 @@ use chitchat::transport::{
 };
 use chitchat::{ChitchatConfig, ChitchatHandle};
 use chitchat_simulation::text_of;
-use chitchat_test_support::size::{is_full_run, quick_or_full};
+use chitchat_test_support::size::skips_in_quick_run;
 use chitchat_test_support::wait::soon;
 use chitchat_tests::net::{LinkProfile, UdpRelay};
 use tokio::time::{Instant, sleep};
@@ -92,18 +92,24 @@ async fn check(mbit: u64, round_trip_ms: u32, jitter_ms: u32, values: usize, see
 
 #[tokio::test(start_paused = true)]
 async fn a_join_keeps_a_long_link_full() {
-    check(50, 300, 0, quick_or_full(5, 10), 1).await;
-    if is_full_run() {
-        check(50, 600, 0, 10, 1).await;
-        check(1, 600, 0, 1, 1).await;
+    if skips_in_quick_run() {
+        return;
     }
+
+    check(50, 300, 0, 10, 1).await;
+    check(50, 600, 0, 10, 1).await;
+    check(1, 600, 0, 1, 1).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn reordering_is_not_taken_for_loss() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     // Only some seeds reorder the handshake.
-    for (seed, jitter_ms) in (1..).zip([10, 10, 2, 2]).take(quick_or_full(2, 4)) {
-        check(50, 150, jitter_ms, quick_or_full(2, 5), seed).await;
+    for (seed, jitter_ms) in (1..).zip([10, 10, 2, 2]) {
+        check(50, 150, jitter_ms, 5, seed).await;
     }
 }
 

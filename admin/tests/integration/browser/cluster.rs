@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use chitchat_admin::{Access, router_with, serve};
+use chitchat_test_support::size::skips_in_quick_run;
 use tokio::net::TcpListener;
 
 use crate::browser::chromium::Browser;
@@ -73,6 +74,10 @@ async fn with_the_keyboard_alone_a_node_is_found_and_its_details_are_read() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_page_shows_a_lost_connection_and_recovers_from_it() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let Some(browser) = Browser::start().await else { return };
     let a = Process::first("a");
     let b = Process::start("b", a.addr);

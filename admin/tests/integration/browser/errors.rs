@@ -3,6 +3,7 @@
 use axum::Router;
 use axum::http::StatusCode;
 use axum::routing::get;
+use chitchat_test_support::size::skips_in_quick_run;
 use serde_json::json;
 use tokio::sync::watch;
 
@@ -13,6 +14,10 @@ const UNKNOWN: &str = "The health of a is unknown";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_headline_is_a_warning_while_the_condition_cannot_be_read() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let Some(browser) = Browser::start().await else { return };
     let healthy = (StatusCode::OK, r#"{ "ready": true, "caught_up": true, "problems": [] }"#);
     let http_error = (StatusCode::BAD_GATEWAY, "");
@@ -51,6 +56,10 @@ async fn the_headline_is_a_warning_while_the_condition_cannot_be_read() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn details_that_cannot_be_refreshed_are_marked_as_outdated() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let Some(browser) = Browser::start().await else { return };
     let stage = Stage::open(Router::new().route("/v1/nodes/a", get(StatusCode::BAD_GATEWAY))).await;
     stage.begin(&[node("a", "10.0.0.1", "x")], json!([]));

@@ -2,6 +2,7 @@
 
 use axum::routing::get;
 use axum::{Json, Router};
+use chitchat_test_support::size::skips_in_quick_run;
 use serde_json::{Value, json};
 
 use crate::browser::chromium::Browser;
@@ -14,6 +15,10 @@ fn thousand() -> Vec<Value> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_thousand_nodes_that_change_all_the_time_cost_no_more_than_the_rows_in_sight() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let Some(browser) = Browser::start().await else { return };
     let stage = Stage::open(Router::new()).await;
     let nodes = thousand();

@@ -13,6 +13,7 @@ use chitchat::ChitchatConfig;
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat_admin::api::{NodeCondition, WatchEvent};
 use chitchat_admin::{router, serve};
+use chitchat_test_support::size::skips_in_quick_run;
 use futures_util::stream;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
@@ -158,6 +159,10 @@ async fn the_page_shows_buttons_only_with_the_token() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_push_that_overtakes_a_join_is_no_complaint() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let Some(browser) = crate::browser::chromium::Browser::start().await else { return };
     let stage = Stage::open(Router::new()).await;
     stage.begin(&[node("a", "10.0.0.1", "x")], json!([]));
@@ -171,6 +176,10 @@ async fn a_push_that_overtakes_a_join_is_no_complaint() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_restarts_all_the_time_does_not_displace_the_events_of_others() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let Some(browser) = crate::browser::chromium::Browser::start().await else { return };
     let stage = Stage::open(Router::new()).await;
     let event = |node_id: &str, text: String| json!({ "type": "timeline", "at": at(0), "level": "good", "node_id": node_id, "text": text });
@@ -192,6 +201,10 @@ async fn a_node_that_restarts_all_the_time_does_not_displace_the_events_of_other
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transfer_has_a_progress_bar_while_it_lasts() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let Some(browser) = crate::browser::chromium::Browser::start().await else { return };
     let stage = Stage::open(Router::new()).await;
     stage.begin(&[node("a", "10.0.0.1", "x"), node("b", "10.0.0.2", "x")], json!([]));
@@ -240,6 +253,10 @@ async fn a_problem_of_the_serving_node_is_the_headline_although_all_are_alive() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_for_the_condition_that_times_out_does_not_hide_a_problem() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let Some(browser) = crate::browser::chromium::Browser::start().await else { return };
     let stage = stage_with_a_full_disk().await;
     let first_request_times_out = "const realFetch = window.fetch;
@@ -257,6 +274,10 @@ async fn a_request_for_the_condition_that_times_out_does_not_hide_a_problem() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_value_does_not_displace_other_keys_in_the_list_or_the_details() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let Some(browser) = crate::browser::chromium::Browser::start().await else { return };
     let mut node = node("a", "10.0.0.1", "indexer");
     node["keys"]["routes"] = json!("x".repeat(3_000));
@@ -290,6 +311,10 @@ async fn a_large_value_does_not_displace_other_keys_in_the_list_or_the_details()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_that_stalls_before_its_snapshot_is_replaced() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let Some(browser) = crate::browser::chromium::Browser::start().await else { return };
     let stage = Stage::open(Router::new()).await;
     let silent_streams = "window.streams = 0;

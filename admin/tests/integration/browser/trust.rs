@@ -1,6 +1,7 @@
 //! CAs and certificates on the page.
 
 use axum::Router;
+use chitchat_test_support::size::skips_in_quick_run;
 use serde_json::{Value, json};
 
 use crate::browser::chromium::Browser;
@@ -61,6 +62,10 @@ async fn the_page_says_when_an_old_ca_can_go_and_which_certificates_expire_first
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_page_says_when_the_next_step_of_a_secrets_rotation_is_safe() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let Some(browser) = Browser::start().await else { return };
     let stage = Stage::open(Router::new()).await;
     let old = ("3F:2A:11", "CN=chitchat secret 1111111100000000");

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use chitchat::testing::{Generation, find_failure};
-use chitchat_test_support::size::seeds_to_run;
+use chitchat_test_support::size::{seeds_to_run, skips_in_quick_run};
 
 use super::*;
 
@@ -141,6 +141,10 @@ fn what_one_node_has_received_reaches_all_once() {
 
 #[test]
 fn without_relays_the_promise_is_broken() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     let failure = find_failure(10, async |seed| run(seed, true).await).expect("a failure");
     assert!(failure.message.contains("all have the same broadcasts"), "{failure}");
 }

@@ -1,6 +1,6 @@
 //! About one node relays, on any link.
 
-use chitchat_test_support::size::quick_or_full;
+use chitchat_test_support::size::skips_in_quick_run;
 
 use super::*;
 
@@ -38,11 +38,13 @@ fn with_round_trip(millis: u64) -> Conditions {
 
 #[test]
 fn about_one_node_relays_on_a_long_link() {
-    for round_trip in quick_or_full(vec![800], vec![240, 800]) {
+    if skips_in_quick_run() {
+        return;
+    }
+
+    for round_trip in [240, 800] {
         for_each_seed(1, async |seed| {
-            let (relays, ..) =
-                restart_sender(seed, with_round_trip(round_trip), quick_or_full(100, 400), 200)
-                    .await;
+            let (relays, ..) = restart_sender(seed, with_round_trip(round_trip), 400, 200).await;
             assert!(relays <= 2, "{relays} relays at a round trip of {round_trip} ms");
         });
     }
@@ -60,7 +62,11 @@ fn check_traffic(bytes_per_second: u64, count: u64) {
 
 #[test]
 fn a_restart_costs_at_most_twice_the_traffic_of_sending_on_a_slow_link() {
-    check_traffic(125_000, quick_or_full(4, 12));
+    if skips_in_quick_run() {
+        return;
+    }
+
+    check_traffic(125_000, 12);
 }
 
 #[test]

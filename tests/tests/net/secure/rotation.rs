@@ -8,7 +8,7 @@ use bytes::Bytes;
 use chitchat::tls::{ClusterCa, TlsConfig};
 use chitchat::transport::{Destination, OpenOptions, Transport, TransportSender};
 use chitchat::{ChitchatConfig, ChitchatHandle, Event};
-use chitchat_test_support::size::quick_or_full;
+use chitchat_test_support::size::{quick_or_full, skips_in_quick_run};
 use chitchat_tests::net::Wire;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -47,6 +47,10 @@ async fn has_write(reader: &ChitchatHandle, writer: &ChitchatHandle, number: u64
 }
 
 pub(crate) async fn certificates_and_then_the_ca_are_rotated_under_load<W: Wire>(wire: W) {
+    if W::NAME != "quic" && skips_in_quick_run() {
+        return;
+    }
+
     let nodes = quick_or_full(3, 5);
     let old = ClusterCa::generate(CLUSTER).unwrap();
     let new = ClusterCa::generate(CLUSTER).unwrap();
