@@ -167,3 +167,22 @@ fn transport(config: &QuicConfig, keep_alive: Option<Duration>) -> TransportConf
         .initial_rtt(INITIAL_RTT);
     transport
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A client cannot observe these buffers, and quinn shows their limits only through `Debug`.
+    #[test]
+    fn connections_that_wait_to_be_accepted_use_bounded_memory() {
+        let node = chitchat_tls::ClusterCa::generate("c").unwrap().issue("a").unwrap();
+        let tls = node.tls_config().unwrap().bind("c", "a").unwrap();
+
+        let config = Setup::new(&QuicConfig::default()).server(&tls.current()).unwrap();
+
+        let config = format!("{config:?}");
+        assert!(config.contains("max_incoming: 512,"), "{config}");
+        assert!(config.contains("incoming_buffer_size: 16384,"), "{config}");
+        assert!(config.contains("incoming_buffer_size_total: 4194304,"), "{config}");
+    }
+}
