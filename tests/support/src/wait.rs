@@ -12,7 +12,7 @@ const PAUSE: Duration = Duration::from_millis(5);
 /// The deadline of blocking waits. They are for other processes, which are slower to respond.
 pub const BLOCKING_LIMIT: Duration = Duration::from_secs(120);
 const MIN_BLOCKING_PAUSE: Duration = Duration::from_micros(200);
-const MAX_BLOCKING_PAUSE: Duration = Duration::from_millis(100);
+const MAX_BLOCKING_PAUSE: Duration = Duration::from_millis(300);
 
 /// Waits until a condition holds.
 ///
