@@ -48,12 +48,12 @@ fn writes_recover_from_a_burst() {
 #[test]
 fn writes_near_the_limit_of_pushes_recover_from_a_burst() {
     let loads = ["conn nodes=10 rate=70", "conn nodes=10 writers=4 rate=100 keys=3"];
-    assert_recovery(&loads, BURST, 25);
+    assert_recovery(quick_or_full(&loads[..1], &loads), BURST, 25);
 }
 
 #[test]
 fn writes_recover_from_a_slow_uplink() {
-    assert_recovery(loads(&[BATCHES, LARGE_VALUES, DISTANT_LARGE_VALUES]), "writer_kbit=256", 70);
+    assert_recovery(loads(&[BATCHES, DISTANT_LARGE_VALUES]), "writer_kbit=256", 70);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! A large state crosses a link whose rate the kernel limits, and crosses it about once.
 
 use chitchat_test_support::detector::TOLERANT_PHI;
+use chitchat_test_support::size::skips_in_quick_run;
 use rand::distr::{Alphanumeric, SampleString};
 use rand::{SeedableRng, rngs::StdRng};
 
@@ -42,11 +43,17 @@ fn a_state_crosses_a_narrow_link_once(transport: &'static str, value_bytes: usiz
 
 #[test]
 fn over_quic() {
+    if skips_in_quick_run() {
+        return;
+    }
     a_state_crosses_a_narrow_link_once("quic", 900_000);
 }
 
 #[test]
 fn over_tcp() {
+    if skips_in_quick_run() {
+        return;
+    }
     a_state_crosses_a_narrow_link_once("tcp-tls", 900_000);
 }
 
