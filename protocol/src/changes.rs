@@ -377,7 +377,10 @@ impl KeyDiff {
     /// Returns where a change belongs among the events, given the key's entry in the new state.
     fn order_of(&self, new_entry: Option<&VersionedValue>) -> Order {
         // With only one state, all changes tie, and stay in key order.
-        let (Some(_), Some(new)) = (&self.old, &self.new) else { return 0 };
+        let Some(new) = &self.new else { return 0 };
+        if self.old.is_none() {
+            return 0;
+        }
 
         match new_entry {
             Some(entry) if entry.is_readable() || entry.is_tombstone() => entry.version(),

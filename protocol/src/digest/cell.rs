@@ -88,7 +88,7 @@ pub(crate) fn read(
     known_age: Duration,
     interval: Duration,
 ) -> Reading {
-    // The remainder allows two interpretations: so many steps ahead, or so many behind.
+    // A cell's heartbeat wraps around, so it could be either ahead of ours or behind it.
     let distance = u64::from(heartbeat).wrapping_sub(known);
     let ahead = apparent_distance(distance);
     let behind = apparent_distance(distance.wrapping_neg());

@@ -15,7 +15,10 @@ fn small_cluster(nodes: usize) -> ClusterBuilder {
 #[tokio::test(start_paused = true)]
 async fn what_exceeds_a_limit_is_rejected_and_what_meets_all_is_relayed() {
     let mut cluster = start(ClusterBuilder::new(1, 2)).await;
-    let (topic, text, ttl) = ("t".repeat(255), incompressible(32_768), Broadcast::MAX_TTL);
+    let topic = "t".repeat(255);
+    let text = incompressible(32_768);
+    let ttl = Broadcast::MAX_TTL;
+
     let rejection = |topic: &str, text: &str, ttl| match cluster.node(0).broadcast(topic, text, ttl)
     {
         Err(Error::Broadcast(error)) => error,
