@@ -2,6 +2,9 @@
 //!
 //! The quick run may use fewer seeds, nodes, repetitions or bytes. It must keep every kind of test,
 //! every transport and every attack.
+//!
+//! The protocol and the simulation read the same environment variable themselves. Depending on this
+//! unoptimized crate would slow their tests down, as the profiles in `Cargo.toml` explain.
 
 /// Returns whether this is the full run, which `CHITCHAT_ALL_SEEDS=1` selects.
 #[must_use]
