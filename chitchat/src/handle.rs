@@ -196,7 +196,8 @@ impl ChitchatHandle {
     /// Sets several keys atomically, and returns how many of them changed.
     ///
     /// No snapshot on any node contains part of the update, although streams report it
-    /// [key by key](PrefixSubscription#batches). If a key occurs twice, the last value wins.
+    /// [key by key](PrefixSubscription#batches). If a key occurs twice, the last value wins. A
+    /// key that is repeated, or that has just expired, may count as more than one change.
     ///
     /// This is much faster than calling [`set`](Self::set) for each key. It takes a few
     /// microseconds per key on the calling thread, while gossip and other writes continue. Use
@@ -311,8 +312,8 @@ impl ChitchatHandle {
 
     /// Replaces all of this node's keys that start with `prefix`, and returns how many changed.
     ///
-    /// The update is atomic, like [`set_many`](Self::set_many). Keys with the prefix that are
-    /// missing from `key_values` are deleted, except those that store
+    /// The update is atomic, and counts changes like [`set_many`](Self::set_many). Keys with the
+    /// prefix that are missing from `key_values` are deleted, except those that store
     /// [broadcasts](Self::broadcast). Unchanged keys keep their version.
     ///
     /// ```
