@@ -509,7 +509,7 @@ class Body(Reader):
         if first & 1:
             to, max_watermark, head = self.u64(), self.u64(), self.u64()
             early = self.option(lambda: [self.u64(), self.u64()])
-            if early and early[0] >= early[1]:
+            if early and early[0] >= bounded(early[1]):
                 raise malformed("an empty range of versions")
             state["progress"] = {"to": bounded(to), "max_watermark": bounded(max_watermark), "head": bounded(head), "early": early}
         return state

@@ -359,9 +359,11 @@ fn decode_state(position: u32, decoder: &mut Decoder<'_>) -> Result<LogState, De
 
 fn decode_progress(decoder: &mut Decoder<'_>) -> Result<Progress, DecodeError> {
     let WireProgress { to, max_watermark, head, early } = decoder.take()?;
-    if early.is_some_and(|(from, to)| from >= to) {
-        return Err(DecodeError::Malformed("an empty range of versions"));
-    }
+    let early = match early {
+        Some((from, to)) if from < to => Some((from, bounded(to)?)),
+        Some(_) => return Err(DecodeError::Malformed("an empty range of versions")),
+        None => None,
+    };
 
     Ok(Progress {
         to: bounded(to)?,
@@ -417,4 +419,36 @@ fn decode_positions<T>(
         next = position.saturating_add(1);
         element(position, decoder)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::MAX_VERSION;
+
+    /// Decodes one progress for each field, in which that field contains `version`.
+    fn decode_in_each_field(version: u64) -> [Result<Progress, DecodeError>; 4] {
+        let empty = WireProgress { to: 0, max_watermark: 0, head: 0, early: None };
+        let cases = [
+            WireProgress { to: version, ..empty },
+            WireProgress { max_watermark: version, ..empty },
+            WireProgress { head: version, ..empty },
+            WireProgress { early: Some((1, version)), ..empty },
+        ];
+
+        cases.map(|progress| {
+            let bytes = postcard::to_extend(&progress, Vec::new()).unwrap();
+            decode_progress(&mut Decoder::new(&bytes))
+        })
+    }
+
+    #[test]
+    fn progress_rejects_versions_above_the_maximum() {
+        for result in decode_in_each_field(MAX_VERSION) {
+            result.unwrap();
+        }
+        for result in decode_in_each_field(MAX_VERSION + 1) {
+            assert!(matches!(result, Err(DecodeError::Malformed(_))), "{result:?}");
+        }
+    }
 }

@@ -114,7 +114,10 @@ fn delta() -> impl Strategy<Value = LogDelta<'static>> {
 }
 
 fn progress() -> impl Strategy<Value = Progress> {
-    let early = option::of((number(), 1_u64..100).prop_map(|(from, len)| (from, from + len)));
+    let early = option::of((number(), 1_u64..100).prop_map(|(from, len)| {
+        let to = (from + len).min(MAX_VERSION);
+        (to - len, to)
+    }));
     (number(), number(), number(), early).prop_map(|(to, max_watermark, head, early)| Progress {
         to,
         max_watermark,
