@@ -14,18 +14,27 @@ children() {
 }
 
 kill_tree() {
-    # Suspended first, so that it starts nothing new, and its children keep their parent.
+    # If the test is still exiting, the SIGHUP above can kill the process once it is suspended.
+    known_children=$(children "$1")
+
+    # Suspended, so that it starts nothing new, and its children keep their parent.
     kill -s STOP "$1"
-    for child in $(children "$1"); do
+    for child in $known_children $(children "$1"); do
         kill_tree "$child"
     done
     # It may lead a group of its own.
     kill -s KILL -- "-$1" "$1"
 }
 
-root=
+roots=unknown
 while read -r line && [ "$line" != stop ]; do
-    root=$line
+    roots=$line
 done
-[ -z "$root" ] || kill_tree "$root"
+
+# The test can be killed after starting the child, but before writing its id.
+[ "$roots" != unknown ] || roots=$(pgrep -g $$)
+
+for root in $roots; do
+    [ "$root" = $$ ] || kill_tree "$root"
+done
 kill -s KILL 0
