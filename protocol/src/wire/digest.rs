@@ -437,7 +437,8 @@ mod tests {
         ];
 
         cases.map(|progress| {
-            let bytes = postcard::to_extend(&progress, Vec::new()).unwrap();
+            let mut bytes = Vec::new();
+            Encoder::new(&mut bytes).put(&progress);
             decode_progress(&mut Decoder::new(&bytes))
         })
     }
@@ -445,7 +446,7 @@ mod tests {
     #[test]
     fn progress_rejects_versions_above_the_maximum() {
         for result in decode_in_each_field(MAX_VERSION) {
-            result.unwrap();
+            assert_eq!(result.err(), None);
         }
         for result in decode_in_each_field(MAX_VERSION + 1) {
             assert!(matches!(result, Err(DecodeError::Malformed(_))), "{result:?}");
