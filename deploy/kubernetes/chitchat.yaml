@@ -42,8 +42,8 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: chitchat
-          # docker build -f deploy/container/Containerfile -t chitchat:0.1.9 .
-          image: chitchat:0.1.9
+          # docker build -f deploy/container/Containerfile -t chitchat:0.1.10 .
+          image: chitchat:0.1.10
           imagePullPolicy: IfNotPresent
           args: [agent]
           env:
