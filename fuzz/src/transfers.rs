@@ -3,7 +3,7 @@
 //!
 //! A piece counts only in reply to a pull, and a pull follows only an offer. So each step reads what
 //! the node has sent, and is honest unless the input asks for a lie. Annexes are written here as
-//! docs/wire-format.md describes them.
+//! docs/internals/wire-format.md describes them.
 
 use chitchat_protocol::digest::{Digest, LogState, Scope, Versions, short_hash};
 use chitchat_protocol::message::{Content, Gossip, Part};

@@ -64,10 +64,10 @@ pub struct Config {
     pub fanout: usize,
     /// The redundancy of pushes in a partly connected cluster.
     ///
-    /// Changes are pushed along a tree, to one member of each branch (docs/algorithm.md, rules N1
-    /// to N4). A node that cannot reach all branches pushes to this many members of the others.
-    /// Default: 3; 0 to 16. With 0 the node neither pushes nor reacts to pushes with requests, and
-    /// changes spread by rounds only.
+    /// Changes are pushed along a tree, to one member of each branch (docs/internals/algorithm.md,
+    /// rules N1 to N4). A node that cannot reach all branches pushes to this many members of the
+    /// others. Default: 3; 0 to 16. With 0 the node neither pushes nor reacts to pushes with
+    /// requests, and changes spread by rounds only.
     pub push_fanout: usize,
     /// Minimum time between pushes of this node's writes. Default: 20 ms; 1 ms to 1 s.
     pub push_delay: Duration,

@@ -118,7 +118,7 @@ impl<'de> Deserialize<'de> for NodeId {
 /// One run of a node, as opposed to earlier runs of the same node.
 ///
 /// Incarnations are ordered by `generation_id`, and then by `boot`. The highest one supersedes all
-/// others (docs/algorithm.md, rule L2).
+/// others (docs/internals/algorithm.md, rule L2).
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

@@ -1,4 +1,5 @@
-//! Decides when a node that is leaving the cluster may stop (rule E2 in docs/algorithm.md).
+//! Decides when a node that is leaving the cluster may stop (rule E2 in
+//! docs/internals/algorithm.md).
 //!
 //! A node announces its leave with a final entry in its log. **The leave is complete when nodes
 //! that stay have that entire log**, and can pass it on. The peers that it asks are its

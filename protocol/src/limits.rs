@@ -117,7 +117,7 @@ pub struct LinkLimits {
     /// The number of peers that the transport can stay connected to, or `None` for no limit.
     ///
     /// With more live peers, a node gossips with a slowly changing set of half as many, because
-    /// other nodes connect to it too (docs/algorithm.md, rule P8).
+    /// other nodes connect to it too (docs/internals/algorithm.md, rule P8).
     pub max_peers: Option<usize>,
 }
 

@@ -366,11 +366,11 @@ mod tests {
         }
     }
 
-    /// A part of `docs/wire-format.md`.
+    /// A part of `docs/internals/wire-format.md`.
     fn documented(name: &str) -> String {
         // The link in `tests` is for the crate's archive. A clone on Windows has no links.
         let read = |folder| std::fs::read_to_string(format!("{folder}/wire-format.md"));
-        let text = read("../docs").or_else(|_| read("tests")).unwrap();
+        let text = read("../docs/internals").or_else(|_| read("tests")).unwrap();
         let (_, part) = text.split_once(&format!("<!-- begin: {name} -->")).unwrap();
         let (part, _) = part.split_once(&format!("<!-- end: {name} -->")).unwrap();
         part.to_owned()

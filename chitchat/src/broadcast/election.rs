@@ -1,4 +1,5 @@
-//! Elects one node to republish the broadcasts of a lost state (docs/algorithm.md, rule B3).
+//! Elects one node to republish the broadcasts of a lost state (docs/internals/algorithm.md, rule
+//! B3).
 //!
 //! When a node (the *source*) restarts or is no longer gossiped, the unexpired broadcasts in its
 //! state become *orphans*. Most nodes hold the same orphans, but only one needs to *relay* them by

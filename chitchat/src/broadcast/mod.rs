@@ -1,4 +1,5 @@
-//! Reliable broadcast on top of keys with a time to live (docs/algorithm.md, rules B1 to B6).
+//! Reliable broadcast on top of keys with a time to live (docs/internals/algorithm.md, rules B1 to
+//! B6).
 //!
 //! A sender writes each broadcast into one of its own keys, which is gossiped like any other, even
 //! after the sender has crashed or left. However, a restart erases the keys of the previous run. A

@@ -1,4 +1,4 @@
-//! Decides which of two broadcasts is older (docs/algorithm.md, rule B5).
+//! Decides which of two broadcasts is older (docs/internals/algorithm.md, rule B5).
 //!
 //! There are two measures, each with a weakness. A [stamp](super::stamp) comes from the sender's
 //! logical clock, and is the same for all readers. However, it can be far ahead of the true time,

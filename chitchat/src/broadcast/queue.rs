@@ -1,4 +1,5 @@
-//! One reader's queue of broadcasts, which returns the oldest first (docs/algorithm.md, rule B6).
+//! One reader's queue of broadcasts, which returns the oldest first (docs/internals/algorithm.md,
+//! rule B6).
 //!
 //! A broadcast is *late* if a newer one has already been delivered. The agent's `watch` command
 //! uses the same queue for its backlog.

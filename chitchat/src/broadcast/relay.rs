@@ -1,4 +1,5 @@
-//! Republishes the broadcasts of states that are no longer gossiped (docs/algorithm.md, rule B2).
+//! Republishes the broadcasts of states that are no longer gossiped (docs/internals/algorithm.md,
+//! rule B2).
 //!
 //! A node *loses* a state when the state's owner restarts, or has been dead for too long. The
 //! unexpired broadcasts in that state, sent or relayed, become *orphans*, and its owner is their

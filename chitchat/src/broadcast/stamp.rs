@@ -1,4 +1,4 @@
-//! The hybrid logical clock that orders broadcasts (docs/algorithm.md, rule B4).
+//! The hybrid logical clock that orders broadcasts (docs/internals/algorithm.md, rule B4).
 //!
 //! A *stamp* is the wall clock in hundredths of a second, or one more than the highest stamp that
 //! the node has sent or received, if that is higher. The wall clock orders senders that have not

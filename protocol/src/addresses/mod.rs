@@ -1,5 +1,5 @@
 //! Decides which addresses to advertise, and which of a member's addresses to use (rule P9 in
-//! docs/algorithm.md).
+//! docs/internals/algorithm.md).
 //!
 //! A node that listens on `0.0.0.0` or `[::]` has to find out which of its host's addresses its
 //! peers can reach:

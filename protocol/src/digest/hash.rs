@@ -2,7 +2,7 @@
 //!
 //! A digest identifies the sorted list of all members (the *member set*) by a 64-bit *fingerprint*,
 //! or each member by a 32-bit *short hash*. All nodes must compute the same values, which the
-//! "Hashes" section of `docs/wire-format.md` specifies.
+//! "Hashes" section of `docs/internals/wire-format.md` specifies.
 //!
 //! The keys are public, so anyone can search for collisions. Members and sets therefore have a
 //! [`FullHash`], which is mixed with the message's random *nonce* before it is truncated. Values
@@ -179,7 +179,8 @@ mod tests {
         assert_ne!(first, HASH.member("nod", &run(1, 1)));
     }
 
-    /// The expected values were computed by another program, written from docs/wire-format.md.
+    /// The expected values were computed by another program, written from
+    /// docs/internals/wire-format.md.
     #[test]
     fn the_hashes_are_the_same_for_ever() {
         let hash = MemberHasher::new(crate::wire::cluster_id_hash("golden"), u64::MAX);

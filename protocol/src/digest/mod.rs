@@ -1,7 +1,7 @@
 //! Digests: compact summaries of the heartbeats and log versions that a node holds.
 //!
-//! Two nodes compare digests to find out what each is missing (docs/algorithm.md, rules P10 to
-//! P13).
+//! Two nodes compare digests to find out what each is missing (docs/internals/algorithm.md, rules
+//! P10 to P13).
 //!
 //! A digest starts with a [`Scope`], which identifies the members that it covers. If both nodes
 //! have the same *member set*, the list of all members sorted by id, the scope is a range of that

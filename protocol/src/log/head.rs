@@ -19,8 +19,8 @@ const CONTEXT: &[u8] = b"chitchat log head v1\0";
 
 /// An owner's summary of its log at one version.
 ///
-/// Every copy of the log is exactly the state that some head describes (docs/algorithm.md, rule
-/// K1).
+/// Every copy of the log is exactly the state that some head describes
+/// (docs/internals/algorithm.md, rule K1).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
     /// The version of the log.

@@ -5,7 +5,7 @@
 //!
 //! Expired keys are hidden in *slices*, batches of bounded size, so that no call takes long. For
 //! the same reason, each state has a [`Bin`], through which its data is freed incrementally. An
-//! *incarnation* is one run of a node. The numbered rules are in `docs/algorithm.md`.
+//! *incarnation* is one run of a node. The numbered rules are in `docs/internals/algorithm.md`.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};

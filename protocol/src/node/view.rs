@@ -7,7 +7,7 @@
 //! versions and heartbeats that a node has, and a *delta* carries a log's entries. An *incarnation*
 //! is one run of a node. A *proof* shows that an incarnation has reached a version: it consists of
 //! the signed summary of its log (the *head*), and the *credential* that certifies the signing key.
-//! The numbered rules are in `docs/algorithm.md`.
+//! The numbered rules are in `docs/internals/algorithm.md`.
 
 use std::borrow::Cow;
 use std::time::Duration;

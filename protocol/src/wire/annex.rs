@@ -4,7 +4,8 @@
 //! *pull*. A value that does not fit into one message is sent in *pieces* (rules T1 and T4).
 //!
 //! An annex marks a request as a pull, marks the last value of a reply as a piece, or reports that
-//! the source is busy. The "Annex" section of `docs/wire-format.md` specifies the encoding.
+//! the source is busy. The "Annex" section of `docs/internals/wire-format.md` specifies the
+//! encoding.
 
 use std::ops::Range;
 
@@ -174,7 +175,7 @@ mod tests {
         decode(&mut Decoder::new(bytes))
     }
 
-    /// The examples in docs/wire-format.md.
+    /// The examples in docs/internals/wire-format.md.
     #[test]
     fn golden_annexes_are_written_and_read_as_ever() {
         let held = Held { credential_version: 3, early: vec![(9, 12)], pieces: vec![(8, 0..300)] };

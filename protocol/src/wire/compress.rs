@@ -1,4 +1,4 @@
-//! LZ4 compression of bodies. For the comparison with zstd, see `docs/wire-format.md`.
+//! LZ4 compression of bodies. For the comparison with zstd, see `docs/internals/wire-format.md`.
 
 #![deny(clippy::arithmetic_side_effects)]
 

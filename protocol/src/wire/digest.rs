@@ -9,7 +9,7 @@
 //! - A *sparse* digest has only lists about individual members, and flags that say which of these
 //!   lists are present.
 //!
-//! The "Digests" section of `docs/wire-format.md` specifies the encoding.
+//! The "Digests" section of `docs/internals/wire-format.md` specifies the encoding.
 
 #![deny(clippy::arithmetic_side_effects)]
 

@@ -2,7 +2,7 @@
 //!
 //! A [`LogDelta`] carries a range of entries from one node's log, together with the signed summary
 //! (*head*) of that log. Its fields are written in this order, as the "Logs" section of
-//! `docs/wire-format.md` specifies:
+//! `docs/internals/wire-format.md` specifies:
 //!
 //! 1. a [`WireOwner`];
 //! 2. a [`WireHead`], the root hash, and the signature if there is one;

@@ -8,7 +8,7 @@
 //! - in wire version 2, optionally an [`Annex`], which is used in transfers of large states.
 //!
 //! The header and the gossip each start with a byte of flags that say which optional fields follow.
-//! The "Body" section of `docs/wire-format.md` specifies the encoding.
+//! The "Body" section of `docs/internals/wire-format.md` specifies the encoding.
 
 use std::borrow::Cow;
 use std::net::SocketAddr;

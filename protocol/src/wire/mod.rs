@@ -4,7 +4,7 @@
 //! version in the envelope describes. [`Packet::decode`] and [`Packet::encode`] are all that most
 //! users need, and a [`Packet`] also works with serde. [`Frame`] decodes without copying strings, and
 //! [`Envelope`] reads the start of a message in an unknown version. For implementations in other
-//! languages, see `docs/wire-format.md` in the repository.
+//! languages, see `docs/internals/wire-format.md` in the repository.
 //!
 //! ```
 //! use chitchat_protocol::wire::{DecodeLimits, Envelope, Frame, Kind, VersionRange};
@@ -42,9 +42,9 @@
 //! # Versions
 //!
 //! Every envelope says which versions its sender reads. Peers write to it in the newest version
-//! that both read, or in their oldest if they do not know its range (docs/algorithm.md, rules W1 to
-//! W4). The response to a message in an unknown version is [`Kind::Unsupported`]: an envelope
-//! without a body, which contains the supported range and can be read in all versions.
+//! that both read, or in their oldest if they do not know its range (docs/internals/algorithm.md,
+//! rules W1 to W4). The response to a message in an unknown version is [`Kind::Unsupported`]: an
+//! envelope without a body, which contains the supported range and can be read in all versions.
 //! [`Frame::parse`] accepts it in any version, and returns
 //! [`DecodeError::UnsupportedVersion`](crate::DecodeError::UnsupportedVersion) only for other
 //! kinds. So if you respond only to that error, you never respond to `Unsupported` with
@@ -65,8 +65,8 @@
 //! # Body
 //!
 //! A body is a sequence of [postcard](https://postcard.jamesmunns.com/wire-format) values: a
-//! header, and then what the kind of the message requires. `docs/wire-format.md` has the details,
-//! with test vectors and a second decoder.
+//! header, and then what the kind of the message requires. `docs/internals/wire-format.md` has the
+//! details, with test vectors and a second decoder.
 //!
 //! # Limits
 //!

@@ -1,9 +1,9 @@
 //! Upper bounds for encoded lengths, to plan messages within a byte budget.
 //!
 //! Each function is named after an element of a message, and returns its maximum length in bytes,
-//! unless it states another unit. `docs/wire-format.md` describes the elements. The bounds apply
-//! before compression, which only makes a message smaller, and hold for every message that decoding
-//! accepts.
+//! unless it states another unit. `docs/internals/wire-format.md` describes the elements. The
+//! bounds apply before compression, which only makes a message smaller, and hold for every message
+//! that decoding accepts.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Uses the replacements that `docs/migrating-names.md` names, and checks the manifest line of
-//! `docs/migrating.md`.
+//! Uses the replacements that `compat/migrating-names.md` names, and checks the manifest line of
+//! `compat/migrating.md`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,7 +24,7 @@ use chitchat::{
 };
 use chitchat_test_support::wait::soon;
 
-const GUIDE: &str = include_str!("../../../docs/migrating.md");
+const GUIDE: &str = include_str!("../../../compat/migrating.md");
 const COMPAT_README: &str = include_str!("../../../compat/README.md");
 
 /// With a second provider beside the program's own, rustls panics.

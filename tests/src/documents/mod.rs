@@ -28,7 +28,7 @@ mod examples {
     #[doc = include_str!("../../../docs/custom-transports.md")]
     struct CustomTransports;
 
-    #[doc = include_str!("../../../docs/migrating.md")]
+    #[doc = include_str!("../../../compat/migrating.md")]
     struct Migrating;
 
     #[doc = include_str!("../../../docs/prometheus.md")]

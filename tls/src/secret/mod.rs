@@ -6,8 +6,8 @@
 //! ```
 //!
 //! From there on, everything is ordinary mutual TLS. The derivation and the encoding of the
-//! certificates must not change (docs/wire-format.md), because nodes of all releases have to
-//! compute the same bytes.
+//! certificates must not change (docs/internals/wire-format.md), because nodes of all releases have
+//! to compute the same bytes.
 
 mod certificate;
 mod text;

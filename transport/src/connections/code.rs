@@ -174,7 +174,7 @@ mod tests {
     fn the_document_of_the_wire_format_lists_every_close_code() {
         // The link in `tests` is for the crate's archive. A clone on Windows has no links.
         let read = |folder| std::fs::read_to_string(format!("{folder}/wire-format.md"));
-        let text = read("../docs").or_else(|_| read("tests")).unwrap();
+        let text = read("../docs/internals").or_else(|_| read("tests")).unwrap();
         let table = text.split("<!-- begin: close codes -->").nth(1).unwrap();
         let table = table.split("<!-- end: close codes -->").next().unwrap();
         let rows = table.lines().filter_map(|row| row.strip_prefix("| ")?.split(' ').next());

@@ -71,7 +71,7 @@ pub(super) async fn relay(
     }
 }
 
-/// The first message of a connection; see "TCP" in `docs/wire-format.md`.
+/// The first message of a connection; see "TCP" in `docs/internals/wire-format.md`.
 struct Preface {
     magic: [u8; 6],
     sender: usize,

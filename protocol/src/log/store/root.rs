@@ -1,7 +1,7 @@
 //! The root of a state: a hash that identifies its set of entries.
 //!
 //! The owner of a log signs the root, so that other nodes can verify their copies (rule O2). The
-//! "Logs" section of `docs/wire-format.md` specifies the computation.
+//! "Logs" section of `docs/internals/wire-format.md` specifies the computation.
 //!
 //! For a small state, it is the hash of the list of entries. For a large one, it is computed from a
 //! sum of hashes (LtHash: Bellare and Micciancio, "A new paradigm for collision-free hashing",
@@ -186,8 +186,9 @@ mod tests {
         assert_eq!(one, all);
     }
 
-    /// The root was computed from docs/wire-format.md with the Python package `blake3`. The entries
-    /// have tombstones, times to live and hashed values, and from one block to more than a chunk.
+    /// The root was computed from docs/internals/wire-format.md with the Python package `blake3`.
+    /// The entries have tombstones, times to live and hashed values, and from one block to more
+    /// than a chunk.
     #[test]
     fn the_root_of_forty_entries_is_the_golden_one() {
         let mut sum = Sum::default();

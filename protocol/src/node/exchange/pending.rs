@@ -5,7 +5,7 @@
 //! and may consist of several messages (*parts*).
 //!
 //! A request is *open* until its reply is complete or times out. It has then *ended*, but is kept
-//! for a while so that a late reply can still be used (rule P1 in `docs/algorithm.md`).
+//! for a while so that a late reply can still be used (rule P1 in `docs/internals/algorithm.md`).
 //!
 //! The wait for the first part only has a timeout if the request would be retried. Any other
 //! unanswered request stays open until [`Table::forget_until`] drops it because of its age, which

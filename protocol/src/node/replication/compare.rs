@@ -10,7 +10,7 @@
 //!
 //! A *log* is one node's key-value pairs, and its *version* grows with each write. A *digest*
 //! summarises the versions that its sender has. This node requests a log by reporting its own,
-//! lower version of it. The numbered rules are in `docs/algorithm.md`.
+//! lower version of it. The numbered rules are in `docs/internals/algorithm.md`.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -8,7 +8,7 @@
 //!
 //! A *log* is the key-value pairs of one node, its *owner*, and any *peer* may relay it. The owner
 //! signs a summary of it (the *head*) with a key that its *credential* certifies. The numbered
-//! rules are in `docs/algorithm.md`.
+//! rules are in `docs/internals/algorithm.md`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -9,7 +9,7 @@
 //! - [`verify`] checks credentials and signatures.
 //! - [`ledger`] rate-limits the expensive work that peers can cause.
 //!
-//! The numbered rules that these modules cite are in `docs/algorithm.md`.
+//! The numbered rules that these modules cite are in `docs/internals/algorithm.md`.
 
 pub(super) mod apply;
 pub(super) mod compare;

@@ -9,7 +9,7 @@
 //! Failed checks are charged to the [`Ledger`], which limits how many of them a peer can cause.
 //!
 //! A *log* is one node's key-value pairs, a *delta* carries some of its entries, and an
-//! *incarnation* is one run of a node. The numbered rules are in `docs/algorithm.md`.
+//! *incarnation* is one run of a node. The numbered rules are in `docs/internals/algorithm.md`.
 
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Describes a message as the Python decoder does, with the field names of docs/wire-format.md.
+//! Describes a message as the Python decoder does, with the field names of
+//! docs/internals/wire-format.md.
 
 use std::time::Duration;
 

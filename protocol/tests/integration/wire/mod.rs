@@ -1,5 +1,5 @@
 //! Compares the wire format byte by byte with `tests/golden`, and with a Python decoder that was
-//! written from `docs/wire-format.md`.
+//! written from `docs/internals/wire-format.md`.
 //!
 //! Stored vectors never change. Put a new one at the end of its list, and append it to its file:
 //!
@@ -88,7 +88,8 @@ fn writing_golden_vectors_only_appends() {
 /// The Python decoder's output for all messages in a file. `None` if Python is not installed.
 #[allow(clippy::print_stderr, reason = "the output has to say what was not run")]
 fn decode_in_python(name: &str) -> Option<Vec<Value>> {
-    let script = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/wire-format/decode.py");
+    let script =
+        PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/internals/wire-format/decode.py");
     // Without Python, Windows has a program of this name that only fails.
     if !Command::new("python3").arg("--version").output().is_ok_and(|it| it.status.success()) {
         let required = std::env::var(REQUIRED).is_ok_and(|value| value == "1");
@@ -220,7 +221,7 @@ fn a_message_that_is_damaged_anywhere_is_read_as_another_or_rejected() {
 
 #[test]
 fn the_worked_example_of_the_document_is_a_golden_message() {
-    let document = include_str!("../../../../docs/wire-format.md");
+    let document = include_str!("../../../../docs/internals/wire-format.md");
     let (_, rest) = document.split_once("<!-- begin: example -->").unwrap();
     let (table, _) = rest.split_once("<!-- end: example -->").unwrap();
     let mut bytes = String::new();
