@@ -146,7 +146,7 @@ fn measure<S: KeyValueStore>(bench: &Bench) -> anyhow::Result<Line> {
         Bench::Join(args) => workloads::join::join::<S>(args),
         Bench::SlowLink(args) => workloads::slow_link::slow_link::<S>(args),
         Bench::Detect(args) => workloads::detect::detect::<S>(args),
-        Bench::FalseDeaths(args) => workloads::false_deaths::false_deaths::<S>(args),
+        Bench::FalseDeaths(args) => workloads::false_positives::false_deaths::<S>(args),
         Bench::Converge(args) => workloads::converge::converge::<S>(args),
         Bench::Memory(args) => workloads::memory::memory::<S>(args),
         Bench::Peers(_) => measure_membership::<S>(bench),

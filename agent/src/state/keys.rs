@@ -10,7 +10,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use chitchat_admin::KeyStore;
 use serde::{Deserialize, Serialize};
 
-use super::folder::{Folder, hash};
+use super::directory::{Directory, hash};
 
 type KeyValues = BTreeMap<String, String>;
 
@@ -26,7 +26,7 @@ struct Record<Text> {
 }
 
 pub(crate) struct StoredKeys {
-    folder: Arc<Folder>,
+    folder: Arc<Directory>,
     /// Never locked while the disk is used.
     index: Mutex<Index>,
     released: Condvar,
@@ -68,7 +68,7 @@ pub(super) fn is_key_file(name: &str) -> bool {
 }
 
 impl StoredKeys {
-    pub(super) fn new(folder: Arc<Folder>, configured: KeyValues) -> StoredKeys {
+    pub(super) fn new(folder: Arc<Directory>, configured: KeyValues) -> StoredKeys {
         let index = Mutex::new(Index { configured, ..Index::default() });
         StoredKeys { folder, index, released: Condvar::new() }
     }

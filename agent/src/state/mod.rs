@@ -4,7 +4,7 @@
 //! `key-HASH.json`. So a write costs the same however many keys there are, a damaged file loses one
 //! key, and deleting works on a full disk.
 
-mod folder;
+mod directory;
 mod keys;
 mod owner;
 mod peers;
@@ -15,7 +15,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use folder::{Content, Folder};
+use directory::{Content, Directory};
 pub(crate) use keys::StoredKeys;
 use owner::Owner;
 pub(crate) use peers::StoredPeers;
@@ -33,7 +33,7 @@ pub(crate) struct State {
 
 impl State {
     pub(crate) fn open(path: &Path, config: &Config) -> Result<State, Failure> {
-        let state = Folder::lock(path).map(Arc::new).and_then(|folder| {
+        let state = Directory::lock(path).map(Arc::new).and_then(|folder| {
             check_format(path)?;
             Owner::of(config).claim(&folder)?;
             folder.probe();
@@ -47,7 +47,7 @@ impl State {
 
 /// Files of a newer agent are left alone, whoever owns them.
 fn check_format(path: &Path) -> io::Result<()> {
-    folder::read::<serde_json::Value>(path, peers::FILE).map(drop)
+    directory::read::<serde_json::Value>(path, peers::FILE).map(drop)
 }
 
 fn unusable(path: &Path, error: &io::Error) -> Failure {
@@ -88,7 +88,7 @@ fn examine(path: &Path) -> io::Result<Content<Owner>> {
     // The agent creates the folders that are missing.
     let path = std::path::absolute(path)?;
     let existing = path.ancestors().find(|above| above.symlink_metadata().is_ok());
-    folder::probe(existing.unwrap_or(&path))?;
+    directory::probe(existing.unwrap_or(&path))?;
     check_format(&path)?;
-    folder::read(&path, owner::FILE)
+    directory::read(&path, owner::FILE)
 }

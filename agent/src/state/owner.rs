@@ -11,7 +11,7 @@ use std::{fmt, io};
 
 use serde::{Deserialize, Serialize};
 
-use super::folder::{Folder, hash};
+use super::directory::{Directory, hash};
 use super::{keys, peers};
 use crate::config::Config;
 
@@ -44,7 +44,7 @@ impl Owner {
     }
 
     /// Makes the folder this node's. One that names no owner is adopted.
-    pub(super) fn claim(&self, folder: &Folder) -> io::Result<()> {
+    pub(super) fn claim(&self, folder: &Directory) -> io::Result<()> {
         match folder.read::<Owner>(FILE)? {
             Some(found) if found == *self => {}
             Some(found) => {

@@ -23,7 +23,7 @@ use chitchat::{
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::folder::Folder;
+use super::directory::Directory;
 
 pub(super) const FILE: &str = "peers.json";
 const MAX_PEERS: usize = 32;
@@ -38,7 +38,7 @@ const SEARCH_INTERVALS: u32 = 20;
 type Peers = BTreeMap<NodeId, Vec<SocketAddr>>;
 
 pub(crate) struct StoredPeers {
-    folder: Arc<Folder>,
+    folder: Arc<Directory>,
     written: Peers,
     /// Peers of the last run that are still seeds.
     missing: Peers,
@@ -48,7 +48,7 @@ pub(crate) struct StoredPeers {
 }
 
 impl StoredPeers {
-    pub(super) fn load(folder: Arc<Folder>) -> io::Result<StoredPeers> {
+    pub(super) fn load(folder: Arc<Directory>) -> io::Result<StoredPeers> {
         let written: Peers = folder.read(FILE)?.unwrap_or_default();
         Ok(StoredPeers {
             folder,

@@ -19,7 +19,7 @@ fn assert_fails(agent: &mut Command, code: i32, text: &str) {
 }
 
 #[test]
-fn an_interface_or_an_address_may_still_come() {
+fn missing_interface_exits_with_code_1() {
     let folder = crate::short_folder();
     for flag in ["--listen", "--advertise"] {
         for (address, code, text) in [

@@ -27,13 +27,13 @@ mod keys;
 mod log;
 mod node;
 mod process;
+mod readiness_peers;
 mod remember;
 mod secret;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod slow_lookups;
 mod state;
 mod state_faults;
-mod strangers;
 mod terminal;
 mod unsigned;
 mod value_limit;

@@ -10,7 +10,7 @@ pub(crate) mod ours;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::workloads::false_deaths::FaultyCluster;
+use crate::workloads::false_positives::FaultyCluster;
 
 /// The limit of a datagram over IPv4.
 pub(crate) const MAX_DATAGRAM: usize = 65_507;
@@ -142,7 +142,7 @@ pub(crate) trait Subject: 'static {
 
 /// A library that replicates all key-values of all nodes.
 pub(crate) trait KeyValueStore: Subject {
-    /// For [`false_deaths`](crate::workloads::false_deaths).
+    /// For [`false_deaths`](crate::workloads::false_positives).
     type Cluster: FaultyCluster;
 
     /// Sets several keys at once.

@@ -23,7 +23,7 @@ use crate::subject::link_queue::LinkQueue;
 use crate::subject::{
     KeyValueStore, MAX_DATAGRAM, NodeSpec, OnChange, Peer, Subject, Traffic, TransportKind,
 };
-use crate::workloads::false_deaths::FaultyCluster;
+use crate::workloads::false_positives::FaultyCluster;
 
 /// As in what it is built into: the library has no default for users.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -16,7 +16,7 @@ use chitchat::{ChitchatConfig, ChitchatHandle, KeyEvent, NodeStatus};
 
 use crate::machine::thread_time;
 use crate::subject::{KeyValueStore, NodeSpec, OnChange, Peer, Subject, Traffic, TransportKind};
-use crate::workloads::false_deaths::FaultyCluster;
+use crate::workloads::false_positives::FaultyCluster;
 
 pub(crate) struct Ours;
 

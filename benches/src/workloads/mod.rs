@@ -4,7 +4,7 @@ pub(crate) mod broadcast;
 pub(crate) mod churn;
 pub(crate) mod converge;
 pub(crate) mod detect;
-pub(crate) mod false_deaths;
+pub(crate) mod false_positives;
 pub(crate) mod join;
 pub(crate) mod memory;
 pub(crate) mod peers;

@@ -3,15 +3,15 @@
 
 mod balancers;
 mod cases;
+mod harness;
 mod silences;
-mod stage;
 mod table;
 
 use std::path::Path;
 
 use chitchat_simulation::quick_or_full;
 
-use stage::{Stage, Start};
+use harness::{Harness, Start};
 use table::Row;
 
 /// If this is set, the test rewrites the table.
@@ -21,9 +21,9 @@ const SEEDS: u64 = 6;
 
 fn measure((name, play): &cases::Case) -> Row {
     let run = |seed| {
-        let mut stage = Stage::new(seed);
-        play(&mut stage);
-        stage.finish()
+        let mut harness = Harness::new(seed);
+        play(&mut harness);
+        harness.finish()
     };
     let starts: Vec<Start> = (0..SEEDS).flat_map(run).collect();
     Row::of(name, &starts)

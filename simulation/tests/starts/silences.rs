@@ -5,20 +5,20 @@ use std::time::Duration;
 use chitchat_protocol::{NodeStatus, Timestamp};
 use chitchat_simulation::{Bottleneck, HostId, Sim, for_seeds, for_seeds_at_least};
 
-use crate::stage::{MS, SECOND, Stage, first};
+use crate::harness::{Harness, MS, SECOND, first};
 
-fn settled(seed: u64, count: usize) -> Stage {
-    let mut stage = Stage::new(seed);
-    stage.settle(count, &first(1));
-    stage
+fn settled(seed: u64, count: usize) -> Harness {
+    let mut harness = Harness::new(seed);
+    harness.settle(count, &first(1));
+    harness
 }
 
 /// Checks that a new node is synced in time, lists all members then, and has no false positive.
 #[track_caller]
-fn expect_correct_join(stage: &mut Stage, limit: Duration) -> HostId {
-    let new = stage.start_new(&first(1));
-    stage.expect_correct_starts(limit);
-    let sim = &mut stage.sim;
+fn expect_correct_join(harness: &mut Harness, limit: Duration) -> HostId {
+    let new = harness.start_new(&first(1));
+    harness.expect_correct_starts(limit);
+    let sim = &mut harness.sim;
     assert_eq!(sim.host(new).snapshot().len(), sim.hosts().count());
     sim.run_rounds(10);
     let mut deaths = sim.false_deaths_since(Timestamp::MIN);
@@ -31,14 +31,14 @@ fn expect_correct_join(stage: &mut Stage, limit: Duration) -> HostId {
 fn a_node_that_joins_as_a_partition_heals_lists_all_members_as_alive() {
     for_seeds_at_least(2, 8, |seed| {
         for one_way in [0, 75] {
-            let mut stage = settled(seed, 6);
-            let links = &mut stage.sim.links;
+            let mut harness = settled(seed, 6);
+            let links = &mut harness.sim.links;
             links.sites.extend((0..7).map(|host| (host, host / 3 % 2)));
             links.connect_sites(0, 1, one_way * MS, &Bottleneck::new(100_000, 300 * MS));
             links.partition(&[0, 1, 2], &[3, 4, 5]);
-            stage.run_for(60 * SECOND);
-            stage.sim.links.heal();
-            expect_correct_join(&mut stage, 1_500 * MS);
+            harness.run_for(60 * SECOND);
+            harness.sim.links.heal();
+            expect_correct_join(&mut harness, 1_500 * MS);
         }
     });
 }
@@ -46,47 +46,47 @@ fn a_node_that_joins_as_a_partition_heals_lists_all_members_as_alive() {
 #[test]
 fn members_that_have_just_crashed_together_hardly_delay_a_start() {
     for_seeds(4, |seed| {
-        let mut stage = settled(seed, 10);
-        (6..10).for_each(|host| stage.sim.kill(host));
-        stage.run_for(5 * SECOND);
-        expect_correct_join(&mut stage, SECOND);
+        let mut harness = settled(seed, 10);
+        (6..10).for_each(|host| harness.sim.kill(host));
+        harness.run_for(5 * SECOND);
+        expect_correct_join(&mut harness, SECOND);
     });
 }
 
 #[test]
 fn a_member_that_crashed_long_ago_hardly_delays_a_start_on_a_busy_host() {
     for_seeds(4, |seed| {
-        let mut stage = settled(seed, 3);
-        stage.sim.kill(2);
-        stage.run_for(180 * SECOND);
+        let mut harness = settled(seed, 3);
+        harness.sim.kill(2);
+        harness.run_for(180 * SECOND);
         // It measures its lag while it waits for the address of its seed.
-        let new = stage.add(&[Sim::addr_of(9)]);
-        stage.start_unrecorded(new);
+        let new = harness.add(&[Sim::addr_of(9)]);
+        harness.start_unrecorded(new);
         for _ in 0..50 {
-            stage.sim.stop_for(new, 80 * MS);
-            stage.run_for(90 * MS);
+            harness.sim.stop_for(new, 80 * MS);
+            harness.run_for(90 * MS);
         }
-        assert!(stage.sim.host(new).running().lag() > 10 * MS);
-        stage.sim.set_seeds(new, first(1));
-        stage.sim.expect_within(1, "synced", |sim| sim.host(new).running().is_synced());
+        assert!(harness.sim.host(new).running().lag() > 10 * MS);
+        harness.sim.set_seeds(new, first(1));
+        harness.sim.expect_within(1, "synced", |sim| sim.host(new).running().is_synced());
     });
 }
 
 #[test]
 fn a_new_node_finds_a_running_member_among_many_dead_ones_without_asking_them_all() {
     for_seeds(2, |seed| {
-        let mut stage = settled(seed, 4);
+        let mut harness = settled(seed, 4);
         for _ in 0..100 {
-            let job = stage.add(&first(1));
-            stage.sim.start(job);
-            stage.run_for(50 * MS);
-            stage.sim.kill(job);
+            let job = harness.add(&first(1));
+            harness.sim.start(job);
+            harness.run_for(50 * MS);
+            harness.sim.kill(job);
         }
-        stage.run_for(15 * SECOND);
-        stage.sim.links.partition(&[0, 1, 2], &[3]);
-        stage.run_for(15 * SECOND);
-        let new = expect_correct_join(&mut stage, 1_500 * MS);
-        let new = stage.sim.host(new);
+        harness.run_for(15 * SECOND);
+        harness.sim.links.partition(&[0, 1, 2], &[3]);
+        harness.run_for(15 * SECOND);
+        let new = expect_correct_join(&mut harness, 1_500 * MS);
+        let new = harness.sim.host(new);
         assert_eq!(new.status_of("node-4"), Some(NodeStatus::Dead));
         assert!(new.wasted < 66, "{}", new.wasted);
     });
@@ -95,19 +95,19 @@ fn a_new_node_finds_a_running_member_among_many_dead_ones_without_asking_them_al
 #[test]
 fn a_node_that_has_never_met_anybody_does_not_vouch_for_restarted_seeds() {
     for_seeds_at_least(2, 8, |seed| {
-        let mut stage = Stage::new(seed);
-        stage.settle(3, &first(2));
-        stage.sim.links.partition(&[3], &[0, 1, 2]);
-        stage.start_new(&first(2));
-        stage.run_for(10 * SECOND);
-        stage.sim.links.heal();
+        let mut harness = Harness::new(seed);
+        harness.settle(3, &first(2));
+        harness.sim.links.partition(&[3], &[0, 1, 2]);
+        harness.start_new(&first(2));
+        harness.run_for(10 * SECOND);
+        harness.sim.links.heal();
         // The member dials the seeds within the six intervals for which they must wait.
-        stage.sim.links.partition(&[2], &[0, 1, 3]);
-        (0..2).for_each(|host| stage.sim.kill(host));
-        (0..2).for_each(|host| stage.start(host));
-        stage.run_for(1_500 * MS);
-        stage.sim.links.heal();
-        stage.expect_correct_starts(20 * SECOND);
+        harness.sim.links.partition(&[2], &[0, 1, 3]);
+        (0..2).for_each(|host| harness.sim.kill(host));
+        (0..2).for_each(|host| harness.start(host));
+        harness.run_for(1_500 * MS);
+        harness.sim.links.heal();
+        harness.expect_correct_starts(20 * SECOND);
     });
 }
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::stage::Start;
+use crate::harness::Start;
 
 pub(crate) struct Row {
     pub(crate) case: String,

@@ -1,4 +1,4 @@
-"""Runs real agents under writes and troubles, and checks them. Needs Linux."""
+"""Runs real agents under writes and faults, and checks them. Needs Linux."""
 
 import argparse
 import itertools
@@ -11,49 +11,49 @@ from pathlib import Path
 
 from agents import ENVIRONMENT, temporary_cluster
 
-from . import load, network, planted, troubles
+from . import faults, load, network, planted
 from .checks import MIN_EPISODES, Deaths, Resources, Violation, await_agreement
-from .stage import Stage
+from .harness import Harness
 
 # Seconds: from unnoticed, over the failure detector's limits, to longer than tombstones are kept.
 TROUBLE_LENGTHS = (0.5, 2, 3, 4, 6, 10, 15, 40)
 
 
-def disturb(stage: Stage, episode: int) -> None:
-    """The troubles take turns, and most get a second one."""
-    kinds = troubles.WITH_FALLBACK if stage.cluster.transport == "auto" else troubles.ALL
+def disturb(harness: Harness, episode: int) -> None:
+    """The faults take turns, and most get a second one."""
+    kinds = faults.WITH_FALLBACK if harness.cluster.transport == "auto" else faults.ALL
     first = kinds[episode % len(kinds)]
-    second = stage.rng.choice(kinds)
-    seconds = stage.rng.choice(TROUBLE_LENGTHS)
-    load.run(stage, 3)
+    second = harness.rng.choice(kinds)
+    seconds = harness.rng.choice(TROUBLE_LENGTHS)
+    load.run(harness, 3)
     with ExitStack() as stack:
         for trouble in dict.fromkeys([first, second]):
-            description = stack.enter_context(trouble(stage))
+            description = stack.enter_context(trouble(harness))
             clock = time.strftime("%H:%M:%S", time.gmtime())
             print(f"{clock} episode {episode}, {seconds} s: {description}", flush=True)
-        load.run(stage, seconds)
-    load.run(stage, 3)
+        load.run(harness, seconds)
+    load.run(harness, 3)
 
 
-def soak(stage: Stage, minutes: float, fault: str | None) -> None:
-    deaths = Deaths(stage)
+def soak(harness: Harness, minutes: float, fault: str | None) -> None:
+    deaths = Deaths(harness)
     resources = Resources()
-    longest_quiet = await_agreement(stage)
+    longest_quiet = await_agreement(harness)
     end = time.monotonic() + minutes * 60
     for episode in itertools.count(1):
-        disturb(stage, episode)
+        disturb(harness, episode)
         if fault:
-            planted.FAULTS[fault](stage)
-        longest_quiet = max(longest_quiet, await_agreement(stage))
+            planted.FAULTS[fault](harness)
+        longest_quiet = max(longest_quiet, await_agreement(harness))
         deaths.check()
-        resources.sample(stage)
-        stage.stopped.clear()
-        stage.split_off.clear()
+        resources.sample(harness)
+        harness.stopped.clear()
+        harness.split_off.clear()
         if time.monotonic() >= end and episode >= MIN_EPISODES:
             break
-    print(", ".join(f"{count:,} {name}" for name, count in stage.counts.items()))
+    print(", ".join(f"{count:,} {name}" for name, count in harness.counts.items()))
     print(f"all views matched after each of {episode} episodes, within {longest_quiet:.0f} s")
-    if not stage.counts["expected deaths"]:
+    if not harness.counts["expected deaths"]:
         raise Violation("no log shows any death, so a false one would have gone unseen")
     resources.check()
 
@@ -89,7 +89,7 @@ def main() -> None:
         # A copy, because the original may be rebuilt meanwhile.
         binary = Path(shutil.copy(args.agent, cluster.folder))
         try:
-            soak(Stage(cluster, binary, args.agents, args.seed), args.minutes, args.plant)
+            soak(Harness(cluster, binary, args.agents, args.seed), args.minutes, args.plant)
         except Exception as error:
             kept = tempfile.mkdtemp(prefix="chitchat-soak-")
             for log in cluster.folder.glob("*.log"):

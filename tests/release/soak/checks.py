@@ -9,7 +9,7 @@ from itertools import pairwise
 from pathlib import Path
 from statistics import median
 
-from .stage import LONG_LIVED, Node, Stage
+from .harness import LONG_LIVED, Node, Harness
 
 # Seconds. The shortest quiet time lets failure detectors finish what a trouble has begun.
 MIN_QUIET = 5
@@ -28,10 +28,10 @@ class Violation(Exception):
     """A check has failed."""
 
 
-def differences(stage: Stage, reader: Node) -> Iterator[str]:
-    members = stage.cluster.request(reader.name, "/v1/nodes?status=alive")["nodes"]
+def differences(harness: Harness, reader: Node) -> Iterator[str]:
+    members = harness.cluster.request(reader.name, "/v1/nodes?status=alive")["nodes"]
     view = {member["node_id"]: member for member in members}
-    for owner in stage.nodes:
+    for owner in harness.nodes:
         member = view.pop(owner.name, None)
         if member is None:
             yield f"{owner.name} is not alive"
@@ -48,12 +48,12 @@ def differences(stage: Stage, reader: Node) -> Iterator[str]:
         yield f"{name} is alive, but has ended"
 
 
-def await_agreement(stage: Stage) -> float:
+def await_agreement(harness: Harness) -> float:
     """Returns the seconds until each view has matched the acknowledged writes."""
     begin = time.monotonic()
     time.sleep(MIN_QUIET)
-    for reader in stage.nodes:
-        while found := list(differences(stage, reader)):
+    for reader in harness.nodes:
+        while found := list(differences(harness, reader)):
             if time.monotonic() - begin > MAX_QUIET:
                 raise Violation(f"in the view of {reader.name}, {'; '.join(found[:5])}")
             time.sleep(1)
@@ -63,19 +63,19 @@ def await_agreement(stage: Stage) -> float:
 class Deaths:
     """Reads verdicts from the logs, because a view or a watch may skip a short one."""
 
-    def __init__(self, stage: Stage) -> None:
-        self.stage = stage
+    def __init__(self, harness: Harness) -> None:
+        self.harness = harness
         self.bytes_read: dict[str, int] = defaultdict(int)
 
     def new_lines(self, name: str) -> Iterator[str]:
-        with (self.stage.cluster.folder / f"{name}.log").open("rb") as log:
+        with (self.harness.cluster.folder / f"{name}.log").open("rb") as log:
             log.seek(self.bytes_read[name])
             while (line := log.readline()).endswith(b"\n"):
                 self.bytes_read[name] += len(line)
                 yield line.decode()
 
     def check(self) -> None:
-        for node in self.stage.nodes:
+        for node in self.harness.nodes:
             for line in self.new_lines(node.name):
                 if "panicked at" in line:
                     raise Violation(f"{node.name} has panicked: {line}")
@@ -84,13 +84,13 @@ class Deaths:
                 dead = json.loads(line)["node"]
                 if not self.is_disturbed(node.name, dead):
                     raise Violation(f"{node.name} has marked {dead} dead without cause: {line}")
-                self.stage.counts["expected deaths"] += 1
+                self.harness.counts["expected deaths"] += 1
 
     def is_disturbed(self, observer: str, member: str) -> bool:
         """A partition does not disturb two nodes on the same side."""
         pair = {observer, member}
-        undisturbed = {node.name for node in self.stage.nodes} - self.stage.stopped
-        return not pair <= undisturbed or len(pair & self.stage.split_off) == 1
+        undisturbed = {node.name for node in self.harness.nodes} - self.harness.stopped
+        return not pair <= undisturbed or len(pair & self.harness.split_off) == 1
 
 
 class Resources:
@@ -100,9 +100,9 @@ class Resources:
         # By resource and node.
         self.samples: dict[tuple[str, str], list[int]] = defaultdict(list)
 
-    def sample(self, stage: Stage) -> None:
-        for node in stage.nodes[:LONG_LIVED]:
-            process = Path(f"/proc/{stage.process(node).pid}")
+    def sample(self, harness: Harness) -> None:
+        for node in harness.nodes[:LONG_LIVED]:
+            process = Path(f"/proc/{harness.process(node).pid}")
             status = (process / "status").read_text().split()
             self.samples[MEMORY, node.name].append(int(status[status.index("RssAnon:") + 1]))
             self.samples[DESCRIPTORS, node.name].append(len(list((process / "fd").iterdir())))

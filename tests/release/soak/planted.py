@@ -4,37 +4,37 @@ import signal
 import time
 
 from . import load
-from .stage import Stage
+from .harness import Harness
 
 
-def lost_write(stage: Stage) -> None:
+def lost_write(harness: Harness) -> None:
     """A disk loses an acknowledged write in a crash."""
-    node = stage.nodes[-1]
-    state = stage.cluster.folder / f"{node.name}.state"
+    node = harness.nodes[-1]
+    state = harness.cluster.folder / f"{node.name}.state"
     before = set(state.glob("key-*"))
-    stage.change(node, {"planted": "acknowledged"}, [])
-    stage.stopped.add(node.name)
-    stage.kill(node)
+    harness.change(node, {"planted": "acknowledged"}, [])
+    harness.stopped.add(node.name)
+    harness.kill(node)
     for file in set(state.glob("key-*")) - before:
         file.unlink()
-    stage.start(node)
+    harness.start(node)
 
 
-def false_death(stage: Stage) -> None:
+def false_death(harness: Harness) -> None:
     """A node stalls, although it counts as undisturbed."""
-    process = stage.process(stage.nodes[0])
+    process = harness.process(harness.nodes[0])
     process.send_signal(signal.SIGSTOP)
     time.sleep(15)
     process.send_signal(signal.SIGCONT)
 
 
-def leaks(stage: Stage) -> None:
+def leaks(harness: Harness) -> None:
     """A node keeps ever more values, and ever more clients."""
-    node = stage.nodes[0]
+    node = harness.nodes[0]
     for _ in range(3):
-        value = load.text(stage.rng, load.MAX_VALUE_LEN)
-        stage.change(node, {f"planted/{stage.counts['writes']}": value}, [])
-        stage.cluster.spawn("clients", stage.binary, "watch", f"--socket={node.name}.sock", "none")
+        value = load.text(harness.rng, load.MAX_VALUE_LEN)
+        harness.change(node, {f"planted/{harness.counts['writes']}": value}, [])
+        harness.cluster.spawn("clients", harness.binary, "watch", f"--socket={node.name}.sock", "none")
 
 
 FAULTS = {"lost-write": lost_write, "false-death": false_death, "leaks": leaks}

@@ -1,7 +1,7 @@
 //! Helpers for tests with real sockets: links with limited bandwidth, and hostile peers.
 
 mod auto;
-mod liar;
+mod malicious_member;
 mod quic;
 mod relay;
 mod rogue;
@@ -9,7 +9,7 @@ mod tcp;
 mod tcp_relay;
 
 pub use auto::Auto;
-pub use liar::Liar;
+pub use malicious_member::MaliciousMember;
 pub use quic::{Quic, QuicSession};
 pub use relay::{LinkProfile, UdpRelay};
 pub use rogue::{Credentials, RogueListener, Session, VerifiesNobody, Wire};

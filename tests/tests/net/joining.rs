@@ -10,7 +10,7 @@ use chitchat_test_support::clock::in_virtual_time;
 use chitchat_test_support::size::quick_or_full;
 use tokio::time::timeout;
 
-use crate::secure::stage::{GUARD, identity, until};
+use crate::secure::harness::{GUARD, identity, until};
 
 const CLUSTER: &str = "joining";
 const NODES: usize = 8;

@@ -10,7 +10,7 @@ use chitchat_test_support::clock::in_virtual_time;
 use chitchat_tests::net::{LinkProfile, Quic, UdpRelay, Wire};
 use tokio::time::sleep;
 
-use crate::secure::stage::{CLUSTER, config, identity, until};
+use crate::secure::harness::{CLUSTER, config, identity, until};
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 const INTERVAL: Duration = Duration::from_millis(200);

@@ -13,7 +13,7 @@ use chitchat_test_support::size::quick_or_full;
 use chitchat_tests::net::{Quic, Session, TlsTcp, Wire};
 use peak_alloc::PeakAlloc;
 
-use crate::secure::stage::{Stage, credentials};
+use crate::secure::harness::{Harness, credentials};
 
 #[global_allocator]
 static HEAP: PeakAlloc = PeakAlloc;
@@ -42,22 +42,22 @@ async fn in_a_process_of_its_own() {
 }
 
 async fn take_bounded_memory<W: Wire>(wire: W) {
-    let mut stage = Stage::in_real_time(wire).await;
+    let mut harness = Harness::in_real_time(wire).await;
     let before = HEAP.current_usage();
     HEAP.reset_peak_usage();
     for round in 0..quick_or_full(1, 3) {
         let name = format!("mallory-{round}");
         let session =
-            stage.wire.dial(stage.addr(), Some(credentials(&stage.ca, &name))).await.unwrap();
+            harness.wire.dial(harness.addr(), Some(credentials(&harness.ca, &name))).await.unwrap();
         session.flood(Duration::from_secs(1)).await;
         session.endless(Duration::from_secs(1)).await;
         let session =
-            stage.wire.dial(stage.addr(), Some(credentials(&stage.ca, &name))).await.unwrap();
+            harness.wire.dial(harness.addr(), Some(credentials(&harness.ca, &name))).await.unwrap();
         // Complete but invalid messages, as fast as possible.
         for _ in 0..200 {
             let _ = session.send(Bytes::from(vec![0xff; 1 << 20])).await;
         }
-        stage.still_gossips().await;
+        harness.still_gossips().await;
     }
     let growth = HEAP.peak_usage().saturating_sub(before);
     println!("{}: the heap grew by at most {growth} bytes (bound {BOUND})", W::NAME);

@@ -13,7 +13,7 @@ use quinn::{ClientConfig, Connecting, Endpoint};
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
-use crate::secure::stage::{GUARD, identity, until};
+use crate::secure::harness::{GUARD, identity, until};
 
 const CLUSTER: &str = "newcomers";
 

@@ -20,7 +20,7 @@ use chitchat::transport::{
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use crate::secure::stage::{CLUSTER, identity};
+use crate::secure::harness::{CLUSTER, identity};
 
 /// A protocol whose connections stay open, and never send what is queued.
 #[derive(Debug)]

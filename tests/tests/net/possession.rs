@@ -11,7 +11,7 @@ use chitchat_test_support::clock::in_virtual_time;
 use chitchat_test_support::wait::{soon, until};
 use chitchat_tests::net::{Auto, Credentials, Quic, Session as _, TlsTcp, Wire};
 
-use crate::secure::stage::{CLUSTER, credentials, identity};
+use crate::secure::harness::{CLUSTER, credentials, identity};
 
 const MESSAGE: Bytes = Bytes::from_static(b"message");
 

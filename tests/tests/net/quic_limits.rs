@@ -19,7 +19,7 @@ use tokio::net::UdpSocket;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::possession::open;
-use crate::secure::stage::{CLUSTER, identity};
+use crate::secure::harness::{CLUSTER, identity};
 
 const MIB: usize = 1 << 20;
 const MESSAGE_BURST: u64 = 2_048;

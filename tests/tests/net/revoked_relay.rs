@@ -8,7 +8,7 @@ use chitchat_test_support::clock::in_virtual_time;
 use chitchat_test_support::wait::until;
 use chitchat_tests::net::TlsTcp;
 
-use crate::secure::stage::{CLUSTER, material, revocation_list, start};
+use crate::secure::harness::{CLUSTER, material, revocation_list, start};
 
 /// The entry with which a node relays a broadcast that "bob" has sent on "topic".
 const RELAYED_KEY: &str = "chitchat:broadcast/relayed/forged";

@@ -7,5 +7,5 @@ crate::secure_suite!(Auto(Quic));
 mod with_hostile_peers_on_tcp {
     use chitchat_tests::net::{Auto, TlsTcp};
 
-    crate::secure_suite!(@strangers Auto(TlsTcp));
+    crate::secure_suite!(@unauthenticated Auto(TlsTcp));
 }

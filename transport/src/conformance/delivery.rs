@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::stage::{RESEND_AFTER, Stage, ended_early, pattern};
+use super::harness::{Harness, RESEND_AFTER, ended_early, pattern};
 use super::{ConformanceFactory, ConformanceFailure, Outcome};
 use crate::addr::canonical;
 use crate::contract::{TransportReceiver, TransportSender};
@@ -19,13 +19,13 @@ use crate::stats::TransportStats;
 pub async fn delivers_both_ways<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
-    let mut stage = Stage::new(factory);
-    let mut one = stage.open("node-1").await?;
-    let mut other = stage.open("node-2").await?;
+    let mut harness = Harness::new(factory);
+    let mut one = harness.open("node-1").await?;
+    let mut other = harness.open("node-2").await?;
 
-    stage.exchange(&mut one, &mut other).await?;
+    harness.exchange(&mut one, &mut other).await?;
     for sender in [&one.sender, &other.sender] {
-        stage.until_counted(|| check_counters(&sender.stats())).await?;
+        harness.until_counted(|| check_counters(&sender.stats())).await?;
     }
     Ok(Outcome::Passed)
 }
@@ -54,13 +54,13 @@ fn check_counters(stats: &TransportStats) -> Result<(), ConformanceFailure> {
 pub async fn answers_by_the_reply_path<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
-    let mut stage = Stage::new(factory);
-    let mut initiator = stage.open("node-1").await?;
-    let mut responder = stage.open("node-2").await?;
+    let mut harness = Harness::new(factory);
+    let mut initiator = harness.open("node-1").await?;
+    let mut responder = harness.open("node-2").await?;
 
     // Address the request like one to a seed: without a node id.
     let seed = Destination::addr(responder.addr()?);
-    let request = stage.deliver(&initiator, &seed, &mut responder, pattern(64, 1)).await?;
+    let request = harness.deliver(&initiator, &seed, &mut responder, pattern(64, 1)).await?;
     if request.from.remote() != canonical(request.from.remote()) {
         return Err(ConformanceFailure::new(format_args!(
             "the reply path has the remote address {}, expected its canonical form {}: create the \
@@ -71,7 +71,7 @@ pub async fn answers_by_the_reply_path<F: ConformanceFactory>(
     }
 
     let reply_to = Destination::reply(request.from);
-    stage.deliver(&responder, &reply_to, &mut initiator, pattern(64, 2)).await?;
+    harness.deliver(&responder, &reply_to, &mut initiator, pattern(64, 2)).await?;
     Ok(Outcome::Passed)
 }
 
@@ -79,9 +79,9 @@ pub async fn answers_by_the_reply_path<F: ConformanceFactory>(
 pub async fn hands_out_what_is_ready_without_waiting<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
-    let mut stage = Stage::new(factory);
-    let from = stage.open("node-1").await?;
-    let mut to = stage.open("node-2").await?;
+    let mut harness = Harness::new(factory);
+    let from = harness.open("node-1").await?;
+    let mut to = harness.open("node-2").await?;
 
     if let Some(Inbound::Message(_)) = to.receiver.try_recv() {
         return Err(ConformanceFailure::new(
@@ -91,14 +91,14 @@ pub async fn hands_out_what_is_ready_without_waiting<F: ConformanceFactory>(
     }
 
     let message = pattern(32, 1);
-    stage.note(&message);
-    while Instant::now() < stage.deadline {
-        stage.send_off_thread(&from, &to.destination(), &message).await?;
+    harness.note(&message);
+    while Instant::now() < harness.deadline {
+        harness.send_off_thread(&from, &to.destination(), &message).await?;
         let resend = Instant::now() + RESEND_AFTER;
         while Instant::now() < resend {
             match to.receiver.try_recv() {
                 Some(Inbound::Message(arrived)) => {
-                    stage.check_known(&arrived)?;
+                    harness.check_known(&arrived)?;
                     return Ok(Outcome::Passed);
                 }
                 Some(_) => {}
@@ -117,17 +117,17 @@ pub async fn hands_out_what_is_ready_without_waiting<F: ConformanceFactory>(
 pub async fn loses_nothing_when_recv_is_cancelled<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
-    let mut stage = Stage::new(factory);
-    let from = stage.open("node-1").await?;
-    let mut to = stage.open("node-2").await?;
+    let mut harness = Harness::new(factory);
+    let from = harness.open("node-1").await?;
+    let mut to = harness.open("node-2").await?;
 
     for salt in 0..20 {
         let message = pattern(48, salt);
-        stage.note(&message);
+        harness.note(&message);
 
         let mut resend = Instant::now();
         loop {
-            if Instant::now() >= stage.deadline {
+            if Instant::now() >= harness.deadline {
                 return Err(ConformanceFailure::new(
                     "a message never arrived while each recv future was polled once and dropped, \
                      expected recv to be cancel-safe: do not await between taking a message from \
@@ -135,7 +135,7 @@ pub async fn loses_nothing_when_recv_is_cancelled<F: ConformanceFactory>(
                 ));
             }
             if Instant::now() >= resend {
-                stage.send_off_thread(&from, &to.destination(), &message).await?;
+                harness.send_off_thread(&from, &to.destination(), &message).await?;
                 resend = Instant::now() + RESEND_AFTER;
             }
 
@@ -145,7 +145,7 @@ pub async fn loses_nothing_when_recv_is_cancelled<F: ConformanceFactory>(
             };
             match polled {
                 Poll::Ready(Some(Inbound::Message(arrived))) => {
-                    stage.check_known(&arrived)?;
+                    harness.check_known(&arrived)?;
                     if arrived.bytes == message {
                         break;
                     }
@@ -165,13 +165,13 @@ pub async fn loses_nothing_when_recv_is_cancelled<F: ConformanceFactory>(
 pub async fn works_on_ipv4_and_ipv6<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
-    let mut stage = Stage::new(factory);
-    let (v4, v6) = stage.listen_addrs();
+    let mut harness = Harness::new(factory);
+    let (v4, v6) = harness.listen_addrs();
 
     for addr in [v4, v6].into_iter().flatten() {
-        let mut one = stage.open_at("node-1", addr).await?;
-        let mut other = stage.open_at("node-2", addr).await?;
-        stage.exchange(&mut one, &mut other).await?;
+        let mut one = harness.open_at("node-1", addr).await?;
+        let mut other = harness.open_at("node-2", addr).await?;
+        harness.exchange(&mut one, &mut other).await?;
         one.sender.close().await;
         other.sender.close().await;
     }

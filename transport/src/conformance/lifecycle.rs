@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::stage::{Stage, pattern};
+use super::harness::{Harness, pattern};
 use super::{ConformanceFactory, ConformanceFailure, Outcome};
 use crate::contract::{OpenOptions, Transport, TransportReceiver, TransportSender};
 use crate::error::SendError;
@@ -15,10 +15,10 @@ const BINDS_NO_PORT: Outcome = Outcome::Skipped("this transport binds no port it
 pub async fn ends_when_closed<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
-    let mut stage = Stage::new(factory);
-    let mut one = stage.open("node-1").await?;
-    let mut other = stage.open("node-2").await?;
-    stage.exchange(&mut one, &mut other).await?;
+    let mut harness = Harness::new(factory);
+    let mut one = harness.open("node-1").await?;
+    let mut other = harness.open("node-2").await?;
+    harness.exchange(&mut one, &mut other).await?;
 
     if timeout(factory.patience(), one.sender.close()).await.is_err() {
         return Err(ConformanceFailure::new(
@@ -49,8 +49,8 @@ pub async fn ends_when_closed<F: ConformanceFactory>(
 pub async fn ends_when_the_sender_is_dropped<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
-    let stage = Stage::new(factory);
-    let mut node = stage.open("node-1").await?;
+    let harness = Harness::new(factory);
+    let mut node = harness.open("node-1").await?;
     drop(node.sender);
     expect_end::<F>(factory, &mut node.receiver).await?;
     Ok(Outcome::Passed)
@@ -63,21 +63,21 @@ pub async fn releases_its_port_when_closed<F: ConformanceFactory>(
     // Another process may take the port in between, so try up to three times.
     let mut attempts = 0;
     loop {
-        let mut stage = Stage::new(factory);
-        let mut one = stage.open("node-1").await?;
-        let mut other = stage.open("node-2").await?;
+        let mut harness = Harness::new(factory);
+        let mut one = harness.open("node-1").await?;
+        let mut other = harness.open("node-2").await?;
         if !one.owns_port {
             return Ok(BINDS_NO_PORT);
         }
 
-        stage.exchange(&mut one, &mut other).await?;
+        harness.exchange(&mut one, &mut other).await?;
         let addr = one.addr()?;
         one.sender.close().await;
 
         attempts += 1;
-        match stage.open_at("node-1", addr).await {
+        match harness.open_at("node-1", addr).await {
             Ok(mut again) => {
-                stage.exchange(&mut again, &mut other).await?;
+                harness.exchange(&mut again, &mut other).await?;
                 return Ok(Outcome::Passed);
             }
             Err(failure) if attempts == 3 => return Err(failure),
@@ -90,25 +90,25 @@ pub async fn releases_its_port_when_closed<F: ConformanceFactory>(
 pub async fn releases_its_port_when_dropped<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
-    let mut stage = Stage::new(factory);
-    let mut one = stage.open("node-1").await?;
-    let mut other = stage.open("node-2").await?;
+    let mut harness = Harness::new(factory);
+    let mut one = harness.open("node-1").await?;
+    let mut other = harness.open("node-2").await?;
     if !one.owns_port {
         return Ok(BINDS_NO_PORT);
     }
 
-    stage.exchange(&mut one, &mut other).await?;
+    harness.exchange(&mut one, &mut other).await?;
     let addr = one.addr()?;
     drop(one);
 
     loop {
         // Retry, because the task that owns the socket must run before it detects the drop.
-        match stage.open_at("node-1", addr).await {
+        match harness.open_at("node-1", addr).await {
             Ok(mut again) => {
-                stage.exchange(&mut again, &mut other).await?;
+                harness.exchange(&mut again, &mut other).await?;
                 return Ok(Outcome::Passed);
             }
-            Err(failure) if Instant::now() >= stage.deadline => return Err(failure),
+            Err(failure) if Instant::now() >= harness.deadline => return Err(failure),
             Err(_) => sleep(Duration::from_millis(10)).await,
         }
     }
@@ -121,9 +121,9 @@ pub async fn opens_all_addresses_or_none<F: ConformanceFactory>(
     // Another process may take the port in between, so try up to three times.
     let mut attempts = 0;
     loop {
-        let mut stage = Stage::new(factory);
-        let mut one = stage.open("node-1").await?;
-        let free = stage.open("node-2").await?;
+        let mut harness = Harness::new(factory);
+        let mut one = harness.open("node-1").await?;
+        let free = harness.open("node-2").await?;
         if !one.owns_port {
             return Ok(BINDS_NO_PORT);
         }
@@ -142,9 +142,9 @@ pub async fn opens_all_addresses_or_none<F: ConformanceFactory>(
         }
 
         attempts += 1;
-        match stage.open_at("node-2", addr).await {
+        match harness.open_at("node-2", addr).await {
             Ok(mut other) => {
-                stage.exchange(&mut one, &mut other).await?;
+                harness.exchange(&mut one, &mut other).await?;
                 return Ok(Outcome::Passed);
             }
             Err(failure) if attempts == 3 => {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout};
 
-use super::stage::{Node, RESEND_AFTER, Stage, pattern};
+use super::harness::{Harness, Node, RESEND_AFTER, pattern};
 use super::{ConformanceFactory, ConformanceFailure, Outcome};
 use crate::contract::{TransportReceiver, TransportSender};
 use crate::error::SendError;
@@ -16,26 +16,26 @@ use crate::inbound::Inbound;
 pub async fn keeps_message_boundaries<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
-    let mut stage = Stage::new(factory);
-    let from = stage.open("node-1").await?;
-    let mut to = stage.open("node-2").await?;
+    let mut harness = Harness::new(factory);
+    let from = harness.open("node-1").await?;
+    let mut to = harness.open("node-2").await?;
 
     let MessageLens { preferred, max } = message_lens(&from)?;
     let lens = [0, 1, 2, 3, 64, 255, 256, 1_000, 4_096, preferred - 1, preferred, max];
     let mut missing: Vec<Bytes> = Vec::new();
     for len in lens.into_iter().filter(|len| *len <= max) {
         let message = pattern(len, 0);
-        stage.note(&message);
+        harness.note(&message);
         if !missing.contains(&message) {
             missing.push(message);
         }
     }
 
-    while !missing.is_empty() && Instant::now() < stage.deadline {
+    while !missing.is_empty() && Instant::now() < harness.deadline {
         for message in &missing {
-            stage.send_off_thread(&from, &to.destination(), message).await?;
+            harness.send_off_thread(&from, &to.destination(), message).await?;
         }
-        while let Some(arrived) = stage.receive(&mut to, RESEND_AFTER).await? {
+        while let Some(arrived) = harness.receive(&mut to, RESEND_AFTER).await? {
             missing.retain(|message| *message != arrived.bytes);
             if missing.is_empty() {
                 break;
@@ -58,9 +58,9 @@ pub async fn keeps_message_boundaries<F: ConformanceFactory>(
 pub async fn rejects_a_message_that_is_too_large<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
-    let mut stage = Stage::new(factory);
-    let mut from = stage.open("node-1").await?;
-    let mut to = stage.open("node-2").await?;
+    let mut harness = Harness::new(factory);
+    let mut from = harness.open("node-1").await?;
+    let mut to = harness.open("node-2").await?;
 
     let limit = message_lens(&from)?.max;
     let len = limit + 1;
@@ -79,9 +79,9 @@ pub async fn rejects_a_message_that_is_too_large<F: ConformanceFactory>(
              error of send to TransportCounters::rejected"
         ))),
     };
-    stage.until_counted(check_counter).await?;
+    harness.until_counted(check_counter).await?;
 
-    stage.exchange(&mut from, &mut to).await?;
+    harness.exchange(&mut from, &mut to).await?;
     Ok(Outcome::Passed)
 }
 
@@ -89,13 +89,13 @@ pub async fn rejects_a_message_that_is_too_large<F: ConformanceFactory>(
 pub async fn delivers_a_message_of_maximum_length<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
-    let mut stage = Stage::new(factory);
-    let from = stage.open("node-1").await?;
-    let mut to = stage.open("node-2").await?;
+    let mut harness = Harness::new(factory);
+    let from = harness.open("node-1").await?;
+    let mut to = harness.open("node-2").await?;
 
     let max = message_lens(&from)?.max;
     let destination = to.destination();
-    stage.deliver(&from, &destination, &mut to, pattern(max, 0)).await?;
+    harness.deliver(&from, &destination, &mut to, pattern(max, 0)).await?;
     Ok(Outcome::Passed)
 }
 
@@ -105,16 +105,16 @@ pub async fn delivers_a_message_of_maximum_length<F: ConformanceFactory>(
 pub async fn bounds_its_queues<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
-    let mut stage = Stage::new(factory);
-    let mut from = stage.open("node-1").await?;
-    let mut to = stage.open("node-2").await?;
+    let mut harness = Harness::new(factory);
+    let mut from = harness.open("node-1").await?;
+    let mut to = harness.open("node-2").await?;
 
     let preferred = message_lens(&from)?.preferred;
     let bound = factory.queue_bound();
     let message = pattern(preferred, 0);
-    stage.note(&message);
+    harness.note(&message);
     // Connect first, so that the flood hits the queues and not a handshake.
-    stage.exchange(&mut from, &mut to).await?;
+    harness.exchange(&mut from, &mut to).await?;
 
     let destination = to.destination();
     for sent in 0..=3 * bound / preferred {
@@ -159,11 +159,11 @@ pub async fn bounds_its_queues<F: ConformanceFactory>(
         )),
         _ => Ok(()),
     };
-    stage.until_counted(check_counters).await?;
+    harness.until_counted(check_counters).await?;
 
     // The flood has used up part of the deadline, so start a new one.
-    stage.deadline = Instant::now() + factory.patience();
-    stage.exchange(&mut from, &mut to).await?;
+    harness.deadline = Instant::now() + factory.patience();
+    harness.exchange(&mut from, &mut to).await?;
     Ok(Outcome::Passed)
 }
 

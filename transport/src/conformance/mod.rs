@@ -31,12 +31,12 @@
 
 mod delivery;
 mod factory;
+mod harness;
 #[doc(hidden)]
 pub mod host;
 mod lifecycle;
 mod limits;
 mod robustness;
-mod stage;
 
 use std::fmt::Display;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::stage::{Stage, ended_early, pattern};
+use super::harness::{Harness, ended_early, pattern};
 use super::{ConformanceFactory, ConformanceFailure, Outcome};
 use crate::contract::TransportReceiver;
 use crate::destination::Destination;
@@ -14,10 +14,10 @@ use crate::inbound::{Inbound, Report};
 pub async fn is_not_blocked_by_a_dead_peer<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
-    let mut stage = Stage::new(factory);
-    let from = stage.open("node-1").await?;
-    let mut live = stage.open("node-2").await?;
-    let (dead, _reservation) = stage.dead_addr("node-3").await?;
+    let mut harness = Harness::new(factory);
+    let from = harness.open("node-1").await?;
+    let mut live = harness.open("node-2").await?;
+    let (dead, _reservation) = harness.dead_addr("node-3").await?;
     let dead = Destination::node("node-3", [dead]);
     let black_hole = factory.black_hole().map(|addr| Destination::node("node-4", [addr]));
     let live_destination = live.destination();
@@ -25,10 +25,10 @@ pub async fn is_not_blocked_by_a_dead_peer<F: ConformanceFactory>(
     for salt in 0..10 {
         for unresponsive in [Some(&dead), black_hole.as_ref()].into_iter().flatten() {
             for _ in 0..20 {
-                stage.send_off_thread(&from, unresponsive, &pattern(1_000, salt)).await?;
+                harness.send_off_thread(&from, unresponsive, &pattern(1_000, salt)).await?;
             }
         }
-        stage.deliver(&from, &live_destination, &mut live, pattern(200, salt)).await?;
+        harness.deliver(&from, &live_destination, &mut live, pattern(200, salt)).await?;
     }
     Ok(Outcome::Passed)
 }
@@ -37,10 +37,10 @@ pub async fn is_not_blocked_by_a_dead_peer<F: ConformanceFactory>(
 pub async fn survives_garbage<F: ConformanceFactory>(
     factory: &F,
 ) -> Result<Outcome, ConformanceFailure> {
-    let mut stage = Stage::new(factory);
-    let mut one = stage.open("node-1").await?;
-    let mut other = stage.open("node-2").await?;
-    stage.tolerates_garbage = true;
+    let mut harness = Harness::new(factory);
+    let mut one = harness.open("node-1").await?;
+    let mut other = harness.open("node-2").await?;
+    harness.tolerates_garbage = true;
 
     let garbage: [&[u8]; 8] = [
         b"",
@@ -60,7 +60,7 @@ pub async fn survives_garbage<F: ConformanceFactory>(
         }
     }
 
-    stage.exchange(&mut one, &mut other).await?;
+    harness.exchange(&mut one, &mut other).await?;
     Ok(Outcome::Passed)
 }
 
@@ -75,13 +75,13 @@ pub async fn reports_an_unreachable_peer<F: ConformanceFactory>(
         return Ok(Outcome::Skipped("this transport does not report unreachable peers"));
     }
 
-    let stage = Stage::new(factory);
-    let mut from = stage.open("node-1").await?;
-    let (dead, _reservation) = stage.dead_addr("node-2").await?;
+    let harness = Harness::new(factory);
+    let mut from = harness.open("node-1").await?;
+    let (dead, _reservation) = harness.dead_addr("node-2").await?;
     let destination = Destination::node("node-2", [dead]);
 
-    while Instant::now() < stage.deadline {
-        stage.send_off_thread(&from, &destination, &pattern(50, 1)).await?;
+    while Instant::now() < harness.deadline {
+        harness.send_off_thread(&from, &destination, &pattern(50, 1)).await?;
         let inbound = timeout(Duration::from_millis(50), from.receiver.recv()).await;
         let Ok(Some(Inbound::Report(Report::Unreachable { node_id, addr, .. }))) = inbound else {
             continue;
@@ -118,17 +118,17 @@ pub async fn reports_every_refusal<F: ConformanceFactory>(
         return Ok(Outcome::Skipped("this transport does not report refusals"));
     }
 
-    let stage = Stage::new(factory);
-    let mut from = stage.open("node-1").await?;
-    let live = stage.open("node-2").await?;
-    let (dead, _reservation) = stage.dead_addr("node-3").await?;
+    let harness = Harness::new(factory);
+    let mut from = harness.open("node-1").await?;
+    let live = harness.open("node-2").await?;
+    let (dead, _reservation) = harness.dead_addr("node-3").await?;
     let mut destinations = vec![live.destination(), Destination::node("node-3", [dead])];
     destinations.extend(factory.black_hole().map(|addr| Destination::node("node-4", [addr])));
 
     let mut refusals = 0;
-    while Instant::now() < stage.deadline {
+    while Instant::now() < harness.deadline {
         for destination in &destinations {
-            stage.send_off_thread(&from, destination, &pattern(50, 1)).await?;
+            harness.send_off_thread(&from, destination, &pattern(50, 1)).await?;
         }
 
         while let Ok(inbound) = timeout(Duration::from_millis(50), from.receiver.recv()).await {

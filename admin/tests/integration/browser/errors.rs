@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::sync::watch;
 
 use crate::browser::chromium::Browser;
-use crate::browser::stage::{Stage, node, traffic};
+use crate::browser::harness::{Harness, node, traffic};
 
 const UNKNOWN: &str = "The health of a is unknown";
 
@@ -23,9 +23,9 @@ async fn the_headline_is_a_warning_while_the_condition_cannot_be_read() {
     let http_error = (StatusCode::BAD_GATEWAY, "");
     let (response, current) = watch::channel(http_error);
     let condition = get(async move || *current.borrow());
-    let stage = Stage::open(Router::new().route("/v1/condition", condition)).await;
-    stage.begin(&[node("a", "10.0.0.1", "x"), node("b", "10.0.0.2", "x")], json!([]));
-    browser.open(&format!("http://{}/", stage.addr)).await;
+    let harness = Harness::open(Router::new().route("/v1/condition", condition)).await;
+    harness.begin(&[node("a", "10.0.0.1", "x"), node("b", "10.0.0.2", "x")], json!([]));
+    browser.open(&format!("http://{}/", harness.addr)).await;
     browser.until("document.getElementById('link').textContent === 'live'").await;
     assert_eq!(browser.text("#verdict").await, UNKNOWN);
     assert!(browser.text("#headline.warning #problems").await.contains("HTTP 502"));
@@ -33,7 +33,7 @@ async fn the_headline_is_a_warning_while_the_condition_cannot_be_read() {
     // A request that times out on a busy machine has to be repeated, as it is with a real server.
     let ticks = async {
         loop {
-            stage.say(
+            harness.say(
                 json!({ "type": "vitals", "silent": {}, "traffic": traffic(0, 0, json!({})) }),
             );
             tokio::time::sleep(std::time::Duration::from_millis(500)).await;
@@ -61,9 +61,10 @@ async fn details_that_cannot_be_refreshed_are_marked_as_outdated() {
     }
 
     let Some(browser) = Browser::start().await else { return };
-    let stage = Stage::open(Router::new().route("/v1/nodes/a", get(StatusCode::BAD_GATEWAY))).await;
-    stage.begin(&[node("a", "10.0.0.1", "x")], json!([]));
-    browser.open(&format!("http://{}/", stage.addr)).await;
+    let harness =
+        Harness::open(Router::new().route("/v1/nodes/a", get(StatusCode::BAD_GATEWAY))).await;
+    harness.begin(&[node("a", "10.0.0.1", "x")], json!([]));
+    browser.open(&format!("http://{}/", harness.addr)).await;
     browser.until("document.getElementById('node-a')").await;
     browser.click("#node-a").await;
     browser.until("/outdated.*HTTP 502/.test(document.getElementById('details').innerText)").await;

@@ -6,7 +6,7 @@ use chitchat_test_support::size::skips_in_quick_run;
 use serde_json::{Value, json};
 
 use crate::browser::chromium::Browser;
-use crate::browser::stage::{Stage, at, certified, node, traffic};
+use crate::browser::harness::{Harness, at, certified, node, traffic};
 
 fn thousand() -> Vec<Value> {
     let name = |n: usize| format!("node-{n}");
@@ -20,10 +20,10 @@ async fn a_thousand_nodes_that_change_all_the_time_cost_no_more_than_the_rows_in
     }
 
     let Some(browser) = Browser::start().await else { return };
-    let stage = Stage::open(Router::new()).await;
+    let harness = Harness::open(Router::new()).await;
     let nodes = thousand();
-    stage.begin(&nodes, json!([]));
-    browser.open(&format!("http://{}/", stage.addr)).await;
+    harness.begin(&nodes, json!([]));
+    browser.open(&format!("http://{}/", harness.addr)).await;
     browser.until_verdict("All 1000 nodes are alive").await;
     let rows: usize = browser.run("return document.querySelectorAll('.row').length").await;
     assert!((5..60).contains(&rows), "{rows} rows exist");
@@ -38,22 +38,22 @@ async fn a_thousand_nodes_that_change_all_the_time_cost_no_more_than_the_rows_in
     // All nodes write every second, 1 % die, and all are silent for a while.
     for round in 0..10 {
         for node in &nodes {
-            stage.say(json!({
+            harness.say(json!({
                 "type": "key_set", "node_id": node["node_id"], "key": "role",
                 "value": format!("x{round}"), "version": round + 20,
             }));
         }
         for node in nodes.iter().skip(round).step_by(100) {
-            stage.say(json!({
+            harness.say(json!({
                 "type": "status", "node_id": node["node_id"], "status": "dead", "since": at(0),
                 "reason": "no heartbeat within the 6.1 s tolerated",
             }));
-            stage.say(json!({
+            harness.say(json!({
                 "type": "timeline", "at": at(0), "level": "bad", "node_id": node["node_id"],
                 "text": format!("dead in round {round}"),
             }));
         }
-        stage.say(json!({
+        harness.say(json!({
             "type": "vitals", "silent": {}, "traffic": traffic(0, 1_000_000, json!({})),
         }));
         browser.until_verdict(&format!("{} of 1000 nodes are dead", (round + 1) * 10)).await;
@@ -126,9 +126,9 @@ async fn pictures_of_a_cluster_with_trouble() {
         ("page-phone-dark", "dark", 390, 844),
     ] {
         let stats = json!({ "transport": { "peer_transports": { "storage-2": "tcp-tls" } } });
-        let stage = Stage::open(Router::new().route("/v1/stats", get(Json(stats)))).await;
+        let harness = Harness::open(Router::new().route("/v1/stats", get(Json(stats)))).await;
         let (nodes, timeline) = trouble();
-        stage.begin(&nodes, timeline);
+        harness.begin(&nodes, timeline);
         let rejected = json!({ "certificates: revoked": 12, "malformed messages": 3 });
         let silent = json!({
             "searcher-1": {
@@ -140,10 +140,10 @@ async fn pictures_of_a_cluster_with_trouble() {
             "owner": "indexer-3", "source": "indexer-1", "received_bytes": 2_700_000,
             "total_bytes": 4_500_000, "idle_ms": 20, "stalled": false,
         }]);
-        stage.say(json!({ "type": "vitals", "silent": silent, "traffic": traffic }));
+        harness.say(json!({ "type": "vitals", "silent": silent, "traffic": traffic }));
         browser.show(scheme, width, height).await;
         browser.send_to_browser("Emulation.setScrollbarsHidden", json!({ "hidden": true })).await;
-        browser.open(&format!("http://{}/", stage.addr)).await;
+        browser.open(&format!("http://{}/", harness.addr)).await;
         browser.until("document.querySelector('#rejected dd')").await;
         browser.until("document.querySelector('.tcp:not([hidden])')").await;
         // Wait for animations of the rows.

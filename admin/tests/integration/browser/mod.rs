@@ -8,8 +8,8 @@
 mod chromium;
 mod cluster;
 mod errors;
+mod harness;
 mod large;
 mod process;
-mod stage;
 mod trust;
 mod webdriver;

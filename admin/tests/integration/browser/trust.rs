@@ -5,7 +5,7 @@ use chitchat_test_support::size::skips_in_quick_run;
 use serde_json::{Value, json};
 
 use crate::browser::chromium::Browser;
-use crate::browser::stage::{Stage, certified, node};
+use crate::browser::harness::{Harness, certified, node};
 
 /// A node that trusts some CAs. The first issued its certificate.
 fn member(node_id: &str, days: u64, cas: &[(&str, &str)]) -> Value {
@@ -15,7 +15,7 @@ fn member(node_id: &str, days: u64, cas: &[(&str, &str)]) -> Value {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_page_says_when_an_old_ca_can_go_and_which_certificates_expire_first() {
     let Some(browser) = Browser::start().await else { return };
-    let stage = Stage::open(Router::new()).await;
+    let harness = Harness::open(Router::new()).await;
     let (old, new) = (("3F:2A:11", "CN=old, O=<b>x</b>"), ("AA:01:22", "CN=new"));
     let name = |n: usize| format!("node-{n:02}");
     let mut nodes: Vec<Value> = (0..50).map(|n| member(&name(n), 90, &[old, new])).collect();
@@ -23,8 +23,8 @@ async fn the_page_says_when_an_old_ca_can_go_and_which_certificates_expire_first
         nodes[n] = member(&name(n), 90, &[old]);
     }
     nodes[12] = member(&name(12), 3, &[old, new]);
-    stage.begin(&nodes, json!([]));
-    browser.open(&format!("http://{}/", stage.addr)).await;
+    harness.begin(&nodes, json!([]));
+    browser.open(&format!("http://{}/", harness.addr)).await;
     let advice =
         |text: &str| format!("document.getElementById('advice').innerText === {}", json!(text));
     browser.until(&advice("47 of 50 nodes trust new (AA:01): do not drop the other CA")).await;
@@ -36,7 +36,8 @@ async fn the_page_says_when_an_old_ca_can_go_and_which_certificates_expire_first
 
     let renewed = |n: usize, cas: &[(&str, &str)]| {
         let certificate = &member(&name(n), 90, cas)["certificate"];
-        stage.say(json!({ "type": "certificate", "node_id": name(n), "certificate": certificate }));
+        harness
+            .say(json!({ "type": "certificate", "node_id": name(n), "certificate": certificate }));
     };
     (7..10).for_each(|n| renewed(n, &[old, new]));
     browser.until("document.getElementById('advice').innerText.startsWith('All 50 nodes trust 2 CAs. new (AA:01) has issued none')").await;
@@ -67,7 +68,7 @@ async fn the_page_says_when_the_next_step_of_a_secrets_rotation_is_safe() {
     }
 
     let Some(browser) = Browser::start().await else { return };
-    let stage = Stage::open(Router::new()).await;
+    let harness = Harness::open(Router::new()).await;
     let old = ("3F:2A:11", "CN=chitchat secret 1111111100000000");
     let new = ("AA:01:22", "CN=chitchat secret 2222222200000000");
     let holder = |node_id: &str, secrets: &[(&str, &str)]| {
@@ -75,8 +76,8 @@ async fn the_page_says_when_the_next_step_of_a_secrets_rotation_is_safe() {
         node["certificate"]["not_after"] = json!("9999-12-31T23:59:59.000Z");
         node
     };
-    stage.begin(&[holder("a", &[old]), holder("b", &[old])], json!([]));
-    browser.open(&format!("http://{}/", stage.addr)).await;
+    harness.begin(&[holder("a", &[old]), holder("b", &[old])], json!([]));
+    browser.open(&format!("http://{}/", harness.addr)).await;
     let advice =
         |text: &str| format!("document.getElementById('advice').innerText.includes({text:?})");
     browser.until(&advice("All 2 nodes trust secret 11111111")).await;
@@ -89,7 +90,8 @@ async fn the_page_says_when_the_next_step_of_a_secrets_rotation_is_safe() {
         ("a", &[old], "add it to their secrets"),
     ] {
         let certificate = &holder(node_id, secrets)["certificate"];
-        stage.say(json!({ "type": "certificate", "node_id": node_id, "certificate": certificate }));
+        harness
+            .say(json!({ "type": "certificate", "node_id": node_id, "certificate": certificate }));
         browser.until(&advice(expected)).await;
     }
     browser.end(&[]).await;

@@ -21,7 +21,7 @@ use chitchat_test_support::wait::holds_within;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::secure::stage::{CLUSTER, GUARD, identity};
+use crate::secure::harness::{CLUSTER, GUARD, identity};
 
 const QUIC: &str = "quic";
 const TCP: &str = "tcp-tls";

@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 
 use super::gateway::{Gateway, Udp};
 use super::*;
-use crate::secure::stage::{material, revocation_list};
+use crate::secure::harness::{material, revocation_list};
 
 #[tokio::test(start_paused = true)]
 async fn nothing_is_exchanged_in_plaintext_or_with_another_ca() {

@@ -6,7 +6,7 @@ use chitchat::ChitchatHandle;
 use chitchat::tls::{ClusterCa, TlsConfig};
 use chitchat_tests::net::Wire;
 
-use super::stage::{CLUSTER, identity, material, revocation_list, start, until};
+use super::harness::{CLUSTER, identity, material, revocation_list, start, until};
 
 /// The texts that a reader gets if it starts now, sorted, each with whether it is relayed.
 fn unexpired(node: &ChitchatHandle) -> Vec<(String, bool)> {

@@ -15,7 +15,7 @@ use chitchat_test_support::ports::reserved_addr;
 use chitchat_tests::net::Wire;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::stage::{CLUSTER, GUARD, Stage, identity, material, start, until};
+use super::harness::{CLUSTER, GUARD, Harness, identity, material, start, until};
 
 type SenderOf<W> = <<W as Wire>::Transport as Transport>::Sender;
 type ReceiverOf<W> = <<W as Wire>::Transport as Transport>::Receiver;
@@ -133,12 +133,12 @@ pub(crate) async fn simultaneous_open_loses_nothing<W: Wire>(wire: W) {
 
 /// Alice does not trust the CA of carol's certificate. Carol trusts both CAs.
 pub(crate) async fn the_dialler_learns_why_it_was_rejected<W: Wire>(wire: W) {
-    let mut stage = Stage::new(wire).await;
+    let mut harness = Harness::new(wire).await;
     let other = ClusterCa::generate(CLUSTER).unwrap();
     let credentials =
-        TlsConfig::builder().der(material(&other, "carol", &[&stage.ca])).build().unwrap();
-    let mut carol = open(&stage.wire, "carol", credentials, any()).await;
-    let to = Destination::addr(stage.addr());
+        TlsConfig::builder().der(material(&other, "carol", &[&harness.ca])).build().unwrap();
+    let mut carol = open(&harness.wire, "carol", credentials, any()).await;
+    let to = Destination::addr(harness.addr());
     let learns = async {
         loop {
             let _ = carol.sender.send(&to, Bytes::from_static(b"let me in"));
@@ -150,10 +150,10 @@ pub(crate) async fn the_dialler_learns_why_it_was_rejected<W: Wire>(wire: W) {
         }
     };
     let (addr, reason) = timeout(GUARD, learns).await.expect("it has the reason");
-    assert_eq!(addr, stage.addr());
+    assert_eq!(addr, harness.addr());
     assert!(reason.contains("does not trust the CA"), "{reason}");
-    stage.rejected("unknown_issuer").await;
-    stage.still_gossips().await;
+    harness.rejected("unknown_issuer").await;
+    harness.still_gossips().await;
 }
 
 pub(crate) async fn a_revoked_member_is_cut_off_by_a_reload<W: Wire>(wire: W) {
@@ -167,7 +167,7 @@ pub(crate) async fn a_revoked_member_is_cut_off_by_a_reload<W: Wire>(wire: W) {
     for node in [&alice, &bob, &carol] {
         until("all see all", || node.snapshot().live_nodes().count() == 3).await;
     }
-    let revoked = super::stage::revocation_list(&ca, &[&of_bob], 1);
+    let revoked = super::harness::revocation_list(&ca, &[&of_bob], 1);
     credentials.update(material(&ca, "alice", &[]).with_crls(vec![revoked])).unwrap();
     until("bob is rejected", || {
         alice.stats().transport.identities_rejected.get("revoked").is_some_and(|count| *count > 0)
@@ -186,17 +186,17 @@ pub(crate) async fn a_revoked_member_is_cut_off_by_a_reload<W: Wire>(wire: W) {
 
 /// webpki uses the first list of an issuer, so the order must not matter.
 pub(crate) async fn of_two_revocation_lists_the_newer_counts_in_any_order<W: Wire>(wire: W) {
-    let mut stage = Stage::new(wire).await;
-    let of_mallory = stage.ca.issue("mallory").unwrap();
-    let older = super::stage::revocation_list(&stage.ca, &[], 1);
-    let newer = super::stage::revocation_list(&stage.ca, &[&of_mallory], 2);
+    let mut harness = Harness::new(wire).await;
+    let of_mallory = harness.ca.issue("mallory").unwrap();
+    let older = super::harness::revocation_list(&harness.ca, &[], 1);
+    let newer = super::harness::revocation_list(&harness.ca, &[&of_mallory], 2);
     for lists in [vec![older.clone(), newer.clone()], vec![newer, older]] {
         let credentials = TlsConfig::builder()
-            .der(material(&stage.ca, "carol", &[]).with_crls(lists))
+            .der(material(&harness.ca, "carol", &[]).with_crls(lists))
             .build()
             .unwrap();
-        let carol = start(&stage.wire, "carol", credentials, &[]).await;
-        let mallory = open(&stage.wire, "mallory", of_mallory.tls_config().unwrap(), any());
+        let carol = start(&harness.wire, "carol", credentials, &[]).await;
+        let mallory = open(&harness.wire, "mallory", of_mallory.tls_config().unwrap(), any());
         let mallory = mallory.await;
         let to = Destination::addr(carol.local_addrs()[0]);
         until("mallory is rejected", || {
@@ -207,23 +207,23 @@ pub(crate) async fn of_two_revocation_lists_the_newer_counts_in_any_order<W: Wir
         .await;
         carol.shutdown().await.unwrap();
     }
-    stage.still_gossips().await;
+    harness.still_gossips().await;
 }
 
 pub(crate) async fn a_connection_ends_when_the_certificate_of_its_peer_expires<W: Wire>(wire: W) {
-    let stage = Stage::new(wire).await;
-    let seeds = [stage.addr()];
+    let harness = Harness::new(wire).await;
+    let seeds = [harness.addr()];
     let live = || {
-        let state = stage.alice.snapshot();
+        let state = harness.alice.snapshot();
         state.node("carol").is_some_and(|state| state.status() == NodeStatus::Alive)
     };
-    let brief = super::stage::brief_identity(&stage.ca, "carol", MAX_STALL);
+    let brief = super::harness::brief_identity(&harness.ca, "carol", MAX_STALL);
     let expired_at = SystemTime::now() + MAX_STALL + Duration::from_secs(1);
-    let carol = start(&stage.wire, "carol", brief, &seeds).await;
+    let carol = start(&harness.wire, "carol", brief, &seeds).await;
     until("carol is live", live).await;
     // Certificates follow real time. Virtual time stands still, so the connection stays open.
     std::thread::sleep(expired_at.duration_since(SystemTime::now()).unwrap_or_default());
-    stage.rejected("expired").await;
+    harness.rejected("expired").await;
     until("carol is dead", || !live()).await;
     drop(carol);
 }

@@ -3,11 +3,11 @@
 //! timeout or a false positive is always a bug.
 
 pub(crate) mod broadcasts;
-pub(crate) mod liars;
+pub(crate) mod harness;
 pub(crate) mod lifecycle;
+pub(crate) mod malicious;
 pub(crate) mod rotation;
-pub(crate) mod stage;
-pub(crate) mod strangers;
+pub(crate) mod unauthenticated;
 
 /// Defines one test per check for a transport.
 #[macro_export]
@@ -16,8 +16,8 @@ macro_rules! secure_suite {
         $crate::secure_suite!(@tests $wire; rotation: certificates_and_then_the_ca_are_rotated_under_load);
         $crate::secure_suite!(@tests $wire; lifecycle: a_connection_ends_when_the_certificate_of_its_peer_expires);
     };
-    (@strangers $wire:expr) => {
-        $crate::secure_suite!(@tests $wire; strangers:
+    (@unauthenticated $wire:expr) => {
+        $crate::secure_suite!(@tests $wire; unauthenticated:
             a_stranger_without_a_certificate_is_rejected
             a_certificate_of_an_unknown_ca_is_rejected
             a_certificate_for_another_cluster_is_rejected
@@ -34,9 +34,9 @@ macro_rules! secure_suite {
         );
     };
     ($wire:expr) => {
-        $crate::secure_suite!(@strangers $wire);
+        $crate::secure_suite!(@unauthenticated $wire);
         $crate::secure_suite!(@tests $wire; broadcasts: nothing_is_relayed_for_a_revoked_member);
-        $crate::secure_suite!(@tests $wire; liars:
+        $crate::secure_suite!(@tests $wire; malicious:
             no_reader_sees_a_key_of_another_changed_hidden_ended_or_deleted
             nobody_can_claim_that_another_has_left_or_restarted
             invented_nodes_are_not_listed_and_keep_no_new_node_out

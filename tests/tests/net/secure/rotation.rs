@@ -13,7 +13,7 @@ use chitchat_tests::net::Wire;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::stage::{CLUSTER, material, until};
+use super::harness::{CLUSTER, material, until};
 
 /// A writer waits for its readers after this many writes, which bounds the size of the state.
 const BURST: u64 = 50;

@@ -78,19 +78,19 @@ fn addr(port: u16) -> SocketAddr {
     SocketAddr::from(([192, 0, 2, 1], port))
 }
 
-struct Stage {
+struct Harness {
     hub: Arc<Hub<Scripted>>,
     inbox: Inbox,
 }
 
-impl Stage {
-    fn new() -> Stage {
+impl Harness {
+    fn new() -> Harness {
         let config = ConnectionConfig { max_handshakes: 100, ..ConnectionConfig::default() };
         let sockets = OpenSockets::default();
         let (hub, inbox) =
             Hub::new(Scripted::default(), config, "us".into(), vec![addr(1)], sockets, 64);
         hub.spawn(janitor::run(Arc::clone(&hub)));
-        Stage { hub, inbox }
+        Harness { hub, inbox }
     }
 
     fn place(&self, port: u16, node_id: &'static str, round_trip: Duration) {
@@ -128,111 +128,111 @@ impl Stage {
 
 #[tokio::test(start_paused = true)]
 async fn silent_addresses_delay_no_dial_and_their_number_is_bounded() {
-    let stage = Stage::new();
-    stage.place(7, "good", Duration::ZERO);
-    stage.dial(1_000..1_500).await;
-    assert_eq!(stage.given_up(), 400);
-    stage.dial([7]).await;
-    assert!(stage.link("good").is_some());
+    let harness = Harness::new();
+    harness.place(7, "good", Duration::ZERO);
+    harness.dial(1_000..1_500).await;
+    assert_eq!(harness.given_up(), 400);
+    harness.dial([7]).await;
+    assert!(harness.link("good").is_some());
     sleep(SECOND * 3 + SECOND / 10).await;
-    assert_eq!(stage.given_up(), 500);
+    assert_eq!(harness.given_up(), 500);
 }
 
 #[tokio::test(start_paused = true)]
 async fn hopeless_dials_do_not_displace_a_slow_one() {
-    let stage = Stage::new();
-    stage.place(7, "far", SECOND * 2);
-    stage.dial(1_000..1_200).await;
+    let harness = Harness::new();
+    harness.place(7, "far", SECOND * 2);
+    harness.dial(1_000..1_200).await;
     sleep(SECOND * 5).await;
-    stage.dial([7]).await;
+    harness.dial([7]).await;
     // The new attempt evicts those that have failed before. Once it has an answer, it evicts any.
-    stage.dial(1_000..1_200).await;
+    harness.dial(1_000..1_200).await;
     sleep(SECOND * 2).await;
-    stage.dial(2_000..2_200).await;
+    harness.dial(2_000..2_200).await;
     sleep(SECOND * 6).await;
-    assert!(stage.link("far").is_some());
+    assert!(harness.link("far").is_some());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_handshake_that_was_answered_has_a_limit_too() {
-    let stage = Stage::new();
-    stage.place(7, "stalls", Duration::from_millis(2_900));
-    stage.dial([7]).await;
+    let harness = Harness::new();
+    harness.place(7, "stalls", Duration::from_millis(2_900));
+    harness.dial([7]).await;
     sleep(SECOND * 11).await;
-    assert_eq!(stage.given_up(), 1);
+    assert_eq!(harness.given_up(), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_distant_peer_has_more_time_to_reply() {
-    let stage = Stage::new();
-    stage.place(7, "near", Duration::ZERO);
-    stage.place(8, "far", SECOND * 2);
-    stage.dial([7, 8]).await;
+    let harness = Harness::new();
+    harness.place(7, "near", Duration::ZERO);
+    harness.place(8, "far", SECOND * 2);
+    harness.dial([7, 8]).await;
     sleep(SECOND * 8).await;
     for node_id in ["near", "far"] {
-        stage.link(node_id).unwrap().note_sent();
+        harness.link(node_id).unwrap().note_sent();
     }
     sleep(SECOND * 4).await;
-    assert!(stage.link("near").is_none() && stage.link("far").is_some());
+    assert!(harness.link("near").is_none() && harness.link("far").is_some());
     sleep(SECOND * 2).await;
-    assert!(stage.link("far").is_none());
+    assert!(harness.link("far").is_none());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_full_hub_keeps_every_spoke_beside_failing_dials_and_duplicates() {
-    let stage = Stage::new();
-    let spokes = 0..stage.hub.config.max_connections;
+    let harness = Harness::new();
+    let spokes = 0..harness.hub.config.max_connections;
     let spokes: Vec<String> = spokes.map(|number| format!("spoke-{number}")).collect();
     for spoke in spokes.iter().chain(&spokes[200..]) {
-        assert!(stage.hub.admit(established(spoke, None), None));
+        assert!(harness.hub.admit(established(spoke, None), None));
         sleep(MOMENT).await;
     }
-    stage.dial(1_000..1_500).await;
+    harness.dial(1_000..1_500).await;
     sleep(SECOND * 30).await;
-    assert!(spokes.iter().all(|spoke| stage.link(spoke).is_some()));
+    assert!(spokes.iter().all(|spoke| harness.link(spoke).is_some()));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_fresh_dial_finds_another_node_and_replaces_no_connection() {
-    let stage = Stage::new();
+    let harness = Harness::new();
     let fresh = Destination::addr(addr(7)).with_fresh_dial(true);
-    stage.place(7, "first", Duration::ZERO);
-    stage.dial([7]).await;
-    let first = stage.link("first").unwrap();
+    harness.place(7, "first", Duration::ZERO);
+    harness.dial([7]).await;
+    let first = harness.link("first").unwrap();
     first.confirm();
-    stage.send([fresh.clone()]).await;
+    harness.send([fresh.clone()]).await;
     assert_eq!(std::iter::from_fn(|| first.queue.pop_small()).count(), 2);
 
-    stage.place(7, "second", Duration::ZERO);
-    stage.dial([7]).await;
-    assert!(stage.link("second").is_none(), "other messages reuse the connection");
-    stage.send([fresh]).await;
-    assert!(stage.link("second").unwrap().queue.pop_small().is_some());
+    harness.place(7, "second", Duration::ZERO);
+    harness.dial([7]).await;
+    assert!(harness.link("second").is_none(), "other messages reuse the connection");
+    harness.send([fresh]).await;
+    assert!(harness.link("second").unwrap().queue.pop_small().is_some());
     sleep(EXPLORE_FOR + SECOND).await;
-    assert!(stage.link("second").is_none() && !first.is_closing());
+    assert!(harness.link("second").is_none() && !first.is_closing());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_fresh_dial_that_reaches_this_node_itself_keeps_its_connection() {
-    let stage = Stage::new();
-    stage.place(7, "us", MOMENT);
-    stage.send([Destination::addr(addr(7)).with_fresh_dial(true)]).await;
-    let accepted_end = stage.hub.add_link(established("us", None), None, MOMENT).unwrap();
+    let harness = Harness::new();
+    harness.place(7, "us", MOMENT);
+    harness.send([Destination::addr(addr(7)).with_fresh_dial(true)]).await;
+    let accepted_end = harness.hub.add_link(established("us", None), None, MOMENT).unwrap();
     sleep(SECOND).await;
     assert!(accepted_end.queue.pop_small().is_none());
-    assert!(stage.link("us").unwrap().queue.pop_small().is_some());
+    assert!(harness.link("us").unwrap().queue.pop_small().is_some());
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_unanswered_request_is_repeated_at_another_address_whoever_has_dialled() {
     // Of two connections in opposite directions, the one dialled by the smaller id usually wins.
     for (node_id, dialled) in [("a", None), ("a", Some(addr(7))), ("z", None)] {
-        let stage = Stage::new();
-        stage.place(8, node_id, MOMENT);
-        stage.hub.admit(established(node_id, dialled), None);
-        let old = stage.ask(node_id).await;
+        let harness = Harness::new();
+        harness.place(8, node_id, MOMENT);
+        harness.hub.admit(established(node_id, dialled), None);
+        let old = harness.ask(node_id).await;
         sleep(SECOND / 2).await;
-        let new = stage.link(node_id).unwrap();
+        let new = harness.link(node_id).unwrap();
         assert_eq!(new.remote(), addr(8));
         assert_eq!(new.queue.pop_small().unwrap(), "message");
         assert!(!old.is_closing(), "it may only be slow");
@@ -243,87 +243,89 @@ async fn an_unanswered_request_is_repeated_at_another_address_whoever_has_dialle
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_connection_outlives_its_replacement_and_gets_more_time() {
-    let stage = Stage::new();
-    stage.place(8, "slow", MOMENT);
-    stage.hub.admit(established("slow", Some(addr(7))), None);
+    let harness = Harness::new();
+    harness.place(8, "slow", MOMENT);
+    harness.hub.admit(established("slow", Some(addr(7))), None);
     for _ in 0..20 {
-        let old = stage.ask("slow").await;
+        let old = harness.ask("slow").await;
         sleep(SECOND).await;
-        stage.hub.deliver(&old, Bytes::from_static(b"reply"));
+        harness.hub.deliver(&old, Bytes::from_static(b"reply"));
         sleep(SECOND).await;
-        assert_eq!(stage.link("slow").unwrap().token, old.token);
+        assert_eq!(harness.link("slow").unwrap().token, old.token);
     }
-    assert!(stage.hub.stats().connections_opened <= 3, "at most two false alarms");
+    assert!(harness.hub.stats().connections_opened <= 3, "at most two false alarms");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_long_round_trip_is_not_taken_for_a_broken_path() {
-    let (stage, round_trip) = (Stage::new(), Duration::from_millis(600));
-    stage.place(7, "far", round_trip);
-    stage.place(8, "far", Duration::ZERO);
-    stage.dial([7]).await;
+    let (harness, round_trip) = (Harness::new(), Duration::from_millis(600));
+    harness.place(7, "far", round_trip);
+    harness.place(8, "far", Duration::ZERO);
+    harness.dial([7]).await;
     sleep(round_trip * 4).await;
     for _ in 0..20 {
-        let link = stage.ask("far").await;
+        let link = harness.ask("far").await;
         sleep(round_trip * 2).await;
-        stage.hub.deliver(&link, Bytes::from_static(b"reply"));
+        harness.hub.deliver(&link, Bytes::from_static(b"reply"));
     }
-    assert_eq!(stage.hub.stats().connections_opened, 1);
+    assert_eq!(harness.hub.stats().connections_opened, 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_message_for_an_address_goes_there_although_its_node_has_another_connection() {
-    let stage = Stage::new();
-    stage.place(8, "a", Duration::ZERO);
-    stage.hub.admit(established("a", None), None);
-    stage.dial([8]).await;
-    let links = stage.hub.connections().open();
+    let harness = Harness::new();
+    harness.place(8, "a", Duration::ZERO);
+    harness.hub.admit(established("a", None), None);
+    harness.dial([8]).await;
+    let links = harness.hub.connections().open();
     let used = links.iter().filter(|(link, _)| !link.queue.is_empty());
     assert_eq!(used.map(|(link, _)| link.remote()).collect::<Vec<_>>(), [addr(8)]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_address_that_another_node_has_taken_rests_until_the_missing_one_is_back() {
-    let stage = Stage::new();
+    let harness = Harness::new();
     let missing = Destination::node("missing", [addr(0)]);
-    stage.place(0, "successor", Duration::ZERO);
+    harness.place(0, "successor", Duration::ZERO);
     for _ in 0..300 {
-        stage.send([missing.clone()]).await;
+        harness.send([missing.clone()]).await;
         sleep(SECOND).await;
     }
-    let dials = stage.hub.stats().identities_rejected["wrong_node"];
+    let dials = harness.hub.stats().identities_rejected["wrong_node"];
     assert!(dials <= 12, "{dials} dials in five minutes");
-    stage.hub.admit(established("missing", None), None);
+    harness.hub.admit(established("missing", None), None);
     let rests =
-        stage.hub.connections().backoffs.not_before(addr(0), missing.node_id(), Instant::now());
+        harness.hub.connections().backoffs.not_before(addr(0), missing.node_id(), Instant::now());
     assert_eq!(rests, None);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_handshake_does_not_slow_the_failover_for_good() {
-    let stage = Stage::new();
-    stage.place(7, "was-busy", SECOND);
-    stage.place(8, "was-busy", Duration::ZERO);
-    stage.dial([7]).await;
+    let harness = Harness::new();
+    harness.place(7, "was-busy", SECOND);
+    harness.place(8, "was-busy", Duration::ZERO);
+    harness.dial([7]).await;
     sleep(SECOND * 4).await;
     for _ in 0..6 {
-        let link = stage.ask("was-busy").await;
-        stage.hub.deliver(&link, Bytes::from_static(b"reply"));
+        let link = harness.ask("was-busy").await;
+        harness.hub.deliver(&link, Bytes::from_static(b"reply"));
         sleep(MOMENT).await;
     }
-    stage.ask("was-busy").await;
+    harness.ask("was-busy").await;
     sleep(SECOND / 2).await;
-    assert_eq!(stage.link("was-busy").unwrap().remote(), addr(8));
+    assert_eq!(harness.link("was-busy").unwrap().remote(), addr(8));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_node_begins_only_the_handshakes_that_end_while_their_clients_wait() {
-    let (stage, begin) = (Stage::new(), Instant::now());
+    let (harness, begin) = (Harness::new(), Instant::now());
     let ends = Arc::new(Mutex::new(Vec::new()));
     for host in 0..100 {
         let (client, ends) = (SocketAddr::from(([198, 51, 100, host], 7)), Arc::clone(&ends));
-        let Verdict::Accept(place) = stage.hub.judge(client, true) else { panic!("not admitted") };
-        stage.hub.welcome(client, place, async move {
+        let Verdict::Accept(place) = harness.hub.judge(client, true) else {
+            panic!("not admitted")
+        };
+        harness.hub.welcome(client, place, async move {
             // Each of its two steps takes the whole process.
             for _ in 0..2 {
                 tokio::time::advance(MOMENT * 5).await;
@@ -336,56 +338,56 @@ async fn a_slow_node_begins_only_the_handshakes_that_end_while_their_clients_wai
     let ends = ends.lock().unwrap();
     assert!(ends.len() >= 10 && ends.iter().all(|end| *end < SECOND * 3), "{ends:?}");
     let failures = [("too busy for a handshake".into(), 100 - ends.len() as u64)];
-    assert_eq!(stage.hub.stats().failures, failures.into());
+    assert_eq!(harness.hub.stats().failures, failures.into());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_fresh_dial_waits_until_the_last_one_has_brought_an_answer() {
-    let stage = Stage::new();
-    stage.place(7, "slow", Duration::ZERO);
+    let harness = Harness::new();
+    harness.place(7, "slow", Duration::ZERO);
     let fresh = || [Destination::addr(addr(7)).with_fresh_dial(true)];
-    stage.dial([7]).await;
-    stage.place(7, "another", Duration::ZERO);
-    stage.send(fresh()).await;
-    assert!(stage.link("another").is_none());
-    stage.link("slow").unwrap().confirm();
-    stage.send(fresh()).await;
-    assert!(stage.link("another").is_some());
+    harness.dial([7]).await;
+    harness.place(7, "another", Duration::ZERO);
+    harness.send(fresh()).await;
+    assert!(harness.link("another").is_none());
+    harness.link("slow").unwrap().confirm();
+    harness.send(fresh()).await;
+    assert!(harness.link("another").is_some());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_seed_that_refuses_is_reported_at_once_and_its_dial_goes_on() {
-    let mut stage = Stage::new();
-    stage.place(7, "seed", SECOND);
-    stage.dial([7]).await;
-    stage.hub.refused(addr(7));
+    let mut harness = Harness::new();
+    harness.place(7, "seed", SECOND);
+    harness.dial([7]).await;
+    harness.hub.refused(addr(7));
     let reason = UnreachableReason::Rejected;
-    let Some(Inbound::Report(report)) = stage.inbox.try_recv() else { panic!("no report") };
+    let Some(Inbound::Report(report)) = harness.inbox.try_recv() else { panic!("no report") };
     assert_eq!(report, Report::Unreachable { node_id: None, addr: addr(7), reason });
     sleep(SECOND * 5).await;
-    assert!(stage.link("seed").is_some());
+    assert!(harness.link("seed").is_some());
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_address_whose_task_has_panicked_is_dialled_again() {
     for node_id in ["panics in the dial", "panics when connected"] {
         for is_fresh in [false, true] {
-            let stage = Stage::new();
-            stage.place(7, node_id, Duration::ZERO);
-            stage.send([Destination::addr(addr(7)).with_fresh_dial(is_fresh)]).await;
-            stage.place(7, "good", Duration::ZERO);
+            let harness = Harness::new();
+            harness.place(7, node_id, Duration::ZERO);
+            harness.send([Destination::addr(addr(7)).with_fresh_dial(is_fresh)]).await;
+            harness.place(7, "good", Duration::ZERO);
             sleep(SECOND).await;
-            stage.dial([7]).await;
-            assert!(stage.link("good").is_some(), "{node_id}, {is_fresh}");
+            harness.dial([7]).await;
+            assert!(harness.link("good").is_some(), "{node_id}, {is_fresh}");
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_transport_closes_when_an_essential_task_panics() {
-    let mut stage = Stage::new();
-    stage.place(7, "good", Duration::ZERO);
-    stage.dial([7]).await;
-    stage.hub.spawn_essential(async { panic!("on purpose") });
-    assert!(tokio::time::timeout(SECOND, stage.inbox.recv()).await.unwrap().is_none());
+    let mut harness = Harness::new();
+    harness.place(7, "good", Duration::ZERO);
+    harness.dial([7]).await;
+    harness.hub.spawn_essential(async { panic!("on purpose") });
+    assert!(tokio::time::timeout(SECOND, harness.inbox.recv()).await.unwrap().is_none());
 }

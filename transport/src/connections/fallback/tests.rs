@@ -131,7 +131,7 @@ impl Protocol for Scripted {
     }
 }
 
-struct Stage {
+struct Harness {
     hub: Arc<Hub<Scripted>>,
     inbox: Inbox,
 }
@@ -143,7 +143,7 @@ enum Outcome {
     Nothing,
 }
 
-impl Stage {
+impl Harness {
     fn new(ports: [Port; 2]) -> Self {
         let protocol =
             Scripted { ports: ports.into(), dials: Mutex::default(), has_warned: false.into() };
@@ -189,40 +189,40 @@ impl Stage {
 #[tokio::test(start_paused = true)]
 async fn a_peer_that_answers_is_not_dialled_twice() {
     for port in [Open, Slow, Busy] {
-        let mut stage = Stage::new([port, Open]);
-        stage.ask(SECOND * 10).await;
-        assert_eq!(stage.dials(), [1, 0], "{port:?}");
+        let mut harness = Harness::new([port, Open]);
+        harness.ask(SECOND * 10).await;
+        assert_eq!(harness.dials(), [1, 0], "{port:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_overloaded_node_gives_a_longer_head_start() {
-    let mut stage = Stage::new([Silent, Open]);
-    stage.ask(ROUND_TRIP).await;
+    let mut harness = Harness::new([Silent, Open]);
+    harness.ask(ROUND_TRIP).await;
     for _ in 0..5 {
         tokio::time::advance(SECOND / 5).await;
     }
-    assert_eq!(stage.dials(), [1, 0]);
-    assert_eq!(stage.ask(SECOND / 10).await, Outcome::Reply);
+    assert_eq!(harness.dials(), [1, 0]);
+    assert_eq!(harness.ask(SECOND / 10).await, Outcome::Reply);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_refusal_ends_the_head_start_and_the_loser_is_cancelled() {
     for (port, early) in [(Silent, Outcome::Nothing), (Closed, Outcome::Reply)] {
-        let mut stage = Stage::new([port, Open]);
-        assert_eq!(stage.ask(SECOND / 5).await, early);
-        assert_eq!(stage.ask(SECOND / 5).await, Outcome::Reply);
-        assert!(stage.hub.attempts.waiting_for(addr()).is_empty());
+        let mut harness = Harness::new([port, Open]);
+        assert_eq!(harness.ask(SECOND / 5).await, early);
+        assert_eq!(harness.ask(SECOND / 5).await, Outcome::Reply);
+        assert!(harness.hub.attempts.waiting_for(addr()).is_empty());
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_middlebox_that_always_answers_busy_only_delays_the_fallback() {
-    let mut stage = Stage::new([Busy, Open]);
+    let mut harness = Harness::new([Busy, Open]);
     for _ in 0..5 {
-        stage.ask(SECOND).await;
+        harness.ask(SECOND).await;
     }
-    assert_eq!(stage.carriers(), [Fallback]);
+    assert_eq!(harness.carriers(), [Fallback]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -242,10 +242,10 @@ async fn a_refusal_counts_if_both_refuse_or_the_one_in_use_does_and_the_other_is
         ([Silent, Open], [Open, Silent], Outcome::Reply),
         ([Silent, Open], [Slow, Closed], Outcome::Reply),
     ] {
-        let mut stage = Stage::new(before);
-        assert_eq!(stage.ask(SECOND).await, Outcome::Reply);
-        stage.set(after);
-        assert_eq!(stage.ask(SECOND * 2).await, outcome, "{before:?}, then {after:?}");
+        let mut harness = Harness::new(before);
+        assert_eq!(harness.ask(SECOND).await, Outcome::Reply);
+        harness.set(after);
+        assert_eq!(harness.ask(SECOND * 2).await, outcome, "{before:?}, then {after:?}");
     }
 }
 
@@ -253,37 +253,37 @@ async fn a_refusal_counts_if_both_refuse_or_the_one_in_use_does_and_the_other_is
 /// the same as a crash at an address where the preferred carrier is filtered.
 #[tokio::test(start_paused = true)]
 async fn a_refused_fallback_does_not_count_at_a_second_address() {
-    let mut stage = Stage::new([Open, Closed]);
-    assert_eq!(stage.ask(SECOND).await, Outcome::Reply);
+    let mut harness = Harness::new([Open, Closed]);
+    assert_eq!(harness.ask(SECOND).await, Outcome::Reply);
 
-    stage.set([Late, Closed]);
+    harness.set([Late, Closed]);
     let second_addr = "[2001:db8::1]:7".parse().unwrap();
     let peer = "peer".into();
-    let dial = connect(&stage.hub, vec![second_addr], Some(&peer));
+    let dial = connect(&harness.hub, vec![second_addr], Some(&peer));
     assert!(timeout(SECOND * 2, dial).await.unwrap().is_some());
 
-    assert!(stage.dials()[Fallback as usize] > 0);
-    let reported = stage.inbox.try_recv();
+    assert!(harness.dials()[Fallback as usize] > 0);
+    let reported = harness.inbox.try_recv();
     assert!(reported.is_none(), "{reported:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_proxy_that_closes_the_connection_does_not_delay_a_refusal() {
-    let mut stage = Stage::new([Open, Open]);
-    stage.ask(SECOND).await;
-    stage.set([Closed, Proxy(ROUND_TRIP)]);
-    assert_eq!(stage.ask(SECOND / 10).await, Outcome::Refusal);
+    let mut harness = Harness::new([Open, Open]);
+    harness.ask(SECOND).await;
+    harness.set([Closed, Proxy(ROUND_TRIP)]);
+    assert_eq!(harness.ask(SECOND / 10).await, Outcome::Refusal);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_crash_is_reported_while_the_replaced_connection_is_still_open() {
     // The result must not depend on when the janitor runs.
     for tenths in 1..=10 {
-        let mut stage = Stage::new([Open, Open]);
-        stage.ask(SECOND * tenths / 10).await;
-        stage.accept(Fallback, ROUND_TRIP);
-        stage.set([Silent, Closed]);
-        let outcomes = [stage.ask(SECOND / 10).await, stage.ask(SECOND).await];
+        let mut harness = Harness::new([Open, Open]);
+        harness.ask(SECOND * tenths / 10).await;
+        harness.accept(Fallback, ROUND_TRIP);
+        harness.set([Silent, Closed]);
+        let outcomes = [harness.ask(SECOND / 10).await, harness.ask(SECOND).await];
         assert!(outcomes.contains(&Outcome::Refusal), "{tenths}: {outcomes:?}");
     }
 }
@@ -291,115 +291,115 @@ async fn a_crash_is_reported_while_the_replaced_connection_is_still_open() {
 #[tokio::test(start_paused = true)]
 async fn a_failed_fallback_is_repeated_without_waiting_for_the_silent_carrier() {
     for (then, outcome) in [(Closed, Outcome::Refusal), (Open, Outcome::Reply)] {
-        let mut stage = Stage::new([Silent, Open]);
-        stage.ask(SECOND * 2).await;
-        stage.set([Silent, Resets]);
-        assert_eq!(stage.ask(SECOND / 10).await, Outcome::Nothing);
-        stage.set([Silent, then]);
-        assert_eq!(stage.ask(SECOND).await, outcome);
+        let mut harness = Harness::new([Silent, Open]);
+        harness.ask(SECOND * 2).await;
+        harness.set([Silent, Resets]);
+        assert_eq!(harness.ask(SECOND / 10).await, Outcome::Nothing);
+        harness.set([Silent, then]);
+        assert_eq!(harness.ask(SECOND).await, outcome);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn retries_back_off_and_delay_no_message_and_never_end() {
-    let mut stage = Stage::new([Silent, Open]);
-    stage.ask(SECOND).await;
+    let mut harness = Harness::new([Silent, Open]);
+    harness.ask(SECOND).await;
     for _ in 0..600 {
-        assert_eq!(stage.ask(ROUND_TRIP * 2).await, Outcome::Reply);
+        assert_eq!(harness.ask(ROUND_TRIP * 2).await, Outcome::Reply);
         sleep(SECOND).await;
     }
-    assert!(matches!(stage.dials(), [20..50, 1]), "{:?}", stage.dials());
-    stage.set([Open, Open]);
+    assert!(matches!(harness.dials(), [20..50, 1]), "{:?}", harness.dials());
+    harness.set([Open, Open]);
     for _ in 0..40 {
-        assert_eq!(stage.ask(SECOND).await, Outcome::Reply);
+        assert_eq!(harness.ask(SECOND).await, Outcome::Reply);
     }
-    assert_eq!(stage.carriers(), [Preferred]);
+    assert_eq!(harness.carriers(), [Preferred]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_handshake_that_leads_nowhere_neither_blocks_a_join_nor_resets_the_backoff() {
-    let mut stage = Stage::new([Stalls, Open]);
+    let mut harness = Harness::new([Stalls, Open]);
     // A node repeats its request to a seed in each round.
     for _ in 0..2 {
-        stage.hub.send(&Destination::addr(addr()), "request".into()).unwrap();
+        harness.hub.send(&Destination::addr(addr()), "request".into()).unwrap();
         sleep(SECOND / 2).await;
     }
-    assert!(matches!(stage.inbox.try_recv(), Some(Inbound::Message(_))));
+    assert!(matches!(harness.inbox.try_recv(), Some(Inbound::Message(_))));
     for _ in 0..300 {
-        assert_eq!(stage.ask(SECOND).await, Outcome::Reply);
+        assert_eq!(harness.ask(SECOND).await, Outcome::Reply);
     }
-    assert!(matches!(stage.dials(), [10..30, _]), "{:?}", stage.dials());
+    assert!(matches!(harness.dials(), [10..30, _]), "{:?}", harness.dials());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_peer_that_is_no_longer_used_is_forgotten() {
-    let mut stage = Stage::new([Silent, Open]);
-    stage.ask(SECOND).await;
-    let is_known = || lock(&stage.hub.fallback).is_in_use("peer", Fallback, Instant::now());
+    let mut harness = Harness::new([Silent, Open]);
+    harness.ask(SECOND).await;
+    let is_known = || lock(&harness.hub.fallback).is_in_use("peer", Fallback, Instant::now());
     assert!(is_known());
     sleep(SECOND * 100).await;
     assert!(!is_known());
-    let dials = stage.dials();
+    let dials = harness.dials();
     sleep(SECOND * 100).await;
-    assert_eq!(stage.dials(), dials);
+    assert_eq!(harness.dials(), dials);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_dial_from_before_a_restart_does_not_replace_the_connection_that_the_peer_opens() {
     // The peer's handshake ends before ours, or after it.
     for handshake in [ROUND_TRIP, SECOND / 2] {
-        let mut stage = Stage::new([Closed, Closed]);
-        stage.ask(SECOND / 10).await;
-        stage.set([Open, Open]);
+        let mut harness = Harness::new([Closed, Closed]);
+        harness.ask(SECOND / 10).await;
+        harness.set([Open, Open]);
         sleep(handshake).await;
-        stage.accept(Preferred, handshake);
+        harness.accept(Preferred, handshake);
         sleep(SECOND / 2).await;
-        assert_eq!(stage.carriers(), [Preferred], "{handshake:?}");
+        assert_eq!(harness.carriers(), [Preferred], "{handshake:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_downtime_of_a_peer_does_not_delay_the_first_retry() {
-    let mut stage = Stage::new([Closed, Closed]);
-    stage.ask(SECOND * 2).await;
-    stage.set([Open, Open]);
+    let mut harness = Harness::new([Closed, Closed]);
+    harness.ask(SECOND * 2).await;
+    harness.set([Open, Open]);
     for _ in 0..8 {
-        assert_eq!(stage.ask(SECOND / 2).await, Outcome::Reply);
+        assert_eq!(harness.ask(SECOND / 2).await, Outcome::Reply);
     }
-    assert_eq!(stage.hub.stats().peers_on_fallback, 0);
+    assert_eq!(harness.hub.stats().peers_on_fallback, 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_warning_requires_a_retry_that_does_not_help() {
     for (then, warns) in [(Open, false), (Silent, true), (Stalls, true)] {
-        let mut stage = Stage::new([Silent, Slow]);
+        let mut harness = Harness::new([Silent, Slow]);
         for _ in 0..25 {
-            stage.ask(SECOND * 2).await;
-            stage.set([then, Slow]);
+            harness.ask(SECOND * 2).await;
+            harness.set([then, Slow]);
         }
-        assert_eq!(*lock(&stage.hub.protocol.has_warned), warns, "{then:?}");
+        assert_eq!(*lock(&harness.hub.protocol.has_warned), warns, "{then:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_end_that_has_accepted_warns_only_when_its_peer_must_have_retried() {
-    let stage = Stage::new([Silent, Open]);
-    stage.accept(Fallback, ROUND_TRIP);
+    let harness = Harness::new([Silent, Open]);
+    harness.accept(Fallback, ROUND_TRIP);
     sleep(SECOND * 30).await;
-    assert!(!*lock(&stage.hub.protocol.has_warned));
+    assert!(!*lock(&harness.hub.protocol.has_warned));
     sleep(SECOND * 10).await;
-    assert!(*lock(&stage.hub.protocol.has_warned));
+    assert!(*lock(&harness.hub.protocol.has_warned));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_handshake_delays_the_retry_only_for_a_new_peer() {
     for (before, on_fallback) in [(Open, 0), (Silent, 1)] {
-        let mut stage = Stage::new([before, Slow]);
-        stage.ask(SECOND).await;
-        stage.set([Silent, Slow]);
-        stage.ask(SECOND * 2).await;
-        stage.set([Open, Slow]);
-        stage.ask(SECOND * 3).await;
-        assert_eq!(stage.hub.stats().peers_on_fallback, on_fallback, "{before:?}");
+        let mut harness = Harness::new([before, Slow]);
+        harness.ask(SECOND).await;
+        harness.set([Silent, Slow]);
+        harness.ask(SECOND * 2).await;
+        harness.set([Open, Slow]);
+        harness.ask(SECOND * 3).await;
+        assert_eq!(harness.hub.stats().peers_on_fallback, on_fallback, "{before:?}");
     }
 }

@@ -2,14 +2,14 @@
 //!
 //! - A much later broadcast wins, whatever the clocks and the senders have done.
 //! - Readers that have received the same broadcasts end on the same one, and a broadcast that was sent
-//!   after its sender had received another is the newer. The only excuse is that ages may contradict
+//!   after its sender had received another is the newer. The only exemption is that ages may contradict
 //!   stamps among the last broadcasts, after a wrong stamp or a long transit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::excuses::Excuses;
+use super::exemptions::Exemptions;
 
 /// Stamps order the broadcasts whose ages differ by at most this.
 const WINDOW: Duration = Duration::from_secs(3);
@@ -101,7 +101,11 @@ impl Agreement {
     }
 
     /// Checks on which broadcast a reader would end now.
-    pub(super) fn check(&mut self, reader: &Received, excuses: &Excuses) -> Result<(), String> {
+    pub(super) fn check(
+        &mut self,
+        reader: &Received,
+        exemptions: &Exemptions,
+    ) -> Result<(), String> {
         let newest = reader.newest.as_ref().ok_or("the first broadcast is late")?;
         let mut arrivals: Vec<Arrival<'_>> = (reader.estimates.iter())
             .map(|(id, estimate)| Arrival { id, sent: &self.sent[id], estimate: *estimate })
@@ -125,7 +129,7 @@ impl Agreement {
         // Every reader finds this gap, so what came before it matters to none.
         let last = after_last_gap(&arrivals, |arrival| arrival.sent.at + self.longest_transit);
         let may_differ = last.iter().any(|one| last.iter().any(|other| one.may_contradict(other)));
-        if excuses.count("readers may differ: ages may contradict stamps", may_differ) {
+        if exemptions.count("readers may differ: ages may contradict stamps", may_differ) {
             return Ok(());
         }
         if let Some(later) = arrivals.iter().find(|later| later.sent.predecessors.contains(newest))
@@ -186,7 +190,7 @@ fn check_readers(readers: &[&str]) -> Result<(), String> {
             let name = letter.to_ascii_lowercase();
             let transit = Duration::from_secs(if name == 'g' { 2 } else { 0 });
             reader.add(name.to_string().into(), sent_at(name) + transit, letter.is_uppercase());
-            agreement.check(&reader, &Excuses::default())?;
+            agreement.check(&reader, &Exemptions::default())?;
         }
     }
     Ok(())

@@ -7,9 +7,9 @@ use std::time::Duration;
 use chitchat::{Broadcast, BroadcastStream, ChitchatHandle, ChitchatId};
 
 use super::agreement::{Agreement, Received};
-use super::excuses::Excuses;
+use super::exemptions::Exemptions;
+use super::harness::Harness;
 use super::schedule::{Schedule, Ttl};
-use super::stage::Stage;
 
 const TOPIC: &str = "topic";
 /// A burst of this length puts the stamps 8 s ahead.
@@ -84,7 +84,7 @@ impl Broadcasts {
         self.sent.iter().filter(|(_, sent)| sent.ttl == Ttl::Longest).map(|(id, _)| id)
     }
 
-    pub(super) fn read(&mut self, now: Duration, excuses: &Excuses) -> Result<(), String> {
+    pub(super) fn read(&mut self, now: Duration, exemptions: &Exemptions) -> Result<(), String> {
         for (host, (stream, received)) in &mut self.readers {
             while let Some(Broadcast { id, sender, age, is_late, .. }) = stream.try_next() {
                 let is_genuine = self.sent.get(&id).is_some_and(|sent| sent.sender == sender);
@@ -95,7 +95,7 @@ impl Broadcasts {
                 }
                 received.add(id, now.saturating_sub(age), is_late);
                 self.agreement
-                    .check(received, excuses)
+                    .check(received, exemptions)
                     .map_err(|complaint| format!("{complaint}, at node-{host}"))?;
             }
         }
@@ -103,7 +103,7 @@ impl Broadcasts {
     }
 }
 
-impl Stage<'_> {
+impl Harness<'_> {
     /// Each running node has what any of them has received, except from nodes that were forgotten.
     pub(super) fn check_broadcasts(&self) -> Result<(), String> {
         for id in self.broadcasts.unexpired().filter(|id| self.is_promised(id)) {
@@ -116,9 +116,9 @@ impl Stage<'_> {
         Ok(())
     }
 
-    pub(super) fn count_excused_broadcasts(&self) {
+    pub(super) fn count_exempt_broadcasts(&self) {
         for id in self.broadcasts.unexpired() {
-            self.excuses.count(
+            self.exemptions.count(
                 "broadcast: its sender is forgotten, or no holder stays",
                 !self.is_promised(id),
             );

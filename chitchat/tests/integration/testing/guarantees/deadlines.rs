@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use chitchat::NodeStatus;
 
+use super::harness::{DETECTION, Harness, Run};
 use super::leaves::LONGEST_LEAVE;
 use super::schedule::{Links, Port};
-use super::stage::{DETECTION, Run, Stage};
 
 pub(super) const INTERVAL: Duration = Duration::from_millis(500);
 /// The default of `shared_silence_grace_period`.
@@ -14,7 +14,7 @@ const SHARED_SILENCE: Duration = Duration::from_secs(7);
 /// The default of `max_interval`: a longer stall counts as this in a member's statistics.
 const LONGEST_STALL: Duration = Duration::from_secs(10);
 
-impl Stage<'_> {
+impl Harness<'_> {
     /// The timeout of a new node, and its probe. Loss and delay lengthen both.
     pub(super) fn plain_timeout(&self) -> Duration {
         let is_steady = self.schedule.links == Links::Local && !self.schedule.is_lossy;
@@ -51,7 +51,7 @@ impl Stage<'_> {
         observer: &Run,
         run: &Run,
     ) -> [(&'static str, Duration); 4] {
-        let own_pauses = self.troubles.pauses(observer.host, run.ended_at..self.now());
+        let own_pauses = self.faults.pauses(observer.host, run.ended_at..self.now());
         let own_pauses = own_pauses.into_iter().map(|pause| pause + INTERVAL).sum();
 
         let lately = run.ended_at.saturating_sub(DETECTION)..self.now();
@@ -59,11 +59,11 @@ impl Stage<'_> {
             let is_other = other.host != run.host && other.host != observer.host;
             let may_be_silent = other.port == Port::Silent || self.is_replaced(other);
             let has_ended = lately.contains(&other.ended_at) && may_be_silent;
-            is_other && (has_ended || !self.troubles.pauses(other.host, lately.clone()).is_empty())
+            is_other && (has_ended || !self.faults.pauses(other.host, lately.clone()).is_empty())
         };
-        let is_shared = self.troubles.has_cut(&lately) || self.runs.iter().any(is_silent_too);
+        let is_shared = self.faults.has_cut(&lately) || self.runs.iter().any(is_silent_too);
 
-        let stall = self.troubles.time_apart(observer.host, run.host, run.stay.start..run.ended_at);
+        let stall = self.faults.time_apart(observer.host, run.host, run.stay.start..run.ended_at);
         let lacked_writes = !run.holders_at_end.contains(&observer.node.id());
         let last_writes = LONGEST_LEAVE.min(self.transfer_time() * 2);
         [

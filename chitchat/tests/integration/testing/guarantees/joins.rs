@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use chitchat::{ChitchatId, ClusterStateSnapshot, NodeStatus};
 
-use super::stage::{DETECTION, PACE, Run, SEEDS, Stage, version_at};
+use super::harness::{DETECTION, Harness, PACE, Run, SEEDS, version_at};
 
 /// A node that meets no running cluster in this time may take its cluster for new, and so may one
 /// that has waited for a minute.
@@ -42,7 +42,7 @@ impl Joins {
     }
 }
 
-impl Stage<'_> {
+impl Harness<'_> {
     pub(super) fn record_join(&mut self, host: usize) {
         let synced: Vec<_> = self.running().filter(|run| run.node.is_synced()).collect();
         let least_version = |id: ChitchatId| {
@@ -69,7 +69,7 @@ impl Stage<'_> {
         };
         let (time, age) = (join.started_at..now, now - join.started_at);
         let is_within_reach =
-            |run: &Run| run.stays(&time) && self.troubles.is_clear(host, run.host, &time);
+            |run: &Run| run.stays(&time) && self.faults.is_clear(host, run.host, &time);
         let shows_cluster = |run: &Run| {
             let is_known = matches!(node.node_health(&*run.node.id().node_id), Ok(Some(_)));
             run.stay.start + FOUNDING * 2 < time.start
@@ -80,13 +80,13 @@ impl Stage<'_> {
         let may_have_split =
             join.may_have_split || age >= if has_met_cluster { LONGEST_JOIN } else { FOUNDING };
         let synced = self.cluster.app(host).synced.get();
-        let excuse = if join.started_at < FOUNDING {
+        let exemption = if join.started_at < FOUNDING {
             "first start: the cluster is new"
         } else {
             "join: it may take its cluster for new"
         };
         if let Some(snapshot) = synced
-            && !self.excuses.count(excuse, may_have_split)
+            && !self.exemptions.count(exemption, may_have_split)
         {
             let seeds =
                 join.seed_views.iter().filter(|(seed, _)| is_within_reach(&self.runs[**seed]));

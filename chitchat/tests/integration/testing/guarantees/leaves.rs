@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use chitchat::{ChitchatHandle, ChitchatId, LeaveOutcome, NodeStatus};
 
+use super::harness::{Harness, PACE, Run, SEEDS, version_at};
 use super::schedule::Port;
-use super::stage::{PACE, Run, SEEDS, Stage, version_at};
 
 /// The limit of a leave.
 pub(super) const LONGEST_LEAVE: Duration = Duration::from_secs(15);
@@ -28,7 +28,7 @@ impl Leave {
     }
 }
 
-impl Stage<'_> {
+impl Harness<'_> {
     pub(super) fn begin_leave(&mut self, host: usize, port: Port) {
         let (node, now) = (self.cluster.app(host).node.clone(), self.now());
         let (handle, outcome) = (node.handle().clone(), Arc::new(OnceLock::new()));
@@ -50,7 +50,7 @@ impl Stage<'_> {
         let (id, time) = (run.node.id(), run.stay.end..self.now());
         let (took, needs) = (time.end - time.start, SILENCE + self.transfer_time());
         let Some(outcome) = leave.outcome.get() else {
-            let limit = if self.troubles.is_calm(&time) { needs } else { LONGEST_LEAVE };
+            let limit = if self.faults.is_calm(&time) { needs } else { LONGEST_LEAVE };
             if took > limit.min(LONGEST_LEAVE) + PACE {
                 return Err(format!("a leave does not end: of {id}, after {took:?}"));
             }
@@ -58,8 +58,8 @@ impl Stage<'_> {
         };
         let holds = |other: &Run| other.host != host && self.has_all(&other.node, &id);
         let holders: Vec<_> = (0..self.runs.len()).filter(|at| holds(&self.runs[*at])).collect();
-        let is_forgotten = self.excuses.count("leave: the node is forgotten", run.is_forgotten);
-        self.excuses.count("leave: a cut or pause may delay it", !self.troubles.is_calm(&time));
+        let is_forgotten = self.exemptions.count("leave: the node is forgotten", run.is_forgotten);
+        self.exemptions.count("leave: a cut or pause may delay it", !self.faults.is_calm(&time));
         if holders.len() < outcome.confirmed && !is_forgotten {
             return Err(format!("a leave claims too much: {outcome:?} of {id}"));
         }
@@ -68,13 +68,13 @@ impl Stage<'_> {
             (other.host < SEEDS.len() && leave.known.len() == 1
                 || leave.known.contains(&other.node.id()))
                 && other.stays(&time)
-                && self.troubles.is_clear(host, other.host, &time)
+                && self.faults.is_clear(host, other.host, &time)
         };
         let is_too_much = took >= LONGEST_LEAVE && needs > LONGEST_LEAVE;
         let witness = self.runs.iter().find(could_confirm);
-        self.excuses.count("leave: no witness is within reach", witness.is_none());
+        self.exemptions.count("leave: no witness is within reach", witness.is_none());
         if let Some(other) = witness
-            && !self.excuses.count("leave: the states are too large for the link", is_too_much)
+            && !self.exemptions.count("leave: the states are too large for the link", is_too_much)
             && outcome.confirmed == 0
         {
             let other = other.node.id();
@@ -91,9 +91,9 @@ impl Stage<'_> {
     pub(super) fn check_arrival(&self, run: &Run) -> Result<(), String> {
         let id = run.node.id();
         if run.leave.is_none()
-            || self.excuses.count("last writes: not passed on", !self.is_passed_on(run))
-            || self.excuses.count("last writes: the node is forgotten", run.is_forgotten)
-            || self.excuses.count("last writes: the node has restarted", self.is_replaced(run))
+            || self.exemptions.count("last writes: not passed on", !self.is_passed_on(run))
+            || self.exemptions.count("last writes: the node is forgotten", run.is_forgotten)
+            || self.exemptions.count("last writes: the node has restarted", self.is_replaced(run))
         {
             return Ok(());
         }

@@ -1,48 +1,48 @@
 //! One random test of docs/guarantees.md, through the public API.
 //!
-//! Most faults need two things at once. So a [`Schedule`] lets several nodes write, broadcast, leave,
+//! Most bugs need two things at once. So a [`Schedule`] lets several nodes write, broadcast, leave,
 //! crash, pause, restart and join at the same moment, with clocks that are wrong or jump, over slow,
 //! long, lossy and cut links, and between sites. The test knows what it has done to the network
-//! (`troubles.rs`), and demands each promise whenever the network allows it. What a node reports
-//! excuses nothing, except the ages of broadcasts, which the test checks first.
+//! (`faults.rs`), and demands each promise whenever the network allows it. What a node reports
+//! exemptions nothing, except the ages of broadcasts, which the test checks first.
 //!
 //! `CHITCHAT_TEST_SEED=n` repeats one seed, and shrinks its failure to a short schedule.
-//! `CHITCHAT_TEST_SEEDS=n` runs more. `--nocapture` shows how often each excuse applied.
+//! `CHITCHAT_TEST_SEEDS=n` runs more. `--nocapture` shows how often each exemption applied.
 
 mod agreement;
 mod broadcasts;
 mod deadlines;
-mod excuses;
+mod exemptions;
+mod faults;
+mod harness;
 mod joins;
 mod leaves;
 mod model;
 mod reader;
 mod schedule;
-mod stage;
-mod troubles;
 mod verdicts;
 
 use chitchat_test_support::size::quick_or_full;
 use proptest::test_runner::{Config, RngSeed, TestCaseError, TestRunner};
 
-use excuses::Excuses;
+use exemptions::Exemptions;
 use schedule::Schedule;
 
 /// About 40 s in a debug build.
 const SEEDS: u64 = 240;
 
 #[test]
-#[allow(clippy::print_stdout, reason = "the table of excuses")]
+#[allow(clippy::print_stdout, reason = "the table of exemptions")]
 fn random_schedules_keep_the_guarantees() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect(name));
     let seeds = match number("CHITCHAT_TEST_SEED") {
         Some(seed) => seed..seed + 1,
         None => 0..number("CHITCHAT_TEST_SEEDS").unwrap_or(quick_or_full(SEEDS / 20, SEEDS)),
     };
-    let excuses = Excuses::default();
+    let exemptions = Exemptions::default();
     let failures: Vec<_> =
-        seeds.filter_map(|seed| Some((seed, run(seed, 0, &excuses).err()?))).collect();
-    println!("{excuses}");
+        seeds.filter_map(|seed| Some((seed, run(seed, 0, &exemptions).err()?))).collect();
+    println!("{exemptions}");
     let Some((first, _)) = failures.first() else { return };
     let first_line = |(seed, failure): &(u64, String)| {
         format!("seed {seed}: {}\n", failure.lines().next().unwrap_or_default())
@@ -50,12 +50,13 @@ fn random_schedules_keep_the_guarantees() {
     let list: String = failures.iter().map(first_line).collect();
     // Shrinking can take minutes, so it is left to the repetition of a single seed.
     let shrinks = if number("CHITCHAT_TEST_SEED").is_some() { 200 } else { 0 };
-    let failure = run(*first, shrinks, &excuses).expect_err("a seed gives the same run each time");
+    let failure =
+        run(*first, shrinks, &exemptions).expect_err("a seed gives the same run each time");
     panic!("{list}\nCHITCHAT_TEST_SEED={first}: {failure}");
 }
 
 /// Runs the schedule of a seed. After a failure, tries up to `shrinks` simpler ones.
-fn run(seed: u64, shrinks: u32, excuses: &Excuses) -> Result<(), String> {
+fn run(seed: u64, shrinks: u32, exemptions: &Exemptions) -> Result<(), String> {
     let mut runner = TestRunner::new(Config {
         cases: 1,
         max_shrink_iters: shrinks,
@@ -68,7 +69,7 @@ fn run(seed: u64, shrinks: u32, excuses: &Excuses) -> Result<(), String> {
             tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
         runtime
             .expect("a runtime")
-            .block_on(stage::play(seed, &schedule, excuses))
+            .block_on(harness::play(seed, &schedule, exemptions))
             .map_err(TestCaseError::fail)
     });
     outcome.map_err(|error| error.to_string())

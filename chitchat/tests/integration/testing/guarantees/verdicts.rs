@@ -2,11 +2,11 @@
 //! ended is not shown as alive again.
 
 use super::deadlines::INTERVAL;
+use super::harness::{DETECTION, Harness, Run};
 use super::leaves::LONGEST_LEAVE;
 use super::reader::{Appearance, Failure};
-use super::stage::{DETECTION, Run, Stage};
 
-impl Stage<'_> {
+impl Harness<'_> {
     /// The node on `host` has just begun to show a run as alive.
     pub(super) fn check_appearance(
         &self,
@@ -18,21 +18,23 @@ impl Stage<'_> {
         if run.is_running() {
             return Ok(());
         }
-        let is_excused = match appearance {
+        let is_exempt = match appearance {
             Appearance::Joined(_) => {
                 let observer = self.run_of(&self.cluster.node(host).id());
                 let is_recent = observer.stay.start < run.ended_at + self.plain_timeout();
-                self.excuses.count("an ended node joins: its last heartbeat was recent", is_recent)
+                self.exemptions
+                    .count("an ended node joins: its last heartbeat was recent", is_recent)
             }
             Appearance::Recovered(_) => {
                 // The verdict was then about the network, and the last heartbeats correct it.
                 let before_end =
                     run.ended_at.saturating_sub(self.plain_timeout())..run.ended_at + INTERVAL;
-                let was_hidden = !self.troubles.is_clear(host, run.host, &before_end);
-                self.excuses.count("an ended node recovers: it was hidden at its end", was_hidden)
+                let was_hidden = !self.faults.is_clear(host, run.host, &before_end);
+                self.exemptions
+                    .count("an ended node recovers: it was hidden at its end", was_hidden)
             }
         };
-        if is_excused {
+        if is_exempt {
             return Ok(());
         }
         let ago = self.now() - run.ended_at;
@@ -45,21 +47,21 @@ impl Stage<'_> {
         let run = self.run_of(id);
         if !run.is_running() {
             let observer = self.run_of(&self.cluster.node(host).id());
-            for (excuse, delay) in self.allowed_delays(observer, run) {
-                self.excuses.count(excuse, !delay.is_zero());
+            for (exemption, delay) in self.allowed_delays(observer, run) {
+                self.exemptions.count(exemption, !delay.is_zero());
             }
         }
         let health = self.cluster.node(host).node_health(&*id.node_id).ok().flatten();
         let lately = self.now().saturating_sub(DETECTION)..self.now();
         let is_clear = |other: &Run| match is_hearsay {
-            true => self.troubles.is_calm(&lately),
-            false => self.troubles.is_clear(host, other.host, &lately),
+            true => self.faults.is_calm(&lately),
+            false => self.faults.is_clear(host, other.host, &lately),
         };
         if run.is_running() && health.is_some_and(|health| health.port_closed) {
             return Err(format!("dead by a refusal while it runs: {id} at node-{host}"));
         }
         if run.is_running()
-            && !self.excuses.count("a running node is dead: it was hidden", !is_clear(run))
+            && !self.exemptions.count("a running node is dead: it was hidden", !is_clear(run))
         {
             return Err(format!("dead while it answers: {id} at node-{host}"));
         }
@@ -73,7 +75,7 @@ impl Stage<'_> {
         };
         let is_in_time = since_end.end.saturating_sub(since_end.start) < LONGEST_LEAVE;
         let is_hidden = !(is_clear(run) && leave.holders.iter().any(can_tell) && is_in_time);
-        if !self.excuses.count("a leave is taken for a crash: it was hidden", is_hidden) {
+        if !self.exemptions.count("a leave is taken for a crash: it was hidden", is_hidden) {
             return Err(format!("a leave was taken for a crash: of {id} at node-{host}"));
         }
         Ok(())

@@ -51,7 +51,7 @@ impl<F: ConformanceFactory> Node<F> {
 
 /// The state of one run of a check. It records every message that was sent, so that receiving any
 /// other message fails the check.
-pub(super) struct Stage<'a, F> {
+pub(super) struct Harness<'a, F> {
     pub(super) factory: &'a F,
     sent: Vec<Bytes>,
     /// Whether messages that were never sent may arrive, because the check injects raw bytes.
@@ -59,7 +59,7 @@ pub(super) struct Stage<'a, F> {
     pub(super) deadline: Instant,
 }
 
-impl<'a, F: ConformanceFactory> Stage<'a, F> {
+impl<'a, F: ConformanceFactory> Harness<'a, F> {
     pub(super) fn new(factory: &'a F) -> Self {
         let deadline = Instant::now() + factory.patience();
         Self { factory, sent: Vec::new(), tolerates_garbage: false, deadline }

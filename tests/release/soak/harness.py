@@ -33,7 +33,7 @@ class Node:
     is_running: bool = False
 
 
-class Stage:
+class Harness:
     def __init__(self, cluster: Cluster, binary: Path, size: int, seed: int) -> None:
         self.cluster = cluster
         self.binary = binary

@@ -8,63 +8,65 @@ use chitchat::{Notice, OperatorNotice};
 use chitchat_tests::net::{Session, Wire};
 use tokio::time::timeout;
 
-use super::stage::{CLUSTER, GUARD, Stage, credentials, first_message, identity, start, until};
+use super::harness::{CLUSTER, GUARD, Harness, credentials, first_message, identity, start, until};
 
 pub(crate) async fn a_stranger_without_a_certificate_is_rejected<W: Wire>(wire: W) {
-    let mut stage = Stage::new(wire).await;
-    let words = stage.rejects(None, "no_certificate").await;
+    let mut harness = Harness::new(wire).await;
+    let words = harness.rejects(None, "no_certificate").await;
     assert!(words.to_lowercase().contains("certificate"), "{words}");
-    let (presented, _) = stage.rejection().await;
+    let (presented, _) = harness.rejection().await;
     assert_eq!(presented, None);
 }
 
 pub(crate) async fn a_certificate_of_an_unknown_ca_is_rejected<W: Wire>(wire: W) {
-    let mut stage = Stage::new(wire).await;
+    let mut harness = Harness::new(wire).await;
     let other = ClusterCa::generate(CLUSTER).unwrap();
-    stage.rejects(Some(credentials(&other, "mallory")), "unknown_issuer").await;
-    let (presented, reason) = stage.rejection().await;
+    harness.rejects(Some(credentials(&other, "mallory")), "unknown_issuer").await;
+    let (presented, reason) = harness.rejection().await;
     assert_eq!(presented.as_deref(), Some("chitchat://secure/mallory"));
     assert!(reason.contains("trust"), "{reason}");
 }
 
 pub(crate) async fn a_certificate_for_another_cluster_is_rejected<W: Wire>(wire: W) {
-    let mut stage = Stage::new(wire).await;
-    let words =
-        stage.rejects(Some(stage.credentials_for_san("chitchat://other/mallory")), "wrong_cluster");
+    let mut harness = Harness::new(wire).await;
+    let words = harness
+        .rejects(Some(harness.credentials_for_san("chitchat://other/mallory")), "wrong_cluster");
     let words = words.await;
     assert!(words.contains("chitchat://other/mallory"), "{words}");
     assert!(words.contains(CLUSTER), "it says what was expected: {words}");
-    let (presented, _) = stage.rejection().await;
+    let (presented, _) = harness.rejection().await;
     assert_eq!(presented.as_deref(), Some("chitchat://other/mallory"));
 }
 
 pub(crate) async fn a_certificate_without_a_node_name_is_rejected<W: Wire>(wire: W) {
-    let mut stage = Stage::new(wire).await;
-    stage.rejects(Some(stage.credentials_for_san("https://example.org/mallory")), "bad_san").await;
+    let mut harness = Harness::new(wire).await;
+    harness
+        .rejects(Some(harness.credentials_for_san("https://example.org/mallory")), "bad_san")
+        .await;
 }
 
 pub(crate) async fn an_expired_certificate_is_rejected<W: Wire>(wire: W) {
-    let mut stage = Stage::new(wire).await;
-    stage.rejects(Some(stage.credentials_valid(-7_200..-3_600)), "expired").await;
-    let (presented, reason) = stage.rejection().await;
+    let mut harness = Harness::new(wire).await;
+    harness.rejects(Some(harness.credentials_valid(-7_200..-3_600)), "expired").await;
+    let (presented, reason) = harness.rejection().await;
     assert_eq!(presented.as_deref(), Some("chitchat://secure/mallory"));
     assert!(reason.contains("expired"), "{reason}");
 }
 
 pub(crate) async fn a_certificate_that_is_not_valid_yet_is_rejected<W: Wire>(wire: W) {
-    let mut stage = Stage::new(wire).await;
-    stage.rejects(Some(stage.credentials_valid(3_600..7_200)), "not_yet_valid").await;
+    let mut harness = Harness::new(wire).await;
+    harness.rejects(Some(harness.credentials_valid(3_600..7_200)), "not_yet_valid").await;
 }
 
 /// The certificate is mallory's, but the message claims to be from bob.
 pub(crate) async fn a_request_in_the_name_of_another_changes_nothing<W: Wire>(wire: W) {
-    let mut stage = Stage::new(wire).await;
+    let mut harness = Harness::new(wire).await;
     let session =
-        stage.wire.dial(stage.addr(), Some(credentials(&stage.ca, "mallory"))).await.unwrap();
+        harness.wire.dial(harness.addr(), Some(credentials(&harness.ca, "mallory"))).await.unwrap();
     let mismatch = async {
         loop {
             session.send(first_message("bob", CLUSTER)).await.unwrap();
-            let notice = timeout(Duration::from_millis(50), stage.notices.next()).await;
+            let notice = timeout(Duration::from_millis(50), harness.notices.next()).await;
             let Ok(Some(Ok(OperatorNotice::Node(Notice::IdentityMismatch { claimed, verified })))) =
                 notice
             else {
@@ -75,17 +77,17 @@ pub(crate) async fn a_request_in_the_name_of_another_changes_nothing<W: Wire>(wi
     };
     let (claimed, verified) = timeout(GUARD, mismatch).await.expect("no notice");
     assert_eq!((claimed.as_str(), verified.as_str()), ("bob", "mallory"));
-    assert!(stage.alice.stats().protocol.rejected_identity > 0);
-    stage.still_gossips().await;
+    assert!(harness.alice.stats().protocol.rejected_identity > 0);
+    harness.still_gossips().await;
 }
 
 /// Bob's address leads to mallory.
 pub(crate) async fn a_listener_with_the_name_of_another_gets_no_message<W: Wire>(wire: W) {
-    let mut stage = Stage::new(wire).await;
-    let mut rogue = stage.wire.listen(credentials(&stage.ca, "mallory")).await.unwrap();
+    let mut harness = Harness::new(wire).await;
+    let mut rogue = harness.wire.listen(credentials(&harness.ca, "mallory")).await.unwrap();
     // Carol believes that bob has moved to mallory's address.
     let to = chitchat::transport::Destination::node("bob", [rogue.addr]);
-    let (sender, mut receiver) = open(&stage.wire, identity(&stage.ca, "carol")).await;
+    let (sender, mut receiver) = open(&harness.wire, identity(&harness.ca, "carol")).await;
     use chitchat::transport::{Inbound, Report, TransportReceiver as _, TransportSender as _};
     let rejected = async {
         loop {
@@ -106,7 +108,7 @@ pub(crate) async fn a_listener_with_the_name_of_another_gets_no_message<W: Wire>
         let received = timeout(GUARD, session.recv()).await.expect("it is not closed");
         assert_eq!(received, None, "mallory got what was for bob");
     }
-    stage.still_gossips().await;
+    harness.still_gossips().await;
 }
 
 async fn open<W: Wire>(
@@ -123,9 +125,9 @@ async fn open<W: Wire>(
 
 /// Alice sends a request to an address, and mallory replies as bob.
 pub(crate) async fn a_reply_in_the_name_of_another_changes_nothing<W: Wire>(wire: W) {
-    let stage = Stage::new(wire).await;
-    let mut rogue = stage.wire.listen(credentials(&stage.ca, "mallory")).await.unwrap();
-    let carol = start(&stage.wire, "carol", identity(&stage.ca, "carol"), &[rogue.addr]).await;
+    let harness = Harness::new(wire).await;
+    let mut rogue = harness.wire.listen(credentials(&harness.ca, "mallory")).await.unwrap();
+    let carol = start(&harness.wire, "carol", identity(&harness.ca, "carol"), &[rogue.addr]).await;
     let session = timeout(GUARD, rogue.sessions.recv()).await.unwrap().unwrap();
     timeout(GUARD, session.recv()).await.unwrap().expect("a request to the seed");
     let carol_stats = || carol.stats().protocol;
@@ -141,7 +143,7 @@ pub(crate) async fn a_reply_in_the_name_of_another_changes_nothing<W: Wire>(wire
 }
 
 pub(crate) async fn garbage_on_the_port_does_nothing<W: Wire>(wire: W) {
-    let mut stage = Stage::new(wire).await;
+    let mut harness = Harness::new(wire).await;
     let plaintext = first_message("mallory", CLUSTER);
     let garbage: [&[u8]; 6] = [
         b"",
@@ -152,51 +154,51 @@ pub(crate) async fn garbage_on_the_port_does_nothing<W: Wire>(wire: W) {
         &plaintext,
     ];
     for bytes in garbage {
-        stage.wire.garbage(stage.addr(), bytes).await;
+        harness.wire.garbage(harness.addr(), bytes).await;
     }
-    stage.still_gossips().await;
+    harness.still_gossips().await;
 }
 
 pub(crate) async fn a_flood_from_one_member_delays_no_other<W: Wire>(wire: W) {
-    let mut stage = Stage::new(wire).await;
+    let mut harness = Harness::new(wire).await;
     let session =
-        stage.wire.dial(stage.addr(), Some(credentials(&stage.ca, "mallory"))).await.unwrap();
+        harness.wire.dial(harness.addr(), Some(credentials(&harness.ca, "mallory"))).await.unwrap();
     let flooding = tokio::spawn({
         let session = session.clone();
         async move { session.flood(Duration::from_secs(3)).await }
     });
     for _ in 0..10 {
-        stage.still_gossips().await;
+        harness.still_gossips().await;
     }
-    let held = stage.alice.stats().transport.receive_queue_bytes;
+    let held = harness.alice.stats().transport.receive_queue_bytes;
     assert!(held <= 16 << 20, "{held} bytes wait");
     flooding.await.unwrap();
-    stage.still_gossips().await;
+    harness.still_gossips().await;
 }
 
 pub(crate) async fn an_endless_message_is_cut_off<W: Wire>(wire: W) {
-    let mut stage = Stage::new(wire).await;
+    let mut harness = Harness::new(wire).await;
     let session =
-        stage.wire.dial(stage.addr(), Some(credentials(&stage.ca, "mallory"))).await.unwrap();
+        harness.wire.dial(harness.addr(), Some(credentials(&harness.ca, "mallory"))).await.unwrap();
     let endless = tokio::spawn({
         let session = session.clone();
         async move { session.endless(GUARD).await }
     });
     for _ in 0..10 {
-        stage.still_gossips().await;
+        harness.still_gossips().await;
     }
-    let alice = &stage.alice;
+    let alice = &harness.alice;
     until("it is counted", || alice.stats().transport.dropped_malformed > 0).await;
     endless.abort();
-    stage.still_gossips().await;
+    harness.still_gossips().await;
 }
 
 pub(crate) async fn a_silent_peer_gets_no_digest_and_delays_nobody<W: Wire>(wire: W) {
-    let mut stage = Stage::new(wire).await;
+    let mut harness = Harness::new(wire).await;
     let session =
-        stage.wire.dial(stage.addr(), Some(credentials(&stage.ca, "mallory"))).await.unwrap();
+        harness.wire.dial(harness.addr(), Some(credentials(&harness.ca, "mallory"))).await.unwrap();
     for _ in 0..10 {
-        stage.still_gossips().await;
+        harness.still_gossips().await;
     }
     // It has sent nothing, so it is not a member and receives nothing.
     let received = timeout(Duration::from_millis(300), session.recv()).await;

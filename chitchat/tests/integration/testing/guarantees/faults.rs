@@ -3,35 +3,35 @@
 use std::ops::Range;
 use std::time::Duration;
 
-/// Pairs of hosts that could not talk for a while. A pause is a trouble of all pairs with its host.
-struct Trouble {
+/// Pairs of hosts that could not talk for a while. A pause is a fault of all pairs with its host.
+struct Fault {
     one: Vec<usize>,
     /// `None` for a pause.
     other: Option<Vec<usize>>,
     time: Range<Duration>,
 }
 
-impl Trouble {
+impl Fault {
     fn separates(&self, from: usize, to: usize) -> bool {
         self.one.contains(&from) && self.other.as_ref().is_none_or(|other| other.contains(&to))
     }
 }
 
 #[derive(Default)]
-pub(super) struct Troubles(Vec<Trouble>);
+pub(super) struct Faults(Vec<Fault>);
 
-impl Troubles {
+impl Faults {
     pub(super) fn cut(&mut self, one: Vec<usize>, other: Vec<usize>, now: Duration) {
-        self.0.push(Trouble { one, other: Some(other), time: now..Duration::MAX });
+        self.0.push(Fault { one, other: Some(other), time: now..Duration::MAX });
     }
 
     pub(super) fn pause(&mut self, host: usize, time: Range<Duration>) {
-        self.0.push(Trouble { one: vec![host], other: None, time });
+        self.0.push(Fault { one: vec![host], other: None, time });
     }
 
     /// Ends all cuts.
     pub(super) fn heal(&mut self, now: Duration) {
-        for cut in self.0.iter_mut().filter(|trouble| trouble.other.is_some()) {
+        for cut in self.0.iter_mut().filter(|fault| fault.other.is_some()) {
             cut.time.end = cut.time.end.min(now);
         }
     }
@@ -47,27 +47,27 @@ impl Troubles {
     }
 
     pub(super) fn has_cut(&self, time: &Range<Duration>) -> bool {
-        self.during(time).any(|trouble| trouble.other.is_some())
+        self.during(time).any(|fault| fault.other.is_some())
     }
 
     /// The lengths of a host's pauses that overlap this time.
     pub(super) fn pauses(&self, host: usize, time: Range<Duration>) -> Vec<Duration> {
         let pauses =
-            self.during(&time).filter(|trouble| trouble.other.is_none() && trouble.one == [host]);
+            self.during(&time).filter(|fault| fault.other.is_none() && fault.one == [host]);
         pauses.map(|pause| pause.time.end - pause.time.start).collect()
     }
 
-    /// The total length of the troubles between two hosts until the end of this time.
+    /// The total length of the faults between two hosts until the end of this time.
     pub(super) fn time_apart(&self, one: usize, other: usize, time: Range<Duration>) -> Duration {
         self.during(&time)
-            .filter(|trouble| trouble.separates(one, other) || trouble.separates(other, one))
-            .map(|trouble| trouble.time.end.min(time.end) - trouble.time.start)
+            .filter(|fault| fault.separates(one, other) || fault.separates(other, one))
+            .map(|fault| fault.time.end.min(time.end) - fault.time.start)
             .sum()
     }
 
-    fn during(&self, time: &Range<Duration>) -> impl Iterator<Item = &Trouble> {
+    fn during(&self, time: &Range<Duration>) -> impl Iterator<Item = &Fault> {
         let overlaps =
-            |trouble: &&Trouble| trouble.time.start <= time.end && time.start <= trouble.time.end;
+            |fault: &&Fault| fault.time.start <= time.end && time.start <= fault.time.end;
         self.0.iter().filter(overlaps)
     }
 }

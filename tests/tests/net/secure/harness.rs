@@ -26,7 +26,7 @@ pub(crate) const CLUSTER: &str = "secure";
 pub(crate) const INTERVAL: Duration = Duration::from_millis(100);
 
 /// Two honest nodes in one cluster, "alice" and "bob".
-pub(crate) struct Stage<W: Wire> {
+pub(crate) struct Harness<W: Wire> {
     pub(crate) wire: W,
     pub(crate) ca: ClusterCa,
     pub(crate) alice: ChitchatHandle,
@@ -93,7 +93,7 @@ pub(crate) fn identity(ca: &ClusterCa, node_id: &str) -> TlsConfig {
     ca.issue(node_id).unwrap().tls_config().unwrap()
 }
 
-impl<W: Wire> Stage<W> {
+impl<W: Wire> Harness<W> {
     pub(crate) async fn new(wire: W) -> Self {
         Self::with_phi(wire, FailureDetectorConfig::default().phi_threshold).await
     }
@@ -115,9 +115,9 @@ impl<W: Wire> Stage<W> {
         alice.set("secret", "of alice").unwrap();
         bob.set("secret", "of bob").unwrap();
         let events = [&alice, &bob].map(|node| node.events().1);
-        let mut stage = Self { wire, ca, alice, bob, notices, events, rounds: 0 };
-        stage.still_gossips().await;
-        stage
+        let mut harness = Self { wire, ca, alice, bob, notices, events, rounds: 0 };
+        harness.still_gossips().await;
+        harness
     }
 
     pub(crate) fn addr(&self) -> SocketAddr {
@@ -242,10 +242,11 @@ pub(crate) fn first_message(node_id: &str, cluster_id: &str) -> Bytes {
 #[should_panic(expected = "Failed")]
 fn the_stage_reports_a_node_that_was_dead_in_between() {
     chitchat_test_support::clock::in_virtual_time(async {
-        let mut stage = Stage::new(chitchat_tests::net::Quic).await;
-        stage.bob.shutdown().await.unwrap();
-        until("bob is dead", || stage.alice.snapshot().live_nodes().count() == 1).await;
-        stage.bob = start(&stage.wire, "bob", identity(&stage.ca, "bob"), &[stage.addr()]).await;
-        stage.still_gossips().await;
+        let mut harness = Harness::new(chitchat_tests::net::Quic).await;
+        harness.bob.shutdown().await.unwrap();
+        until("bob is dead", || harness.alice.snapshot().live_nodes().count() == 1).await;
+        harness.bob =
+            start(&harness.wire, "bob", identity(&harness.ca, "bob"), &[harness.addr()]).await;
+        harness.still_gossips().await;
     });
 }

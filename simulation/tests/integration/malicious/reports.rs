@@ -10,15 +10,15 @@ use chitchat_protocol::Head;
 use chitchat_protocol::message::{Proof, SelfReport};
 use chitchat_simulation::Puppet;
 
-use super::scene::Scene;
+use super::harness::Harness;
 
 /// A version that the node has not reached.
 const REPORTED_VERSION: u64 = 100;
 
 /// Returns a proof that the node has signed this version.
-fn genuine_proof(scene: &Scene, version: u64) -> Proof<'static> {
-    let incarnation = scene.sim.host(0).running().incarnation();
-    let notary = scene.sim.ca.as_ref().expect("a CA").notary("node-0");
+fn genuine_proof(harness: &Harness, version: u64) -> Proof<'static> {
+    let incarnation = harness.sim.host(0).running().incarnation();
+    let notary = harness.sim.ca.as_ref().expect("a CA").notary("node-0");
     let mut delta = Puppet::delta("node-0", incarnation, 1, version - 1, &[("key", "value")]);
     delta.sign("sim", &*notary).expect("a signature");
     Proof { credential: delta.credential.expect("a credential"), head: Cow::Owned(delta.head) }
@@ -29,42 +29,42 @@ fn with_head(proof: &Proof<'static>, head: Head) -> Proof<'static> {
 }
 
 /// Reports [`REPORTED_VERSION`] to the node, and returns whether it takes a new generation.
-fn is_believed(scene: &mut Scene, proof: Option<Proof<'static>>) -> bool {
-    let incarnation = scene.sim.host(0).running().incarnation();
+fn is_believed(harness: &mut Harness, proof: Option<Proof<'static>>) -> bool {
+    let incarnation = harness.sim.host(0).running().incarnation();
     let age = Some(Duration::ZERO);
-    scene.mallory.about_you =
+    harness.mallory.about_you =
         Some(SelfReport { incarnation, heartbeat: 1, age, version: REPORTED_VERSION, proof });
 
-    scene.mallory.beat(&mut scene.sim, 0);
-    scene.sim.host(0).running().incarnation() != incarnation
+    harness.mallory.beat(&mut harness.sim, 0);
+    harness.sim.host(0).running().incarnation() != incarnation
 }
 
 #[test]
 fn a_report_needs_the_nodes_own_signature_for_the_reported_version() {
-    let mut scene = Scene::new();
-    let old = genuine_proof(&scene, 1);
+    let mut harness = Harness::new();
+    let old = genuine_proof(&harness, 1);
     let raised = with_head(&old, Head { version: REPORTED_VERSION, ..*old.head });
     let unsigned = with_head(&old, Head { signature: None, ..*raised.head });
 
-    assert!(!is_believed(&mut scene, None));
-    assert!(!is_believed(&mut scene, Some(old)));
-    assert!(!is_believed(&mut scene, Some(raised)));
-    assert!(!is_believed(&mut scene, Some(unsigned)));
+    assert!(!is_believed(&mut harness, None));
+    assert!(!is_believed(&mut harness, Some(old)));
+    assert!(!is_believed(&mut harness, Some(raised)));
+    assert!(!is_believed(&mut harness, Some(unsigned)));
 
-    let genuine = genuine_proof(&scene, REPORTED_VERSION);
-    assert!(is_believed(&mut scene, Some(genuine)));
+    let genuine = genuine_proof(&harness, REPORTED_VERSION);
+    assert!(is_believed(&mut harness, Some(genuine)));
 }
 
 #[test]
 fn a_flood_of_false_reports_stops_being_verified() {
-    let mut scene = Scene::new();
-    let old = genuine_proof(&scene, 1);
+    let mut harness = Harness::new();
+    let old = genuine_proof(&harness, 1);
     let raised = with_head(&old, Head { version: REPORTED_VERSION, ..*old.head });
     let mut total_checks_after = |reports| {
         for _ in 0..reports {
-            assert!(!is_believed(&mut scene, Some(raised.clone())));
+            assert!(!is_believed(&mut harness, Some(raised.clone())));
         }
-        scene.sim.ca.as_ref().expect("a CA").checks()
+        harness.sim.ca.as_ref().expect("a CA").checks()
     };
 
     let after_burst = total_checks_after(500);

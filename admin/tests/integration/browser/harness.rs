@@ -20,7 +20,7 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 /// Serves the real page. Checks that all responses have the format of a real server.
-pub(crate) struct Stage {
+pub(crate) struct Harness {
     pub(crate) addr: SocketAddr,
     events: UnboundedSender<Value>,
 }
@@ -37,7 +37,7 @@ pub(crate) fn traffic(seconds_ago: u64, bytes: u64, rejected: Value) -> Value {
     })
 }
 
-impl Stage {
+impl Harness {
     /// Adds routes to those of every server.
     pub(crate) async fn open(more: Router) -> Self {
         let (events, receiver) = unbounded_channel::<Value>();
@@ -45,7 +45,7 @@ impl Stage {
             Arc::new(Mutex::new(Some(receiver)));
         let watch = move || async move {
             let events = receiver.lock().expect("nobody panics").take().expect("one page");
-            // On a slow machine, the page would take a silent stage for a lost connection.
+            // On a slow machine, the page would take a silent harness for a lost connection.
             let no_news = Event::default().data("{}");
             Sse::new(stream::unfold(events, async |mut events| {
                 let event = events.recv().await?;
@@ -137,9 +137,9 @@ async fn the_page_shows_buttons_only_with_the_token() {
     let routes = Router::new()
         .route("/demo/actions", get(list))
         .route("/demo/actions/{node_id}/{action}", axum::routing::post(act));
-    let stage = Stage::open(routes).await;
-    stage.begin(&[node("a", "10.0.0.1", "x"), node("b", "10.0.0.2", "x")], json!([]));
-    browser.open(&format!("http://{}/#token=s3cret", stage.addr)).await;
+    let harness = Harness::open(routes).await;
+    harness.begin(&[node("a", "10.0.0.1", "x"), node("b", "10.0.0.2", "x")], json!([]));
+    browser.open(&format!("http://{}/#token=s3cret", harness.addr)).await;
     browser.until("document.querySelectorAll('#node-b .actions button').length === 2").await;
     assert_eq!(browser.text("#node-a .actions").await, "");
     browser.click("#node-b .actions button:last-child").await;
@@ -150,7 +150,7 @@ async fn the_page_shows_buttons_only_with_the_token() {
     let at_rest = "document.getAnimations().length === 0";
     browser.until(at_rest).await;
     let before: f64 = browser.run(top).await;
-    stage.say(json!({ "type": "status", "node_id": "b", "status": "dead", "since": at(0) }));
+    harness.say(json!({ "type": "status", "node_id": "b", "status": "dead", "since": at(0) }));
     browser.until_verdict("b is dead").await;
     browser.until(at_rest).await;
     assert_eq!(browser.run::<f64>(top).await, before);
@@ -164,11 +164,11 @@ async fn a_push_that_overtakes_a_join_is_no_complaint() {
     }
 
     let Some(browser) = crate::browser::chromium::Browser::start().await else { return };
-    let stage = Stage::open(Router::new()).await;
-    stage.begin(&[node("a", "10.0.0.1", "x")], json!([]));
+    let harness = Harness::open(Router::new()).await;
+    harness.begin(&[node("a", "10.0.0.1", "x")], json!([]));
     let rejected = json!({ "pushes from unknown nodes": 1, "malformed messages": 2 });
-    stage.say(json!({ "type": "vitals", "silent": {}, "traffic": traffic(0, 0, rejected) }));
-    browser.open(&format!("http://{}/", stage.addr)).await;
+    harness.say(json!({ "type": "vitals", "silent": {}, "traffic": traffic(0, 0, rejected) }));
+    browser.open(&format!("http://{}/", harness.addr)).await;
     browser.until("document.querySelector('#rejected dd')").await;
     assert_eq!(browser.text("#rejected").await, "2 rejected\nmalformed messages");
     browser.end(&[]).await;
@@ -181,13 +181,13 @@ async fn a_node_that_restarts_all_the_time_does_not_displace_the_events_of_other
     }
 
     let Some(browser) = crate::browser::chromium::Browser::start().await else { return };
-    let stage = Stage::open(Router::new()).await;
+    let harness = Harness::open(Router::new()).await;
     let event = |node_id: &str, text: String| json!({ "type": "timeline", "at": at(0), "level": "good", "node_id": node_id, "text": text });
-    stage.begin(&[node("a", "10.0.0.1", "x")], json!([event("b", "dead".into())]));
-    browser.open(&format!("http://{}/", stage.addr)).await;
+    harness.begin(&[node("a", "10.0.0.1", "x")], json!([event("b", "dead".into())]));
+    browser.open(&format!("http://{}/", harness.addr)).await;
     browser.until("document.querySelectorAll('#timeline li').length === 1").await;
     for number in 1..=300 {
-        stage.say(event("restless", format!("restart {number}")));
+        harness.say(event("restless", format!("restart {number}")));
     }
     let first = "document.querySelector('#timeline li').textContent";
     browser.until(&format!("{first}.endsWith('restart 300')")).await;
@@ -206,13 +206,13 @@ async fn a_transfer_has_a_progress_bar_while_it_lasts() {
     }
 
     let Some(browser) = crate::browser::chromium::Browser::start().await else { return };
-    let stage = Stage::open(Router::new()).await;
-    stage.begin(&[node("a", "10.0.0.1", "x"), node("b", "10.0.0.2", "x")], json!([]));
-    browser.open(&format!("http://{}/", stage.addr)).await;
+    let harness = Harness::open(Router::new()).await;
+    harness.begin(&[node("a", "10.0.0.1", "x"), node("b", "10.0.0.2", "x")], json!([]));
+    browser.open(&format!("http://{}/", harness.addr)).await;
     let report = |transfers: Value| {
         let mut traffic = traffic(0, 1_000_000, json!({}));
         traffic["transfers"] = transfers;
-        stage.say(json!({ "type": "vitals", "silent": {}, "traffic": traffic }));
+        harness.say(json!({ "type": "vitals", "silent": {}, "traffic": traffic }));
     };
     for (bytes, stalled, class) in [(1, false, "muted"), (3, true, "warning")] {
         report(json!([{
@@ -229,23 +229,23 @@ async fn a_transfer_has_a_progress_bar_while_it_lasts() {
 }
 
 /// Two live nodes, of which the serving one has a problem.
-async fn stage_with_a_full_disk() -> Stage {
+async fn stage_with_a_full_disk() -> Harness {
     let problem = json!({
         "kind": "storage", "level": "bad", "reason": "the disk is full", "details": "<i>ENOSPC",
         "remedy": "free some space",
     });
     let condition = json!({ "ready": true, "caught_up": true, "problems": [problem] });
     let condition: NodeCondition = serde_json::from_value(condition).expect("a condition");
-    let stage = Stage::open(Router::new().route("/v1/condition", get(Json(condition)))).await;
-    stage.begin(&[node("a", "10.0.0.1", "x"), node("b", "10.0.0.2", "x")], json!([]));
-    stage
+    let harness = Harness::open(Router::new().route("/v1/condition", get(Json(condition)))).await;
+    harness.begin(&[node("a", "10.0.0.1", "x"), node("b", "10.0.0.2", "x")], json!([]));
+    harness
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_problem_of_the_serving_node_is_the_headline_although_all_are_alive() {
     let Some(browser) = crate::browser::chromium::Browser::start().await else { return };
-    let stage = stage_with_a_full_disk().await;
-    browser.open(&format!("http://{}/", stage.addr)).await;
+    let harness = stage_with_a_full_disk().await;
+    browser.open(&format!("http://{}/", harness.addr)).await;
     browser.until_verdict("The disk is full").await;
     assert!(browser.text("#problems").await.contains("<i>ENOSPC"));
     browser.end(&[]).await;
@@ -258,7 +258,7 @@ async fn a_request_for_the_condition_that_times_out_does_not_hide_a_problem() {
     }
 
     let Some(browser) = crate::browser::chromium::Browser::start().await else { return };
-    let stage = stage_with_a_full_disk().await;
+    let harness = stage_with_a_full_disk().await;
     let first_request_times_out = "const realFetch = window.fetch;
         window.fetch = async () => {
             window.fetch = realFetch;
@@ -266,7 +266,7 @@ async fn a_request_for_the_condition_that_times_out_does_not_hide_a_problem() {
         };";
     let script = json!({ "source": first_request_times_out });
     browser.send_to_browser("Page.addScriptToEvaluateOnNewDocument", script).await;
-    browser.open(&format!("http://{}/", stage.addr)).await;
+    browser.open(&format!("http://{}/", harness.addr)).await;
     browser.until("document.getElementById('link').textContent === 'live'").await;
     assert_eq!(browser.text("#verdict").await, "The disk is full");
     browser.end(&[]).await;
@@ -284,11 +284,11 @@ async fn a_large_value_does_not_displace_other_keys_in_the_list_or_the_details()
     node["keys"]["zone"] = json!("a");
     let (current, served) = tokio::sync::watch::channel(node.clone());
     let details = get(async move || Json(served.borrow().clone()));
-    let stage = Stage::open(Router::new().route("/v1/nodes/a", details)).await;
-    stage.begin(&[node], json!([]));
+    let harness = Harness::open(Router::new().route("/v1/nodes/a", details)).await;
+    harness.begin(&[node], json!([]));
 
     browser.show("light", 1_280, 800).await;
-    browser.open(&format!("http://{}/", stage.addr)).await;
+    browser.open(&format!("http://{}/", harness.addr)).await;
     let keys = "[...document.querySelectorAll('.keys span')]";
     browser.until(&format!("{keys}.length === 3")).await;
     let is_truncated = format!("return {keys}.map(key => key.scrollWidth > key.clientWidth)");
@@ -303,7 +303,7 @@ async fn a_large_value_does_not_displace_other_keys_in_the_list_or_the_details()
 
     browser.click("#details summary").await;
     current.send_modify(|node| node["keys"]["role"] = json!("searcher"));
-    stage.say(json!({ "type": "vitals", "silent": {}, "traffic": traffic(0, 0, json!({})) }));
+    harness.say(json!({ "type": "vitals", "silent": {}, "traffic": traffic(0, 0, json!({})) }));
     browser.until("document.getElementById('details').textContent.includes('searcher')").await;
     assert!(browser.text("#details details[open]").await.contains(&"x".repeat(3_000)));
     browser.end(&[]).await;
@@ -316,12 +316,12 @@ async fn a_stream_that_stalls_before_its_snapshot_is_replaced() {
     }
 
     let Some(browser) = crate::browser::chromium::Browser::start().await else { return };
-    let stage = Stage::open(Router::new()).await;
+    let harness = Harness::open(Router::new()).await;
     let silent_streams = "window.streams = 0;
         window.EventSource = class { constructor() { window.streams++; } close() {} };";
     let script = json!({ "source": silent_streams });
     browser.send_to_browser("Page.addScriptToEvaluateOnNewDocument", script).await;
-    browser.open(&format!("http://{}/", stage.addr)).await;
+    browser.open(&format!("http://{}/", harness.addr)).await;
     browser.until("window.streams === 1").await;
     browser.run::<()>("const later = Date.now() + 60_000; Date.now = () => later").await;
     browser.until("window.streams === 2").await;

@@ -104,7 +104,7 @@ pub(super) fn probe(folder: &Path) -> io::Result<()> {
     draft(folder, &" ".repeat(1_024)).map(drop)
 }
 
-pub(super) struct Folder {
+pub(super) struct Directory {
     pub(super) path: PathBuf,
     /// Holds the lock, which the system releases however the process ends.
     handle: File,
@@ -112,10 +112,10 @@ pub(super) struct Folder {
     fault: Mutex<Option<String>>,
 }
 
-impl Folder {
+impl Directory {
     /// Creates the folder if necessary, locks it, and completes or removes what a killed agent was
     /// writing.
-    pub(super) fn lock(path: &Path) -> io::Result<Folder> {
+    pub(super) fn lock(path: &Path) -> io::Result<Directory> {
         let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
         created.map_err(|error| match error.kind() {
             // An existing directory is no error, so something else has this name.
@@ -127,7 +127,7 @@ impl Folder {
             Errno::WOULDBLOCK => io::Error::other("another agent uses it"),
             _ => error.into(),
         })?;
-        let folder = Folder { path: path.to_owned(), handle, fault: Mutex::default() };
+        let folder = Directory { path: path.to_owned(), handle, fault: Mutex::default() };
         let mut staged = folder.names()?;
         staged.retain(|name| name.starts_with(STAGED_PREFIX));
         for name in staged.iter().filter(|name| name.ends_with(JOURNAL_SUFFIX)) {

@@ -18,20 +18,20 @@ use tokio::time::timeout;
 const PATIENCE: Duration = Duration::from_millis(200);
 
 /// The liar of the simulation, with a real transport.
-pub struct Liar<T: Transport> {
+pub struct MaliciousMember<T: Transport> {
     /// Creates its messages.
     pub puppet: Puppet,
     sender: T::Sender,
     receiver: T::Receiver,
 }
 
-impl<T: Transport> std::fmt::Debug for Liar<T> {
+impl<T: Transport> std::fmt::Debug for MaliciousMember<T> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Liar").field("puppet", &self.puppet).finish_non_exhaustive()
+        f.debug_struct("MaliciousMember").field("puppet", &self.puppet).finish_non_exhaustive()
     }
 }
 
-impl<T: Transport> Liar<T> {
+impl<T: Transport> MaliciousMember<T> {
     /// Opens the transport on a free port of 127.0.0.1.
     ///
     /// # Panics
@@ -47,7 +47,7 @@ impl<T: Transport> Liar<T> {
         puppet.notary = sender.notary();
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         puppet.incarnation.generation_id = u64::try_from(now.as_millis()).unwrap_or_default();
-        Liar { puppet, sender, receiver }
+        MaliciousMember { puppet, sender, receiver }
     }
 
     fn send(&self, node: &ChitchatHandle, message: Vec<u8>) {
@@ -57,7 +57,7 @@ impl<T: Transport> Liar<T> {
     }
 
     /// Requests everything that a node knows, until it replies, and returns the logs. After that,
-    /// [`Liar::send_logs`] can complete the exchange.
+    /// [`MaliciousMember::send_logs`] can complete the exchange.
     ///
     /// # Panics
     ///

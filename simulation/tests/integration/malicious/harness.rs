@@ -8,18 +8,18 @@ use chitchat_simulation::{Puppet, Sim, SimCa};
 use super::{mallory, notices};
 
 /// One real node, to which the malicious member Mallory relays the states of an absent owner.
-pub(super) struct Scene {
+pub(super) struct Harness {
     pub(super) sim: Sim,
     pub(super) mallory: Puppet,
     pub(super) owner: Puppet,
 }
 
-impl Scene {
-    pub(super) fn new() -> Scene {
-        Scene::with_limits(|_| {})
+impl Harness {
+    pub(super) fn new() -> Harness {
+        Harness::with_limits(|_| {})
     }
 
-    pub(super) fn with_limits(change: impl FnOnce(&mut Limits)) -> Scene {
+    pub(super) fn with_limits(change: impl FnOnce(&mut Limits)) -> Harness {
         let ca = SimCa::new("ca");
         let mut owner = Puppet::new("owner", 2);
         owner.notary = Some(ca.notary("owner"));
@@ -32,7 +32,7 @@ impl Scene {
         sim.start(host);
 
         let mallory = mallory(&mut sim);
-        Scene { sim, mallory, owner }
+        Harness { sim, mallory, owner }
     }
 
     /// Returns a signed state of the owner with this version, whose last write sets "key".

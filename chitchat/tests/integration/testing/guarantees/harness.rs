@@ -9,13 +9,13 @@ use chitchat::testing::{Cluster, ClusterBuilder, TestNode};
 use chitchat::{ChitchatHandle, ChitchatId, ClusterStateSnapshot, Error, ForgetError};
 
 use super::broadcasts::Broadcasts;
-use super::excuses::Excuses;
+use super::exemptions::Exemptions;
+use super::faults::Faults;
 use super::joins::{FOUNDING, Joins, LONGEST_JOIN};
 use super::leaves::Leave;
 use super::model::Model;
 use super::reader::Reader;
 use super::schedule::{Action, Links, Nodes, Port, Schedule};
-use super::troubles::Troubles;
 
 pub(super) const SEEDS: [&str; 2] = ["10.0.0.1:7280", "10.0.0.2:7280"];
 /// How often everything is checked.
@@ -55,11 +55,11 @@ impl Run {
     }
 }
 
-pub(super) struct Stage<'a> {
+pub(super) struct Harness<'a> {
     pub(super) schedule: &'a Schedule,
-    pub(super) excuses: &'a Excuses,
+    pub(super) exemptions: &'a Exemptions,
     pub(super) cluster: Cluster<App>,
-    pub(super) troubles: Troubles,
+    pub(super) faults: Faults,
     /// In the order of their starts.
     pub(super) runs: Vec<Run>,
     pub(super) models: HashMap<ChitchatId, Model>,
@@ -71,7 +71,11 @@ pub(super) struct Stage<'a> {
     pub(super) broadcasts: Broadcasts,
 }
 
-pub(super) async fn play(seed: u64, schedule: &Schedule, excuses: &Excuses) -> Result<(), String> {
+pub(super) async fn play(
+    seed: u64,
+    schedule: &Schedule,
+    exemptions: &Exemptions,
+) -> Result<(), String> {
     let has_connections = schedule.has_connections;
     let clock_skews_ms = schedule.clock_skews_ms;
     let cluster = ClusterBuilder::new(seed, schedule.nodes)
@@ -93,11 +97,11 @@ pub(super) async fn play(seed: u64, schedule: &Schedule, excuses: &Excuses) -> R
             app
         })
         .await;
-    let mut stage = Stage {
+    let mut harness = Harness {
         schedule,
-        excuses,
+        exemptions,
         cluster,
-        troubles: Troubles::default(),
+        faults: Faults::default(),
         runs: Vec::new(),
         models: HashMap::new(),
         readers: BTreeMap::new(),
@@ -105,11 +109,11 @@ pub(super) async fn play(seed: u64, schedule: &Schedule, excuses: &Excuses) -> R
         joins: Joins::default(),
         broadcasts: Broadcasts::new(schedule),
     };
-    let outcome = stage.play().await;
-    outcome.map_err(|complaint| format!("{complaint}\n{}", stage.cluster.report()))
+    let outcome = harness.play().await;
+    outcome.map_err(|complaint| format!("{complaint}\n{}", harness.cluster.report()))
 }
 
-impl Stage<'_> {
+impl Harness<'_> {
     async fn play(&mut self) -> Result<(), String> {
         (0..self.schedule.nodes).for_each(|host| self.record_start(host));
         self.run_for(FOUNDING * 2).await?;
@@ -128,8 +132,8 @@ impl Stage<'_> {
         }
         self.settle().await?;
         self.runs.iter().try_for_each(|run| self.check_arrival(run))?;
-        self.wait_until(DETECTION + self.transfer_time(), Stage::check_broadcasts).await?;
-        self.count_excused_broadcasts();
+        self.wait_until(DETECTION + self.transfer_time(), Harness::check_broadcasts).await?;
+        self.count_exempt_broadcasts();
         self.readers.values_mut().try_for_each(|reader| reader.check_all(&self.models))
     }
 
@@ -176,7 +180,7 @@ impl Stage<'_> {
                     let until = now + Duration::from_millis(ms);
                     self.cluster.pause(host);
                     self.paused.insert(host, until);
-                    self.troubles.pause(host, now..until + PACE);
+                    self.faults.pause(host, now..until + PACE);
                 }
             }
             Action::Forget(nodes, others) => {
@@ -199,11 +203,11 @@ impl Stage<'_> {
                 let (one, other): (Vec<_>, Vec<_>) =
                     (0..self.cluster.len()).partition(|host| nodes.contains(*host));
                 self.cluster.partition(&one, &other);
-                self.troubles.cut(one, other, now);
+                self.faults.cut(one, other, now);
             }
             Action::Heal => {
                 self.cluster.heal();
-                self.troubles.heal(now);
+                self.faults.heal(now);
             }
         }
     }
@@ -332,16 +336,16 @@ impl Stage<'_> {
             self.check_join(host)?;
         }
         self.check_deadlines()?;
-        self.broadcasts.read(self.cluster.elapsed(), self.excuses)?;
+        self.broadcasts.read(self.cluster.elapsed(), self.exemptions)?;
         self.cluster.running().into_iter().try_for_each(|host| self.check_leave(host))
     }
 
     /// Waits until all see exactly each other as alive, hold the same states, and are synced.
     async fn settle(&mut self) -> Result<(), String> {
-        self.wait_until(DETECTION * 2 + self.transfer_time(), Stage::agreement).await?;
-        self.wait_until(LONGEST_JOIN + DETECTION, |stage| {
-            let unsynced = stage.running().find(|run| !run.node.is_synced());
-            match unsynced.filter(|_| stage.running().count() > 1) {
+        self.wait_until(DETECTION * 2 + self.transfer_time(), Harness::agreement).await?;
+        self.wait_until(LONGEST_JOIN + DETECTION, |harness| {
+            let unsynced = harness.running().find(|run| !run.node.is_synced());
+            match unsynced.filter(|_| harness.running().count() > 1) {
                 Some(run) => Err(format!("node-{} is not synced", run.host)),
                 None => Ok(()),
             }

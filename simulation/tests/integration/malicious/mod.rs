@@ -7,12 +7,12 @@ mod credentials;
 mod fetches;
 mod floods;
 mod framing;
+mod harness;
 mod heads;
 mod heartbeats;
 mod joining;
 mod pulls;
 mod reports;
-mod scene;
 mod states;
 
 use std::cell::Cell;
@@ -52,7 +52,7 @@ macro_rules! in_all_networks {
     (@ $module:ident, $network:ident, $($test:ident)+; $($expensive:ident)*) => {
         mod $module {
             fn run(test: fn()) {
-                crate::liars::NETWORK.set(crate::liars::Network::$network);
+                crate::malicious::NETWORK.set(crate::malicious::Network::$network);
                 test();
             }
 

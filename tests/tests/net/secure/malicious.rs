@@ -7,17 +7,17 @@ use chitchat::tls::{ClusterCa, TlsConfig};
 use chitchat::{ChitchatHandle, Event, Limits, NodeStatus};
 use chitchat_protocol::message::SelfReport;
 use chitchat_protocol::{DeltaOp, Incarnation, Lease, LogDelta};
-use chitchat_tests::net::{Liar, Wire};
+use chitchat_tests::net::{MaliciousMember, Wire};
 use tokio::time::timeout;
 
-use super::stage::{
-    CLUSTER, GUARD, INTERVAL, Stage, config, identity, material, revocation_list, start, until,
+use super::harness::{
+    CLUSTER, GUARD, Harness, INTERVAL, config, identity, material, revocation_list, start, until,
 };
 
-type LiarOver<W> = Liar<<W as Wire>::Transport>;
+type LiarOver<W> = MaliciousMember<<W as Wire>::Transport>;
 
 async fn liar<W: Wire>(wire: &W, ca: &ClusterCa, name: &str) -> LiarOver<W> {
-    Liar::open(wire.transport(identity(ca, name)), CLUSTER, name).await
+    MaliciousMember::open(wire.transport(identity(ca, name)), CLUSTER, name).await
 }
 
 /// Starts bob at an address that nobody can guess. So others know him only through mallory.
@@ -126,12 +126,12 @@ pub(crate) async fn no_reader_sees_a_key_of_another_changed_hidden_ended_or_dele
 }
 
 pub(crate) async fn nobody_can_claim_that_another_has_left_or_restarted<W: Wire>(wire: W) {
-    let mut stage = Stage::new(wire).await;
-    let mut mallory = liar(&stage.wire, &stage.ca, "mallory").await;
-    let of_bob = log_of_bob::<W>(&mut mallory, &stage.alice).await;
+    let mut harness = Harness::new(wire).await;
+    let mut mallory = liar(&harness.wire, &harness.ca, "mallory").await;
+    let of_bob = log_of_bob::<W>(&mut mallory, &harness.alice).await;
     let (own, version) = (of_bob.incarnation, of_bob.head.version);
     let in_ten_days = own.generation_id + 10 * 24 * 3_600 * 1_000;
-    let (_, mut events) = stage.alice.events();
+    let (_, mut events) = harness.alice.events();
     let lies = [
         ("has left, under his credential", own, version),
         ("has left", own, version + 10),
@@ -141,7 +141,7 @@ pub(crate) async fn nobody_can_claim_that_another_has_left_or_restarted<W: Wire>
     ];
     for (number, (what, incarnation, from)) in lies.into_iter().enumerate() {
         // After its first lie, a member is ignored. So each lie needs another one.
-        let mut mallory = liar(&stage.wire, &stage.ca, &format!("mallory-{number}")).await;
+        let mut mallory = liar(&harness.wire, &harness.ca, &format!("mallory-{number}")).await;
         let left = chitchat_simulation::Puppet::delta(
             "bob",
             incarnation,
@@ -155,17 +155,17 @@ pub(crate) async fn nobody_can_claim_that_another_has_left_or_restarted<W: Wire>
             left.head.credential_version = of_bob.head.credential_version;
         }
         let judged = || {
-            let counters = stage.alice.stats().protocol;
+            let counters = harness.alice.stats().protocol;
             counters.forgeries + counters.deltas_unsigned + counters.deltas_applied
         };
         let before = judged();
-        mallory.request_logs(&stage.alice).await;
-        send_until::<W>(&mut mallory, &stage.alice, &[left], what, || judged() > before).await;
+        mallory.request_logs(&harness.alice).await;
+        send_until::<W>(&mut mallory, &harness.alice, &[left], what, || judged() > before).await;
         // Make the same claim to bob himself.
         let age = Some(INTERVAL);
         let report = SelfReport { incarnation, heartbeat: 1, age, version: from + 1, proof: None };
         mallory.puppet.about_you = Some(report);
-        let bob = &stage.bob;
+        let bob = &harness.bob;
         let generation = bob.id().generation_id;
         let before = bob.stats().protocol.rejected_reports;
         let judged = || {
@@ -173,11 +173,11 @@ pub(crate) async fn nobody_can_claim_that_another_has_left_or_restarted<W: Wire>
         };
         send_until::<W>(&mut mallory, bob, &[], what, judged).await;
     }
-    stage.still_gossips().await;
+    harness.still_gossips().await;
     // Bob has neither taken another incarnation nor announced his keys again.
-    let log = log_of_bob::<W>(&mut mallory, &stage.bob).await;
+    let log = log_of_bob::<W>(&mut mallory, &harness.bob).await;
     assert_eq!(log.incarnation, own);
-    stage.alice.set("done", "1").unwrap();
+    harness.alice.set("done", "1").unwrap();
     loop {
         match timeout(GUARD, events.next()).await.expect("an event").unwrap().unwrap() {
             Event::KeySet { key, .. } if *key == *"done" => break,
@@ -241,7 +241,7 @@ pub(crate) async fn a_revoked_liar_is_removed_with_its_keys_and_what_others_sign
     bob.set("price", "100").unwrap();
     let of_mallory = ca.issue("mallory").unwrap();
     let transport = wire.transport(of_mallory.tls_config().unwrap());
-    let mut mallory: LiarOver<W> = Liar::open(transport, CLUSTER, "mallory").await;
+    let mut mallory: LiarOver<W> = MaliciousMember::open(transport, CLUSTER, "mallory").await;
     let addr = mallory.puppet.addr.to_string();
     let own = mallory.puppet.own_log(&[("\0addrs", &*addr), ("rumour", "bob is bankrupt")]);
     let logs = [own, log_of_bob::<W>(&mut mallory, &bob).await];

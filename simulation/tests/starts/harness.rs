@@ -25,21 +25,21 @@ struct Starting {
     older: Vec<HostId>,
 }
 
-pub(crate) struct Stage {
+pub(crate) struct Harness {
     pub(crate) sim: Sim,
     starting: Vec<Starting>,
     starts: Vec<Start>,
 }
 
-impl Stage {
+impl Harness {
     /// Even seeds use connections with certificates, and odd ones plain datagrams.
-    pub(crate) fn new(seed: u64) -> Stage {
-        let mut stage = Stage { sim: Sim::new(seed), starting: Vec::new(), starts: Vec::new() };
-        stage.sim.checker = None;
+    pub(crate) fn new(seed: u64) -> Harness {
+        let mut harness = Harness { sim: Sim::new(seed), starting: Vec::new(), starts: Vec::new() };
+        harness.sim.checker = None;
         if seed.is_multiple_of(2) {
-            stage.use_connections();
+            harness.use_connections();
         }
-        stage
+        harness
     }
 
     fn use_connections(&mut self) {
@@ -125,7 +125,7 @@ impl Stage {
     }
 
     fn step(&mut self) {
-        let Stage { sim, starting, starts } = self;
+        let Harness { sim, starting, starts } = self;
         sim.run_for(MS);
         starting.retain(|starting| {
             let node = sim.host(starting.host).running();
@@ -157,20 +157,20 @@ pub(crate) fn first(count: usize) -> Vec<SocketAddr> {
 
 #[test]
 fn a_view_is_wrong_if_it_lacks_a_member_or_has_a_wrong_status() {
-    let faults: [fn(&mut Stage); 3] = [
-        |stage| stage.sim.set_seeds(2, Vec::new()),
-        |stage| stage.sim.kill(1),
-        |stage| {
-            stage.sim.links.partition(&[1], &[0, 2]);
-            stage.run_for(20 * SECOND);
+    let faults: [fn(&mut Harness); 3] = [
+        |harness| harness.sim.set_seeds(2, Vec::new()),
+        |harness| harness.sim.kill(1),
+        |harness| {
+            harness.sim.links.partition(&[1], &[0, 2]);
+            harness.run_for(20 * SECOND);
         },
     ];
     for fault in faults {
-        let mut stage = Stage::new(0);
-        stage.settle(2, &first(1));
-        let host = stage.add(&first(1));
-        fault(&mut stage);
-        stage.start(host);
-        assert!(!stage.finish()[0].is_correct);
+        let mut harness = Harness::new(0);
+        harness.settle(2, &first(1));
+        let host = harness.add(&first(1));
+        fault(&mut harness);
+        harness.start(host);
+        assert!(!harness.finish()[0].is_correct);
     }
 }

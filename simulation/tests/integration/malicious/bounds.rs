@@ -6,15 +6,15 @@ use chitchat_protocol::message::{Content, Gossip};
 use chitchat_protocol::{DeltaOp, Head, Incarnation, Lease, LogDelta, NodeStatus};
 use chitchat_simulation::{Puppet, text_of};
 
-use super::scene::Scene;
+use super::harness::Harness;
 use super::{logs_in, reload};
 
 /// Returns 100 writes that follow version 1 of the owner's state, each in a separate part.
-fn writes_in_parts(scene: &Scene, value: &str) -> Vec<LogDelta<'static>> {
+fn writes_in_parts(harness: &Harness, value: &str) -> Vec<LogDelta<'static>> {
     let names: Vec<String> = (0..100).map(|index| index.to_string()).collect();
     let keys: Vec<_> = names.iter().map(|name| (&**name, value)).collect();
     let mut state =
-        scene.owner.signed(Puppet::delta("owner", scene.owner.incarnation, 1, 1, &keys));
+        harness.owner.signed(Puppet::delta("owner", harness.owner.incarnation, 1, 1, &keys));
 
     let entries = std::mem::take(&mut state.entries).into_iter();
     entries
@@ -33,38 +33,38 @@ fn a_state_that_is_larger_than_its_head_declares_is_rejected() {
     let understatements: [fn(&mut Head); 2] = [|head| head.entries -= 1, |head| head.bytes -= 1];
 
     for understate in understatements {
-        let mut scene = Scene::new();
-        scene.relay([scene.state(1, "value")]);
+        let mut harness = Harness::new();
+        harness.relay([harness.state(1, "value")]);
 
         let keys = [("key", "value"), ("extra", "value")];
-        let mut delta = Puppet::delta("owner", scene.owner.incarnation, 1, 0, &keys);
+        let mut delta = Puppet::delta("owner", harness.owner.incarnation, 1, 0, &keys);
         delta.from = 1;
         delta.entries.remove(0);
         understate(&mut delta.head);
-        scene.relay([scene.owner.signed(delta)]);
+        harness.relay([harness.owner.signed(delta)]);
 
-        assert_eq!(scene.sim.host(0).get("owner", "extra"), None);
-        assert_eq!(scene.sim.host(0).running().counters().deltas_mismatched, 1);
+        assert_eq!(harness.sim.host(0).get("owner", "extra"), None);
+        assert_eq!(harness.sim.host(0).running().counters().deltas_mismatched, 1);
     }
 }
 
 #[test]
 fn rapid_restarts_of_a_member_are_rate_limited() {
-    let mut scene = Scene::new();
+    let mut harness = Harness::new();
     for run in 1..=10 {
-        scene.owner.incarnation.generation_id += 1;
-        scene.relay([scene.state(1, &format!("run {run}"))]);
+        harness.owner.incarnation.generation_id += 1;
+        harness.relay([harness.state(1, &format!("run {run}"))]);
     }
-    assert_ne!(scene.value(), Some("run 10"));
+    assert_ne!(harness.value(), Some("run 10"));
 
-    scene.sim.run_rounds(1);
-    scene.relay([scene.state(1, "run 10")]);
-    assert_eq!(scene.value(), Some("run 10"));
+    harness.sim.run_rounds(1);
+    harness.relay([harness.state(1, "run 10")]);
+    assert_eq!(harness.value(), Some("run 10"));
 }
 
 #[test]
 fn a_claimed_interval_delays_detection_by_at_most_twenty_timeouts() {
-    let Scene { mut sim, mut mallory, .. } = Scene::new();
+    let Harness { mut sim, mut mallory, .. } = Harness::new();
     mallory.heartbeat += 1;
     let mut message = mallory.message(3, mallory.token, Content::Gossip(Gossip::default()));
     message.header.gossip_interval = Duration::from_secs(3_600);
@@ -79,28 +79,28 @@ fn a_claimed_interval_delays_detection_by_at_most_twenty_timeouts() {
 
 #[test]
 fn trickling_the_last_writes_of_a_node_delays_detection_by_at_most_15_seconds() {
-    let mut scene = Scene::new();
-    scene.relay([scene.state(1, "first")]);
-    let crashed_at = scene.sim.now();
+    let mut harness = Harness::new();
+    harness.relay([harness.state(1, "first")]);
+    let crashed_at = harness.sim.now();
 
-    for next in writes_in_parts(&scene, "value") {
-        scene.mallory.beat(&mut scene.sim, 0);
-        scene.relay([next]);
-        scene.sim.run_rounds(1);
-        if !scene.sim.host(0).lists_live("owner") {
+    for next in writes_in_parts(&harness, "value") {
+        harness.mallory.beat(&mut harness.sim, 0);
+        harness.relay([next]);
+        harness.sim.run_rounds(1);
+        if !harness.sim.host(0).lists_live("owner") {
             break;
         }
     }
 
     // The usual timeout and a probe come on top of the delay.
-    let seconds = scene.sim.now().since(crashed_at).as_secs();
+    let seconds = harness.sim.now().since(crashed_at).as_secs();
     assert!((15..=20).contains(&seconds), "detected after {seconds} s");
 }
 
 /// A node checks the credentials of its members in batches.
 #[test]
 fn a_revocation_removes_any_number_of_members() {
-    let mut sim = Scene::new().sim;
+    let mut sim = Harness::new().sim;
     let node_ids: Vec<String> = (0..120).map(|index| format!("revoked-{index}")).collect();
     for node_id in &node_ids {
         Puppet::member(&mut sim, node_id, &[]);
@@ -116,35 +116,35 @@ fn a_revocation_removes_any_number_of_members() {
 
 #[test]
 fn a_value_above_the_readers_limit_is_rejected() {
-    let mut scene = Scene::with_limits(|limits| limits.max_value_len = 2_000);
+    let mut harness = Harness::with_limits(|limits| limits.max_value_len = 2_000);
 
-    scene.relay([scene.state(1, &text_of(2_000, 0))]);
-    scene.relay([scene.state(2, &text_of(2_001, 0))]);
+    harness.relay([harness.state(1, &text_of(2_000, 0))]);
+    harness.relay([harness.state(2, &text_of(2_001, 0))]);
 
-    assert_eq!(scene.value().map(str::len), Some(2_000));
+    assert_eq!(harness.value().map(str::len), Some(2_000));
 }
 
 #[test]
 fn a_state_with_a_gap_occupies_at_most_half_of_max_early_bytes() {
     const LIMIT: usize = 1_000_000;
-    let mut scene = Scene::with_limits(|limits| limits.max_early_bytes = LIMIT);
+    let mut harness = Harness::with_limits(|limits| limits.max_early_bytes = LIMIT);
 
-    for part in writes_in_parts(&scene, &text_of(10_000, 0)).into_iter().skip(1) {
-        scene.relay([part]);
+    for part in writes_in_parts(&harness, &text_of(10_000, 0)).into_iter().skip(1) {
+        harness.relay([part]);
     }
 
-    let buffered = scene.sim.host(0).running().footprint().early_bytes;
+    let buffered = harness.sim.host(0).running().footprint().early_bytes;
     assert!((LIMIT / 3..=LIMIT / 2).contains(&buffered), "{buffered} bytes");
 }
 
 #[test]
 fn a_state_that_is_repeated_in_one_message_is_verified_once() {
     let checks_for = |copies| {
-        let mut scene = Scene::new();
+        let mut harness = Harness::new();
         // Without an age, the owner is not admitted, so every copy is new to the node.
-        let delta = LogDelta { age: None, ..scene.state(1, "value") };
-        scene.relay(vec![delta; copies]);
-        scene.sim.ca.as_ref().expect("a CA").checks()
+        let delta = LogDelta { age: None, ..harness.state(1, "value") };
+        harness.relay(vec![delta; copies]);
+        harness.sim.ca.as_ref().expect("a CA").checks()
     };
 
     assert_eq!(checks_for(20), checks_for(1));
@@ -152,13 +152,13 @@ fn a_state_that_is_repeated_in_one_message_is_verified_once() {
 
 #[test]
 fn a_relay_cannot_exhaust_the_range_of_a_heartbeat() {
-    let mut scene = Scene::new();
-    let state = scene.state(1, "value");
-    scene.relay([state.clone()]);
-    scene.sim.run_rounds(3);
-    scene.relay([LogDelta { heartbeat: (1 << 60) + 2, ..state }]);
+    let mut harness = Harness::new();
+    let state = harness.state(1, "value");
+    harness.relay([state.clone()]);
+    harness.sim.run_rounds(3);
+    harness.relay([LogDelta { heartbeat: (1 << 60) + 2, ..state }]);
 
-    let states = logs_in(&scene.mallory.beat(&mut scene.sim, 0));
+    let states = logs_in(&harness.mallory.beat(&mut harness.sim, 0));
 
     let owner = states.iter().find(|state| state.node_id == "owner").expect("a member");
     assert!(owner.heartbeat < 1 << 21, "{}", owner.heartbeat);
@@ -166,23 +166,23 @@ fn a_relay_cannot_exhaust_the_range_of_a_heartbeat() {
 
 #[test]
 fn an_authenticated_owner_overrides_an_overstated_heartbeat() {
-    let mut scene = Scene::new();
-    scene.relay([LogDelta { heartbeat: 1_000, ..scene.state(1, "value") }]);
-    scene.owner.verified = Some("owner".into());
+    let mut harness = Harness::new();
+    harness.relay([LogDelta { heartbeat: 1_000, ..harness.state(1, "value") }]);
+    harness.owner.verified = Some("owner".into());
 
     for round in 0..30 {
-        scene.owner.beat(&mut scene.sim, 0);
-        scene.sim.run_rounds(1);
-        assert!(scene.sim.host(0).lists_live("owner"), "round {round}");
+        harness.owner.beat(&mut harness.sim, 0);
+        harness.sim.run_rounds(1);
+        assert!(harness.sim.host(0).lists_live("owner"), "round {round}");
     }
 }
 
 /// The verdict may be a false positive, which must not cost the node its state.
 #[test]
 fn a_peer_cannot_remove_a_node_that_was_only_just_marked_dead() {
-    let mut scene = Scene::new();
-    scene.relay([scene.state(1, "value")]);
-    let Scene { mut sim, owner, .. } = scene;
+    let mut harness = Harness::new();
+    harness.relay([harness.state(1, "value")]);
+    let Harness { mut sim, owner, .. } = harness;
     let Incarnation { generation_id, boot } = owner.incarnation;
     let request = format!("{generation_id} {boot} {}", u64::MAX);
     Puppet::member(&mut sim, "requester", &[("\0forget/owner", &request)]);
@@ -196,7 +196,7 @@ fn a_peer_cannot_remove_a_node_that_was_only_just_marked_dead() {
 
 #[test]
 fn unanswered_requests_are_limited_to_max_pending_exchanges() {
-    let mut sim = Scene::with_limits(|limits| limits.max_pending_exchanges = 16).sim;
+    let mut sim = Harness::with_limits(|limits| limits.max_pending_exchanges = 16).sim;
     for index in 0..20 {
         let mut silent = Puppet::member(&mut sim, &format!("silent-{index}"), &[]);
 
@@ -212,20 +212,20 @@ fn unanswered_requests_are_limited_to_max_pending_exchanges() {
 #[test]
 fn a_ttl_is_not_trusted_right_after_a_pause() {
     const PAUSE: Duration = Duration::from_secs(5);
-    let mut scene = Scene::new();
-    let mut state = scene.state(1, "value");
+    let mut harness = Harness::new();
+    let mut state = harness.state(1, "value");
     let lease = Some(Lease { ttl_ms: 1_000, left_ms: 1_000 });
     state.entries[0].op = DeltaOp::Set { value: "value".into(), lease };
     state.head = Head::of_state(1, &state.entries);
-    let state = scene.owner.signed(state);
+    let state = harness.owner.signed(state);
 
-    scene.sim.run_rounds(2);
-    scene.sim.stop_for(0, PAUSE);
-    scene.sim.run_for(PAUSE + Duration::from_millis(1));
-    scene.relay([state.clone()]);
-    assert_eq!(scene.value(), None);
+    harness.sim.run_rounds(2);
+    harness.sim.stop_for(0, PAUSE);
+    harness.sim.run_for(PAUSE + Duration::from_millis(1));
+    harness.relay([state.clone()]);
+    assert_eq!(harness.value(), None);
 
-    scene.sim.run_rounds(4);
-    scene.relay([state]);
-    assert_eq!(scene.value(), Some("value"));
+    harness.sim.run_rounds(4);
+    harness.relay([state]);
+    assert_eq!(harness.value(), Some("value"));
 }
