@@ -7,10 +7,14 @@ use std::io::{Read as _, Write as _};
 
 use bytes::BytesMut;
 use chitchat_transport::connections::CloseCode;
+#[cfg(feature = "tls")]
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
 use crate::frame::put_goodbye;
 use crate::security::Security;
+#[cfg(feature = "tls")]
+use crate::tls_io::TlsIo;
 
 /// A TLS record with the warning `user_canceled` (RFC 8446, section 6.1). Clients that do not look
 /// for it ignore it. They would report any other alert as a rejection of their certificate.
@@ -57,16 +61,16 @@ impl Drop for WaitingClient {
 ///
 /// The response is only peeked at, so that the handshake can still read it.
 #[cfg(feature = "tls")]
-pub(crate) async fn is_turned_away(stream: &mut TcpStream, hello: &[u8]) -> std::io::Result<bool> {
-    tokio::io::AsyncWriteExt::write_all(stream, hello).await?;
-    let mut start = [0; BUSY_ALERT.len()];
-    stream.peek(&mut start).await?;
-    Ok(start == BUSY_ALERT)
+pub(crate) async fn is_turned_away(stream: &mut TlsIo, hello: &[u8]) -> std::io::Result<bool> {
+    stream.write_all(hello).await?;
+    stream.flush().await?;
+    stream.starts_with(&BUSY_ALERT).await
 }
 
 #[cfg(all(test, feature = "tls"))]
 mod tests {
-    use tokio::io::AsyncWriteExt as _;
+    use std::time::Duration;
+
     use tokio::net::TcpListener;
 
     use super::*;
@@ -74,9 +78,25 @@ mod tests {
     #[tokio::test]
     async fn the_answer_of_a_released_node_means_busy() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (mut released, _) = listener.accept().await.unwrap();
         released.write_all(b"\x15\x03\x03\x00\x02\x01\x5a").await.unwrap();
-        assert!(is_turned_away(&mut client, b"hello").await.unwrap());
+        assert!(is_turned_away(&mut TlsIo::new(client), b"hello").await.unwrap());
+    }
+
+    #[tokio::test]
+    async fn a_response_that_arrives_in_pieces_means_busy() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (mut server, _) = listener.accept().await.unwrap();
+        tokio::spawn(async move {
+            for byte in BUSY_ALERT {
+                server.write_u8(byte).await.unwrap();
+                tokio::time::sleep(Duration::from_millis(2)).await;
+            }
+            crate::greeting::drain(&mut server).await
+        });
+
+        assert!(is_turned_away(&mut TlsIo::new(client), b"hello").await.unwrap());
     }
 }

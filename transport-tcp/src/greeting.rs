@@ -186,7 +186,7 @@ pub(crate) async fn drain(stream: &mut (impl AsyncReadExt + Unpin)) -> io::Resul
 /// Shuts down and [drains](drain) a connection whose TLS handshake has failed, so that the alert
 /// arrives.
 #[cfg(feature = "tls")]
-pub(crate) async fn linger(mut stream: TcpStream) {
+pub(crate) async fn linger(mut stream: impl AsyncReadExt + AsyncWriteExt + Unpin) {
     let closed = async {
         stream.shutdown().await?;
         drain(&mut stream).await

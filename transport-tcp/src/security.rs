@@ -21,9 +21,9 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use crate::busy::is_turned_away;
 #[cfg(feature = "tls")]
 use crate::greeting::{broken, linger, send_goodbye};
-#[cfg(feature = "tls")]
-use crate::no_sigpipe::NoSigpipe;
 use crate::stream::Stream;
+#[cfg(feature = "tls")]
+use crate::tls_io::TlsIo;
 
 /// The ALPN protocol. Clients with another protocol or version are rejected.
 #[cfg(feature = "tls")]
@@ -125,13 +125,13 @@ async fn dial_tls(
 
     // Send the `ClientHello` ourselves, to see a "busy" response before rustls discards it.
     let connector = TlsConnector::from(Arc::new(config));
-    let stream = NoSigpipe(stream);
+    let stream = TlsIo::new(stream);
     let mut hello = Vec::new();
     let mut connecting = connector.connect_with(credentials.server_name(), stream, |session| {
         // Writing to memory cannot fail.
         let _ = session.write_tls(&mut hello);
     });
-    if let Some(NoSigpipe(stream)) = connecting.get_mut()
+    if let Some(stream) = connecting.get_mut()
         && !hello.is_empty()
     {
         let is_busy = is_turned_away(stream, &hello).await.map_err(|error| broken(&error))?;
@@ -160,7 +160,7 @@ async fn accept_tls(tls: &NodeTls, stream: TcpStream) -> Result<Secured, Connect
         credentials.server_config_reporting(ALPN, move |error| rejection.put(error))
     };
 
-    let accepting = TlsAcceptor::from(Arc::new(config)).accept(NoSigpipe(stream));
+    let accepting = TlsAcceptor::from(Arc::new(config)).accept(TlsIo::new(stream));
     match accepting.into_fallible().await {
         Ok(stream) => verify_peer(tls, stream.into(), PeerRole::Dialler, None, leaf_epoch).await,
         Err((error, stream)) => Err(handshake_failed(&error, stream, &rejection).await),
@@ -172,7 +172,7 @@ async fn accept_tls(tls: &NodeTls, stream: TcpStream) -> Result<Secured, Connect
 #[cfg(feature = "tls")]
 async fn verify_peer(
     tls: &NodeTls,
-    stream: TlsStream<NoSigpipe>,
+    stream: TlsStream<TlsIo>,
     role: PeerRole,
     expected: Option<&str>,
     leaf_epoch: u64,
@@ -195,7 +195,7 @@ async fn verify_peer(
 #[cfg(feature = "tls")]
 async fn handshake_failed(
     error: &io::Error,
-    NoSigpipe(stream): NoSigpipe,
+    stream: TlsIo,
     rejection: &RejectionSlot,
 ) -> ConnectError {
     linger(stream).await;
