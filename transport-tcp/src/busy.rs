@@ -14,6 +14,8 @@ use tokio::net::TcpStream;
 use crate::frame::put_goodbye;
 use crate::security::Security;
 #[cfg(feature = "tls")]
+use crate::stream::RawStream;
+#[cfg(feature = "tls")]
 use crate::tls_io::TlsIo;
 
 /// A TLS record with the warning `user_canceled` (RFC 8446, section 6.1). Clients that do not look
@@ -61,7 +63,10 @@ impl Drop for WaitingClient {
 ///
 /// The response is only peeked at, so that the handshake can still read it.
 #[cfg(feature = "tls")]
-pub(crate) async fn is_turned_away(stream: &mut TlsIo, hello: &[u8]) -> std::io::Result<bool> {
+pub(crate) async fn is_turned_away(
+    stream: &mut TlsIo<impl RawStream>,
+    hello: &[u8],
+) -> std::io::Result<bool> {
     stream.write_all(hello).await?;
     stream.flush().await?;
     stream.starts_with(&BUSY_ALERT).await

@@ -11,18 +11,16 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use chitchat_transport::UnreachableReason;
-use chitchat_transport::connections::{CloseCode, ConnectError, End, Established};
+use chitchat_transport::connections::{CloseCode, ConnectError, End, Established, Protocol};
 use chitchat_transport::errno::{Class, classify};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::frame::{Decoder, FRAME_LIMIT, GOODBYE, HEADER, Received, put_goodbye};
 use crate::link::TcpWire;
 use crate::preface::Preface;
 use crate::security::{Security, alert};
-use crate::stream::Stream;
-use crate::transport::Tcp;
+use crate::stream::{RawStream, Stream};
 
 /// How long to keep reading after we have rejected a peer, because closing with unread bytes would
 /// send a reset, which discards our explanation. It covers the round trip of an ordinary link. Much
@@ -50,13 +48,17 @@ pub(crate) fn broken(error: &io::Error) -> ConnectError {
 }
 
 /// Greets the peer at `addr`, which we have dialled. `expected` is the node that must be there.
-pub(crate) async fn greet(
-    stream: TcpStream,
+pub(crate) async fn greet<P, S>(
+    stream: S,
     security: &Security,
     own: &Preface,
     addr: SocketAddr,
     expected: Option<&Arc<str>>,
-) -> Result<Established<Tcp>, ConnectError> {
+) -> Result<Established<P>, ConnectError>
+where
+    P: Protocol<Wire = TcpWire, Stream = (Stream<S>, BytesMut)>,
+    S: RawStream,
+{
     let mut secured = security.dial(stream, expected).await?;
 
     // A peer that rejects us may already have closed the connection, but its explanation can still
@@ -82,12 +84,16 @@ pub(crate) async fn greet(
 }
 
 /// Greets a peer that has dialled us.
-pub(crate) async fn greet_client(
-    stream: TcpStream,
+pub(crate) async fn greet_client<P, S>(
+    stream: S,
     security: &Security,
     own: &Preface,
     addr: SocketAddr,
-) -> Result<Established<Tcp>, ConnectError> {
+) -> Result<Established<P>, ConnectError>
+where
+    P: Protocol<Wire = TcpWire, Stream = (Stream<S>, BytesMut)>,
+    S: RawStream,
+{
     let mut secured = security.accept(stream).await?;
     let mut input = BytesMut::new();
     let peer_preface = read_preface(&mut secured.stream, &mut input, Side::Listener).await?;
@@ -103,14 +109,14 @@ pub(crate) async fn greet_client(
     Ok(Established { node, dialled: None, wire: TcpWire::new(remote), stream: (stream, input) })
 }
 
-async fn write(stream: &mut Stream, bytes: &[u8]) -> io::Result<()> {
+async fn write(stream: &mut Stream<impl RawStream>, bytes: &[u8]) -> io::Result<()> {
     stream.write_all(bytes).await?;
     stream.flush().await
 }
 
 /// Reads the other end's preface, or its reason for a rejection. Bytes that follow stay in `input`.
 async fn read_preface(
-    stream: &mut Stream,
+    stream: &mut Stream<impl RawStream>,
     input: &mut BytesMut,
     side: Side,
 ) -> Result<Preface, ConnectError> {
@@ -129,7 +135,11 @@ async fn read_preface(
 }
 
 /// Reads the goodbye frame that the peer sent instead of a preface, and converts it to an error.
-async fn read_goodbye(stream: &mut Stream, input: &mut BytesMut, side: Side) -> ConnectError {
+async fn read_goodbye(
+    stream: &mut Stream<impl RawStream>,
+    input: &mut BytesMut,
+    side: Side,
+) -> ConnectError {
     let mut decoder = Decoder::default();
     loop {
         match decoder.next(input) {
@@ -153,7 +163,10 @@ async fn read_goodbye(stream: &mut Stream, input: &mut BytesMut, side: Side) -> 
 }
 
 /// Appends at least one byte to `input`.
-async fn read_some(stream: &mut Stream, input: &mut BytesMut) -> Result<(), ConnectError> {
+async fn read_some(
+    stream: &mut Stream<impl RawStream>,
+    input: &mut BytesMut,
+) -> Result<(), ConnectError> {
     input.reserve(FRAME_LIMIT + HEADER);
     match stream.read_buf(input).await {
         Ok(0) => Err(ConnectError::Gone),
@@ -163,7 +176,11 @@ async fn read_some(stream: &mut Stream, input: &mut BytesMut) -> Result<(), Conn
 }
 
 /// Tells the other end why it is rejected, and waits briefly until it has closed.
-pub(crate) async fn send_goodbye(stream: &mut Stream, code: CloseCode, reason: &str) {
+pub(crate) async fn send_goodbye(
+    stream: &mut Stream<impl RawStream>,
+    code: CloseCode,
+    reason: &str,
+) {
     let mut goodbye = BytesMut::new();
     put_goodbye(&mut goodbye, code, reason);
     let sending = async {

@@ -13,7 +13,6 @@ use chitchat_transport::UnreachableReason;
 #[cfg(feature = "tls")]
 use chitchat_transport::connections::{CloseCode, Proof, RejectionSlot, alert_in_words};
 use chitchat_transport::connections::{ConnectError, RemoteNode};
-use tokio::net::TcpStream;
 #[cfg(feature = "tls")]
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
@@ -21,7 +20,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use crate::busy::is_turned_away;
 #[cfg(feature = "tls")]
 use crate::greeting::{broken, linger, send_goodbye};
-use crate::stream::Stream;
+use crate::stream::{RawStream, Stream};
 #[cfg(feature = "tls")]
 use crate::tls_io::TlsIo;
 
@@ -40,14 +39,14 @@ pub(crate) enum Security {
 }
 
 /// A connection after its TLS handshake, if any, and before the prefaces.
-pub(crate) struct Secured {
-    pub(crate) stream: Stream,
+pub(crate) struct Secured<S> {
+    pub(crate) stream: Stream<S>,
     #[cfg(feature = "tls")]
     pub(crate) proof: Option<Proof>,
 }
 
-impl Secured {
-    fn plain(stream: TcpStream) -> Self {
+impl<S> Secured<S> {
+    fn plain(stream: S) -> Self {
         Self {
             stream: Stream::Plain(stream),
             #[cfg(feature = "tls")]
@@ -60,7 +59,7 @@ impl Secured {
     pub(crate) fn verify_claim(
         self,
         claimed: Arc<str>,
-    ) -> Result<(Stream, RemoteNode), ConnectError> {
+    ) -> Result<(Stream<S>, RemoteNode), ConnectError> {
         #[cfg(feature = "tls")]
         if let Some(proof) = self.proof {
             if proof.identity.node_id != claimed {
@@ -83,11 +82,11 @@ impl Security {
     }
 
     /// Runs the handshake of an outgoing connection. `expected` must be at the other end, if given.
-    pub(crate) async fn dial(
+    pub(crate) async fn dial<S: RawStream>(
         &self,
-        stream: TcpStream,
+        stream: S,
         expected: Option<&Arc<str>>,
-    ) -> Result<Secured, ConnectError> {
+    ) -> Result<Secured<S>, ConnectError> {
         match self {
             Self::None => {
                 // Without TLS, the peer will claim an id later.
@@ -100,7 +99,7 @@ impl Security {
     }
 
     /// Runs the handshake of an incoming connection.
-    pub(crate) async fn accept(&self, stream: TcpStream) -> Result<Secured, ConnectError> {
+    pub(crate) async fn accept<S: RawStream>(&self, stream: S) -> Result<Secured<S>, ConnectError> {
         match self {
             Self::None => Ok(Secured::plain(stream)),
             #[cfg(feature = "tls")]
@@ -110,11 +109,11 @@ impl Security {
 }
 
 #[cfg(feature = "tls")]
-async fn dial_tls(
+async fn dial_tls<S: RawStream>(
     tls: &NodeTls,
-    stream: TcpStream,
+    stream: S,
     expected: Option<&Arc<str>>,
-) -> Result<Secured, ConnectError> {
+) -> Result<Secured<S>, ConnectError> {
     let credentials = tls.current();
     let leaf_epoch = credentials.leaf_epoch();
     let rejection = RejectionSlot::default();
@@ -151,7 +150,7 @@ async fn dial_tls(
 }
 
 #[cfg(feature = "tls")]
-async fn accept_tls(tls: &NodeTls, stream: TcpStream) -> Result<Secured, ConnectError> {
+async fn accept_tls<S: RawStream>(tls: &NodeTls, stream: S) -> Result<Secured<S>, ConnectError> {
     let credentials = tls.current();
     let leaf_epoch = credentials.leaf_epoch();
     let rejection = RejectionSlot::default();
@@ -170,13 +169,13 @@ async fn accept_tls(tls: &NodeTls, stream: TcpStream) -> Result<Secured, Connect
 /// Accepts the peer if its certificate names a node of this cluster. Otherwise sends it a goodbye
 /// with the reason.
 #[cfg(feature = "tls")]
-async fn verify_peer(
+async fn verify_peer<S: RawStream>(
     tls: &NodeTls,
-    stream: TlsStream<TlsIo>,
+    stream: TlsStream<TlsIo<S>>,
     role: PeerRole,
     expected: Option<&str>,
     leaf_epoch: u64,
-) -> Result<Secured, ConnectError> {
+) -> Result<Secured<S>, ConnectError> {
     let (_, session) = stream.get_ref();
     let chain = session.peer_certificates().unwrap_or_default().to_vec();
     let mut stream = Stream::Tls(Box::new(stream));
@@ -195,7 +194,7 @@ async fn verify_peer(
 #[cfg(feature = "tls")]
 async fn handshake_failed(
     error: &io::Error,
-    stream: TlsIo,
+    stream: TlsIo<impl RawStream>,
     rejection: &RejectionSlot,
 ) -> ConnectError {
     linger(stream).await;

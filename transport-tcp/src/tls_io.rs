@@ -9,18 +9,19 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{BufMut as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
+
+use crate::stream::RawStream;
 
 /// A stream that supports peeking, and turns vectored writes into plain ones.
 #[derive(Debug)]
-pub struct TlsIo {
-    stream: TcpStream,
+pub struct TlsIo<S> {
+    stream: S,
     /// Bytes that were taken from the stream, and that the next read returns.
     peeked: BytesMut,
 }
 
-impl TlsIo {
-    pub(crate) fn new(stream: TcpStream) -> Self {
+impl<S: RawStream> TlsIo<S> {
+    pub(crate) fn new(stream: S) -> Self {
         Self { stream, peeked: BytesMut::new() }
     }
 
@@ -37,7 +38,7 @@ impl TlsIo {
     }
 }
 
-impl AsyncRead for TlsIo {
+impl<S: RawStream> AsyncRead for TlsIo<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -53,7 +54,7 @@ impl AsyncRead for TlsIo {
     }
 }
 
-impl AsyncWrite for TlsIo {
+impl<S: RawStream> AsyncWrite for TlsIo<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -73,7 +74,7 @@ impl AsyncWrite for TlsIo {
             return self.poll_write(cx, record);
         }
 
-        ready!(self.stream.poll_write_ready(cx))?;
+        ready!(self.stream.poll_writable(cx))?;
         let records: Vec<&[u8]> = records.iter().map(|record| &**record).collect();
         self.poll_write(cx, &records.concat())
     }

@@ -3,6 +3,7 @@
 //! The side that closes first sends a *goodbye* frame with its reason. Both sides then keep reading
 //! briefly, because closing a socket with unread bytes sends a reset, which can discard that frame.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -14,7 +15,7 @@ use tokio::time::timeout;
 use crate::link::TcpLink;
 use crate::link::read::Reader;
 use crate::link::write::Writer;
-use crate::stream::Stream;
+use crate::stream::{RawStream, Stream};
 
 /// How long to wait for the peer to close after we have. Messages that it has already sent are
 /// still accepted, so this covers the round trip of an ordinary link. Much longer, and peers that
@@ -25,7 +26,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) async fn drive<P: Protocol>(
     hub: &Hub<P>,
     link: &TcpLink<'_, P::Wire>,
-    stream: Stream,
+    stream: Stream<impl RawStream>,
     input: BytesMut,
 ) -> (End, Vec<Bytes>) {
     let (read_half, write_half) = split(stream);
@@ -50,7 +51,10 @@ pub(crate) async fn drive<P: Protocol>(
         close(&mut reader, &mut writer, link, hub).await;
         return (End::Orderly, unsent);
     };
-    if !matches!(end, End::Lost(_)) {
+    if matches!(end, End::Lost(_)) {
+        // The peer may have crashed: its system then closes the connection without a goodbye.
+        hub.sink.connection_lost(Arc::clone(link.node_id()));
+    } else {
         let closed = async {
             // Flush the frames that have left the queue, and shut down our direction, so that the
             // peer can close cleanly.

@@ -608,7 +608,8 @@ impl Slow {
     async fn accept(listener: &TcpListener, security: &Security) -> Slow {
         let own = Preface { node_id: "slow".into(), listens_on: 0 };
         let (stream, from) = timeout(GUARD, listener.accept()).await.unwrap().unwrap();
-        let (stream, input) = greet_client(stream, security, &own, from).await.unwrap().stream;
+        let (stream, input) =
+            greet_client::<Tcp, _>(stream, security, &own, from).await.unwrap().stream;
         Slow { stream, input }
     }
 
