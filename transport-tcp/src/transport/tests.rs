@@ -1,6 +1,7 @@
 //! Tests with two transports, or with one and a scripted peer.
 
 mod busy;
+mod priority;
 #[cfg(target_os = "linux")]
 mod sigpipe;
 
