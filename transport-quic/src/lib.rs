@@ -41,6 +41,9 @@ mod config;
 mod congestion;
 mod ending;
 mod link;
+#[cfg(test)]
+#[path = "../../tests/support/shared/overload.rs"]
+mod overload;
 mod protocol;
 mod quinn_tasks;
 mod reset_key;
