@@ -60,6 +60,7 @@
 //! | `quic::QuicTransport` | `quic` | untrusted networks (mutual TLS) |
 //! | `auto::AutoTransport` | `auto` | untrusted networks that might block UDP: QUIC with a fallback to TCP (mutual TLS) |
 //! | `tcp::TlsTcpTransport` | `tcp-tls` | untrusted networks that block UDP (mutual TLS) |
+//! | `tunnel::TunnelTransport` | `tunnel` | services without a port for gossip: runs over your own streams (mutual TLS) |
 //! | `udp::PlainUdpTransport` | `udp` | trusted networks only: no authentication, no encryption |
 //! | `tcp::PlainTcpTransport` | `tcp` | trusted networks that block UDP: no authentication, no encryption |
 //! | [your own](#custom-transports) | | any other channel that carries bytes |
@@ -98,11 +99,14 @@
 //!
 //! # Custom transports
 //!
+//! To gossip on your application's HTTP port, through a proxy, or over any other byte stream, use
+//! `tunnel::TunnelTransport`. You open and accept the streams, and it does the rest. Start from the
+//! `tunnel_axum` example.
+//!
 //! A transport carries opaque bytes between nodes. To write one, implement [`transport::Transport`]
 //! or wrap an existing transport. Two features help with this, each with a module of the same name
 //! in [`transport`]: `connections` provides dialling, queues and limits for connection-oriented
-//! transports, and `conformance` is a test suite for any transport. The `stream_transport` example
-//! gossips over WebSockets on an application's HTTP port, even behind a proxy.
+//! transports, and `conformance` is a test suite for any transport.
 //!
 //! If you need to inspect or convert messages, [`Packet`](protocol::wire::Packet) decodes and
 //! encodes them losslessly, and supports serde.
@@ -171,6 +175,7 @@
 //! - `tcp-tls`: `chitchat::tcp` and `chitchat::tls`. TCP with mutual TLS, for networks that block
 //!   UDP.
 //! - `auto`: `chitchat::auto`. QUIC with a fallback to TLS over TCP. Enables `quic` and `tcp-tls`.
+//! - `tunnel`: `chitchat::tunnel`. Mutual TLS over your own streams. Enables `tcp-tls`.
 //! - `dev-ca`: a certificate authority for development and tests.
 //! - `aws-lc-rs` (default): uses aws-lc-rs as the cryptography provider for TLS, with post-quantum
 //!   key exchange. It has no effect unless `quic` or `tcp-tls` is enabled.
@@ -294,6 +299,8 @@ pub use chitchat_transport as transport;
 pub use chitchat_transport_quic as quic;
 #[cfg(feature = "tcp")]
 pub use chitchat_transport_tcp as tcp;
+#[cfg(feature = "tunnel")]
+pub use chitchat_transport_tcp::tunnel;
 #[cfg(feature = "udp")]
 pub use chitchat_transport_udp as udp;
 

@@ -14,6 +14,7 @@ use chitchat::tls::{
     TemplateError, TlsError,
 };
 use chitchat::transport::{OpenError, SendError};
+use chitchat::tunnel::AcceptError;
 use chitchat::udp::{PlainUdpConfig, PlainUdpTransport};
 use chitchat::{BroadcastError, CloseReason, ConfigError, ForgetError, SpawnError};
 
@@ -79,6 +80,9 @@ fn calls() -> Errors {
         SendError::TooLarge { len: 2, limit: 1 },
         SendError::NoUsableAddress,
         SendError::Closed,
+        AcceptError::NotStarted,
+        AcceptError::Stopped,
+        AcceptError::TooManyClients,
     ]
 }
 

@@ -21,7 +21,7 @@ use crate::tls_io::TlsIo;
 /// A TLS record with the warning `user_canceled` (RFC 8446, section 6.1). Clients that do not look
 /// for it ignore it. They would report any other alert as a rejection of their certificate.
 #[cfg(feature = "tls")]
-const BUSY_ALERT: [u8; 7] = [21, 3, 3, 0, 2, 1, 90];
+pub(crate) const BUSY_ALERT: [u8; 7] = [21, 3, 3, 0, 2, 1, 90];
 
 /// A client that is waiting for its handshake. Dropping this sends it the "busy" response.
 pub(crate) struct WaitingClient {

@@ -25,7 +25,7 @@ use crate::stream::{RawStream, Stream};
 /// How long to keep reading after we have rejected a peer, because closing with unread bytes would
 /// send a reset, which discards our explanation. It covers the round trip of an ordinary link. Much
 /// longer, and rejected peers that never close would tie up sockets.
-const LINGER: Duration = Duration::from_secs(1);
+pub(crate) const LINGER: Duration = Duration::from_secs(1);
 
 /// This node's role in a connection.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -38,6 +38,7 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct ConnectionSender {
     hub: Arc<dyn AnyHub>,
     notary: Option<Arc<dyn Notary>>,
+    uses_host_network: bool,
 }
 
 impl ConnectionSender {
@@ -57,7 +58,13 @@ impl ConnectionSender {
         }
 
         hub.spawn_essential(janitor::run(Arc::clone(&hub)));
-        Ok(Self { hub, notary })
+        Ok(Self { hub, notary, uses_host_network: true })
+    }
+
+    /// Sets the result of [`TransportSender::uses_host_network`]. Not part of the API.
+    #[doc(hidden)]
+    pub fn __set_uses_host_network(&mut self, uses_host_network: bool) {
+        self.uses_host_network = uses_host_network;
     }
 }
 
@@ -79,7 +86,7 @@ impl TransportSender for ConnectionSender {
     }
 
     fn uses_host_network(&self) -> bool {
-        true
+        self.uses_host_network
     }
 
     fn peer_capacity(&self) -> Option<usize> {
