@@ -142,7 +142,8 @@ pub trait TransportSender: Send + Sync + 'static {
     /// Messages may be lost, duplicated or reordered, but never truncated, split or merged. Empty
     /// messages are valid too.
     ///
-    /// If the destination has a [reply path](Destination::reply_path), the message takes that path.
+    /// If the destination has a [reply path](Destination::reply_path), the message takes that path,
+    /// which is the only way to reach a node behind NAT. Otherwise, try its addresses in order.
     ///
     /// # Errors
     ///
@@ -161,6 +162,9 @@ pub trait TransportSender: Send + Sync + 'static {
     ///
     /// The value must be constant. It applies only to sending: peers may have other limits, and
     /// their messages must still be accepted.
+    ///
+    /// This limits the values that applications can write, because a message must hold a value with
+    /// its key, headers and the owner's credential. Allow 1,088 KiB for the default maximum of 1 MiB.
     fn max_message_len(&self) -> usize;
 
     /// Returns the number of peers that the node should stay connected to.
@@ -189,6 +193,9 @@ pub trait TransportSender: Send + Sync + 'static {
     ///
     /// If so, the node consults the routing table to find its address in a family over which no
     /// peer has reached it yet. The value must be constant, and is `false` by default.
+    ///
+    /// Without this, a node that listens on wildcard addresses also does not stay on the cluster's
+    /// network. Set [`TransportStats::ip_protocol`] too, for the advice about firewalls.
     fn uses_host_network(&self) -> bool {
         false
     }
@@ -201,7 +208,11 @@ pub trait TransportSender: Send + Sync + 'static {
     ///
     /// The node verifies all members again after
     /// [`CredentialsReport::Reloaded`](crate::CredentialsReport::Reloaded), so a revocation takes
-    /// effect only if the transport sends that report.
+    /// effect only if the transport sends that report. It is never repeated, so wait for room in the
+    /// queue rather than use [`EventSink::tell`](crate::EventSink::tell), which may drop it.
+    ///
+    /// The node calls the notary's `sign`, `admit` and `verify` while it holds a lock, so they must
+    /// not block or use the node's handle.
     ///
     /// Signed state requires authenticated peers: with a notary, the node drops every message that
     /// has no [verified peer](crate::InboundMessage::with_peer).
@@ -225,7 +236,9 @@ pub trait TransportReceiver: Send + 'static {
     ///
     /// Returns `None` once the transport is closed and everything has been received.
     ///
-    /// This method must be cancel-safe: dropping the future must not lose a message.
+    /// This method must be cancel-safe: dropping the future must not lose a message. Read from the
+    /// network in your own tasks, and only from their queue here. `None` shuts the node down, so
+    /// never return it for a network error.
     fn recv(&mut self) -> impl Future<Output = Option<Inbound>> + Send;
 
     /// Returns the next message or report without waiting, or `None` if none is available.

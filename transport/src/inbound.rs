@@ -66,6 +66,15 @@ impl InboundMessage {
     }
 
     /// Marks the sender as authenticated, with the node id `peer`.
+    ///
+    /// Pass only an id that the peer has proved on this same connection, for example with a
+    /// certificate. A source address, a header or a greeting is not proof. A wrong id locks out the
+    /// real node, and an unverified one lets anyone into the cluster.
+    ///
+    /// The transport must check the peer against [`cluster_id`](crate::OpenOptions::cluster_id) and,
+    /// when it dials, against [`Destination::node_id`](crate::Destination::node_id). It must reject
+    /// its own certificate unless that names [this node](crate::OpenOptions::node_id), and repeat
+    /// these checks whenever the credentials change.
     #[must_use]
     pub fn with_peer(self, peer: Arc<str>) -> Self {
         Self { peer: Some(peer), ..self }

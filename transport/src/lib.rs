@@ -35,7 +35,9 @@
 //!
 //! # Writing a transport
 //!
-//! For a connection-oriented transport, implement `connections::Protocol` (feature `connections`,
+//! If you have a byte stream, you need none: pass it to `chitchat::tunnel::TunnelTransport`.
+//!
+//! For connections with your own framing, implement `connections::Protocol` (feature `connections`,
 //! or `tls` if you use certificates). Dialling, queues, limits and certificate renewal are then
 //! handled for you.
 //!
@@ -43,8 +45,17 @@
 //! messages to the node, and [`EventSink`] adds counters, rate-limited reports and log summaries.
 //! [`errno`] classifies operating system errors, and [`canonical`] normalises addresses.
 //!
+//! - Operating system errors, such as a full buffer or too many open files, must not be fatal.
+//!   Count them by name, back off briefly, and continue. Count every dropped message too.
+//! - A [`Report`] about a peer is only a hint for the operator, and never marks it dead. Send at
+//!   most one per address every ten seconds, and truncate and escape any text from the peer.
+//! - If your network has other names than socket addresses, map them so that an address is unique
+//!   to one node, and means the same on all nodes. Port 0 must select a free port.
+//! - Receive datagrams into a buffer that is one byte larger than the largest valid one, so that
+//!   you detect an oversized datagram instead of truncating it.
+//!
 //! In both cases, run the conformance suite against the result. `docs/custom-transports.md` in the
-//! repository walks through an example of each kind.
+//! repository lists an example of each kind.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

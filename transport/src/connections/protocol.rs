@@ -32,7 +32,23 @@ use crate::connections::part::{Carrier, FallbackEvent};
 ///
 /// The transport runs its own accept loop. For each incoming connection, call [`Hub::judge`], which
 /// checks the limits on connections and handshakes. If that accepts the client, call
-/// [`Hub::welcome`], which runs the handshake in a new task, and then starts `carry`.
+/// [`Hub::welcome`], which runs the handshake in a new task, and then starts `carry`. Run the
+/// loop with [`Hub::spawn_essential`], and keep an [`OpenSocket`](super::OpenSocket) with each
+/// listening socket, so that closing waits until its port is released.
+///
+/// # Framing
+///
+/// Check each length against [`MESSAGE_LIMIT`](super::MESSAGE_LIMIT) before you allocate a buffer.
+/// Reading or writing a frame is usually not cancel-safe, so use one future per direction, and keep
+/// it for the lifetime of the connection.
+///
+/// # Certificates
+///
+/// `TunnelTransport` already provides mutual TLS over any byte stream. If you need your own
+/// handshake, fetch its configuration from `NodeTls::current()` each time. TLS verifies only the
+/// certificate chain, so both ends must then check the cluster id and the node id with `Proof::of`.
+/// Also return the `NodeTls` from `tls`, or the node neither signs its state nor reloads its
+/// certificates.
 pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     /// The name in log lines.
     const NAME: &'static str;
