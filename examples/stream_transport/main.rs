@@ -25,7 +25,6 @@ use tokio::net::TcpListener;
 use tokio::time::timeout;
 
 use inspect::{Inspected, Tally};
-use websocket::WebSocketTransport;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -34,8 +33,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let (ca, tally) = (ClusterCa::generate("stream-transport")?, Tally::default());
     let (mut nodes, start) = (Vec::<ChitchatHandle>::new(), Instant::now());
     for node_id in ["node-0", "node-1", "node-2"] {
-        let transport = WebSocketTransport::new(ca.issue(node_id)?.tls_config()?);
-        let app = Router::new().route("/", get("the application")).merge(transport.router());
+        let transport = websocket::transport(ca.issue(node_id)?.tls_config()?, None);
+        let app = Router::new()
+            .route("/", get("the application"))
+            .merge(websocket::router(transport.acceptor()));
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let addr = listener.local_addr()?;
         // Otherwise the kernel holds back short messages.

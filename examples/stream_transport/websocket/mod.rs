@@ -1,22 +1,8 @@
-//! A transport over WebSockets, on a route of the application's HTTP server.
-//!
-//! ```text
-//! messages, in frames    connection.rs
-//! mutual TLS             handshake.rs
-//! WebSocket              tunnel.rs
-//! HTTP                   this file, and the application's server
-//! ```
-//!
-//! TLS runs inside the WebSocket, from node to node. So the port may be plain HTTP, and a proxy can
-//! neither read messages nor impersonate a node. Dialling, queues, limits and the renewal of
-//! certificates come from [`chitchat::transport::connections`].
+//! A tunnel over WebSockets, for proxies that forward no other kind of HTTP upgrade.
 
-mod connection;
-mod handshake;
-mod tunnel;
+mod byte_stream;
 
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock, Weak};
 
 use axum::Router;
 use axum::body::Body;
@@ -24,142 +10,65 @@ use axum::extract::{ConnectInfo, Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::get;
-use bytes::Bytes;
-use chitchat::tls::{NodeTls, TlsConfig};
-use chitchat::transport::connections::{
-    ConnectError, ConnectionConfig, ConnectionSender, End, Established, Hub, Link, OpenSockets,
-    Protocol, Verdict,
-};
-use chitchat::transport::{Inbox, OpenError, OpenOptions, Transport, canonical};
+use chitchat::tls::TlsConfig;
+use chitchat::tunnel::{AcceptError, Acceptor, TunnelError, TunnelTransport};
+use hyper_util::rt::TokioIo;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
+use tokio_tungstenite::tungstenite::protocol::Role;
+use tokio_tungstenite::{WebSocketStream, connect_async_with_config};
 
-use connection::{SocketState, Stream};
+use byte_stream::{ByteStream, limits};
 
 /// The route on which nodes accept WebSockets.
 const PATH: &str = "/chitchat";
 
-/// Empty until the transport is opened. The server may outlive the transport.
-type HubSlot = Arc<OnceLock<Weak<Hub<WebSocket>>>>;
+/// Creates a transport that dials nodes at their addresses, or all of them at `proxy_url`.
+///
+/// That is a URL such as `ws://proxy.example.org/chitchat`. The proxy must route by the query
+/// `node=ID`, and without it to any node.
+pub(crate) fn transport(identity: TlsConfig, proxy_url: Option<String>) -> TunnelTransport {
+    let Some(url) = proxy_url else {
+        return TunnelTransport::new(identity, |to| connect(format!("ws://{}{PATH}", to.addr)));
+    };
 
-/// The transport. It binds no port: serve its [`router`](Self::router), and give the server's
-/// address to the node as `listen`.
-#[derive(Debug)]
-pub(crate) struct WebSocketTransport {
-    /// Dials all nodes at this URL, such as `ws://proxy.example.org/chitchat`, instead of at their
-    /// addresses. The proxy routes by the query `node=ID`, and without it to any node.
-    pub(crate) proxy_url: Option<String>,
-    identity: TlsConfig,
-    hub: HubSlot,
+    let transport = TunnelTransport::new(identity, move |to| match to.node_id {
+        Some(id) => connect(format!("{url}?node={}", utf8_percent_encode(&id, NON_ALPHANUMERIC))),
+        None => connect(url.clone()),
+    });
+    transport.route_by_node_id()
 }
 
-impl WebSocketTransport {
-    pub(crate) fn new(identity: TlsConfig) -> Self {
-        Self { proxy_url: None, identity, hub: HubSlot::default() }
-    }
-
-    /// The route, to merge into the application's. It needs `ConnectInfo<SocketAddr>`.
-    pub(crate) fn router(&self) -> Router {
-        Router::new().route(PATH, get(accept)).with_state(Arc::clone(&self.hub))
-    }
+/// Returns the route to merge into the application's. It needs `ConnectInfo<SocketAddr>`.
+pub(crate) fn router(acceptor: Acceptor) -> Router {
+    Router::new().route(PATH, get(accept)).with_state(acceptor)
 }
 
-impl Transport for WebSocketTransport {
-    type Sender = ConnectionSender;
-    type Receiver = Inbox;
-
-    async fn open(self, options: OpenOptions) -> Result<(ConnectionSender, Inbox), OpenError> {
-        options.check_listen()?;
-        let locals = if self.proxy_url.is_some() {
-            options.placeholder_addrs()?
-        } else if options.listen.iter().any(|addr| addr.port() == 0) {
-            let error = "this transport cannot pick a port; listen on that of the HTTP server";
-            return Err(OpenError::Config(error.into()));
-        } else {
-            options.listen
-        };
-        let tls = self.identity.bind(&options.cluster_id, &options.node_id);
-        let tls = tls.map_err(|error| OpenError::Config(error.into()))?;
-        let protocol = WebSocket { tls, proxy_url: self.proxy_url };
-        let (config, sockets) = (ConnectionConfig::default(), OpenSockets::default());
-        let (hub, inbox) = Hub::new(protocol, config, options.node_id, locals, sockets, 0);
-        self.hub.get_or_init(|| Arc::downgrade(&hub));
-        Ok((ConnectionSender::start(hub)?, inbox))
-    }
+async fn connect(url: String) -> Result<impl AsyncRead + AsyncWrite, TunnelError> {
+    let nodelay = true;
+    let (socket, _) = Box::pin(connect_async_with_config(url, Some(limits()), nodelay)).await?;
+    Ok(ByteStream::new(socket))
 }
 
-#[derive(Debug)]
-struct WebSocket {
-    tls: NodeTls,
-    proxy_url: Option<String>,
-}
-
-impl WebSocket {
-    /// Where to dial a node, or a seed address. Behind a proxy, addresses are placeholders.
-    fn url(&self, addr: SocketAddr, node_id: Option<&str>) -> String {
-        match (&self.proxy_url, node_id) {
-            (Some(url), Some(node_id)) => {
-                format!("{url}?node={}", utf8_percent_encode(node_id, NON_ALPHANUMERIC))
-            }
-            (Some(url), None) => url.clone(),
-            (None, _) => format!("ws://{addr}{PATH}"),
-        }
-    }
-}
-
-impl Protocol for WebSocket {
-    const NAME: &'static str = "websocket";
-    type Wire = SocketState;
-    type Stream = Stream;
-
-    async fn dial(
-        hub: Arc<Hub<Self>>,
-        addr: SocketAddr,
-        expected: Option<Arc<str>>,
-    ) -> Result<Established<Self>, ConnectError> {
-        let tunnel = tunnel::connect(hub.protocol.url(addr, expected.as_deref())).await?;
-        hub.dial_answered(addr);
-        let own_port = hub.local_for(addr).map_or(0, |local| local.port());
-        let greeting = handshake::dial(&hub.protocol.tls, tunnel, expected.as_deref(), own_port);
-        let (node, stream) = Box::pin(greeting).await?;
-        Ok(Established { node, dialled: Some(addr), wire: SocketState::new(addr), stream })
-    }
-
-    async fn carry(
-        hub: Arc<Hub<Self>>,
-        link: Arc<Link<SocketState>>,
-        stream: Stream,
-    ) -> (End, Vec<Bytes>) {
-        let end = connection::run(&hub, &link, stream).await;
-        (end, link.queue.close())
-    }
-
-    fn tls(&self) -> Option<&NodeTls> {
-        Some(&self.tls)
-    }
-}
-
-/// Answers a request for a WebSocket, and leaves the connection to the hub.
 async fn accept(
-    State(hub): State<HubSlot>,
+    State(acceptor): State<Acceptor>,
     ConnectInfo(client): ConnectInfo<SocketAddr>,
-    mut request: Request,
+    request: Request,
 ) -> Result<Response, StatusCode> {
-    let hub = hub.get().and_then(Weak::upgrade).ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
     let response = create_response_with_body(&request, Body::empty);
     let response = response.map_err(|_| StatusCode::BAD_REQUEST)?;
-    let client = canonical(client);
-    // A TCP client has proved its address by connecting.
-    let Verdict::Accept(place) = hub.judge(client, true) else {
-        return Err(StatusCode::TOO_MANY_REQUESTS);
+
+    let upgrade = hyper::upgrade::on(request);
+    let stream = async {
+        let upgraded = TokioIo::new(upgrade.await?);
+        let socket = WebSocketStream::from_raw_socket(upgraded, Role::Server, Some(limits())).await;
+        Ok(ByteStream::new(socket))
     };
-    let (upgrade, tls) = (hyper::upgrade::on(&mut request), hub.protocol.tls.clone());
-    hub.welcome(client, place, async move {
-        let tunnel = tunnel::accept(upgrade).await?;
-        let (node, stream, port) = Box::pin(handshake::accept(&tls, tunnel)).await?;
-        // Where the peer can be dialled. The connection comes from another port.
-        let wire = SocketState::new(SocketAddr::new(client.ip(), port));
-        Ok(Established { node, dialled: None, wire, stream })
-    });
-    Ok(response)
+
+    match acceptor.accept(Some(client), stream) {
+        Ok(()) => Ok(response),
+        Err(AcceptError::TooManyClients) => Err(StatusCode::TOO_MANY_REQUESTS),
+        Err(_) => Err(StatusCode::SERVICE_UNAVAILABLE),
+    }
 }

@@ -119,8 +119,8 @@ fn the_guide_quotes_the_example_exactly() {
     let source = concat!(
         include_str!("../../custom_transport/unix.rs"),
         include_str!("../../stream_transport/websocket/mod.rs"),
-        include_str!("../../stream_transport/websocket/handshake.rs"),
-        include_str!("revocation.rs"),
+        include_str!("../../tunnel_axum/gossip.rs"),
+        include_str!("../../tunnel_axum/main.rs"),
     );
     let guide = include_str!("../../../docs/custom-transports.md");
     let mut quotes = 0;

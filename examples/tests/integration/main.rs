@@ -1,15 +1,21 @@
 //! Tests of the examples.
 
+#[cfg(feature = "tcp")]
+mod custom_framing;
 #[cfg(unix)]
 mod custom_transport;
 #[cfg(all(feature = "tcp-tls", feature = "testing"))]
 mod revocation;
+#[cfg(feature = "tunnel")]
+mod server;
 #[cfg(feature = "quic")]
 mod sharded_store;
-#[cfg(feature = "tcp-tls")]
+#[cfg(feature = "tunnel")]
 mod stream_transport;
 #[cfg(feature = "testing")]
 mod tested_application;
+#[cfg(all(feature = "testing", feature = "tunnel"))]
+mod tunnel_axum;
 
 #[cfg(not(unix))]
 #[test]

@@ -1,5 +1,5 @@
 //! Revocation over a transport that has certificates but does not use `connections`.
-//! `docs/custom-transports.md` quotes `forward_credentials`.
+//! `docs/custom-transports.md` refers to `forward_credentials`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,6 +18,8 @@ use chitchat_test_support::text::incompressible;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+/// Abort this task when the transport closes, because the receiver ends only after all senders have
+/// been dropped.
 async fn forward_credentials(tls: NodeTls, inbox: InboxSender) {
     let mut deliveries = JoinSet::new();
     let forward = |event| {

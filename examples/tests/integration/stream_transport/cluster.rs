@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 
 use super::inspect::{Inspected, Tally};
 use super::proxy::Proxy;
-use super::{ANY_PORT, WebSocketTransport, serve, soon, transport_of};
+use super::{ANY_PORT, TunnelTransport, serve, soon, transport_of, websocket};
 
 fn config(node_id: &str, listen: SocketAddr) -> ChitchatConfigBuilder {
     let builder = ChitchatConfig::builder("c", node_id);
@@ -43,9 +43,9 @@ async fn get(addr: SocketAddr, path: &str) -> String {
     response
 }
 
-fn behind(proxy: &Proxy, ca: &ClusterCa, node_id: &str) -> WebSocketTransport {
-    let mut transport = transport_of(ca, node_id);
-    transport.proxy_url = Some(format!("ws://{}/chitchat", proxy.addr));
+fn behind(proxy: &Proxy, ca: &ClusterCa, node_id: &str) -> TunnelTransport {
+    let identity = ca.issue(node_id).unwrap().tls_config().unwrap();
+    let transport = websocket::transport(identity, Some(format!("ws://{}/chitchat", proxy.addr)));
     proxy.routes.lock().unwrap().insert(node_id.to_owned(), serve(&transport, ANY_PORT));
     transport
 }

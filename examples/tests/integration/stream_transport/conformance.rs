@@ -9,7 +9,7 @@ use futures_util::{SinkExt, StreamExt};
 use tokio_tungstenite::tungstenite::Message;
 
 use super::inspect::{Inspected, Tally};
-use super::{ANY_PORT, WebSocketTransport, serve, transport_of};
+use super::{ANY_PORT, TunnelTransport, serve, transport_of};
 
 struct OverWebSockets {
     ca: ClusterCa,
@@ -17,7 +17,7 @@ struct OverWebSockets {
 }
 
 impl ConformanceFactory for OverWebSockets {
-    type Transport = Inspected<WebSocketTransport>;
+    type Transport = Inspected<TunnelTransport>;
 
     fn transport(&self, node_id: &str) -> Self::Transport {
         Inspected::new(transport_of(&self.ca, node_id), &Tally::default())

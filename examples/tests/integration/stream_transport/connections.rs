@@ -13,7 +13,7 @@ use chitchat::transport::{
 use chitchat_test_support::clock::in_virtual_time;
 
 use super::inspect::{Inspected, Tally};
-use super::{ANY_PORT, WebSocketTransport, serve, soon, transport_of};
+use super::{ANY_PORT, serve, soon, transport_of, websocket};
 
 struct Peer {
     sender: ConnectionSender,
@@ -22,7 +22,7 @@ struct Peer {
 
 impl Peer {
     async fn open(cluster_id: &str, node_id: &str, identity: TlsConfig) -> Peer {
-        let transport = WebSocketTransport::new(identity);
+        let transport = websocket::transport(identity, None);
         let options = OpenOptions::new(cluster_id, node_id, vec![serve(&transport, ANY_PORT)]);
         let (sender, inbox) = transport.open(options).await.unwrap();
         Peer { sender, inbox }
@@ -153,7 +153,7 @@ async fn port_0_is_rejected() {
     let transport = transport_of(&ClusterCa::generate("c").unwrap(), "n");
     let options = OpenOptions::new("c", "n", vec![ANY_PORT.parse().unwrap()]);
     let error = transport.open(options).await.unwrap_err().to_string();
-    assert!(error.contains("listen on that of the HTTP server"), "{error}");
+    assert!(error.contains("bind your server first"), "{error}");
 }
 
 #[tokio::test]
