@@ -29,10 +29,11 @@ impl TunnelError {
 
 impl<E: Into<Box<dyn Error + Send + Sync>>> From<E> for TunnelError {
     fn from(error: E) -> Self {
-        // The errors of HTTP clients often name the cause only in a source.
+        // The errors of HTTP clients often name the cause only in a source, or repeat it there.
         let error: Box<dyn Error + Send + Sync> = error.into();
         let chain = successors(Some(&*error as &dyn Error), |&error| error.source());
-        let messages: Vec<String> = chain.map(ToString::to_string).collect();
+        let mut messages: Vec<String> = chain.map(ToString::to_string).collect();
+        messages.dedup_by(|source, outer| outer.contains(source.as_str()));
         Self(UnreachableReason::Other(messages.join(": ").into()))
     }
 }

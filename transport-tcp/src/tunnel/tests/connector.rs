@@ -54,6 +54,16 @@ async fn an_error_is_reported_with_its_source_escaped_and_truncated() {
     assert!(reason.len() < 400, "{reason}");
 }
 
+#[test]
+fn a_source_that_is_part_of_the_message_is_not_repeated() {
+    #[derive(Debug, thiserror::Error)]
+    #[error("request failed: {0}")]
+    struct RequestError(#[source] io::Error);
+
+    let error = TunnelError::from(RequestError(io::Error::other("no route")));
+    assert_eq!(error.to_string(), "request failed: no route");
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_refused_connection_is_no_crash_unless_the_connector_says_so() {
     let mut dialler =
