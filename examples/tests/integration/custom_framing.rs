@@ -20,6 +20,7 @@ impl ConformanceFactory for Framed {
     type Transport = PlainFramedTransport;
 
     fn transport(&self, _node_id: &str) -> PlainFramedTransport {
+        crate::provide_descriptors();
         PlainFramedTransport
     }
 

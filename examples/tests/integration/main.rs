@@ -17,6 +17,13 @@ mod tested_application;
 #[cfg(all(feature = "testing", feature = "tunnel"))]
 mod tunnel_axum;
 
+/// Raises the soft limit of open files, which is 256 on a Mac. The conformance suites together
+/// need more.
+#[cfg(any(feature = "tcp", feature = "tunnel"))]
+fn provide_descriptors() {
+    rlimit::increase_nofile_limit(8_192).expect("the limit of open files can be raised");
+}
+
 #[cfg(not(unix))]
 #[test]
 #[ignore = "needs Unix"]

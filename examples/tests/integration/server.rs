@@ -11,6 +11,7 @@ pub(crate) const ANY_PORT: &str = "127.0.0.1:0";
 
 /// Serves `routes` next to a route of the application, and returns the server's address.
 pub(crate) fn serve(routes: Router, addr: impl ToSocketAddrs) -> SocketAddr {
+    crate::provide_descriptors();
     let listener = std::net::TcpListener::bind(addr).unwrap();
     listener.set_nonblocking(true).unwrap();
     let addr = listener.local_addr().unwrap();

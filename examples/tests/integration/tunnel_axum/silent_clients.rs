@@ -25,7 +25,7 @@ static HEAP: PeakAlloc = PeakAlloc;
 
 const CLIENTS: u32 = 1_000;
 /// Includes the buffers of the HTTP server, and both ends of each connection.
-const MAX_GROWTH: usize = 48 << 20;
+const MAX_GROWTH: usize = 24 << 20;
 
 #[test]
 fn use_bounded_memory_and_cause_no_false_positive() {
