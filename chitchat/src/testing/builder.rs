@@ -33,11 +33,12 @@ type ConfigureTransport = dyn Fn(usize, MemoryTransport) -> MemoryTransport;
 /// use chitchat::transport::memory::Conditions;
 ///
 /// for_each_seed(2, async |seed| {
+///     let latency = Duration::from_millis(1)..=Duration::from_millis(10);
 ///     let mut cluster = ClusterBuilder::new(seed, 5)
 ///         .configure(|index, node| {
 ///             node.local().initial_key_values([("zone", format!("zone-{}", index % 2))])
 ///         })
-///         .conditions(Conditions::default().with_loss(0.1))
+///         .conditions(Conditions::default().with_latency(latency).with_loss(0.1))
 ///         .deadline(Duration::from_secs(20))
 ///         .start()
 ///         .await;
@@ -126,6 +127,9 @@ impl ClusterBuilder {
     ///
     /// Default: a latency of 1 to 10 ms, without loss or duplicates. Messages can overtake each
     /// other within that range. [`Cluster::set_conditions`] changes them later.
+    ///
+    /// This replaces all conditions, and [`Conditions::default`] has no latency. To add only loss,
+    /// set the latency too, as in the [example](ClusterBuilder).
     pub fn conditions(mut self, conditions: Conditions) -> Self {
         self.conditions = conditions;
         self

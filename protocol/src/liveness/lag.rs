@@ -36,7 +36,8 @@ pub(crate) struct Lag {
     pauses: VecDeque<Range<Timestamp>>,
     /// Set after a pause, until a reply to a later request.
     queued: Option<QueuedMessages>,
-    /// The end of the last pause that was as long as an [`OUTAGE`].
+    /// The end of the last pause that was longer than an [`OUTAGE`], until a request that was sent
+    /// after it is answered. Otherwise [`Timestamp::MIN`].
     resumed_at: Timestamp,
     /// The next round should contact many peers; see [`Lag::take_resume_burst`].
     wants_resume_burst: bool,
