@@ -64,7 +64,7 @@ pub fn rank<C: Candidate>(
     let draws = candidates.into_iter().map(|candidate| Draw {
         hash: hasher.hash(candidate.name().as_bytes()),
         weight: candidate.weight().into(),
-        distance: 0,
+        score: 0,
         candidate,
     });
     let mut draws: Vec<Draw<C>> = draws.filter(|draw| draw.weight > 0).collect();
@@ -72,7 +72,7 @@ pub fn rank<C: Candidate>(
     // With equal weights the hashes alone give the same order, because the logarithm is monotonic.
     if draws.windows(2).any(|pair| pair[0].weight != pair[1].weight) {
         for draw in &mut draws {
-            draw.distance = negative_log2(draw.hash);
+            draw.score = negative_log2(draw.hash);
         }
     }
 
@@ -101,21 +101,21 @@ fn negative_log2(hash: u64) -> u64 {
     (64 << FRACTION_BITS) - log
 }
 
-/// One candidate's draw. A lower `distance / weight` compares as greater, so the heap pops it
+/// One candidate's draw. A lower `score / weight` compares as greater, so the heap pops it
 /// first.
 struct Draw<C> {
     hash: u64,
     weight: u64,
     /// The [`negative_log2`] of the hash, or 0 if all candidates have the same weight.
-    distance: u64,
+    score: u64,
     candidate: C,
 }
 
 impl<C: Candidate> Ord for Draw<C> {
     fn cmp(&self, other: &Self) -> Ordering {
         // Cross-multiply to avoid division. Ties go to the higher hash, then to the smaller name.
-        (other.distance * self.weight, self.hash)
-            .cmp(&(self.distance * other.weight, other.hash))
+        (other.score * self.weight, self.hash)
+            .cmp(&(self.score * other.weight, other.hash))
             .then_with(|| other.candidate.name().cmp(self.candidate.name()))
     }
 }

@@ -89,9 +89,9 @@ pub(crate) fn read(
     interval: Duration,
 ) -> Reading {
     // A cell's heartbeat wraps around, so it could be either ahead of ours or behind it.
-    let distance = u64::from(heartbeat).wrapping_sub(known);
-    let ahead = apparent_distance(distance);
-    let behind = apparent_distance(distance.wrapping_neg());
+    let difference = u64::from(heartbeat).wrapping_sub(known);
+    let ahead = apparent_difference(difference);
+    let behind = apparent_difference(difference.wrapping_neg());
 
     // Each must hold even at the end of the age range that is least favourable to it.
     if is_later(ahead, known_age, age.end, interval) {
@@ -124,11 +124,12 @@ fn estimate_age(
     expected.clamp(min_age, range.end)
 }
 
-/// Returns the distance between two heartbeats as their remainders show it.
+/// Returns the difference between two heartbeats as their remainders show it.
 ///
-/// This is `distance` modulo [`HEARTBEAT_WRAP`], except that equal remainders count as a full wrap.
-pub(crate) fn apparent_distance(distance: u64) -> u8 {
-    let [low, ..] = distance.wrapping_sub(1).to_le_bytes();
+/// This is `difference` modulo [`HEARTBEAT_WRAP`], except that equal remainders count as a full
+/// wrap.
+pub(crate) fn apparent_difference(difference: u64) -> u8 {
+    let [low, ..] = difference.wrapping_sub(1).to_le_bytes();
     low % HEARTBEAT_WRAP + 1
 }
 

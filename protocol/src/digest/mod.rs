@@ -24,7 +24,7 @@ mod hash;
 mod layout;
 mod set;
 
-pub(crate) use cell::{Reading, apparent_distance, cell_age, cell_of, is_later, read};
+pub(crate) use cell::{Reading, apparent_difference, cell_age, cell_of, is_later, read};
 pub(crate) use hash::{FullHash, HeartbeatHash, MemberHasher, fixed_hash, mix};
 pub(crate) use layout::Layout;
 pub(crate) use set::{MemberSet, SetMember};

@@ -33,13 +33,13 @@ impl Coordinate {
     }
 
     /// Returns the XOR metric, as in Kademlia. It is unrelated to network latency.
-    pub(crate) fn distance(self, other: Coordinate) -> u64 {
+    pub(crate) fn xor_metric(self, other: Coordinate) -> u64 {
         self.0 ^ other.0
     }
 
     /// Returns the length of the common prefix.
     fn shared_bits(self, other: Coordinate) -> u32 {
-        self.distance(other).leading_zeros()
+        self.xor_metric(other).leading_zeros()
     }
 }
 
@@ -66,7 +66,7 @@ pub(super) struct Recipients<P> {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Subtree {
     shared_bits: u32,
-    /// For a member of the group, its distance, which distinguishes it from the others.
+    /// For a member of the group, its XOR metric, which distinguishes it from the others.
     group_member: Option<u64>,
 }
 
@@ -105,14 +105,14 @@ impl<P: Copy, I: Iterator<Item = (Coordinate, P)> + Clone> Tree<I> {
                 continue;
             }
 
-            let distance = self.own.distance(coordinate);
+            let xor_metric = self.own.xor_metric(coordinate);
             let ranked = match candidate(peer) {
                 Candidate::Served => continue,
                 Candidate::Unreachable => None,
-                Candidate::Reachable(rank) => Some(((rank, distance), peer)),
+                Candidate::Reachable(rank) => Some(((rank, xor_metric), peer)),
             };
 
-            let group_member = (shared_bits >= group_depth).then_some(distance);
+            let group_member = (shared_bits >= group_depth).then_some(xor_metric);
             let best = subtrees.entry(Subtree { shared_bits, group_member }).or_default();
             best.extend(ranked);
             best.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));

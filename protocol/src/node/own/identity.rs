@@ -132,8 +132,8 @@ impl Identity {
         if report.heartbeat > self.heartbeat {
             // Digests carry the heartbeat modulo `HEARTBEAT_WRAP`, so preserve that remainder.
             // Otherwise a malicious member could make successive heartbeats look the same.
-            let distance = report.heartbeat - self.heartbeat;
-            self.heartbeat += distance.next_multiple_of(HEARTBEAT_WRAP.into());
+            let difference = report.heartbeat - self.heartbeat;
+            self.heartbeat += difference.next_multiple_of(HEARTBEAT_WRAP.into());
         }
         Reaction::Agrees
     }

@@ -20,7 +20,7 @@ const OWNER: &str = "owner";
 /// The nodes of the reader's site, in the order in which they fetch the owner's log.
 fn site() -> [&'static str; 5] {
     let mut nodes = ["a", "b", "c", "d", "e"];
-    nodes.sort_by_key(|node| Coordinate::of(node).distance(Coordinate::of(OWNER)));
+    nodes.sort_by_key(|node| Coordinate::of(node).xor_metric(Coordinate::of(OWNER)));
     nodes
 }
 
