@@ -35,6 +35,7 @@ compile_error!("QUIC needs a crypto provider; enable the feature `aws-lc-rs` or 
 mod accept;
 #[cfg(feature = "auto")]
 mod auto;
+mod bundle;
 mod busy;
 mod code;
 mod config;
@@ -50,7 +51,6 @@ mod reset_key;
 mod setup;
 mod socket;
 mod timer;
-mod train;
 mod transport;
 
 #[cfg(feature = "auto")]

@@ -179,7 +179,7 @@ impl<P: Includes<Quic>> SocketObserver for Observer<P> {
         }
     }
 
-    fn sends_trains(&self) -> bool {
+    fn sends_bundles(&self) -> bool {
         let Some(hub) = self.0.upgrade() else { return false };
         Arc::strong_count(&hub.protocol.part().long_messages) > 1
     }

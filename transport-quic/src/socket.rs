@@ -2,7 +2,7 @@
 //!
 //! It hides operating system errors from quinn, which would give up the endpoint, or log each of
 //! them, and reports them to a [`SocketObserver`] instead. Under overload, it also filters out new
-//! clients. A *train* is a batch of datagrams that the kernel handles as one buffer (GSO and GRO).
+//! clients. A *bundle* is a run of datagrams that the kernel handles as one buffer (GSO and GRO).
 
 use std::fmt;
 use std::io::{self, IoSliceMut};
@@ -21,8 +21,8 @@ use socket2::{Domain, Protocol, Socket, Type};
 use tokio::io::Interest;
 use tokio::time::{Sleep, sleep};
 
+use crate::bundle::{Rest, datagrams_per_buffer, receive};
 use crate::busy::{Action, InitialFilter, is_handshake_response, turned_away_dial};
-use crate::train::{Rest, datagrams_per_buffer, receive};
 
 /// After this many errors in a row, receiving pauses briefly. A single error can concern one
 /// datagram, but this many concern the socket. With a much lower number, ICMP errors about a few
@@ -55,8 +55,8 @@ pub(crate) trait SocketObserver: Send + Sync + 'static {
     fn turned_away(&self, dial: ConnectionId);
     /// Receiving failed, and will continue.
     fn recv_failed(&self, failure: Failure);
-    /// Returns whether there is enough bulk data to send datagrams in batches (GSO).
-    fn sends_trains(&self) -> bool;
+    /// Returns whether there is enough bulk data to send datagrams in bundles (GSO).
+    fn sends_bundles(&self) -> bool;
 }
 
 /// A bound socket that is not registered with a runtime yet.
@@ -109,7 +109,7 @@ pub(crate) struct SteadySocket {
 #[derive(Default)]
 struct Receiving {
     filter: InitialFilter,
-    /// The remainder of a train that did not fit into quinn's buffers.
+    /// The remainder of a bundle that did not fit into quinn's buffers.
     rest: Option<Rest>,
     errors_in_a_row: u32,
     pause: Option<Pin<Box<Sleep>>>,
@@ -164,8 +164,8 @@ impl SteadySocket {
         }
     }
 
-    /// Receives the next train, and returns the number of buffers that contain it.
-    fn poll_train(
+    /// Receives the next bundle, and returns the number of buffers that contain it.
+    fn poll_bundle(
         &self,
         receiving: &mut Receiving,
         cx: &mut Context<'_>,
@@ -320,12 +320,12 @@ impl AsyncUdpSocket for SteadySocket {
 
         // quinn reads for only 50 µs before it lets all other tasks run, but it takes a whole batch.
         // With a single datagram per batch, a node on a busy runtime would fall behind its peers.
-        let mut filled = ready!(self.poll_train(&mut receiving, cx, bufs, meta));
+        let mut filled = ready!(self.poll_bundle(&mut receiving, cx, bufs, meta));
         let mut was_single = filled == 1;
         while was_single
             && filled < bufs.len()
             && let Poll::Ready(count) =
-                self.poll_train(&mut receiving, cx, &mut bufs[filled..], &mut meta[filled..])
+                self.poll_bundle(&mut receiving, cx, &mut bufs[filled..], &mut meta[filled..])
         {
             filled += count;
             was_single = count == 1;
@@ -340,7 +340,7 @@ impl AsyncUdpSocket for SteadySocket {
     fn max_transmit_segments(&self) -> usize {
         // quinn keeps a buffer for this many datagrams per connection, even if it only ever sends
         // one. So allow more than one only while there is bulk.
-        if self.observer.sends_trains() { self.state.max_gso_segments() } else { 1 }
+        if self.observer.sends_bundles() { self.state.max_gso_segments() } else { 1 }
     }
 
     fn max_receive_segments(&self) -> usize {

@@ -113,20 +113,20 @@ async fn long_messages_keep_their_order_if_no_packet_is_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn datagrams_go_in_trains_only_while_a_long_message_is_sent() {
+async fn datagrams_go_in_bundles_only_while_a_long_message_is_sent() {
     tokio::spawn(pace());
     let (a, mut b) = pair().await;
     let socket = Observer(Arc::downgrade(&a.hub));
     a.send(&b.to("b"), &[0; 5_000]);
     b.message().await;
-    assert!(!socket.sends_trains());
+    assert!(!socket.sends_bundles());
     a.send(&b.to("b"), &[0; 1_000_000]);
     while a.sender.stats().send_queue_bytes > 0 {
         tokio::task::yield_now().await;
     }
-    assert!(socket.sends_trains());
+    assert!(socket.sends_bundles());
     b.message().await;
-    until("it is acknowledged", || !socket.sends_trains()).await;
+    until("it is acknowledged", || !socket.sends_bundles()).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,4 +1,4 @@
-//! What the socket hands to quinn. Linux delivers on loopback at once, and passes on trains.
+//! What the socket hands to quinn. Linux delivers on loopback at once, and passes on bundles.
 
 use std::future::poll_fn;
 use std::io::IoSliceMut;
@@ -29,14 +29,14 @@ async fn batch(socket: &SteadySocket) -> Vec<Vec<u8>> {
 
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 #[tokio::test]
-async fn waiting_datagrams_come_in_one_batch_and_a_train_that_overflows_it_stays_whole() {
+async fn waiting_datagrams_come_in_one_batch_and_a_bundle_that_overflows_it_stays_whole() {
     let (sender, receiver) = (Arc::new(open()), open());
     let datagrams: Vec<Vec<u8>> = (0..17).map(|number| vec![number; 100]).collect();
-    let (destination, train) = (receiver.local_addr().unwrap(), datagrams[6..16].concat());
+    let (destination, bundle) = (receiver.local_addr().unwrap(), datagrams[6..16].concat());
     let singles = datagrams[..6].iter().map(|datagram| (datagram, None));
     let mut poller = Arc::clone(&sender).create_io_poller();
     poll_fn(|cx| poller.as_mut().poll_writable(cx)).await.unwrap();
-    for (contents, segment_size) in singles.chain([(&train, Some(100)), (&datagrams[16], None)]) {
+    for (contents, segment_size) in singles.chain([(&bundle, Some(100)), (&datagrams[16], None)]) {
         let transmit = Transmit { destination, ecn: None, contents, segment_size, src_ip: None };
         sender.try_send(&transmit).unwrap();
     }
