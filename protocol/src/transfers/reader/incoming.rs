@@ -42,6 +42,14 @@ pub(super) struct Mismatches {
 }
 
 impl Incoming {
+    /// Creates the state of a log of which this version has been offered.
+    #[cfg(test)]
+    pub(crate) fn offered(version: u64) -> Incoming {
+        let mut transfer = Transfer::new(Duration::from_secs(1), Timestamp::ZERO);
+        transfer.head.version = version;
+        Incoming { transfer: Some(Box::new(transfer)), ..Incoming::default() }
+    }
+
     pub(crate) fn fetch(&self) -> Option<&Fetch> {
         self.fetch.as_deref()
     }
