@@ -53,7 +53,7 @@ pub struct InboundMessage {
     pub from: ReplyPath,
     /// The sender's node id, if the transport has verified it (mutual TLS).
     pub peer: Option<Arc<str>>,
-    /// Whether small messages overtake bulk data on this path. Not part of the API.
+    /// See [`is_multiplexed`](Self::is_multiplexed). Not part of the API.
     #[doc(hidden)]
     pub __is_multiplexed: bool,
 }
@@ -78,6 +78,25 @@ impl InboundMessage {
     #[must_use]
     pub fn with_peer(self, peer: Arc<str>) -> Self {
         Self { peer: Some(peer), ..self }
+    }
+
+    /// Sets whether the path back to the sender is *multiplexed*. Default: `false`.
+    ///
+    /// On such a path, small messages overtake large ones that were sent earlier, as on a QUIC
+    /// connection with a stream for each large message. The node then pushes up to 128 KiB of a
+    /// large write without waiting for the peer, instead of 16 KiB, which saves round trips.
+    ///
+    /// Do not set this for a single byte stream, such as TCP. If the link slows down, heartbeats
+    /// would wait behind that data, and peers could mark the node dead.
+    #[must_use]
+    pub fn with_multiplexed(self, is_multiplexed: bool) -> Self {
+        Self { __is_multiplexed: is_multiplexed, ..self }
+    }
+
+    /// Returns whether the path back to the sender is [multiplexed](Self::with_multiplexed).
+    #[must_use]
+    pub fn is_multiplexed(&self) -> bool {
+        self.__is_multiplexed
     }
 }
 

@@ -16,6 +16,7 @@ mod membership;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod mirror;
+mod multiplexed;
 mod placement;
 mod streams;
 #[cfg(feature = "testing")]

@@ -16,7 +16,7 @@ use chitchat::testing::{Cluster, ClusterBuilder, TestNode, for_each_seed};
 use chitchat::transport::memory::Conditions;
 use chitchat::{Broadcast, ChitchatHandle};
 
-use crate::common::soon;
+use crate::common::{Random, noise, soon};
 
 const TOPIC: &str = "topic";
 const TTL: Duration = Duration::from_secs(120);
@@ -55,22 +55,6 @@ fn unexpired(node: &ChitchatHandle) -> Vec<Broadcast> {
 
 fn unexpired_texts(node: &ChitchatHandle) -> Vec<String> {
     unexpired(node).iter().map(|broadcast| broadcast.text.to_string()).collect()
-}
-
-/// Knuth's linear congruential generator.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, end: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        (self.0 >> 33) as usize % end
-    }
-}
-
-/// A text that hardly compresses.
-fn noise(seed: u64, len: usize) -> String {
-    let mut random = Random(seed);
-    (0..len).map(|_| char::from(b'!' + random.below(94) as u8)).collect()
 }
 
 /// How many broadcasts a node relays.

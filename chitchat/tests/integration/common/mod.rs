@@ -73,3 +73,19 @@ pub(crate) fn run_in_a_process(module: &str, test: &str, variables: &[(&str, &st
     assert!(text.contains("running 1 test"), "there is no test {module}::{test}: {text}");
     output
 }
+
+/// Knuth's linear congruential generator.
+pub(crate) struct Random(pub(crate) u64);
+
+impl Random {
+    pub(crate) fn below(&mut self, end: usize) -> usize {
+        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (self.0 >> 33) as usize % end
+    }
+}
+
+/// A text that hardly compresses.
+pub(crate) fn noise(seed: u64, len: usize) -> String {
+    let mut random = Random(seed);
+    (0..len).map(|_| char::from(b'!' + random.below(94) as u8)).collect()
+}
