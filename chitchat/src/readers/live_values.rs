@@ -7,7 +7,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use chitchat_protocol::{ChitchatId, PersistentMap};
+use chitchat_protocol::{ChitchatId, Event, PersistentMap};
 
 use crate::placement::Candidate;
 
@@ -30,12 +30,12 @@ pub struct LiveValues<T, E> {
 type NodeEntries<T, E> = PersistentMap<Arc<Decoded<T, E>>>;
 
 /// One key of one node, with the result of decoding its value.
-pub(super) struct Decoded<T, E> {
-    pub(super) owner: ChitchatId,
-    pub(super) key: Arc<str>,
+struct Decoded<T, E> {
+    owner: ChitchatId,
+    key: Arc<str>,
     /// The encoded value, which is kept to recognise a write that does not change it.
-    pub(super) text: Arc<str>,
-    pub(super) result: Result<T, E>,
+    text: Arc<str>,
+    result: Result<T, E>,
 }
 
 /// A key of a live node, as listed by [`LiveValues`].
@@ -88,12 +88,35 @@ impl<T, E> LiveValues<T, E> {
         LiveValues { nodes: PersistentMap::default(), len: 0 }
     }
 
-    pub(super) fn find(&self, node_id: &str, key: &str) -> Option<&Decoded<T, E>> {
+    /// Applies a key event, and returns whether that has changed the view.
+    pub(super) fn apply(
+        &mut self,
+        event: Event,
+        decode: impl FnOnce(&str) -> Result<T, E>,
+    ) -> bool {
+        match event {
+            Event::KeySet { id, key, value, .. } => {
+                let old = self.find(&id.node_id, &key);
+                if old.is_some_and(|old| old.text == value) {
+                    return false;
+                }
+
+                let result = decode(&value);
+                let new = Decoded { owner: id.clone(), key: Arc::clone(&key), text: value, result };
+                self.replace(&id.node_id, &key, Some(new));
+            }
+            Event::KeyDeleted { id, key } => self.replace(&id.node_id, &key, None),
+            _ => return false,
+        }
+        true
+    }
+
+    fn find(&self, node_id: &str, key: &str) -> Option<&Decoded<T, E>> {
         self.nodes.get(node_id)?.get(key).map(Arc::as_ref)
     }
 
     /// Sets the entry for a node's key, or removes it if `new` is `None`.
-    pub(super) fn replace(&mut self, node_id: &str, key: &str, new: Option<Decoded<T, E>>) {
+    fn replace(&mut self, node_id: &str, key: &str, new: Option<Decoded<T, E>>) {
         if new.as_ref().is_some_and(|new| new.result.is_ok()) {
             self.len += 1;
         }

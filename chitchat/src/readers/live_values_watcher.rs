@@ -14,7 +14,7 @@ use chitchat_protocol::{Changes, ClusterStateSnapshot, Event};
 use futures_core::Stream;
 
 use crate::error::{CloseReason, Error};
-use crate::readers::live_values::{Decoded, LiveValues};
+use crate::readers::live_values::LiveValues;
 use crate::readers::stream::poll_changes;
 use crate::readers::watch::Watcher;
 
@@ -168,21 +168,7 @@ impl<T, E> LiveValuesWatcher<T, E> {
     }
 
     fn apply(&mut self, event: Event) {
-        match event {
-            Event::KeySet { id, key, value, .. } => {
-                let old = self.view.find(&id.node_id, &key);
-                if old.is_some_and(|old| old.text == value) {
-                    return;
-                }
-
-                let result = (self.decode)(&value);
-                let new = Decoded { owner: id.clone(), key: Arc::clone(&key), text: value, result };
-                self.view.replace(&id.node_id, &key, Some(new));
-            }
-            Event::KeyDeleted { id, key } => self.view.replace(&id.node_id, &key, None),
-            _ => return,
-        }
-        self.has_changed = true;
+        self.has_changed |= self.view.apply(event, &*self.decode);
     }
 
     /// Returns the view, and marks it as seen.
