@@ -7,7 +7,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use chitchat_protocol::{ChitchatId, Event, PersistentMap};
+use chitchat_protocol::{Changes, ChitchatId, ClusterStateSnapshot, Event, PersistentMap};
 
 use crate::placement::Candidate;
 
@@ -53,6 +53,40 @@ pub struct LiveEntry<'a, T> {
 }
 
 impl<T, E> LiveValues<T, E> {
+    /// Decodes one key of all live nodes in a snapshot.
+    ///
+    /// The result is the view that [`watch_key`](crate::ChitchatHandle::watch_key) returns for that
+    /// snapshot. To unit-test code that takes a view, pass a snapshot from
+    /// `chitchat::testing::snapshot`. To follow a running node, prefer a watcher, which decodes only
+    /// the values that change.
+    ///
+    /// ```
+    /// use chitchat::{ClusterStateSnapshot, LiveValues};
+    ///
+    /// fn total_load(snapshot: &ClusterStateSnapshot) -> f64 {
+    ///     let loads = LiveValues::decode_key(snapshot, "load", str::parse::<f64>);
+    ///     loads.iter().map(|load| load.value).sum()
+    /// }
+    /// ```
+    #[must_use]
+    pub fn decode_key(
+        snapshot: &ClusterStateSnapshot,
+        key: impl AsRef<str>,
+        decode: impl FnMut(&str) -> Result<T, E>,
+    ) -> Self {
+        Self::from_events(Changes::of_live_key(None, snapshot, &key.as_ref().into()), decode)
+    }
+
+    /// Like [`decode_key`](Self::decode_key), but for all keys that start with `prefix`.
+    #[must_use]
+    pub fn decode_prefix(
+        snapshot: &ClusterStateSnapshot,
+        prefix: impl AsRef<str>,
+        decode: impl FnMut(&str) -> Result<T, E>,
+    ) -> Self {
+        Self::from_events(Changes::of_live_keys(None, snapshot, &prefix.as_ref().into()), decode)
+    }
+
     /// Returns the decoded value of a node's key.
     ///
     /// Returns `None` if the node is not alive, the key is not set or not watched, or its value
@@ -86,6 +120,14 @@ impl<T, E> LiveValues<T, E> {
 
     pub(super) fn empty() -> Self {
         LiveValues { nodes: PersistentMap::default(), len: 0 }
+    }
+
+    fn from_events(events: Changes, mut decode: impl FnMut(&str) -> Result<T, E>) -> Self {
+        let mut view = Self::empty();
+        for event in events {
+            view.apply(event, &mut decode);
+        }
+        view
     }
 
     /// Applies a key event, and returns whether that has changed the view.

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use chitchat::testing::{NodeStateBuilder, snapshot};
-use chitchat::{NodeState, NodeStatus};
+use chitchat::{LiveValues, NodeState, NodeStatus};
 
 #[test]
 fn a_built_state_has_the_given_values() {
@@ -33,4 +33,22 @@ fn a_built_state_has_the_given_values() {
 #[should_panic(expected = "a node id has 1 to 255 bytes")]
 fn a_state_that_no_node_can_have_cannot_be_built() {
     let _ = NodeStateBuilder::new("").build();
+}
+
+#[test]
+fn a_view_is_decoded_from_the_live_nodes_of_a_built_snapshot() {
+    let snapshot = snapshot([
+        NodeStateBuilder::new("a")
+            .key_values([("port", "80"), ("port2", "81"), ("x", "1")])
+            .build(),
+        NodeStateBuilder::new("b").key_values([("port", "invalid")]).build(),
+        NodeStateBuilder::new("c").key_values([("port", "82")]).status(NodeStatus::Dead).build(),
+    ]);
+
+    let of_key = LiveValues::decode_key(&snapshot, "port", str::parse::<u16>);
+    assert_eq!((of_key.len(), of_key.get("a", "port")), (1, Some(&80)));
+    assert!(of_key.errors().map(|error| error.owner.node_id.as_str()).eq(["b"]));
+
+    let of_prefix = LiveValues::decode_prefix(&snapshot, "port", str::parse::<u16>);
+    assert!(of_prefix.iter().map(|port| *port.value).eq([80, 81]));
 }
