@@ -5,6 +5,7 @@
 //! still holds are unaffected.
 
 use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 use chitchat_protocol::{Changes, ChitchatId, ClusterStateSnapshot, Event, PersistentMap};
@@ -131,6 +132,8 @@ impl<T, E> LiveValues<T, E> {
     }
 
     /// Applies a key event, and returns whether that has changed the view.
+    ///
+    /// If `decode` panics, the key is left without a value.
     pub(super) fn apply(
         &mut self,
         event: Event,
@@ -143,7 +146,14 @@ impl<T, E> LiveValues<T, E> {
                     return false;
                 }
 
-                let result = decode(&value);
+                // The application may catch the panic, and must not find the old value next to the
+                // rest of its batch. Retrying instead would let one bad value block all later views.
+                let result =
+                    catch_unwind(AssertUnwindSafe(|| decode(&value))).unwrap_or_else(|panic| {
+                        self.replace(&id.node_id, &key, None);
+                        resume_unwind(panic)
+                    });
+
                 let new = Decoded { owner: id.clone(), key: Arc::clone(&key), text: value, result };
                 self.replace(&id.node_id, &key, Some(new));
             }

@@ -26,6 +26,8 @@ use crate::readers::watch::Watcher;
 /// - A value disappears from the [view](LiveValues) when its key is deleted or expires, and when
 ///   its owner fails, leaves or restarts. If the owner recovers, its values are decoded again.
 /// - Writing other keys, or renewing a time to live with the same value, is not a change.
+/// - A panic of the decoder propagates to the caller. If you catch it, the watcher stays usable,
+///   and its views omit that key until it is written again.
 ///
 /// Like a [`Watcher`], it skips intermediate states, is a [`Stream`] of what
 /// [`changed`](Self::changed) returns, and does not keep its node running. If you do not read it,
@@ -168,7 +170,10 @@ impl<T, E> LiveValuesWatcher<T, E> {
     }
 
     fn apply(&mut self, event: Event) {
-        self.has_changed |= self.view.apply(event, &*self.decode);
+        // Set the flag first, because a panic of the decoder changes the view too.
+        let had_changed = std::mem::replace(&mut self.has_changed, true);
+        let is_change = self.view.apply(event, &*self.decode);
+        self.has_changed = had_changed || is_change;
     }
 
     /// Returns the view, and marks it as seen.

@@ -2,6 +2,7 @@
 
 #[cfg(feature = "testing")]
 mod model;
+mod panics;
 
 use std::time::Duration;
 
