@@ -390,7 +390,8 @@ impl ChitchatHandle {
     /// `decode` runs now for each existing value, and later once per changed value, in the task
     /// that reads the watcher. It never runs under a lock of the node. Its input comes from other
     /// nodes, so it should return an error instead of panicking. An error hides only that value,
-    /// and is listed in [`LiveValues::errors`](crate::LiveValues::errors).
+    /// and is listed in [`LiveValues::errors`](crate::LiveValues::errors). The decoder should also
+    /// be [cheap](LiveValuesWatcher#cost-of-decoding).
     ///
     /// ```
     /// use std::net::SocketAddr;

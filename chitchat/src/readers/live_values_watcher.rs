@@ -6,17 +6,23 @@
 
 use std::fmt;
 use std::future::poll_fn;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use chitchat_protocol::{Changes, ClusterStateSnapshot, Event};
 use futures_core::Stream;
+use tokio::time::Instant;
 
 use crate::error::{CloseReason, Error};
 use crate::readers::live_values::LiveValues;
 use crate::readers::stream::poll_changes;
 use crate::readers::watch::Watcher;
+
+/// The time for which a watcher decodes before it yields, so that a node on the same thread keeps
+/// gossiping. It is measured with tokio's clock, so tests in virtual time stay reproducible.
+const DECODE_TIME: Duration = Duration::from_millis(10);
 
 /// Watches a key or a prefix on all live nodes, and decodes each value once per change.
 ///
@@ -35,6 +41,16 @@ use crate::readers::watch::Watcher;
 ///
 /// Each clone of a watcher decodes later changes separately. To serve many tasks, keep one watcher
 /// and share its views, for example through a [`tokio::sync::watch`] channel.
+///
+/// # Cost of decoding
+///
+/// The decoder runs in the task that reads the watcher, which may share its thread with the node.
+/// If that thread is blocked for a few gossip intervals, peers mark the node dead. A decoder should
+/// therefore take well under a millisecond per value, and must not wait for I/O.
+///
+/// [`changed`](Self::changed) and [`wait_for`](Self::wait_for) yield between two values once they
+/// have decoded for 10 ms. Creating a watcher and calling [`current`](Self::current) cannot yield,
+/// so move them to [`spawn_blocking`](tokio::task::spawn_blocking) if your decoder is expensive.
 #[non_exhaustive]
 pub struct LiveValuesWatcher<T, E> {
     snapshots: Watcher,
@@ -106,8 +122,8 @@ impl<T, E> LiveValuesWatcher<T, E> {
     /// Waits until a watched value has appeared, changed or disappeared, and returns the new view.
     ///
     /// This includes values that cannot be decoded. The view at the watcher's creation counts as
-    /// seen. While it decodes thousands of values, this method regularly yields to other tasks. It
-    /// is cancel-safe.
+    /// seen. While it decodes, this method [regularly yields](Self#cost-of-decoding) to other
+    /// tasks. It is cancel-safe.
     ///
     /// # Errors
     ///
@@ -118,8 +134,8 @@ impl<T, E> LiveValuesWatcher<T, E> {
 
     /// Waits until the view satisfies `condition`, and returns it.
     ///
-    /// The condition is checked immediately, and whenever the view changes. This method is
-    /// cancel-safe.
+    /// The condition is checked for the latest snapshot, and whenever the view changes. Like
+    /// [`changed`](Self::changed), this method yields while it decodes, and is cancel-safe.
     ///
     /// # Errors
     ///
@@ -128,7 +144,13 @@ impl<T, E> LiveValuesWatcher<T, E> {
         &mut self,
         mut condition: impl FnMut(&LiveValues<T, E>) -> bool,
     ) -> Result<LiveValues<T, E>, Error> {
-        let mut view = self.current();
+        // These are the steps of `current`, which cannot yield.
+        poll_fn(|cx| self.poll_pending(cx)).await;
+        let latest = self.snapshots.current();
+        self.advance_to(latest);
+        poll_fn(|cx| self.poll_pending(cx)).await;
+
+        let mut view = self.hand_out();
         while !condition(&view) {
             view = self.changed().await?;
         }
@@ -141,9 +163,7 @@ impl<T, E> LiveValuesWatcher<T, E> {
     ) -> Poll<Result<LiveValues<T, E>, CloseReason>> {
         // Usually, the first pass finds a snapshot, and the second applies it.
         for _ in 0..2 {
-            while let Some(event) = ready!(poll_changes(&mut self.pending, cx)) {
-                self.apply(event);
-            }
+            ready!(self.poll_pending(cx));
             if self.has_changed {
                 return Poll::Ready(Ok(self.hand_out()));
             }
@@ -161,6 +181,20 @@ impl<T, E> LiveValuesWatcher<T, E> {
     fn advance_to(&mut self, latest: Arc<ClusterStateSnapshot>) {
         self.pending = self.selection.changes(Some(&self.snapshot), &latest);
         self.snapshot = latest;
+    }
+
+    /// Applies the pending events, and yields after a slice of them or after [`DECODE_TIME`].
+    fn poll_pending(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let started_at = Instant::now();
+        while let Some(event) = ready!(poll_changes(&mut self.pending, cx)) {
+            self.apply(event);
+
+            if started_at.elapsed() >= DECODE_TIME {
+                // Unlike waking the task, this also gives timers and sockets their turn.
+                ready!(pin!(tokio::task::yield_now()).poll(cx));
+            }
+        }
+        Poll::Ready(())
     }
 
     fn apply_pending(&mut self) {
@@ -234,8 +268,8 @@ mod tests {
         })))
     }
 
-    #[test]
-    fn only_the_changed_value_among_ten_thousand_is_decoded() {
+    #[tokio::test(start_paused = true)]
+    async fn only_the_changed_value_among_ten_thousand_is_decoded() {
         static DECODED: AtomicUsize = AtomicUsize::new(0);
         let decode = Arc::new(|text: &str| {
             DECODED.fetch_add(1, Ordering::Relaxed);

@@ -3,6 +3,7 @@
 #[cfg(feature = "testing")]
 mod model;
 mod panics;
+mod yielding;
 
 use std::time::Duration;
 
