@@ -235,6 +235,13 @@ impl ChitchatHandle {
     /// Calling this again renews the key, even with the same value. Returns the version of the
     /// write.
     ///
+    /// # Expiry on other nodes
+    ///
+    /// Each message states how much of `ttl` remains, and its recipient counts from the message's
+    /// arrival, as in DNS. Clocks need not be synchronized, but time in transit extends the key's
+    /// life. On a stalled or congested link, that can be several seconds, and a key can first
+    /// appear on another node after it has expired on this one.
+    ///
     /// # Errors
     ///
     /// Fails like [`set`](Self::set), and with [`Error::Rejected`] if `ttl` is zero.
@@ -263,7 +270,7 @@ impl ChitchatHandle {
         Ok(self.shared().with_node(|node, now| node.delete(key, now))??)
     }
 
-    /// Sets or replaces the time to live of an existing key of this node.
+    /// Sets or replaces the [time to live](Self::set_with_ttl) of an existing key of this node.
     ///
     /// Returns the version of the write.
     ///

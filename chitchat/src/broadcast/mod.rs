@@ -81,6 +81,8 @@ pub struct Broadcast {
     pub text: Arc<str>,
     /// The remaining time to live when the stream returned the broadcast.
     ///
+    /// Time in transit is not subtracted, so less may remain at the sender.
+    ///
     /// This is zero if it expired while it was queued for the reader.
     pub time_left: Duration,
     /// The time between sending the broadcast and the stream returning it.
@@ -123,6 +125,9 @@ impl ChitchatHandle {
     /// receives it, even if this node crashes, leaves or restarts. This node's broadcasts arrive in
     /// order unless they are relayed. After a restart, another node needs a few gossip intervals to
     /// take over, so choose a `ttl` well above the outages that it should outlast.
+    ///
+    /// Time in transit extends `ttl`, [as for a key](Self::set_with_ttl), so a reader can receive a
+    /// broadcast that has already expired on this node. If a deadline matters, put it in the text.
     ///
     /// Broadcasts are stored in keys that start with `chitchat:broadcast/`. Listings, events,
     /// subscriptions and [`replace_prefix`](Self::replace_prefix) skip these keys, unless you name

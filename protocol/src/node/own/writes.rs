@@ -38,6 +38,9 @@ impl Node {
     /// Returns the version of the write, like [`Node::set`]. Setting the key again renews it with a
     /// new version, even if the value is the same.
     ///
+    /// Other nodes count the remaining time from a message's arrival, so time in transit extends
+    /// it. After a network stall, a key can first appear there after it has expired on this node.
+    ///
     /// # Errors
     ///
     /// Returns [`WriteError::ZeroTtl`] if `ttl` is zero, or any error of [`Node::set`].
