@@ -242,6 +242,9 @@ impl ChitchatHandle {
     /// life. On a stalled or congested link, that can be several seconds, and a key can first
     /// appear on another node after it has expired on this one.
     ///
+    /// A node that was paused may have missed renewals. When it resumes, it waits up to three
+    /// gossip intervals for them before it expires the keys of live nodes.
+    ///
     /// # Errors
     ///
     /// Fails like [`set`](Self::set), and with [`Error::Rejected`] if `ttl` is zero.

@@ -109,6 +109,7 @@ struct Reader {
     topic: Arc<str>,
     queue: Queue<Arc<Arrival>>,
     seen: Seen,
+    created_at: Timestamp,
     /// Whether its initial scan has started. That scan covers all earlier ones, which it skips.
     has_begun: bool,
     /// If set, it skips its initial scan and all broadcasts that were sent before this time.
@@ -174,6 +175,7 @@ impl Inbox {
             topic: topic.into(),
             queue: Queue::default(),
             seen: Seen::default(),
+            created_at: self.clock.now(),
             has_begun: false,
             since: None,
             is_held: false,
@@ -298,7 +300,9 @@ impl Inbox {
             let is_new = reader.seen.insert(owner, hash, deadline);
             let predates_reader =
                 reader.since.is_some_and(|since| is_first_scan || arrival.position.sent_at < since);
-            if !is_new || predates_reader {
+            // After a pause, a snapshot briefly retains overdue keys (rule E1).
+            let had_expired = is_first_scan && deadline <= reader.created_at;
+            if !is_new || predates_reader || had_expired {
                 continue;
             }
 

@@ -9,6 +9,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use crate::addresses::Addresses;
 use crate::certificate::CertificateInfo;
@@ -20,6 +21,7 @@ use crate::node::timers::Timer;
 use crate::node::{Node, View};
 use crate::snapshot::{ClusterStateSnapshot, NodeState, NodeStatus};
 use crate::time::Timestamp;
+use crate::tuning::MAX_RENEWAL_WAIT;
 
 /// Returns the protocol's own entries, with which the log of each incarnation starts.
 pub(crate) fn reserved_entries(addresses: &Addresses, config: &Config) -> Vec<InitialEntry> {
@@ -145,25 +147,38 @@ impl Node {
         self.publish_nodes(dirty)
     }
 
+    /// Postpones the expiry of the members' keys after a pause of this process (rule E1).
+    pub(super) fn await_renewals(&mut self, pause: Duration) {
+        // A state with overdue keys is not published, which would hold up the join.
+        if !self.is_synced() {
+            return;
+        }
+
+        let wait = pause.min(MAX_RENEWAL_WAIT.of(self.config.gossip_interval));
+        for (_, member) in self.members.iter_mut() {
+            member.await_renewals(self.now - pause..self.now + wait);
+        }
+    }
+
     /// Hides a slice of the expired keys of each member, and sets the timer for the next ones.
     pub(super) fn expire_entries(&mut self) {
         let mut next = Timestamp::MAX;
         for (node_id, member) in self.members.iter_mut() {
-            if member.copy.next_deadline().is_some_and(|due| due <= self.now) {
+            if member.next_expiry() <= self.now {
                 member.incoming.expire_with(&mut member.copy, self.now);
                 self.out.dirty.insert(node_id.clone());
             }
-            next = next.min(member.copy.next_deadline().unwrap_or(Timestamp::MAX));
+            next = next.min(member.next_expiry());
         }
         self.timers.set(Timer::Expiry, next);
     }
 
     /// Hides a slice of a member's expired keys, and returns whether all of them are now hidden.
     ///
-    /// Its state must not be published until they are (rule E1).
+    /// Its state must not be published until they are hidden or renewed (rule E1).
     fn hide_expired(&mut self, node_id: &str) -> bool {
         let Some(member) = self.members.get_mut(node_id) else { return true };
-        if member.copy.store().has_due(self.now) {
+        if member.copy.store().has_due(self.now) && member.next_expiry() <= self.now {
             member.incoming.expire_with(&mut member.copy, self.now);
         }
         !member.copy.store().has_due(self.now)

@@ -7,6 +7,7 @@ mod leaving;
 mod life;
 mod mistakes;
 mod network;
+mod paused_leases;
 mod seeds;
 mod states;
 mod tasks;
