@@ -164,18 +164,27 @@ struct SocketTask {
 }
 
 impl SocketTask {
+    /// Serves the socket, and then flushes the backlog.
     async fn run(mut self) {
         if let Err(error) = self.serve().await {
             error!(error = format!("{error:#}"), "the socket cannot receive; the node stops");
+            self.shared.sink.close();
+        }
+
+        // A program that shuts down may drop its receiving half first, and can then still send.
+        while let Some((to, message)) = self.next_message() {
+            self.send(to, message).await;
         }
     }
 
-    /// Sends and receives until the transport closes, and then flushes the backlog.
+    /// Sends and receives until the transport closes, or the socket fails to receive.
     async fn serve(&mut self) -> anyhow::Result<()> {
         while !self.shared.sink.is_closed() {
             if let Some((to, message)) = self.next_message() {
-                self.receive_what_has_arrived().await?;
+                // The message has left the backlog, so send it even if receiving fails.
+                let received = self.receive_what_has_arrived().await;
                 self.send(to, message).await;
+                received?;
                 continue;
             }
 
@@ -183,10 +192,6 @@ impl SocketTask {
                 () = self.shared.wake_task.notified() => {}
                 received = self.socket.recv() => self.deliver(received?),
             }
-        }
-
-        while let Some((to, message)) = self.next_message() {
-            self.send(to, message).await;
         }
         Ok(())
     }
@@ -238,7 +243,7 @@ impl Drop for SocketTask {
 #[cfg(test)]
 mod tests {
     use async_trait::async_trait;
-    use chitchat::transport::Transport as _;
+    use chitchat::transport::{Transport as _, TransportReceiver as _};
 
     use super::*;
     use crate::transport::SendOutcome;
@@ -265,14 +270,28 @@ mod tests {
         }
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn closing_flushes_the_backlog_without_receiving() {
+    async fn open_with_three_queued_messages() -> (Sender, Inbox) {
         let adapter = Adapter { socket: Box::new(SendOnly), gossip_interval: CLOSE_TIMEOUT };
-        let (sender, _inbox) = adapter.open(OpenOptions::new("c", "n", Vec::new())).await.unwrap();
+        let (sender, inbox) = adapter.open(OpenOptions::new("c", "n", Vec::new())).await.unwrap();
         let to = Destination::addr((Ipv4Addr::LOCALHOST, 2).into());
         for _ in 0..3 {
             sender.send(&to, "last words".into()).unwrap();
         }
+        (sender, inbox)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failure_to_receive_stops_the_node_and_still_flushes_the_backlog() {
+        let (sender, mut inbox) = open_with_three_queued_messages().await;
+        assert!(tokio::time::timeout(CLOSE_TIMEOUT / 2, inbox.recv()).await.unwrap().is_none());
+
+        sender.close().await;
+        assert_eq!(sender.stats().messages_sent, 3);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn closing_flushes_the_backlog_without_receiving() {
+        let (sender, _inbox) = open_with_three_queued_messages().await;
 
         tokio::time::timeout(CLOSE_TIMEOUT / 2, sender.close()).await.unwrap();
         assert_eq!(sender.stats().messages_sent, 3);
