@@ -73,11 +73,15 @@ fn no_new_snapshot_has_a_key_that_has_expired() {
     sim.expect_within(15, "the leases have arrived", Sim::all_equal);
     for host in 0..2 {
         sim.with(host, |running, now| {
-            let later = now + 11 * SECOND;
-            while running.poll_timeout() <= later {
-                running.handle_timeout(later);
-                if let Some(snapshot) = running.publish() {
-                    assert_eq!(snapshot.num_key_values(), 0, "host {host}");
+            // The jump is a pause, after which the reader waits three intervals for renewals.
+            let wait_ms = if host == 0 { 0 } else { 1_500 };
+            for awake_ms in (0..=wait_ms).step_by(100) {
+                let later = now + 11 * SECOND + Duration::from_millis(awake_ms);
+                while running.poll_timeout() <= later {
+                    running.handle_timeout(later);
+                    if let Some(snapshot) = running.publish() {
+                        assert_eq!(snapshot.num_key_values(), 0, "host {host}");
+                    }
                 }
             }
         });
