@@ -58,7 +58,7 @@ impl<T, E> LiveValues<T, E> {
     ///
     /// The result is the view that [`watch_key`](crate::ChitchatHandle::watch_key) returns for that
     /// snapshot. To unit-test code that takes a view, pass a snapshot from
-    /// `chitchat::testing::snapshot`. To follow a running node, prefer a watcher, which decodes only
+    /// `chitchat::testing::snapshot`. For a running node, prefer a watcher, which decodes only
     /// the values that change.
     ///
     /// ```
@@ -147,7 +147,7 @@ impl<T, E> LiveValues<T, E> {
                 }
 
                 // The application may catch the panic, and must not find the old value next to the
-                // rest of its batch. Retrying instead would let one bad value block all later views.
+                // rest of its batch. Retrying would let one bad value block all later views.
                 let result =
                     catch_unwind(AssertUnwindSafe(|| decode(&value))).unwrap_or_else(|panic| {
                         self.replace(&id.node_id, &key, None);
