@@ -95,6 +95,7 @@ impl<P: Protocol> Hub<P> {
             let begun = Instant::now();
             let deadline = begun + HANDSHAKE_TIMEOUT;
             let outcome = tokio::select! {
+                biased;
                 outcome = timeout_at(deadline, handshake) => outcome,
                 () = place.lost() => return hub.sink.failure("too many handshakes"),
             };

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lru::LruCache;
-use rand::RngExt;
 use tokio::time::Instant;
+
+use crate::connections::jitter::jittered;
 
 /// The delay after the first failure; each further one doubles it. It is below the default gossip
 /// interval, so that a single failure costs no round. Without it, a closed port would be dialled
@@ -146,9 +147,8 @@ impl Backoffs {
 
         // Ten doublings reach every maximum delay, and the cap keeps the shift from overflowing.
         let wait = first_delay.saturating_mul(1 << doublings.min(10)).min(max_delay);
-        // One half is fixed and the other random, so that nodes do not dial at the same time.
-        let wait = wait / 2 + wait.mul_f64(rand::rng().random_range(0.0..0.5));
-        self.failing.put(target, Backoff { in_a_row, times_busy, not_before: now + wait, cause });
+        let not_before = now + jittered(wait);
+        self.failing.put(target, Backoff { in_a_row, times_busy, not_before, cause });
     }
 
     /// Drops the backoffs that ended long ago. Nothing dials those addresses any more.

@@ -44,6 +44,7 @@ where
             }
         };
         let ended = tokio::select! {
+            biased;
             ended = attempts.join_next() => ended?,
             () = sleep(ATTEMPT_DELAY), if !left.is_empty() => continue,
             () = hurried, if !left.is_empty() => continue,

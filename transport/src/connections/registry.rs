@@ -4,7 +4,7 @@
 //! no longer chosen for new messages. The registry closes nothing itself: the caller has to act on
 //! the [`Surplus`] that it returns.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -57,7 +57,8 @@ impl<W> Entry<W> {
 #[derive(Debug)]
 pub(crate) struct Registry<W> {
     own_id: Arc<str>,
-    links: HashMap<u64, Entry<W>>,
+    /// Ordered, so that the same events always have the same effects.
+    links: BTreeMap<u64, Entry<W>>,
     /// Tokens in the order in which the connections were established.
     by_node: HashMap<Arc<str>, Vec<u64>>,
     /// The token of the latest connection that this node has dialled at each address.
@@ -66,7 +67,7 @@ pub(crate) struct Registry<W> {
 
 impl<W: Wire> Registry<W> {
     pub(crate) fn new(own_id: Arc<str>) -> Self {
-        Self { own_id, links: HashMap::new(), by_node: HashMap::new(), by_addr: HashMap::new() }
+        Self { own_id, links: BTreeMap::new(), by_node: HashMap::new(), by_addr: HashMap::new() }
     }
 
     /// Adds a new connection, and resolves a conflict with an existing one to the same node.

@@ -208,6 +208,7 @@ impl<P: Protocol> CarrierRace<P> {
         let mut round_trip = self.silent.as_ref().map(|link| link.failover.usual_wait());
         loop {
             let (refused, other, grace_period) = tokio::select! {
+                biased;
                 () = self.preferred.refused.notified() => {
                     self.end_head_start.notify_one();
                     // The fallback may only be starting now.

@@ -8,9 +8,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::RngExt;
 use tokio::time::Instant;
 
+use crate::connections::jitter::jittered;
 use crate::connections::link::Link;
 use crate::connections::part::Carrier;
 use crate::connections::protocol::Wire;
@@ -157,7 +157,7 @@ impl Peers {
             let if_overloaded = std::mem::take(&mut peer.handshake) * HANDSHAKES_PER_RETRY;
             let delay = backoff.max(if_overloaded).min(LONGEST_RETRY);
             // Peers that fell back together must not retry together.
-            now + delay.mul_f64(rand::rng().random_range(0.5..1.0))
+            now + jittered(delay)
         });
         if now < retry_at {
             return false;
