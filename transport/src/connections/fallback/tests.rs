@@ -1,39 +1,20 @@
 //! The timing of the fallback, in virtual time, with one scripted peer.
 
-use std::future::pending;
-
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
 use super::*;
+use crate::connections::schedules::port::Port;
 use crate::connections::{
     ConnectError, ConnectionConfig, End, Established, OpenSockets, RemoteNode, connect, janitor,
 };
-use crate::{Destination, Inbound, Inbox, TransportReceiver as _, UnreachableReason};
+use crate::{Destination, Inbound, Inbox, TransportReceiver as _};
 
 use Carrier::{Fallback, Preferred};
 use Port::{Busy, Closed, Late, Open, Proxy, Resets, Silent, Slow, Stalls};
 
 const ROUND_TRIP: Duration = Duration::from_millis(10);
 const SECOND: Duration = Duration::from_secs(1);
-
-#[derive(Debug, Clone, Copy, PartialEq)]
-enum Port {
-    Open,
-    /// It answers at once, but needs a second for the handshake.
-    Slow,
-    /// Its first response takes a second, as after packet loss or a pause of the peer.
-    Late,
-    /// It completes handshakes, and then carries nothing.
-    Stalls,
-    Silent,
-    Closed,
-    /// It accepts a connection and resets it, as a process does while it dies.
-    Resets,
-    /// It accepts a connection, and closes it this much later, because it has no backend.
-    Proxy(Duration),
-    Busy,
-}
 
 #[derive(Debug)]
 struct Scripted {
@@ -70,30 +51,13 @@ type Dialled = Result<Established<Scripted>, ConnectError>;
 async fn dial(hub: &Hub<Scripted>, carrier: Carrier) -> Dialled {
     hub.protocol.dials.lock().unwrap()[carrier as usize] += 1;
     sleep(ROUND_TRIP).await;
-    match (hub.protocol.port(carrier), carrier) {
-        (Silent, _) => pending().await,
-        (Closed, Preferred) => {
-            hub.refused(addr());
-            pending().await
-        }
-        (Closed, Fallback) => Err(ConnectError::Unreachable(UnreachableReason::Rejected)),
-        (Resets, _) => Err(ConnectError::Gone),
-        (Proxy(closes_after), _) => {
-            hub.carrier_answered(addr(), carrier);
-            sleep(closes_after).await;
-            Err(ConnectError::Gone)
-        }
-        (Busy, _) => Err(ConnectError::Unreachable(UnreachableReason::Busy)),
-        (port, _) => {
-            if port == Late {
-                sleep(SECOND).await;
-            }
-            hub.carrier_answered(addr(), carrier);
-            sleep(if port == Slow { SECOND } else { ROUND_TRIP }).await;
-            let node = RemoteNode::Claimed("peer".into());
-            Ok(Established { node, dialled: Some(addr()), wire: carrier, stream: () })
-        }
-    }
+
+    let port = hub.protocol.port(carrier);
+    port.respond(hub, addr(), carrier).await?;
+    sleep(port.handshake(ROUND_TRIP)).await;
+
+    let node = RemoteNode::Claimed("peer".into());
+    Ok(Established { node, dialled: Some(addr()), wire: carrier, stream: () })
 }
 
 impl Protocol for Scripted {
