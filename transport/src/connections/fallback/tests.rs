@@ -34,6 +34,11 @@ fn addr() -> SocketAddr {
     SocketAddr::from(([192, 0, 2, 1], 7))
 }
 
+/// An address of the peer at which both ports are always open.
+fn direct_addr() -> SocketAddr {
+    SocketAddr::from(([192, 0, 2, 2], 7))
+}
+
 impl Wire for Carrier {
     fn remote(&self) -> SocketAddr {
         addr()
@@ -48,11 +53,11 @@ impl Wire for Carrier {
 
 type Dialled = Result<Established<Scripted>, ConnectError>;
 
-async fn dial(hub: &Hub<Scripted>, carrier: Carrier) -> Dialled {
+async fn dial(hub: &Hub<Scripted>, to: SocketAddr, carrier: Carrier) -> Dialled {
     hub.protocol.dials.lock().unwrap()[carrier as usize] += 1;
     sleep(ROUND_TRIP).await;
 
-    let port = hub.protocol.port(carrier);
+    let port = if to == direct_addr() { Open } else { hub.protocol.port(carrier) };
     port.respond(hub, addr(), carrier).await?;
     sleep(port.handshake(ROUND_TRIP)).await;
 
@@ -66,12 +71,12 @@ impl Protocol for Scripted {
     type Wire = Carrier;
     type Stream = ();
 
-    async fn dial(hub: Arc<Hub<Self>>, _: SocketAddr, _: Option<Arc<str>>) -> Dialled {
-        dial(&hub, Preferred).await
+    async fn dial(hub: Arc<Hub<Self>>, to: SocketAddr, _: Option<Arc<str>>) -> Dialled {
+        dial(&hub, to, Preferred).await
     }
 
-    async fn dial_fallback(hub: Arc<Hub<Self>>, _: SocketAddr, _: Option<Arc<str>>) -> Dialled {
-        dial(&hub, Fallback).await
+    async fn dial_fallback(hub: Arc<Hub<Self>>, to: SocketAddr, _: Option<Arc<str>>) -> Dialled {
+        dial(&hub, to, Fallback).await
     }
 
     fn __log_fallback(&self, event: FallbackEvent<'_>) {
@@ -366,4 +371,17 @@ async fn a_slow_handshake_delays_the_retry_only_for_a_new_peer() {
         harness.ask(SECOND * 3).await;
         assert_eq!(harness.hub.stats().peers_on_fallback, on_fallback, "{before:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_uses_the_advertised_addresses_of_a_peer_behind_a_tcp_balancer() {
+    let harness = Harness::new([Silent, Open]);
+    harness.hub.send(&Destination::addr(addr()), "to the seed".into()).unwrap();
+    sleep(SECOND / 2).await;
+    harness.hub.send(&Destination::node("peer", [direct_addr()]), "request".into()).unwrap();
+    sleep(SECOND / 2).await;
+    assert_eq!(harness.carriers(), [Fallback]);
+
+    sleep(SECOND * 10).await;
+    assert_eq!(harness.carriers(), [Preferred]);
 }
