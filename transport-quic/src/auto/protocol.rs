@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use chitchat_tls::NodeTls;
@@ -58,6 +59,10 @@ impl Wire for AutoWire {
 
     fn __is_multiplexed(&self) -> bool {
         self.inner().__is_multiplexed()
+    }
+
+    fn __round_trip(&self) -> Duration {
+        self.inner().__round_trip()
     }
 
     fn __is_acknowledged(&self) -> bool {

@@ -9,6 +9,7 @@ mod write;
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use chitchat_transport::canonical;
 use chitchat_transport::connections::__internal::PartLink;
@@ -65,6 +66,10 @@ impl Wire for QuicWire {
 
     fn __is_multiplexed(&self) -> bool {
         true
+    }
+
+    fn __round_trip(&self) -> Duration {
+        self.connection.rtt()
     }
 
     fn __is_acknowledged(&self) -> bool {

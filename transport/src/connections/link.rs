@@ -227,6 +227,15 @@ impl<W: Wire> Link<W> {
         now.saturating_duration_since(self.received_at().max(*lock(&self.sent_at)))
     }
 
+    /// Returns how long the peer should take to respond over another carrier at the same address.
+    ///
+    /// The usual wait alone can be far below the round-trip time: while several messages are in
+    /// flight, the answer to an earlier one ends the wait for the latest.
+    pub(crate) fn response_time(&self) -> Duration {
+        let usual_wait = self.failover.usual_wait();
+        usual_wait.max(self.wire.__round_trip())
+    }
+
     /// Returns whether an answer is so late that the hub is about to try another path to the peer.
     ///
     /// Check this in [`Protocol::look_after`](crate::connections::Protocol::look_after). A protocol

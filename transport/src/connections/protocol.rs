@@ -11,6 +11,7 @@
 use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -216,6 +217,12 @@ pub trait Wire: Debug + Send + Sync + 'static {
     #[doc(hidden)]
     fn __is_acknowledged(&self) -> bool {
         true
+    }
+
+    /// Returns the protocol's estimate of the round-trip time, or zero. Not part of the API.
+    #[doc(hidden)]
+    fn __round_trip(&self) -> Duration {
+        Duration::ZERO
     }
 
     /// Returns whether small messages overtake bulk data that has left the queue. Not part of the

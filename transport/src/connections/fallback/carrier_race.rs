@@ -205,7 +205,7 @@ impl<P: Protocol> CarrierRace<P> {
     /// reject one. A refusal counts if the other carrier refuses too, or if it comes from the
     /// carrier in use, and the peer does not answer over the other.
     async fn pass_on_refusals(&self) -> Infallible {
-        let mut round_trip = self.silent.as_ref().map(|link| link.failover.usual_wait());
+        let mut round_trip = self.silent.as_ref().map(|link| link.response_time());
         loop {
             let (refused, other, grace_period) = tokio::select! {
                 biased;

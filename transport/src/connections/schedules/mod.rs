@@ -23,9 +23,11 @@ use std::time::Duration;
 
 use chitchat_test_support::size::seeds_to_run;
 
+use crate::connections::__internal::Carrier;
 use checks::{Check, Defect, Violation};
 use cluster::Cluster;
-use schedule::{Carriers, Schedule};
+use port::Port;
+use schedule::{Carriers, Change, Schedule, Step};
 use trace::Trace;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -72,6 +74,21 @@ fn hubs_with_two_carriers_pass_all_checks() {
 #[test]
 fn hubs_with_one_carrier_pass_all_checks() {
     check_seeds(Carriers::PreferredOnly, 50);
+}
+
+#[test]
+fn a_distant_peer_that_closes_one_port_is_not_reported() {
+    let changes = [Change::Repair(1), Change::SetPorts(1, Carrier::Preferred, Port::Closed)];
+    for latency in [200, 270, 400] {
+        let schedule = Schedule {
+            carriers: Carriers::Both,
+            nodes: 2,
+            latencies: [Duration::from_millis(latency); 2],
+            stagger: Duration::ZERO,
+            steps: changes.map(|change| Step { change, jitter: 0.5, pause: SECOND * 10 }).into(),
+        };
+        run(&schedule, None).0.unwrap();
+    }
 }
 
 #[test]

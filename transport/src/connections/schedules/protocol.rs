@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::Notify;
@@ -49,6 +50,13 @@ impl Wire for ScriptedWire {
 
     fn __is_acknowledged(&self) -> bool {
         self.path.carrier == Carrier::Fallback || self.is_acknowledged.load(Relaxed)
+    }
+
+    fn __round_trip(&self) -> Duration {
+        match self.path.carrier {
+            Carrier::Preferred => self.network.latency(self.path) * 2,
+            Carrier::Fallback => Duration::ZERO,
+        }
     }
 
     fn close(&self, code: CloseCode, _: &str) {
